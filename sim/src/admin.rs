@@ -15,16 +15,16 @@ use engine::raft::{Change, ChangeRequest, Leave, Membership, Step};
 /// No learner is promoted beyond this many voters: larger groups only run slower.
 const VOTERS_MAX: usize = 5;
 
-/// Draws an operator's deeds.
+/// Draws the operator's requests at random.
 #[derive(Clone, Debug)]
 pub struct Operator {
     seed: u64,
-    /// Number of deeds begun. Each has its own random stream.
+    /// Number of requests begun. Each has its own random stream.
     deeds: u64,
     stream: Stream,
     pause_us: u64,
     address: fn(u64) -> String,
-    /// The next spare that nobody has added.
+    /// The next spare machine that is not in the cluster yet.
     next_spare: u64,
     spares_end: u64,
 }
@@ -44,7 +44,7 @@ impl Operator {
         }
     }
 
-    /// Begins a deed and returns the pause until the next one, in microseconds.
+    /// Begins a request and returns the pause until the next one, in microseconds.
     pub fn draw_pause_us(&mut self) -> u64 {
         self.deeds += 1;
         self.stream = Stream::decision(self.seed, "deed", [self.deeds]);
@@ -66,7 +66,7 @@ impl Operator {
         self.next_spare = self.spares_end;
     }
 
-    /// Draws the next deed; `None` if the drawn change is impossible in this membership.
+    /// Draws the next request; `None` if the drawn change is impossible in this membership.
     pub fn draw(&mut self, membership: &Membership) -> Option<Deed> {
         if membership.is_joint() {
             return Some(Deed::Change(self.draw_end()));

@@ -15,8 +15,8 @@ use engine::replica::Input;
 use engine::storage::disk::{Disk, FileName, Job, Lane};
 use engine::time::{Micros, Now};
 
-/// Allowed disk usage beyond twice the live bytes: slack that is not worth cleaning, the log back to the older of two
-/// snapshots while a third is made, and the snapshots.
+/// Allowed disk usage beyond twice the live bytes: dead bytes too few to be worth cleaning, the log since the older of
+/// the two kept snapshots while a third is written, and the snapshot files.
 pub const BEYOND_TWICE_BYTES_MAX: u64 = SLACK_BYTES + 4 * SNAPSHOT_LOG_BYTES;
 
 const QUEUE: &str = "bench";
@@ -92,7 +92,7 @@ pub fn space(load: Load, mut tell: impl FnMut(Sample)) {
 /// A node, its disk, and what its client knows.
 struct Node {
     host: Host<Queues, SimDisk>,
-    /// A write that is begun with the client's next request.
+    /// A background write, held back until the client's next request.
     held: Vec<Job>,
     session: Session,
     sent: u64,

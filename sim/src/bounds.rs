@@ -1,4 +1,4 @@
-//! The bounds and rations of the simulated code.
+//! The limits of the simulated code: bounds on sizes, and rations (work per turn or entry).
 //!
 //! Next: `scenario::bounds` for how seeds lower them, `coverage` for which were reached.
 

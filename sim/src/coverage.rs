@@ -143,7 +143,7 @@ pub struct State {
     pub term: TermIs,
     /// How the logs compare.
     pub log: LogIs,
-    /// Whether a part of its log is not durable yet.
+    /// Whether a part of the member's log is not durable yet.
     pub has_tail: bool,
     /// Whether its membership is joint.
     pub is_joint: bool,
@@ -153,7 +153,7 @@ const ROLES: [RoleName; 4] =
     [RoleName::Follower, RoleName::PreCandidate, RoleName::Candidate, RoleName::Leader];
 const TERMS: [TermIs; 3] = [TermIs::Earlier, TermIs::Same, TermIs::Later];
 const LOGS: [LogIs; 4] = [LogIs::Equal, LogIs::Shorter, LogIs::Longer, LogIs::Forked];
-/// States, the impossible ones included.
+/// The number of protocol states, including impossible ones.
 const STATES: usize = Said::ALL.len() * ROLES.len() * TERMS.len() * LOGS.len() * 4;
 
 impl State {
@@ -171,7 +171,7 @@ impl State {
                 core::cmp::Ordering::Equal => TermIs::Same,
                 core::cmp::Ordering::Greater => TermIs::Later,
             },
-            // Logs that agree on a term agree on all before it (§5.3); what is in a snapshot agrees anyway.
+            // Logs with the same term at an index are equal up to it (§5.3). Entries in a snapshot never conflict.
             log: match (terms, mine.cmp(&others)) {
                 ((Some(my_term), Some(other_term)), _) if my_term != other_term => LogIs::Forked,
                 (_, core::cmp::Ordering::Less) => LogIs::Shorter,
@@ -185,7 +185,7 @@ impl State {
 
     fn ordinal(self) -> usize {
         let role = ROLES.iter().position(|role| *role == self.role).expect("all roles are listed");
-        // In the order in which the lists above have them.
+        // A mixed-radix number with one digit per field; enum values count in the order of the lists above.
         let mut ordinal = self.said as usize;
         ordinal = ordinal * ROLES.len() + role;
         ordinal = ordinal * TERMS.len() + self.term as usize;
@@ -260,7 +260,7 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    /// Whether it has this state.
+    /// Whether this state was reached.
     #[must_use]
     pub fn has(&self, state: State) -> bool {
         let at = state.ordinal();
@@ -330,7 +330,7 @@ impl Coverage {
         missing.map(|word| word.count_ones() as usize).sum()
     }
 
-    /// How many states it has.
+    /// The number of states reached.
     #[must_use]
     pub fn len(&self) -> usize {
         self.words.iter().map(|word| word.count_ones() as usize).sum()

@@ -35,9 +35,9 @@ pub enum Decay {
     Sectors,
     /// A bit of a segment's index flips.
     IndexBit,
-    /// A bit of the identity flips.
+    /// A bit of the identity file flips.
     IdentityBit,
-    /// A bit of the vote flips.
+    /// A bit of the vote file flips.
     VoteBit,
 }
 
@@ -52,7 +52,7 @@ impl Decay {
         Self::SnapshotTruncation,
         Self::File,
     ];
-    /// The other kinds.
+    /// The kinds that are not in [`Self::SILENT`].
     pub const OTHERS: [Self; 4] = [Self::Sectors, Self::IndexBit, Self::IdentityBit, Self::VoteBit];
 
     /// The name used in scenario files.
@@ -93,7 +93,7 @@ impl Decay {
 pub enum Harm {
     /// The bytes decay in place.
     Decay(Decay),
-    /// A write that was meant for another place lands on them.
+    /// A write that was meant for another place overwrites the bytes.
     Misdirect,
 }
 

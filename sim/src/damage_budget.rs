@@ -49,7 +49,7 @@ impl Copy {
         self.replica.raft().term()
     }
 
-    /// Whether it has this entry, or a snapshot that stands for it.
+    /// Whether it has this entry, or a snapshot that covers it.
     #[must_use]
     pub fn holds(&self, position: LogPosition) -> bool {
         let raft = self.replica.raft();
@@ -74,7 +74,7 @@ impl Promises {
     /// a kill, which keeps the writes that a lying disk never synced.
     #[must_use]
     pub fn outlive(disk: &SimDisk, damaged: &SimDisk, config: &Config) -> bool {
-        // Without unsynced writes the two cases are equal.
+        // Without unsynced writes, a power failure and a kill leave the same disk.
         let fates = if disk.is_durable() { 1 } else { 2 };
         [Fate::Lost, Fate::Kept][..fates].iter().all(|fate| {
             let known = Self::known(disk, config, fate);
@@ -102,7 +102,7 @@ impl Promises {
     }
 }
 
-/// A process that was started on what a crash left of a disk.
+/// Starts a replica on a copy of the disk as a crash would leave it.
 fn start(disk: &SimDisk, config: Config, fate: &Fate) -> Option<Replica<Queues>> {
     let mut disk = disk.clone();
     disk.crash_with(|_, _| fate.clone());
@@ -131,7 +131,7 @@ pub struct Needs {
 }
 
 impl Needs {
-    /// Whether `copy` has both entries and at least this term.
+    /// Whether `copy` holds the entries `committed` and `claimed`, and its term is at least `term`.
     #[must_use]
     pub fn are_met_by(&self, copy: &Copy) -> bool {
         let mut positions = [self.committed, self.claimed].into_iter();
@@ -155,7 +155,7 @@ pub struct Place {
 /// Why a disk may not be damaged now.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Refusal {
-    /// The membership is joint, so which quorums count is being decided.
+    /// The membership is joint, so the set of voters is still changing.
     Joint,
     /// Somebody is asking for votes in a term in which the machine may have voted.
     Campaign {

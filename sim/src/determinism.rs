@@ -20,9 +20,9 @@ const AFTER_MAX: usize = 4;
 /// The point where two runs diverge.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Parting {
-    /// Events that they have in common.
+    /// The number of events that both runs have in common.
     pub events: u64,
-    /// The last lines that they have in common.
+    /// The last lines that both runs have in common.
     pub before: Vec<String>,
     /// The next lines of each run; empty if the run ends here.
     pub after: [Vec<String>; 2],

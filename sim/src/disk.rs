@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// The default unit in which a write tears, bytes.
 pub const SECTOR_BYTES: u64 = 512;
-/// More states than this are refused by [`SimDisk::crash_states`].
+/// [`SimDisk::crash_states`] panics if there are more states than this.
 const CRASH_STATES_MAX: usize = 1 << 16;
 /// [`SimDisk::crash_states`] tries every subset of a write's sectors only up to this many sectors.
 pub const SECTORS_OF_ALL_SETS: usize = 8;
@@ -34,7 +34,7 @@ pub enum Pending {
     Write {
         /// The file, by the name it had then.
         file: FileName,
-        /// Bytes from its start.
+        /// The offset in the file, in bytes.
         offset: u64,
         /// Bytes written.
         len: u64,
@@ -68,9 +68,9 @@ pub enum Pending {
 /// What a power failure does to one [`Pending`] operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Fate {
-    /// It never happened.
+    /// The operation is undone.
     Lost,
-    /// It happened wholly.
+    /// The operation survives completely.
     Kept,
     /// Only this many leading bytes of a write survive, and the file grows only by them. Other kinds of operation are
     /// lost.
@@ -106,7 +106,7 @@ impl Undo {
         }
     }
 
-    /// Takes out of a write what `later`, which is durable, has cut off the file.
+    /// If this is a write and `later` is a durable truncation, shortens the write to the new end of the file.
     fn shorten_by(&mut self, later: &Self) {
         if let (Self::Write { offset, len, .. }, Self::Truncate { len: end, .. }) = (self, later) {
             *len = end.saturating_sub(*offset).min(*len);
@@ -187,7 +187,7 @@ pub enum Injury {
 #[derive(Clone, Debug)]
 pub struct SimDisk {
     names: BTreeMap<FileName, u64>,
-    /// By inode; shared with clones of the disk and copied on write.
+    /// File contents by inode; shared with clones of the disk and copied on write.
     files: BTreeMap<u64, Arc<Contents>>,
     next_inode: u64,
     pending: Vec<Entry>,
@@ -319,7 +319,7 @@ impl SimDisk {
         self.injuries.insert((file, Injury::Bytes));
     }
 
-    /// A file is gone for good.
+    /// Removes a file durably.
     pub fn lose_file(&mut self, file: FileName) {
         self.make_durable(file);
         if let Some(inode) = self.names.remove(&file) {
@@ -343,7 +343,7 @@ impl SimDisk {
         true
     }
 
-    /// All bytes can be read again.
+    /// Makes all unreadable bytes readable again.
     pub fn mend(&mut self) {
         self.unreadable.clear();
     }
@@ -454,7 +454,7 @@ impl SimDisk {
         }
     }
 
-    /// The power fails; what is left is durable.
+    /// Simulates a power failure. Whatever survives it is durable.
     pub fn crash(&mut self, mode: CrashMode, rng: &mut impl Rng) {
         let mut fates = self.draw_fates(mode, rng).into_iter();
         self.crash_with(|_, _| fates.next().expect("one for each operation"));
@@ -480,7 +480,8 @@ impl SimDisk {
         }
     }
 
-    /// The power fails. `decide` gets each pending operation in order, with its sector count, and chooses its fate.
+    /// Simulates a power failure. `decide` gets each pending operation in order, with its sector count, and chooses its
+    /// fate.
     pub fn crash_with(&mut self, mut decide: impl FnMut(&Pending, usize) -> Fate) {
         self.failure = None;
         let entries = std::mem::take(&mut self.pending);
@@ -605,7 +606,7 @@ impl SimDisk {
         Contents::default()
     }
 
-    /// Does an operation again as far as its fate allows.
+    /// Reapplies the part of an undone operation that survives according to `fate`.
     fn redo(&mut self, entry: &Entry, fate: &Fate, written: &Contents) {
         match (&entry.undo, fate) {
             (_, Fate::Lost) => {}

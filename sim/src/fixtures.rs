@@ -1,4 +1,4 @@
-//! What the unit tests build again and again.
+//! Fixtures that the unit tests share.
 
 use crate::history::{Action, History, Outcome};
 use engine::hlc::Hlc;

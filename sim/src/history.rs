@@ -17,7 +17,8 @@ use engine::timekeeping::TimeChange;
 /// What a client asked for.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Action {
-    /// To change the queues, in a session. Here and in reads, see [`envelope`](crate::envelope) for operations.
+    /// To change the queues, in a session. Commands and queries may wrap operations in an
+    /// [`envelope`](crate::envelope).
     Command(Command),
     /// To read linearizably.
     Query(Query),
@@ -28,8 +29,8 @@ pub enum Action {
 /// How an operation ended, as far as its client knows.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Outcome {
-    /// Nobody knows: never answered, or leadership or the session was lost. It may have taken effect,
-    /// and may yet.
+    /// The outcome is unknown: never answered, or leadership or the session was lost. It may have taken effect, and may
+    /// yet.
     Unknown,
     /// The client received a reply.
     Replied {
@@ -78,7 +79,7 @@ pub struct Answer {
     pub index: LogIndex,
     /// The block, exactly as it was sent.
     pub block: Bytes,
-    /// One for each command.
+    /// One result for each command of the block.
     pub results: Vec<Result<Reply, CommandError>>,
 }
 
@@ -98,7 +99,7 @@ pub struct OpenedSession {
 pub struct StaleRead {
     /// The read's operation in the history.
     pub operation: OperationId,
-    /// By which node, in which life of its process.
+    /// The node that answered, and the life (incarnation) of its process.
     pub by: (NodeId, u64),
     /// The stamp in the answer.
     pub log_time: Hlc,
@@ -199,7 +200,7 @@ impl Operation {
         }
     }
 
-    /// The entry that revealed how it ended, if it ended.
+    /// The log index that came with the reply or the refusal; `None` if the outcome is unknown.
     #[must_use]
     pub fn revealed_index(&self) -> Option<LogIndex> {
         match &self.outcome {
@@ -234,14 +235,14 @@ impl CommittedEntry {
         Agreement::read(self.kind, &self.payload).expect("a node has applied it")
     }
 
-    /// What it says of log time, if anything.
+    /// The change of log time that this entry makes, if any.
     pub(crate) fn time_change(&self) -> Option<TimeChange> {
         TimeChange::read(self.kind, &self.payload).expect("a node has applied it")
     }
 }
 
-/// The committed entries of a run from index 1 on without gaps. A world that can look into its
-/// nodes' logs hands it in along with the history, and replies can then be checked exactly.
+/// The committed entries of a run from index 1 on without gaps. A world that can read its nodes' logs passes this to
+/// the oracles with the history, so that replies can be checked exactly.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct CommittedLog {
     entries: Vec<CommittedEntry>,

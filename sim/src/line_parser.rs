@@ -40,7 +40,7 @@ impl<'t> Words<'t> {
         self.rest.next_if(|next| *next == word).is_some()
     }
 
-    /// Takes `word`.
+    /// Consumes `word`, which must come next.
     ///
     /// # Errors
     /// Something else comes next.
@@ -58,7 +58,7 @@ impl<'t> Words<'t> {
         number.ok_or_else(|| self.wrong(&format!("{word:?} is not {sign:?} and a number")))
     }
 
-    /// Takes `word`, and parses the number after it.
+    /// Consumes `word`, and parses the number after it.
     pub(crate) fn number_after(&mut self, word: &str) -> Result<u64, String> {
         self.expect(word)?;
         self.number("")
@@ -91,7 +91,7 @@ impl<'t> Words<'t> {
         self.rest.peek().is_some()
     }
 
-    /// Ends the line.
+    /// Checks that no words remain.
     ///
     /// # Errors
     /// There are more words.

@@ -1,4 +1,4 @@
-//! How a run ended: one verdict, with what it rests on.
+//! How a run ended: the verdict, and statistics of the run.
 
 use crate::coverage::Coverage;
 use crate::oracle::{Rule, Violation};
@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 pub enum Verdict {
     /// Every rule held, and the cluster converged.
     Ok,
-    /// Something happened that must never happen.
+    /// A safety rule was violated.
     Safety(Violation),
-    /// Something did not happen in time that must happen.
+    /// A liveness rule was violated: something required did not happen in time.
     Liveness(Violation),
     /// Our own code panicked.
     Crash {

@@ -169,7 +169,7 @@ impl<'a> Search<'a> {
 
     /// Whether a candidate reproduces the failure. If so, it becomes the best scenario.
     fn tries(&mut self, candidate: Scenario) -> bool {
-        // Another seed alone makes nothing shorter.
+        // Skip a candidate that differs from the best scenario only in its seed.
         let is_new = Scenario { seed: self.best().seed, ..candidate.clone() } != *self.best();
         is_new && self.throws.clone().any(|throw| self.throws_once(&candidate, throw))
     }

@@ -60,7 +60,7 @@ impl Stream {
         self.rng.random_range(low..=high)
     }
 
-    /// An ordinal below `count`.
+    /// A random index below `count`.
     ///
     /// # Panics
     /// If `count` is 0.
@@ -95,7 +95,7 @@ impl Stream {
         }
     }
 
-    /// An ordinal, drawn in proportion to `weights`.
+    /// An index, drawn in proportion to `weights`.
     ///
     /// # Panics
     /// If all weights are 0.

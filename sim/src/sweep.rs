@@ -61,7 +61,7 @@ pub(crate) fn outcome_of(seed: u64, run: impl FnOnce() -> Outcome) -> Outcome {
 /// One machine's share of a sweep: every n-th seed, which balances the load even if later seeds are slower.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Shard {
-    /// From 1 to `of`.
+    /// The shard's number, from 1 to `of`.
     number: u64,
     /// Total number of shards.
     of: u64,
@@ -120,7 +120,7 @@ pub fn sweep(
     mut report: impl FnMut(Outcome) -> bool,
 ) {
     if jobs <= 1 {
-        // No seed is begun before the one before it is reported.
+        // The iterator is lazy, so each seed is reported before the next one starts.
         let seeds = (0..).map_while(|ordinal| seeds.at(ordinal));
         let mut outcomes = seeds.map(run);
         while outcomes.next().is_some_and(&mut report) {}

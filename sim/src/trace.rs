@@ -44,7 +44,7 @@ impl fmt::Display for Mark {
 /// A callback for hashed events.
 pub type MarkSink = Box<dyn FnMut(Mark) + Send>;
 
-/// A reader that passes on each step as a line, if there are words for it.
+/// A reader that passes on each step as a line, skipping steps that have no text.
 #[must_use]
 pub fn in_lines(mut lines: LineSink) -> Reader {
     Box::new(move |step: Step| {

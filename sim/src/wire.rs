@@ -1,4 +1,4 @@
-//! Bytes that queue behind each other: on one direction of a connection, or at a disk.
+//! A first-in, first-out model of limited bandwidth: for one direction of a connection, or for a disk.
 //!
 //! Next: `scenario::physics` for the rates.
 
@@ -12,14 +12,14 @@ pub(crate) fn busy_us(bytes: u64, bytes_per_second: u64) -> u64 {
     }
 }
 
-/// Carries one thing at a time, in order.
+/// A link or disk that serves one transfer at a time, in order of arrival.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Wire {
     free_us: u64,
 }
 
 impl Wire {
-    /// Queues something that keeps the wire busy for `busy_us`, and returns when it does.
+    /// Queues a transfer that takes `busy_us`, and returns the interval in which it runs.
     pub(crate) fn carry(&mut self, now_us: u64, busy_us: u64) -> Range<u64> {
         let begins_us = self.free_us.max(now_us);
         self.free_us = begins_us + busy_us;

@@ -61,14 +61,14 @@ pub struct Generator {
     sent: VecDeque<(u64, Id)>,
     held: VecDeque<(String, LeaseRef)>,
     known: HashMap<String, tasks::Known, FixedHash>,
-    /// The newest entry in the receipts of its operations.
+    /// The highest log index in the receipts of this client's operations.
     index_last: LogIndex,
     /// Whether this seed orders queues by `sent_at`.
     orders: bool,
     sent_at: Hlc,
 }
 
-/// A body of `len` bytes that belongs to `id` alone.
+/// A body of `len` bytes derived from `id`.
 #[must_use]
 pub fn body_of(id: MessageId, len: usize) -> Vec<u8> {
     let mut body = pattern(id).repeat(len.div_ceil(16));
@@ -124,7 +124,7 @@ impl Generator {
     }
 
     /// Sets the `sent_at` of the next messages, for clients that do not use the client library. Each client's clock is
-    /// up to 100 ms off. Seeds that order no queue leave it zero.
+    /// up to 100 ms off. It stays zero in seeds that order no queue by it.
     pub(crate) fn set_time(&mut self, utc_us: u64) {
         if self.orders {
             let skew_ms =

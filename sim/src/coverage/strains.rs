@@ -1,8 +1,8 @@
-//! The situations that physics and late restores bring about, without which their rules would hold for no reason.
+//! Coverage of slow links, long turns and late restores. The rules about them pass vacuously unless a run has them.
 
 use super::Coverage;
 
-/// Something that takes long.
+/// A situation in which something takes unusually long, such as a frame that outlasts the election timeout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Strain {
     LongFrame,
@@ -13,7 +13,7 @@ pub(crate) enum Strain {
     LateRestore,
 }
 
-/// In the order of the variants.
+/// A description of each [`Strain`], in the order of the variants.
 const NAMES: [&str; 6] = [
     "a frame between nodes outlasts the election timeout",
     "a frame from or to a client outlasts the election timeout",
@@ -28,7 +28,7 @@ impl Coverage {
         self.strains |= 1 << strain as u8;
     }
 
-    /// Each situation of this kind, and whether a run met it.
+    /// The description of each situation with an unusually long delay, and whether it occurred in a run.
     pub fn strains(&self) -> impl Iterator<Item = (&'static str, bool)> {
         NAMES.into_iter().enumerate().map(|(at, name)| (name, self.strains >> at & 1 == 1))
     }

@@ -21,7 +21,7 @@ fn perform(disk: &mut SimDisk, ops: &[DiskOp]) {
     }
 }
 
-/// A file with durable bytes, in sectors of four.
+/// A disk with 4-byte sectors and one file that durably holds `bytes`.
 fn disk_with(bytes: &'static [u8]) -> SimDisk {
     let mut disk = SimDisk::with_sector_bytes(4);
     let ops = [write(FILE, 0, bytes), DiskOp::Sync { file: FILE }, DiskOp::SyncDirectory];

@@ -1,4 +1,4 @@
-//! The operator in this world: the real client library's calls.
+//! The operator of the madsim world, which makes its requests through the real client library.
 //!
 //! A change that adds a node is retried, because the node id that the log assigns must match the machine at that
 //! address. Next: `crate::admin` for the requests.
@@ -57,12 +57,12 @@ impl Admin {
         self.is_busy.load(Ordering::Relaxed)
     }
 
-    /// Asks for a decision on log time, once.
+    /// Sends an operator's request about log time, without retrying.
     pub(super) fn decide_on_time(self: &Arc<Self>, request: TimeRequest) {
         let admin = Arc::clone(self);
         self.host.spawn(async move {
             let scenario = admin.shared.lock().scenario.clone();
-            // Any outcome will do: the rules judge the log.
+            // The result is ignored: the oracles check what reaches the log.
             drop(admin.connect(&scenario).await.change_time(request).await);
         });
     }

@@ -25,8 +25,8 @@
 //! });
 //! ```
 //!
-//! Whatever your code does must come from the seed: no system clock, no system entropy, no order of
-//! hash maps, no threads. [`each_seed`] runs the first seed twice and compares, so that a slip is noticed.
+//! Whatever your code does must come from the seed: no system clock, no system entropy, no order of hash maps, no
+//! threads. [`each_seed`] runs the first seed twice and compares, to detect nondeterminism.
 
 use super::admin::Admin;
 use super::course::Stage;
@@ -52,7 +52,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// Default time limit of a story, in simulated time from the repair.
+/// Default time limit of the closure given to [`Simulation::run`], in simulated time from the repair.
 const STORY_LIMIT: Duration = Duration::from_secs(120);
 /// Shortest time between two deaths of a program, microseconds.
 const KILL_GAP_US_MIN: u64 = 20_000;

@@ -10,9 +10,9 @@ use engine::queue::{Command, Reply};
 /// How a call ended. Message lengths in replies are 0.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum End {
-    /// A command, or a read that does not reveal its entry, was answered with this.
+    /// A command, or a read that does not report its log index, got this reply.
     Answered(Reply),
-    /// A read was answered, in this life of the node's process; `None` if it restarted during the call.
+    /// A read was answered. `life` is that of the node's process; `None` if it restarted during the call.
     Read { read: Read<Reply>, life: Option<u64> },
     /// Rejected: it has no effect, now or later.
     NoEffect(String),
@@ -59,7 +59,7 @@ impl Call {
         self.end.reply().is_some()
     }
 
-    /// Whether it may take effect at a time.
+    /// Whether the call may take effect at `at_us`.
     pub(super) fn is_under_way(&self, at_us: u64) -> bool {
         self.invoked_us <= at_us && at_us <= self.open_until_us()
     }

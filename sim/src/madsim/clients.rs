@@ -37,7 +37,7 @@ pub(super) fn start(shared: &Shared) -> (Arc<Clients<Recorded>>, Vec<NodeHandle>
             let life = Arc::clone(&actor).act(machines);
             async {
                 life.await;
-                // The process stays for the answers to its last calls.
+                // Keep the process alive, so that it receives the answers to its last calls.
                 std::future::pending().await
             }
         })
@@ -104,7 +104,7 @@ impl Caller for Recorded {
         reply
     }
 
-    /// The outcomes of its pending calls stay unknown.
+    /// Kills and restarts the client's process. The outcomes of its pending calls stay unknown.
     fn restart(&self) -> bool {
         self.shared.lock().event(kind::STOP, u64::MAX, [self.client, 0]);
         self.shared.lock().tell(Party::Client(self.client), format_args!("dies and comes back"));
@@ -147,7 +147,7 @@ impl Recorded {
         world.calls[operation].conclude(now_us, end);
     }
 
-    /// A slow link is no reason for a call to go unserved.
+    /// Reports a failed call as a violation if the scenario has no faults, however slow its links are.
     fn check_excused(&self, operation: usize, error: &CallError) {
         let mut world = self.shared.lock();
         if world.scenario.is_faultless() {

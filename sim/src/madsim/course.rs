@@ -1,4 +1,4 @@
-//! The course of a run: start, break, repair, converge, drain, judge.
+//! The phases of a run: start, inject faults, repair, converge, drain, judge.
 //!
 //! Runs on madsim's supervisor, which no fault touches. Next: `real_nodes::course` for the phases, `faults` for what
 //! breaks, `explain` for the judgement.
@@ -49,7 +49,7 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Run {
     run
 }
 
-/// A started cluster, whoever its clients are.
+/// A started cluster, for any kind of client.
 pub(super) struct Stage {
     pub(super) shared: Shared,
     pub(super) scenario: Scenario,

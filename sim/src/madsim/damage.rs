@@ -15,9 +15,10 @@ use engine::raft::LogPosition;
 use engine::storage::disk::DiskOp;
 
 impl World {
-    /// Whether the node's disk may be damaged in any way now. If so, marks it as struck and forgives its past votes.
+    /// Whether the node's disk may be damaged in any way now. If so, marks it as damaged, and lets the vote oracle
+    /// accept that the node forgets its past votes.
     pub(super) fn strike(&mut self, node: u64) -> bool {
-        // A level needs every member's word, and a node that refuses its disk never gives it.
+        // The cluster level rises only if all members agree, which a node that refuses its damaged disk never does.
         if self.has_gateways && self.agreed < LEVEL_MAX {
             return false;
         }
@@ -30,7 +31,7 @@ impl World {
         true
     }
 
-    /// Whether the disk was struck and is not intact now.
+    /// Whether a fault has damaged the disk, and the damage is not repaired yet.
     pub(super) fn is_damaged(&self, node: u64) -> bool {
         let machine = &self.machines[ordinal(node)];
         machine.is_struck && Copy::claimed(&machine.disk, self.config(machine)).is_none()

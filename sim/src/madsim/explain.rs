@@ -97,7 +97,8 @@ fn replay(
     Ok(explanation)
 }
 
-/// Answered reads, by the index at which they were answered. A description is listed under each that is possible.
+/// Answered reads, by the index at which they were answered. A queue description reports no index, so it is listed
+/// under every index that is possible.
 struct Reads<'a>(BTreeMap<LogIndex, Vec<(usize, &'a Query, &'a Reply)>>);
 
 impl<'a> Reads<'a> {
@@ -151,7 +152,7 @@ fn write_history(calls: &[Call], explanation: &Explanation, matched: &Matched) -
             client,
             command: Some(effect.name),
             action: Action::Command(effect.command.clone()),
-            // No caller saw it begin or end, so it is concurrent with all other operations.
+            // No caller saw this command begin or end, so it is concurrent with all other operations.
             invoked_us: 0,
             returned_us: u64::MAX,
             outcome: Outcome::Unknown,
@@ -173,7 +174,7 @@ fn write_history(calls: &[Call], explanation: &Explanation, matched: &Matched) -
             operation.outcome = replied(call, effect.index, &effect.reply);
         } else if let Some((at, reply)) = explanation.reads.get(&number) {
             operation.outcome = replied(call, *at, reply);
-            // Monotonicity cannot be checked if the answer may be from either of two lives.
+            // Monotonicity cannot be checked if the answer may be from before or after a restart of the node.
             if let End::Read { read, life } = &call.end
                 && let (Some(log_time), Some(life)) = (read.log_time, *life)
             {

@@ -41,7 +41,7 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    /// Nothing is broken yet.
+    /// An injector with no fault in force.
     pub(super) fn new<'a>(
         shared: &Shared,
         nodes: Vec<Host>,
@@ -120,7 +120,7 @@ impl Faults {
                 world.time_servers.skipped_us += span_us;
                 world.machines.iter_mut().for_each(|machine| machine.clock.skip(now_us, span_us));
             }
-            // The operator does that.
+            // The operator (`admin`) sends this request.
             Fault::DecideOnTime { .. } => {}
             Fault::ClockJump { node, by_ms } => {
                 self.on(node, |it| it.clock.jump(now_us, by_ms.saturating_mul(1_000)));
@@ -175,13 +175,13 @@ impl Faults {
         }
     }
 
-    /// All links of a node work again.
+    /// Repairs all links of a node.
     fn rejoin(&mut self, node: u64) {
         let host = self.host(node);
         self.repair_links(|from, to| from == host || to == host);
     }
 
-    /// A node hears all others again.
+    /// Repairs the links from all other nodes to this one.
     fn hear(&mut self, node: u64) {
         let host = self.host(node);
         self.repair_links(|_, to| to == host);
@@ -272,7 +272,7 @@ impl Faults {
         }
     }
 
-    /// The fault phase is over: everything is repaired.
+    /// Ends the fault phase by repairing everything.
     pub(super) fn repair(&mut self) {
         self.repair_links(|_, _| true);
         self.net.update_config(|config| {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 /// The port on which every simulated node listens.
 const PORT: u16 = 7_400;
-/// The port of its gateway.
+/// The port of every node's gateway.
 const HTTP_PORT: u16 = 9_324;
 
 /// Each kind of host has the addresses `10.0.SUBNET.NUMBER`, numbered from 1.
@@ -13,10 +13,10 @@ const HTTP_PORT: u16 = 9_324;
 pub(super) enum Subnet {
     Nodes = 0,
     Clients = 1,
-    /// The operator, the stranger and the load balancer.
+    /// The operator, the unauthorised client and the load balancer.
     Visitors = 2,
     TimeServers = 3,
-    /// A user's story and programs.
+    /// The code of a user's application; see `app`.
     Application = 4,
 }
 

@@ -27,15 +27,15 @@ pub(super) enum Process {
     Running,
     /// Stopped, as by SIGSTOP.
     Paused,
-    /// The power is gone. Its tasks stand still until the restart, so that peers learn nothing.
+    /// The machine lost power. Its tasks are paused until the restart, so that peers learn nothing.
     PowerLost,
-    /// It was killed.
+    /// The process was killed.
     Killed,
-    /// It has stopped in order.
+    /// The process has shut down gracefully.
     Stopped,
-    /// It stopped by itself, because a fault made its disk fail.
+    /// The process exited after an injected disk failure, with this error message.
     DiskFailed(String),
-    /// It refuses to run on its damaged disk.
+    /// The process refuses to run on its damaged disk.
     Refuses(Excuse),
 }
 
@@ -48,40 +48,40 @@ pub(super) struct Seen {
     pub(super) contents: Arc<Contents>,
 }
 
-/// An orderly stop, in microseconds.
+/// The times of an orderly stop, in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stop {
     pub(super) asked_us: u64,
-    /// When the next life began.
+    /// When the process was restarted, if it was.
     pub(super) restarted_us: Option<u64>,
 }
 
 #[derive(Debug)]
 pub(super) struct Machine {
     pub(super) id: NodeId,
-    /// Counts the lives of its process.
+    /// How often its process was started. Each start begins a new *life*.
     pub(super) life: u64,
     /// Start of the latest life, in microseconds.
     began_us: u64,
-    /// Asks the process to stop in order.
+    /// Asks the process to shut down gracefully.
     stop: Option<oneshot::Sender<()>>,
-    /// The lives that were asked to stop in order.
+    /// The orderly stops that were requested so far.
     pub(super) stops: Vec<Stop>,
     /// Its wall clock and steady clock.
     pub(super) clock: Clock,
     pub(super) disk: SimDisk,
     pub(super) process: Process,
-    /// What was last seen in this life.
+    /// The last observed state of the node since its process started.
     pub(super) seen: Option<Seen>,
-    /// The last entry that its disk was known to hold, in any life; no term if that is in a snapshot.
+    /// The last entry that its disk was known to hold, in any life; the term is `None` if a snapshot covers the entry.
     pub(super) durable: (Option<Term>, LogIndex),
     /// Disk operations take this much longer.
     pub(super) disk_slow_us: u64,
-    /// The bytes that its disk is reading.
+    /// The queue of disk reads, which share the disk's bandwidth.
     pub(super) reads: Wire,
-    /// Work for which it has not stood still yet, in microseconds.
+    /// Simulated processing time that the process has not been paused for yet, in microseconds.
     pub(super) work_owed_us: u64,
-    /// Whether it stands still for its work.
+    /// Whether the process is paused to simulate processing time.
     pub(super) is_working: bool,
     /// Whether the next write or sync fails.
     pub(super) fails_next_operation: bool,
@@ -162,7 +162,7 @@ impl Machine {
         (config, seed)
     }
 
-    /// Completes when this life is asked to stop.
+    /// A future that completes when the current process is asked to stop.
     pub(super) fn shutdown(&mut self) -> impl Future<Output = ()> + use<> {
         let (stop, asked) = oneshot::channel();
         self.stop = Some(stop);
@@ -173,7 +173,7 @@ impl Machine {
         }
     }
 
-    /// Asks the process to stop in order, unless it is dead or was asked before.
+    /// Asks the process to shut down gracefully, unless it is dead or was asked before.
     pub(super) fn ask_to_stop(&mut self, now_us: u64) {
         if self.is_alive() && self.stop.take().is_some_and(|stop| stop.send(()).is_ok()) {
             self.stops.push(Stop { asked_us: now_us, restarted_us: None });
@@ -191,7 +191,7 @@ impl Machine {
         self.seen = None;
     }
 
-    /// The power fails: writes that no sync covered may be lost, kept or torn.
+    /// Simulates a power failure: writes that no sync covered may be lost, kept or torn.
     pub(super) fn lose_power(&mut self, is_torn: bool) {
         let is_random = is_torn && !self.stream.one_in(4);
         let mode = if is_random { CrashMode::Random } else { CrashMode::LoseAll };
@@ -228,7 +228,8 @@ impl Machine {
     }
 
     /// Whether the disk may hold the entry, judged only by its last durable entry: if that has a later term, the entry
-    /// at `index` may differ. Always true for a struck disk, which may have dropped acknowledged entries.
+    /// at `index` may differ. Always true for a disk that was ever damaged, which may have dropped acknowledged
+    /// entries.
     pub(super) fn holds(&self, index: LogIndex, term: Term) -> bool {
         let (last, durable) = self.durable;
         self.is_struck || durable >= index && last.is_none_or(|last| last >= term)

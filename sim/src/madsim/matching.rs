@@ -1,4 +1,4 @@
-//! Which call asked for which effect.
+//! Matches the calls of clients with the commands that took effect in the log.
 //!
 //! A matching of intervals and points: a call may have caused an effect that occurred while it was in flight and has
 //! the same content and reply. A greedy pass, earliest return first, is optimal if all calls are of one kind. Waiting
@@ -22,7 +22,7 @@ enum Owner {
     Call(usize),
     /// An empty attempt of this waiting receive, which may own any number of such effects.
     EmptyAttempt(usize),
-    /// See [`is_of_library`].
+    /// The client library sent the command on its own; see [`is_of_library`].
     Library,
 }
 
@@ -33,7 +33,7 @@ struct Group {
     effects: Vec<usize>,
 }
 
-/// The best explanation of all effects by calls.
+/// A matching of effects with the calls that caused them.
 pub(super) struct Matched<'a> {
     calls: &'a [Call],
     effects: &'a [Effect],
@@ -71,7 +71,8 @@ impl<'a> Matched<'a> {
         self.by_call.get(&call).copied()
     }
 
-    /// Empty attempts and placeholders, each with its client (0 if unknown).
+    /// The effects that are no call's result (empty attempts of waiting receives, and the library's own commands), each
+    /// with its client (0 if unknown).
     pub(super) fn others(&self) -> impl Iterator<Item = (usize, u64)> {
         self.owners.iter().enumerate().filter_map(|(ordinal, owner)| match owner {
             Owner::EmptyAttempt(call) => Some((ordinal, self.calls[*call].client)),
@@ -172,9 +173,9 @@ impl<'a> Matched<'a> {
     }
 }
 
-/// Whether the client library sent a command of its own accord: in place of an abandoned one, to keep a queue
-/// while it waits, or as a first try of a receive,
-/// which it repeats without asking for details.
+/// Whether the client library sent a command on its own: a placeholder for an abandoned command, a touch that keeps a
+/// queue alive during a wait, or a detailed receive that an older cluster rejected and that is repeated without
+/// details.
 fn is_of_library(Effect { command, reply, .. }: &Effect) -> bool {
     let is_too_new = *reply == Reply::Invalid(Invalid::Undecodable);
     let is_own = envelope::open(command).is_some_and(|it| match it.action {

@@ -8,7 +8,8 @@
 //!
 //! Next: `course` for the phases of a run, `process` for a node, `machine` for its environment, `watcher` for its
 //! observer, `clients` for the calls, `explain` for matching them with the log; [`app`] runs users' applications
-//! instead of our clients, and [`gateway`] HTTP clients. What this world shares with that of processes is in `real_nodes`.
+//! instead of our clients, and [`gateway`] HTTP clients. What this world shares with the world of real processes is in
+//! `real_nodes`.
 
 mod admin;
 pub mod app;

@@ -35,7 +35,7 @@ pub(super) fn start_all(shared: &Shared) -> Vec<Host> {
     (1..=machines).map(start).collect()
 }
 
-/// One life of a node's process.
+/// Runs a node's process from its start until it ends.
 async fn live(shared: Shared, node: u64) {
     let (config, mut ports, options, relay) = {
         let world = &mut *shared.lock();

@@ -1,5 +1,5 @@
-//! An unauthorised client that tries to connect to a secured cluster: without a pass, with another cluster's pass, and
-//! with an invalid token.
+//! An unauthorised client that tries to connect to a secured cluster: without credentials, with another cluster's
+//! credentials, and with an invalid token.
 //!
 //! It uses the same library and network as the authorised clients. Every attempt must fail.
 
@@ -18,7 +18,7 @@ const PAUSE_US_MAX: u64 = 2_000_000;
 /// Timeout of one attempt.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Starts the stranger if the cluster is secured. It keeps trying until the run ends.
+/// Starts the unauthorised client if the cluster is secured. It keeps trying until the run ends.
 pub(super) fn start(shared: &Shared) {
     let Some(secret) = shared.lock().secret.clone() else { return };
     Subnet::Visitors.host(2, "stranger").spawn(try_to_get_in(shared.clone(), secret));

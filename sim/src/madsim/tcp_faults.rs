@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// Bytes read at a time.
 const BUFFER_BYTES: usize = 4 * 1024;
-/// The payload of a packet, in which a link with a rate delivers, in bytes.
+/// The payload of one packet, in bytes. A rate-limited link delivers packet by packet.
 const PACKET_BYTES: u64 = 1_448;
 /// Limit on pieces in flight in one direction of a connection; reading pauses at the limit.
 const PIECES_MAX: usize = 256;
@@ -118,7 +118,7 @@ impl Pipe {
         mut from: impl AsyncRead + Unpin,
         way: mpsc::Sender<(Instant, Bytes)>,
     ) -> io::Result<()> {
-        // madsim hands over one piece a millisecond, so a fast link needs larger ones.
+        // madsim delivers one piece per millisecond, so a fast link needs pieces larger than a packet.
         let is_thin = self.link.is_some_and(|link| link.busy_us(PACKET_BYTES) > 2_000);
         let mut buffer = vec![0; if is_thin { PACKET_BYTES as usize } else { BUFFER_BYTES }];
         loop {
@@ -141,7 +141,7 @@ impl Pipe {
         }
     }
 
-    /// How long the next bytes take on the link, behind the earlier ones.
+    /// How long the next bytes take on the link, including the wait behind earlier bytes.
     fn carry_us(&mut self, bytes: usize) -> u64 {
         let Some(link) = self.link else { return 0 };
         let world = &mut *self.port.shared.lock();

@@ -1,4 +1,4 @@
-//! Work takes time: a node stands still for as long as its turns have cost, with all its connections.
+//! Simulates processing time: a node and all its connections are paused for as long as the work of its turns takes.
 //!
 //! madsim cannot slow a task down, so the node's host is paused. Next: `watcher`, which charges the turns.
 
@@ -9,10 +9,10 @@ use crate::real_nodes::pause::pause_us;
 use madsim::runtime::Handle;
 use madsim::task::NodeId as Host;
 
-/// Less is carried over to the next turn, in microseconds.
+/// Shortest pause, in microseconds. Less processing time than this is carried over to the next turn.
 const PAUSE_US_MIN: u64 = 500;
 
-/// Charges the node whose task is running with work.
+/// Adds `work_us` of processing time to the node whose task is running, and pauses it once enough has added up.
 pub(super) fn charge(shared: &Shared, world: &mut World, node: u64, work_us: u64) {
     let machine = world.machine(node);
     machine.work_owed_us += work_us;

@@ -83,7 +83,7 @@ pub(super) struct World {
     pub(super) has_gateways: bool,
     /// The faults and repairs injected so far, each with its time in microseconds.
     pub(super) injected: Vec<(u64, Fault)>,
-    /// The first rule that did not hold.
+    /// The first violation of a rule.
     pub(super) violation: Option<Violation>,
 }
 
@@ -132,7 +132,8 @@ impl Shared {
         lock(&self.0)
     }
 
-    /// Drops the trace, for which its reader waits: sockets that madsim never frees may keep the world alive.
+    /// Drops the trace, so that its reader can finish. This must be explicit, because sockets that madsim never frees
+    /// may keep the world alive.
     pub(super) fn end_trace(&self) {
         self.lock().trace = Trace::hash_only();
     }
@@ -195,7 +196,7 @@ impl World {
         &mut self.machines[ordinal(node)]
     }
 
-    /// The highest level that a node speaks in a life. Old builds have no gateway.
+    /// The highest cluster level that a node supports in a life. Runs with gateways use no old builds, which lack one.
     pub(super) fn level(&self, node: NodeId, life: u64) -> u16 {
         if self.has_gateways { LEVEL_MAX } else { self.scenario.level(node, life) }
     }

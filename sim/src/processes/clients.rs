@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-/// One client's way to the cluster.
+/// One client's access to the cluster through the proxy.
 pub(super) struct Proxied {
     pub(super) cluster: ClusterId,
     /// This client's proxy address for each node.

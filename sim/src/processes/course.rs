@@ -1,4 +1,4 @@
-//! The course of a run: start, break, repair, converge, drain, judge.
+//! The phases of a run: start, inject faults, repair, converge, drain, judge.
 //!
 //! Next: `real_nodes::course` for the phases, `faults` for what breaks, `judge` for the verdict.
 
@@ -120,7 +120,7 @@ impl<'a> Stage<'a> {
         Ok(Self { scenario, faults, proxy, clients, home })
     }
 
-    /// Everything up to the verdict.
+    /// Runs all phases before the final checks.
     async fn play(&mut self) -> Result<Settled, Halt> {
         let scenario = self.scenario;
         // The run's time begins now: the set-up does not count.

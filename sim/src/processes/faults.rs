@@ -28,7 +28,7 @@ pub(super) struct Faults {
     links: Arc<Links>,
     /// The nodes, in the order of their numbers.
     pub(super) members: Vec<Member>,
-    /// How many clients there are, with the probe.
+    /// The number of clients, including the probe.
     clients: u64,
     stream: Stream,
     /// Counts of skipped faults and settings, by name.
@@ -38,7 +38,7 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    /// Nothing is broken yet.
+    /// An injector with no fault in force.
     pub(super) fn new(scenario: &Scenario, links: Arc<Links>, members: Vec<Member>) -> Self {
         let clients = scenario.workload.clients + 1;
         let stream = Stream::new(scenario.seed, "resets");

@@ -32,7 +32,7 @@ struct State {
     stream: Stream,
     cut: BTreeSet<(End, End)>,
     lags: BTreeMap<u64, Lag>,
-    /// How often the connections between two ends, the lesser first, were reset.
+    /// How often the connections between two ends were reset. The key has the smaller end first.
     resets: BTreeMap<(End, End), u64>,
     /// Pieces that were passed on.
     pieces: u64,
@@ -129,7 +129,7 @@ impl Links {
         lock(&self.state).lags.insert(node, Lag { since, by, until: since + lasts });
     }
 
-    /// A node hears the others without lag again.
+    /// Ends the delay of the traffic to `node`.
     pub(super) fn catch_up(&self, node: u64) {
         lock(&self.state).lags.remove(&node);
     }

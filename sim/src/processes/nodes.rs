@@ -18,7 +18,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// Where ports are looked for.
+/// The range that is searched for free ports.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 /// Ports tried before giving up.
 const PORT_ATTEMPTS_MAX: usize = 1_000;
@@ -122,7 +122,7 @@ impl Member {
         Ok(())
     }
 
-    /// SIGKILL, and waits until the process is gone; a stopped one dies of it, too.
+    /// Sends SIGKILL, which also kills a stopped process, and waits until the process is gone.
     pub(super) fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             // Errors mean that it is gone already.
@@ -158,7 +158,7 @@ impl Member {
         Some(format!("node {} ended with {status}; its last words:\n  {last}", self.node))
     }
 
-    /// All records of the log of a node without a process, from the first entry on.
+    /// Reads all records of the node's log, from the first entry on. The process must not be running.
     pub(super) fn records(&self) -> Result<Vec<Record>, String> {
         assert!(!self.is_alive(), "a live process locks its directory");
         let failed =

@@ -35,7 +35,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub(super) struct Proxy {
     pub(super) links: Arc<Links>,
-    /// Where the clients' conversations are noted.
+    /// Records the clients' requests and responses.
     pub(super) recorder: Arc<Mutex<Recorder>>,
 }
 
@@ -67,7 +67,7 @@ impl Proxy {
         Ok(addresses)
     }
 
-    /// One connection from its beginning to its end.
+    /// Proxies one connection until it closes.
     async fn connect(self, mut near: TcpStream, client: Option<u64>, node: u64, target: String) {
         let (from, first) = match client {
             Some(client) => (End::Client(client), Bytes::new()),

@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-/// The bodies of a response that no reply has claimed yet.
+/// The message bodies of a response that are not yet assigned to one of its replies.
 type Bodies = std::vec::IntoIter<Bytes>;
 
 /// What was seen of the clients so far.
@@ -36,7 +36,7 @@ pub(super) struct Recorder {
     operations: BTreeMap<(SessionId, Sequence), OperationId>,
     /// Other commands sent under an operation's sequence: placeholders, or the original if a placeholder overtook it.
     pub(super) placeholders: BTreeMap<OperationId, Vec<Command>>,
-    /// By session: the client has said that it has the replies below this.
+    /// For each session, the sequence below which the client has acknowledged all replies.
     acknowledged: BTreeMap<SessionId, Sequence>,
     /// By node: how often its process was started.
     pub(super) lives: Vec<u64>,
@@ -45,7 +45,7 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    /// Nothing was seen yet; time begins now.
+    /// An empty recorder whose clock starts now.
     pub(super) fn new() -> Self {
         Self {
             origin: Instant::now(),
@@ -301,7 +301,7 @@ impl Conversation {
     fn on_response(&mut self, frame: &Frame) -> Result<(), Violation> {
         let (mut recorder, node) = (lock(&self.recorder), self.node);
         if operator::is_told(frame) {
-            // An answer about the time; only its encoding is checked.
+            // A response to an operator's request; only its encoding is checked.
             return operator::read_told(frame).map(drop).map_err(|why| {
                 recorder.integrity(format!("node {node} answers a question with no answer: {why}"))
             });

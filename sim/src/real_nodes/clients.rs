@@ -64,7 +64,7 @@ pub(crate) struct Actor<C> {
 }
 
 impl<C: Caller> Actor<C> {
-    /// One life of the client's process, in a cluster of this many machines.
+    /// Runs the client until it is stopped or its process dies, in a cluster of this many machines.
     pub(crate) async fn act(self: Arc<Self>, machines: u64) {
         let mut connection = None;
         loop {
@@ -150,7 +150,8 @@ impl<C: Caller> Actor<C> {
         }
     }
 
-    /// For a queue that withholds its messages: ends its pause, or waits a while for the holders of its groups.
+    /// Unblocks a queue that has messages but delivers none: resumes it if it is paused, or else waits a while for the
+    /// leases that block its groups.
     async fn unblock(&self, client: &Client, name: &str) {
         let reply = self.ask(client, Intent::Query(envelope::describe(name)), Place::Leader).await;
         match reply.as_ref().and_then(Outcome::of) {
@@ -167,7 +168,7 @@ impl<C: Caller> Actor<C> {
 /// All clients of a run. The world spawns their tasks.
 pub(crate) struct Clients<C> {
     pub(crate) actors: Vec<Arc<Actor<C>>>,
-    /// Its number follows those of the actors.
+    /// The client that drains the queues after the repair. It is numbered after the actors.
     probe: Arc<Actor<C>>,
     /// Whether the actors may pause queues or make groups.
     has_operations: bool,
@@ -192,7 +193,7 @@ impl<C: Caller> Clients<C> {
         let mut workload = scenario.workload.clone();
         workload.pause_us = workload.pause_us.max(PAUSE_US_MIN * workload.clients);
         let actors = (0..count).map(|number| actor(number, workload.clone())).collect();
-        // On a thin link the probe's takes may last as long as all sends together.
+        // On a slow link, the probe's receives may take as long as all sends together.
         let request_timeout_ms = if scenario.physics().has_links() { 30_000 } else { 1_000 };
         let probe = actor(count, Workload { request_timeout_ms, ..Workload::default() });
         let has_operations = workload.mix.operations_percent() > 0 || scenario.tape.is_some();

@@ -27,7 +27,8 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// The node in `place` is ignored, because the library chooses it. It describes queues only linearizably.
+    /// The request for an intent. The node in `place` is ignored, because the library chooses the node. Queue
+    /// descriptions are always linearizable, because the library has no stale form of them.
     pub(crate) fn new(intent: Intent, place: Place) -> Self {
         let from = match place {
             Place::Leader | Place::From(_) => ReadFrom::Leader,

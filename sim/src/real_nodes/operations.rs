@@ -1,4 +1,4 @@
-//! Makes operations and inquiries through [`client::Queue`], and rebuilds the replies from its results.
+//! Runs queue operations and descriptions through [`client::Queue`], and rebuilds the replies from its results.
 //!
 //! Next: `library`, which does the same for commands and queries.
 
@@ -29,7 +29,7 @@ pub(super) async fn perform(
     Ok((reply, all.into_iter().map(|it| it.delivery.message).collect()))
 }
 
-/// Describes a queue. The library does not say from which entry the answer is.
+/// Describes a queue. The library does not report the log index of the answer.
 pub(crate) async fn describe(client: &Client, queue: &str) -> Result<Reply, CallError> {
     reply(client.queue(queue).describe().await.map(|it| Outcome::Described(Box::new(it))), &[])
 }

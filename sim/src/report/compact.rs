@@ -1,9 +1,9 @@
 //! The compact log: a run on a few screens, one line for each thing that matters.
 //!
-//! Owns the layout: the time, a column for each node, the term and the commit index of the node that the
-//! line is about, and then what happened to nodes, what was broken, and what clients did, each further to
-//! the right. Messages are left out; commits and operations that go well are folded. Lines have at most 120
-//! characters. Next: [`Sign`] for what the signs mean.
+//! Owns the layout: the time, a column for each node, the term and the commit index of the node that the line is about,
+//! and then what happened to nodes, what was broken, and what clients did, each further to the right. Messages are left
+//! out; commits and operations that go well are folded. Lines have at most 120 characters. Next: [`Sign`] for what the
+//! symbols mean.
 
 use crate::trace::step::seconds;
 use crate::trace::{LineSink, NodeState, Party, Role, Sign, Step, What};
@@ -218,7 +218,7 @@ fn numbers(state: &NodeState) -> String {
     format!("t{} c{}", state.term, state.commit)
 }
 
-/// What the signs mean, in lines.
+/// The lines of the legend, which explains the symbols.
 fn legend() -> Vec<String> {
     let signs = Sign::ALL.map(Sign::meaning).map(|(sign, what)| format!("{sign} {what}"));
     let lines = ["┃ leads", "│ follows", "┆ wants to lead", ". stands still"].map(str::to_owned);

@@ -40,7 +40,7 @@ pub struct Recording {
     pub focus_us: u64,
     /// When the last step was.
     pub end_us: u64,
-    /// Turning points and faults of the whole run.
+    /// Major events and faults of the whole run.
     pub turns: VecDeque<Step>,
     /// Operations of clients.
     pub operations: Vec<Operation>,

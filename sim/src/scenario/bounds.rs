@@ -1,6 +1,6 @@
-//! Which bounds and rations of the code a scenario lowers, as FoundationDB's simulator varies its knobs.
+//! Which limits of the code (sizes, work per turn) a scenario lowers, as FoundationDB's simulator varies its knobs.
 //!
-//! Each bound draws from a stream of its own, so a new one changes no other. Next: `engine::bound`.
+//! Each bound has its own random stream, so adding a bound does not change the others' values. Next: `engine::bound`.
 
 use super::{Fault, Scenario, ScenarioError, TimedFault, within};
 use crate::bounds;
@@ -13,9 +13,9 @@ use engine::bound::lowered::Lowered;
 const SPREAD: u64 = 32;
 
 impl Scenario {
-    /// A third of all scenarios lower a quarter of the bounds, half of those as far as they go.
+    /// In a third of all scenarios, lowers each bound with probability 1/4; half of the time to its lowest value.
     pub(super) fn draw_bounds(&mut self) {
-        // With any bound at its lowest, a cluster cannot be held to times.
+        // Gentle scenarios keep their bounds: they check time limits, which a cluster with a minimal bound may miss.
         if !Stream::new(self.seed, "bounds").one_in(3) || self.is_gentle() {
             return;
         }
@@ -28,19 +28,19 @@ impl Scenario {
                 self.lower(bound.name, value);
             }
         }
-        // Only a lost segment reaches this one, which is too rare to wait for chance.
+        // Only a lost segment reaches `SEGMENT_GAP_MAX`. That is rare, so always lower the bound if a file may be lost.
         if self.faults.iter().any(|it| matches!(it.fault, Fault::DiskRot { how: Decay::File, .. }))
         {
             self.lower("SEGMENT_GAP_MAX", 1);
         }
     }
 
-    /// Without the low bounds at which the log refuses calls, for clients that expect every send to be stored.
+    /// Resets the bounds at which the cluster refuses calls as full, for clients that expect every send to be stored.
     pub(crate) fn never_full(self) -> Self {
         self.without_bounds(&["STATE_BYTES_MAX", "REMEMBERED_IDS_MAX", "KEYS_MAX", "CALLS_MAX"])
     }
 
-    /// With these bounds at their defaults.
+    /// Resets the named bounds to their defaults.
     pub(super) fn without_bounds(mut self, names: &[&str]) -> Self {
         self.faults.retain(
             |timed| !matches!(&timed.fault, Fault::LowerBound { name, .. } if names.contains(&&**name)),
@@ -65,7 +65,7 @@ impl Scenario {
 
     /// Puts the scenario's bounds into force on this thread, until the result is dropped.
     pub(crate) fn lower_bounds(&self) -> Lowered {
-        // Whoever changes the workload of a drawn scenario need not know of its bounds.
+        // Raise each value to what the workload needs, so that a drawn scenario's workload can be changed freely.
         Lowered::new(self.lowered_bounds().filter_map(|(name, value)| {
             bounds::named(name).map(|bound| (bound.name, value.max(self.lowest(bound))))
         }))
@@ -78,14 +78,14 @@ impl Scenario {
         })
     }
 
-    /// The lowest value of a bound that leaves room for what this scenario does.
+    /// The lowest value of a bound at which this scenario's workload can still be served.
     fn lowest(&self, bound: &Declared) -> u64 {
         let needed = match bound.name {
             "SESSION_WINDOW" => self.workload.window.max(self.workload.block_commands_max) as u64,
             "VOTERS_MAX" | "MEMBERS_MAX" => self.nodes,
             // Each client has a connection to each node, and so have the operator and the probe.
             "CLIENT_CONNECTIONS_MAX" => self.workload.clients + 2,
-            // A greedy reader's answers have megabytes.
+            // The answers to the gateway world's greedy reader are megabytes long.
             "CONNECTION_OUTBOUND_BYTES_MAX" if Self::has_greedy_reader(self.seed) => bound.default,
             _ => 0,
         };

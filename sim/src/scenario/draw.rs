@@ -17,7 +17,8 @@ impl Scenario {
         Self::without_physics(seed).with_physics()
     }
 
-    /// The scenario of a seed, for those whose clients or machines cannot follow physics.
+    /// The scenario of a seed, without simulated link rates, disk rates or processing time, for callers that cannot
+    /// simulate them.
     pub(crate) fn without_physics(seed: u64) -> Self {
         let mut shape = Stream::new(seed, "shape");
         let nodes = [3, 3, 3, 3, 5, 5, 1, 2, 4][shape.weighted(&[4, 4, 4, 4, 3, 3, 1, 1, 1])];
@@ -78,7 +79,8 @@ impl Scenario {
         workload.clients = clients;
     }
 
-    /// One scenario in fifteen gets bodies up to the default limit; four get the lowest limit that the workload allows.
+    /// One scenario in fifteen gets bodies up to the default limit; four in fifteen get the lowest limit that the
+    /// workload allows.
     fn draw_body_limit(&mut self, stream: &mut Stream) {
         let workload = &mut self.workload;
         match stream.weighted(&[1, 4, 10]) {
@@ -103,7 +105,7 @@ impl Scenario {
         let longest = u32::try_from(body_bytes_max).expect("bodies have a limit");
         engine.body_bytes_max = engine.body_bytes_max.max(longest);
         if clients >= CROWD_MIN {
-            // With room for a few sessions, nobody in a crowd would keep one for long enough to use it.
+            // With many clients and a low session limit, each session would be evicted before it is used.
             let clients = usize::try_from(clients).expect("clients have a limit");
             engine.sessions_max = engine.sessions_max.max(clients);
             engine.waiting_requests_max = engine.waiting_requests_max.max(32);
@@ -135,7 +137,7 @@ impl Scenario {
 
     /// A storm of elections. Subtle consensus bugs show when logs diverge, and logs diverge when leaders fail with
     /// entries in flight. So entries are sent one by one over a network that is slow compared with the election
-    /// timeout, and each leader is struck soon after its election.
+    /// timeout, and a fault hits each leader soon after its election.
     fn into_storm(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "storm");
         self.nodes = stream.pick(&[3, 3, 5]);
@@ -163,7 +165,7 @@ impl Scenario {
         self.workload.mix =
             Mix { send: 40, take: 10, get: 5, browse: 10, list: 10, ..self.workload.mix };
         if stream.one_in(3) {
-            // A flush may outlive the leader whose entries are in it.
+            // A stalled flush may finish only after the leader that wrote its entries was replaced.
             self.disk.stall_ppm = 100_000;
             self.disk.stall_us_max = 500_000;
         }
@@ -185,7 +187,7 @@ impl Scenario {
         self.workload.request_timeout_ms = stream.pick(&[50, 150, 300]);
         self.workload.mix = Mix { get: 10, browse: 20, list: 20, ..self.workload.mix };
         if stream.one_in(2) {
-            // The same happens to a leader with a read lease that is cut off during a transfer.
+            // A leader with a read lease that is cut off during a transfer is also deposed without noticing.
             self.engine.lease_drift_ppm = Some(LEASE_DRIFT_PPM);
             self.admin.pause_ms = 50;
             self.workload.read_here_ppm = 0;
@@ -230,7 +232,7 @@ impl Scenario {
 
 /// Smallest number of clients that counts as a crowd.
 const CROWD_MIN: u64 = 50;
-/// Longer bodies are drawn in few scenarios, bytes.
+/// The body size, in bytes, that only a few scenarios exceed.
 const LONG_BODY_BYTES: u32 = 100_000;
 /// Approximate total number of operations in a scenario with the longest bodies.
 const LARGE_OPERATIONS: u64 = 200;
@@ -242,7 +244,7 @@ pub(super) fn healing_ms(engine: &EngineSettings) -> u64 {
     20_000 + 40 * engine.election_timeout_ms
 }
 
-/// Spare machines, and an operator who uses them: in every second scenario.
+/// Draws spare machines and an operator who changes the membership, for half of all scenarios.
 fn draw_churn(stream: &mut Stream) -> (u64, Admin) {
     if stream.one_in(2) {
         return (0, Admin::default());
@@ -305,7 +307,7 @@ fn draw_network(stream: &mut Stream) -> Network {
     network
 }
 
-/// In every fourth scenario a link is worse than the others, or two are.
+/// Draws one or two links that are worse than the others, for a quarter of all scenarios.
 fn draw_poor_links(stream: &mut Stream, nodes: u64) -> Vec<PoorLink> {
     if nodes < 2 || !stream.one_in(4) {
         return Vec::new();

@@ -63,9 +63,10 @@ pub enum Fault {
         /// Duration in milliseconds; messages in flight at the end still arrive late.
         for_ms: u64,
     },
-    /// Strikes the current leader for a while, to provoke bugs around elections. Has no effect without a leader.
+    /// Applies a fault to the current leader for a while, to provoke bugs around elections. Has no effect without a
+    /// leader.
     StrikeLeader {
-        /// The fault that strikes the leader.
+        /// The fault to apply to the leader.
         blow: LeaderFault,
         /// For how long, milliseconds.
         for_ms: u64,
@@ -90,8 +91,8 @@ pub enum Fault {
         /// The id of the affected node.
         node: u64,
     },
-    /// Waits for a leader to reach each moment in turn, then isolates that leader and repairs all other links.
-    /// Elections in quick succession, with little replicated in between, are Raft's hardest case (§5.4.2, Figure 8).
+    /// For each of `moments` in turn, waits until a leader reaches it, then isolates that leader and repairs all other
+    /// links. Elections in quick succession, with little replication, are Raft's hardest case (§5.4.2, Figure 8).
     Ambush {
         /// The moments to wait for, in order.
         moments: Vec<Moment>,
@@ -160,21 +161,22 @@ pub enum Fault {
         /// The rate at which the clocks slew to that time, in parts per million; 0 makes them jump.
         slew_ppm: u32,
     },
-    /// All time servers tell one wrong time. In a scenario with this fault they are right until then.
+    /// All time servers report the same wrong time. Before this fault, the scenario's servers are all correct.
     WrongTime {
         /// How many time servers the nodes have. The scenario's first such fault decides that.
         servers: u64,
-        /// Whether all wall clocks tell that time too.
+        /// Whether all nodes' wall clocks show the wrong time too.
         walls: bool,
         /// Offset from true time in milliseconds, negative if behind; 0 ends the fault.
         by_ms: i64,
     },
-    /// All nodes lose power, and true time passes in an instant: their data is as old as a backup that is restored late.
+    /// All nodes lose power and true time jumps ahead, as if an old backup were restored.
     Outage {
         /// How much time passes, in milliseconds.
         for_ms: u64,
     },
-    /// The operator asks the leader, if there is one, to end a hold or to set log time.
+    /// The operator asks the leader, if there is one, to set log time or to end a hold (the pause of expiry after a
+    /// leap of log time).
     DecideOnTime {
         /// What the operator asks for.
         decision: Decision,
@@ -183,14 +185,14 @@ pub enum Fault {
     ClockJump {
         /// The id of the affected node.
         node: u64,
-        /// Ahead, or back if negative, milliseconds.
+        /// The size of the jump in milliseconds; negative for a jump back.
         by_ms: i64,
     },
     /// Both clocks run at another rate than true time.
     ClockRate {
         /// The id of the affected node.
         node: u64,
-        /// Too fast, or too slow if negative, in parts per million; above -1,000,000.
+        /// The drift in parts per million, negative for a slow clock; above -1,000,000.
         ppm: i64,
     },
     /// The wall clock stands still.
@@ -223,7 +225,7 @@ pub enum Fault {
         #[serde(default)]
         room_bytes: u64,
     },
-    /// There is space again.
+    /// Ends [`Fault::DiskFull`]: the disk has free space again.
     DiskFree {
         /// The id of the affected node.
         node: u64,
@@ -258,7 +260,7 @@ pub enum Fault {
     LowerBound {
         /// The bound's name, as `sim run --coverage` lists it.
         name: String,
-        /// Its value.
+        /// The bound's lowered value.
         value: u64,
     },
     /// A [condition](Self::is_condition): each connection between nodes has this round trip and rate.
@@ -283,7 +285,7 @@ pub enum Fault {
         /// The rate, which all reads of a node share; 0 for no limit.
         bytes_per_second: u64,
     },
-    /// A [condition](Self::is_condition): a node is busy for as long as the work of its turn costs.
+    /// A [condition](Self::is_condition): each turn of a node takes time in proportion to its work.
     WorkPrice {
         /// The time that one unit of work takes, in nanoseconds. A unit is about one message in the state.
         unit_ns: u64,
@@ -295,9 +297,9 @@ pub enum Fault {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Decision {
-    /// End the hold, and count the leap.
+    /// Resume expiry, counting the leap of log time as age: messages that are now too old are dropped.
     Release,
-    /// End the hold, and let ages begin anew.
+    /// Resume expiry without counting the leap of log time: ages restart at its end.
     Keep,
     /// Set log time to the cluster's time.
     Step,
@@ -319,7 +321,7 @@ impl From<Decision> for TimeRequest {
 pub enum Moment {
     /// A leader has just been elected.
     Elected,
-    /// A leader other than the one that was caught last has just committed something.
+    /// A leader other than the one that was isolated last has just committed something.
     Committed,
     /// A leader has just begun the joint phase of a membership change.
     JointEntered,
@@ -329,7 +331,7 @@ pub enum Moment {
     TransferBegun,
 }
 
-/// What a leader is struck with.
+/// A fault that is applied to the current leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LeaderFault {
@@ -341,20 +343,19 @@ pub enum LeaderFault {
     Pause,
     /// Cut off from all nodes, but not from clients.
     Isolate,
-    /// Cut off from all nodes, and crashed at half time, with entries that no other node has.
+    /// Cut off from all nodes, and crashed halfway through the fault, with entries that no other node has.
     IsolateAndCrash,
     /// As [`Fault::Deafen`].
     Deafen,
     /// As [`Fault::Mute`].
     Mute,
-    /// Incoming messages lag more and more, and at half time the leader is muted. The others elect a new leader, while
-    /// delayed responses keep confirming the old one for the second half.
+    /// Incoming messages lag more and more, and halfway through the fault the leader is muted. The others elect a new
+    /// leader, while delayed responses keep confirming the old one for the second half.
     Delude,
 }
 
 impl LeaderFault {
-    /// The faults that strike `node`, and those that end it, each with its time from now,
-    /// milliseconds.
+    /// The faults that apply this to `node` and later repair it, each with its delay in milliseconds.
     #[must_use]
     pub fn against(self, node: u64, for_ms: u64) -> Vec<(u64, Fault)> {
         let (strike, end) = match self {
@@ -406,13 +407,14 @@ pub fn follow_time_server(nodes: &[u64], by_ms: i64, slew_ppm: u32) -> Vec<(u64,
 }
 
 impl Fault {
-    /// Whether it holds for the whole run, whatever its time, and is never repaired. Worlds read it at their start.
+    /// Whether this is a condition: it applies to the whole run regardless of its time, and is never repaired. Worlds
+    /// read conditions when they start.
     #[must_use]
     pub const fn is_condition(&self) -> bool {
         self.is_physics() || matches!(self, Self::LowerBound { .. })
     }
 
-    /// Whether it is a condition that makes things take time.
+    /// Whether this is a condition that sets link speed, disk speed or processing time.
     pub(crate) const fn is_physics(&self) -> bool {
         use Fault::{ClientLinks, DiskReads, PeerLinks, WorkPrice};
         matches!(self, PeerLinks { .. } | ClientLinks { .. } | DiskReads { .. } | WorkPrice { .. })
@@ -473,7 +475,7 @@ mod tests {
     fn followers_of_a_time_server_slew_until_they_are_where_it_wants_them() {
         let steps = follow_time_server(&[2, 3], -500, 50_000);
         assert_eq!(steps[0], (0, Fault::ClockRate { node: 2, ppm: -50_000 }));
-        // A twentieth too slow for ten seconds is half a second.
+        // A clock that is 5% slow loses 500 ms in 10 s.
         assert_eq!(steps[1], (10_000, Fault::ClockRate { node: 2, ppm: 0 }));
         assert_eq!(steps[2], (0, Fault::ClockRate { node: 3, ppm: -50_000 }));
         let steps = follow_time_server(&[1], 7_000, 0);

@@ -1,7 +1,7 @@
 //! Draws the scenarios of the gateway world.
 //!
-//! Its rules about service hold only while little is broken, so most seeds have one kind of fault on a sound network.
-//! Next: `madsim::gateway` for its clients, which follow from the seed.
+//! Its availability rules hold only with few faults, so most seeds have one kind of fault on a healthy network. Next:
+//! `madsim::gateway` for its clients, which follow from the seed.
 
 use super::physics::has_physics;
 use super::{Admin, EngineSettings, Fault, Scenario, TimedFault, Workload};
@@ -36,7 +36,7 @@ impl Scenario {
         scenario.faults.retain(|timed| timed.at_ms < scenario.faults_ms);
         scenario.faults.sort_by_key(|timed| timed.at_ms);
         scenario.draw_bounds();
-        // Gateways are clients too, with several connections each. One that is refused cannot serve.
+        // Gateways are clients too, with several connections each. A gateway whose connection is refused cannot serve.
         scenario.never_full().without_bounds(&["CLIENT_CONNECTIONS_MAX"])
     }
 
@@ -74,12 +74,13 @@ impl Scenario {
         }
     }
 
-    /// The seed's scenario of the other worlds, with orderly stops. Clocks stay sound, so that timeouts can be judged.
+    /// The seed's scenario of the other worlds, with orderly stops. It has no clock faults, so that timeouts can be
+    /// checked.
     fn rough(seed: u64, stream: &mut Stream) -> Self {
         let mut scenario = Self::from_seed(seed);
         scenario.faults_ms = scenario.faults_ms.min(FAULTS_MS_MAX);
         scenario.faults.retain(|timed| !timed.fault.is_of_clocks());
-        // Mostly the queues are set up by then.
+        // Delay all faults, so that the queues are usually set up before the first.
         scenario.faults.iter_mut().for_each(|timed| timed.at_ms += QUIET_START_MS);
         scenario.faults_ms += QUIET_START_MS;
         let (engine, usual) = (&mut scenario.engine, EngineSettings::default());
@@ -92,7 +93,8 @@ impl Scenario {
         if stream.one_in(2) { scenario.with_stops(stream) } else { scenario }
     }
 
-    /// Requests are small here, so only a very thin link makes them take long.
+    /// Divides the bandwidth of rate-limited client links by 8; otherwise this world's small requests would never take
+    /// long.
     fn with_thin_client_links(mut self) -> Self {
         for timed in &mut self.faults {
             if let Fault::ClientLinks { bytes_per_second, .. } = &mut timed.fault {
@@ -121,7 +123,7 @@ impl Scenario {
         self
     }
 
-    /// Restarts one node after the other, in order.
+    /// Adds a rolling restart: one node after the other stops gracefully and starts again.
     fn with_stops(mut self, stream: &mut Stream) -> Self {
         let mut at_ms = stream.between(1_200, 3_000);
         while at_ms < self.faults_ms {
@@ -139,7 +141,7 @@ impl Scenario {
 }
 
 impl Fault {
-    /// Whether it makes a clock wrong, or right again.
+    /// Whether this is a clock fault or the repair of one.
     pub(crate) const fn is_of_clocks(&self) -> bool {
         matches!(
             self,

@@ -1,4 +1,4 @@
-//! Scenarios in which time leaps: all nodes restart while it is wrong, or come back after a long time.
+//! Scenarios in which time leaps: all nodes restart while their time is wrong, or come back after a long time.
 //!
 //! Next: `oracle::true_spans` for the rules.
 
@@ -11,13 +11,13 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 const FAULTS_MS_MIN: u64 = 9_000;
 
 impl Scenario {
-    /// One scenario in twelve has a leap of time, or an entry that comes late to the next leader.
+    /// One scenario in twelve gets a leap of time, or an entry that reaches the next leader long after it was stamped.
     pub(super) fn with_leap(mut self) -> Self {
         let stream = &mut Stream::new(self.seed, "leap of time");
         if !stream.one_in(12) {
             return self;
         }
-        // Other faults of clocks would excuse what the rules look for.
+        // Usually remove other clock faults, because the oracles tolerate timing errors under them.
         if !stream.one_in(4) {
             self.faults.retain(|timed| !timed.fault.is_of_clocks());
         }
@@ -44,7 +44,8 @@ impl Scenario {
         self
     }
 
-    /// A leap shows only in a cluster that works, and has messages with an age limit.
+    /// Removes all other faults and configures queues often: a leap has visible effects only in a working cluster whose
+    /// messages have an age limit.
     fn leave_only_the_leap(&mut self) {
         self.faults.retain(|timed| timed.fault.is_condition());
         (self.faults_ms, self.network) = (FAULTS_MS_MIN, Network::default());
@@ -82,7 +83,8 @@ impl Scenario {
         steps
     }
 
-    /// All but one node stand still while entries come. That one, perhaps the leader, is gone when they go on.
+    /// Pauses all nodes but one while entries arrive. The remaining node, perhaps the leader, is killed before they
+    /// resume.
     fn draw_late_entry(&self, stream: &mut Stream) -> Vec<(u64, Fault)> {
         let (node, for_ms) = (stream.between(1, self.nodes), stream.between(1_500, 4_000));
         let mut steps = vec![(80, Fault::Kill { node }), (for_ms + 1_500, Fault::Restart { node })];

@@ -1,4 +1,4 @@
-//! Which build each node runs, as far as it matters to the others: the level that it speaks.
+//! Which build each node runs. A build is modelled only by the highest cluster level (protocol version) it supports.
 //!
 //! Owns the random choice of builds: all old, all new, a rolling upgrade, or occasional downgrades. See
 //! `engine::agreement`. Next: `plan` for the restarts.
@@ -8,7 +8,7 @@ use crate::streams::Stream;
 use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
 use engine::ids::NodeId;
 
-/// Lives in which a node may run the old build before it is upgraded.
+/// A node starts with the old build at most this many times before it is upgraded.
 const OLD_LIVES_MAX: u64 = 2;
 
 /// How the builds of a cluster differ.
@@ -24,7 +24,7 @@ enum Builds {
 
 impl Scenario {
     fn builds(&self) -> Builds {
-        // Older builds do not bear far and thin links.
+        // Older builds cannot cope with links of high latency or low bandwidth.
         if self.physics().is_on() {
             return Builds::New;
         }
@@ -38,7 +38,7 @@ impl Scenario {
         }
     }
 
-    /// The highest level that a node speaks in a life of its process, counted from 1.
+    /// The highest level that a node supports in a life of its process, counted from 1.
     #[must_use]
     pub fn level(&self, node: NodeId, life: u64) -> u16 {
         let is_new = match self.builds() {

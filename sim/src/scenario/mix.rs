@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The bits of [`Mix::configure`] that are its weight. Programs build a `Mix`, which therefore gets no new field.
+/// The number of low bits of [`Mix::configure`] that hold its weight. The high bits hold another setting, because a new
+/// field would break programs that construct a `Mix`.
 const WEIGHT_BITS: u32 = 24;
 const WEIGHT_MAX: u32 = (1 << WEIGHT_BITS) - 1;
 
@@ -23,7 +24,8 @@ pub struct Mix {
     pub browse: u32,
     pub list: u32,
     pub watch: u32,
-    /// The highest byte is not part of the weight: it holds [`operations_percent`](Self::operations_percent).
+    /// The weight of changes to a queue's limits. The highest byte is not part of it, but holds
+    /// [`operations_percent`](Self::operations_percent).
     pub configure: u32,
 }
 
@@ -88,7 +90,7 @@ impl Mix {
 /// Defines [`MixFile`], with these weights beside `configure`.
 macro_rules! mix_file {
     ($($weight:ident)*) => {
-        /// A mix as a scenario file has it.
+        /// A [`Mix`] as it is written in a scenario file.
         #[derive(Serialize, Deserialize)]
         #[serde(deny_unknown_fields, default)]
         struct MixFile {

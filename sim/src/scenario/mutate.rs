@@ -14,7 +14,7 @@ impl Scenario {
         let mut stream = Stream::new(seed, "variation");
         let drawn = Self::without_physics(seed);
         let mut varied = Self { seed, ..self.clone() };
-        // Links and prices fit only the workload for which they were drawn.
+        // Link rates and processing times suit only the workload for which they were drawn.
         varied.faults.retain(|timed| !timed.fault.is_physics());
         if stream.one_in(4) {
             varied.engine = drawn.engine;

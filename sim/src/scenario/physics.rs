@@ -1,7 +1,7 @@
-//! The physics of a run: how wide and long its links are, how fast its disks read, and what work costs.
+//! The physics of a run: the bandwidth and latency of its links, the read rate of its disks, and processing time.
 //!
-//! Physics is no fault. It is described by the [conditions](Fault::is_condition) among a scenario's faults, and holds
-//! after the repair too. Next: `draw` for the seeds that have it, `crate::wire` for bytes that queue,
+//! These are not faults. They are described by the [conditions](Fault::is_condition) among a scenario's faults, and
+//! hold after the repair too. Next: `draw` for the seeds that have physics, `crate::wire` for bytes that queue,
 //! `oracle::timeliness` for the rules.
 
 mod draw;
@@ -11,14 +11,14 @@ pub(super) use draw::has_physics;
 
 use super::{DiskSettings, EngineSettings, Fault, LeaderFault, Scenario, Shape, Streams};
 
-/// The longest latency of networks, disks and turns that is no fault, in microseconds.
+/// The longest latency of networks, disks and turns that does not count as a fault, in microseconds.
 const SOUND_LATENCY_US_MAX: u64 = 1_000;
 
 /// One direction of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Link {
     pub(crate) round_trip_us: u64,
-    /// 0 for no limit.
+    /// The rate; 0 for no limit.
     pub(crate) bytes_per_second: u64,
 }
 
@@ -33,14 +33,14 @@ impl Link {
     }
 }
 
-/// The conditions of a scenario that make things take time. By default nothing does.
+/// A scenario's link speeds, disk read rate and processing time. By default all are unlimited or instant.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Physics {
     pub(crate) peers: Option<Link>,
-    /// The only node whose links are `peers`; `None` if those of all nodes are.
+    /// If set, `peers` applies only to this node's links; otherwise to the links of all nodes.
     remote: Option<u64>,
     pub(crate) clients: Option<Link>,
-    /// 0 for no limit.
+    /// The rate; 0 for no limit.
     pub(crate) read_bytes_per_second: u64,
     work_unit_ns: u64,
 }
@@ -98,7 +98,8 @@ impl Scenario {
         self.physics().is_on() && !is_set
     }
 
-    /// Whether there is physics, and at worst processes end and start again. Only then can a cluster be held to times.
+    /// Whether the scenario has [`Physics`], and no faults except that processes end and restart. Time limits are
+    /// checked only in such scenarios.
     pub(crate) fn is_gentle(&self) -> bool {
         let is_restart = |fault: &Fault| {
             matches!(
@@ -117,7 +118,7 @@ impl Scenario {
             && self.is_left_alone()
     }
 
-    /// Whether there is physics, and nothing at all breaks.
+    /// Whether the scenario has [`Physics`], and no faults at all.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn is_faultless(&self) -> bool {
         self.is_gentle() && self.faults.iter().all(|timed| timed.fault.is_condition())
@@ -142,7 +143,8 @@ impl Scenario {
             && self.tape.as_ref().is_none_or(|tape| tape.stalls.is_empty())
     }
 
-    /// Whether no operator asks for another leader or other members, or has set limits that a far link cannot bear.
+    /// Whether there are no leadership transfers, priorities or membership changes, and no replication windows too
+    /// small for a high-latency link.
     fn is_left_alone(&self) -> bool {
         let (engine, usual) = (&self.engine, EngineSettings::default());
         (self.spares, self.admin.pause_ms) == (0, 0)

@@ -23,7 +23,7 @@ struct Episode {
     until_ms: u64,
 }
 
-/// What can be broken; each seed draws its own subset. Another order would change what seeds draw.
+/// What can be broken; each seed draws its own subset. Reordering this list changes the seeds' scenarios.
 const FAULT_CLASSES: [FaultClass; 17] = [
     FaultPlan::draw_partition,
     FaultPlan::draw_rotation,
@@ -101,7 +101,7 @@ impl FaultPlan {
         self.in_order()
     }
 
-    /// Strikes at leaders about as often as there are new ones, and crashes in between.
+    /// Applies a fault to the leader about once per election, with crashes in between.
     pub(super) fn draw_storm(mut self) -> Vec<TimedFault> {
         let timeout_ms = self.election_timeout_ms;
         let pause_ms = self.stream.pick(&[timeout_ms / 2, timeout_ms, 3 * timeout_ms]);
@@ -133,7 +133,8 @@ impl FaultPlan {
         self.in_order()
     }
 
-    /// Each delusion ends before the next begins, as any other fault would end it too soon.
+    /// Repeatedly deposes a leader without its noticing. These faults never overlap, because another fault would make
+    /// the old leader notice too soon.
     pub(super) fn draw_delusions(mut self) -> Vec<TimedFault> {
         let timeout_ms = self.election_timeout_ms;
         let mut at_ms = 5 * timeout_ms;
@@ -177,7 +178,8 @@ impl FaultPlan {
         self.in_order()
     }
 
-    /// Usually a running process finds the damage; sometimes recovery does.
+    /// Draws disk damage, mostly unreadable sectors. Usually the running process finds it; sometimes recovery after a
+    /// restart does.
     pub(super) fn draw_bad_sectors(mut self) -> Vec<TimedFault> {
         let mean_pause_ms = self.stream.pick(&[100, 300, 1_000, 3_000]);
         let mut at_ms = self.stream.between(0, 2 * mean_pause_ms);
@@ -194,7 +196,7 @@ impl FaultPlan {
         self.in_order()
     }
 
-    /// Stable: faults of one instant stay in the order in which they were drawn.
+    /// The faults sorted by time. Simultaneous faults stay in the order in which they were drawn.
     fn in_order(mut self) -> Vec<TimedFault> {
         self.faults.sort_by_key(|fault| fault.at_ms);
         self.faults
@@ -217,7 +219,7 @@ impl FaultPlan {
         self.stream.between(1, self.nodes)
     }
 
-    /// How long a fault lasts: around the election timeout, where things are decided, or far longer.
+    /// How long a fault lasts: around the election timeout, where races are most likely, or far longer.
     fn span_ms(&mut self) -> u64 {
         let timeout = self.election_timeout_ms;
         match self.stream.weighted(&[2, 3, 1]) {
@@ -237,7 +239,7 @@ impl FaultPlan {
     }
 
     fn draw_crash_in_write(&mut self, Episode { node, at_ms, until_ms }: Episode) {
-        // Few jobs have more operations: only saving a snapshot or deleting segments.
+        // Only jobs that save a snapshot or delete segments have more than 8 operations.
         let operations = self.stream.skewed(0, 8);
         let for_ms = until_ms - at_ms;
         self.add(at_ms, Fault::CrashAtWrite { node, operations, for_ms });

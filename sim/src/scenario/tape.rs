@@ -71,7 +71,7 @@ pub struct Tape {
     /// Disk jobs that take longer.
     #[serde(with = "lines", skip_serializing_if = "Vec::is_empty")]
     pub stalls: Vec<Stall>,
-    /// Where faults strike disks.
+    /// The places on disks that faults damage.
     #[serde(with = "lines", skip_serializing_if = "Vec::is_empty")]
     pub damages: Vec<Damage>,
     /// What power failures leave of unsynced writes.

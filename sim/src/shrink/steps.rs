@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 const PAIRED_LINES_MAX: usize = 24;
 /// Gaps up to this many microseconds are not worth shortening.
 const GAP_US_MIN: u64 = 10_000;
-/// Sections of a scenario file whose defaults are calm.
+/// Sections of a scenario file whose defaults inject no faults.
 const SECTIONS: [&str; 6] = ["engine", "network", "streams", "disk", "turns", "workload"];
 
 impl Search<'_> {
@@ -307,7 +307,7 @@ fn retimed(scenario: &Scenario, at: impl Fn(u64) -> u64) -> Scenario {
     operations.iter_mut().for_each(|operation| operation.at_us = at(operation.at_us));
     deeds.iter_mut().for_each(|deed| deed.at_us = at(deed.at_us));
     let last_us = times(&Scenario { faults_ms: 0, ..other.clone() }).last().copied();
-    // Everything happens before the repair.
+    // Keep the fault phase long enough for the last event.
     other.faults_ms = (at(scenario.healed_us()) / 1_000).max(last_us.unwrap_or(0) / 1_000 + 1);
     other.tape = other.tape.filter(|_| scenario.tape.is_some());
     other
@@ -360,7 +360,7 @@ mod tests {
     use crate::shrink::Target;
     use std::time::{Duration, Instant};
 
-    /// Fails once a snapshot was taken, for which each operation leaves 100 bytes in the log.
+    /// A fake world that fails once the log is long enough for a snapshot, at 100 bytes per operation.
     fn broken_snapshots(scenario: &Scenario) -> Outcome {
         let operations = scenario.tape.as_ref().map_or(0, |tape| tape.operations.len()) as u64;
         let is_taken = operations > 0 && operations * 100 >= scenario.engine.snapshot_log_bytes;

@@ -16,7 +16,7 @@ const PLAINER_SETTINGS: [fn(&mut Settings); 4] = [
     |it| it.limit = None,
 ];
 
-/// Tasks that each lack something of this one.
+/// Simpler variants of a task, each with something removed or reduced.
 pub(super) fn simpler(task: &Task) -> Vec<Task> {
     let mut found = Vec::new();
     let mut add = |change: &dyn Fn(&mut Task)| {

@@ -1,4 +1,4 @@
-//! A scenario as a story: one line for each thing that happens, in the order of time.
+//! Prints a scenario as a script: one line for each thing that happens, in the order of time.
 
 use crate::line_parser::Seconds;
 use crate::scenario::{Fault, Scenario};

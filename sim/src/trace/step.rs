@@ -1,8 +1,8 @@
 //! What happens in a run, as values: one [`Step`] for each thing that somebody may want to see.
 //!
-//! Owns the words and the signs that all readers share: the trace that is read line by line, the compact
-//! log and the report are made of these. Never influences a run. Next: `lockstep::queues::tracing` for who makes
-//! them, `report` for who reads them.
+//! Owns the texts and the symbols that all readers share: the trace that is read line by line, the compact log and the
+//! report are made of these. Never influences a run. Next: `lockstep::queues::tracing` for who makes them, `report` for
+//! who reads them.
 
 use crate::line_parser::Seconds;
 use core::fmt;
@@ -80,7 +80,7 @@ pub enum Sign {
     Truncates,
     /// It installs a snapshot in place of its log.
     Installs,
-    /// It adopts another membership.
+    /// It adopts a new membership.
     Members,
     /// It was removed from the cluster.
     Leaves,

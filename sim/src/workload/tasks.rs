@@ -1,8 +1,8 @@
 //! Draws operations and descriptions, and converts them to requests.
 //!
-//! They go to few queues, so that they meet: up to two that commands use too, and two more after those of the workload.
-//! A seed decides which of them are usually grouped, which have few receivers, and whether there are redrives, which
-//! exempt queues from the rules on order. Next: `scenario::tape::task` for their text.
+//! They target few queues, so that they interact: up to two that commands use too, and two more after those of the
+//! workload. A seed decides which of them are usually grouped, which have few receivers, and whether there are
+//! redrives, which exempt queues from the rules on order. Next: `scenario::tape::task` for their text.
 
 use super::{Ask, Generator, Intent, Letter, Limit, queue_name};
 use crate::envelope;
@@ -41,8 +41,8 @@ impl Generator {
         task.to_ask()
     }
 
-    /// Adds what gateways use, and age limits that delays and leases outlast. The few ids of calls meet by chance, as
-    /// repetitions do.
+    /// Adds the options that gateways use, and age limits shorter than delays and leases. Call ids come from a small
+    /// set, so that some collide and look like retries.
     fn vary(&self, Task { call, verb, .. }: &mut Task) {
         let stream = &mut Stream::decision(self.seed, "call", [self.client, self.operations]);
         let once = stream.pick(&[None, None, None, None, Some(0), Some(1), Some(2)]);
@@ -84,7 +84,7 @@ impl Generator {
     }
 
     fn verb(&mut self, queue: u64) -> Verb {
-        // Short runs need settings early.
+        // Often create a queue at its first use, so that even short runs have queues with settings.
         if let Entry::Vacant(unknown) = self.known.entry(queue_name(queue)) {
             unknown.insert(Known::default());
             if self.stream.one_in(2) {
@@ -162,7 +162,7 @@ impl Generator {
         }
     }
 
-    /// The newest first.
+    /// The leases that the client holds in `queue`, the newest first.
     fn leases_of(&self, queue: &str) -> Vec<LeaseRef> {
         self.held.iter().rev().filter(|(other, _)| other == queue).map(|(_, held)| *held).collect()
     }
@@ -225,7 +225,7 @@ impl Generator {
             message.headers.resize(40, ("h".to_owned(), String::new()));
             message.headers[0].1 = "w".repeat(1_100);
         }
-        // As the client library does.
+        // Copy the group into the message, as the client library does.
         options.group.iter().for_each(|group| message.set_group(group));
         (message, options)
     }
@@ -244,7 +244,7 @@ impl Generator {
         Box::new(it)
     }
 
-    /// The stream for this operation's share. Queues have shares in the runs whose state has a low bound.
+    /// The random stream for a queue's share (its quota of state bytes); `None` unless `STATE_BYTES_MAX` is lowered.
     fn shares(&self) -> Option<Stream> {
         let is_low = STATE_BYTES_MAX.get() < u64::from(u32::MAX);
         is_low.then(|| Stream::decision(self.seed, "share", [self.client, self.operations]))

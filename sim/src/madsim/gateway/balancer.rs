@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Pause between two probes of a node, in microseconds.
 const INTERVAL_US: u64 = 400_000;
-/// The same until the queues are set up.
+/// Pause between two probes of a node until the queues are set up, in microseconds.
 const FIRST_INTERVAL_US: u64 = 100_000;
 const TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -36,7 +36,7 @@ pub(super) struct State {
     /// The nodes that said that they are ready when the balancer last asked.
     pub(super) ready: Vec<u64>,
     pub(super) has_greedy_caller: bool,
-    /// What a crowd of receivers has found; its requests are not in the history.
+    /// The violation that the test with many concurrent receivers (`crowd`) found; its requests are not in the history.
     pub(super) crowd_violation: Option<Violation>,
 }
 
@@ -46,9 +46,9 @@ pub(super) struct Context {
     pub(super) seed: u64,
     pub(super) machines: u64,
     pub(super) limits: Limits,
-    /// How much longer physics lets an answer take, in microseconds.
+    /// Extra time allowed for an answer because of slow links, disks or processing, in microseconds.
     pub(super) slowness_us: u64,
-    /// The administrator's pass, if the cluster is secured.
+    /// The administrator's credentials, if the cluster is secured.
     pub(super) pass: Option<Arc<Pass>>,
     state: Arc<Mutex<State>>,
 }
@@ -134,7 +134,7 @@ impl Context {
     }
 }
 
-/// When the first fault came that is not `allowed`; at once if the network, the disks or the membership are unsettled.
+/// The time of the first fault that is not `allowed`; 0 if the scenario has network, disk or membership faults.
 fn first_other(world: &World, allowed: impl Fn(&Fault) -> bool) -> u64 {
     let scenario = &world.scenario;
     let is_sound = scenario.network == Network::default()

@@ -1,4 +1,4 @@
-//! The course of a run: start the nodes and their HTTP clients, break, repair, drain, judge.
+//! The phases of a run: start the nodes and their HTTP clients, inject faults, repair, drain, judge.
 
 use super::super::admin::Admin;
 use super::super::course::Stage;
@@ -48,12 +48,13 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Outcome {
     outcome
 }
 
-/// Never with flow control, which counts bytes as they are written.
+/// Whether this run uses TLS and credentials. Never with flow control, which counts bytes as they are written.
 fn is_secured(scenario: &Scenario) -> bool {
     Stream::new(scenario.seed, "secured").one_in(4) && scenario.streams.window_bytes == 0
 }
 
-/// Starts the clients, the one who sets up and drains, the greedy ones and the balancer. Returns their hosts.
+/// Starts the workload's clients, the client that creates and drains the queues, the greedy clients and the balancer.
+/// Returns their hosts.
 fn start_clients(context: &Context, scenario: &Scenario) -> Vec<NodeHandle> {
     let count = scenario.workload.clients.min(CLIENTS_MAX);
     let host = |client| Subnet::Clients.host(client + 1, &format!("c{client}"));

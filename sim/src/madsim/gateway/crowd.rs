@@ -1,4 +1,4 @@
-//! A crowd of receivers at one node. Their receives share blocks, so all of them take little longer than one.
+//! Tests many concurrent receives at one node. They are batched, so together they should take little longer than one.
 
 use super::context::{Context, Phase};
 use super::history::NEVER;
@@ -9,14 +9,15 @@ use crate::streams::Stream;
 use std::io;
 
 const RECEIVERS: usize = 192;
-/// Enough to fill a block whose answer has a lowered bound. More would hold up the other callers then.
+/// The number of receivers if `ANSWER_BYTES_TARGET` is lowered: enough to fill a block. More would delay other callers.
 const RECEIVERS_UNJUDGED: usize = 12;
-/// Receives that are made alone, to learn how long one takes.
+/// The number of single receives that measure the baseline latency.
 const SAMPLES: usize = 4;
-/// The crowd takes at most as long as so many receives one after another.
+/// All concurrent receives together may take at most this many times the latency of a single one.
 const TURNS_MAX: u64 = 7;
 
-/// Acts once in the runs without any fault or lowered bound, and unjudged in those that lower the size of answers.
+/// Runs the test once if the scenario has no fault or lowered bound. If it lowers `ANSWER_BYTES_TARGET`, makes the
+/// receives without checking their latency.
 pub(super) async fn act(context: Context, scenario: Scenario) {
     let is_judged = scenario.faults.is_empty()
         && context.pass.is_none()
@@ -59,14 +60,15 @@ async fn measure(context: &Context, node: u64, receivers: usize) -> io::Result<(
         alone_us = alone_us.max(at_once(context, &mut alone, &receive).await?);
     }
     connections.append(&mut alone);
-    // The first crowd makes the gateway connect its client for receives.
+    // A warm-up round, in which the gateway connects the client that it uses for receives.
     at_once(context, &mut connections, &receive).await?;
     let crowd_us = at_once(context, &mut connections, &receive).await?;
     connections[0].exchange(&request("DELETE", "", String::new())).await?;
     Ok((alone_us, crowd_us))
 }
 
-/// How long it takes until each connection has its answer to `request`. Each has a task, as every write takes time.
+/// Sends `request` on all connections, and returns the time until the last answer. Each connection gets its own task,
+/// because every write takes time.
 async fn at_once(context: &Context, all: &mut Vec<Connection>, request: &[u8]) -> io::Result<u64> {
     let began_us = context.now_us();
     let exchange = |mut connection: Connection| {

@@ -1,4 +1,4 @@
-//! A caller who takes more than its share. Its own requests are not judged: the others must be served meanwhile.
+//! A client that overloads a gateway. Its own requests are not judged: the others must be served meanwhile.
 
 use super::context::{Context, Phase};
 use super::http::{Connection, Request};
@@ -10,13 +10,13 @@ use std::io;
 const QUEUE: &str = "/queues/bulk";
 /// Four messages of this size fill a page.
 const BODY_BYTES: usize = 1_000_000;
-/// Their answers are well beyond the 64 MiB that a node keeps for one connection.
+/// The number of concurrent browses. Together their answers far exceed the 64 MiB that a node keeps for one connection.
 const BROWSES: usize = 24;
 const STALLS: usize = 12;
 /// How long connections stay stalled, in microseconds.
 const STALL_US: u64 = 3_000_000;
 
-/// Acts once in some seeds, at one node.
+/// In some seeds, overloads one node once with large reads or stalled uploads.
 pub(super) async fn act(context: Context) {
     let stream = &mut Stream::new(context.seed, "greedy caller");
     let (reads, stalls) = (Scenario::has_greedy_reader(context.seed), stream.one_in(6));
@@ -60,7 +60,7 @@ async fn browse(context: &Context, node: u64, stream: &mut Stream) -> io::Result
     for _ in 0..4 {
         connections[0].exchange(&send).await?;
     }
-    // The gateway fetches whole bodies all the same, and is spared from writing them as JSON.
+    // With `body_max` the gateway still fetches whole bodies, but need not encode them as JSON.
     let browse = request(context, node, "GET", "/messages?body_max=100", String::new()).encode();
     for connection in &mut connections {
         connection.write(&browse).await?;
@@ -71,7 +71,7 @@ async fn browse(context: &Context, node: u64, stream: &mut Stream) -> io::Result
     connections[0].exchange(&request(context, node, "DELETE", "", String::new())).await.map(drop)
 }
 
-/// Begins uploads, and stops each after any of its bytes.
+/// Begins uploads, and stalls each at a random byte.
 async fn stall(context: &Context, node: u64, stream: &mut Stream) -> io::Result<()> {
     let mut connections = open(context, node, STALLS).await?;
     let upload = request(context, node, "POST", "/messages", "x".repeat(20_000)).encode();

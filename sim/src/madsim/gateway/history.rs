@@ -4,18 +4,18 @@
 
 use std::fmt;
 
-/// The time of what never happens.
+/// The timestamp of an event that never happens.
 pub(super) const NEVER: u64 = u64::MAX;
 pub(super) const SECOND_US: u64 = 1_000_000;
 
-/// The queues of a run, each with its own way to lose messages.
+/// The queues of a run, which differ in how messages may leave them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Queue {
     /// Messages leave only when they are deleted.
     Standard,
-    /// Is purged.
+    /// Clients purge this queue now and then.
     Purged,
-    /// Is deleted and created again. Only SQS is used on it, since a plain send creates its queue.
+    /// Clients delete this queue and create it again. Only SQS is used on it, since a plain send creates its queue.
     Recreated,
     Fifo,
     /// Moves a message to [`DeadLetters`](Self::DeadLetters) after [`Limits::receives_max`] deliveries.
@@ -26,7 +26,7 @@ pub(super) enum Queue {
 }
 
 impl Queue {
-    /// A queue comes before its dead-letter queue.
+    /// All queues; each comes before its dead-letter queue.
     pub(super) const ALL: [Self; 7] = [
         Self::Standard,
         Self::Purged,
@@ -49,7 +49,7 @@ impl Queue {
         }
     }
 
-    /// The queue to which this one's messages were sent.
+    /// The queue to which this queue's messages were first sent; it differs only for the dead-letter queue.
     pub(super) fn origin(self) -> Self {
         if self == Self::DeadLetters { Self::Redriven } else { self }
     }
@@ -118,7 +118,7 @@ pub(super) enum Settlement {
     ChangeVisibility {
         timeout_s: u64,
     },
-    /// Plain HTTP only.
+    /// Gives the message back after a delay. Only plain HTTP has this, not SQS.
     Nack {
         delay_s: u64,
     },
@@ -172,7 +172,7 @@ impl Description {
     }
 }
 
-/// What tells a server that several attempts are one call.
+/// The id by which a server recognises several attempts as retries of one call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Invocation {
     pub(super) id: u64,
@@ -216,7 +216,7 @@ pub(super) struct Call {
     pub(super) queue: Queue,
     pub(super) action: Action,
     pub(super) invocation: Option<Invocation>,
-    /// At least one.
+    /// The call's HTTP requests; at least one.
     pub(super) attempts: Vec<Attempt>,
     /// The answer to the last attempt, unless the client gave up.
     pub(super) reply: Option<Reply>,
@@ -243,11 +243,11 @@ pub(super) struct Stop {
 #[derive(Clone, Debug)]
 pub(super) struct Conditions {
     pub(super) nodes: u64,
-    /// Before this, nothing has happened but orderly stops.
+    /// Until this time, the only faults were orderly stops and restarts.
     pub(super) calm_until_us: u64,
-    /// Before this, nothing has happened but cuts between nodes, and none was repaired.
+    /// Until this time, the only faults were cut links between nodes, and no cut was repaired.
     pub(super) steady_until_us: u64,
-    /// How much longer physics lets an answer take.
+    /// Extra time allowed for an answer because of slow links, disks or processing.
     pub(super) slowness_us: u64,
     pub(super) are_clocks_sound: bool,
     pub(super) has_greedy_caller: bool,
@@ -258,9 +258,9 @@ pub(super) struct Conditions {
 #[derive(Clone, Debug)]
 pub(super) struct History {
     pub(super) limits: Limits,
-    /// In the order in which they ended.
+    /// Sorted by the time at which they ended.
     pub(super) calls: Vec<Call>,
-    /// In the order in which they ended.
+    /// Sorted by the time at which they ended.
     pub(super) probes: Vec<Probe>,
 }
 

@@ -1,4 +1,4 @@
-//! HTTP/1.1 for clients, written out so that they can stall or hang up after any byte.
+//! A minimal HTTP/1.1 client, so that simulated clients can stall or hang up after any byte.
 
 use super::super::hosts::http_address;
 use client::Pass;
@@ -36,7 +36,7 @@ impl Request {
         self.header("host", http_address(node))
     }
 
-    /// Adds the bearer token of a pass, if there is one.
+    /// Adds the bearer token of these credentials, if there are any.
     pub(super) fn bearing(self, pass: Option<&Pass>) -> Self {
         match pass {
             Some(pass) => self.header("authorization", format!("Bearer {}", *pass.token())),
@@ -56,17 +56,17 @@ impl Request {
 #[derive(Debug)]
 pub(super) struct Response {
     pub(super) status: u16,
-    /// Whether it says `Connection: close`.
+    /// Whether the response has `Connection: close`.
     pub(super) closes: bool,
     pub(super) body: String,
 }
 
-/// Dropping it hangs up.
+/// A connection to a gateway. Dropping it closes the socket.
 #[derive(Debug)]
 pub(super) struct Connection(Wire);
 
 impl Connection {
-    /// Connects to a node's gateway; with TLS if there is a pass, whose authority it trusts.
+    /// Connects to a node's gateway; with TLS if there are credentials, trusting their certificate authority.
     pub(super) async fn open(node: u64, pass: Option<&Pass>) -> io::Result<Self> {
         let stream = TcpStream::connect(http_address(node)).await?;
         Ok(Self(match pass {

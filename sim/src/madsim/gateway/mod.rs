@@ -1,7 +1,7 @@
 //! The gateway world: the madsim world in which each node runs its gateway, and all clients speak HTTP.
 //!
-//! The nodes, their faults and the rules about consensus are those of the madsim world. What callers are promised is
-//! judged from what they were told alone. Sockets here have no send window, so a caller who does not read never
+//! The nodes, their faults and the rules about consensus are those of the madsim world. The guarantees to callers are
+//! checked using only the answers that they got. Sockets here have no send window, so a caller who does not read never
 //! blocks the gateway's writes.
 //!
 //! Next: `course` for the phases of a run, `workload` for what clients ask, `sdk` for how they ask it, `history` for

@@ -7,7 +7,7 @@ use super::http::{Request, Response};
 use client::GROUP_HEADER;
 use serde_json::{Value, json};
 
-/// The ids of a send's messages are made of its `invocation`; other actions have no use for one.
+/// The HTTP request for an action. A send derives its message ids from `invocation`; other actions ignore it.
 pub(super) fn request(
     queue: Queue,
     action: &Action,
@@ -61,7 +61,7 @@ fn message(Entry { content, delay_s }: &Entry, id: Option<String>) -> Value {
     })
 }
 
-/// `None` if this action is never answered so.
+/// Parses the reply to an action; `None` if the response is not a valid answer to it.
 pub(super) fn reply(action: &Action, response: &Response) -> Option<Reply> {
     let output: Value = serde_json::from_str(&response.body).ok()?;
     let items = |name: &str| output[name].as_array().map(|items| items.iter());

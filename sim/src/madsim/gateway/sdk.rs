@@ -19,15 +19,15 @@ use std::collections::BTreeMap;
 use std::io;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Longest pause before the first repetition, in microseconds. It doubles with each further one.
+/// Longest pause before the first retry, in microseconds. It doubles with each further retry.
 const BACKOFF_US: u64 = 50_000;
-/// Longest time for which a hang-up is held back, in microseconds.
+/// Longest delay until a node sees that the client has closed the connection, in microseconds.
 const LINGER_US_MAX: u64 = 4 * SECOND_US;
-/// Longest wait for an attempt at a chosen node, in microseconds.
+/// Longest timeout of an attempt that is directed at one node by [`Sdk::aim`], in microseconds.
 const AIMED_US_MAX: u64 = 300_000;
 /// Longest pause in the middle of a request, in microseconds.
 const UPLOAD_PAUSE_US_MAX: u64 = 700_000;
-/// A request crosses a link with a rate in pieces of this many bytes.
+/// On a rate-limited link, a request is written in pieces of this many bytes.
 const PIECE_BYTES: usize = 256;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,15 +40,15 @@ pub(super) enum Dialect {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Habits {
     pub(super) dialect: Dialect,
-    /// Otherwise it tries any node.
+    /// Whether the client asks the load balancer for a node, instead of picking one at random.
     pub(super) uses_balancer: bool,
     pub(super) keeps_alive: bool,
     pub(super) attempts_max: u32,
     /// How long it waits for an answer, beyond the wait of a long poll.
     pub(super) timeout_us: u64,
-    /// Probability that it gives up at some early moment.
+    /// Probability that the client closes the connection before its timeout.
     pub(super) hang_up_ppm: u32,
-    /// Probability that the node learns only later that it gave up.
+    /// Probability that the node sees the closed connection only after a delay.
     pub(super) linger_ppm: u32,
     pub(super) slow_upload_ppm: u32,
 }
@@ -73,7 +73,7 @@ pub(super) struct Sdk {
     context: Context,
     client: u64,
     pub(super) habits: Habits,
-    /// The node for the next attempt, which it soon gives up.
+    /// If set, the next attempt goes to this node and has a short timeout.
     pub(super) aim: Option<u64>,
     stream: Stream,
     /// An idle connection to each node, and when it was opened.

@@ -107,7 +107,7 @@ fn message(Entry { content, delay_s }: &Entry) -> Value {
     message
 }
 
-/// The single action for one entry, and its batch for more.
+/// The name and parameters of an action: its single form for one entry, its batch form for several.
 fn batch(name: &str, entries: impl Iterator<Item = Value>) -> (String, Value) {
     let mut entries = Vec::from_iter(entries);
     if entries.len() == 1 {
@@ -117,7 +117,7 @@ fn batch(name: &str, entries: impl Iterator<Item = Value>) -> (String, Value) {
     (format!("{name}Batch"), json!({"Entries": entries}))
 }
 
-/// Adds the pairs of a form, in which lists and maps are numbered under the singular of their name.
+/// Flattens JSON into form fields. Items of lists and maps are numbered, under the singular of the list's name.
 fn flatten(action: &str, prefix: &str, input: &Value, pairs: &mut Vec<(String, String)>) {
     for (name, value) in input.as_object().into_iter().flatten() {
         let singular = match name.as_str() {
@@ -144,7 +144,7 @@ fn flatten(action: &str, prefix: &str, input: &Value, pairs: &mut Vec<(String, S
     }
 }
 
-/// `None` if SQS never answers this action so.
+/// Parses the reply to an action; `None` if SQS never gives this response to it.
 pub(super) fn reply(protocol: Protocol, action: &Action, response: &Response) -> Option<Reply> {
     let Response { status, body, .. } = response;
     if *status == 400 {
@@ -203,7 +203,7 @@ pub(super) fn reply(protocol: Protocol, action: &Action, response: &Response) ->
     })
 }
 
-/// The codes for a handle whose message is gone or no longer in flight.
+/// The error codes for a receipt handle whose message is gone or no longer in flight.
 const LATE_HANDLE: [&str; 2] = ["InvalidParameterValue", "MessageNotInflight"];
 
 fn delivery(message: &Value) -> Option<Delivery> {

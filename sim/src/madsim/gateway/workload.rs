@@ -1,6 +1,7 @@
 //! What HTTP clients ask for: they set the queues up, work on them, and drain them at the end.
 //!
-//! Each seed uses its own few queues, and each client has its own habits. Next: `sdk` for how calls are made.
+//! Each seed uses its own few queues, and each client has its own timeouts and retry behaviour. Next: `sdk` for how
+//! calls are made.
 
 use super::context::{Context, Phase};
 use super::history::{
@@ -18,14 +19,14 @@ use std::sync::{Arc, Mutex};
 const HELD_MAX: usize = 8;
 /// Pause of the drain while messages are hidden, in microseconds.
 const DRAIN_PAUSE_US: u64 = 300_000;
-/// Values of the attribute begin here, far above the size of any message.
+/// The lowest `MaximumMessageSize` that clients set, far above the size of any message.
 const ATTRIBUTE_MIN: u64 = 10_000;
 
 /// What the clients of a seed have in common.
 #[derive(Clone, Debug)]
 pub(super) struct Workload {
     context: Context,
-    /// A queue comes before its dead-letter queue.
+    /// The queues in use; each comes before its dead-letter queue.
     queues: Vec<Queue>,
     /// Mean pause between two calls of a client.
     pause_us: u64,
@@ -38,11 +39,11 @@ pub(super) struct Workload {
 
 #[derive(Default, Debug)]
 struct Latest {
-    /// The last number that went into a message, an attribute or an invocation id.
+    /// A counter that makes messages, attribute values and invocation ids unique.
     number: u64,
-    /// No queue is purged or deleted after this, so that no later command excuses the loss of a message.
+    /// No queue is purged or deleted after this time, because a later purge could hide the loss of a message.
     removes_until_us: u64,
-    /// The injected faults that clients have looked at.
+    /// The number of injected faults that clients have already examined.
     faults_seen: usize,
     /// The last call of SQS with an invocation id, and its client.
     call: Option<(u64, Invocation, Queue, Action)>,
@@ -75,7 +76,7 @@ impl Workload {
         latest.number
     }
 
-    /// A node that was cut off or paused since the last look.
+    /// A node that was cut off or paused since the last call.
     fn newly_struck(&self) -> Option<u64> {
         let world = self.context.shared.lock();
         let seen = std::mem::replace(&mut lock(&self.latest).faults_seen, world.injected.len());
@@ -127,7 +128,7 @@ impl Workload {
         self.context.enter(Phase::Drained);
     }
 
-    /// The life of a client.
+    /// The main loop of a client.
     pub(super) async fn work(self, client: u64) {
         self.context.reached(Phase::Working).await;
         let mut worker = Worker::new(self, client);
@@ -209,8 +210,8 @@ impl Worker {
         }
     }
 
-    /// Changes a queue at a node that does not know yet that it is cut off, which leaves a late copy on the wire. Chance
-    /// alone seldom hits that moment.
+    /// Changes a queue through a node that has not yet noticed that it is cut off, so that the command may reach the
+    /// log late. Random calls seldom hit that moment.
     async fn change_at(&mut self, node: u64) {
         self.sdk.aim = Some(node);
         let mut queues = self.workload.queues.iter().copied();
@@ -249,7 +250,8 @@ impl Worker {
         self.sdk.call(queue, action, invocation).await
     }
 
-    /// Sometimes another client's last call, with the same id: wholly equal, or with other attributes or groups.
+    /// Sometimes copies another client's last call with its invocation id, as a forked process would. The copy is
+    /// identical, or has other attributes or groups.
     fn fork(&mut self) -> Option<(Invocation, Queue, Action)> {
         if self.is_plain() || !self.stream.chance(self.workload.fork_ppm) {
             return None;
@@ -283,7 +285,7 @@ impl Worker {
         (0..count).map(entry).collect()
     }
 
-    /// In the aging queue some delays are beyond its limit.
+    /// Draws a message's delay in seconds. In the queue with an age limit, some delays exceed that limit.
     fn draw_delay_s(&mut self, queue: Queue) -> u64 {
         match queue {
             Queue::Fifo => 0,

@@ -1,7 +1,7 @@
-//! Draws the scenarios that have physics.
+//! Draws the scenarios that have physics: simulated link speeds, disk read rates and processing time.
 //!
-//! Links are scaled down with the messages, so that runs stay short: 100 kB at 64 kB/s take as long as 1 MiB at
-//! 5 Mbit/s. Clients offer less than the links can carry, so that nothing has an excuse to fail.
+//! Links are scaled down with the messages, so that runs stay short: 100 kB at 64 kB/s take as long as 1 MiB at 5
+//! Mbit/s. Clients offer less than the links can carry, so that overload cannot explain a failure.
 
 use crate::bounds;
 use crate::scenario::{
@@ -11,16 +11,16 @@ use crate::scenario::{
 use crate::streams::Stream;
 use std::ops::Range;
 
-/// The seeds that all have physics.
+/// A range in which every seed simulates link speeds, disk read rates or processing time.
 pub const PHYSICS_SEEDS: Range<u64> = 1_000_000_000..2_000_000_000;
 
-/// The rate of the thinnest link. Heartbeats take a tenth of it.
+/// The lowest bandwidth of a link. Heartbeats take a tenth of it.
 const BYTES_PER_SECOND_MIN: u64 = 32_000;
-/// What a message takes on a link beside its body, with its share of other commands and of frames.
+/// Bytes on a link per message besides its body, including its share of other commands and of framing.
 const MESSAGE_OVERHEAD_BYTES: u64 = 500;
-/// Time that is added for healing, in which links stay as slow as they were.
+/// Extra time to converge after the repair, because links stay slow.
 const HEALING_MS: u64 = 60_000;
-/// What a unit of work takes on a real processor, in nanoseconds.
+/// How long a unit of work takes on a real processor, in nanoseconds.
 const REAL_UNIT_NS: u64 = 150;
 /// The bounds that keep a turn short.
 const RATIONS: &[&str] = &[
@@ -43,7 +43,8 @@ const RATIONS: &[&str] = &[
     "WEIGHED_AT_ONCE_MAX",
 ];
 
-/// Whether a seed draws physics. The first seeds do not, because many tests vary their scenarios.
+/// Whether a seed simulates link speeds and the like. The first seeds do not, because many tests modify their
+/// scenarios.
 pub(in crate::scenario) fn has_physics(seed: u64) -> bool {
     PHYSICS_SEEDS.contains(&seed) || seed > 32 && seed % 6 == 3
 }
@@ -53,7 +54,7 @@ fn draw_round_trip_ms(stream: &mut Stream) -> u64 {
 }
 
 impl Scenario {
-    /// Gives a drawn scenario physics, if its seed has it.
+    /// Adds link speeds, disk read rates or processing time to a drawn scenario, if [`has_physics`] selects its seed.
     pub(in crate::scenario) fn with_physics(mut self) -> Self {
         if !has_physics(self.seed) {
             return self;
@@ -98,7 +99,7 @@ impl Scenario {
         workload.pause_us = workload.pause_us_at(bytes_per_second / 3).max(50_000);
     }
 
-    /// Leaders die, and their successors are elected over far links.
+    /// Leaders die, and their successors are elected over high-latency links.
     fn draw_fail_overs(&mut self, stream: &mut Stream) {
         self.make_gentle(stream);
         let bytes_per_second = stream.pick(&[64, 1_000, 0]) * 1_000;
@@ -114,7 +115,7 @@ impl Scenario {
         self.faults_ms = at_ms;
     }
 
-    /// A member returns behind a thin link and needs a snapshot, while a backlog goes on growing.
+    /// A member restarts behind a low-bandwidth link and needs a snapshot, while a backlog goes on growing.
     fn draw_late_member(&mut self, stream: &mut Stream) {
         self.make_gentle(stream);
         let (node, back_ms) = (stream.between(1, self.nodes), stream.between(4_000, 8_000));
@@ -127,11 +128,12 @@ impl Scenario {
         let workload = &mut self.workload;
         workload.mix = Mix { send: 200, ..Mix::default() };
         (workload.body_bytes_max, workload.send_messages_max) = (16, 20);
-        // Five messages of 60 bytes a send, with their entry: about 500 bytes.
+        // An average send has five messages of 60 bytes, which makes an entry of about 500 bytes.
         workload.pause_us = workload.clients * stream.pick(&[35_000, 60_000]);
     }
 
-    /// Work is so dear that a backlog of hundreds stands for one of a million. It is leased, purged and caught up with.
+    /// Slows processing so much that a backlog of hundreds behaves like one of a million. Clients lease and purge it,
+    /// and a restarted node may have to catch up.
     fn draw_backlogs(&mut self, stream: &mut Stream) {
         self.make_gentle(stream);
         self.add_work_price(stream.pick(&[300, 1_000, 1_000]));
@@ -151,7 +153,7 @@ impl Scenario {
         }
     }
 
-    /// The seed's own faults, on links that have room for its workload.
+    /// Keeps the seed's faults, and adds rate-limited links that are fast enough for its workload.
     fn draw_beside_faults(&mut self, stream: &mut Stream) {
         let (engine, usual) = (&mut self.engine, EngineSettings::default());
         // Small windows would spend a round trip on each entry.
@@ -177,7 +179,7 @@ impl Scenario {
         }
     }
 
-    /// Takes out all faults, and all settings but those that change which paths a message takes.
+    /// Removes all faults, and resets all settings except those that select which code paths a message takes.
     fn make_gentle(&mut self, stream: &mut Stream) {
         self.nodes = stream.pick(&[3, 3, 3, 5]);
         (self.spares, self.admin, self.faults) = (0, Admin::default(), Vec::new());
@@ -207,7 +209,7 @@ impl Scenario {
         self.add_condition(Fault::PeerLinks { round_trip_ms, bytes_per_second, node });
     }
 
-    /// Makes work `factor` times as dear as it is, and the rations as many times smaller.
+    /// Makes processing `factor` times slower than on a real processor, and divides the work limits per turn by it.
     fn add_work_price(&mut self, factor: u64) {
         self.add_condition(Fault::WorkPrice { unit_ns: factor * REAL_UNIT_NS });
         for name in RATIONS {
@@ -224,7 +226,7 @@ impl Scenario {
 impl Workload {
     /// The pause at which all clients together send about this many bytes a second, or fewer.
     fn pause_us_at(&self, bytes_per_second: u64) -> u64 {
-        // Sizes and counts are uniform in their number of digits, and at most every second operation is a send.
+        // Sizes and counts are log-uniform, and at most every second operation is a send.
         let body_bytes = self.body_bytes_max / 8 * self.send_messages_max.div_ceil(3) / 2;
         self.clients * (body_bytes + MESSAGE_OVERHEAD_BYTES) * 1_000_000 / bytes_per_second
     }

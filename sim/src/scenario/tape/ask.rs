@@ -11,14 +11,14 @@ use core::str::FromStr;
 use engine::ids::MessageId;
 use engine::queue::{Command, ReceiveMode, Retention};
 
-/// The number of the reorder buffer of `q0`; those of the other queues follow.
+/// The queue number of the reorder buffer of `q0`; the buffer of `qN` has this number plus N.
 pub(crate) const FIRST_ROOM: u64 = 1 << 63;
 
 /// An operation of a client. Queues are numbered: `q0`, `q1`, ...
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Ask {
-    /// `send q0 m1.7 120 bytes and q1 m1.8`: messages, with their ids. Letters to queue `u64::MAX` hold the text of a
-    /// line that begins with `on`; see [`tape`](crate::scenario::tape).
+    /// `send q0 m1.7 120 bytes and q1 m1.8`: messages, with their ids. Messages to queue `u64::MAX` encode the text of
+    /// a line that begins with `on`; see [`tape`](crate::scenario::tape).
     Send(Vec<Letter>),
     /// `lease q0 3 for 200 ms` or `take q0 3`.
     Receive(Receive),
@@ -96,7 +96,7 @@ pub enum Ask {
 pub struct Id {
     /// The number of the client that minted the id.
     pub client: u64,
-    /// Which of its ids, from 1.
+    /// The id's sequence number at that client, from 1.
     pub ordinal: u64,
 }
 
@@ -166,7 +166,7 @@ impl Receive {
     }
 }
 
-/// The only limit of a queue.
+/// A retention limit of a queue. In a scenario a queue has at most one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Limit {
     /// `2 deliveries then q1`: the delivery limit and the dead-letter queue. Without `then`, messages are dropped.

@@ -1,10 +1,10 @@
-//! Programs match [`Ask`], which therefore gets no new variant. A [`Task`] travels in a send, as its text.
+//! Encodes a [`Task`] as text in an [`Ask::Send`], because a new variant would break programs that match on [`Ask`].
 
 use super::ask::{Ask, Id, Letter};
 use super::task::Task;
 use crate::line_parser::Words;
 
-/// The queue of letters that each hold eight bytes of a task's text.
+/// The reserved queue number that marks an encoded task. Each [`Letter`] to it holds eight bytes of the task's text.
 const TEXT: u64 = u64::MAX;
 
 impl Task {

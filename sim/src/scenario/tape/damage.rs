@@ -1,11 +1,11 @@
-//! Lines of a tape: where disks are struck.
+//! Lines of a tape: where disks are damaged.
 
 use crate::damage::{Decay, FILE_KINDS, Harm, Spot};
 use crate::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
 
-/// `n2 bit 1 strikes segment~1 byte 1200 bit 3`: which bytes a fault of a disk strikes.
+/// `n2 bit 1 strikes segment~1 byte 1200 bit 3`: which bytes a disk fault damages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Damage {
     /// The node whose disk is damaged.

@@ -59,7 +59,7 @@ pub enum Kind {
     Goodbye = 2,
     /// From a node to a client or the operator.
     Answer = 3,
-    /// [`Body::PreVoteRequest`]; all that follow are named as their bodies are.
+    /// [`Body::PreVoteRequest`]; this and all later kinds are messages between nodes.
     PreVote = 4,
     /// [`Body::PreVoteResponse`].
     PreVoted = 5,
@@ -193,7 +193,7 @@ impl MessageName {
         Ok(Self { from, to, kind, ordinal: words.number("")? })
     }
 
-    /// For [`Stream::decision`](crate::streams::Stream::decision).
+    /// The name as numbers, to seed [`Stream::decision`](crate::streams::Stream::decision).
     #[must_use]
     pub const fn numbers(&self) -> [u64; 4] {
         [self.from.number(), self.to.number(), self.kind as u64, self.ordinal]

@@ -74,7 +74,7 @@ impl fmt::Display for Place {
 }
 
 impl Place {
-    /// The node that is named.
+    /// The node that is to answer, if a specific one is given.
     #[must_use]
     pub const fn node(self) -> Option<u64> {
         match self {
@@ -124,7 +124,7 @@ impl fmt::Display for TimedDeed {
             Deed::Change(ChangeRequest::Cancel) => f.write_str("cancel"),
             Deed::Change(ChangeRequest::Change(change)) => {
                 let steps: Vec<String> = change.steps.iter().map(step_text).collect();
-                // After `stage`, a separate deed ends the joint phase.
+                // After `stage`, a separate request ends the joint phase.
                 let verb = if change.leave == Leave::Explicit { "stage" } else { "change" };
                 write!(f, "{verb} {}", steps.join(" and "))
             }

@@ -19,9 +19,9 @@ pub(crate) struct Task {
 /// The options of a task's operation.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Call {
-    /// The number of its id, which all clients share.
+    /// Selects the call's deduplication id. Equal numbers give equal ids, even at different clients.
     pub(crate) once: Option<u8>,
-    /// How many entries before the last that the client knows of.
+    /// The operation's `as_of` index, as a number of entries before the client's newest receipt.
     pub(crate) as_of: Option<u64>,
     pub(crate) is_detailed: bool,
 }
@@ -43,7 +43,7 @@ pub(crate) enum Verb {
         lease_ms: Option<u64>,
         watch_ms: Option<u64>,
     },
-    /// For the client's leases of the queue, the newest first.
+    /// Settles the client's leases of the queue, one settlement each, the newest lease first.
     Settle(Vec<Settlement>),
     Purge,
     Create(Settings),
@@ -53,7 +53,7 @@ pub(crate) enum Verb {
         to: Option<u64>,
         per_second: Option<u32>,
     },
-    /// The redrive that the client saw last.
+    /// Cancels the redrive that the client saw last.
     Cancel,
     Describe,
 }

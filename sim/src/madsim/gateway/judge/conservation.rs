@@ -1,15 +1,15 @@
 //! Conservation: each acknowledged message is still there, was deleted by a receiver, or left by a limit or a command
 //! that its users chose.
 //!
-//! The final drain shows what is still there. A message that may leave by its age has left by then, so the counts and
-//! the empty receives on the way show whether it was available before.
+//! The final drain shows what is still there. A message with an age limit has expired by then, so the counts and the
+//! empty receives during the run show whether it was available earlier.
 
 use super::super::history::{Action, Call, Description, Queue, Reply};
 use super::model::{Message, Model};
 use super::sends::copies_max;
 use crate::oracle::{Rule, Violation};
 
-/// A long poll that ends empty in calm conditions vouches for this much of its end, in microseconds.
+/// Without faults, a long poll must not end empty if a message has been available for this many microseconds.
 const WAKE_UP_US: u64 = 300_000;
 
 pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
@@ -43,7 +43,7 @@ fn loss(model: &Model<'_>, message: &Message<'_>, at_us: u64, witness: &str) -> 
     }
 }
 
-/// When it was last delivered.
+/// When the message was last delivered.
 fn last_seen_us(message: &Message<'_>) -> u64 {
     message.seen.iter().map(|seen| seen.until_us).fold(0, u64::max)
 }
@@ -89,7 +89,7 @@ fn check_empty(model: &Model<'_>, call: &Call) -> Result<(), Violation> {
         .iter()
         .filter(|it| it.asked_us <= until_us && attempt.began_us <= it.restarted_us);
     let is_calm = until_us < conditions.calm_until_us && stops.clone().next().is_none();
-    // A node that stops answers polls empty, whatever there is.
+    // A stopping node gives empty answers to long polls, even if messages are available.
     if stops.any(|stop| stop.node == attempt.node) || call.queue == Queue::DeadLetters {
         return Ok(());
     }

@@ -1,4 +1,4 @@
-//! Deliveries: none of a message that is hidden or gone, each counted once, and in a FIFO group in order.
+//! Checks deliveries: no hidden or removed message is delivered, each delivery counts once, and FIFO groups keep order.
 
 use super::super::history::{Action, Queue, Reply};
 use super::model::{Message, Model, Seen, Settled};
@@ -88,7 +88,7 @@ fn hidden_until_us(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>, at
         .fold(until_us, u64::max)
 }
 
-/// In a FIFO group, each earlier message is deleted, or comes earlier in the same answer.
+/// Checks FIFO order: each earlier message of the group must be deleted, or come earlier in the same answer.
 fn overtaking(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>) -> Finding {
     let group = message.key.0.group?;
     let Some(Reply::Received(answer)) = &seen.receive.reply else { return None };

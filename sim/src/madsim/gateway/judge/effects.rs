@@ -1,19 +1,20 @@
 //! When, and how often, a call can take effect.
 //!
 //! A call with an invocation id takes effect once, and not after it was answered. The exception is a send's first
-//! attempt whose hang-up the node could not see: that may be another caller's, and is stored anew. Without an id, each
-//! attempt that was written and not answered may take effect at any later time.
+//! attempt whose hang-up the node could not see: the node cannot tell it from another caller's send, so the messages
+//! may be stored twice. Without an id, each attempt that was written and not answered may take effect at any later
+//! time.
 
 use super::super::history::{Action, Attempt, Call, End, NEVER, Reply, SECOND_US};
 use std::ops::Deref;
 
-/// A call, with what follows from its attempts.
+/// A call, with what its attempts imply about when and how often it took effect.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Effect<'a> {
     call: &'a Call,
-    /// Whether a wholly equal call has the same invocation id.
+    /// Whether another, identical call has the same invocation id.
     pub(super) has_twin: bool,
-    /// Whether the server could not tell it from such a call, so that its answer may be that call's.
+    /// Whether the server may have taken it for a retry of an identical call, and given it that call's answer.
     pub(super) may_be_merged: bool,
 }
 
@@ -34,7 +35,7 @@ impl<'a> Effect<'a> {
         self.call
     }
 
-    /// Whether it was answered with success, and that answer was its own.
+    /// Whether the call certainly took effect: it succeeded, and was not mistaken for a retry of another call.
     pub(super) fn is_sure(&self) -> bool {
         self.is_acknowledged() && !self.may_be_merged
     }
@@ -53,7 +54,7 @@ impl<'a> Effect<'a> {
         }
     }
 
-    /// Whether its invocation id leaves no copy that could take effect after the answer.
+    /// Whether deduplication by invocation id ensures that no delayed attempt takes effect after the answer.
     fn is_sealed(&self) -> bool {
         self.invocation.is_some()
             && self.is_acknowledged()
@@ -63,7 +64,8 @@ impl<'a> Effect<'a> {
 
     /// The last moment at which it can take effect.
     pub(super) fn horizon_us(&self) -> u64 {
-        // Whatever late copy remains of these was bounded while its caller waited, and finds its work done.
+        // A delayed attempt to create or delete a queue was limited to the state while its caller waited, so it has no
+        // effect after the answer.
         let is_bounded = matches!(self.action, Action::DeleteQueue | Action::CreateQueue)
             && self.reply.is_some()
             && self.closed_us() <= self.ended_us();
@@ -74,7 +76,7 @@ impl<'a> Effect<'a> {
         }
     }
 
-    /// A purge or a deletion of the queue spares what is sent after this moment.
+    /// For a purge or a deletion of the queue: the time after which newly sent messages must survive it.
     pub(super) fn reach_us(&self) -> u64 {
         match self.action {
             Action::Purge => self.horizon_us().min(self.closed_us()),
@@ -118,7 +120,7 @@ impl Call {
         self.attempts[..count].iter().filter(|attempt| attempt.written_us.is_some())
     }
 
-    /// Whether two calls under one invocation id may be taken for one, if they ask for the same.
+    /// Whether two calls under one invocation id may be treated as one call, if their requests are equal.
     pub(super) fn may_merge_with(&self, other: &Self) -> bool {
         let is_plainly_first = |call: &Self| {
             call.attempts.len() == 1 && call.invocation.is_some_and(|it| it.is_numbered)

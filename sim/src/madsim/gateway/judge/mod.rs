@@ -1,4 +1,4 @@
-//! The rules of the gateway world: what callers were told, held against a plain model of SQS.
+//! The rules of the gateway world: the answers that callers got, checked against a plain model of SQS.
 //!
 //! Reads the [`History`] and what the operator did, and nothing of nodes or of the product's code. Calls overlap and
 //! lose their answers, so each rule asks what *must* be true and what *may* be, and fails only if no order of events

@@ -1,6 +1,6 @@
 //! The model of SQS: for each stored message, when it must be in its queue, must be available, or must be gone.
 //!
-//! Next: `conservation` and `deliveries`, which hold answers against it.
+//! Next: `conservation` and `deliveries`, which check answers against the model.
 
 use super::super::history::{
     Action, Attempt, Conditions, Content, Delivery, History, Limits, NEVER, Queue, Reply,
@@ -12,19 +12,19 @@ use std::fmt;
 
 /// How far the cluster's timers may be from true time: machines' clocks are up to 0.1 s off in either direction.
 const CLOCK_ERROR_US: u64 = 300_000;
-/// The time in which a sound node sees a hang-up, and ends what it did for that caller.
+/// The time in which a healthy node notices a closed connection, and cancels that caller's request.
 const HANG_UP_US: u64 = 50_000;
-/// The same around an orderly stop, in which the leader may change.
+/// Like [`HANG_UP_US`], but during an orderly stop, when the leader may change.
 const HANG_UP_AT_STOP_US: u64 = 5 * SECOND_US;
 
-/// All that was asked of the queues.
+/// All calls of a run, and the messages that they may have stored.
 pub(super) struct Model<'a> {
     pub(super) limits: Limits,
     pub(super) conditions: &'a Conditions,
     pub(super) effects: Vec<Effect<'a>>,
     /// The calls that can have stored each content, with the queue and the delay.
     pub(super) offers: BTreeMap<Content, Offer<'a>>,
-    /// The messages that somebody was told of.
+    /// The messages that appeared in the reply to a send or a receive.
     pub(super) messages: BTreeMap<Key<'a>, Message<'a>>,
     lost_receives: Vec<LostReceive>,
     /// The purges and the deletions of queues.
@@ -37,7 +37,8 @@ pub(super) struct Offer<'a> {
     pub(super) sends: Vec<Effect<'a>>,
 }
 
-/// A content and a message id. A FIFO queue stores a content once, whatever ids its repetitions are told.
+/// A content and a message id. The id is `None` in a FIFO queue, which stores a content once even if repeated sends get
+/// different ids.
 pub(super) type Key<'a> = (Content, Option<&'a str>);
 
 fn key(content: Content, id: &str) -> Key<'_> {
@@ -49,7 +50,7 @@ pub(super) struct Message<'a> {
     pub(super) key: Key<'a>,
     /// The queue to which it was sent.
     pub(super) queue: Queue,
-    /// It was not stored before this.
+    /// The earliest time at which it can have been stored.
     pub(super) sent_us: u64,
     pub(super) delay_us: u64,
     /// When a sender was first told that it is stored.
@@ -58,7 +59,7 @@ pub(super) struct Message<'a> {
     pub(super) settlements: Vec<Settled<'a>>,
 }
 
-/// A delivery, which happened during the attempt that brought it.
+/// A delivery, with the interval of the attempt that returned it.
 #[derive(Clone, Copy)]
 pub(super) struct Seen<'a> {
     pub(super) receive: Effect<'a>,
@@ -81,7 +82,7 @@ pub(super) struct Settled<'a> {
 struct LostReceive {
     queue: Queue,
     began_us: u64,
-    /// It counts as a delivery only of messages that were sent before this.
+    /// The receive can count as a delivery only of messages that were sent before this time.
     counts_until_us: u64,
     hides_until_us: u64,
 }
@@ -164,7 +165,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// `None` if nobody sent this content.
+    /// The message with this content and id, added if it is new; `None` if nobody sent this content.
     fn message(&mut self, content: Content, id: &'a str) -> Option<&mut Message<'a>> {
         let (offer, key) = (self.offers.get(&content)?, key(content, id));
         Some(self.messages.entry(key).or_insert_with(|| Message {
@@ -178,7 +179,8 @@ impl<'a> Model<'a> {
         }))
     }
 
-    /// While nothing is broken, a receive ends when its caller hangs up, and what it could not write is given back.
+    /// Records an unanswered receive. Without faults it ends when its caller disconnects, and the node releases the
+    /// messages that it could not write to the caller.
     fn add_lost_receive(&mut self, queue: Queue, attempt: &Attempt, visibility_us: u64) {
         let Attempt { began_us, closed_us, .. } = *attempt;
         let mut stops = self.conditions.stops.iter();
@@ -198,7 +200,8 @@ impl<'a> Model<'a> {
         self.conditions.are_clocks_sound && at_us + CLOCK_ERROR_US < due_us
     }
 
-    /// Whether a timer that was to run until `due_us` must have fired by `at_us`. It needs a leader that commits.
+    /// Whether a timer that was to run until `due_us` must have fired by `at_us`. Never true once there are faults,
+    /// because timers need a leader that commits.
     const fn is_surely_after(&self, at_us: u64, due_us: u64) -> bool {
         let is_calm = at_us < self.conditions.calm_until_us;
         is_calm && due_us.saturating_add(2 * CLOCK_ERROR_US) < at_us
@@ -238,7 +241,7 @@ impl<'a> Model<'a> {
         message.stored_us() <= from_us && !may_be_dead && !self.may_have_left(message, until_us)
     }
 
-    /// Whether it must also be available all that time. In a FIFO queue others may hold it back.
+    /// Whether a message must be available throughout the interval. Never in a FIFO queue, where others may block it.
     pub(super) fn is_available(&self, message: &Message<'_>, from_us: u64, until_us: u64) -> bool {
         let is_clear = |began_us: u64, hides_until_us: u64| {
             until_us < began_us || self.is_surely_after(from_us, hides_until_us)
@@ -284,12 +287,12 @@ impl<'a> Model<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// By this moment it must have been stored.
+    /// The time by which the message must have been stored.
     pub(super) fn stored_us(&self) -> u64 {
         self.seen.iter().map(|seen| seen.until_us).fold(self.acknowledged_us, u64::min)
     }
 
-    /// Its age counts from the end of its last delay, since nobody can have had it during one.
+    /// When the message's age begins to count: at the end of its last delay, during which nobody can receive it.
     fn age_begins_us(&self) -> u64 {
         let nack_ends = self.settlements.iter().filter_map(|nack| {
             let Action::Settle(Settlement::Nack { delay_s: 1.. }, _) = nack.effect.action else {

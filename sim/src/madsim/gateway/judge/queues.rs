@@ -1,4 +1,4 @@
-//! Queues themselves: whether one exists, and its attribute, are registers that callers write and read.
+//! Checks the existence of each queue and its attribute, modelled as registers that callers write and read.
 //!
 //! A read must return a value that some call can have written, and that was not surely replaced before the read.
 
@@ -7,7 +7,7 @@ use super::effects::Effect;
 use super::model::Model;
 use crate::oracle::{Rule, Violation};
 
-/// The attribute of a new queue.
+/// The `MaximumMessageSize` of a new queue.
 const ATTRIBUTE_DEFAULT: u64 = 1 << 20;
 
 /// What a call does to a register: the value that it may write, and the value that its answer proves.
@@ -62,7 +62,7 @@ fn check_register(
     let writes = Vec::from_iter(possible.filter_map(|call| Some((*call, access(call).0?))));
     let proofs = Vec::from_iter(calls.iter().filter_map(|call| Some((*call, access(call).1?))));
     for (read, value) in &proofs {
-        // The latest moment before the read from which on the register has surely had another value.
+        // Find the latest call that ended before the read and proves that the register had another value.
         let others =
             proofs.iter().filter(|(it, its)| its != value && it.ended_us() <= read.began_us());
         let other = others.map(|(it, _)| *it).max_by_key(|it| it.began_us());

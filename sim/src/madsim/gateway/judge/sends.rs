@@ -1,4 +1,4 @@
-//! Sends: what comes out was sent, a call stores its messages once, and different calls store different messages.
+//! Checks sends: each delivered message was sent, a call stores its messages once, and distinct calls are not merged.
 
 use super::super::history::{Action, Call, Content, Reply};
 use super::model::Model;
@@ -11,7 +11,7 @@ pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
     check_copies(model)
 }
 
-/// Two sends are told the same message id only if they can be one call, or share a FIFO deduplication id.
+/// Checks that two sends get the same message id only if they can be one call, or share a FIFO deduplication id.
 fn check_distinct(model: &Model<'_>) -> Result<(), Violation> {
     let mut told: BTreeMap<&str, Vec<(&Call, Content)>> = BTreeMap::new();
     for call in model.effects.iter().map(|effect| effect.call()) {

@@ -1,4 +1,4 @@
-//! Service: an orderly stop loses no answer, a node that says ready serves, and no caller holds up another.
+//! Service: an orderly stop loses no answer, a node that reports ready serves requests, and no caller blocks another.
 //!
 //! These are promises about time, so they are judged only under [`Conditions`] in which a network can keep them.
 
@@ -7,15 +7,15 @@ use super::super::history::{
 };
 use crate::oracle::{Rule, Violation};
 
-/// The time in which a sound cluster answers, beyond the wait of a long poll.
+/// The time in which a healthy cluster answers, beyond the wait of a long poll.
 const ANSWER_US: u64 = SECOND_US;
-/// The same while another node stops, which may be the leader.
+/// Like [`ANSWER_US`], but while another node stops, which may be the leader.
 const ANSWER_AT_STOP_US: u64 = 3 * SECOND_US;
 /// For this long a node that was asked to stop takes new requests, so that balancers can notice.
 const STOP_GRACE_US: u64 = 1_900_000;
-/// The time in which a node begins its stop.
+/// Longest delay from the request to stop until the node begins to stop.
 const STOP_NOTICE_US: u64 = 20_000;
-/// A node that has said ready for this long after a request must have served it.
+/// A node that still reports ready this long after a request must have served that request.
 const READY_US: u64 = 4 * SECOND_US;
 
 pub(super) fn check(history: &History, conditions: &Conditions) -> Result<(), Violation> {
@@ -39,15 +39,15 @@ fn is_unserved(call: &Call, attempt: &Attempt, limit_us: u64) -> bool {
         }
 }
 
-/// When a node first said that it is ready, in the life that began at `life_us`.
+/// When a node first reported ready, in the life that began at `life_us`.
 fn ready_us(probes: &[Probe], node: u64, life_us: u64) -> u64 {
     let mut ready =
         probes.iter().filter(|it| it.node == node && it.is_ready && it.ended_us >= life_us);
     ready.next().map_or(NEVER, |probe| probe.ended_us)
 }
 
-/// While nothing is broken, every request is served in time by a node that has said ready, until it stops accepting.
-/// Needs nothing that comes after the attempt.
+/// Checks that, without faults, a node that has reported ready serves every request in time, until it stops accepting.
+/// Uses no event after the attempt, so it can be called during the run.
 pub(in super::super) fn check_served(
     conditions: &Conditions,
     probes: &[Probe],
@@ -83,7 +83,7 @@ pub(in super::super) fn check_served(
     Err(Violation::new(rule, ended_us, format!("{call} is not served {when}: {attempt:?}")))
 }
 
-/// While links between nodes stay cut, a node serves a request or stops saying that it is ready.
+/// Checks that, while links between nodes stay cut, a node either serves a request or stops reporting ready.
 fn check_ready(
     conditions: &Conditions,
     probes: &[Probe],
@@ -107,7 +107,7 @@ fn check_ready(
     Ok(())
 }
 
-/// A node that stops does not say ready, and closes each connection with its answer.
+/// Checks that a stopping node does not report ready, and that its answers have `Connection: close`.
 fn check_announced(
     history: &History,
     conditions: &Conditions,

@@ -1,4 +1,4 @@
-//! Histories that are right, each beside a doctored one that must fail. Times are in milliseconds.
+//! Valid histories, each paired with a corrupted variant that must fail. Times are in milliseconds.
 
 use super::super::history::*;
 use super::check;
@@ -7,7 +7,7 @@ use crate::oracle::Rule;
 const ANSWERED: End = End::Answered { status: 200, closes: false };
 const NUMBERED: Option<Invocation> = Some(Invocation { id: 7, is_numbered: true });
 
-/// A run of three nodes that have said ready, and in which nothing breaks.
+/// A run of three nodes that have reported ready, and in which nothing breaks.
 struct Run {
     history: History,
     conditions: Conditions,
@@ -101,7 +101,7 @@ impl Run {
         self.history.probes.push(Probe { node: 1, began_us: at_us, ended_us: at_us, is_ready });
     }
 
-    /// A call whose only attempt ends so.
+    /// Adds a call whose only attempt ends with `end`.
     fn fail(&mut self, at_ms: u64, took_ms: u64, end: End) {
         let call = self.call(at_ms, Action::Describe, Reply::Done);
         call.reply = None;
@@ -113,7 +113,7 @@ impl Run {
     }
 }
 
-/// The story passes as it is, and breaks `rule` when it is told to doctor itself.
+/// Asserts that the history that `story` builds is valid if its flag is false, and violates `rule` if it is true.
 #[track_caller]
 fn assert_judged(queue: Queue, rule: Rule, story: impl Fn(&mut Run, bool)) {
     let [right, doctored] = [false, true].map(|is_doctored| {
