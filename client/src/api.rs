@@ -36,7 +36,7 @@ use tokio::time::Instant;
 /// Maximum bytes of a command in a block, excluding its names, messages and handles.
 const COMMAND_FIXED_BYTES: usize = 64;
 
-/// How much longer `connect` waits for the system's resolver.
+/// Extra time that `connect` gives a pending name lookup after the connect timeout.
 const RESOLVER_PATIENCE: Duration = Duration::from_secs(10);
 
 /// A handle on a cluster. Clones share one background task, its connections and its session; the
@@ -143,14 +143,14 @@ impl Client {
         Self { timeout, ..self.clone() }
     }
 
-    /// A timeout that would do on a near link, plus some round trips to the farthest connected node.
+    /// Extends `timeout`, which suits a low-latency link, by a few round trips to the farthest connected node.
     #[doc(hidden)]
     #[must_use]
     pub fn allow_for_distance(&self, timeout: Duration) -> Duration {
         timeout + self.ports.published.borrow().round_trip * ROUND_TRIPS_ALLOWED
     }
 
-    /// The same client, whose calls through this handle end when they are withdrawn.
+    /// A handle on this client whose calls are cancelled when `withdrawal` is withdrawn.
     #[doc(hidden)]
     #[must_use]
     pub fn with_withdrawal(&self, withdrawal: &Withdrawal) -> Self {
@@ -214,7 +214,7 @@ impl Client {
     pub(crate) async fn watch(&self, queue: &str, until: Instant) -> Result<bool, CallError> {
         let (watches, now) = (&self.unfinished.watches, Instant::now());
         let fits = |asked: &Asked<bool>| asked.queue == queue && asked.until <= Some(until);
-        // A watch that can be withdrawn is never left behind.
+        // A cancellable watch is never kept for a later receive to resume.
         let is_resumable = self.withdrawal.is_none();
         if let Some(asked) = watches.take(now, |asked| is_resumable && fits(asked)) {
             return watches.answer(asked).await;
@@ -298,7 +298,7 @@ impl Client {
         answer.await.map_err(closed)?
     }
 
-    /// Hands a send to the driver; `are_minted` if the caller has chosen none of its ids.
+    /// Hands a send to the driver; `are_minted` means that the client generated all message ids.
     pub(crate) async fn submit_send(
         &self,
         messages: Vec<Message>,

@@ -51,7 +51,7 @@ pub enum BackupError {
         /// How long the client waited.
         after: Duration,
     },
-    /// The member was restarted, or got a snapshot from its leader.
+    /// The member dropped the backup's snapshot, because it restarted or got a snapshot from its leader.
     #[error(
         "node {node} has let go of what the backup was pulled from: it was restarted, or lagged"
     )]
@@ -148,7 +148,7 @@ impl Pull<'_> {
         let state = self.pull_state(&header.meta, &mut encoder, write, tell).await?;
         let state = state.finish().map_err(|error| self.wrong(error.to_string()))?;
         let live = state.live_entries();
-        // Frees the state: pulling the records, which may be many, needs only the list.
+        // Free the snapshot early: pulling the records, which may be many, needs only their list.
         drop(state);
         self.pull_records(header.record_seed(), &live, &mut encoder, write, tell).await?;
         write(&encoder.finish())?;

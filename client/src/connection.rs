@@ -27,7 +27,7 @@ use tokio::time::{Instant, timeout};
 /// The size of a quiet connection's read buffer. It grows to twice the longest read.
 const READ_BYTES_MIN: usize = 2 * 1024;
 const READ_BYTES_MAX: usize = 256 * 1024;
-/// The round trips that a timeout allows for: those of a handshake with TLS, or of a segment that TCP resends.
+/// Round trips added to a timeout: enough for a TLS handshake or a TCP retransmission.
 pub(crate) const ROUND_TRIPS_ALLOWED: u32 = 4;
 
 /// A connection after its handshake.
@@ -39,7 +39,7 @@ pub(crate) struct Connection<S = Watched> {
     read_bytes: usize,
     outbound: BytesMut,
     is_flushed: bool,
-    /// As measured while connecting.
+    /// The round-trip time measured while connecting.
     round_trip: Duration,
     /// Whether any byte has come since [`take_heard`](Self::take_heard).
     has_heard: bool,
@@ -52,7 +52,7 @@ pub(crate) struct DialError {
     /// An immediate retry will not help: the name is unknown, the connection or access was refused, or the peer is not
     /// a node.
     pub(crate) is_nobody_there: bool,
-    /// A node has answered, and the pass is missing or does not hold there.
+    /// The node denied access, because the credentials are missing or invalid.
     pub(crate) is_denial: bool,
 }
 
@@ -69,7 +69,8 @@ impl DialError {
         format!("no answer within {} ms", waited.as_millis()).into()
     }
 
-    /// In TLS 1.3 a client learns only at its first read that its certificate was refused.
+    /// Converts an I/O error of the handshake. In TLS 1.3 a client learns only at its first read that its certificate
+    /// was refused.
     fn of_greeting(error: io::Error) -> Self {
         use AlertDescription::{
             BadCertificate, CertificateExpired, CertificateUnknown, DecryptError, UnknownCA,
@@ -124,7 +125,7 @@ pub(crate) async fn dial(
         is_denial: false,
     })?;
     let connected_in = begun_at.elapsed();
-    // Small frames must not wait for the acknowledgement of earlier ones.
+    // Disable Nagle's algorithm, so that small frames do not wait for the acknowledgement of earlier ones.
     stream.set_nodelay(true).map_err(|error| format!("cannot set up the socket: {error}"))?;
     let Handshake { cluster, pass } = handshake;
     let patience = patience + connected_in * ROUND_TRIPS_ALLOWED;
@@ -136,7 +137,7 @@ pub(crate) async fn dial(
         greet(wire, cluster, encode(&pass.credentials()).into()).await
     });
     let (mut connection, welcome) = greeted.await.map_err(|_| DialError::silence(patience))??;
-    // A lost segment or a busy node lengthens only one of the two.
+    // Take the shorter of the TCP connect and the handshake: packet loss or a busy node delays only one of them.
     connection.round_trip = connection.round_trip.min(connected_in);
     Ok((connection, welcome))
 }
@@ -183,7 +184,7 @@ async fn greet(
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
-    /// `inbound` is what the handshake has read too much.
+    /// `inbound` holds the bytes that were read past the end of the handshake.
     fn new(stream: S, inbound: BytesMut, round_trip: Duration) -> Self {
         let (read_bytes, outbound) = (READ_BYTES_MIN, BytesMut::new());
         Self {
@@ -202,7 +203,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         write_client_frame(&mut self.outbound, frame, tail);
     }
 
-    /// Queues an operator's question.
+    /// Queues an admin request.
     pub(crate) fn write_question(&mut self, request: u64, question: &AdminRequest) {
         write_question(&mut self.outbound, request, question);
     }
@@ -267,8 +268,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         Ok(())
     }
 
-    /// Takes a new buffer only when this one is nearly used up: frames share its memory, so it cannot be reused while
-    /// one of them is alive.
+    /// Allocates a new read buffer only when the current one is nearly used up: frames share its memory, so it cannot
+    /// be reused while one of them is alive.
     fn make_room(&mut self) {
         let missing = wire::missing_bytes(&self.inbound);
         if self.inbound.capacity() - self.inbound.len() < missing.max(self.read_bytes / 4) {
@@ -307,7 +308,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 }
 
-/// Whether a read that has grown `inbound` from `before` bytes shows that the node lives.
+/// Whether a read that has grown `inbound` from `before` bytes shows that the node is alive.
 fn is_sign_of_life(before: usize, inbound: &[u8]) -> bool {
     let has_stepped = inbound.len() / UNVERIFIED_STEP_BYTES > before / UNVERIFIED_STEP_BYTES;
     has_stepped || inbound.len() > before && wire::has_head(inbound)

@@ -36,20 +36,20 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Sleep};
 use unsequenced::{Asks, Outgoing};
 
-/// With no leader known for this long, any node is asked.
+/// After this long without a known leader, requests are sent to the nodes in turn.
 const LEADERLESS: Duration = Duration::from_millis(60);
 
 /// The driver's state that handles can read.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Published {
     pub(crate) cluster: Cluster,
-    /// Each address that fails, and how.
+    /// Each failing address with its last error.
     pub(crate) troubles: Vec<(String, String)>,
     /// Every address has failed in a way that an immediate retry will not fix.
     pub(crate) is_nobody_there: bool,
     /// A name lookup is pending.
     pub(crate) is_resolving: bool,
-    /// Why the cluster does not let this client in.
+    /// The reason, if the cluster denies this client access.
     pub(crate) denial: Option<String>,
     /// The longest round trip to a connected node.
     pub(crate) round_trip: Duration,
@@ -87,10 +87,10 @@ pub(crate) struct Driver {
     leadership: Leadership,
     /// The connection last used for the session's blocks and for requests to the leader.
     target: Option<LinkId>,
-    /// Commands without a sequence yet.
+    /// Commands that have no sequence number yet.
     waiting: VecDeque<CommandCall>,
     session: Session,
-    /// The bytes of bodies that a receive is expected to bring, going by the last ones.
+    /// The expected body bytes of one receive, estimated from recent receives.
     receive_bytes: usize,
     asks: Asks,
     clock: SendingClock,
@@ -105,7 +105,7 @@ pub(crate) struct Driver {
     guess_at: Option<Instant>,
     /// Round-robin counter for reads that any node may answer.
     round_robin: usize,
-    /// No caller's deadline is earlier.
+    /// A lower bound on the deadlines of all callers.
     next_overdue: Option<Instant>,
     sleep: Option<Pin<Box<Sleep>>>,
     intake: Vec<CommandCall>,
@@ -437,7 +437,7 @@ impl Driver {
         for (link, outgoing) in self.asks.take_outbound() {
             match outgoing {
                 Outgoing::Frame(frame, tail) => peers.write(link, &frame, &[tail]),
-                // A node that is too old for this keeps the watch until it ends.
+                // A node whose build cannot cancel a watch keeps it until it times out.
                 Outgoing::Unwatch(request) => {
                     peers.write_question(link, request, &AdminRequest::Unwatch { request });
                 }

@@ -14,8 +14,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
-/// Lifetime of keys from the operating system. Fetching them takes up to a microsecond, half of what a message costs a
-/// busy client; a mostly idle client fetches them for every id.
+/// Lifetime of keys from the operating system. Fetching them takes up to a microsecond, half of a busy client's CPU
+/// time per message. A mostly idle client fetches them for every id.
 const KEYS_LIFETIME: Duration = Duration::from_millis(1);
 
 /// A source of ids and jitter. One per client.
@@ -45,7 +45,8 @@ impl Drawn {
         Ok(Self { keys: keys.map(u64::from_le_bytes), at: Instant::now() })
     }
 
-    /// The keys, and the nanoseconds since the previous refresh, which distinguish two copies of a process until the next.
+    /// Returns the keys and their age in nanoseconds. The age distinguishes two copies of a process until the keys are
+    /// next refreshed.
     fn refreshed(&mut self) -> ([u64; 2], u64) {
         let age = self.at.elapsed();
         if age >= KEYS_LIFETIME {
@@ -114,7 +115,7 @@ fn mix(value: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// Another process with the same memory.
+    /// Simulates a copy of the process, as after a virtual machine snapshot.
     fn copy(original: &Entropy) -> Entropy {
         let Source::System(drawn) = &original.source else { panic!("seeded on purpose") };
         let source = Source::System(Mutex::new(*drawn.lock().unwrap()));

@@ -15,7 +15,7 @@ pub enum ReadFrom {
     Stale,
 }
 
-/// An answer, and when it was true.
+/// A query's result, and the point in the log that it reflects.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Read<T> {
     /// The result of the query.

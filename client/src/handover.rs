@@ -26,7 +26,7 @@ pub(crate) struct Caller<R = Answered> {
     pub(crate) deadline: Instant,
     timeout: Duration,
     withdrawal: Option<Withdrawal>,
-    /// Whether it waits for deliveries. Then it still wants the answer if it is withdrawn after its command was sent.
+    /// Whether the call is a receive. A receive that is withdrawn after its command was sent still gets its answer.
     pub(crate) is_receiver: bool,
 }
 
@@ -55,7 +55,7 @@ impl<R> Caller<R> {
         let _caller_gone = self.done.send(answer);
     }
 
-    /// The deadline has passed before the call reached a leader, or the call has no effects.
+    /// Rejects a call that timed out before it reached a leader, or that is read-only.
     pub(crate) fn end_unreached(self, trouble: &str) {
         let timeout = self.waited();
         self.end(Err(Rejected::Deadline { timeout, trouble: trouble.to_owned() }.into()));
@@ -65,18 +65,18 @@ impl<R> Caller<R> {
         self.deadline - self.timeout
     }
 
-    /// The cluster does not let this client in, and the call has had no effect.
+    /// Rejects a call that had no effect, because the cluster denies this client access.
     pub(crate) fn end_denied(self, why: &str) {
         self.end(Err(denied(why).into()));
     }
 
-    /// The cluster does not let this client in any more, and a leader may have acted before.
+    /// Reports an unknown outcome: access was revoked, but a leader may already have applied the call.
     pub(crate) fn end_cut_off(self, now: Instant, why: &str) {
         let timeout = now - self.began();
         self.end(Err(Unknown::Deadline { timeout, trouble: why.to_owned() }.into()));
     }
 
-    /// The deadline has passed and a leader may have acted.
+    /// Reports an unknown outcome: the call timed out, but a leader may have applied it.
     pub(crate) fn end_unknown(self, trouble: &str) {
         let timeout = self.waited();
         self.end(Err(Unknown::Deadline { timeout, trouble: trouble.to_owned() }.into()));
@@ -89,12 +89,13 @@ pub(crate) struct CommandCall {
     pub(crate) payload: Payload,
     /// Upper bound on the encoded size.
     pub(crate) bytes_max: usize,
-    /// The most items in its reply, which take room in the head of the block's answer; see `BLOCK_ITEMS_MAX`.
+    /// The maximum number of items in its reply. They take space in the frame head of the block's answer; see
+    /// `BLOCK_ITEMS_MAX`.
     pub(crate) reply_items: usize,
     pub(crate) caller: Caller,
 }
 
-/// What the reply to a command may hold. An item takes less than 40 bytes, not counting a body.
+/// The maximum number of items in a command's reply. An item takes less than 40 bytes, not counting a body.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReplySize {
     Items(usize),
@@ -106,9 +107,9 @@ pub(crate) enum ReplySize {
 #[derive(Debug)]
 pub(crate) enum Payload {
     Fresh(Command),
-    /// A send whose ids nobody can repeat; see `transient`.
+    /// A send whose generated ids no sender can reuse; see `transient`.
     Transient(Vec<Message>),
-    /// A send with options.
+    /// A send with options, whose messages have no `sent_at` stamp yet.
     Unstamped(Box<Operation>),
     /// Any other operation, or a command from the block of an expired session.
     Encoded(Bytes),
@@ -193,7 +194,7 @@ impl Ask {
         with_caller!(self, |caller| caller.began())
     }
 
-    /// Fails the request because the cluster does not let this client in.
+    /// Fails the request because the cluster denies this client access.
     pub(crate) fn end_denied(self, now: Instant, why: &str) {
         match self {
             Self::Change { caller, unanswered: 1.., .. } => caller.end_cut_off(now, why),

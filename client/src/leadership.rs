@@ -14,7 +14,7 @@ pub(crate) const REFUSED_PAUSE: Duration = Duration::from_millis(5);
 /// Pause after a leader said that it is full.
 const FULL_PAUSE: Duration = Duration::from_millis(20);
 
-/// A belief about the leader.
+/// Which node the client presumes to be the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Leadership {
     leader: Option<NodeId>,

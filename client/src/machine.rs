@@ -140,7 +140,7 @@ enum Session {
         id: SessionId,
         next: Sequence,
     },
-    /// A command is in flight, or was when its call ended.
+    /// The last command's outcome is unknown: it is in flight, or was when its call ended.
     Doubtful(SessionId),
 }
 
@@ -276,7 +276,7 @@ impl<M: StateMachine> MachineClient<M> {
         if let Session::Open { id, next } = self.session {
             return Ok((id, next));
         }
-        // Closing a doubtful session fences off its commands in flight.
+        // Close the old session first, so that its unanswered commands cannot take effect later.
         self.close_session(until).await?;
         // Safe to repeat, so an unanswered attempt does not matter.
         let block = Bytes::from(BlockBuilder::open_session());

@@ -8,7 +8,7 @@ use engine::raft::{Claim, FlowStatus, FollowerStatus, Leave, Member, Membership}
 use engine::wire::client::NodeStatus;
 use std::time::Duration;
 
-/// A member that has answered its leader within this time is in touch.
+/// A member counts as reachable if it has answered its leader within this time.
 const IN_TOUCH: Duration = Duration::from_secs(1);
 
 /// A membership change that is done.
@@ -21,7 +21,7 @@ pub struct Changed {
 }
 
 impl Changed {
-    /// The member that joined with this claim.
+    /// The member that joined with this data directory id.
     #[must_use]
     pub fn claimed_by(&self, claim: Claim) -> Option<&Member> {
         self.membership.members().iter().find(|member| member.claim == Some(claim))
@@ -75,7 +75,7 @@ pub struct MemberStatus {
     pub address: String,
     /// The member's role in the newest membership.
     pub role: MemberRole,
-    /// Whether a node has taken this place; false for a place that was only reserved.
+    /// Whether a node has joined as this member; false if the node number is only reserved.
     pub is_taken: bool,
     /// Time since the leader last heard from the member; zero for the leader.
     pub silent_for: Duration,
@@ -285,7 +285,7 @@ mod tests {
         }
     }
 
-    /// Node 1 leads for 100 s, and has 10,000 entries.
+    /// A status in which node 1 has led for 100 s and has 10,000 entries.
     fn status(membership: Membership, followers: Vec<FollowerStatus>) -> NodeStatus {
         NodeStatus {
             node: NodeId(1),

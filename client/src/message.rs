@@ -1,4 +1,4 @@
-//! Messages on their way in and out.
+//! The types of sent and received messages.
 //!
 //! Owns what a caller fills in ([`NewMessage`]) and what it gets ([`Delivery`], [`Stored`]), and the
 //! checks that need no node. Never decides a limit: those are the engine's.
@@ -204,7 +204,7 @@ impl Stored {
     }
 }
 
-/// The name of a delivery, with the token that fences its lease. Prints as `INDEX.OFFSET.TOKEN`.
+/// Identifies a delivery, and carries the token that fences its lease. Prints as `INDEX.OFFSET.TOKEN`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Handle(pub LeaseRef);
 

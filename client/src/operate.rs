@@ -57,7 +57,7 @@ impl Client {
         }
     }
 
-    /// Each pool against its bound, as the leader sees it. Needs the right to observe.
+    /// The usage and limit of each resource pool, as the leader sees it. Needs the right to observe.
     ///
     /// # Errors
     /// See [`CallError`]. Also, the leader's release may be too old.
@@ -68,7 +68,8 @@ impl Client {
         }
     }
 
-    /// Sets the bound on the bytes of state, from 64 KiB to 128 GiB. With `None` it follows the members' memory again.
+    /// Sets the bound on the bytes of state, from 64 KiB to 128 GiB. `None` restores the default, which is derived from
+    /// the members' memory.
     ///
     /// # Errors
     /// As [`change_settings`](Self::change_settings).
@@ -76,7 +77,7 @@ impl Client {
         self.done(AdminRequest::Ask(Ask::StateBytesMax(bytes))).await
     }
 
-    /// The cluster time, its error bound, each member's claim, and the accuracy of message stamps.
+    /// The cluster time, its error bound, each member's time interval, and the accuracy of message stamps.
     ///
     /// # Errors
     /// See [`CallError`]. Also, the leader's release may be too old.
@@ -99,7 +100,8 @@ impl Client {
         }
     }
 
-    /// Ends the hold after a leap of log time, or sets log time. Repeating a request does no harm.
+    /// Ends the suspension of age limits that follows a leap of log time, or sets log time. Repeating a request does no
+    /// harm.
     ///
     /// # Errors
     /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or for a
@@ -122,7 +124,7 @@ impl Client {
     }
 
     /// Who received these leases, at most 4,096, in the same order. `None` where the leader does not know: an earlier
-    /// leader answered the receive, or too many have come since. Needs the right to observe.
+    /// leader answered the receive, or too many receives have followed it. Needs the right to observe.
     ///
     /// # Errors
     /// See [`CallError`]. Also, the leader's release may be too old.

@@ -41,7 +41,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The window within its bounds.
+    /// The `window` option, clamped to its valid range.
     pub(crate) fn window_clamped(&self) -> usize {
         self.window.clamp(1, limits::bounds::SESSION_WINDOW.get())
     }

@@ -34,7 +34,7 @@ pub struct Pass {
     name: ServerName<'static>,
 }
 
-// `ClientConfig` lacks these traits, but it is never modified here, so a panic cannot leave it inconsistent.
+// `ClientConfig` is not marked unwind-safe, but it is never modified here, so a panic cannot leave it inconsistent.
 impl UnwindSafe for Pass {}
 impl RefUnwindSafe for Pass {}
 

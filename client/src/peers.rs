@@ -27,17 +27,18 @@ const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// A second address of a node that is connected already is tried again after this.
 const ALIAS_PAUSE: Duration = Duration::from_secs(10);
-/// A node has this long to accept and to greet, at each of its addresses, plus the round trips of the handshake.
+/// The timeout for connecting and the handshake at each address of a node; the handshake's round trips are added.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same after a failure, which may be that of a very far link. Any longer, and TCP would pause for more than a
-/// second between its attempts, so that a healed partition were noticed late.
+/// The dial timeout after a failure, which may be due to a high-latency link. With a longer one, TCP would back off for
+/// more than a second between attempts, and a healed partition would be noticed late.
 const REDIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection is pinged after this much silence.
 const QUIET: Duration = Duration::from_millis(250);
-/// The same for a connection that has carried no call, as those to followers. It is half the silence after which a
-/// full node evicts a client.
+/// The silence before a ping on a connection that has carried no call, such as one to a follower. It is half the
+/// silence after which a full node evicts a client.
 const QUIET_UNUSED: Duration = Duration::from_secs(1);
-/// The same for an idle client that keeps to the leader. A node drops a client after three times as much.
+/// The silence before a ping, for an idle client that connects only to the leader. A node drops a client that is silent
+/// for three times as long.
 const QUIET_IDLE: Duration = Duration::from_secs(10);
 /// A connection is dead if it stays silent this long after a ping, plus some round trips.
 const PING_TIMEOUT: Duration = Duration::from_millis(750);
@@ -49,7 +50,7 @@ pub(crate) struct LinkId(u64);
 /// What happens on the connections.
 #[derive(Debug)]
 pub(crate) enum PeerEvent {
-    /// A node welcomed us.
+    /// A handshake with a node has completed.
     Up { welcome: Welcome },
     /// A connection has closed; frames sent on it may or may not have arrived.
     Down { link: LinkId },
@@ -68,7 +69,7 @@ enum State {
     Resolving { since: Instant },
     /// Connecting, or in the handshake.
     Dialling(Box<Attempt>),
-    /// Welcomed by the node.
+    /// Connected; the handshake is complete.
     Up(Box<Link>),
 }
 
@@ -109,18 +110,18 @@ struct Peer {
     trouble: Option<DialError>,
     /// When the latest dial began.
     dialled_at: Instant,
-    /// When the dial began that has led to `trouble`.
+    /// The start of the dial that failed with `trouble`.
     troubled_since: Instant,
 }
 
-/// The cluster does not let this client in.
+/// The cluster's refusal to admit this client.
 pub(crate) struct Denial<'a> {
     pub(crate) words: &'a str,
-    /// The nodes were asked after this, so it holds for calls that were made until then.
+    /// When the denied dials began. The denial applies only to calls made up to this time.
     pub(crate) since: Instant,
 }
 
-/// All addresses.
+/// All known addresses of the cluster, and their connections.
 pub(crate) struct Peers {
     list: Vec<Peer>,
     /// The cluster that the user wants, or that answered first, and the pass for it.
@@ -212,7 +213,7 @@ impl Peers {
         }
     }
 
-    /// Queues an operator's question; false if the node is too old to understand it.
+    /// Queues an admin request; false if the node is too old to understand it.
     pub(crate) fn write_question(
         &mut self,
         link: LinkId,
@@ -284,7 +285,8 @@ impl Peers {
         !self.list.is_empty() && self.list.iter().all(is_empty)
     }
 
-    /// The cluster's denial: every address has failed, and half of them deny. One address may be another cluster's.
+    /// The denial, if every address has failed and at least half of them denied access. A single denial is not enough:
+    /// that address may belong to another cluster.
     pub(crate) fn denial(&self) -> Option<Denial<'_>> {
         let words = self.list.iter().find_map(Peer::denial)?.words;
         let since = self.list.iter().map(|peer| peer.troubled_since).min()?;
@@ -314,8 +316,8 @@ impl Peers {
         }
     }
 
-    /// Dials the members that are not covered, and forgets learned addresses that no member has. Also needed after a
-    /// connection is lost, when another address of that node may have to take over.
+    /// Dials the members that have neither a connection nor a listed address, and forgets learned addresses that no
+    /// member has. Also needed after a connection is lost, when another address of that node may have to take over.
     pub(crate) fn cover_members(&mut self, now: Instant) {
         let view = &self.view;
         self.list.retain(|peer| {
@@ -332,7 +334,7 @@ impl Peers {
         }
     }
 
-    /// Closes all connections but the `leader`'s. Without one, dials all nodes for as long as there is work.
+    /// Closes all connections but the `leader`'s. Without a leader, dials all nodes for as long as there is work.
     pub(crate) fn keep_only(&mut self, leader: Option<LinkId>, has_work: bool, now: Instant) {
         for peer in &mut self.list {
             match &mut peer.state {
@@ -447,7 +449,8 @@ impl Link {
     fn on_heard(&mut self, now: Instant) {
         self.heard_at = now;
         self.pinged_at = None;
-        // A long answer leaves no silence to ping in, and a node drops a client that it does not hear.
+        // Ping during a long answer too: the connection is never idle then, but a node drops a client that sends
+        // nothing.
         if self.connection.is_within_frame() && now >= self.keepalive_at {
             self.keepalive_at = now + QUIET_UNUSED;
             self.connection.write(&ClientFrame::Ping(self.id.0), &[]);
@@ -599,7 +602,7 @@ fn sum_up(mut troubles: Vec<(String, DialError)>) -> DialError {
     if troubles.len() == 1 {
         return troubles.remove(0).1;
     }
-    // The other addresses of the name say nothing that helps.
+    // Report a denial alone: the errors at the name's other addresses would not help.
     if let Some(at) = troubles.iter().position(|(_, trouble)| trouble.is_denial) {
         return troubles.swap_remove(at).1;
     }
@@ -619,7 +622,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
-    /// Welcomes the first client.
+    /// Completes the handshake with the first client that connects.
     async fn greet(listener: TcpListener) {
         let (mut stream, _) = listener.accept().await.unwrap();
         stream.read_u8().await.unwrap();

@@ -13,7 +13,8 @@ use engine::ids::{MessageId, Position};
 use engine::limits;
 use engine::queue::{Browsed, Query, QueueInfo, Reply};
 
-/// Queues that one call lists: their names, 255 bytes each at most, must fit into one frame's head.
+/// The maximum number of queues that one call lists: their names, 255 bytes each at most, must fit into one frame's
+/// head.
 const LIST_PAGE: u32 = 1_024;
 const _: () = assert!(LIST_PAGE as usize * 512 <= limits::FRAME_HEAD_BYTES_MAX);
 

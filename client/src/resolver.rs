@@ -56,7 +56,7 @@ impl Resolver {
             Ok(addresses) => self.learn(addresses),
             Err(error) if self.known.is_empty() => return Poll::Ready(Err(error)),
             Err(error) => {
-                // Released filters name this target.
+                // Keep this log target: users' log filters for earlier releases refer to it.
                 tracing::debug!(target: "client::names", name = self.name, %error, "no answer, using the last one")
             }
         }
@@ -112,7 +112,7 @@ fn system(name: String) -> Lookup {
     })
 }
 
-/// The simulated network knows its machines by their addresses.
+/// The simulated network has no DNS: every name is an address.
 #[cfg(feature = "sim")]
 fn system(name: String) -> Lookup {
     Box::pin(std::future::ready(Ok(vec![name])))

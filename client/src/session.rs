@@ -11,9 +11,10 @@
 //!             acked below                 sent               next
 //! ```
 //!
-//! A block is answered as a whole. If it was applied but its answer cannot come, it is split, and its parts are sent
-//! again for the replies that the session remembers. A command whose caller gave up keeps its sequence. If its block must
-//! be resent, a no-op placeholder replaces the command, so that later commands proceed and no unwanted work is done.
+//! A block is answered as a whole. If it was applied but its answer cannot be delivered, it is split, and its parts are
+//! resent to fetch the replies that the session has cached. A command whose caller gave up keeps its sequence. If its
+//! block must be resent, a no-op placeholder replaces the command, so that later commands proceed and no unwanted work
+//! is done.
 
 use bytes::Bytes;
 use engine::access::Denied;
@@ -231,7 +232,8 @@ impl<T> Window<T> {
         self.end_block(at)
     }
 
-    /// The block of `request` was applied, but its answer is too large: asks for it in about so many `parts`.
+    /// The block of `request` was applied, but its answer is too large: splits the block into about `parts` parts, to
+    /// fetch the replies separately.
     pub(crate) fn on_too_large(&mut self, request: u64, parts: usize) -> Progress {
         let Some(at) = self.position_of(request) else { return Progress::Stale };
         // The reply to a single command always fits.
@@ -242,7 +244,7 @@ impl<T> Window<T> {
         }
     }
 
-    /// The block of `request` was applied, but a body of its answer cannot be read. Asks for it in halves, so that in
+    /// The block of `request` was applied, but a body of its answer cannot be read. Splits the block in two, so that in
     /// the end only the command that needs this body waits for it.
     pub(crate) fn on_body_missing(&mut self, request: u64) -> Progress {
         self.position_of(request).map_or(Progress::Stale, |at| self.split(at, 2))
@@ -270,13 +272,13 @@ impl<T> Window<T> {
         Progress::Rewound
     }
 
-    /// Nobody waits for this block any more.
+    /// Marks a block as answered, and drops the answered blocks at the front of the window.
     fn end_block(&mut self, at: usize) -> Progress {
         let block = &mut self.blocks[at];
         (block.slots, block.bytes, block.request) = (Vec::new(), Bytes::new(), None);
         while self.blocks.front().is_some_and(InFlight::is_answered) {
             self.blocks.pop_front();
-            // An answered block may lie beyond what was sent again.
+            // Saturating: after a rewind, an answered block may lie beyond the first `sent` blocks.
             self.sent = self.sent.saturating_sub(1);
         }
         Progress::Answered
@@ -372,7 +374,8 @@ impl<T> Window<T> {
         }
     }
 
-    /// Never sends the commands of these callers again. They stay, and learn whether an earlier transmission was applied.
+    /// Never sends the commands of these callers again. The callers keep waiting, to learn whether an earlier
+    /// transmission was applied.
     pub(crate) fn withdraw(&mut self, is_withdrawn: impl Fn(&T) -> bool) {
         for slot in self.blocks.iter_mut().flat_map(|block| &mut block.slots) {
             slot.is_withdrawn |= slot.caller.as_ref().is_some_and(&is_withdrawn);
@@ -385,7 +388,8 @@ impl<T> Window<T> {
     }
 
     /// Resolves all commands after the answer to `request` reported the session expired. Expiry is final, so that block
-    /// and later ones were not applied unless they were sent before it. The fate of all others is unknown.
+    /// and later ones were not applied unless they were transmitted before `request`. The fate of all others is
+    /// unknown.
     pub(crate) fn expire(self, request: Option<u64>, mut ended: impl FnMut(T, Fate)) {
         let dead_from = request.and_then(|request| self.position_of(request)).unwrap_or(usize::MAX);
         for (at, block) in self.blocks.into_iter().enumerate() {

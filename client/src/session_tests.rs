@@ -341,12 +341,12 @@ fn commands_sent_once_to_an_expired_session_may_be_sent_in_another() {
     assert_eq!(answer(&mut window, 3, second, &mut ended), Progress::Expired);
     let mut fates = Vec::new();
     window.expire(Some(3), |caller, fate| fates.push((caller, fate)));
-    // The first was sent twice: the earlier time may have been before the session expired.
+    // The first block was sent twice, and its first transmission may have been applied before the session expired.
     let again = |number: u64| Fate::NeverApplied(Bytes::from(number.to_le_bytes().to_vec()));
     assert_eq!(fates, [(0, Fate::Unknown), (1, again(1)), (2, again(2))]);
 }
 
-/// Sends all that is due under the numbers from `first` on, and answers it.
+/// Transmits all unsent blocks, with request numbers from `first` on, and answers them.
 fn answer_all(log: &mut Log, window: &mut Window<u64>, first: u64) -> Vec<Vec<u64>> {
     let blocks: Vec<_> = (first..).map_while(|it| Some((it, window.transmit(it)?))).collect();
     let each = blocks.into_iter().map(|(request, block)| {

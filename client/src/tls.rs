@@ -140,7 +140,7 @@ impl Wire {
     }
 }
 
-// Its name in earlier releases.
+// The name of `TlsError` in earlier releases.
 #[doc(hidden)]
 pub use TlsError as Trouble;
 

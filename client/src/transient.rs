@@ -1,7 +1,8 @@
-//! Whether the cluster takes *transient* ids: those that it forgets as soon as their message leaves its queue.
+//! Whether the cluster accepts *transient* ids: those that it forgets as soon as their message leaves its queue.
 //!
 //! An id that [`Queue::push`](crate::Queue::push) mints is never shown to its caller, and the library repeats a send
-//! only within its session. So no sender can repeat it. A cluster takes such sends from level 8 on, and a level never falls.
+//! only within its session. So no sender can repeat it. A cluster accepts such sends from level 8 on, and a level never
+//! falls.
 
 use crate::error::CallError;
 use crate::handover::{Ask, Caller, Operated};
@@ -12,10 +13,11 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// A client asks for the level each time that it has minted this many more ids. One that sends a few never asks.
+/// The client requests the cluster's level once per this many generated ids, so a client that sends few messages never
+/// does.
 const IDS_PER_QUESTION: usize = 1_024;
 
-/// What a client and its clones know of the level.
+/// Whether the cluster is known to accept transient ids; shared by a client and its clones.
 #[derive(Default, Debug)]
 pub(crate) struct Transient {
     is_taken: AtomicBool,
@@ -24,7 +26,7 @@ pub(crate) struct Transient {
 
 #[derive(Default, Debug)]
 struct Asking {
-    /// Ids since the last question.
+    /// Ids generated since the level was last requested.
     minted: usize,
     answer: Option<oneshot::Receiver<Result<Operated, CallError>>>,
 }

@@ -54,7 +54,7 @@ impl<T> Parked<T> {
         Some(left.remove(at))
     }
 
-    /// Waits for the answer. If this future is dropped first, the request is shelved.
+    /// Waits for the answer. If this future is dropped first, the request is kept for a later receive.
     pub(crate) async fn answer(&self, asked: Asked<T>) -> Result<T, CallError> {
         let mut waiting = Waiting { shelf: self, asked: Some(asked) };
         let answer = poll_fn(|cx| {

@@ -160,8 +160,8 @@ impl Client {
         (trusted, silent)
     }
 
-    /// The access key id and the secret access key with which AWS clients act as this client's user. They end with the
-    /// pass's token, and when the cluster's secret is replaced.
+    /// The access key id and the secret access key with which AWS clients act as this client's user. They become
+    /// invalid when the pass's token is revoked, or when the cluster's secret is replaced.
     ///
     /// # Errors
     /// See [`CallError`](crate::CallError); also [`OperateError::Refused`] without a pass that has a token.

@@ -1,4 +1,5 @@
-//! Takes back the calls that were made for somebody who has gone, as the gateway's are when an HTTP client hangs up.
+//! Cancels calls whose result is no longer wanted, such as the gateway's calls for an HTTP client that has
+//! disconnected.
 //!
 //! A withdrawn call ends as at its deadline: what was not sent never is, and what was sent is not sent again. Only a
 //! receive that was sent still gets its answer, so that its messages can be given back. Next: `driver`.
@@ -14,7 +15,7 @@ pub struct Withdrawal(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     is_withdrawn: AtomicBool,
-    /// Wakes each driver that may have such calls.
+    /// Wakes each driver that may have calls to cancel.
     drivers: Mutex<Vec<mpsc::Sender<()>>>,
 }
 

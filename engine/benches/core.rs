@@ -75,7 +75,7 @@ impl Group {
                 }
                 Effect::Respond { response, .. } => self.answered.push(response),
                 Effect::Fetch(fetch) => panic!("{fetch:?} is in the cache"),
-                // A short run from an empty state needs none of these.
+                // A short run from an empty state can ignore these effects.
                 Effect::SaveSnapshot(_)
                 | Effect::ReadSnapshot(_)
                 | Effect::Purge { .. }

@@ -107,7 +107,7 @@ fn measure_queues(count: usize) {
     let before = allocated();
     let [created, deleted] = [Action::Create(Box::default()), Action::Delete].map(|action| {
         (0..count).for_each(|at| load.perform(&format!("queue-{at}"), action.clone()));
-        // A node does this in its next turns.
+        // Free the deleted queues now, as a node would over its next turns.
         while !load.feeder.machine.is_tidy() {
             load.feeder.machine.tidy();
         }

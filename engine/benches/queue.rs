@@ -121,7 +121,7 @@ fn apply_take(bencher: Bencher<'_, '_>, max: u32) {
     );
 }
 
-/// Lease and acknowledge; the encoding of the acknowledgement is counted in.
+/// Lease and acknowledge; the encoding of the acknowledgement is included in the time.
 #[divan::bench(sample_count = 10, args = [1, 256])]
 fn apply_lease_and_acknowledge(bencher: Bencher<'_, '_>, max: u32) {
     let commands = sends(64);

@@ -1,4 +1,4 @@
-//! The calls on queues that [`Client`] had before [`Queue`](crate::Queue) had them all.
+//! Deprecated queue methods of [`Client`], each replaced by a method of [`Queue`](crate::Queue).
 
 use crate::api::{Client, Pending};
 use crate::error::CallError;

@@ -1,4 +1,4 @@
-//! What released programs and clusters of older levels need. The error types have their own: `error::compat`.
+//! Compatibility with released programs and with clusters at older levels. For the error types, see `error::compat`.
 
 mod deprecated;
 mod order;

@@ -1,4 +1,4 @@
-//! The calls that use the first release's commands, which clusters of every level take. Next: `queue::everyday`.
+//! The calls that use the first release's commands, which clusters of every level accept. Next: `queue::everyday`.
 
 use crate::api::{Answer, Client, Pending, millis};
 use crate::error::{CallError, closed, full_or_unexpected, invalid, unexpected};
@@ -20,7 +20,7 @@ const ITEM_BYTES_MAX: usize = 32;
 /// Maximum bytes of a queue's limits in a command.
 const RETENTION_BYTES_MAX: usize = 4 * 10 + 1 + 9;
 
-/// A waiting receive asks again after this long at the latest.
+/// A waiting receive polls the queue again after at most this long.
 const WATCH_MAX: Duration = Duration::from_secs(30);
 
 impl Client {
@@ -80,7 +80,7 @@ impl Client {
         let answer = self.submit(command, queue.len()).await?;
         let until = match mode {
             ReceiveMode::Lease { millis } => {
-                // The leader refuses a longer lease anyway.
+                // Capping the duration is harmless: the leader refuses a longer lease.
                 let half = millis.min(limits::LEASE_MILLIS_MAX) / 2;
                 Some(now + Duration::from_millis(half))
             }

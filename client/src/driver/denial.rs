@@ -1,7 +1,8 @@
-//! Ends the calls of a client that the cluster does not let in, instead of retrying them until their deadline.
+//! Ends the calls of a client that is denied access to the cluster, instead of retrying them until their deadline.
 //!
-//! The client goes on dialling, since an administrator may change their mind. So a call ends only by a denial that is
-//! younger than it. A command that a leader may have got before keeps its unknown outcome. Next: `peers` for denials.
+//! The client goes on dialling, since an administrator may change their mind. So a call fails only on a denial from a
+//! dial that began after the call. A command that may already have reached a leader ends with an unknown outcome. Next:
+//! `peers` for denials.
 
 use super::{Driver, Session};
 use crate::handover::{Ask, Caller, Route};
@@ -9,7 +10,7 @@ use tokio::time::Instant;
 
 impl Driver {
     pub(super) fn end_denied(&mut self, now: Instant) {
-        // A follower that lags may still keep its connection.
+        // The leader's denial is enough: a lagging follower may not have disconnected this client yet.
         let by_leader = self.leadership.candidate().and_then(|node| self.peers.denial_by(node));
         let by_all = self.peers.denial();
         let Some(denial) = by_leader.as_ref().or(by_all.as_ref()) else { return };

@@ -50,7 +50,8 @@ impl Driver {
     fn send_blocks(&mut self, link: LinkId) {
         let Session::Open(mut window) = self.take_session() else { return };
         loop {
-            // The parts of a block take turns too: a node cuts off a client for which too many answers wait.
+            // The parts of a split block count as blocks in flight too: a node disconnects a client that has too many
+            // pending answers.
             while window.awaited_blocks() < BLOCKS_IN_FLIGHT_MAX.get()
                 && let Some(block) = window.transmit(self.requests + 1)
             {
@@ -159,7 +160,8 @@ impl Driver {
                     answer_command(caller, ended);
                 });
                 if let Some(largest) = largest {
-                    // Rises at once and falls in steps, so that one small answer among large ones does not count.
+                    // The estimate rises at once but at most halves, so that one small answer among large ones does not
+                    // reset it.
                     self.receive_bytes = largest.max(self.receive_bytes / 2);
                 }
                 progress

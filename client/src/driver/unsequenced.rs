@@ -41,7 +41,7 @@ pub(super) enum Outgoing {
     Frame(ClientFrame, Bytes),
     /// An operator request, with its destination and request number.
     Question(NodeId, u64, AdminRequest),
-    /// Takes back the watch with this request number.
+    /// Cancels the watch with this request number.
     Unwatch(u64),
 }
 
@@ -90,7 +90,7 @@ impl Asks {
         std::mem::take(&mut self.outbound)
     }
 
-    /// A node answers an operator's question.
+    /// Handles a node's response to an admin request.
     pub(super) fn on_told(&mut self, now: Instant, request: u64, told: AdminResponse) {
         let Some((_, ask)) = self.sent.remove(&request) else { return };
         match (ask, told) {
@@ -229,7 +229,7 @@ impl Asks {
         }
     }
 
-    /// Fails the requests that are over. `trouble` gives the reason for each route.
+    /// Fails the requests that timed out or were withdrawn. `trouble` gives the reason for each route.
     pub(super) fn end_overdue(&mut self, now: Instant, trouble: impl Fn(Route) -> String) {
         let end = |ask: Ask| {
             let trouble = trouble(ask.route());
@@ -244,7 +244,7 @@ impl Asks {
                 self.waiting.push_back(ask);
             }
         }
-        // A watch that stayed at the leader would be woken in the place of one that somebody waits for.
+        // Cancel withdrawn watches at the leader, or they would consume wake-ups meant for live watches.
         for (request, (link, ask)) in &self.sent {
             if matches!(ask, Ask::Watch { caller, .. } if caller.is_withdrawn()) {
                 self.outbound.push((*link, Outgoing::Unwatch(*request)));

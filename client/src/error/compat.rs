@@ -1,7 +1,8 @@
-//! What is newer than the error types that released programs match on.
+//! Encodes newer errors within the error types that released programs match on.
 //!
 //! [`Rejected`] cannot get a variant. So a denial travels as the text of [`Rejected::Malformed`], and so does a refusal for
-//! a full pool: its words for people, then its encoding. A cluster whose level is too low calls a request undecodable.
+//! a full pool: a readable message, followed by the refusal in hexadecimal. A cluster whose level is too low rejects a
+//! request as undecodable.
 
 use super::{CallError, ConnectError, Rejected};
 use engine::access::Denied;
@@ -12,8 +13,8 @@ use engine::wire;
 const FULL: &str = " [posthaste:full:";
 
 impl CallError {
-    /// The reason for the denial, if the call was rejected for lack of rights, or because the pass does not hold any
-    /// more. A command that was in flight when its pass ended has an [`Unknown`](super::Unknown) outcome instead.
+    /// The reason for the denial, if the call was rejected for lack of rights, or because the pass is no longer
+    /// valid. A command that was in flight when its pass became invalid has an [`Unknown`](super::Unknown) outcome instead.
     #[must_use]
     pub fn denied(&self) -> Option<String> {
         match self {
@@ -33,7 +34,7 @@ impl CallError {
 }
 
 impl ConnectError {
-    /// The reason for the denial, if the pass is missing or does not hold. Trying again will not help.
+    /// The reason for the denial, if the pass is missing or invalid. Trying again will not help.
     #[must_use]
     pub fn denied(&self) -> Option<String> {
         self.attempts.iter().find_map(|(_, trouble)| Some(Denied::of_text(trouble)?.reason))

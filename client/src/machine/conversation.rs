@@ -69,7 +69,7 @@ impl Conversation {
         let mut sent = None;
         let mut is_doubtful = false;
         let mut paused_until = Instant::now();
-        // Connections may have ended since the last question.
+        // Connections may have closed since the last request.
         self.work(paused_until).await;
         loop {
             let was_sent = sent.is_some();

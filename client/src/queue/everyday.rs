@@ -104,7 +104,7 @@ impl Queue {
         })
     }
 
-    /// The client for a call whose command has no room for a precondition.
+    /// Returns the client for a call that cannot carry a precondition; fails if this handle has one.
     fn unconditional(&self, call: &'static str) -> Result<&Client, QueueError> {
         let is_plain =
             self.precondition == Precondition::None && self.options == CallOptions::default();

@@ -25,12 +25,12 @@ use tokio::time::Instant;
 
 /// Maximum bytes of a message's options in an operation, without its group and key.
 const OPTIONS_FIXED_BYTES: usize = 4 * 9 + 2;
-/// The items of one message's outcome, which has an id beside the receipt, or stamps beside the delivery.
+/// Reply items counted per message: a receipt and an id, or a delivery and its stamps.
 const MESSAGE_ITEMS: usize = 2;
-/// The items of an outcome that may name a queue.
+/// Reply items counted for an outcome that may contain a queue's name.
 const NAMING_ITEMS: usize = 10;
 
-/// The least time before a waiting client touches its queue, and between two touches.
+/// The least time before a waiting client marks its queue as in use, and between repetitions.
 const TOUCH_PAUSE_MIN: Duration = Duration::from_millis(100);
 
 /// Why a call on a [`Queue`] failed.
@@ -139,15 +139,15 @@ impl Queue {
         &self.name
     }
 
-    /// The same queue, with a precondition for every call that changes it. A call that cannot check one is refused with
-    /// [`QueueError::NoPrecondition`].
+    /// Sets a precondition for every call of this handle that changes the queue. A call that cannot check one is
+    /// refused with [`QueueError::NoPrecondition`].
     #[must_use]
     pub fn provided(self, precondition: Precondition) -> Self {
         Self { precondition, ..self }
     }
 
-    /// The same queue for the attempts of one call, which take effect once; see [`CallOptions::once`]. Sends ignore it:
-    /// their messages have ids.
+    /// Sets an idempotency key, so that repeated attempts of one call take effect once; see [`CallOptions::once`].
+    /// Sends ignore it: their messages have ids.
     #[doc(hidden)]
     #[must_use]
     pub fn once(mut self, call: CallId) -> Self {
@@ -155,7 +155,7 @@ impl Queue {
         self
     }
 
-    /// The same queue for a call that applies up to the entry at `index`; see [`CallOptions::as_of`].
+    /// Limits calls to the state as of the log entry at `index`; see [`CallOptions::as_of`].
     #[doc(hidden)]
     #[must_use]
     pub fn as_of(mut self, index: LogIndex) -> Self {
@@ -163,7 +163,7 @@ impl Queue {
         self
     }
 
-    /// The same queue for a [`set`](Self::set) that resets tagged settings; see [`CallOptions::resets`].
+    /// Makes [`set`](Self::set) reset the settings whose bits are in `tags`; see [`CallOptions::resets`].
     #[doc(hidden)]
     #[must_use]
     pub fn resetting(mut self, tags: u32) -> Self {
@@ -247,7 +247,7 @@ impl Queue {
             let unchanged = unchanged.resetting(set_before & !settings.set_tags());
             match unchanged.set(settings.clone()).await {
                 Err(QueueError::Refused { refusal: Refusal::Changed, .. })
-                    // Reading again does not move the point in the log.
+                    // A retry keeps `as_of`, so with `as_of` it helps only if the revision has changed.
                     if Instant::now() < deadline && (self.options.as_of.is_none() || self.describe().await?.revision != revision) => {}
                 done => return done.map(|()| settings),
             }
@@ -259,7 +259,7 @@ impl Queue {
         self.remove_all(Action::Delete).await
     }
 
-    /// Like [`purge`](Self::purge), and always as an [`Operation`].
+    /// Like [`purge`](Self::purge), but always sent as an [`Operation`].
     #[doc(hidden)]
     pub async fn purge_by_operation(&self) -> Result<u64, QueueError> {
         self.remove_all(Action::Purge).await
@@ -304,16 +304,17 @@ impl Queue {
     }
 
     /// Waits at most `wait` for a message that a receive would get, and returns whether one came. Each message wakes one
-    /// waiter, and another receiver may be quicker. Writes to the log only to keep a queue that would end unused.
+    /// waiter, and another receiver may be quicker. Writes to the log only to prevent the queue's deletion for
+    /// inactivity.
     pub async fn wait(&self, wait: Duration) -> Result<bool, QueueError> {
         let wait = Duration::from_millis(millis(wait).min(limits::RETENTION_MILLIS_MAX));
         Ok(self.watch_in_use(Instant::now() + wait).await?)
     }
 
-    /// Watches the queue, and keeps it from ending meanwhile: the log knows nothing of a watch.
+    /// Watches the queue, and meanwhile prevents its deletion for inactivity: a watch alone does not count as use.
     pub(crate) async fn watch_in_use(&self, until: Instant) -> Result<bool, CallError> {
         let keep = async {
-            // Most watches of a busy queue end sooner, and cost no read.
+            // Sleep first: on a busy queue most watches end meanwhile, which saves reading the queue's settings.
             tokio::time::sleep(TOUCH_PAUSE_MIN).await;
             while let Some(pause) = Box::pin(self.touch_if_it_ends()).await {
                 tokio::time::sleep(pause).await;
@@ -327,7 +328,8 @@ impl Queue {
         }
     }
 
-    /// Uses a queue that is deleted when unused. Returns when to do that again, unless there is no need or no way.
+    /// Marks the queue as in use if it is set to be deleted when unused. Returns the delay until this is next due;
+    /// `None` if it is unnecessary or has failed permanently.
     async fn touch_if_it_ends(&self) -> Option<Duration> {
         let touched = async {
             let inquiry = Inquiry::Describe { queue: self.name.clone() };
@@ -389,8 +391,8 @@ impl Queue {
         Ok(all)
     }
 
-    /// Settles deliveries of any receive. Unless the queue is grouped, a handle counts after its lease too, as long as
-    /// nobody else got the message.
+    /// Settles deliveries of any receive. Unless the queue is grouped, a handle stays valid after its lease has ended,
+    /// as long as nobody else got the message.
     pub async fn settle(
         &self,
         deliveries: &[(Handle, Settlement)],

@@ -1,5 +1,5 @@
-//! Shows the progress that TLS hides: it yields nothing until a record of up to 16 KiB is whole, which on a slow link
-//! takes longer than an election timeout.
+//! Reports the arrival of partial TLS records. TLS itself yields nothing until a record of up to 16 KiB is whole, which
+//! on a slow link takes longer than an election timeout.
 
 use super::Wire;
 use std::io::{self, ErrorKind};
@@ -7,8 +7,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 
-/// Bytes whose length no checksum has confirmed count as a sign of life only in steps of this size. Under a damaged
-/// length, the heartbeats and pongs that follow pass for parts of a long message, but they come too slowly.
+/// While a length field is not yet verified by a checksum, arriving bytes count as a sign of life only in steps of this
+/// size. After a corrupt length, heartbeats and pongs look like parts of a long message, but arrive too slowly to keep
+/// the connection alive.
 pub(crate) const UNVERIFIED_STEP_BYTES: usize = 512;
 
 /// A connection whose read ends with [`ErrorKind::Interrupted`] if a part of a long record has come, and no plaintext
@@ -16,7 +17,7 @@ pub(crate) const UNVERIFIED_STEP_BYTES: usize = 512;
 #[derive(Debug)]
 pub struct Watched {
     wire: Wire,
-    /// What TLS has taken since it last yielded plaintext or reported a part.
+    /// Bytes that TLS has consumed since it last yielded plaintext or a partial record was reported.
     hidden_bytes: usize,
 }
 
@@ -34,7 +35,7 @@ impl AsyncRead for Watched {
     ) -> Poll<io::Result<()>> {
         let mut arrived = 0;
         if let Wire::Encrypted(stream) = &mut self.wire
-            // After an error the socket is at its end, which TLS reports once its plaintext is read.
+            // An error can be ignored: the socket is then at EOF, which TLS reports once its plaintext is read.
             && let Poll::Ready(Ok(bytes)) = Pin::new(stream.get_mut().0).poll_fill_buf(cx)
         {
             arrived = bytes.len();

@@ -1,5 +1,5 @@
-//! Real replicas on disks in memory, with a record of every turn. The benchmark `turns` reads its times, and the test
-//! `short_turns` its units of work.
+//! Real replicas on disks in memory, with a record of every turn of their event loops. The benchmark `turns` reads the
+//! recorded times, and the test `short_turns` the units of work.
 
 pub(crate) mod scenarios;
 
@@ -21,7 +21,7 @@ pub(crate) struct Phase {
     pub(crate) turns: Vec<(Duration, Work)>,
 }
 
-/// The turns of all scenarios that were run with it.
+/// Records the turns of all scenarios that run with this recorder.
 pub(crate) struct Recorder {
     clock: fn() -> Duration,
     pub(crate) phases: Vec<Phase>,
@@ -101,7 +101,7 @@ impl<'a> Rig<'a> {
         }
     }
 
-    /// Runs until all that was begun is over, and `span` has passed.
+    /// Runs until `span` has passed and all pending work is done.
     fn wait(&mut self, span: Micros) {
         let end = self.cluster.elapsed() + span;
         self.run_until(|rig| rig.cluster.elapsed() >= end);

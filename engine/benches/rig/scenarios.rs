@@ -1,4 +1,4 @@
-//! What has made turns long, each at a size that the caller chooses.
+//! Workloads that have caused long turns of the event loop, each at a size that the caller chooses.
 
 use super::{Recorder, Rig};
 use engine::host::{self, Session};
@@ -11,7 +11,7 @@ use engine::queue::{
 use engine::time::Micros;
 use std::ops::Range;
 
-/// A name, and a function of the number of messages.
+/// A scenario's name, and the function that runs it with a given number of messages.
 pub(crate) type Scenario = (&'static str, fn(&mut Recorder, u64));
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
@@ -40,7 +40,7 @@ enum Kind {
     Keyed,
 }
 
-/// Snapshots follow each other as closely as they may.
+/// Limits under which snapshots are taken as often as possible.
 fn eager() -> Limits {
     Limits { snapshot_log_bytes: 64 * 1024, ..Limits::default() }
 }
@@ -86,7 +86,7 @@ impl Rig<'_> {
         }
     }
 
-    /// Lengthens the log, but not the state, until two snapshots have begun and the log is cut to them.
+    /// Lengthens the log, but not the state, until two snapshots have begun and the log is truncated up to them.
     fn take_snapshots(&mut self) {
         let filler = host::encode(&host::send("filler", 0..1, 128 * 1024));
         for _ in 0..2 {
@@ -124,7 +124,7 @@ fn backlog(recorder: &mut Recorder, size: u64, kind: Kind) {
     rig.send(0..size, kind);
     rig.begin(name("snapshots"));
     rig.take_snapshots();
-    // Clients purge up to an entry, and senders go on meanwhile.
+    // Purge only up to the current entry, as clients do, while more messages arrive.
     let mut options = CallOptions::default();
     options.as_of = Some(rig.replica().applied_index());
     rig.send(size..size + BATCH, kind);
@@ -167,7 +167,7 @@ fn queues(recorder: &mut Recorder, count: u64) {
     for_all("sends", &|queue, number| {
         host::encode(&Command::Send { messages: vec![message(&queue, number)] })
     });
-    // Each queue stays scheduled for the age of a message that it no longer has.
+    // After its purge, each queue still has a drop scheduled for the age limit of the purged message.
     for_all("purges", &|queue, _| host::encode(&Command::Purge { queue }));
     rig.begin("queues: age limits, deletion".into());
     rig.cluster.advance(Micros::from_millis(HOUR_MILLIS / 9));
@@ -178,7 +178,7 @@ fn queues(recorder: &mut Recorder, count: u64) {
     assert_eq!(rig.replica().machine().queue_count(), 1, "only the filler's is left");
 }
 
-/// Each session remembers a receive. All expire in one entry.
+/// Many sessions, each with the cached reply to a receive, expire in the same entry.
 fn sessions(recorder: &mut Recorder, count: u64) {
     let mut rig = Rig::new(recorder, 1, &eager());
     rig.send(0..count * 10, Kind::Plain);
@@ -198,7 +198,7 @@ fn sessions(recorder: &mut Recorder, count: u64) {
     assert_eq!(rig.replica().status().sessions, 1);
 }
 
-/// Delayed messages stand between two available ones.
+/// A queue with many delayed messages between two available ones.
 fn gap(recorder: &mut Recorder, size: u64) {
     let mut rig = Rig::new(recorder, 1, &Limits::default());
     rig.send(0..1, Kind::Plain);
@@ -210,7 +210,8 @@ fn gap(recorder: &mut Recorder, size: u64) {
     assert_eq!(rig.replica().machine().message_count(), size - 1);
 }
 
-/// Few bytes of the log are much work: blocks of large receives, and the ticks that end their leases.
+/// A follower catches up on entries that are small but expensive to apply: blocks of large receives, and the ticks that
+/// end their leases.
 fn catch_up_by_log(recorder: &mut Recorder, size: u64) {
     let limits = Limits { snapshot_log_bytes: u64::MAX / 4, ..Limits::default() };
     let mut rig = Rig::new(recorder, 3, &limits);

@@ -1,14 +1,15 @@
-//! What the queues do at a level. Each rule that came with a level asks here, and compares no numbers.
+//! The queue features that each cluster level enables. Other modules check these flags instead of comparing levels.
 
 use crate::agreement::{LEVEL_CALLS, LEVEL_LASTING_ROOMS, LEVEL_OPERATIONS, LEVEL_TIME};
 
-/// The features in force. A snapshot restores `operations` and `calls`; `reordering` waits for the agreement.
+/// The features in force. A snapshot restores `operations` and `calls`; `reordering` is set only when the agreed level
+/// is applied.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Features {
     pub(crate) reordering: Reordering,
     /// Level 7: delays, groups, keys, late settlement, settings, deletion and redrive.
     pub(crate) operations: bool,
-    /// Level 8: calls that are safe to repeat, the bound on the state, and ages that begin anew.
+    /// Level 8: calls that are safe to repeat, the bound on the state, and restarts of a message's age.
     pub(crate) calls: bool,
 }
 
@@ -18,7 +19,8 @@ pub(crate) enum Reordering {
     #[default]
     Never,
     WhileOrdered,
-    /// Also after it has returned to log order, so that requests reach the messages that are left in the buffer.
+    /// Linked even after the queue has returned to log order, so that requests reach the messages that are left in the
+    /// buffer.
     Always,
 }
 

@@ -115,9 +115,9 @@ impl Queues {
     // reached the cache.
     #[inline(never)]
     fn execute(&mut self, context: CommandContext, command: &[u8]) -> Reply {
-        // The absolute bound: nodes may be configured with different lower ones.
+        // Use the hard limit on body size: the configured limits may differ between nodes.
         let request = compat::decode(command, limits::BODY_BYTES_MAX);
-        // Below its level a request gets the answer of the builds that cannot decode it.
+        // A request that needs a higher cluster level gets the reply that older builds give: undecodable.
         let Some(request) = request.as_ref().filter(|it| self.state.features.has_level(it.level))
         else {
             return Reply::Invalid(Invalid::Undecodable);
@@ -155,7 +155,8 @@ impl Queues {
 impl StateMachine for Queues {
     type Reply = Reply;
 
-    /// The log decides whether the level allows a command: a new leader may not have applied the agreement yet.
+    /// Does not check the cluster level, which is checked when the command is applied: a new leader may not have
+    /// applied the agreement yet.
     fn validate(&self, command: &[u8]) -> Result<(), Reply> {
         match &compat::decode(command, self.body_bytes_max) {
             Some(request) => request.check(self.body_bytes_max).map_err(Reply::Invalid),

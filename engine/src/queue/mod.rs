@@ -9,10 +9,10 @@
 //! |---|---|
 //! | `machine` | [`Queues`]: decodes, dispatches, encodes |
 //! | `snapshot` | the state as a whole: snapshots, the digest, the invariants |
-//! | `verbs` | what each request and each passing of time does |
+//! | `verbs` | the effects of requests and of advancing time |
 //! | `state` | the parts of the state, each with its own invariants |
 //! | `store` | the containers of message metadata |
-//! | `compat` | the forms of released programs and logs |
+//! | `compat` | the types and encodings of earlier releases |
 //! | `protocol` | the model of requests and answers, and its bytes |
 //! | `features` | what each level allows |
 //!
@@ -55,7 +55,7 @@ pub use protocol::settings::{QueueSettings, Retention};
 pub use protocol::views::{HeadersView, MessageView};
 pub use verbs::read::Summary;
 
-// The names of earlier releases.
+// Aliases for the names that earlier releases exported.
 #[doc(hidden)]
 pub use {
     DeliveryInfo as Handout, LeaseRef as Held, before_reorder_buffers as before_waiting_rooms,

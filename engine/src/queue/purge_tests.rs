@@ -14,7 +14,7 @@ use core::ops::Range;
 
 const WINDOW_MILLIS: u64 = 10_000;
 
-/// More than a purge and the entries after it free.
+/// A message count too large for a purge and the next few entries to free.
 fn many() -> u64 {
     2 * FREED_PER_STEP_MAX.get() as u64
 }
@@ -42,7 +42,7 @@ impl Twins {
         self.late.begin_entry(log_time);
     }
 
-    /// The prompt machine gets the command in parts, as from the engine.
+    /// Applies a command to both machines and compares the replies. `prompt` applies it in parts, as in the engine.
     fn apply(&mut self, command: &[u8]) -> Reply {
         self.wait(1);
         let Feeder { machine, context } = &mut self.prompt;

@@ -1,5 +1,5 @@
-//! Claims about the machine that random histories rarely reach. The rest is compared with a model in
-//! the tests package, `queue_model`.
+//! Tests of cases that random histories rarely reach. The rest is compared with a model in the tests package,
+//! `queue_model`.
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
@@ -225,7 +225,7 @@ fn an_entry_whose_messages_are_forgotten_lends_its_stamp_to_no_other() {
     fed.send(0..1);
     fed.receive(1, ReceiveMode::Take);
     fed.machine.advance(fed.context.index, fed.context.log_time.after_millis(2 * WINDOW_MILLIS));
-    // A caller that uses an index again gets a new entry all the same.
+    // Even if the caller reuses a log index, the message gets fresh entry metadata.
     fed.context = CommandContext { index: LogIndex(1), term: Term(4), ..fed.context };
     let command = encoded(&Command::Send { messages: vec![message(1)] });
     let Reply::SentOne(sent) = fed.machine.apply(fed.context, &command) else { panic!() };
@@ -317,7 +317,7 @@ fn a_browse_finds_its_place_in_a_long_queue_whatever_was_removed() {
     let mut positions: Vec<Position> =
         fed.send(0..2_000).iter().map(|sent| sent.receipt.position).collect();
     let mut kept = Vec::new();
-    // Whole stretches, single messages and every milestone among them.
+    // Delete a long range, scattered single messages, and every message in the browse index.
     for number in 0..2_000_u64 {
         let is_kept = !(300..900).contains(&number) && number % 256 != 0 && number % 7 != 0;
         if is_kept {
@@ -338,7 +338,7 @@ fn a_browse_finds_its_place_in_a_long_queue_whatever_was_removed() {
 #[test]
 fn a_milestone_at_the_end_of_a_queue_may_go_before_its_successor_comes() {
     let mut fed = Fed::new();
-    // The 257th message is the second milestone; the 256 before it stay.
+    // The 257th message is the second in the browse index; the 256 before it stay.
     fed.send(0..257);
     fed.lease(256);
     assert_eq!(fed.receive(1, ReceiveMode::Take).1.len(), 1);

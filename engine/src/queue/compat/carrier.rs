@@ -1,5 +1,5 @@
-//! [`Reply`] cannot get a variant, so [`Reply::Moved`] carries every [`Outcome`], beside its own job of saying where
-//! relocated bodies are.
+//! [`Reply`] cannot get a variant, so [`Reply::Moved`] carries every [`Outcome`], in addition to its own purpose of
+//! giving the positions of relocated bodies.
 //!
 //! ```text
 //!  its inner reply   | 255 | the outcome in bincode | its details, if any |
@@ -96,7 +96,7 @@ impl Outcome {
         reply
     }
 
-    /// The reply that carries this outcome and says where its bodies were sent.
+    /// The reply that carries this outcome and the original log positions of its bodies.
     pub(in crate::queue) fn wrapped(&self) -> Reply {
         self.wrapped_with(&[])
     }
@@ -181,7 +181,7 @@ impl Reply {
     /// The last delivery, if this answers a receive that leased messages. Decodes no other outcome.
     #[must_use]
     pub fn last_lease(&self) -> Option<LeaseRef> {
-        /// How [`Outcome::Received`] begins.
+        /// The first bytes of an encoded [`Outcome::Received`].
         const RECEIVED: [u8; 2] = [OUTCOME, 3];
         let held = if let Self::Received { token, deliveries, .. } = self {
             LeaseRef { position: deliveries.last()?.position, token: *token }

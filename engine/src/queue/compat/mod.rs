@@ -1,6 +1,8 @@
-//! The forms that released programs and logs have, and their translation to and from the model in `protocol`.
+//! The types and encodings that released programs and existing logs use, and their translation to and from the model in
+//! `protocol`.
 //!
-//! Those forms cannot grow, so some newer values travel inside them. Each such encoding is known in one module here.
+//! Those types cannot be extended, so some newer values travel inside them. Each such encoding is known in one module
+//! here.
 
 pub(crate) mod carrier;
 pub(crate) mod group_header;

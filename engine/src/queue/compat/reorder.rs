@@ -1,5 +1,5 @@
-//! The order of sending has no command of its own. It is set by configuring the queue's *reorder buffer*, a queue with a
-//! reserved name:
+//! Delivery in order of send time has no command of its own. It is set by configuring the queue's *reorder buffer*, a
+//! queue with a reserved name:
 //!
 //! | of the buffer | means |
 //! |---|---|
@@ -18,7 +18,7 @@ use alloc::string::String;
 const PREFIX: &str = "\0sent at\0";
 const LIST_CURSOR: &str = "\0sent at";
 
-/// The longest window, in log time.
+/// The longest reordering window, in log time.
 pub const ORDER_WINDOW_MILLIS_MAX: u64 = 60_000;
 /// A queue with a longer name cannot be ordered by send time.
 pub const ORDERED_NAME_BYTES_MAX: usize = limits::NAME_BYTES_MAX - PREFIX.len();
@@ -57,7 +57,7 @@ pub(crate) fn queue_of_buffer(name: &str) -> Option<&str> {
     name.strip_prefix(PREFIX)
 }
 
-/// The name under which a queue or buffer is shown, and has its rights.
+/// The name used for display and for access checks: a reorder buffer uses that of its queue.
 pub(crate) fn public_name(name: &str) -> &str {
     queue_of_buffer(name).unwrap_or(name)
 }

@@ -112,11 +112,11 @@ pub enum Query {
 /// The answer to a command or a query.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Reply {
-    /// To a send of one message; without an allocation, as it is the most frequent of all.
+    /// Answers a send of one message. The most frequent reply, so it avoids an allocation.
     SentOne(Sent),
-    /// To a send of several: one each, in order.
+    /// Answers a send of several messages: one result for each, in order.
     SentMany(Vec<Sent>),
-    /// To a receive: the bodies follow in the same order.
+    /// Answers a receive; the bodies follow in the same order.
     Received {
         /// Fences the leases of these deliveries; 0 for [`ReceiveMode::Take`](crate::queue::ReceiveMode::Take).
         token: LeaseToken,
@@ -125,24 +125,24 @@ pub enum Reply {
         /// Oldest first.
         deliveries: Vec<Delivered>,
     },
-    /// To acknowledge, nack and extend: for each whether the lease was still held, and so whether
-    /// anything was done.
+    /// Answers an acknowledge, nack or extend: for each whether the lease was still held, and so whether anything was
+    /// done.
     Settled(Vec<bool>),
-    /// To delete: for each id whether a message was removed.
+    /// Answers a delete: for each id whether a message was removed.
     Deleted(Vec<bool>),
-    /// To purge: how many were removed.
+    /// Answers a purge: the number of messages removed.
     Purged(u64),
-    /// To get; the body follows if there is one. In a box, because the most frequent answers are smaller.
+    /// Answers a get; the body follows if there is one. Boxed, because the most frequent answers are smaller.
     Got(Option<Box<Browsed>>),
-    /// To browse; the bodies follow in the same order.
+    /// Answers a browse; the bodies follow in the same order.
     Browsed(Vec<Browsed>),
-    /// To list.
+    /// Answers a list query.
     Queues(Vec<QueueInfo>),
-    /// To a watch that was asked as a query: whether a message is available.
+    /// Answers a watch that was sent as a plain query: whether a message is available.
     Available(bool),
     /// The command or query is invalid and had no effect.
     Invalid(Invalid),
-    /// To configure: the queue has these limits now.
+    /// Answers a configure command: the new limits are in force.
     Configured,
     /// Wraps a reply that refers to relocated bodies, and gives the positions of all its bodies. A client gets the
     /// inner reply. Also carries an [`Outcome`](crate::queue::Outcome), and then reaches the client as it is.

@@ -1,4 +1,5 @@
-//! The bytes of the first release's commands and queries, and its replies to them. Decoding is total.
+//! The bytes of the first release's commands and queries, and its replies to them. Decoding never panics, whatever the
+//! input.
 //!
 //! ```text
 //!  0     1     2
@@ -27,7 +28,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// Stands in every command. A new command takes a new tag, not a new version.
+/// The version byte of every command. A new command takes a new tag, not a new version.
 const COMMAND_VERSION: u8 = 1;
 const QUERY_VERSION: u8 = 1;
 
@@ -182,8 +183,8 @@ impl Command {
         }
     }
 
-    /// Appends a send whose ids nobody can repeat, so that each is forgotten when its message leaves the queues. Needs
-    /// [`LEVEL_CALLS`](crate::agreement::LEVEL_CALLS), and decodes as an ordinary send.
+    /// Appends a send whose ids no sender can reuse, so that each id is forgotten when its message leaves the queues.
+    /// Needs [`LEVEL_CALLS`](crate::agreement::LEVEL_CALLS), and decodes as an ordinary send.
     #[doc(hidden)]
     pub fn encode_transient(messages: &[Message], out: &mut Vec<u8>) {
         out.extend_from_slice(&[TAG_TRANSIENT, COMMAND_VERSION]);
@@ -239,7 +240,7 @@ fn bytes_max(message: &Message) -> usize {
 /// Appends a message with its length before it.
 fn append(message: &Message, out: &mut Vec<u8>) {
     let at = out.len();
-    // Field by field the buffer would grow several times, and end up to twice as large as it needs to be.
+    // Reserve once: otherwise the buffer would grow several times, and end at up to twice the needed size.
     out.reserve(MESSAGE_LENGTH_BYTES + bytes_max(message));
     out.extend_from_slice(&[0; MESSAGE_LENGTH_BYTES]);
     encoding::encode_into(message, out);

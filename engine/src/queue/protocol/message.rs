@@ -63,7 +63,7 @@ pub struct Sent {
     pub duplicate: bool,
 }
 
-/// How long a receiver gets a message for.
+/// Whether a received message is removed at once or leased.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum ReceiveMode {
     /// The message is removed as it is delivered. A retry within the session gets the same reply.

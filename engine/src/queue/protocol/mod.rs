@@ -1,4 +1,4 @@
-//! What clients and the queues say to each other, and its bytes. Never looks at state.
+//! The requests and responses of the queues, and their encodings. Never looks at state.
 //!
 //! Every command is decoded into a `request`, and answered with a `response`. Next: `compat` for the first release's forms.
 

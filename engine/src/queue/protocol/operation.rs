@@ -13,8 +13,8 @@ use bincode::{Decode, Encode};
 
 /// An action on one queue. Goes through the log, and is answered with an [`Outcome`](crate::queue::Outcome).
 ///
-/// Below its level an operation has no effect and gets [`Invalid::Undecodable`](crate::queue::Invalid::Undecodable), from new
-/// and old builds alike.
+/// If the cluster's level is too low for it, an operation has no effect and gets
+/// [`Invalid::Undecodable`](crate::queue::Invalid::Undecodable), from new and old builds alike.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Operation {
@@ -24,17 +24,17 @@ pub struct Operation {
     pub queue: String,
     /// Checked in the log, before anything else about the queue.
     pub precondition: Precondition,
-    /// None for a send.
+    /// Options of the call; a send cannot have any.
     #[doc(hidden)]
     pub options: CallOptions,
 }
 
-/// Names a call, so that all its attempts take effect once. Each queue has its own ids.
+/// An idempotency key: all attempts of a call with this id take effect once. Each queue has its own ids.
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Encode, Decode)]
 pub struct CallId(pub [u8; 16]);
 
-/// What qualifies an operation. Each needs [`LEVEL_CALLS`](crate::agreement::LEVEL_CALLS).
+/// Optional modifiers of an operation. Each needs [`LEVEL_CALLS`](crate::agreement::LEVEL_CALLS).
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
@@ -42,17 +42,18 @@ pub struct CallOptions {
     /// If an operation with this id has changed the queue within the dedup window, the outcome is
     /// [`Refusal::Repeated`](crate::queue::Refusal::Repeated); that is checked first.
     ///
-    /// Receives have ids of their own. For five minutes, while all messages of a receive are held under its token, its
-    /// repetition gets them again: their leases start anew, and no delivery is counted.
+    /// The ids of receives are kept separately. Repeating a receive within five minutes returns the same messages,
+    /// provided that all are still leased under its token: their leases start anew, and no delivery is counted.
     pub once: Option<CallId>,
     /// The last entry that the caller knew of. A purge spares the messages and keys that came to the queue later.
-    /// [`Refusal::Changed`](crate::queue::Refusal::Changed) answers a deletion if the queue was created later, a creation, update or redrive if it may
-    /// have been created or deleted later, and a redrive if another began later. Other actions ignore it.
+    /// These are refused with [`Refusal::Changed`](crate::queue::Refusal::Changed): a deletion, if the queue was
+    /// created later; a creation, update or redrive, if the queue may have been created or deleted later; a redrive, if
+    /// another began later. Other actions ignore it.
     pub as_of: Option<LogIndex>,
     /// Whether the outcome may be followed by [`Detail`](crate::queue::Detail)s, which older clients cannot read.
     pub is_detailed: bool,
-    /// The tagged settings that an update sets to their defaults, as in [`QueueSettings::set_tags`]. It keeps the others
-    /// that it does not set.
+    /// The tagged settings that an update sets to their defaults, as in [`QueueSettings::set_tags`]. Other tagged
+    /// settings that the update omits keep their values.
     pub resets: u32,
 }
 
@@ -82,7 +83,7 @@ impl Operation {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum Precondition {
-    /// Nothing. A send creates its queue; to a receive, a settlement or a purge an unknown queue is empty.
+    /// No precondition. A send creates its queue; a receive, settlement or purge treats an unknown queue as empty.
     #[default]
     None,
     /// The queue exists.
@@ -142,14 +143,14 @@ pub enum Action {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct SendOptions {
-    /// The message becomes available after this long, at most 14 days. Its place counts from the send and its age
-    /// from then. It skips the reorder buffer of a queue that is ordered by send time.
+    /// The message becomes available after this long, at most 14 days. It is queued in send order, but its age counts
+    /// from the end of the delay. It skips the reorder buffer of a queue that is ordered by send time.
     pub delay_millis: u64,
     /// The message's group, 1 to 512 bytes; only for a [grouped](QueueSettings::grouped) queue.
     pub group: Option<String>,
     /// A deduplication key of 1 to 512 bytes, and its window of 1 ms to 14 days. The window begins when a message with
     /// the key is stored. Within it, a send with the same key stores nothing and gets that message's id and receipt.
-    /// Unlike an id, a key ends even while its message waits.
+    /// Unlike an id, a key expires even while its message is queued.
     pub key: Option<(String, u64)>,
 }
 
@@ -184,20 +185,21 @@ pub enum Settlement {
         /// At most 12 h; 0 is at once.
         delay_millis: u64,
     },
-    /// Holds the message under the same token.
+    /// Extends the lease, keeping its token.
     Extend {
         /// From now, 1 ms to 12 h.
         lease_millis: u64,
     },
     /// Gives back a delivery that nobody saw: the message is available at once, the delivery does not count, and the
-    /// handle of the one before counts again. Refused as expired if the receive was repeated. Since level 8, like the
-    /// next two.
+    /// previous delivery's handle is valid again. Refused as expired if the receive was repeated. Since level 8, like
+    /// `Remove` and `Hide`.
     #[doc(hidden)]
     Return,
     /// Like `Acknowledge`, for any handle that the message has had. In a grouped queue, only for the current one.
     #[doc(hidden)]
     Remove,
-    /// Like `Extend` under the latest token, or for 0 like `Release`, for the same handles as `Remove`.
+    /// Hides the message for `millis`, like `Extend` under the latest token; 0 acts like `Release`. Accepts the same
+    /// handles as `Remove`.
     #[doc(hidden)]
     Hide {
         /// From now, at most 12 h.

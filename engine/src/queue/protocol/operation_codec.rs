@@ -1,11 +1,12 @@
-//! The bytes of operations and inquiries. The messages of a send are read in place. Decoding is total.
+//! The bytes of operations and inquiries. The messages of a send are read in place. Decoding never panics, whatever the
+//! input.
 //!
 //! ```text
 //!  operation   | tag 9 | version 1 | the operation in bincode, its action first |
 //!  inquiry     | version 2 | the inquiry in bincode |
 //! ```
 //!
-//! An operation's options stand in the place of its precondition, under a tag that older builds refuse.
+//! An operation's options are encoded in the precondition's field, under a tag that older builds refuse.
 
 use super::invalid::Invalid;
 use super::operation::{Action, CallId, CallOptions, Inquiry, Operation, Precondition, Settlement};
@@ -25,11 +26,11 @@ use bincode::{Decode, Encode};
 
 pub(crate) const TAG_OPERATION: u8 = 9;
 const OPERATION: [u8; 2] = [TAG_OPERATION, 1];
-/// How an operation with [`Action::Send`] begins.
+/// The first bytes of an encoded operation with [`Action::Send`].
 const SEND: [u8; 3] = [TAG_OPERATION, 1, 0];
 const INQUIRY: u8 = 2;
 
-/// A precondition with options. The first three are encoded as the [`Precondition`]s are.
+/// The encoding of a precondition and options. The first three variants encode exactly like those of [`Precondition`].
 #[derive(Encode, Decode)]
 enum EncodedTerms {
     None,
@@ -45,7 +46,7 @@ enum Tagged {
     AsOf(LogIndex),
     Detailed,
     Resets(u32),
-    /// Belongs to the action's settings.
+    /// A tagged queue setting of a create or update action.
     Setting(Setting),
 }
 
@@ -66,8 +67,8 @@ impl CallOptions {
 }
 
 impl EncodedTerms {
-    /// `None` unless the options are written as this build would write them, for an action that has options: a
-    /// send, given as `None`, has none. Puts tagged settings into the action's settings.
+    /// Splits into precondition and options. Returns `None` if the options are not canonically encoded, or belong to a
+    /// send (`action` is `None`), which cannot have any. Puts tagged settings into the action's settings.
     fn split(self, action: Option<&mut Action>) -> Option<(Precondition, CallOptions)> {
         let mut options = CallOptions::default();
         let (precondition, all) = match self {
@@ -205,7 +206,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
     let (precondition, options) = terms.split(Some(&mut action))?;
     let level = if has_tags { LEVEL_CALLS } else { level_of(&action) };
     let verb = match action {
-        // Its variant was written in a longer form than `SEND`.
+        // A send gets here only if its variant tag is not canonically encoded, as in `SEND`.
         Action::Send(_) => return None,
         Action::Receive { max, mode } => Verb::Receive { max, mode, notes_first_delivery: true },
         Action::Settle(all) => Verb::Settle { leases: Settlements::Each(all), counts_late: true },

@@ -16,7 +16,7 @@ use bincode::{Decode, Encode};
 pub enum Outcome {
     /// The operation had no effect.
     Refused(Refusal),
-    /// The queue has the settings now.
+    /// A create, update or touch has taken effect.
     Done,
     /// One for each message, in order.
     Sent(Vec<Accepted>),
@@ -44,7 +44,7 @@ pub enum Outcome {
     Full(Box<Full>),
 }
 
-/// What follows an [`Outcome`] for a client that has asked for it.
+/// Extra information that follows an [`Outcome`] if the client has asked for it.
 #[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
@@ -55,12 +55,12 @@ pub enum Detail {
     Source {
         /// The queue in which they failed.
         queue: String,
-        /// Their indexes among the handouts.
+        /// Their indexes among the received messages.
         handouts: Vec<u32>,
     },
     /// An item of [`Description::redrive_skipped`].
     Skipped(Skipped),
-    /// What a described queue holds of the state.
+    /// How much of the replicated state a described queue uses.
     Usage {
         /// Its [`Description::state_bytes`].
         bytes: u64,
@@ -82,7 +82,7 @@ pub struct Skipped {
 }
 
 impl Skipped {
-    /// Nothing so far.
+    /// A record of no skipped messages for this redrive.
     #[doc(hidden)]
     #[must_use]
     pub fn new(redrive: u64) -> Self {
@@ -106,7 +106,8 @@ pub enum Refusal {
     /// The queue does not exist.
     #[error("it does not exist; check the name, or create it")]
     NoQueue,
-    /// The queue has another revision than the precondition names, or may be another one than the caller knew.
+    /// The queue has another revision than the precondition names, or may have been created or deleted since the entry
+    /// that the caller knew of.
     #[error("its settings have changed since they were read; read them again")]
     Changed,
     /// The queue to create exists.
@@ -115,7 +116,7 @@ pub enum Refusal {
     /// A message has a group, and the queue is not grouped.
     #[error("it does not deliver by groups; create it as a grouped queue, or send without a group")]
     NotGrouped,
-    /// Grouping was to change while the queue has messages.
+    /// The `grouped` setting cannot change while the queue has messages.
     #[error("it has messages, so its grouping cannot change; empty it first")]
     NotEmpty,
     /// A redrive's destination does not exist, or is its source.
@@ -164,7 +165,7 @@ pub struct DeliveryInfo {
 pub enum Settled {
     /// The settlement took effect.
     Done,
-    /// The message is leased, delayed or back from a lease, and this lease no longer counts.
+    /// This lease is no longer valid, though the message is still in the queue: leased, delayed or available again.
     Expired,
     /// The message has left the queue since, or its lease ended before operations existed.
     Gone,
@@ -201,7 +202,7 @@ pub struct Description {
     pub info: QueueInfo,
     /// The settings.
     pub settings: QueueSettings,
-    /// Changes with the settings, to the next number of one counter for all queues and redrives; 0 before.
+    /// Changes whenever the settings do; 0 until then. Drawn from one counter that all queues and redrives share.
     pub revision: u64,
     /// When the queue was created; zero if that was before operations existed.
     pub created: Hlc,
@@ -211,9 +212,11 @@ pub struct Description {
     pub is_ready: bool,
     /// The last ten redrives, the newest first.
     pub redrives: Vec<Redrive>,
-    /// For those of them that left messages behind, the newest first. Travels beside the description's encoding.
+    /// The skipped messages of each listed redrive that has any, the newest first. Sent as details, outside the
+    /// description's encoding.
     pub redrive_skipped: Vec<Skipped>,
-    /// What its messages, keys and settings count in the bytes of state; `None` below level 8. Travels likewise.
+    /// The bytes of state that its messages, keys and settings use; `None` below level 8. Sent as a detail, outside the
+    /// description's encoding.
     pub state_bytes: Option<u64>,
 }
 
@@ -236,7 +239,8 @@ impl Description {
 }
 
 /// The move of a queue's available messages, oldest first, to the end of other queues. It runs in the log, so it
-/// survives any node. A moved message keeps its id, receipt and group; its deliveries and age count from zero.
+/// survives the failure of any node. A moved message keeps its id, receipt and group; its deliveries and age count from
+/// zero.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Redrive {
     /// Unique in the cluster.
@@ -264,7 +268,7 @@ pub enum RedriveState {
     Completed,
     /// It was cancelled.
     Cancelled,
-    /// The destination was deleted, or some messages had none and were left; see [`Description::redrive_skipped`].
-    /// Below level 8 the first such message ends the redrive.
+    /// The destination was deleted, or some messages had no destination and were skipped; see
+    /// [`Description::redrive_skipped`]. Below level 8 the first such message ends the redrive.
     Failed,
 }

@@ -1,4 +1,4 @@
-//! The one model of a command, whichever release has encoded it, and the bounds of its values.
+//! The common representation of the commands of all releases, and the bounds of its values.
 //!
 //! A request borrows the bytes of the log: a message's offset in them is a part of its position. What differs between the
 //! encodings is a field here. Next: `operation_codec` and `compat::v1` decode requests, `verbs` applies them.
@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 /// A decoded command.
 #[derive(Debug)]
 pub(crate) struct Request<'a> {
-    /// The first level that has all that it uses.
+    /// The lowest cluster level that supports this request.
     pub(crate) level: u16,
     /// Empty for a send whose messages each name their queue.
     pub(crate) queue: &'a str,
@@ -28,7 +28,7 @@ pub(crate) struct Request<'a> {
     pub(crate) verb: Verb<'a>,
 }
 
-/// What qualifies a request.
+/// The precondition and options of a request.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Terms {
     pub(crate) precondition: Precondition,
@@ -47,7 +47,7 @@ pub(crate) enum Verb<'a> {
         mode: ReceiveMode,
         notes_first_delivery: bool,
     },
-    /// With `counts_late`, a lease that has ended counts until its message is delivered again.
+    /// With `counts_late`, a lease that has ended can still be settled until its message is delivered again.
     Settle {
         leases: Settlements<'a>,
         counts_late: bool,
@@ -72,9 +72,9 @@ pub(crate) enum Verb<'a> {
 /// The messages of a send.
 #[derive(Debug)]
 pub(crate) enum Outgoing<'a> {
-    /// To any queues.
+    /// Messages without options, each addressed to any queue.
     Plain(PackedMessages<'a>),
-    /// To the request's queue.
+    /// Messages with options, all addressed to the request's queue.
     WithOptions(Vec<Sending<'a>>),
 }
 

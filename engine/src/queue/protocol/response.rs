@@ -1,4 +1,5 @@
-//! The one model of an answer to a command. Next: `compat` encodes it in the form of its request.
+//! The common representation of the answers to commands of all releases. Next: `compat` encodes it in the form of its
+//! request.
 
 use super::message::{Browsed, Delivered};
 use super::outcome::{Accepted, Redrive, Refusal, Settled};
@@ -54,11 +55,11 @@ pub(crate) struct Batch {
     pub(crate) until: Hlc,
     pub(crate) deliveries: Vec<Delivered>,
     pub(crate) relocated: Relocated,
-    /// Only for a receive that notes first deliveries.
+    /// Set only for a receive that records the time of first delivery.
     pub(crate) notes: Option<Box<Notes>>,
 }
 
-/// What else is known of a batch's messages. Noted before their delivery, since a taken message is gone after it.
+/// Extra metadata of a batch's messages. Collected before their delivery, since a taken message is gone after it.
 #[derive(Default, Debug)]
 pub(crate) struct Notes {
     /// The stamp and the first delivery of each.

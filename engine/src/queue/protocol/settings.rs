@@ -24,8 +24,8 @@ use bincode::{Decode, Encode};
 /// The fields are final; the [module](crate::queue) says how to add a setting.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
 pub struct Retention {
-    /// Dropped this long after a receive could first have had the message, in log time; 1 ms to 100 years. Below level
-    /// 8, after it came to the queue.
+    /// A message is dropped this long after it could first have been received, in log time; 1 ms to 100 years. Below
+    /// level 8, the time counts from its arrival in the queue.
     pub max_age_millis: Option<u64>,
     /// Dropped while the encoded messages together have more bytes than this, at least 1.
     pub max_bytes: Option<u64>,
@@ -62,14 +62,15 @@ pub(crate) fn check_retention(queue: &str, retention: &Retention) -> Result<(), 
 pub struct QueueSettings {
     /// The limits, which [`Command::Configure`](crate::queue::Command::Configure) sets too.
     pub retention: Retention,
-    /// Whether messages are delivered by groups: in order within a group, in parallel across groups. Messages without
-    /// a group form one. Can change only while the queue is empty.
+    /// Whether messages are delivered by groups: in order within a group, in parallel across groups. Messages without a
+    /// group form one group together. Can change only while the queue is empty.
     ///
     /// A group is *ready* while its first message is available. Whenever a message becomes the available first of its
     /// group, the group goes to the end of the ready ones. A receive takes the first ready group's messages up to one
     /// that is leased or delayed, then those of the next group.
     pub grouped: bool,
-    /// Whether receives get nothing. Sends, settlements, redrives and all limits but that of age go on.
+    /// Whether delivery is paused: receives return nothing. Sends, settlements, redrives and all limits except the age
+    /// limit still apply.
     pub paused: bool,
     /// The queue is deleted this long (1 ms to 100 years) after its last stored send, receive, settlement or change of
     /// settings. The time starts again, and lasts at least a second, if the queue then has messages, is paused, is named
@@ -97,7 +98,7 @@ macro_rules! tagged_settings {
         }
 
         impl Setting {
-            /// A bit for each tag.
+            /// A mask with the bit of every setting's tag.
             pub(crate) const ALL: u32 = 0 $(| 1 << $tag)*;
         }
 
@@ -110,7 +111,7 @@ macro_rules! tagged_settings {
                 [$(is_set($tag).then(|| Setting::$variant(self.$field.clone())),)*].into_iter().flatten().collect()
             }
 
-            /// A bit for the tag of each of those.
+            /// A mask with the tag bit of each tagged setting that is not at its default.
             #[must_use]
             pub fn set_tags(&self) -> u32 {
                 0 $(| u32::from(self.$field != <$type>::default()) << $tag)*
@@ -133,7 +134,7 @@ macro_rules! tagged_settings {
     };
 }
 
-// A tag is the place in this list, so a new setting goes to its end.
+// A setting's tag is its index in this list, so append new settings at the end.
 tagged_settings! {
     0: ShareBytes(share_bytes: Option<u64>),
 }
@@ -151,7 +152,7 @@ impl QueueSettings {
     }
 }
 
-// Without the tagged settings.
+// The encoding omits the tagged settings.
 impl Encode for QueueSettings {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let Self { retention, grouped, paused, unused_millis_max, attributes, tags, .. } = self;

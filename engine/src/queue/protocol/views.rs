@@ -9,7 +9,7 @@ use crate::limits;
 use core::marker::PhantomData;
 use core::ops::Range;
 
-/// Bytes before each of the [`PackedMessages`].
+/// The size of the length prefix of each of the [`PackedMessages`].
 pub(crate) const MESSAGE_LENGTH_BYTES: usize = 4;
 
 /// A borrowed view of an encoded [`Message`](crate::queue::Message).
@@ -175,14 +175,14 @@ impl<'a> SentView<'a> {
     }
 }
 
-/// Messages that each follow their length, known to be readable.
+/// A sequence of length-prefixed messages, already checked to be decodable.
 #[derive(Debug)]
 pub(crate) struct PackedMessages<'a> {
     pub(crate) count: usize,
     command: &'a [u8],
     /// The error for the first message that exceeds a bound.
     pub(crate) fault: Option<Invalid>,
-    /// Kept, so that the usual send of one message is read once.
+    /// The first message, cached so that a send of one message is parsed only once.
     first: Option<SentView<'a>>,
 }
 
@@ -237,7 +237,7 @@ impl Item for LeaseRef {
     }
 }
 
-/// The list at the end of a command, known to be readable.
+/// The list at the end of a command, already checked to be decodable.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Items<'a, T> {
     pub(crate) count: usize,

@@ -36,8 +36,9 @@
 //! is an id.
 //!
 //! Version 6 is written from level 7 on. After `since` it has the last serial number, turn and scope of keys, and the
-//! number of keys. Each queue ends with its `QueueMeta`; tombstones count as queues. The attempts are x8+4e+2m+d, and a
-//! message with e has its `Extras` before its hold. The `KeyRecord`s follow the messages, in the order of their ends.
+//! number of keys. Each queue ends with its `QueueMeta`; tombstones count as queues. The attempts field is
+//! `attempts * 8 + 4e + 2m + d`; if e is 1, the message has its `Extras` before its hold. The `KeyRecord`s follow the
+//! messages, in the order of their ends.
 //!
 //! Version 7 is written from level 8 on. After the number of keys it has the `Deletions`, and the numbers of calls and
 //! of receives, whose records follow the keys. Each queue ends with its `History` and its tagged settings,
@@ -54,13 +55,13 @@
 
 use crate::queue::features::Features;
 
-/// The format while ids are global.
+/// The format version while message ids are unique across all queues.
 pub(crate) const VERSION: u8 = 4;
 /// The format once ids are per queue.
 pub(crate) const VERSION_PER_QUEUE: u8 = 5;
-/// The format with the state of operations.
+/// The format version from level 7 on, which adds the state that operations need.
 pub(crate) const VERSION_OPERATIONS: u8 = 6;
-/// The format with the state of calls.
+/// The format version from level 8 on, which adds the state of idempotent calls.
 pub(crate) const VERSION_CALLS: u8 = 7;
 
 /// The lowest two bits of the flags are the state, as `MessageState::bits` has it.
@@ -78,7 +79,7 @@ pub(crate) const ATTEMPTS: u8 = 1 << 6;
 /// Deadline or token differ from those of the previous held message.
 pub(crate) const HOLD: u8 = 1 << 7;
 
-/// The bits below the count in the attempts field.
+/// The number of flag bits below the delivery count in the attempts field.
 pub(crate) fn attempts_shift(features: Features) -> u32 {
     2 + u32::from(features.operations)
 }

@@ -105,8 +105,8 @@ impl State {
         held
     }
 
-    /// Checks the count of plain keys and the index of dead letters. Returns how many of those were sent to each queue or
-    /// failed in it.
+    /// Checks the count of plain keys and the index of dead letters. Returns, for each queue, how many dead letters
+    /// were sent to it or failed in it.
     fn check_keys(&self) -> Vec<u64> {
         let mut references = vec![0; self.queues.id_count()];
         let (mut plain, mut indexed) = (0, 0);

@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 use restore::Restoring;
 use write::{QueueHeaders, SnapshotWriter};
 
-/// Bytes of a snapshot that take as long to write as one unit of work.
+/// Writing this many snapshot bytes counts as one unit of work.
 const BYTES_PER_UNIT: usize = 32;
 
 /// Appends a whole snapshot.
@@ -29,10 +29,10 @@ pub(crate) fn write(state: &State, out: &mut Vec<u8>) {
 /// The snapshot that is being written or restored in pieces.
 #[derive(Default, Debug)]
 pub(crate) struct Snapshots {
-    /// What is copied ahead for the next snapshot.
+    /// The queue headers that are copied in advance for the next snapshot.
     headers: QueueHeaders,
     writer: Option<Box<SnapshotWriter>>,
-    /// The machine's state is empty meanwhile.
+    /// The restore in progress; the machine's state is empty until it completes.
     restoring: Option<Box<Restoring>>,
 }
 

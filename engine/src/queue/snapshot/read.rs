@@ -1,4 +1,5 @@
-//! Reads the parts of a snapshot into a state. Total: any bytes give an error, or a state that satisfies the invariants.
+//! Reads the parts of a snapshot into a state. Never panics: any bytes give an error, or a state that satisfies the
+//! invariants.
 //! Next: `format`, and `restore` for the caller.
 
 use super::format::{
@@ -29,15 +30,15 @@ use bincode::BorrowDecode;
 /// No counter reaches this in a cluster's lifetime. A greater value means a damaged snapshot, so restored counters
 /// cannot overflow.
 const COUNTER_MAX: u64 = 1 << 62;
-/// No clock reaches this either; it leaves room for greater stamps after a restore.
+/// An upper bound on restored stamps. No clock reaches it, and it leaves room for greater stamps after a restore.
 const STAMP_MAX: u64 = 1 << 62;
 
 pub(super) const NOT_PLACED: &str = "a message's state fits neither its attempts nor its place";
 
-/// No message takes more in a snapshot.
+/// The maximum size of one message's record in a snapshot.
 pub(super) const MESSAGE_BYTES_MAX: usize = 512;
 
-/// What the head of a snapshot says of the rest.
+/// The item counts from a snapshot's header.
 #[derive(Default, Debug)]
 pub(super) struct Counts {
     pub(super) queues: u64,
@@ -50,7 +51,7 @@ pub(super) struct Counts {
 /// A queue without its messages.
 pub(super) struct RestoredQueue<'a> {
     name: &'a str,
-    /// Messages that have left it.
+    /// The number of messages that have left the queue.
     gone: u64,
     dropped: u64,
     dead_lettered: u64,
@@ -73,12 +74,12 @@ pub(super) struct Last {
     pub(super) chains: Vec<(Slot, Slot)>,
     /// The end offset of the previous queued message in its entry.
     end: u32,
-    /// The numbers of entries that bodies were moved to.
+    /// For each log entry that holds relocated bodies, its number in `Messages`.
     pub(super) moved_to: BTreeMap<LogIndex, u32>,
 }
 
 impl State {
-    /// Begins anew with the head of a snapshot.
+    /// Resets the state and reads the snapshot's header.
     pub(super) fn read_head(
         &mut self,
         reader: &mut SnapshotReader<'_>,
@@ -158,7 +159,7 @@ impl State {
         Ok(RestoredQueue { name, gone, dropped, dead_lettered, retention, meta, history })
     }
 
-    /// Adds a queue, and returns its limits: they may name a later one.
+    /// Adds a queue, and returns its limits to be set later: their dead-letter queue may not be restored yet.
     pub(super) fn add_restored_queue(&mut self, head: RestoredQueue<'_>) -> Retention {
         let id = self.find_or_create(head.name);
         if let Some(read) = head.meta {
@@ -220,7 +221,7 @@ impl State {
         let state = MessageState::from_bits(u32::from(flags & STATE_MASK));
         let is_remembered = flags & REMEMBERED != 0;
         last.read_receipt(reader, flags & ENTRY != 0)?;
-        // Since level 8 some are never remembered.
+        // Since level 8 the order is not checked, because transient ids are never remembered.
         reader.check(
             self.features.calls || is_remembered >= last.is_remembered,
             "ids are not forgotten in log order",
@@ -395,7 +396,7 @@ impl State {
     }
 }
 
-/// Changes nothing if it fails.
+/// Reads one record of an expiring table. Changes nothing if it fails.
 pub(super) fn read_record<'a, R: Record + BorrowDecode<'a, ()>>(
     reader: &mut SnapshotReader<'a>,
     table: &mut Expiring<R>,

@@ -16,7 +16,7 @@ use crate::state_machine::{BodyChanges, RestoreError, RestoreProgress, SnapshotR
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-/// The steps that freeing or restoring a queue counts for, beside its messages and its settings.
+/// The cost, in steps, of freeing or restoring a queue, excluding its messages and settings.
 const STEPS_PER_QUEUE: usize = 4;
 
 /// A restore that is under way.
@@ -30,7 +30,7 @@ pub(super) struct Restoring {
     /// Bytes that have been read.
     position: usize,
     counts: Counts,
-    /// The limits of the queues, until all are there that these may name.
+    /// The queues' limits, kept until all queues are restored, because they may name dead-letter queues.
     limits: VecDeque<Retention>,
     last: Last,
 }
@@ -44,7 +44,7 @@ enum Stage {
     /// Sets the limits of this queue.
     Limits(QueueId),
     MessageCount,
-    /// Reads one of so many messages.
+    /// Reads the next message; this many remain.
     Messages(u64),
     /// Indexes the ids from this slot on.
     Ids(Slot),
@@ -53,7 +53,7 @@ enum Stage {
     Done,
 }
 
-/// How far a queue's messages are merged with its dead letters.
+/// The progress of merging a queue's messages with its dead letters.
 #[derive(Clone, Copy, Default, Debug)]
 struct Linking {
     queue: QueueId,
@@ -151,7 +151,7 @@ impl Restoring {
                 self.garbage.add(core::mem::take(&mut last.moved_to));
                 Some(Stage::Ids(0))
             }
-            // A message changes the state as it is read, so it has to be there in full.
+            // Reading a message changes the state, so wait until all its bytes have arrived.
             Stage::Messages(_) if !is_end && reader.rest().len() < MESSAGE_BYTES_MAX => None,
             Stage::Messages(left) => {
                 new.read_message(reader, last)?;
@@ -248,7 +248,8 @@ impl State {
         let (place, arrival) = (messages.place(slot), messages.arrival(slot));
         let in_order = at.last.is_none_or(|(before, at)| before < place && at <= arrival);
         at.last = Some((place, arrival));
-        // Without delays and groups, the messages that were never delivered are available and last.
+        // Without delays and groups, the messages that were never delivered are all available, and at the end of the
+        // queue.
         let message = &messages[slot];
         at.has_fresh |= message.is_fresh();
         let is_placed = self.features.operations

@@ -29,7 +29,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::ops::Range;
 
-/// Greater numbers take more than a byte.
+/// The largest number that a varint encodes in one byte.
 const VARINT_BYTE_MAX: u8 = 250;
 
 /// The state carried from one message to the next: the base for deltas and omitted fields.
@@ -41,7 +41,7 @@ struct Last {
     hold: (Hlc, LeaseToken),
 }
 
-/// Writes one of bincode's varints; the two short forms without a call.
+/// Writes one of bincode's varints; the two shortest forms are encoded inline.
 #[inline(always)]
 fn put(number: u64, out: &mut Vec<u8>) {
     match u16::try_from(number).map(u16::to_le_bytes) {
@@ -66,7 +66,7 @@ fn put_new(flag: u8, value: u32, last: &mut u32, flags: &mut u8, out: &mut Vec<u
 struct QueueHeader {
     name: Arc<str>,
     meta: QueueMeta,
-    /// `None` before its level.
+    /// `None` below level 8.
     history: Option<History>,
     first: Slot,
     has_dead_letters: bool,
@@ -81,7 +81,7 @@ struct QueueHeader {
 /// The headers of all queues by their ids, and the ids in the order of their names.
 #[derive(Default, Debug)]
 pub(crate) struct QueueHeaders {
-    /// The entry after which they are copied in slices.
+    /// If the headers are copied incrementally: the entry whose state they reflect.
     of_entry: Option<LogIndex>,
     headers: Vec<QueueHeader>,
     by_name: Vec<QueueId>,
@@ -94,7 +94,8 @@ impl QueueHeaders {
         Self { of_entry: None, headers, by_name: state.needed_queues() }
     }
 
-    /// Copies the next headers for a snapshot of this entry; nothing is detached. Returns whether all are copied.
+    /// Copies the next headers for a snapshot at the current entry. Requires that no messages are detached. Returns
+    /// whether all are copied.
     pub(crate) fn copy_some(&mut self, state: &mut State, bytes_max: usize) -> bool {
         if self.of_entry != Some(state.index) {
             let (headers, by_name) = (Vec::with_capacity(state.queues.id_count()), Vec::new());
@@ -108,7 +109,7 @@ impl QueueHeaders {
         self.by_name.extend(state.queues.named_after(last).take(count));
         let ration = SNAPSHOT_BYTES_PER_TURN.get().div_ceil(BYTES_PER_HEAD);
         state.messages.work.charge_rationed((self.headers.len() - before) as u64, ration as u64);
-        // There are no more names than ids.
+        // Names never outnumber ids, so all names are copied once all headers are.
         self.is_complete(state)
     }
 
@@ -151,7 +152,7 @@ impl QueueHeader {
     }
 }
 
-/// Which part is next.
+/// The part of the snapshot that is written next.
 enum Stage {
     /// The counters.
     Head,
@@ -163,11 +164,11 @@ enum Stage {
     DeadLetters(usize, Slot),
     /// Merges the messages whose ids are remembered with the other queued ones, in log order.
     Messages,
-    /// The keys that end after this one.
+    /// The deduplication keys, continuing after this expiry.
     Keys(Option<End>),
-    /// Likewise the calls.
+    /// The remembered calls, continuing after this expiry.
     Calls(Option<End>),
-    /// Likewise the receives.
+    /// The remembered receives, continuing after this expiry.
     Receives(Option<End>),
     /// Everything is written; the frozen copies can be freed.
     Done,
@@ -184,9 +185,9 @@ pub(crate) struct SnapshotWriter {
     token_last: LeaseToken,
     sends_since_forgetting: u64,
     used: u64,
-    /// See `MessageState::counters_of_operations`; `None` before their level.
+    /// See `State::counters_of_operations`; `None` below level 7.
     counters: Option<[u64; 4]>,
-    /// `None` before the level of calls.
+    /// `None` below level 8.
     deletions: Option<Deletions>,
     /// The keys, calls and receives that are still to be written.
     records_left: [u64; 3],
@@ -195,8 +196,8 @@ pub(crate) struct SnapshotWriter {
     by_name: Vec<QueueId>,
     /// Each queue's rank by name: creation order is not part of the state.
     ordinals: Vec<u32>,
-    /// The next message of each queue that has some whose ids are not remembered. A queue with dead letters is not in log
-    /// order, so it contributes all such messages at once.
+    /// For each queue that has messages whose ids are not remembered, the next message to visit. A queue with dead
+    /// letters is not in log order, so it contributes all such messages at once.
     heads: BinaryHeap<Reverse<(Position, Slot)>>,
     remembered: (Cursor, u64),
     last: Last,
@@ -213,7 +214,7 @@ impl core::fmt::Debug for SnapshotWriter {
 /// Greater than the position of any message.
 const AFTER_ALL: Position = Position { index: LogIndex(u64::MAX), offset: u32::MAX };
 
-/// Bytes of a snapshot that take as long to write as copying a queue's header.
+/// Copying a queue's header is charged like writing this many snapshot bytes.
 const BYTES_PER_HEAD: usize = 128;
 
 /// The cost charged per step, so that steps that write nothing also use up the byte budget.
@@ -312,7 +313,8 @@ impl SnapshotWriter {
         Stage::Names(ordinal + 1)
     }
 
-    /// Goes to the record after `last` in the table that `records_left[counter]` counts. `None` at the table's end.
+    /// Advances to the record after `last`, and writes it if it belongs to the snapshot. Returns `None` once
+    /// `records_left[counter]` is 0.
     fn write_record<R: Record>(
         &mut self,
         counter: usize,
@@ -320,7 +322,7 @@ impl SnapshotWriter {
         last: Option<End>,
         out: &mut Vec<u8>,
     ) -> Option<End> {
-        // Counting ends the walk, which newer records could prolong for ever.
+        // Stop by count: records added since the snapshot began could otherwise prolong the walk for ever.
         let left = Some(&mut self.records_left[counter]).filter(|left| **left > 0)?;
         let next = table.after(last, self.at == At::Freeze);
         let (record, belongs) = next.expect("as many as were counted");
@@ -349,7 +351,7 @@ impl SnapshotWriter {
         self.heads.peek().map_or(AFTER_ALL, |Reverse((position, _))| *position)
     }
 
-    /// Handles the next message in log order, and those that follow it in the slots too, until `out` is `len_max` bytes
+    /// Handles the next message in log order, and its successors in consecutive slots, until `out` is `len_max` bytes
     /// long.
     fn write_run(&mut self, state: &State, len_max: usize, out: &mut Vec<u8>) -> Stage {
         let (cursor, left) = &mut self.remembered;
@@ -390,7 +392,7 @@ impl SnapshotWriter {
         self.remembered.1 -= u64::from(written);
     }
 
-    /// Walks a queue from its head `first`, at most up to the next message that is `remembered`.
+    /// Writes a queue's messages whose ids are not remembered, from `first` up to at most the position `remembered`.
     fn write_unremembered(
         &mut self,
         state: &State,
@@ -424,7 +426,7 @@ impl SnapshotWriter {
     #[inline(always)]
     fn write_message(&mut self, state: &State, row: &Row<'_>, out: &mut Vec<u8>) {
         let Row { slot, key, receipt, message, extras } = *row;
-        // An open snapshot began without detached messages.
+        // No message was detached when the state was frozen, so only a snapshot of the live state must check.
         let message = message.filter(|_| self.at == At::Freeze || !state.is_detached(slot));
         let message_state = message.map_or(MessageState::Gone, QueuedMessage::state);
         let last = &mut self.last;
@@ -509,7 +511,7 @@ impl SnapshotWriter {
 }
 
 impl State {
-    /// The last serial number, turn and scope of keys, and the number of keys.
+    /// The last serial number, the last group turn, the last key scope, and the number of deduplication keys.
     pub(super) fn counters_of_operations(&self) -> [u64; 4] {
         let keys = self.send_keys.records.records().len() as u64;
         [self.queues.serial_last, self.turn_last, self.send_keys.scope_last, keys]

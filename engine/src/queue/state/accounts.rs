@@ -17,17 +17,17 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// The nearly full queues that a report lists.
+/// The maximum number of nearly full queues that a usage report lists.
 const NEARLY_FULL_LISTED_MAX: usize = 16;
 
-/// A queue as it was last counted.
+/// A queue's usage when it was last counted.
 #[derive(Clone, Default, Debug)]
 struct Account {
     name: Option<Arc<str>>,
-    /// Without the keys, which the total counts until they are freed.
+    /// The queue's bytes of state without its deduplication keys, which count towards the total until they are freed.
     bytes: u64,
     keys: u64,
-    /// The settings whose labels weigh `labels`; they can be thousands.
+    /// The settings from which `labels` was computed, kept to avoid recounting thousands of tags and attributes.
     settings: Option<Arc<QueueSettings>>,
     labels: u64,
     is_nearly_full: bool,
@@ -53,7 +53,7 @@ pub(crate) struct Accounts {
     pub(crate) sessions_bytes: u64,
 }
 
-/// Keeps the highest four bits, so that a queue seldom changes its place among the others.
+/// Rounds a size down to its four highest bits, so that a queue seldom moves in the ranking by size.
 fn size_class(bytes: u64) -> u64 {
     let dropped = (u64::BITS - bytes.leading_zeros()).saturating_sub(4);
     bytes >> dropped << dropped
@@ -64,7 +64,7 @@ pub(crate) fn labels_bytes(settings: &QueueSettings) -> u64 {
     labels.map(|(name, value)| weight::LABEL + (name.len() + value.len()) as u64).sum()
 }
 
-/// The bytes of a queue without its labels and keys.
+/// The bytes of a queue without its tags, attributes and deduplication keys.
 #[inline]
 fn bare_bytes(queue: &Queue) -> u64 {
     if queue.meta.is_deleted {
@@ -99,7 +99,7 @@ impl Accounts {
         self.by_size.last_key_value().map(|(_, id)| self.use_of(queues, *id))
     }
 
-    /// A queue's share, if it has one, and its keys.
+    /// A queue's usage of its byte quota and of its limit on deduplication keys, where these apply.
     pub(crate) fn pools_of(
         &self,
         queues: &Catalog,
@@ -137,7 +137,7 @@ impl Accounts {
             return;
         }
         let queue = &mut queues[id];
-        // Returned messages are delivered first, so receives count them off. This covers the other ways to leave.
+        // Receives decrement `returned`, as they deliver returned messages first. The cap covers all other removals.
         queue.history.returned = queue.history.returned.min(queue.available);
         if id.index() >= self.by_id.len() {
             self.by_id.resize_with(id.index() + 1, Account::default);
@@ -160,7 +160,7 @@ impl Accounts {
         }
     }
 
-    /// Moves a queue that was just counted to its place among the others.
+    /// Updates the size ranking and the nearly full set for a queue that was just counted.
     #[inline(never)]
     fn rank(
         &mut self,

@@ -11,7 +11,7 @@ use crate::queue::store::expiring::{End, Expiring, Record, ScopedKey};
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-/// So many that a creation is seldom refused for the deletion of another queue.
+/// Enough buckets that creating a queue is seldom refused because another queue in its bucket was deleted.
 const BUCKETS: usize = 256;
 
 /// The calls of all queues.

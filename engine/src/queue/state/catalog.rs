@@ -38,7 +38,7 @@ pub(crate) struct Catalog {
     by_key: Table<QueueId>,
     /// Including tombstones and reorder buffers.
     by_name: BTreeMap<Arc<str>, QueueId>,
-    /// The queues and the reorder buffers that exist, apart, so that a list need not pass the others.
+    /// Existing queues only, so that listing need not skip tombstones and reorder buffers; the latter are in `buffers`.
     listed: BTreeMap<Arc<str>, QueueId>,
     buffers: BTreeMap<Arc<str>, QueueId>,
     /// Caches the queue of the latest send; lookups try it first. Never a tombstone.
@@ -54,7 +54,7 @@ pub(crate) struct Catalog {
     destinations: BTreeSet<(String, QueueId)>,
     /// The number of queues that have a share.
     shares: u64,
-    /// The last revision or id of a redrive.
+    /// The last serial number issued, as a settings revision or as a redrive id.
     pub(crate) serial_last: u64,
     endings: BTreeSet<Timer>,
     redrives: BTreeSet<Timer>,
@@ -75,7 +75,7 @@ impl IndexMut<QueueId> for Catalog {
     }
 }
 
-/// The timers of a queue, for its ending and for its redrive.
+/// A queue's timers: for its deletion when unused, and for its redrive.
 fn timers(meta: &QueueMeta, id: QueueId) -> [Option<Timer>; 2] {
     let redrive = meta.redrive_at.zip(meta.redrives.first());
     [meta.ends_at.map(|at| (at, meta.revision, id)), redrive.map(|(at, it)| (at, it.id, id))]
@@ -167,7 +167,7 @@ impl Catalog {
         self.by_name.range::<str, _>(later(after)).map(|(_, id)| *id)
     }
 
-    /// Likewise the queues that exist.
+    /// The existing queues whose names are greater than `after`, in the order of their names.
     pub(crate) fn listed_after(
         &self,
         after: Option<&str>,
@@ -197,7 +197,7 @@ impl Catalog {
 
 /// Changing queues.
 impl Catalog {
-    /// Makes ids count per queue.
+    /// Makes message ids unique per queue instead of globally.
     pub(crate) fn scope_ids(&mut self, per_queue: PerQueue) {
         self.scope = IdScope(Some(per_queue));
         self.list.iter_mut().for_each(|queue| queue.mask = self.scope.mask(&queue.name));
@@ -208,7 +208,7 @@ impl Catalog {
         self.serial_last
     }
 
-    /// Adds a tombstone with a name that nothing has.
+    /// Adds a tombstone under a name that is not in the catalog yet.
     pub(crate) fn add(&mut self, name: &str) -> QueueId {
         let queue = Queue::tombstone(name.into(), self.scope.mask(name));
         let end = QueueId(u32::try_from(self.list.len()).expect("fewer than 2^32 queues"));
@@ -296,7 +296,7 @@ impl Catalog {
         self.changed.pop()
     }
 
-    /// For a restore, which counts each queue when it is complete.
+    /// Clears the list of changed queues. Used by a restore, which counts each queue's bytes once it is complete.
     pub(crate) fn forget_changes(&mut self) {
         self.changed = Vec::new();
     }
@@ -310,7 +310,8 @@ impl Catalog {
         self[id].woken += 1;
     }
 
-    /// Appends at most one watch key for each message that is available now, and for each request that can wait.
+    /// Appends a queue's watch key once for each newly available message that can still be received, up to the limit on
+    /// waiting requests.
     pub(crate) fn take_woken(&mut self, keys: &mut Vec<u64>) {
         for id in self.woken.drain(..) {
             let queue = &mut self.list[id.index()];
@@ -323,14 +324,14 @@ impl Catalog {
 
 /// Timers.
 impl Catalog {
-    /// When the next unused queue ends, or the next redrive goes on.
+    /// When the next unused queue is due for deletion, or the next redrive continues.
     #[inline]
     pub(crate) fn next_deadline(&self, timeline: &Timeline) -> Option<Hlc> {
         let ending = self.endings.first().filter(|timer| !timeline.holds_back(timer.0));
         ending.into_iter().chain(self.redrives.first()).map(|timer| timer.0).min()
     }
 
-    /// The queues that have been unused for their time, each with its due time, the earliest first.
+    /// The queues that are due for deletion as unused, each with its due time, the earliest first.
     pub(crate) fn endings_due(&self, now: Hlc) -> impl Iterator<Item = (Hlc, QueueId)> {
         self.endings.iter().take_while(move |timer| timer.0 <= now).map(|timer| (timer.0, timer.2))
     }
@@ -357,7 +358,7 @@ impl Catalog {
     }
 }
 
-/// References to queues, and the end of tombstones.
+/// References to queues, and freeing tombstones.
 impl Catalog {
     pub(crate) fn retain(&mut self, id: QueueId) {
         self[id].references += 1;
@@ -402,7 +403,7 @@ impl Catalog {
                 *queue = Queue::tombstone(Arc::default(), self.scope.mask(""));
             }
         }
-        // The last queue to go may leave a million free ids before it.
+        // Shrink in slices: freeing the highest id may expose a million free ids at the end of the list.
         let mut popped = 0;
         while popped < FREED_PER_STEP_MAX.get() && self.can_shrink() {
             self.free.pop_last();

@@ -19,7 +19,7 @@ pub(crate) trait Kind {
 #[derive(Debug)]
 pub(crate) struct Cursor<K> {
     at: Slot,
-    /// Messages of the kind after the cursor, by their places: at least each whose predecessor is of another kind.
+    /// Where the runs after the cursor begin, by place. May also contain other messages of the kind.
     starts: BTreeMap<Position, Slot>,
     kind: PhantomData<K>,
 }
@@ -48,7 +48,8 @@ impl<K: Kind> Cursor<K> {
         at.or_else(|| later.next().map(|(_, slot)| *slot))
     }
 
-    /// A message after the cursor is now of the kind; without a cursor, the last message.
+    /// Notes that a message has become of this kind. It must be after the cursor or, if that is unset, last in the
+    /// list.
     #[inline]
     pub(crate) fn on_enter(&mut self, messages: &Messages, slot: Slot) {
         if self.at == NO_SLOT {
@@ -63,7 +64,7 @@ impl<K: Kind> Cursor<K> {
         self.starts.insert(messages.place(slot), slot);
     }
 
-    /// A message is about to be of another kind, or to leave the list.
+    /// Notes that a message is about to change its kind, or to leave the list.
     #[inline]
     pub(crate) fn on_leave(&mut self, messages: &Messages, slot: Slot) {
         let next = Some(messages[slot].next).filter(|it| *it != NO_SLOT && K::has(messages, *it));

@@ -29,7 +29,7 @@ pub(crate) struct Dedup {
     window_millis: u64,
     /// The maximum number of remembered ids of removed messages; one entry may exceed it temporarily.
     gone_max: u64,
-    /// Replicated state like the rest: it bounds what the next step forgets.
+    /// Part of the replicated state, because it determines how many ids the next step may forget.
     pub(crate) sends_since_forgetting: u64,
     /// The number of messages with plain keys; 0 while ids are global.
     pub(crate) plain: u64,
@@ -57,7 +57,7 @@ impl Dedup {
     /// Applies new limits. Ids that are already forgotten stay forgotten.
     pub(crate) fn limit(&mut self, settings: &ReplicatedSettings, features: Features) {
         self.window_millis = settings.dedup_window_millis;
-        // With calls, `verbs::admit` refuses sends instead.
+        // From level 8 on no id is forgotten early: `verbs::admit` refuses sends at the limit instead.
         self.gone_max = if features.calls { u64::MAX } else { settings.remembered_ids_max };
         self.none_is_over_until = Hlc::ZERO;
     }
@@ -133,7 +133,8 @@ impl Dedup {
         self.table.remove(hash, slot, hasher(messages));
     }
 
-    /// When an entry is needed to forget ids; never while the next command's entry can forget them all.
+    /// When to append a log entry just to forget ids. `None` while they are few enough for the next command's entry to
+    /// forget them all.
     #[inline]
     pub(crate) fn deadline(&self, messages: &Messages) -> Option<Hlc> {
         let is_large = self.remembered.len() > FORGET_PER_ADVANCE_MIN.get();

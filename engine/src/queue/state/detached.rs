@@ -1,4 +1,4 @@
-//! Purged messages that are not freed yet: a queue lets go of millions in one step, and later turns free them.
+//! Purged messages that are not freed yet: a queue unlinks millions in one step, and later turns free them.
 //!
 //! *Detached* messages are gone for every reply, snapshot and digest, but still have their slots, holds and places in the
 //! tables. So members may free them at different times, and no level or format knows of them. Whoever finds a slot
@@ -13,7 +13,7 @@ use crate::queue::store::messages::Messages;
 pub(crate) struct Detached {
     first: Slot,
     last: Slot,
-    /// Those whose ids are not remembered.
+    /// The number of detached messages whose ids are not remembered.
     pub(crate) unremembered: u64,
     /// Whether there may be dead letters among them, which hold references to queues.
     pub(crate) has_dead_letters: bool,

@@ -42,7 +42,7 @@ impl DropSchedule {
         self.budget = DROPS_PER_ENTRY_MAX.get();
     }
 
-    /// Moves a queue from `known`, which it keeps, to `due`.
+    /// Reschedules a queue to `due`. `known` is the queue's own copy of its scheduled time, and is updated.
     pub(crate) fn reschedule(&mut self, queue: QueueId, known: &mut Option<Due>, due: Option<Due>) {
         if let Some(before) = core::mem::replace(known, due) {
             self.due.remove(&(before, queue));

@@ -1,8 +1,9 @@
 //! Grouped queues: in order within a group, in parallel across groups.
 //!
 //! Owns the members of each group and the order of ready groups; [`QueueSettings::grouped`](crate::queue::QueueSettings)
-//! has the rule. A receive costs what it delivers, however much waits. Both maps are derived: a message's group, and the
-//! turn of a group's first message, are among its extras.
+//! has the rule. The cost of a receive depends on the messages that it delivers, not on the backlog. A *turn* is a
+//! group's rank among the ready groups. Both maps are derived: a message's group, and the turn of a group's first
+//! message, are among its extras.
 //!
 //! A group is a keyed hash of its name. If two names collide, their messages are delivered in one order, which keeps
 //! the order of each. A message in a grouped queue costs about 90 more bytes.
@@ -34,7 +35,8 @@ impl Groups {
         self.ready.len() as u64
     }
 
-    /// Adds a queue's next message, and returns whether it is the first of a ready group; `None` if its turn disagrees.
+    /// Adds a queue's next message while rebuilding the groups. Returns whether it is the first of a ready group;
+    /// `None` if its stored turn contradicts that.
     pub(crate) fn derive_next(&mut self, messages: &Messages, slot: Slot) -> Option<bool> {
         let extras = messages.extras(slot);
         let is_available = messages[slot].state() == MessageState::Available;
@@ -48,7 +50,7 @@ impl Groups {
         Some(is_ready)
     }
 
-    /// Adds a message as it is. Returns whether it has a turn.
+    /// Adds a message with its stored turn, unchecked. Returns whether it is the first of a ready group.
     pub(crate) fn add_with_turn(&mut self, messages: &Messages, slot: Slot) -> bool {
         let extras = messages.extras(slot);
         self.members.insert((extras.group, messages.place(slot)), slot);
@@ -99,7 +101,8 @@ impl Groups {
         Some(next)
     }
 
-    /// Adds, keeps or removes a member, and takes its turn away. Returns whether it had one.
+    /// Adds a message to its group if it `stays`, or else removes it, and takes it off the list of ready groups.
+    /// Returns whether it was on that list.
     pub(crate) fn update(&mut self, messages: &mut Messages, slot: Slot, stays: bool) -> bool {
         match stays {
             true => self.members.insert(member(messages, slot), slot),
@@ -112,7 +115,8 @@ impl Groups {
         had_turn
     }
 
-    /// Gives the next turn to the first message of a group, if that is available and has none, and returns it.
+    /// Appends a group to the ready groups, if its first message is available and it is not among them. Returns that
+    /// message.
     pub(crate) fn grant_turn(
         &mut self,
         messages: &mut Messages,

@@ -4,7 +4,7 @@
 //! while its slot says leased or delayed.
 //! Next: `holds` for finding them, `deadlines` for their order, `verbs::timers` for what happens when one passes.
 //!
-//! Memory: 40 bytes in the table and 24 in the order, and their slack, for each message held.
+//! Memory: 40 bytes in the table and 24 in the order, plus unused capacity, for each message held.
 
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};

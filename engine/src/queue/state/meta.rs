@@ -24,22 +24,22 @@ pub(crate) struct QueueMeta {
     pub(crate) ends_at: Option<Hlc>,
     /// The newest first.
     pub(crate) redrives: Vec<Redrive>,
-    /// When the running redrive goes on.
+    /// When the running redrive moves its next messages.
     pub(crate) redrive_at: Option<Hlc>,
 }
 
-/// What a queue notes of its past since level 8. Part of the snapshot format.
+/// Past events of a queue, recorded since level 8. Part of the snapshot format.
 #[derive(Clone, PartialEq, Default, Debug, Encode, Decode)]
 pub(crate) struct History {
     /// The entry that created the queue, or that raised the level.
     pub(crate) created: LogIndex,
     /// The entry that started its last redrive.
     pub(crate) redriven: LogIndex,
-    /// The keys of messages up to this entry have ended.
+    /// A purge has invalidated the deduplication keys of messages up to this entry.
     pub(crate) keys_purged: LogIndex,
     /// When and where in the log its last pause ended.
     pub(crate) resumed: (Hlc, Position),
-    /// What its remembered redrives left behind, the newest first.
+    /// The messages that its recent redrives skipped, the newest first.
     pub(crate) skipped: Vec<Skipped>,
     /// The place of the last message that the last redrive left behind.
     pub(crate) skipped_last: Option<Position>,

@@ -27,7 +27,7 @@ use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
 use crate::timekeeping::Timeline;
 
-/// All that the queues know.
+/// The whole state of the queue machine.
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) queues: catalog::Catalog,
@@ -52,9 +52,9 @@ pub(crate) struct State {
     /// The place of the next dead letter. Set before any step that can produce one.
     pub(crate) place_next: Position,
     pub(crate) pausing: Pausing,
-    /// The messages that a paused purge has removed.
+    /// The number of messages that an unfinished purge has removed so far.
     pub(crate) purged_so_far: u64,
-    /// The last turn that a group got; see `groups`.
+    /// The last rank given to a group that became ready; see `groups`.
     pub(crate) turn_last: u64,
     pub(crate) token_last: LeaseToken,
     pub(crate) message_count: u64,
@@ -65,7 +65,7 @@ pub(crate) struct State {
 pub(crate) enum Pausing {
     Forbidden,
     Allowed,
-    /// Its reply means nothing, and it is applied again.
+    /// The command is unfinished: its reply is ignored, and it is applied again to continue.
     Paused,
 }
 
@@ -123,7 +123,7 @@ impl State {
         self.messages.used() - self.message_count - self.detached.unremembered
     }
 
-    /// Whether a message whose state is not `Gone` was purged all the same.
+    /// Whether a message was purged but is not freed yet. Its state must not be `Gone`.
     #[inline]
     pub(crate) fn is_detached(&self, slot: Slot) -> bool {
         !self.detached.is_empty()

@@ -36,7 +36,7 @@ impl Kind for Available {
     }
 }
 
-/// Available, and as old as its arrival says.
+/// Selects the available messages whose age was never restarted, and so counts from their arrival.
 #[derive(Debug)]
 struct AgedSinceArrival;
 
@@ -47,7 +47,7 @@ impl Kind for AgedSinceArrival {
     }
 }
 
-/// Whether clients use a queue by its name.
+/// Whether a queue is an ordinary one or a hidden reorder buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum QueueKind {
     #[default]
@@ -80,10 +80,10 @@ pub(crate) struct Queue {
     fresh: Cursor<Available>,
     /// Available messages before the cursor, by their places.
     returned: BTreeMap<Position, Slot>,
-    /// A second cursor, which also passes the messages whose age has begun anew. Those from here on that are not among
-    /// the `aging` are in the order of their ages. Not used in a grouped queue.
+    /// A second cursor, which also skips messages whose age was restarted. From here on, the messages that are not in
+    /// `aging` are ordered by age. Not used in a grouped queue.
     eldest: Cursor<AgedSinceArrival>,
-    /// Available messages that were hidden before, and may be out of that order. In a grouped queue, the first of
+    /// Available messages that were hidden before, and so may be out of age order. In a grouped queue, the first of
     /// each ready group instead.
     pub(crate) aging: BTreeMap<AgeKey, Slot>,
     /// A sparse index into the list, so that a browse need not walk from the front. When an indexed message is removed,
@@ -117,7 +117,7 @@ pub(crate) struct Queue {
     pub(crate) woken: u64,
     /// Its groups, if it is grouped.
     pub(crate) groups: Option<Box<Groups>>,
-    /// The queues and dead letters that hold its number; see `catalog`.
+    /// The number of queues and dead letters that refer to its id; see `catalog`.
     pub(crate) references: u64,
     pub(crate) meta: QueueMeta,
     pub(crate) history: History,
@@ -129,7 +129,7 @@ pub(crate) fn watch_key(name: &str) -> u64 {
 }
 
 impl Queue {
-    /// A queue that does not exist, or not yet.
+    /// A placeholder for a queue that was deleted or is not created yet.
     pub(crate) fn tombstone(name: Arc<str>, mask: Mask) -> Self {
         let (key, meta, [first, last]) = (watch_key(&name), QueueMeta::deleted(), [NO_SLOT; 2]);
         let kind = reorder::queue_of_buffer(&name)
@@ -137,7 +137,7 @@ impl Queue {
         Self { name, key, kind, mask, first, last, meta, ..Self::default() }
     }
 
-    /// False for a tombstone that is not needed, or has anything of a queue.
+    /// False for a tombstone that nothing refers to, or that still has a message count or limits.
     pub(crate) fn is_valid_tombstone(&self) -> bool {
         !self.meta.is_deleted
             || self.is_referenced()
@@ -145,7 +145,7 @@ impl Queue {
                 && self.retention == Retention::default()
     }
 
-    /// Whether a queue, a dead letter or a detached message holds its number.
+    /// Whether a queue, a dead letter or a detached message refers to its id.
     pub(crate) fn is_referenced(&self) -> bool {
         self.references > 0 || self.purged.count > 0
     }
@@ -220,7 +220,7 @@ impl Queue {
         self.append(messages, slot);
     }
 
-    /// Hands over what may be large of a queue that is not used any more.
+    /// Moves a discarded queue's large containers to `garbage`, to be freed gradually.
     pub(crate) fn discard(self, garbage: &mut Garbage) {
         self.fresh.discard(garbage);
         self.eldest.discard(garbage);
@@ -472,7 +472,7 @@ impl Queue {
     }
 
     /// Unlinks a message that has left this queue; `message` is its last record here.
-    // For the reason given at `MessageState::remove_hidden`.
+    // Inlined for speed; see `State::remove_hidden`.
     #[inline(always)]
     pub(crate) fn unlink(&mut self, messages: &mut Messages, slot: Slot, message: &QueuedMessage) {
         match message.state() {
@@ -524,7 +524,7 @@ impl Queue {
     ) -> impl Iterator<Item = Slot> + use<'a> {
         let indexed = after.and_then(|after| self.browse_index.range(..=after).next_back());
         let start = indexed.map_or(self.first, |(_, slot)| *slot);
-        // The walk from the indexed message.
+        // Budget the work of walking from the indexed message to `after`.
         messages.work.allow(if after.is_some() { BROWSE_INDEX_STRIDE } else { 0 });
         let walk = core::iter::successors((start != NO_SLOT).then_some(start), |slot| {
             messages.work.charge(1);
@@ -534,14 +534,15 @@ impl Queue {
         walk.skip_while(move |slot| Some(messages.place(*slot)) <= after)
     }
 
-    /// Whether the messages that were never delivered are available and last, as they are without delays and groups.
+    /// Whether the messages that were never delivered are all available and at the end of the queue, as they are
+    /// without delays and groups.
     pub(crate) fn ends_with_the_fresh(&self, messages: &Messages) -> bool {
         let all = self.after(messages, None).map(|slot| &messages[slot]);
         let mut end = all.skip_while(|message| !message.is_fresh());
         end.all(|message| message.is_fresh() && message.state() == MessageState::Available)
     }
 
-    /// Checks this queue's part of the invariants and returns how many of its messages are past their window.
+    /// Checks this queue's part of the invariants and returns how many of its messages are past the dedup window.
     ///
     /// # Panics
     /// With the name of the invariant that does not hold.

@@ -4,7 +4,7 @@ use crate::agreement::Agreement;
 use crate::limits::bounds::{CALLS_MAX, KEYS_MAX, REMEMBERED_IDS_MAX};
 use crate::usage::weight;
 
-/// However small the state's bound, this many calls are remembered.
+/// At least this many calls can be remembered, however low the limit on the state's size.
 const CALLS_MIN: u64 = 1_024;
 
 #[derive(Debug)]
@@ -19,14 +19,15 @@ impl Quotas {
 
     pub(crate) fn of(agreement: &Agreement) -> Self {
         let state_bytes = agreement.state.bytes_max;
-        // Calls are not refused for the state, since they free it. So their own bound has to fit the memory.
+        // Calls are admitted even when the state is full, since they may free it. So their own limit must scale with
+        // the memory.
         let calls = (state_bytes / 4 / weight::CALL).max(CALLS_MIN).min(CALLS_MAX.get());
         let ids = agreement.settings.remembered_ids_max.min(REMEMBERED_IDS_MAX.get());
         Self { state_bytes, ids, calls }
     }
 }
 
-/// All but the last eighth of a pool, which is kept for others.
+/// Seven eighths of a pool's limit; the rest is reserved for other queues, or for calls that free state.
 pub(crate) fn most_of(max: u64) -> u64 {
     max - max / 8
 }

@@ -63,7 +63,7 @@ struct Scope {
 pub(crate) struct SendKeys {
     pub(crate) records: Expiring<KeyRecord>,
     pub(crate) scope_last: u64,
-    /// Derived, like `purged`.
+    /// The keys by scope. Derived from the records, so not part of a snapshot.
     scopes: BTreeMap<u64, Scope>,
     /// The scopes that may have keys which a purge or deletion has ended.
     purged: BTreeSet<u64>,
@@ -146,7 +146,7 @@ impl SendKeys {
         if let Some(displaced) = self.records.displace(key, receipt.stamp) {
             unindex(&mut self.scopes, queues, &displaced);
         }
-        // Later levels refuse the send instead.
+        // Below level 8 a full table evicts a key; later levels refuse the send instead.
         if !features.calls && self.records.weight() >= limits::KEYS_MAX as u64 {
             self.records.take_first();
         }
@@ -218,7 +218,7 @@ impl SendKeys {
         (position.index <= purged_up_to(queues, scope.queue)).then_some((*until, *position))
     }
 
-    /// When keys are to be freed although no command comes. A few wait for the next entry.
+    /// When to append a log entry just to free keys. `None` while they are few enough to wait for the next entry.
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Hlc> {
         let ended = self.records.deadline()?;

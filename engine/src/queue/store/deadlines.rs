@@ -20,7 +20,7 @@ type Part = VecDeque<Deadline>;
 /// The deadlines of all holds, sorted within and across parts.
 #[derive(Debug)]
 pub(crate) struct Deadlines {
-    /// Each part under a bound that its deadlines do not exceed, and those of later parts do. None is empty.
+    /// Non-empty parts, each keyed by an upper bound on its deadlines. The deadlines of later parts exceed that bound.
     earlier: BTreeMap<Deadline, Part>,
     last: Part,
     len: usize,

@@ -18,7 +18,7 @@ use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position};
 use crate::state_machine::CommandContext;
 
-/// Marks a run.
+/// The bit in `live_bytes` that marks a run of single-message entries.
 const RUN: u32 = 1 << 31;
 
 /// An exclusive upper bound on the size of an entry.

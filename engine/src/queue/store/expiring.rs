@@ -1,4 +1,4 @@
-//! A table of records that each end at a time of their own, and that a snapshot can read while it changes.
+//! A table of records with individual expiry times, which a snapshot can read while it changes.
 //!
 //! Owns lookup and expiry; `admit` keeps the bounds. A record costs about 250 bytes. Next: `send_keys` and `calls`, which use it.
 
@@ -26,7 +26,7 @@ pub(crate) trait Record: Clone {
     fn end(&self) -> End;
     /// Appends the fields that the level has, for snapshots and digests.
     fn write(&self, features: Features, out: &mut Vec<u8>);
-    /// What it counts against the table's bound.
+    /// How much the record counts against the table's size limit.
     fn weight(&self) -> u64 {
         1
     }
@@ -40,7 +40,7 @@ pub(crate) struct Expiring<R> {
     weight: u64,
     /// The greatest position of any record.
     newest: Position,
-    /// While a snapshot is open: `newest` at its start, and the records up to there that have ended since.
+    /// While a snapshot is open: `newest` at its start, and the records of that time that have since been removed.
     frozen: Option<(Position, BTreeMap<End, R>)>,
 }
 
@@ -65,8 +65,8 @@ impl<R: Record> Expiring<R> {
         self.records.get(&self.end_of(key).filter(|(until, _)| *until > now)?)
     }
 
-    /// Before a record with this key is added: removes the one that has the key, or else one that has ended. So freeing
-    /// keeps up with adding.
+    /// Makes room for a record with this key: removes the record that has the key, or else an expired one, so that
+    /// freeing keeps up with adding.
     pub(crate) fn displace(&mut self, key: ScopedKey, now: Hlc) -> Option<R> {
         let end = self.end_of(key).or(self.first_end().filter(|(until, _)| *until <= now))?;
         Some(self.remove(end))
@@ -122,7 +122,8 @@ impl<R: Record> Expiring<R> {
         }
     }
 
-    /// When an entry is needed to free records; never while the next command's entry can free them all.
+    /// When to append a log entry just to free records. `None` while they are few enough for the next command's entry
+    /// to free them all.
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Hlc> {
         let is_large = self.records.len() > FORGOTTEN_PER_ENTRY_MAX.get();
@@ -143,7 +144,8 @@ impl<R: Record> Expiring<R> {
         self.records.values()
     }
 
-    /// The first record that ends after `last`, and whether it belongs into the snapshot: the open one, or one of now.
+    /// The first record that expires after `last`, and whether it belongs in the snapshot: of the frozen state if
+    /// `of_open`, otherwise of the current state.
     pub(crate) fn after(&self, last: Option<End>, of_open: bool) -> Option<(&R, bool)> {
         let later = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let frozen = self.frozen.as_ref().filter(|_| of_open);

@@ -6,7 +6,7 @@ use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 
 impl Messages {
-    /// Keeps the token of the lapsed lease, if any, as that of the lease before a new one.
+    /// Before a new lease, saves the token of the ended lease, if any, as `previous`.
     #[inline]
     pub(crate) fn begin_lease(&mut self, slot: Slot) {
         if self.extras.find(slot).is_some() {
@@ -74,7 +74,7 @@ impl Messages {
         (self.arrival(slot).max(self.extras(slot).age_restart), self.place(slot))
     }
 
-    /// Whether the age has begun anew, so that later messages of the queue may be older.
+    /// Whether the message's age was restarted, so that later messages of the queue may be older.
     pub(crate) fn is_age_restarted(&self, slot: Slot) -> bool {
         self.extras(slot).age_restart != Hlc::ZERO
     }

@@ -4,15 +4,15 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 
-/// Bytes of a block whose freeing counts as one item: its pages may go back to the system.
+/// Freeing this many bytes of a large block counts as dropping one item, because its pages may go back to the system.
 const BYTES_PER_ITEM: usize = 1_024;
 
-/// Plain data.
+/// The marker traits that a value needs to be kept as garbage.
 pub(crate) trait Inert: Send + Sync + UnwindSafe + RefUnwindSafe + 'static {}
 
 impl<T: Send + Sync + UnwindSafe + RefUnwindSafe + 'static> Inert for T {}
 
-/// What is left of a container. The marker traits are those that `Queues` has.
+/// A container whose items can be dropped a few at a time. The marker traits are those that `Queues` has.
 pub(crate) trait Rest: Send + Sync + UnwindSafe + RefUnwindSafe + 'static {
     /// Drops up to `max` items, and returns how many.
     fn drop_some(&mut self, max: usize) -> usize;

@@ -17,7 +17,7 @@ struct Run {
     len: u32,
 }
 
-/// A run, counted from the first ever pushed, and an offset into it.
+/// A position in the FIFO: the absolute index of a run, and an offset into that run.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Cursor {
     run: u64,

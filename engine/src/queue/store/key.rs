@@ -72,7 +72,7 @@ pub(crate) struct PerQueue {
     pub(crate) since: LogIndex,
 }
 
-/// Whether ids are global, which is `None`, or per queue.
+/// Whether message ids are unique globally (`None`) or per queue.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct IdScope(pub(crate) Option<PerQueue>);
 

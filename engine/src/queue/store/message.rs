@@ -71,8 +71,8 @@ pub(crate) struct QueuedMessage {
     pub(crate) previous: Slot,
     /// See `previous`.
     pub(crate) next: Slot,
-    /// Deliveries times 64, then the flags: moved, dead letter, indexed, remembered, and two bits of state.
-    /// Zero is the state of a message that is gone.
+    /// The delivery count above six low bits, which are these flags: moved, dead letter, indexed, remembered, and two
+    /// bits of state. Zero is the state of a message that is gone.
     packed: u32,
 }
 
@@ -210,7 +210,7 @@ impl QueuedMessage {
     }
 }
 
-/// What only some messages have; zero means none. Takes 56 bytes for each message of a chunk once one of them has any.
+/// Optional fields of a message; zero means unset. Takes 56 bytes for each message of a chunk once one of them has any.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Extras {
     pub(crate) group: u64,
@@ -219,11 +219,12 @@ pub(crate) struct Extras {
     pub(crate) first_delivered: Hlc,
     /// The token of its last lease, once that has ended. Changed only by `Messages::set_lapsed`.
     pub(crate) lapsed: LeaseToken,
-    /// The token of the lease before the last, which counts again if the last is returned. Since level 8, like the rest.
+    /// The token of the previous lease, which is valid again if the last delivery is undone. Since level 8, like the
+    /// fields below.
     pub(crate) previous: LeaseToken,
-    /// Whether somebody may have seen the last delivery although its receiver has not, so that it cannot be returned.
+    /// Whether the last delivery may have been handed out twice, by a repeated receive. If so, it cannot be undone.
     pub(crate) is_seen: bool,
-    /// When its age began anew; see `verbs::age`.
+    /// When its age was last restarted; see `verbs::age`.
     pub(crate) age_restart: Hlc,
 }
 

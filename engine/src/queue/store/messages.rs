@@ -52,7 +52,7 @@ struct Moved {
 
 const _: () = assert!(size_of::<Known>() == 24 && size_of::<Moved>() == 8);
 
-/// What the latest message refers to.
+/// Where the entry metadata of the latest message is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Latest {
     /// The entry with this number.
@@ -92,7 +92,7 @@ pub(crate) struct Messages {
     is_frozen: bool,
     /// Changes to the set of live entries that have not been collected yet.
     changes: BodyChanges,
-    /// Counts the work of the whole machine. It is here because every loop over messages has them at hand.
+    /// Counts the work of the whole machine. It is here because every loop over messages has access to `Messages`.
     pub(crate) work: Meter,
 }
 
@@ -231,7 +231,7 @@ impl Messages {
         entry
     }
 
-    /// The entry of `context`, made when its second message comes, or a body is moved to it.
+    /// The number of the record for `context`'s entry, which is created for its second message or for a relocated body.
     #[inline]
     fn entry_of(&mut self, context: CommandContext) -> u32 {
         let entry = match self.latest {
@@ -288,7 +288,7 @@ impl Messages {
 
     /// Marks a message as gone. Returns its position, and a copy of its record for unlinking, because the record's
     /// chunk may be freed here.
-    // For the reason given at `MessageState::remove_hidden`.
+    // Inlined for speed; see `State::remove_hidden`.
     #[inline(always)]
     pub(crate) fn on_gone(&mut self, slot: Slot) -> (QueuedMessage, Position) {
         self.work.charge(1);
@@ -527,7 +527,7 @@ impl Messages {
     }
 }
 
-/// What the columns hold about a message, without what only dead letters and moved bodies have.
+/// A message's metadata, except the fields specific to dead letters and relocated bodies.
 pub(crate) struct Row<'a> {
     pub(crate) slot: Slot,
     pub(crate) key: Key,

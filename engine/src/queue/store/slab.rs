@@ -11,10 +11,10 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
 
-/// No number.
+/// The sentinel for an absent slot number.
 pub(crate) const NONE: u32 = u32::MAX;
 
-/// Small enough to be copied in a few microseconds.
+/// Values per chunk: few enough to be copied in a few microseconds.
 pub(crate) const CHUNK_LEN: usize = 1_024;
 
 type Chunk<T> = Box<[T; CHUNK_LEN]>;

@@ -1,8 +1,9 @@
-//! What is refused while a pool is at its bound. Since level 8.
+//! Admission control: refuses requests while a resource pool is at its limit. Since level 8.
 //!
 //! The decision is part of applying, so it is the same on every member, and a repeated send is still recognised. A command
 //! is refused if it adds to a pool that is full already, so one command may go beyond a bound. Nothing that delivers,
-//! settles or removes is refused for the state. Next: `state::accounts` for the figures, `state::quotas` for the bounds.
+//! settles or removes is refused because the state is full. Next: `state::accounts` for the figures, `state::quotas`
+//! for the bounds.
 
 use crate::limits::bounds::{CALLS_MAX, KEYS_MAX, REMEMBERED_IDS_MAX, STATE_BYTES_MAX};
 use crate::queue::protocol::request::{Outgoing, Verb};
@@ -15,7 +16,7 @@ use crate::usage::{Full, Pool, PoolUse, Usage, weight};
 use alloc::boxed::Box;
 use alloc::string::String;
 
-/// Boxed, because every send passes one.
+/// The error is boxed to keep the result small, as every send returns one.
 type Admitted = Result<(), Box<Full>>;
 
 impl State {
@@ -93,7 +94,8 @@ impl State {
         Ok(())
     }
 
-    /// Admits settings unless the state is full and they add a queue or labels. Limits and shares can always be set.
+    /// Admits settings unless the state is full and they add a queue, tags or attributes. Limits and shares can always
+    /// be set.
     pub(super) fn admit_settings(&self, name: &str, settings: &QueueSettings) -> Admitted {
         let is_missing = |name: &String| self.queues.find(name).is_none();
         let grows = self.queues.find(name).is_none_or(|queue| {
@@ -110,7 +112,8 @@ impl State {
         self.admit_to(self.state_pool(self.accounts.sessions_bytes))
     }
 
-    /// Admits a call that has to be remembered. The last places are kept for those that free the state.
+    /// Admits a call that has to be remembered. The last eighth of the pool is reserved for purges and deletions, which
+    /// free state.
     pub(super) fn admit_call(&self, verb: &Verb<'_>) -> Admitted {
         let max = match verb {
             Verb::Purge | Verb::Delete => self.quotas.calls,

@@ -1,12 +1,12 @@
-//! From when a message's age counts. Since level 8, no message is dropped for its age before anybody could have had it.
+//! When a message's age starts. Since level 8, no message is dropped for its age before it could have been received.
 //!
 //! The age begins when the message comes to its queue, and begins anew:
 //!
 //! - when a delay ends, that of its send or of a nack;
-//! - when it comes back too old from its first receiver, so that one receiver cannot use up all its time;
+//! - when its first lease ends after the age limit, so that one receiver cannot use up all its time;
 //! - when a pause of its queue ends; nothing ages during one;
 //! - when an earlier message of its group stops being held. Only the first of a ready group is dropped for its age, so
-//!   each message hands its beginning on to the next when it leaves.
+//!   a leaving message passes the start of its age on to the next.
 //!
 //! Later leases do not count, so a message that fails for ever still expires.
 //! Next: `state::queue` finds the message that has waited longest, `retention` drops it.
@@ -16,7 +16,7 @@ use crate::queue::state::State;
 use crate::queue::store::message::{MessageState, Slot};
 
 impl State {
-    /// Lets the age of a message that no receive can get now begin no earlier than `at`.
+    /// Restarts a message's age at `at`, unless it starts later already. The message must not be receivable now.
     pub(super) fn restart_age(&mut self, slot: Slot, at: Hlc) {
         if self.features.calls {
             self.messages
@@ -37,7 +37,8 @@ impl State {
         self.hand_on_age(slot);
     }
 
-    /// Notes that a message is about to leave its queue, or to stop being held: the next of its group is no older.
+    /// Passes the start of a message's age on to the next of its group. Called before the message leaves its queue or
+    /// its hold ends.
     pub(super) fn hand_on_age(&mut self, slot: Slot) {
         if let Some(next) = self.next_in_group(slot) {
             let is_held = self.messages[slot].state() != MessageState::Available;

@@ -12,7 +12,8 @@ use crate::queue::store::message::{QueueId, Slot};
 use crate::queue::store::slab::At;
 
 impl State {
-    /// The message with a plain key that a send duplicates, unless the queue knows the id under its own key.
+    /// Finds the message that a send duplicates among those stored while ids were global. `None` if the target queue
+    /// also knows the id under its per-queue key.
     #[inline]
     pub(super) fn find_plain_duplicate(&self, sent: &SentView<'_>) -> Option<Slot> {
         if self.dedup.plain == 0 { None } else { self.search_plain_duplicate(sent) }
@@ -51,7 +52,7 @@ impl State {
         self.dedup.find(&self.messages, self.queues[queue].mask.key(id))
     }
 
-    /// The message with this id as its plain key.
+    /// The message with this id that was stored while ids were global.
     fn find_plain(&self, id: MessageId) -> Option<Slot> {
         (self.dedup.plain > 0).then(|| self.dedup.find(&self.messages, Mask::NONE.key(id)))?
     }

@@ -15,11 +15,11 @@ use crate::queue::store::key::PerQueue;
 use crate::queue::store::message::QueueId;
 use alloc::sync::Arc;
 
-/// An unused queue with messages costs an entry at most this often.
+/// The minimum interval between checks of an unused queue that still has messages; each check costs a log entry.
 const RECHECK_MILLIS_MIN: u64 = 1_000;
 
 impl State {
-    /// Takes over what the members have agreed on in the entry at `index`.
+    /// Applies the level and settings that the members agreed on in the entry at `index`.
     pub(crate) fn agree(&mut self, index: LogIndex, agreement: &Agreement) {
         let before = self.features;
         self.features = before.raised_to(agreement.level);
@@ -30,7 +30,7 @@ impl State {
             self.dedup.plain = self.messages.used();
         }
         if self.features.calls && !before.calls {
-            // Nothing is known of the entries before, so everything may have happened in this one.
+            // Earlier creations and deletions were not recorded, so assume that they all happened in this entry.
             self.calls.deletions = Deletions::at(index);
             let queues = self.queues.iter_mut().filter(|queue| !queue.meta.is_deleted);
             queues.for_each(|queue| queue.history.created = index);
@@ -75,7 +75,7 @@ impl State {
         Ok(Response::Done)
     }
 
-    /// Replaces a queue's settings. A tagged setting stays unless they set it or `resets` has its bit.
+    /// Replaces a queue's settings. A tagged setting stays unless the new settings set it or `resets` has its bit.
     pub(super) fn update(
         &mut self,
         id: QueueId,
@@ -130,7 +130,7 @@ impl State {
         count
     }
 
-    /// Deletes the queues that have been unused for their time, and are empty and not needed.
+    /// Deletes the queues whose inactivity timeout has passed, if they are empty and not needed.
     pub(super) fn end_unused(&mut self) {
         for count in 0.. {
             let first = self.queues.endings_due(self.now).next();

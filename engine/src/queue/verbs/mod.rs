@@ -1,4 +1,4 @@
-//! What each request and each passing of time does to the state.
+//! How requests and advancing log time change the state.
 //!
 //! Reads no time but the stamps of log entries, and no limit that may differ between nodes. The rules that span several
 //! parts of the state are all here. Next: `transition` for the moves of a message, which all verbs are made of.
@@ -131,7 +131,7 @@ impl State {
         }
     }
 
-    /// Does what follows every request.
+    /// The bookkeeping that runs after every request.
     #[inline]
     pub(crate) fn finish_request(&mut self) {
         if self.pausing != Pausing::Paused {

@@ -13,7 +13,7 @@ use crate::queue::store::key::Mask;
 use crate::queue::store::message::{MessageState, QueueId, Slot};
 use alloc::vec::Vec;
 
-/// A message is in at most this many indexes of its queue, and dropping an item of one is as much cheaper.
+/// Dropping this many garbage items counts as freeing one message, which is in at most this many indexes of its queue.
 const GARBAGE_PER_MESSAGE: usize = 4;
 
 impl State {
@@ -32,8 +32,8 @@ impl State {
         if self.pausing == Pausing::Paused { 0 } else { core::mem::take(&mut self.purged_so_far) }
     }
 
-    /// The messages that come first in their groups afterwards get new turns, in the order of their predecessors, and
-    /// their age begins anew.
+    /// Purges the messages before the place `end`. A message that thereby becomes the first of its group has its age
+    /// restarted, and such groups become ready in the order of their last purged messages.
     fn purge_before(&mut self, queue: QueueId, end: Position) -> u64 {
         let is_early = |slot: &Slot| self.messages.place(*slot) < end;
         if !self.queues[queue].first().is_some_and(|first| is_early(&first)) {
@@ -61,7 +61,7 @@ impl State {
         count
     }
 
-    /// Removes the messages one by one, and pauses after a slice if it may.
+    /// Removes the messages one by one, and pauses after a bounded number if pausing is allowed.
     fn remove_before(&mut self, queue: QueueId, end: Position) -> u64 {
         let mut count = 0;
         while let Some(first) = self.queues[queue].first()
@@ -106,7 +106,7 @@ impl State {
         self.detached.is_empty() && self.garbage.is_empty() && !self.queues.can_shrink()
     }
 
-    /// Frees up to `max` detached messages, and the garbage of as many.
+    /// Frees up to `max` detached messages, and a proportional amount of garbage.
     pub(crate) fn free_detached(&mut self, max: usize) {
         let mut freed = 0;
         while let Some(first) = self.detached.first().filter(|_| freed < max) {
@@ -131,8 +131,8 @@ impl State {
         self.queues.note_if_unreferenced(message.queue);
     }
 
-    /// Frees the forgotten messages that have the id of a send. Frees one more, so that sends never add to the memory of
-    /// detached messages.
+    /// Frees any detached message whose forgotten id a send reuses. Also frees one more detached message, so that sends
+    /// do not grow memory while any remain.
     #[cold]
     pub(super) fn free_for_send(&mut self, sent: &SentView<'_>) {
         for mask in [self.queues.scope().mask(sent.queue_name()), Mask::NONE] {
@@ -144,8 +144,9 @@ impl State {
         self.free_detached(1);
     }
 
-    /// Frees a slice of the detached messages that the entry at `log_time` would take for queued ones: those whose holds
-    /// would use up its expiries, and dead letters that would keep an unused queue. Returns whether none is left.
+    /// Frees a slice of the detached messages that would affect the entry at `log_time`: those whose expired holds
+    /// would use up its expiry budget, and dead letters that would prevent the deletion of an unused queue. Returns
+    /// whether none is left.
     pub(super) fn free_before_advance(&mut self, log_time: Hlc) -> bool {
         if self.detached.is_empty() {
             return true;
@@ -173,7 +174,7 @@ impl State {
         found.len() < ration && !may_keep_queue
     }
 
-    /// Whether the entry at `log_time` looks at an unused queue whose id somebody holds.
+    /// Whether an unused queue that is due for deletion at `log_time` is still referenced by a queue or dead letter.
     fn is_ending_referenced(&self, log_time: Hlc) -> bool {
         let mut due = self.queues.endings_due(log_time).take(ENDINGS_PER_ENTRY_MAX.get());
         due.any(|(_, queue)| self.queues[queue].references > 0)

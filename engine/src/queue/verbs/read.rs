@@ -86,7 +86,7 @@ impl State {
         infos
     }
 
-    /// A queue that clients can see, and what is known of it since level 8.
+    /// The description of a queue that clients can see, and the details that level 8 added.
     pub(crate) fn describe(&self, name: &str) -> Option<(Description, Vec<Detail>)> {
         let id = self.queues.find(name).filter(|id| !self.queues[*id].is_reorder_buffer())?;
         let queue = &self.queues[id];

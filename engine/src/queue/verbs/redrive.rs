@@ -1,7 +1,7 @@
 //! Redrives: dead letters move back to their queues, or on to another.
 //!
-//! Owns the pace. Each entry continues at most one redrive, the one that has been due longest, before the entry's
-//! commands run. Next: `settle` for the move and its places.
+//! Owns the rate at which messages move. Each entry continues at most one redrive, the one that has been due longest,
+//! before the entry's commands run. Next: `settle` for the move and its places.
 
 use crate::hlc::Hlc;
 use crate::limits::bounds::{MOVES_PER_ENTRY_MAX, REDRIVES_MAX};

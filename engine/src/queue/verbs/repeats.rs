@@ -19,7 +19,8 @@ impl State {
         done.map_or(Ok(()), |done| Err(Refusal::Repeated { result: done.result }))
     }
 
-    /// Refuses a request that could meet another queue, or follow another redrive, than its caller knew of.
+    /// Refuses a request if, after its `as_of` entry, the queue may have been created or deleted, or another redrive
+    /// began.
     pub(super) fn refuse_outdated(
         &self,
         request: &Request<'_>,
@@ -78,7 +79,7 @@ impl State {
         }
     }
 
-    /// The holds of a remembered receive, if it still has all its messages and the queue delivers.
+    /// The holds of a remembered receive, if it still has all its messages and the queue is not paused.
     pub(super) fn holds_of_receive(&self, key: ScopedKey, queue: QueueId) -> Option<Vec<Hold>> {
         let record = self.calls.receives.find(key, self.now)?;
         let is_paused = self.queues[queue].meta.is_paused();

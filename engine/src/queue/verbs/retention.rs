@@ -43,7 +43,7 @@ impl State {
             true if queue.meta.is_paused() => return None,
             true => queue.longest_waiting(&self.messages)?.0.max(queue.history.resumed),
         };
-        // The place of the queue's first message orders equal times, and never falls.
+        // Ties in time are broken by the place of the queue's first message, which never decreases.
         let kept = (self.timeline.ages_from(), self.messages.place(queue.first()?));
         let (since, place) = if since < kept.0 { kept } else { (since, place) };
         Some((since.after_millis(max_age_millis), place))
@@ -75,7 +75,8 @@ impl State {
         }
     }
 
-    /// Corrects a slice of the stale bounds that the drops of an entry at `now` would meet. Returns whether none is left.
+    /// Recomputes a slice of the outdated drop times that an entry at `now` would find due. Returns whether none is
+    /// left.
     #[inline]
     pub(super) fn correct_stale(&mut self, now: Hlc) -> bool {
         self.drops.next_deadline().is_none_or(|at| at > now) || self.correct_due(now)
@@ -109,7 +110,7 @@ impl State {
 
     #[inline(never)]
     fn drop_due(&mut self, now: Hlc) {
-        // For the bounds that this very step has made stale.
+        // Budget work for correcting the drop times that this step has made outdated.
         self.messages.work.allow(1);
         while self.drops.budget > 0
             && let Some((known, queue)) = { self.drops.iter().next() }

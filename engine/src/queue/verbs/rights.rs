@@ -49,7 +49,7 @@ fn check_send<'a>(
     let mut checked = None;
     for message in messages {
         let addresses = (message.from, message.to);
-        // Sends come in runs to one queue.
+        // Consecutive messages usually have the same sender and queue, so check only when these change.
         if checked != Some(addresses) {
             let [from, to] = [message.from, message.to].map(str::from_utf8);
             let (Ok(from), Ok(to)) = (from, to) else { return Ok(()) };

@@ -32,7 +32,7 @@ impl State {
         }
         self.admit_send(messages, is_transient)?;
         Ok(match messages {
-            // The usual send is read once.
+            // Fast path: a send of one message is parsed only once.
             Outgoing::Plain(all) if all.count == 1 => {
                 let sent = all.first().expect("there is one");
                 Response::SentOne(Accepted {
@@ -182,7 +182,7 @@ impl State {
     /// Finds or creates the queue of a send; `name` is UTF-8.
     #[inline]
     fn queue_of_send(&mut self, name: &[u8]) -> QueueId {
-        // Sends come in runs to one queue.
+        // Consecutive sends usually go to the same queue.
         self.queues.find_last(name).unwrap_or_else(|| {
             let queue =
                 self.find_or_create(core::str::from_utf8(name).expect("parsing checked UTF-8"));

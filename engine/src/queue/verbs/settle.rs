@@ -73,7 +73,7 @@ impl State {
     #[inline(always)]
     fn apply_settlement(&mut self, hold: Hold, settlement: Settlement) -> Settled {
         if self.features.calls {
-            // Its receiver may be about to ask for the next.
+            // A settlement counts as use of the queue: its receiver may be about to ask for the next message.
             self.queues.touch(self.messages[hold.slot].queue, self.now);
         }
         match settlement {
@@ -142,7 +142,7 @@ impl State {
         Ok((slot, held.max(self.messages.extras(slot).lapsed)))
     }
 
-    /// Makes a leased message without a hold what it was before its delivery.
+    /// Restores a leased message, whose hold was just removed, to its state before the delivery.
     fn undo_delivery(&mut self, slot: Slot) {
         let attempts = self.messages[slot].attempts();
         self.messages[slot].set_attempts(attempts - 1);
@@ -150,7 +150,7 @@ impl State {
         let previous = self.messages.extras(slot).previous;
         self.messages.set_lapsed(slot, previous);
         self.messages.change_extras(slot, |extras| {
-            // Whether the lease before was repeated is not known any more.
+            // It is unknown whether the previous lease's receive was repeated, so assume that it was.
             (extras.previous, extras.is_seen) = (LeaseToken::ZERO, previous != LeaseToken::ZERO);
             if is_undelivered {
                 extras.first_delivered = Hlc::ZERO;

@@ -1,6 +1,6 @@
 //! What happens as log time passes, before an entry's commands run.
 //!
-//! After a large leap of log time, the queues spare what they can:
+//! After a large leap of log time, the queues avoid losing data:
 //!
 //! | | |
 //! |---|---|
@@ -8,7 +8,7 @@
 //! | a lease that the leap has ended | does not drop its message; a dead letter can be redriven, and is made as usual |
 //! | ids of messages and calls | are remembered for one more window |
 //!
-//! Senders' keys end with the leap: one that outlived its window would swallow a message.
+//! Deduplication keys are not extended: a key that outlived its window would drop a new message as a duplicate.
 //! Next: `timekeeping::Timeline` for what is known of the leap.
 
 use super::settle::place_before;
@@ -33,7 +33,7 @@ impl State {
         self.place_next = place_before(index);
         if !self.is_tidy() {
             while !self.free_before_advance(log_time) {}
-            // For callers that never tidy.
+            // Free a few here too, for callers that never call `tidy`.
             self.free_detached(FREED_PER_STEP_MAX.get().div_ceil(16));
         }
         let mut expiries = 0;
@@ -93,7 +93,7 @@ impl State {
             .min()
     }
 
-    /// The time by which ids of messages and calls are forgotten.
+    /// The time against which ids of messages and calls expire: log time, held back after a leap.
     #[inline]
     pub(super) fn retry_time(&self) -> Hlc {
         self.timeline.retry_time(self.now, self.dedup.window_millis())
@@ -112,7 +112,8 @@ impl State {
         )
     }
 
-    /// The queues that a hold would protect now. Looks at all, so it is not for a running node.
+    /// Counts the queues whose age limit or inactivity timer is running, and would be suspended after a leap of log
+    /// time. Scans all queues, so it is too slow for a running node.
     pub(crate) fn expiring_count(&self) -> usize {
         self.queues.iter().filter(|(_, queue)| self.has_aged_before(queue, Hlc(u64::MAX))).count()
     }

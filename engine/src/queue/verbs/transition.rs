@@ -81,7 +81,7 @@ impl State {
         self.announce(queue);
     }
 
-    /// Moves a hidden message to the end of the queue `to`. The `letter` has the next place.
+    /// Moves a hidden message to the end of the queue `to`. `letter` must carry the next free place.
     pub(super) fn move_hidden(&mut self, slot: Slot, to: QueueId, letter: DeadLetter) {
         self.leave_group(slot);
         self.messages.forget_queue(slot);

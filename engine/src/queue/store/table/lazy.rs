@@ -2,7 +2,7 @@
 //!
 //! Removing one value from a large table costs two cache misses. So the value stays as a *stale* one, and its shard is
 //! swept when it is full or mostly stale. A stale number is either free or has been reused for another key: lookups
-//! compare keys, and so pass it. Next: `dedup`, which uses it.
+//! compare keys, and so skip it. Next: `dedup`, which uses it.
 
 use super::{Table, hashed};
 use crate::limits::PREFETCH_MAX;
@@ -13,9 +13,9 @@ use alloc::vec::Vec;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
-/// The tags that a lookup reads at once.
+/// The number of hash tags (control bytes) that a lookup reads at once.
 const GROUP_LEN: usize = 16;
-/// The shards around a full one, which have about its size.
+/// How many adjacent shards, which are of similar size, are considered for a sweep along with a full one.
 const NEIGHBOURS: usize = 32;
 
 /// Slot numbers by the hash of their key. Each `hash_of` gives the hash of a number's current key; `None` if it is free.
@@ -91,14 +91,15 @@ impl LazyTable {
     ) {
         let at = self.table.shard(hash);
         let (len, stale) = (self.table.shards[at].len(), &mut self.stale[at]);
-        // Among stale values the number may stand twice, and only a sweep can tell the two apart.
+        // In a shard with stale values the number may occur twice, and only a sweep can tell which copy is stale.
         if *stale == 0 && !IDS_PER_SMALL_SHARD_MAX.is_exceeded_by(len) {
             let removed = self.table.remove(hash, |other| *other == number, swept(hash_of));
             assert!(removed.is_some(), "the number is in the table");
             return;
         }
         *stale += 1;
-        // From 26 to 31 thirty-seconds, so that the shards of a draining table are not all swept at once.
+        // The stale share that triggers a sweep varies from 26/32 to 31/32, so that the shards of a draining table are
+        // not all swept at once.
         if *stale as usize * 32 > len * (26 + at % 6) {
             self.sweep(at, hash_of);
         }
@@ -172,7 +173,7 @@ mod tests {
             Self { table: LazyTable::new(), keys: vec![None; numbers], hash }
         }
 
-        /// Frees a number, and then gives it `key`, if any and no other number has that.
+        /// Frees a number, and then gives it `key`, unless that is `None` or already in use.
         fn set(&mut self, number: usize, key: Option<u64>) {
             let Self { table, keys, hash } = self;
             let old = keys[number].take();
@@ -209,7 +210,7 @@ mod tests {
     }
 
     proptest! {
-        /// Two shards and one tag, so that stale values meet their reused numbers.
+        /// All keys hash to two shards and one tag, so that stale values collide with reused numbers.
         #[test]
         fn every_key_is_found_whichever_numbers_are_reused(
             steps in prop::collection::vec((0..600_usize, prop::option::weighted(0.8, 0..2_000_u64)), 0..3_000),

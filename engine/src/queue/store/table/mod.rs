@@ -34,7 +34,7 @@ pub(crate) fn fold(left: u64, right: u64) -> u64 {
 /// The bits of a hash that choose its shard. Buckets use the lowest bits, and tags the highest.
 const SHARD_BITS: u64 = (EVEN as u64 - 1) << 40;
 
-/// The 16 bits from here on choose among the shards that one has been split into.
+/// The 16 hash bits from this shift upwards choose among the parts of a split shard.
 const SPLIT_SHIFT: u32 = 24;
 
 /// `hash`, changed so that it falls into the shard of `neighbour`. Values that are used together then share cache lines.
@@ -176,7 +176,7 @@ fn hashed<T, H>(shard: HashTable<T>, hash_of: impl Fn(&T) -> H) -> impl Iterator
     hashes.into_iter().zip(values)
 }
 
-/// Leaves room for as many values again.
+/// Shrinks a shard to a capacity of twice its number of values.
 #[cold]
 fn shrink<T>(shard: &mut HashTable<T>, hash_of: impl Fn(&T) -> u64) {
     let smaller = HashTable::with_capacity(2 * shard.len());
