@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use core::fmt;
 
 /// The first protocol in which clients can present credentials. Older clients are told to upgrade.
-const PROTOCOL_OF_PASSES: u16 = 3;
+const PROTOCOL_CREDENTIALS: u16 = 3;
 
 /// The prefix that, followed by a user's name, forms the user's access key id for AWS clients.
 pub const ACCESS_KEY_PREFIX: &str = "posthaste-";
@@ -78,9 +78,9 @@ pub enum Denial {
         /// The name that the caller gave.
         user: String,
     },
-    /// The token has been replaced by a newer one.
+    /// The token has been replaced by a newer one, or is unknown.
     #[error(
-        "this pass of `{user}` was replaced by a newer one; use that, or have another made with `posthaste user renew \
+        "this pass of `{user}` was replaced by a newer one, or was never valid; use the newest, or have another made with `posthaste user renew \
          {user}`"
     )]
     OldToken {
@@ -91,7 +91,7 @@ pub enum Denial {
 
 /// Appends a refusal with the denial in its tail. Older builds see a protocol mismatch.
 pub fn write_denial(out: &mut BytesMut, denial: &Denial) {
-    let refusal = Refusal::Protocol { min: PROTOCOL_OF_PASSES, max: PROTOCOL_MAX };
+    let refusal = Refusal::Protocol { min: PROTOCOL_CREDENTIALS, max: PROTOCOL_MAX };
     let why: Vec<u8> = encode(denial);
     write_frame(out, &Greeting::Refused(refusal), &[why.into()], TailCheck::Frame);
 }
@@ -128,7 +128,7 @@ mod tests {
         write_denial(&mut bytes, &denial);
         let frame = take_frame(&mut bytes).expect("it is whole").expect("it is all there");
         let greeting: Greeting = decode("a greeting", &frame.head).expect("it is one");
-        let refusal = Refusal::Protocol { min: PROTOCOL_OF_PASSES, max: PROTOCOL_MAX };
+        let refusal = Refusal::Protocol { min: PROTOCOL_CREDENTIALS, max: PROTOCOL_MAX };
         assert_eq!(greeting, Greeting::Refused(refusal));
         assert_eq!(read_denial(&frame), Some(denial));
     }

@@ -35,7 +35,7 @@ pub(super) fn page() -> String {
      and [SQS](../guide/sqs.md#compared-with-amazon) have further ones, and [memory](../guide/memory.md) bounds how many messages wait.\n"
         .to_owned()
     + &section("A message", [
-        ("body, by default", bytes(BODY_BYTES_DEFAULT), "The setting `body_bytes_max` changes it."),
+        ("body, by default", bytes(BODY_BYTES_DEFAULT), "The leader's setting `body_bytes_max` decides, so give all nodes the same."),
         ("body, at the most", bytes(BODY_BYTES_MAX), "Plain HTTP takes [less](../guide/http.md#routes)."),
         ("name of a queue or a sender", bytes(NAME_BYTES_MAX), "Any UTF-8 will do. A queue's name is not empty."),
         ("headers, from a `Client`", count(HEADERS_MAX), ""),
@@ -46,7 +46,7 @@ pub(super) fn page() -> String {
     ])
     + &section("A batch", [
         ("messages of one send", count(MESSAGES_PER_SEND_MAX), "All are stored, or none."),
-        ("bytes of one send", bytes(BLOCK_BYTES_MAX), "That is the largest body and its overhead."),
+        ("bytes of one send", bytes(BLOCK_BYTES_MAX), "That is a whole block, with its header: the largest body and its overhead."),
         ("messages of one receive, browse or settlement", count(MESSAGES_PER_RECEIVE_MAX), ""),
         ("bytes of one receive or browse", bytes(DELIVERY_BYTES_TARGET), "Further messages wait for the next call. A larger message comes alone."),
         ("unanswered commands of one client", count(SESSION_WINDOW), "Further ones wait in the client."),
