@@ -9,14 +9,14 @@ use crate::entropy::Entropy;
 use crate::error::{
     CallError, ConnectError, Rejected, closed, full_or_unexpected, invalid, no_entropy,
 };
-use crate::handover::{Answered, Ask, Caller, CommandCall, Payload, ReplySize};
+use crate::handover::{Ask, Caller, CommandCall, Payload, ReplySize, ReplyWithBodies};
 use crate::members::{Changed, Members};
 use crate::message::{NewMessage, check_count, encoded_bytes_max};
 use crate::options::{Cluster, Options};
 use crate::pass::Pass;
 use crate::peers::DIAL_TIMEOUT;
 use crate::transient::Transient;
-use crate::unfinished::{Asked, Unfinished};
+use crate::unfinished::{InFlightRequest, Unfinished};
 use crate::withdrawal::Withdrawal;
 use engine::block::{BLOCK_HEADER_BYTES, LENGTH_BYTES};
 use engine::ids::{MessageId, NodeId};
@@ -37,7 +37,7 @@ use tokio::time::Instant;
 const COMMAND_FIXED_BYTES: usize = 64;
 
 /// Extra time that `connect` gives a pending name lookup after the connect timeout.
-const RESOLVER_PATIENCE: Duration = Duration::from_secs(10);
+const RESOLVER_EXTRA_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A handle on a cluster. Clones share one background task, its connections and its session; the
 /// task ends when the last clone is dropped and every call is answered.
@@ -119,8 +119,8 @@ impl Client {
             biased;
             is_up = wait_for(published, |news| news.cluster.cluster.is_some()) => is_up,
             _ = wait_for(published, |news| news.denial.is_some()) => false,
-            () = out_of_time(published, connect_timeout) => false,
-            () = nobody_there(published, patience) => false,
+            () = connect_timed_out(published, connect_timeout) => false,
+            () = all_addresses_failed(published, patience) => false,
         };
         if !is_up {
             let Published { troubles: mut attempts, denial, .. } = published.borrow().clone();
@@ -213,7 +213,8 @@ impl Client {
 
     pub(crate) async fn watch(&self, queue: &str, until: Instant) -> Result<bool, CallError> {
         let (watches, now) = (&self.unfinished.watches, Instant::now());
-        let fits = |asked: &Asked<bool>| asked.queue == queue && asked.until <= Some(until);
+        let fits =
+            |asked: &InFlightRequest<bool>| asked.queue == queue && asked.until <= Some(until);
         // A cancellable watch is never kept for a later receive to resume.
         let is_resumable = self.withdrawal.is_none();
         if let Some(asked) = watches.take(now, |asked| is_resumable && fits(asked)) {
@@ -228,7 +229,9 @@ impl Client {
             return answer.await.map_err(closed)?;
         }
         let deadline = until + self.timeout;
-        watches.answer(Asked { queue, what: None, until: Some(until), deadline, answer }).await
+        watches
+            .answer(InFlightRequest { queue, what: None, until: Some(until), deadline, answer })
+            .await
     }
 
     /// The members as their leader sees them, and any change in progress.
@@ -340,22 +343,22 @@ async fn wait_for(news: &watch::Receiver<Published>, condition: fn(&Published) -
 
 /// Completes at the connect timeout. A name lookup that is still pending gets extra time, and so does dialling its
 /// result.
-async fn out_of_time(news: &watch::Receiver<Published>, connect_timeout: Duration) {
+async fn connect_timed_out(news: &watch::Receiver<Published>, connect_timeout: Duration) {
     tokio::time::sleep(connect_timeout).await;
     if news.borrow().is_resolving {
         let resolved = wait_for(news, |news| !news.is_resolving);
-        let _in_time = tokio::time::timeout(RESOLVER_PATIENCE, resolved).await;
+        let _in_time = tokio::time::timeout(RESOLVER_EXTRA_TIMEOUT, resolved).await;
         tokio::time::sleep(DIAL_TIMEOUT).await;
     }
 }
 
 /// Completes once `patience` has elapsed and every address has failed definitively.
-async fn nobody_there(news: &watch::Receiver<Published>, patience: Duration) {
+async fn all_addresses_failed(news: &watch::Receiver<Published>, patience: Duration) {
     tokio::time::sleep(patience).await;
     wait_for(news, |news| news.is_nobody_there).await;
 }
 
-pub(crate) type Answer = oneshot::Receiver<Result<Answered, CallError>>;
+pub(crate) type Answer = oneshot::Receiver<Result<ReplyWithBodies, CallError>>;
 
 async fn hand_over<T>(port: &mpsc::Sender<T>, call: T, timeout: Duration) -> Result<(), CallError> {
     let call = match port.try_send(call) {

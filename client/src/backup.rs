@@ -25,7 +25,7 @@ use tokio::time::Instant;
 /// Pause before a member is asked again whether its snapshot is ready.
 const READY_PAUSE: Duration = Duration::from_millis(50);
 /// How long a member may take to save its snapshot.
-const READY_MAX: Duration = Duration::from_secs(600);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Why a backup failed.
 #[derive(Debug, thiserror::Error)]
@@ -182,8 +182,8 @@ impl Pull<'_> {
             if applied < wanted && now >= moved_at + self.client.timeout() {
                 return Err(BackupError::Behind { node, applied, wanted });
             }
-            if now >= begun_at + READY_MAX {
-                return Err(BackupError::NotReady { node, after: READY_MAX });
+            if now >= begun_at + SNAPSHOT_TIMEOUT {
+                return Err(BackupError::NotReady { node, after: SNAPSHOT_TIMEOUT });
             }
             tokio::time::sleep(READY_PAUSE).await;
         }

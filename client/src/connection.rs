@@ -57,7 +57,7 @@ pub(crate) struct DialError {
 }
 
 impl DialError {
-    pub(crate) fn nobody_there(words: String) -> Self {
+    pub(crate) fn permanent(words: String) -> Self {
         Self { words, is_nobody_there: true, is_denial: false }
     }
 
@@ -71,7 +71,7 @@ impl DialError {
 
     /// Converts an I/O error of the handshake. In TLS 1.3 a client learns only at its first read that its certificate
     /// was refused.
-    fn of_greeting(error: io::Error) -> Self {
+    fn from_handshake_error(error: io::Error) -> Self {
         use AlertDescription::{
             BadCertificate, CertificateExpired, CertificateUnknown, DecryptError, UnknownCA,
             UnsupportedCertificate,
@@ -148,7 +148,7 @@ async fn greet(
     cluster: Option<ClusterId>,
     credentials: Bytes,
 ) -> Result<(Connection, Welcome), DialError> {
-    let broken = DialError::of_greeting;
+    let broken = DialError::from_handshake_error;
     let asked_at = Instant::now();
     let mut outbound = BytesMut::new();
     let hello = Hello::new(Caller::Client { cluster });
@@ -160,10 +160,10 @@ async fn greet(
     let frame = loop {
         if inbound.starts_with(b"HTTP/") {
             let words = "this is HTTP, not a node; is it the metrics port?".to_owned();
-            return Err(DialError::nobody_there(words));
+            return Err(DialError::permanent(words));
         }
         let taken = wire::take_frame(&mut inbound).map_err(|error| {
-            DialError::nobody_there(format!("whoever answers there is not a node: {error}"))
+            DialError::permanent(format!("whoever answers there is not a node: {error}"))
         })?;
         if let Some(frame) = taken {
             break frame;
@@ -243,7 +243,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             {
                 frames.push(frame);
             }
-            self.make_room();
+            self.reserve_read_buffer();
             let before = self.inbound.len();
             let read = pin!(self.stream.read_buf(&mut self.inbound)).poll(cx);
             self.has_heard |= is_sign_of_life(before, &self.inbound);
@@ -270,7 +270,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Allocates a new read buffer only when the current one is nearly used up: frames share its memory, so it cannot
     /// be reused while one of them is alive.
-    fn make_room(&mut self) {
+    fn reserve_read_buffer(&mut self) {
         let missing = wire::missing_bytes(&self.inbound);
         if self.inbound.capacity() - self.inbound.len() < missing.max(self.read_bytes / 4) {
             self.inbound.reserve(missing.max(self.read_bytes));

@@ -34,10 +34,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Sleep};
-use unsequenced::{Asks, Outgoing};
+use unsequenced::{Outgoing, UnsequencedRequests};
 
 /// After this long without a known leader, requests are sent to the nodes in turn.
-const LEADERLESS: Duration = Duration::from_millis(60);
+const LEADER_GUESS_DELAY: Duration = Duration::from_millis(60);
 
 /// The driver's state that handles can read.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -92,7 +92,7 @@ pub(crate) struct Driver {
     session: Session,
     /// The expected body bytes of one receive, estimated from recent receives.
     receive_bytes: usize,
-    asks: Asks,
+    asks: UnsequencedRequests,
     clock: SendingClock,
     /// The origin of monotonic time for `clock`.
     started_at: Instant,
@@ -147,7 +147,7 @@ impl Driver {
             waiting: VecDeque::new(),
             session: Session::Closed { opening: None },
             receive_bytes: 0,
-            asks: Asks::default(),
+            asks: UnsequencedRequests::default(),
             clock: SendingClock::default(),
             started_at: Instant::now(),
             requests: 0,
@@ -181,7 +181,7 @@ impl Driver {
             self.paused_until = None;
             self.send_session(now);
         }
-        self.send_asks(now);
+        self.send_unsequenced(now);
         self.end_denied(now);
         self.peers.poll_write(cx, now);
         if !self.peers.events().is_empty() {
@@ -201,13 +201,17 @@ impl Driver {
                 // An unreadable answer is ignored; its request stays pending.
                 if let Ok((request, told)) = operator::read_told(&frame) {
                     let time = if let AdminResponse::Now(time) = &told { *time } else { None };
-                    if self.clock.on_told(self.now(), request, time.map(|time| time.claim)) {
+                    if self.clock.on_admin_response(
+                        self.now(),
+                        request,
+                        time.map(|time| time.claim),
+                    ) {
                         return;
                     }
                     if let AdminResponse::Refused(AskError::Rejected(rejection)) = &told {
                         self.on_rejection(now, node, rejection);
                     }
-                    self.asks.on_told(now, request, told);
+                    self.asks.on_admin_response(now, request, told);
                 }
             }
             PeerEvent::Frame { link, node, frame } => {
@@ -229,7 +233,7 @@ impl Driver {
         if self.target == Some(link) {
             self.forget_target();
         }
-        self.peers.cover_members(now);
+        self.peers.sync_member_addresses(now);
     }
 
     fn on_view(&mut self, now: Instant, view: ClusterView) {
@@ -345,13 +349,13 @@ impl Driver {
         let trouble = self.trouble();
         for call in std::mem::take(&mut self.waiting) {
             if call.caller.deadline <= now || call.caller.is_withdrawn() {
-                call.caller.end_unreached(&trouble);
+                call.caller.reject_as_timed_out(&trouble);
             } else {
                 self.waiting.push_back(call);
             }
         }
         self.asks.end_overdue(now, |route| match route {
-            Route::Node(node) => self.peers.trouble_with(node),
+            Route::Node(node) => self.peers.describe_node_failure(node),
             Route::Leader | Route::Anybody => trouble.clone(),
         });
         let waiting = self.waiting.iter().map(|call| call.caller.deadline);
@@ -373,9 +377,9 @@ impl Driver {
     fn trouble(&self) -> String {
         let trouble = match &self.body_trouble {
             Some(body_trouble) => body_trouble.clone(),
-            None => self.peers.trouble_with_leader(self.leadership.leader()),
+            None => self.peers.describe_leader_failure(self.leadership.leader()),
         };
-        trouble + &self.peers.list_troubles()
+        trouble + &self.peers.describe_dial_errors()
     }
 
     fn forget_target(&mut self) {
@@ -395,8 +399,9 @@ impl Driver {
     fn follow_leader(&mut self, now: Instant) {
         let is_lost = self.leadership.leader().is_none() && self.leader_link().is_none();
         if is_lost && self.is_work_left() {
-            let guess_at =
-                *self.guess_at.get_or_insert_with(|| now + self.entropy.jittered(LEADERLESS));
+            let guess_at = *self
+                .guess_at
+                .get_or_insert_with(|| now + self.entropy.jittered(LEADER_GUESS_DELAY));
             if guess_at <= now {
                 self.guess_at = None;
                 if let Some(node) = self.peers.next_in_turn() {
@@ -416,7 +421,7 @@ impl Driver {
         }
     }
 
-    fn send_asks(&mut self, now: Instant) {
+    fn send_unsequenced(&mut self, now: Instant) {
         let (candidate, leader) = (self.leadership.candidate(), self.leadership.leader());
         let ready = self.paused_until.is_none();
         let (peers, round_robin) = (&mut self.peers, &mut self.round_robin);

@@ -28,17 +28,17 @@ pub(crate) struct Entropy {
 #[derive(Debug)]
 enum Source {
     Seeded([u64; 2]),
-    System(Mutex<Drawn>),
+    System(Mutex<OsKeys>),
 }
 
 /// Keys from the operating system.
 #[derive(Clone, Copy, Debug)]
-struct Drawn {
+struct OsKeys {
     keys: [u64; 2],
     at: Instant,
 }
 
-impl Drawn {
+impl OsKeys {
     fn now() -> Result<Self, getrandom::Error> {
         let mut keys = [[0; 8]; 2];
         getrandom::fill(keys.as_flattened_mut())?;
@@ -65,7 +65,7 @@ impl Entropy {
     pub(crate) fn new(seed: Option<u64>) -> Result<Self, getrandom::Error> {
         let source = match seed {
             Some(seed) => Source::Seeded([mix(seed), mix(seed ^ GOLDEN_GAMMA)]),
-            None => Source::System(Mutex::new(Drawn::now()?)),
+            None => Source::System(Mutex::new(OsKeys::now()?)),
         };
         Ok(Self { source, counter: AtomicU64::new(0) })
     }
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn keys_of_the_operating_system_do_not_last() {
-        let mut drawn = Drawn::now().unwrap();
+        let mut drawn = OsKeys::now().unwrap();
         drawn.at = drawn.at.checked_sub(KEYS_LIFETIME).unwrap();
         let before = drawn.keys;
         assert_ne!(drawn.refreshed().0, before);

@@ -6,7 +6,7 @@
 pub(crate) mod compat;
 
 pub(crate) use compat::{denied, mark_denial};
-use compat::{rejected_as_full, words_of_malformed};
+use compat::{malformed_error_text, rejected_as_full};
 use engine::api::{Shortage, TransferError};
 use engine::ids::LogIndex;
 use engine::queue::{Invalid, Outcome, Reply};
@@ -54,7 +54,7 @@ pub enum Rejected {
     },
     /// A node could not parse the request, the user lacks the right, or the cluster is full; [`CallError::denied`] and
     /// [`CallError::full`] tell which.
-    #[error("{}", words_of_malformed(reason))]
+    #[error("{}", malformed_error_text(reason))]
     Malformed {
         /// The reason given by the node.
         reason: String,

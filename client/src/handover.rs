@@ -17,11 +17,11 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// A reply with the bodies that it refers to.
-pub(crate) type Answered = (Reply, Vec<Bytes>);
+pub(crate) type ReplyWithBodies = (Reply, Vec<Bytes>);
 
 /// A waiting caller: its answer channel and deadline.
 #[derive(Debug)]
-pub(crate) struct Caller<R = Answered> {
+pub(crate) struct Caller<R = ReplyWithBodies> {
     done: oneshot::Sender<Result<R, CallError>>,
     pub(crate) deadline: Instant,
     timeout: Duration,
@@ -56,7 +56,7 @@ impl<R> Caller<R> {
     }
 
     /// Rejects a call that timed out before it reached a leader, or that is read-only.
-    pub(crate) fn end_unreached(self, trouble: &str) {
+    pub(crate) fn reject_as_timed_out(self, trouble: &str) {
         let timeout = self.waited();
         self.end(Err(Rejected::Deadline { timeout, trouble: trouble.to_owned() }.into()));
     }
@@ -71,7 +71,7 @@ impl<R> Caller<R> {
     }
 
     /// Reports an unknown outcome: access was revoked, but a leader may already have applied the call.
-    pub(crate) fn end_cut_off(self, now: Instant, why: &str) {
+    pub(crate) fn fail_as_revoked(self, now: Instant, why: &str) {
         let timeout = now - self.began();
         self.end(Err(Unknown::Deadline { timeout, trouble: why.to_owned() }.into()));
     }
@@ -119,7 +119,7 @@ pub(crate) enum Payload {
 #[derive(Debug)]
 pub(crate) enum Ask {
     /// Answered by a node that `from` selects.
-    Query { query: Bytes, from: ReadFrom, caller: Caller<Read<Answered>> },
+    Query { query: Bytes, from: ReadFrom, caller: Caller<Read<ReplyWithBodies>> },
     /// Answered by the leader: true once a message is available, false at `until`.
     Watch { query: Query, until: Instant, caller: Caller<bool> },
     /// Answered from local state by `node`, or by the leader if `None`.
@@ -133,7 +133,7 @@ pub(crate) enum Ask {
         question: AdminRequest,
         node: Option<NodeId>,
         unanswered: u32,
-        caller: Caller<Operated>,
+        caller: Caller<AdminOutcome>,
     },
     /// Done when the leader answers, or when leadership is seen to have moved away from `asked`.
     Transfer { to: Option<NodeId>, asked: Option<NodeId>, unanswered: u32, caller: Caller<NodeId> },
@@ -186,7 +186,7 @@ impl Ask {
             Self::Change { caller, unanswered: 1.., .. } => caller.end_unknown(trouble),
             Self::Operate { caller, unanswered: 1.., .. } => caller.end_unknown(trouble),
             Self::Transfer { caller, unanswered: 1.., .. } => caller.end_unknown(trouble),
-            ask => with_caller!(ask, |caller| caller.end_unreached(trouble)),
+            ask => with_caller!(ask, |caller| caller.reject_as_timed_out(trouble)),
         }
     }
 
@@ -197,11 +197,11 @@ impl Ask {
     /// Fails the request because the cluster denies this client access.
     pub(crate) fn end_denied(self, now: Instant, why: &str) {
         match self {
-            Self::Change { caller, unanswered: 1.., .. } => caller.end_cut_off(now, why),
+            Self::Change { caller, unanswered: 1.., .. } => caller.fail_as_revoked(now, why),
             Self::Operate { caller, unanswered: 1.., question: AdminRequest::Ask(_), .. } => {
-                caller.end_cut_off(now, why)
+                caller.fail_as_revoked(now, why)
             }
-            Self::Transfer { caller, unanswered: 1.., .. } => caller.end_cut_off(now, why),
+            Self::Transfer { caller, unanswered: 1.., .. } => caller.fail_as_revoked(now, why),
             ask => ask.reject(denied(why)),
         }
     }
@@ -228,7 +228,7 @@ impl Ask {
 
 /// The outcome of an operator request.
 #[derive(Debug)]
-pub(crate) enum Operated {
+pub(crate) enum AdminOutcome {
     Told(AdminResponse),
     Done(Changed),
     Refused(AskError),

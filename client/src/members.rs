@@ -9,7 +9,7 @@ use engine::wire::client::NodeStatus;
 use std::time::Duration;
 
 /// A member counts as reachable if it has answered its leader within this time.
-const IN_TOUCH: Duration = Duration::from_secs(1);
+const REACHABLE_SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// A membership change that is done.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -165,7 +165,7 @@ impl Members {
         } else {
             format!(
                 "entry {index} waits for a majority to store it, and {} silent",
-                nodes_are(&silent)
+                nodes_with_verb(&silent)
             )
         };
         Some(format!("{what}; {why}"))
@@ -234,7 +234,7 @@ impl MemberStatus {
     /// Whether the leader has heard from the member within the last second.
     #[must_use]
     pub fn is_in_touch(&self) -> bool {
-        self.silent_for <= IN_TOUCH
+        self.silent_for <= REACHABLE_SILENCE_MAX
     }
 }
 
@@ -243,7 +243,7 @@ fn names(nodes: &[NodeId]) -> String {
     names.join(", ")
 }
 
-fn nodes_are(nodes: &[NodeId]) -> String {
+fn nodes_with_verb(nodes: &[NodeId]) -> String {
     match nodes {
         [node] => format!("node {node} is"),
         nodes => format!("nodes {} are", names(nodes)),

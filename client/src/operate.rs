@@ -4,7 +4,7 @@
 
 use crate::api::Client;
 use crate::error::{CallError, Unknown, unexpected};
-use crate::handover::{Ask as Call, Operated};
+use crate::handover::{AdminOutcome, Ask as Call};
 use crate::members::Changed;
 use crate::message::Delivery;
 use engine::agreement::{AgreementStatus, SettingsChange};
@@ -23,7 +23,7 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
 /// Longest pause between two requests for the cluster time.
-const LOOK_AGAIN_AFTER: Micros = Micros::from_millis(100);
+const TIME_POLL_INTERVAL_MAX: Micros = Micros::from_millis(100);
 
 /// Why an operator request failed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -182,7 +182,7 @@ impl Client {
             if left == Some(Micros::ZERO) {
                 return Ok(());
             }
-            let left = left.unwrap_or(LOOK_AGAIN_AFTER).min(LOOK_AGAIN_AFTER);
+            let left = left.unwrap_or(TIME_POLL_INTERVAL_MAX).min(TIME_POLL_INTERVAL_MAX);
             sleep(Duration::from_micros(left.0)).await;
         }
         let trouble = "the cluster does not know surely enough what time it is".to_owned();
@@ -219,7 +219,7 @@ impl Client {
         node: Option<NodeId>,
     ) -> Result<AdminResponse, OperateError> {
         match self.operate(question, node).await? {
-            Operated::Told(told) => Ok(told),
+            AdminOutcome::Told(told) => Ok(told),
             other => Err(OperateError::unexpected(&other)),
         }
     }
@@ -227,7 +227,7 @@ impl Client {
     /// Asks the leader for a change and returns the result.
     pub(crate) async fn done(&self, question: AdminRequest) -> Result<Changed, OperateError> {
         match self.operate(question, None).await? {
-            Operated::Done(changed) => Ok(changed),
+            AdminOutcome::Done(changed) => Ok(changed),
             other => Err(OperateError::unexpected(&other)),
         }
     }
@@ -236,10 +236,10 @@ impl Client {
         &self,
         question: AdminRequest,
         node: Option<NodeId>,
-    ) -> Result<Operated, OperateError> {
+    ) -> Result<AdminOutcome, OperateError> {
         match self.ask(|caller| Call::Operate { question, node, unanswered: 0, caller }).await? {
-            Operated::Refused(error) => Err(OperateError::Refused(error)),
-            Operated::TooOld(node) => {
+            AdminOutcome::Refused(error) => Err(OperateError::Refused(error)),
+            AdminOutcome::TooOld(node) => {
                 let release = self.status(node).await?.version;
                 Err(OperateError::TooOld { node, release })
             }

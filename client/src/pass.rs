@@ -80,10 +80,12 @@ fn is_empty(text: &Zeroizing<String>) -> bool {
 }
 
 /// A TLS configuration that lacks only the client's authentication.
-type Trusting = ConfigBuilder<ClientConfig, WantsClientCert>;
+type TlsConfigBuilder = ConfigBuilder<ClientConfig, WantsClientCert>;
 
 /// Trusts only this authority, a certificate in PEM. Also returns the name that its nodes present.
-fn trusting(authority: &str) -> Result<(Trusting, ServerName<'static>), String> {
+fn tls_config_for_authority(
+    authority: &str,
+) -> Result<(TlsConfigBuilder, ServerName<'static>), String> {
     let certificate = CertificateDer::from_pem_slice(authority.as_bytes())
         .map_err(|error| format!("`authority` is no certificate: {error}"))?;
     let (roots, name) = tls::trust(certificate)
@@ -102,7 +104,7 @@ impl Pass {
         token: Zeroizing<[u8; 32]>,
         authority: String,
     ) -> Result<Self, String> {
-        let (config, name) = trusting(&authority)?;
+        let (config, name) = tls_config_for_authority(&authority)?;
         let (config, certificate) = (tls::finished(config.with_no_client_auth()), None);
         Ok(Self { nodes, user, token, certificate, authority, config, name })
     }
@@ -121,7 +123,7 @@ impl Pass {
         let chain = chain.map_err(|error| format!("`certificate` is none: {error}"))?;
         let parsed = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|error| format!("`key` is none: {error}"))?;
-        let (config, _) = trusting(&self.authority)?;
+        let (config, _) = tls_config_for_authority(&self.authority)?;
         let config = config
             .with_client_auth_cert(chain, parsed)
             .map_err(|error| format!("`certificate` and `key` do not fit: {error}"))?;
@@ -224,7 +226,7 @@ impl Pass {
     /// Encrypts a connection to a node of this pass's cluster.
     pub(crate) async fn secure(&self, address: &str, stream: TcpStream) -> Result<Wire, DialError> {
         self.encrypt(stream).await.map_err(|error| match tls::TlsError::of(&error) {
-            tls::TlsError::NoTls => DialError::nobody_there(format!(
+            tls::TlsError::NoTls => DialError::permanent(format!(
                 "{address} speaks no TLS, and a pass is shown only to nodes that do; check the address, or leave the \
                  pass out if that cluster is open"
             )),

@@ -33,13 +33,13 @@ pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// more than a second between attempts, and a healed partition would be noticed late.
 const REDIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection is pinged after this much silence.
-const QUIET: Duration = Duration::from_millis(250);
+const PING_AFTER: Duration = Duration::from_millis(250);
 /// The silence before a ping on a connection that has carried no call, such as one to a follower. It is half the
 /// silence after which a full node evicts a client.
-const QUIET_UNUSED: Duration = Duration::from_secs(1);
+const PING_AFTER_UNUSED: Duration = Duration::from_secs(1);
 /// The silence before a ping, for an idle client that connects only to the leader. A node drops a client that is silent
 /// for three times as long.
-const QUIET_IDLE: Duration = Duration::from_secs(10);
+const PING_AFTER_IDLE: Duration = Duration::from_secs(10);
 /// A connection is dead if it stays silent this long after a ping, plus some round trips.
 const PING_TIMEOUT: Duration = Duration::from_millis(750);
 
@@ -208,7 +208,7 @@ impl Peers {
     pub(crate) fn write(&mut self, link: LinkId, frame: &ClientFrame, tail: &[bytes::Bytes]) {
         let found = self.list.iter_mut().find(|peer| peer.link() == Some(link));
         if let Some(Peer { state: State::Up(link), .. }) = found {
-            link.quiet = QUIET;
+            link.quiet = PING_AFTER;
             link.connection.write(frame, tail);
         }
     }
@@ -225,7 +225,7 @@ impl Peers {
         if link.protocol < question.protocol() {
             return false;
         }
-        link.quiet = QUIET;
+        link.quiet = PING_AFTER;
         link.connection.write_question(request, question);
         true
     }
@@ -247,7 +247,7 @@ impl Peers {
     }
 
     /// Describes why the leader has not answered.
-    pub(crate) fn trouble_with_leader(&self, leader: Option<NodeId>) -> String {
+    pub(crate) fn describe_leader_failure(&self, leader: Option<NodeId>) -> String {
         match leader {
             None => "no leader is known".to_owned(),
             Some(leader) if self.link_to(leader).is_some() => {
@@ -258,12 +258,12 @@ impl Peers {
     }
 
     /// The failing addresses and their errors, as a suffix for an error message.
-    pub(crate) fn list_troubles(&self) -> String {
+    pub(crate) fn describe_dial_errors(&self) -> String {
         self.troubles().map(|(address, why)| format!("; {address}: {why}")).collect()
     }
 
     /// Why a node does not answer.
-    pub(crate) fn trouble_with(&self, node: NodeId) -> String {
+    pub(crate) fn describe_node_failure(&self, node: NodeId) -> String {
         if self.link_to(node).is_some() {
             return format!("node {node} is connected and has not answered");
         }
@@ -312,13 +312,13 @@ impl Peers {
         let age = |view: &ClusterView| (view.term, view.membership_index);
         if !view.nodes.is_empty() && age(&view) >= age(&self.view) {
             self.view = view;
-            self.cover_members(now);
+            self.sync_member_addresses(now);
         }
     }
 
     /// Dials the members that have neither a connection nor a listed address, and forgets learned addresses that no
     /// member has. Also needed after a connection is lost, when another address of that node may have to take over.
-    pub(crate) fn cover_members(&mut self, now: Instant) {
+    pub(crate) fn sync_member_addresses(&mut self, now: Instant) {
         let view = &self.view;
         self.list.retain(|peer| {
             let is_member = || view.nodes.iter().any(|member| member.address == peer.address);
@@ -339,7 +339,7 @@ impl Peers {
         for peer in &mut self.list {
             match &mut peer.state {
                 State::Up(link) if Some(link.id) == leader => {
-                    link.quiet = if has_work { QUIET } else { QUIET_IDLE };
+                    link.quiet = if has_work { PING_AFTER } else { PING_AFTER_IDLE };
                 }
                 State::Parked if leader.is_none() && has_work => {
                     peer.state = State::Down { retry_at: now };
@@ -411,7 +411,7 @@ impl Peers {
         self.links_opened += 1;
         let id = LinkId(self.links_opened);
         let protocol = welcome.protocol;
-        let (quiet, keepalive_at) = (QUIET_UNUSED, now + QUIET_UNUSED);
+        let (quiet, keepalive_at) = (PING_AFTER_UNUSED, now + PING_AFTER_UNUSED);
         let link =
             Link { id, connection, protocol, heard_at: now, quiet, pinged_at: None, keepalive_at };
         self.list[at].state = State::Up(Box::new(link));
@@ -431,12 +431,12 @@ impl Peers {
         if let Err(trouble) = read.and_then(|()| link.check_health(now)) {
             peer.fail(trouble.into(), now, &self.entropy);
             self.events.push_back(PeerEvent::Down { link: id });
-            self.hurry_aliases(node, now);
+            self.redial_aliases_sooner(node, now);
         }
     }
 
     /// Redials a node's other addresses sooner, after its connection broke.
-    fn hurry_aliases(&mut self, node: NodeId, now: Instant) {
+    fn redial_aliases_sooner(&mut self, node: NodeId, now: Instant) {
         for peer in self.list.iter_mut().filter(|peer| peer.node == Some(node)) {
             if let State::Down { retry_at } = &mut peer.state {
                 *retry_at = (*retry_at).min(now + BACKOFF_MAX);
@@ -452,7 +452,7 @@ impl Link {
         // Ping during a long answer too: the connection is never idle then, but a node drops a client that sends
         // nothing.
         if self.connection.is_within_frame() && now >= self.keepalive_at {
-            self.keepalive_at = now + QUIET_UNUSED;
+            self.keepalive_at = now + PING_AFTER_UNUSED;
             self.connection.write(&ClientFrame::Ping(self.id.0), &[]);
         }
     }
@@ -518,7 +518,7 @@ impl Peer {
             }
             Poll::Ready(Err(error)) => {
                 let words = format!("cannot look up the name: {error}");
-                self.fail(DialError::nobody_there(words), now, entropy);
+                self.fail(DialError::permanent(words), now, entropy);
             }
         }
     }
@@ -592,13 +592,13 @@ impl Attempt {
         patience: Duration,
         handshake: &Handshake,
     ) -> Result<Self, DialError> {
-        let Some(address) = rest.next() else { return Err(sum_up(troubles)) };
+        let Some(address) = rest.next() else { return Err(combine_dial_errors(troubles)) };
         let dialling = Box::pin(dial(address.clone(), handshake.clone(), patience));
         Ok(Self { address, dialling, patience, rest, troubles })
     }
 }
 
-fn sum_up(mut troubles: Vec<(String, DialError)>) -> DialError {
+fn combine_dial_errors(mut troubles: Vec<(String, DialError)>) -> DialError {
     if troubles.len() == 1 {
         return troubles.remove(0).1;
     }
@@ -645,7 +645,7 @@ mod tests {
         let name = ["node-1:7400".to_owned()];
         let mut peers = Peers::new(&name, &Options::default(), None, Arc::new(entropy));
         peers.list[0].resolver =
-            Resolver::remembering(known.iter().map(ToString::to_string).collect());
+            Resolver::with_cached_addresses(known.iter().map(ToString::to_string).collect());
         while peers.events.is_empty() {
             assert_eq!(peers.troubles().next(), None);
             let deadline = peers.next_deadline().unwrap_or(Instant::now() + DIAL_TIMEOUT);
@@ -660,6 +660,6 @@ mod tests {
         // Pings are rare until the connection carries a call.
         let unused = peers.next_deadline().unwrap();
         peers.write(LinkId(1), &ClientFrame::Ping(0), &[]);
-        assert_eq!(unused - peers.next_deadline().unwrap(), QUIET_UNUSED - QUIET);
+        assert_eq!(unused - peers.next_deadline().unwrap(), PING_AFTER_UNUSED - PING_AFTER);
     }
 }

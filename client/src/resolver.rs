@@ -65,7 +65,7 @@ impl Resolver {
 
     /// A resolver with cached addresses whose lookups never complete.
     #[cfg(all(test, not(feature = "sim")))]
-    pub(crate) fn remembering(known: Vec<String>) -> Self {
+    pub(crate) fn with_cached_addresses(known: Vec<String>) -> Self {
         let silent = |_| -> Lookup { Box::pin(std::future::pending()) };
         Self { known, ..Self::with(String::new(), silent) }
     }

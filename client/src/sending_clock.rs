@@ -14,7 +14,7 @@ const ASK_AGAIN_AFTER: Micros = Micros::from_secs(1);
 /// Bound on how much time daemons slew the monotonic clock.
 const RATE: Rate = Rate::unknown(1_000);
 /// If the monotonic and wall clocks diverge by more, the machine was suspended or a clock was set.
-const APART_MAX: Micros = Micros::from_secs(1);
+const CLOCK_DIVERGENCE_MAX: Micros = Micros::from_secs(1);
 
 /// A reported cluster time, and the local clocks when it arrived.
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +47,12 @@ impl SendingClock {
     }
 
     /// Handles the answer to `request`. Returns false if that is not the latest time request.
-    pub(crate) fn on_told(&mut self, now: Now, request: u64, claim: Option<Claim>) -> bool {
+    pub(crate) fn on_admin_response(
+        &mut self,
+        now: Now,
+        request: u64,
+        claim: Option<Claim>,
+    ) -> bool {
         let Some((_, asked_at)) = self.asked.filter(|(asked, _)| *asked == request) else {
             return false;
         };
@@ -62,7 +67,7 @@ impl SendingClock {
     fn claim(&self, now: Now) -> Option<Claim> {
         let Sample { claim, at } = self.told?;
         let (measured, by_wall) = (now.monotonic.since(at.monotonic), now.wall.since(at.wall));
-        let is_sound = measured.0.abs_diff(by_wall.0) <= APART_MAX.0;
+        let is_sound = measured.0.abs_diff(by_wall.0) <= CLOCK_DIVERGENCE_MAX.0;
         is_sound.then(|| claim.aged(measured, &RATE))
     }
 
@@ -93,8 +98,8 @@ mod tests {
         clock.on_asked(at(0), 7);
         assert!(!clock.is_due(at(1)));
         let claim = Claim::around(Micros::from_millis(1_000_000_000), Micros(2_000));
-        assert!(!clock.on_told(at(10), 8, Some(claim)));
-        assert!(clock.on_told(at(10), 7, Some(claim)));
+        assert!(!clock.on_admin_response(at(10), 8, Some(claim)));
+        assert!(clock.on_admin_response(at(10), 7, Some(claim)));
         clock
     }
 
@@ -112,7 +117,7 @@ mod tests {
     fn a_node_that_does_not_know_the_time_is_asked_again_soon() {
         let mut clock = SendingClock::default();
         clock.on_asked(at(0), 7);
-        assert!(clock.on_told(at(10), 7, None));
+        assert!(clock.on_admin_response(at(10), 7, None));
         assert!(!clock.is_due(at(999)) && clock.is_due(at(1_000)));
     }
 

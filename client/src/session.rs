@@ -295,7 +295,7 @@ impl<T> Window<T> {
     }
 
     /// Rewinds to the block of a transmission that was refused or has an unknown outcome.
-    pub(crate) fn on_undone(&mut self, request: u64) -> Progress {
+    pub(crate) fn rewind_to_request(&mut self, request: u64) -> Progress {
         let Some(at) = self.position_of(request) else { return Progress::Stale };
         self.rewind_to(self.blocks[at].first);
         Progress::Rewound

@@ -208,7 +208,7 @@ impl World {
         let (request, came) = self.answers.remove(which % self.answers.len());
         let progress = match came {
             Some(came) => answer(&mut self.window, request, came, &mut self.ended),
-            None => self.window.on_undone(request),
+            None => self.window.rewind_to_request(request),
         };
         assert!(!matches!(progress, Progress::Expired | Progress::Contradiction), "{progress:?}");
     }

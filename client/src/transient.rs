@@ -5,7 +5,7 @@
 //! falls.
 
 use crate::error::CallError;
-use crate::handover::{Ask, Caller, Operated};
+use crate::handover::{AdminOutcome, Ask, Caller};
 use engine::agreement::LEVEL_CALLS;
 use engine::wire::operator::{AdminRequest, AdminResponse};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -15,20 +15,20 @@ use tokio::sync::{mpsc, oneshot};
 
 /// The client requests the cluster's level once per this many generated ids, so a client that sends few messages never
 /// does.
-const IDS_PER_QUESTION: usize = 1_024;
+const IDS_PER_LEVEL_REQUEST: usize = 1_024;
 
 /// Whether the cluster is known to accept transient ids; shared by a client and its clones.
 #[derive(Default, Debug)]
 pub(crate) struct Transient {
     is_taken: AtomicBool,
-    asking: Mutex<Asking>,
+    asking: Mutex<LevelProbe>,
 }
 
 #[derive(Default, Debug)]
-struct Asking {
+struct LevelProbe {
     /// Ids generated since the level was last requested.
     minted: usize,
-    answer: Option<oneshot::Receiver<Result<Operated, CallError>>>,
+    answer: Option<oneshot::Receiver<Result<AdminOutcome, CallError>>>,
 }
 
 impl Transient {
@@ -47,13 +47,13 @@ impl Transient {
         if let Some(answer) = &mut asking.answer {
             match answer.try_recv() {
                 Err(oneshot::error::TryRecvError::Empty) => return false,
-                Ok(Ok(Operated::Told(AdminResponse::Agreement(status)))) => {
+                Ok(Ok(AdminOutcome::Told(AdminResponse::Agreement(status)))) => {
                     self.is_taken.store(status.agreement.level >= LEVEL_CALLS, Relaxed);
                 }
                 Ok(_) | Err(oneshot::error::TryRecvError::Closed) => {}
             }
             asking.answer = None;
-        } else if asking.minted >= IDS_PER_QUESTION {
+        } else if asking.minted >= IDS_PER_LEVEL_REQUEST {
             let (caller, answer) = Caller::new(timeout, None);
             let ask = Ask::Operate {
                 question: AdminRequest::Agreement,
@@ -61,7 +61,8 @@ impl Transient {
                 unanswered: 0,
                 caller,
             };
-            *asking = Asking { minted: 0, answer: asks.try_send(ask).is_ok().then_some(answer) };
+            *asking =
+                LevelProbe { minted: 0, answer: asks.try_send(ask).is_ok().then_some(answer) };
         }
         self.is_taken.load(Relaxed)
     }

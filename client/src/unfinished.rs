@@ -4,7 +4,7 @@
 //! which other waiters would miss. So the client's next `receive` resumes it. Next: `api` for `receive`.
 
 use crate::error::{CallError, closed};
-use crate::handover::Answered;
+use crate::handover::ReplyWithBodies;
 use engine::queue::ReceiveMode;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -17,7 +17,7 @@ const KEPT_MAX: usize = 64;
 
 /// A receive or watch request in flight.
 #[derive(Debug)]
-pub(crate) struct Asked<T> {
+pub(crate) struct InFlightRequest<T> {
     pub(crate) queue: String,
     /// The receive mode and maximum count; `None` for a watch.
     pub(crate) what: Option<(ReceiveMode, usize)>,
@@ -30,12 +30,12 @@ pub(crate) struct Asked<T> {
 
 /// Requests whose receives were dropped.
 #[derive(Debug)]
-pub(crate) struct Parked<T>(Mutex<Vec<Asked<T>>>);
+pub(crate) struct Parked<T>(Mutex<Vec<InFlightRequest<T>>>);
 
 /// All unfinished requests of a client and its clones.
 #[derive(Default, Debug)]
 pub(crate) struct Unfinished {
-    pub(crate) receives: Parked<Answered>,
+    pub(crate) receives: Parked<ReplyWithBodies>,
     pub(crate) watches: Parked<bool>,
 }
 
@@ -47,7 +47,11 @@ impl<T> Default for Parked<T> {
 
 impl<T> Parked<T> {
     /// Removes and returns the oldest unexpired request that matches.
-    pub(crate) fn take(&self, now: Instant, fits: impl Fn(&Asked<T>) -> bool) -> Option<Asked<T>> {
+    pub(crate) fn take(
+        &self,
+        now: Instant,
+        fits: impl Fn(&InFlightRequest<T>) -> bool,
+    ) -> Option<InFlightRequest<T>> {
         let mut left = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         left.retain(|asked| asked.until.is_none_or(|until| until > now));
         let at = left.iter().position(fits)?;
@@ -55,7 +59,7 @@ impl<T> Parked<T> {
     }
 
     /// Waits for the answer. If this future is dropped first, the request is kept for a later receive.
-    pub(crate) async fn answer(&self, asked: Asked<T>) -> Result<T, CallError> {
+    pub(crate) async fn answer(&self, asked: InFlightRequest<T>) -> Result<T, CallError> {
         let mut waiting = Waiting { shelf: self, asked: Some(asked) };
         let answer = poll_fn(|cx| {
             let asked = waiting.asked.as_mut().expect("cleared only after the answer or on drop");
@@ -69,7 +73,7 @@ impl<T> Parked<T> {
 
 struct Waiting<'a, T> {
     shelf: &'a Parked<T>,
-    asked: Option<Asked<T>>,
+    asked: Option<InFlightRequest<T>>,
 }
 
 impl<T> Drop for Waiting<'_, T> {

@@ -190,6 +190,11 @@ impl User {
         if below.is_some_and(|below| below.is_empty() || below.starts_with('/')) {
             return Ok(());
         }
+        if from.is_empty() {
+            return Err(Denied::new(format!(
+                "a message has no sender: write `{name}` as its `from`"
+            )));
+        }
         Err(Denied::new(format!(
             "a message says that it is from `{from}`, and `{name}` sends it: leave `from` out, or write `{name}/{from}`"
         )))
@@ -325,5 +330,8 @@ mod tests {
         for other in ["", "alice", "shopping", "Shop"] {
             assert!(shop.check_sender(other).is_err(), "{other}");
         }
+        assert!(
+            shop.check_sender("").is_err_and(|denied| denied.reason.contains("write `shop` as"))
+        );
     }
 }

@@ -174,14 +174,14 @@ pub struct Agreement {
 }
 
 /// The fields that every level encodes. Clients receive only these.
-type Released = (u16, LogIndex, ReplicatedSettings, u64);
+type BaseFields = (u16, LogIndex, ReplicatedSettings, u64);
 
 impl Agreement {
-    fn released(&self) -> Released {
+    fn released(&self) -> BaseFields {
         (self.level, self.since, self.settings, self.id_secret)
     }
 
-    fn of_released((level, since, settings, id_secret): Released) -> Self {
+    fn from_base_fields((level, since, settings, id_secret): BaseFields) -> Self {
         Self { level, since, settings, id_secret, state: StateBound::NONE }
     }
 }
@@ -196,7 +196,7 @@ impl Encode for Agreement {
 
 impl<Context> Decode<Context> for Agreement {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let mut agreement = Self::of_released(Decode::decode(decoder)?);
+        let mut agreement = Self::from_base_fields(Decode::decode(decoder)?);
         // The rest of a newer build's agreement is unknown; its level is enough to refuse it.
         if (LEVEL_CALLS..=LEVEL_MAX).contains(&agreement.level) {
             agreement.state = Decode::decode(decoder)?;
@@ -233,7 +233,7 @@ impl Agreement {
 
     /// The initial agreement: level 1, with this node's own settings.
     pub(crate) fn of_release(limits: &Limits) -> Self {
-        Self::of_released((LEVEL_MIN, LogIndex::ZERO, ReplicatedSettings::of(limits), 0))
+        Self::from_base_fields((LEVEL_MIN, LogIndex::ZERO, ReplicatedSettings::of(limits), 0))
     }
 }
 
@@ -270,7 +270,7 @@ impl Encode for AgreementStatus {
 impl<Context> Decode<Context> for AgreementStatus {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let (released, level_max, members) = Decode::decode(decoder)?;
-        Ok(Self { agreement: Agreement::of_released(released), level_max, members })
+        Ok(Self { agreement: Agreement::from_base_fields(released), level_max, members })
     }
 }
 

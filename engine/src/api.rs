@@ -84,7 +84,7 @@ pub enum AskError {
     #[error(transparent)]
     Rejected(#[from] Rejection),
     /// Not all members run a build that can do this.
-    #[error("{}", words_of_level(*level, *needed, held_back_by))]
+    #[error("{}", level_error_text(*level, *needed, held_back_by))]
     Level {
         /// The cluster's current level.
         level: u16,
@@ -113,7 +113,7 @@ pub enum AskError {
     TimeUnknown,
 }
 
-fn words_of_level(level: u16, needed: u16, held_back_by: &[NodeId]) -> String {
+fn level_error_text(level: u16, needed: u16, held_back_by: &[NodeId]) -> String {
     let mut words =
         alloc::format!("this needs level {needed}, and the cluster speaks level {level}");
     match held_back_by {

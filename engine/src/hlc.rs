@@ -50,7 +50,7 @@ impl Hlc {
     pub fn to_rfc3339(self) -> String {
         let millis = self.millis();
         let (days, in_day) = (millis / 86_400_000, millis % 86_400_000);
-        let (year, month, day) = civil(days);
+        let (year, month, day) = civil_from_days(days);
         let (hour, minute) = (in_day / 3_600_000, in_day / 60_000 % 60);
         let (second, milli) = (in_day / 1_000 % 60, in_day % 1_000);
         format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
@@ -70,7 +70,7 @@ impl Hlc {
 }
 
 /// The date of a day since 1970-01-01 (Hinnant, "chrono-compatible low-level date algorithms").
-fn civil(days: u64) -> (u64, u64, u64) {
+fn civil_from_days(days: u64) -> (u64, u64, u64) {
     let shifted = days + 719_468;
     let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
     let year_of_era =
@@ -92,16 +92,16 @@ impl fmt::Display for Hlc {
 pub(crate) fn month_end(time: Micros) -> Micros {
     const DAY: u64 = 24 * 60 * 60 * 1_000_000;
     let today = time.0 / DAY;
-    let month = |day| civil(day).1;
+    let month = |day| civil_from_days(day).1;
     let next = (today + 1..today + 32).find(|day| month(*day) != month(today));
     Micros(next.unwrap_or(today + 31) * DAY)
 }
 
 /// The slew rate while log time is certainly wrong: one part in eight. An error of 8 s is corrected in about a minute,
 /// and a clock that jumps by a day does not end every lease and dedup window at once.
-const CATCH_UP_SHARE: u64 = 8;
+const FAST_SLEW_DIVISOR: u64 = 8;
 /// The slew rate while log time may be right: 500 parts per million.
-const LEAD_SHARE: u64 = 2_000;
+const SLOW_SLEW_DIVISOR: u64 = 2_000;
 /// How long a reference instant is kept. Consecutive stamps are often too close for the slew to reach a whole
 /// microsecond.
 const REFERENCE_AGE_MAX: Micros = Micros::from_millis(10);
@@ -179,12 +179,13 @@ impl Clock {
         let measured = log + elapsed;
         match guide {
             Guide::Wall(wall) => {
-                let fastest = measured + Micros(elapsed.0 / CATCH_UP_SHARE);
+                let fastest = measured + Micros(elapsed.0 / FAST_SLEW_DIVISOR);
                 (*wall).min(wall_max).clamp(measured, fastest)
             }
             Guide::Time(claim) if is_guess => measured.max(claim.middle().min(wall_max)),
             Guide::Time(claim) => {
-                let share = if claim.allows(measured) { LEAD_SHARE } else { CATCH_UP_SHARE };
+                let share =
+                    if claim.allows(measured) { SLOW_SLEW_DIVISOR } else { FAST_SLEW_DIVISOR };
                 let change = Micros(elapsed.0 / share);
                 claim.middle().min(wall_max).clamp(measured - change, measured + change)
             }
@@ -242,7 +243,7 @@ impl Clock {
         self.observe_at(stamp, clock);
         let (Some(before), Some(reference)) = (before, &mut self.reference) else { return };
         // Subtract more than two healthy clocks can drift apart, so that this clock never runs ahead of the leader's.
-        let own = own - Micros(clock.since(before.clock).0.div_ceil(LEAD_SHARE));
+        let own = own - Micros(clock.since(before.clock).0.div_ceil(SLOW_SLEW_DIVISOR));
         let own = match guide {
             Guide::Wall(_) => return,
             Guide::Time(claim) => own.min(claim.latest),

@@ -269,7 +269,7 @@ impl<S: StateMachine> Replica<S> {
                 // Write only now, so that all inputs of a turn share one write.
                 self.begin_write(effects);
                 self.begin_cleaning(effects);
-                self.watch_room(now, effects);
+                self.poll_free_space(now, effects);
                 (self.is_turn_over, self.turn_work) = (true, self.engine.turn_work());
             }
         }
@@ -578,7 +578,7 @@ impl<S: StateMachine> Replica<S> {
                 Err(error) => self.fail(error.to_string(), effects),
             };
         }
-        if self.on_room(&done) {
+        if self.on_free_space(&done) {
             return;
         }
         if let Some(read) = self.reads.remove(&done.id) {

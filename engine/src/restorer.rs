@@ -104,7 +104,7 @@ impl<R: Clone> Restorer<R> {
         if self.stage == Stage::Damaged {
             return None;
         }
-        if self.lacks_tail() {
+        if self.needs_tail_length() {
             return Some((self.bytes - LENGTH_BYTES as u64, LENGTH_BYTES));
         }
         let len = (self.bytes - self.fed).min(piece_bytes as u64) as usize;
@@ -113,7 +113,7 @@ impl<R: Clone> Restorer<R> {
 
     /// Whether the trailing length field must be read first. A machine that is restored in one call needs it to find
     /// the end of its bytes.
-    fn lacks_tail(&self) -> bool {
+    fn needs_tail_length(&self) -> bool {
         !self.is_in_pieces && self.tail_bytes.is_none() && self.bytes >= LENGTH_BYTES as u64
     }
 
@@ -123,7 +123,7 @@ impl<R: Clone> Restorer<R> {
         self.is_starved = false;
         if piece.len() != len || len as u64 > self.bytes - self.fed {
             self.stage = Stage::Damaged;
-        } else if self.lacks_tail() {
+        } else if self.needs_tail_length() {
             self.tail_bytes = piece.first_chunk().copied().map(u64::from_le_bytes);
         } else {
             self.buffer.drain(..core::mem::take(&mut self.start));
@@ -185,7 +185,7 @@ impl<R: Clone> Restorer<R> {
         let sessions_end = self.bytes.saturating_sub(LENGTH_BYTES as u64);
         let damaged = RestoreError::Damaged { what: LENGTH_DAMAGED, at: sessions_end as usize };
         let end = match self.stage {
-            Stage::Shortage | Stage::Machine if self.lacks_tail() => {
+            Stage::Shortage | Stage::Machine if self.needs_tail_length() => {
                 return Ok(RestoreProgress::NeedsBytes);
             }
             Stage::Shortage | Stage::Machine => {

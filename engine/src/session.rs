@@ -310,11 +310,11 @@ impl<R: Clone> Sessions<R> {
         let slots = &self.slots;
         self.table.insert_unique(hash(id), number, |number| hash(slots[*number as usize].id));
         self.link(number);
-        self.count_latest();
+        self.count_latest_replies();
     }
 
     /// Counts the replies of the session that was last touched, once its block is applied.
-    pub(crate) fn count_latest(&mut self) {
+    pub(crate) fn count_latest_replies(&mut self) {
         if let Some(session) = self.slots.get_mut(self.most_recent as usize) {
             self.replies_len = self.replies_len - session.counted + session.replies.len();
             session.counted = session.replies.len();

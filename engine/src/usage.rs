@@ -38,7 +38,7 @@ pub mod weight {
 
 /// The default bound on the state is the smallest member's memory divided by this. The rest is for buffers, and for
 /// leases: receives are not refused, and a leased message weighs nearly three times as much as a waiting one.
-pub(crate) const MEMORY_PER_STATE: u64 = 4;
+pub(crate) const MEMORY_PER_STATE_BYTE: u64 = 4;
 
 /// Something of which a cluster holds a bounded amount.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]

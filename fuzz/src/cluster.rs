@@ -70,13 +70,13 @@ enum Action {
     /// Runs some rounds with no fault other than `trouble`.
     Calm {
         rounds: u8,
-        trouble: Trouble,
+        trouble: LastingFault,
     },
 }
 
 /// A fault that persists during calm rounds.
 #[derive(Arbitrary, Debug, Clone, Copy)]
-enum Trouble {
+enum LastingFault {
     None,
     /// All messages to and from this node are dropped.
     CutOff {
@@ -158,7 +158,7 @@ impl Cluster {
             if let Some(leader) = self.nodes.leader().filter(|_| self.tokens == 0) {
                 self.request(leader.0 as u8 - 1, Session::open_request());
             }
-            self.calm_round(Trouble::None);
+            self.calm_round(LastingFault::None);
             !self.sessions.is_empty()
         });
         assert!(answered, "answers_without_faults");
@@ -274,12 +274,12 @@ impl Cluster {
     }
 
     /// Delivers all messages in flight and completes all disk jobs, except where `trouble` prevents it.
-    fn calm_round(&mut self, trouble: Trouble) {
+    fn calm_round(&mut self, trouble: LastingFault) {
         let (cut_off, slow) = match trouble {
-            Trouble::None => (None, None),
-            Trouble::CutOff { node } => (Some(member(node)), None),
-            Trouble::SlowDisk { node } => (None, Some(member(node))),
-            Trouble::Both { cut_off, slow } => (Some(member(cut_off)), Some(member(slow))),
+            LastingFault::None => (None, None),
+            LastingFault::CutOff { node } => (Some(member(node)), None),
+            LastingFault::SlowDisk { node } => (None, Some(member(node))),
+            LastingFault::Both { cut_off, slow } => (Some(member(cut_off)), Some(member(slow))),
         };
         self.nodes.advance(ROUND);
         self.nodes.cut_off.extend(cut_off);
@@ -306,12 +306,12 @@ impl Cluster {
                 }
             }
             let sessions = self.sessions.len();
-            self.calm_round(Trouble::None);
+            self.calm_round(LastingFault::None);
             self.sessions.len() > sessions
         });
         assert!(answered, "answers_when_healed: no session opened in {ROUNDS_TO_HEAL} calm rounds");
         let agreed = (0..ROUNDS_TO_HEAL).any(|_| {
-            self.calm_round(Trouble::None);
+            self.calm_round(LastingFault::None);
             let mut applied = self.nodes.replicas().map(|replica| replica.status().applied_index);
             let first = applied.next();
             applied.all(|index| Some(index) == first)

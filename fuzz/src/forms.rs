@@ -3,7 +3,7 @@
 //! Claims: a batch parses to the same value in both protocols, whatever the order of the form's pairs. Any other input
 //! is parsed or refused with a short error, and whatever the JSON parser accepts is valid JSON.
 
-use crate::http::{damage, encode, text, told};
+use crate::http::{damage, encode, ok_or_short_error, text};
 use arbitrary::{Result, Unstructured};
 use gateway::fuzzing;
 use serde_json::{Value, json};
@@ -18,8 +18,8 @@ pub fn run(bytes: &[u8]) {
 }
 
 fn read_anything(bytes: &[u8]) {
-    told(fuzzing::form(bytes));
-    if let Some(read) = told(fuzzing::json(bytes)) {
+    ok_or_short_error(fuzzing::form(bytes));
+    if let Some(read) = ok_or_short_error(fuzzing::json(bytes)) {
         assert!(bytes.is_empty() || serde_json::from_slice::<Value>(bytes).is_ok());
         assert_eq!(fuzzing::json(read.to_string().as_bytes()), Ok(read));
     }

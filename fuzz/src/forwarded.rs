@@ -20,7 +20,7 @@ const FORGED: [&str; 4] = ["for=10.0.0.9;proto=https;host=forged", "10.0.0.9", "
 /// If a claim does not hold.
 pub fn run(bytes: &[u8]) {
     read_settings(bytes);
-    let _exhausted = pass_proxies(&mut Unstructured::new(bytes));
+    let _exhausted = check_forwarded_headers(&mut Unstructured::new(bytes));
 }
 
 fn read_settings(bytes: &[u8]) {
@@ -33,7 +33,7 @@ fn read_settings(bytes: &[u8]) {
     }
 }
 
-fn pass_proxies(input: &mut Unstructured<'_>) -> Result<()> {
+fn check_forwarded_headers(input: &mut Unstructured<'_>) -> Result<()> {
     let trusted: [Network; 1] = ["10.0.0.0/8".parse().expect("it is a network")];
     let caller = match input.arbitrary()? {
         true => IpAddr::from([192, 0, 2, input.arbitrary()?]),

@@ -4,7 +4,7 @@
 //! settlement gets exactly the handles that it names, in order. Any other input is refused with a short error, or
 //! parsed as handles that survive a round trip.
 
-use crate::http::{damage, request, text, told};
+use crate::http::{damage, ok_or_short_error, request, text};
 use arbitrary::{Result, Unstructured};
 use gateway::fuzzing::{self, open_receipt, seal_receipt};
 use serde_json::json;
@@ -14,13 +14,14 @@ use serde_json::json;
 /// # Panics
 /// If a claim does not hold.
 pub fn run(bytes: &[u8]) {
-    assert_eq!(told(open_receipt("orders", &String::from_utf8_lossy(bytes))), None);
+    assert_eq!(ok_or_short_error(open_receipt("orders", &String::from_utf8_lossy(bytes))), None);
     read_anything(b"", bytes);
     let _exhausted = read_handles(&mut Unstructured::new(bytes));
 }
 
 fn read_anything(query: &[u8], body: &[u8]) {
-    let Some(read) = request(query, body).and_then(|it| told(fuzzing::handles(&it))) else {
+    let Some(read) = request(query, body).and_then(|it| ok_or_short_error(fuzzing::handles(&it)))
+    else {
         return;
     };
     assert!((1..=4_096).contains(&read.len()));
@@ -44,8 +45,12 @@ fn read_handles(input: &mut Unstructured<'_>) -> Result<()> {
     let (queue, received_millis) = (text(input)?, input.arbitrary()?);
     let sealed = seal_receipt(&queue, handles[0], received_millis);
     assert_eq!(open_receipt(&queue, &sealed), Ok((handles[0], received_millis)));
-    assert_eq!(told(open_receipt(&format!("{queue}x"), &sealed)), None);
+    assert_eq!(ok_or_short_error(open_receipt(&format!("{queue}x"), &sealed)), None);
     let changed = String::from_utf8_lossy(&damage(input, &sealed)?).into_owned();
-    assert_eq!(told(open_receipt(&queue, &changed)).is_some(), changed == sealed, "{changed}");
+    assert_eq!(
+        ok_or_short_error(open_receipt(&queue, &changed)).is_some(),
+        changed == sealed,
+        "{changed}"
+    );
     Ok(())
 }

@@ -71,6 +71,6 @@ pub(crate) fn damage(input: &mut Unstructured<'_>, valid: &str) -> Result<Vec<u8
 }
 
 /// Converts the result to an `Option`, after asserting that any error message is short.
-pub(crate) fn told<T>(result: std::result::Result<T, String>) -> Option<T> {
+pub(crate) fn ok_or_short_error<T>(result: std::result::Result<T, String>) -> Option<T> {
     result.map_err(|error| assert!(error.len() <= ERROR_BYTES_MAX, "{error}")).ok()
 }

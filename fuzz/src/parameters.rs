@@ -4,7 +4,7 @@
 //! unknown one is refused. Any other input is parsed or refused with a short error, and printed settings can be parsed
 //! again.
 
-use crate::http::{damage, encode, request, text, told};
+use crate::http::{damage, encode, ok_or_short_error, request, text};
 use arbitrary::{Result, Unstructured};
 use gateway::fuzzing;
 use serde_json::json;
@@ -23,22 +23,24 @@ pub fn run(bytes: &[u8]) {
 }
 
 fn read_anything(bytes: &[u8]) {
-    if let Some(values) = request(bytes, b"").and_then(|it| told(fuzzing::parameters(&it, &KNOWN)))
+    if let Some(values) =
+        request(bytes, b"").and_then(|it| ok_or_short_error(fuzzing::parameters(&it, &KNOWN)))
     {
         assert!(values[1].len() <= 1);
     }
-    if let Some(shown) = told(fuzzing::settings(bytes)) {
+    if let Some(shown) = ok_or_short_error(fuzzing::settings(bytes)) {
         assert_eq!(fuzzing::settings(shown.to_string().as_bytes()), Ok(shown));
     }
-    told(fuzzing::batch(bytes));
+    ok_or_short_error(fuzzing::batch(bytes));
 }
 
 fn read_a_query(input: &mut Unstructured<'_>) -> Result<()> {
     let pairs = (0..input.int_in_range(0..=5)?)
         .map(|_| Ok(((*input.choose(&KNOWN)?).to_owned(), text(input)?)));
     let mut pairs: Vec<_> = pairs.collect::<Result<_>>()?;
-    let read =
-        |pairs: &[_]| told(fuzzing::parameters(&request(encode(pairs).as_bytes(), b"")?, &KNOWN));
+    let read = |pairs: &[_]| {
+        ok_or_short_error(fuzzing::parameters(&request(encode(pairs).as_bytes(), b"")?, &KNOWN))
+    };
     let values = |name| pairs.iter().filter(move |pair| pair.0 == name).map(|pair| pair.1.clone());
     assert_eq!(
         read(&pairs),
@@ -73,7 +75,8 @@ fn read_a_batch(input: &mut Unstructured<'_>) -> Result<()> {
         (text(input)?, vec![(text(input)?, text(input)?); input.int_in_range(0..=66)?]);
     let written =
         json!({"messages": [{"body": body, "headers": headers, "delay": "1s"}]}).to_string();
-    let read = told(fuzzing::batch(written.as_bytes())).map(|mut messages| messages.remove(0));
+    let read = ok_or_short_error(fuzzing::batch(written.as_bytes()))
+        .map(|mut messages| messages.remove(0));
     assert_eq!(
         read.map(|it| (it.body, it.headers)),
         (headers.len() <= 64).then(|| (body.into_bytes(), headers))

@@ -29,7 +29,7 @@ const PIECE_BYTES_MAX: usize = 96;
 
 #[derive(Arbitrary, Debug)]
 struct Case {
-    written: Vec<Written>,
+    written: Vec<PersistSpec>,
     /// How many disk operations of the last flush are performed before `end`.
     operations: u8,
     end: End,
@@ -37,18 +37,18 @@ struct Case {
 
 /// A persist, and whether a flush follows it.
 #[derive(Arbitrary, Debug)]
-struct Written {
+struct PersistSpec {
     /// How many entries are replaced.
     replaced: u8,
     payloads: Vec<u8>,
     is_new_term: bool,
     is_flushed: bool,
-    then: Then,
+    then: AfterPersist,
 }
 
 /// An extra action after a persist.
 #[derive(Arbitrary, Debug)]
-enum Then {
+enum AfterPersist {
     Nothing,
     /// Saves a snapshot that ends `back` entries before the log's end and needs `kept` entries before that.
     Save {
@@ -191,7 +191,7 @@ impl Log {
         }
     }
 
-    fn write(&mut self, written: &Written) {
+    fn write(&mut self, written: &PersistSpec) {
         if written.is_new_term {
             self.term = self.term.next();
         }
@@ -228,11 +228,11 @@ impl Log {
         self.waiting.push_back((io, self.present.clone()));
     }
 
-    fn then(&mut self, then: &Then) {
+    fn then(&mut self, then: &AfterPersist) {
         let last = self.present.last_index();
         match then {
-            Then::Nothing => {}
-            Then::Save { back, kept } => {
+            AfterPersist::Nothing => {}
+            AfterPersist::Save { back, kept } => {
                 let index = last.saturating_sub(u64::from(back % 8));
                 let unsettled = self.settled() + 1..=index;
                 if !unsettled.is_empty() {
@@ -243,7 +243,7 @@ impl Log {
                     self.save(snapshot);
                 }
             }
-            Then::Install { ahead, kept, sent } => {
+            AfterPersist::Install { ahead, kept, sent } => {
                 self.term = self.term.next();
                 let end = last.max(self.settled()) + 1 + u64::from(ahead % 8);
                 let unsettled = self.settled() + 1..=end;
@@ -260,7 +260,7 @@ impl Log {
                 let reset = Reset { snapshot: LogIndex(end), base };
                 self.persist(Some(reset), base.index.0, sent);
             }
-            Then::Purge { back } => {
+            AfterPersist::Purge { back } => {
                 let first = self.settled().saturating_sub((*back).into()) + 1;
                 self.store.purge(LogIndex(first), &[], &[]);
                 self.store.check_invariants();

@@ -72,12 +72,12 @@ pub fn run(bytes: &[u8]) {
     match case {
         Case::Queues { snapshot, steps } => queues(&snapshot, &steps),
         Case::Sessions { snapshot } => sessions(&snapshot),
-        Case::Built { before, after } => queues(&built(&before), &after),
+        Case::Built { before, after } => queues(&build_snapshot(&before), &after),
     }
 }
 
 /// The snapshot after these steps at the newest level.
-fn built(steps: &[Step]) -> Vec<u8> {
+fn build_snapshot(steps: &[Step]) -> Vec<u8> {
     let (limits, mut snapshot) = (Limits::default(), Vec::new());
     let mut queues = Queues::new(&limits);
     let mut context =

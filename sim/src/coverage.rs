@@ -9,7 +9,7 @@
 mod outcomes;
 mod strains;
 
-pub(crate) use strains::Strain;
+pub(crate) use strains::SlowEvent;
 
 use crate::bounds;
 use crate::clocks::Clocks;

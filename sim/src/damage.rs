@@ -73,7 +73,7 @@ impl Decay {
         }
     }
 
-    fn may_strike(self, file: FileName) -> bool {
+    fn can_damage(self, file: FileName) -> bool {
         let is_segment = matches!(file, FileName::Segment(_));
         let is_snapshot = matches!(file, FileName::Snapshot(_));
         match self {
@@ -98,9 +98,9 @@ pub enum Harm {
 }
 
 impl Harm {
-    fn may_strike(self, file: FileName) -> bool {
+    fn can_damage(self, file: FileName) -> bool {
         match self {
-            Self::Decay(how) => how.may_strike(file),
+            Self::Decay(how) => how.can_damage(file),
             Self::Misdirect => matches!(file, FileName::Segment(_)),
         }
     }
@@ -164,7 +164,7 @@ impl Spot {
     /// Draws a spot for `harm`; `None` if there is no suitable file.
     pub fn draw(disk: &mut SimDisk, harm: Harm, stream: &mut Stream) -> Option<Self> {
         let all = disk.list().expect("a simulated directory can be listed");
-        let can_be_struck = |(file, len): &&(FileName, u64)| harm.may_strike(*file) && *len > 0;
+        let can_be_struck = |(file, len): &&(FileName, u64)| harm.can_damage(*file) && *len > 0;
         let files: Vec<&(FileName, u64)> = all.iter().filter(can_be_struck).collect();
         if files.is_empty() {
             return None;
@@ -186,7 +186,7 @@ impl Spot {
     /// The file and its length, if it exists and contains the offset.
     fn find(&self, disk: &mut SimDisk, harm: Harm) -> Option<(FileName, u64)> {
         let mut files = disk.list().expect("a simulated directory can be listed");
-        files.retain(|(file, _)| kind_of(*file) == self.kind && harm.may_strike(*file));
+        files.retain(|(file, _)| kind_of(*file) == self.kind && harm.can_damage(*file));
         files.sort_unstable();
         let found = files.into_iter().rev().nth(usize::try_from(self.newer).ok()?);
         found.filter(|(_, len)| self.at < *len)

@@ -137,7 +137,7 @@ struct Entry {
 
 impl Entry {
     /// Whether undoing the operation may need this file.
-    fn leads_to(&self, inode: u64) -> bool {
+    fn refers_to_inode(&self, inode: u64) -> bool {
         let replaced = match self.undo {
             Undo::Rename { replaced, .. } => replaced,
             Undo::Write { .. } | Undo::Truncate { .. } | Undo::Create | Undo::Delete => None,
@@ -771,7 +771,7 @@ impl SimDisk {
         });
         for inode in nameless {
             let is_named = self.names.values().any(|named| *named == inode);
-            if !is_named && !self.pending.iter().any(|entry| entry.leads_to(inode)) {
+            if !is_named && !self.pending.iter().any(|entry| entry.refers_to_inode(inode)) {
                 self.files.remove(&inode);
             }
         }

@@ -30,7 +30,7 @@ use std::ops::Range;
 use std::time::Instant;
 
 /// Seeds tried on a candidate before it is finally rejected.
-const THROWS_MAX: u64 = 256;
+const SEEDS_PER_CANDIDATE_MAX: u64 = 256;
 
 /// How a scenario is run.
 pub type Runner = fn(&Scenario) -> Outcome;
@@ -149,7 +149,7 @@ impl<'a> Search<'a> {
         while !self.is_over() {
             if self.round() {
                 self.throws = 0..1;
-            } else if self.throws.end >= THROWS_MAX {
+            } else if self.throws.end >= SEEDS_PER_CANDIDATE_MAX {
                 break;
             } else {
                 self.throws = self.throws.end..4 * self.throws.end;
@@ -171,10 +171,10 @@ impl<'a> Search<'a> {
     fn tries(&mut self, candidate: Scenario) -> bool {
         // Skip a candidate that differs from the best scenario only in its seed.
         let is_new = Scenario { seed: self.best().seed, ..candidate.clone() } != *self.best();
-        is_new && self.throws.clone().any(|throw| self.throws_once(&candidate, throw))
+        is_new && self.throws.clone().any(|throw| self.try_with_seed(&candidate, throw))
     }
 
-    fn throws_once(&mut self, candidate: &Scenario, throw: u64) -> bool {
+    fn try_with_seed(&mut self, candidate: &Scenario, throw: u64) -> bool {
         let seed = if throw == 0 { candidate.seed } else { throw };
         let candidate = Scenario { seed, ..candidate.clone() };
         if self.is_over() {

@@ -9,22 +9,22 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Number of checks per timeout period.
-const LOOKS: u32 = 16;
+const CHECKS_PER_TIMEOUT: u32 = 16;
 
 /// Start times of the runs in progress, by seed.
-type Begun = Mutex<BTreeMap<u64, Instant>>;
+type StartTimes = Mutex<BTreeMap<u64, Instant>>;
 
 /// Watches runs until it is dropped.
 #[derive(Debug)]
 pub struct Watchdog {
-    begun: Arc<Begun>,
+    begun: Arc<StartTimes>,
 }
 
 impl Watchdog {
     /// Calls `alarm` with the seed of the first run that takes longer than `patience`.
     #[must_use]
     pub fn new(patience: Duration, alarm: impl FnOnce(u64) + Send + 'static) -> Self {
-        let begun = Arc::new(Begun::default());
+        let begun = Arc::new(StartTimes::default());
         let watched = Arc::downgrade(&begun);
         thread::spawn(move || {
             while let Some(begun) = watched.upgrade() {
@@ -34,7 +34,7 @@ impl Watchdog {
                     return alarm(seed);
                 }
                 drop(begun);
-                thread::sleep(patience / LOOKS);
+                thread::sleep(patience / CHECKS_PER_TIMEOUT);
             }
         });
         Self { begun }
@@ -49,7 +49,7 @@ impl Watchdog {
     }
 }
 
-fn lock(begun: &Begun) -> MutexGuard<'_, BTreeMap<u64, Instant>> {
+fn lock(begun: &StartTimes) -> MutexGuard<'_, BTreeMap<u64, Instant>> {
     begun.lock().expect("the lock is not poisoned")
 }
 

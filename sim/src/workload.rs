@@ -12,7 +12,7 @@ use crate::envelope;
 use crate::fixed_hash::FixedHash;
 use crate::scenario::Workload;
 use crate::scenario::tape::Place;
-use crate::scenario::tape::ask::FIRST_ROOM;
+use crate::scenario::tape::ask::FIRST_REORDER_BUFFER;
 use crate::scenario::tape::task::Task;
 use crate::streams::Stream;
 use engine::hlc::Hlc;
@@ -60,7 +60,7 @@ pub struct Generator {
     minted: u64,
     sent: VecDeque<(u64, Id)>,
     held: VecDeque<(String, LeaseRef)>,
-    known: HashMap<String, tasks::Known, FixedHash>,
+    known: HashMap<String, tasks::QueueSeen, FixedHash>,
     /// The highest log index in the receipts of this client's operations.
     index_last: LogIndex,
     /// Whether this seed orders queues by `sent_at`.
@@ -250,12 +250,13 @@ impl Generator {
                 Command::Delete { queue: queue_name(queue), ids: vec![id.minted()] }
             }
             Ask::Purge { queue } => Command::Purge { queue: queue_name(queue) },
-            Ask::Limit { queue: room @ FIRST_ROOM.., limit: Limit::Millis(window_ms) } => {
-                order_by_sent_at(
-                    &queue_name(room - FIRST_ROOM),
-                    (window_ms > 0).then_some(window_ms),
-                )
-            }
+            Ask::Limit {
+                queue: room @ FIRST_REORDER_BUFFER..,
+                limit: Limit::Millis(window_ms),
+            } => order_by_sent_at(
+                &queue_name(room - FIRST_REORDER_BUFFER),
+                (window_ms > 0).then_some(window_ms),
+            ),
             Ask::Limit { queue, limit } => {
                 Command::Configure { queue: queue_name(queue), retention: limit.retention() }
             }
@@ -299,7 +300,7 @@ impl Generator {
                     .for_each(|delivered| self.hold(queue, delivered.position, *token));
             }
             (Command::Acknowledge { held, .. } | Command::Nack { held, .. }, Reply::Settled(_)) => {
-                self.let_go(held);
+                self.forget_settled_leases(held);
             }
             _ => {}
         }
@@ -315,7 +316,7 @@ impl Generator {
     }
 
     /// Forgets leases, but not always, so that some are settled a second time.
-    fn let_go(&mut self, held: &[LeaseRef]) {
+    fn forget_settled_leases(&mut self, held: &[LeaseRef]) {
         let leases = [self.client, held.first().map_or(0, |held| held.token.0)];
         if !Stream::decision(self.seed, "kept in mind", leases).one_in(8) {
             self.held.retain(|(_, known)| !held.contains(known));

@@ -3,7 +3,7 @@
 
 use engine::access::{AccessChange, Denied, Rights, TokenHash, Who};
 use engine::agreement::{LEVEL_ACCESS, LEVEL_MAX, LEVEL_TIME};
-use engine::api::{Ask, AskError, CommandError, Rejection, Request, Response};
+use engine::api::{Ask, AskError, CommandError, Request, Response};
 use engine::block::BlockBuilder;
 use engine::host::{Session, message};
 use engine::ids::{LogIndex, MessageId, NodeId, SessionId, UserId};

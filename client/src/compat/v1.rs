@@ -2,11 +2,11 @@
 
 use crate::api::{Answer, Client, Pending, millis};
 use crate::error::{CallError, closed, full_or_unexpected, invalid, unexpected};
-use crate::handover::{Answered, Payload, ReplySize};
+use crate::handover::{Payload, ReplySize, ReplyWithBodies};
 use crate::message::{
     Delivery, Handle, NewMessage, ReceiveOptions, check_count, check_queue, decode,
 };
-use crate::unfinished::Asked;
+use crate::unfinished::InFlightRequest;
 use bytes::Bytes;
 use engine::ids::MessageId;
 use engine::limits;
@@ -48,7 +48,8 @@ impl Client {
             if !deliveries.is_empty() || now >= until {
                 return Ok(deliveries);
             }
-            let is_ready = self.queue(queue).watch_in_use(until.min(now + WATCH_MAX)).await?;
+            let is_ready =
+                self.queue(queue).watch_with_keepalive(until.min(now + WATCH_MAX)).await?;
             if !is_ready && Instant::now() >= until {
                 return Ok(Vec::new());
             }
@@ -62,7 +63,7 @@ impl Client {
         mode: ReceiveMode,
     ) -> Result<Vec<Delivery>, CallError> {
         let (receives, now) = (&self.unfinished.receives, Instant::now());
-        let fits = |asked: &Asked<Answered>| {
+        let fits = |asked: &InFlightRequest<ReplyWithBodies>| {
             let has_room = |(its_mode, its_max)| its_mode == mode && its_max <= max;
             asked.queue == queue && asked.what.is_some_and(has_room)
         };
@@ -87,7 +88,9 @@ impl Client {
             ReceiveMode::Take => None,
         };
         let (queue, what, deadline) = (queue.to_owned(), Some((mode, max)), now + self.timeout());
-        read_received(receives.answer(Asked { queue, what, until, deadline, answer }).await?)
+        read_received(
+            receives.answer(InFlightRequest { queue, what, until, deadline, answer }).await?,
+        )
     }
 
     pub(crate) async fn ack_v1(
@@ -205,7 +208,7 @@ fn read_sent(reply: Reply) -> Result<Sent, CallError> {
     }
 }
 
-fn read_received(answered: Answered) -> Result<Vec<Delivery>, CallError> {
+fn read_received(answered: ReplyWithBodies) -> Result<Vec<Delivery>, CallError> {
     let (reply, bodies) = answered;
     let Reply::Received { token, until, deliveries } = reply else {
         return Err(unexpected(&reply));

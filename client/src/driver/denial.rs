@@ -23,7 +23,7 @@ impl Driver {
             call.caller.end_denied(denial.words);
         }
         if let Session::Open(window) = &mut self.session {
-            window.abandon(is_denied, |caller| caller.end_cut_off(now, denial.words));
+            window.abandon(is_denied, |caller| caller.fail_as_revoked(now, denial.words));
         }
         let is_denied = |ask: &Ask| match ask.route() {
             Route::Leader => ask.began() <= denial.since,

@@ -183,7 +183,7 @@ impl Driver {
                 window.on_too_large(request, bytes.div_ceil(ANSWER_BYTES_TARGET.get()))
             }
             Response::BodyMissing { .. } => window.on_body_missing(request),
-            Response::Rejected(_) | Response::Unknown { .. } => window.on_undone(request),
+            Response::Rejected(_) | Response::Unknown { .. } => window.rewind_to_request(request),
             Response::SessionOpened(_)
             | Response::SessionClosed
             | Response::Answer { .. }
@@ -273,7 +273,7 @@ fn answer_command(caller: Caller, ended: Ended) {
         Ended::Refused(_) => Err(Rejected::Invalid(Invalid::Undecodable).into()),
         Ended::NoSpace(shortage) => Err(Rejected::NoSpace(shortage).into()),
         Ended::Denied(denied) => Err(rejected_as_denied(&denied).into()),
-        Ended::Withdrawn => return caller.end_unreached("the call was withdrawn"),
+        Ended::Withdrawn => return caller.reject_as_timed_out("the call was withdrawn"),
         Ended::Forgotten => Err(Unknown::ReplyForgotten.into()),
         Ended::BodiesMissing => {
             let reason = "it lacks message bodies".to_owned();

@@ -5,7 +5,7 @@
 
 use crate::error::Rejected;
 use crate::freshness::{Read, ReadFrom};
-use crate::handover::{Ask, Operated, Route, micros};
+use crate::handover::{AdminOutcome, Ask, Route, micros};
 use crate::members::Changed;
 use crate::peers::LinkId;
 use bytes::Bytes;
@@ -26,7 +26,7 @@ const LEADER_PAUSE: Duration = Duration::from_millis(20);
 
 /// The unanswered requests.
 #[derive(Debug, Default)]
-pub(super) struct Asks {
+pub(super) struct UnsequencedRequests {
     waiting: VecDeque<Ask>,
     /// Requests in back-off, each with its retry time.
     held: Vec<(Instant, Ask)>,
@@ -45,7 +45,7 @@ pub(super) enum Outgoing {
     Unwatch(u64),
 }
 
-impl Asks {
+impl UnsequencedRequests {
     pub(super) fn push(&mut self, ask: Ask) {
         self.waiting.push_back(ask);
     }
@@ -91,7 +91,7 @@ impl Asks {
     }
 
     /// Handles a node's response to an admin request.
-    pub(super) fn on_told(&mut self, now: Instant, request: u64, told: AdminResponse) {
+    pub(super) fn on_admin_response(&mut self, now: Instant, request: u64, told: AdminResponse) {
         let Some((_, ask)) = self.sent.remove(&request) else { return };
         match (ask, told) {
             (mut ask, AdminResponse::Refused(AskError::Rejected(why))) if is_transient(&why) => {
@@ -103,9 +103,9 @@ impl Asks {
                 self.held.push((now + CHANGE_PAUSE, ask));
             }
             (Ask::Operate { caller, .. }, AdminResponse::Refused(error)) => {
-                caller.end(Ok(Operated::Refused(error)));
+                caller.end(Ok(AdminOutcome::Refused(error)));
             }
-            (Ask::Operate { caller, .. }, told) => caller.end(Ok(Operated::Told(told))),
+            (Ask::Operate { caller, .. }, told) => caller.end(Ok(AdminOutcome::Told(told))),
             (ask, _) => ask.reject(Rejected::Invalid(Invalid::Undecodable)),
         }
     }
@@ -113,7 +113,7 @@ impl Asks {
     /// Fails an operator request that the destination's build does not support.
     pub(super) fn on_too_old(&mut self, node: NodeId, request: u64) {
         if let Some((_, Ask::Operate { caller, .. })) = self.sent.remove(&request) {
-            caller.end(Ok(Operated::TooOld(node)));
+            caller.end(Ok(AdminOutcome::TooOld(node)));
         }
     }
 
@@ -220,7 +220,7 @@ impl Asks {
                 caller.end(Ok(Changed { index, membership: *membership }));
             }
             (Ask::Operate { caller, .. }, Response::Changed { index, membership }) => {
-                caller.end(Ok(Operated::Done(Changed { index, membership: *membership })));
+                caller.end(Ok(AdminOutcome::Done(Changed { index, membership: *membership })));
             }
             (Ask::Transfer { caller, .. }, Response::Transferred { leader }) => {
                 caller.end(Ok(leader));

@@ -41,7 +41,7 @@ impl ConnectError {
     }
 }
 
-pub(super) fn words_of_malformed(reason: &str) -> String {
+pub(super) fn malformed_error_text(reason: &str) -> String {
     match (Denied::of_text(reason), full_in(reason)) {
         (Some(denied), _) => denied.reason,
         (None, Some(full)) => full.to_string(),

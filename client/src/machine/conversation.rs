@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// The outcome of a request.
-pub(super) struct Asked {
+pub(super) struct RequestOutcome {
     /// The answer, if one came in time, and its bodies.
     pub(super) answer: Option<(Answer, Vec<Bytes>)>,
     /// An attempt may have taken effect without its outcome being reported.
@@ -65,7 +65,12 @@ impl Conversation {
     }
 
     /// Retries until an answer arrives or `until` passes. `tail` is the block or the query.
-    pub(super) async fn ask(&mut self, call: &Call, tail: &Bytes, until: Instant) -> Asked {
+    pub(super) async fn ask(
+        &mut self,
+        call: &Call,
+        tail: &Bytes,
+        until: Instant,
+    ) -> RequestOutcome {
         let mut sent = None;
         let mut is_doubtful = false;
         let mut paused_until = Instant::now();
@@ -78,13 +83,13 @@ impl Conversation {
             let now = Instant::now();
             if let Some((node, answer, bodies)) = answer {
                 let Some(pause) = self.pause_after(node, &answer) else {
-                    return Asked { answer: Some((answer, bodies)), is_doubtful };
+                    return RequestOutcome { answer: Some((answer, bodies)), is_doubtful };
                 };
                 is_doubtful |= !matches!(answer, Answer::Rejected(_));
                 paused_until = now + self.entropy.jittered(pause);
             }
             if now >= until {
-                return Asked { answer: None, is_doubtful: is_doubtful || sent.is_some() };
+                return RequestOutcome { answer: None, is_doubtful: is_doubtful || sent.is_some() };
             }
             if sent.is_none() && paused_until <= now {
                 sent = self.send(call, tail);
@@ -101,7 +106,7 @@ impl Conversation {
 
     /// The likely reason why a request is unanswered, for error messages.
     pub(super) fn trouble(&self) -> String {
-        self.peers.trouble_with_leader(self.leader()) + &self.peers.list_troubles()
+        self.peers.describe_leader_failure(self.leader()) + &self.peers.describe_dial_errors()
     }
 
     /// Sends to the leader, or to the nodes in turn if no leader is known.
@@ -177,7 +182,7 @@ impl Conversation {
 
     fn on_down(&mut self, link: LinkId, sent: &mut Option<Sent>) {
         sent.take_if(|sent| sent.link == link);
-        self.peers.cover_members(Instant::now());
+        self.peers.sync_member_addresses(Instant::now());
     }
 
     fn on_view(&mut self, view: ClusterView) {

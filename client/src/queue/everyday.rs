@@ -14,7 +14,7 @@ impl Queue {
     /// Sends a message to this queue, whatever its `to` says, and waits until it is stored. [`send`](Self::send) takes a
     /// delay, a group or a key.
     pub async fn push(&self, message: NewMessage) -> Result<Sent, QueueError> {
-        self.start_push(message).await?.await.map_err(with_full)
+        self.start_push(message).await?.await.map_err(to_queue_error)
     }
 
     /// Like [`push`](Self::push), but returns once the message is queued after this client's earlier calls, which is at
@@ -90,7 +90,7 @@ impl Queue {
         self.unconditional("set_retention")?
             .configure_v1(&self.name, retention)
             .await
-            .map_err(with_full)
+            .map_err(to_queue_error)
     }
 
     /// Sets the order of delivery, and creates the queue if it does not exist. Needs cluster level 3. A window outside its
@@ -98,7 +98,7 @@ impl Queue {
     pub async fn set_order(&self, order: Order) -> Result<(), QueueError> {
         self.unconditional("set_order")?.set_order_v1(&self.name, order).await.map_err(|error| {
             match error {
-                OperateError::Call(error) => with_full(error),
+                OperateError::Call(error) => to_queue_error(error),
                 _ => QueueError::TooOld,
             }
         })
@@ -112,6 +112,6 @@ impl Queue {
     }
 }
 
-fn with_full(error: CallError) -> QueueError {
+fn to_queue_error(error: CallError) -> QueueError {
     error.full().map_or_else(|| error.into(), |full| QueueError::Full(Box::new(full)))
 }

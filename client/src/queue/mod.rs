@@ -26,9 +26,9 @@ use tokio::time::Instant;
 /// Maximum bytes of a message's options in an operation, without its group and key.
 const OPTIONS_FIXED_BYTES: usize = 4 * 9 + 2;
 /// Reply items counted per message: a receipt and an id, or a delivery and its stamps.
-const MESSAGE_ITEMS: usize = 2;
+const REPLY_ITEMS_PER_MESSAGE: usize = 2;
 /// Reply items counted for an outcome that may contain a queue's name.
-const NAMING_ITEMS: usize = 10;
+const REPLY_ITEMS_WITH_QUEUE_NAME: usize = 10;
 
 /// The least time before a waiting client marks its queue as in use, and between repetitions.
 const TOUCH_PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -308,15 +308,15 @@ impl Queue {
     /// inactivity.
     pub async fn wait(&self, wait: Duration) -> Result<bool, QueueError> {
         let wait = Duration::from_millis(millis(wait).min(limits::RETENTION_MILLIS_MAX));
-        Ok(self.watch_in_use(Instant::now() + wait).await?)
+        Ok(self.watch_with_keepalive(Instant::now() + wait).await?)
     }
 
     /// Watches the queue, and meanwhile prevents its deletion for inactivity: a watch alone does not count as use.
-    pub(crate) async fn watch_in_use(&self, until: Instant) -> Result<bool, CallError> {
+    pub(crate) async fn watch_with_keepalive(&self, until: Instant) -> Result<bool, CallError> {
         let keep = async {
             // Sleep first: on a busy queue most watches end meanwhile, which saves reading the queue's settings.
             tokio::time::sleep(TOUCH_PAUSE_MIN).await;
-            while let Some(pause) = Box::pin(self.touch_if_it_ends()).await {
+            while let Some(pause) = Box::pin(self.touch_if_auto_deleted()).await {
                 tokio::time::sleep(pause).await;
             }
             std::future::pending().await
@@ -330,7 +330,7 @@ impl Queue {
 
     /// Marks the queue as in use if it is set to be deleted when unused. Returns the delay until this is next due;
     /// `None` if it is unnecessary or has failed permanently.
-    async fn touch_if_it_ends(&self) -> Option<Duration> {
+    async fn touch_if_auto_deleted(&self) -> Option<Duration> {
         let touched = async {
             let inquiry = Inquiry::Describe { queue: self.name.clone() };
             let unused_millis_max = self.describe_by(inquiry).await?.settings.unused_millis_max;
@@ -411,15 +411,16 @@ impl Queue {
         to: Option<&str>,
         per_second: Option<u32>,
     ) -> Result<Redrive, QueueError> {
-        self.steer_redrive(Action::StartRedrive { to: to.map(Into::into), per_second }).await
+        self.perform_redrive_action(Action::StartRedrive { to: to.map(Into::into), per_second })
+            .await
     }
 
     /// Stops the running redrive with this id. Moved messages stay where they are.
     pub async fn cancel_redrive(&self, id: u64) -> Result<Redrive, QueueError> {
-        self.steer_redrive(Action::CancelRedrive { id }).await
+        self.perform_redrive_action(Action::CancelRedrive { id }).await
     }
 
-    async fn steer_redrive(&self, action: Action) -> Result<Redrive, QueueError> {
+    async fn perform_redrive_action(&self, action: Action) -> Result<Redrive, QueueError> {
         match self.perform(action).await? {
             (Outcome::Redrive(redrive), _) => Ok(redrive),
             (other, _) => Err(unexpected(&other).into()),
@@ -465,10 +466,12 @@ impl Queue {
     async fn submit(&self, action: Action, options: CallOptions) -> Result<Answer, QueueError> {
         check_queue(&self.name).map_err(invalid)?;
         let reply = match &action {
-            Action::Send(messages) => ReplySize::Items(MESSAGE_ITEMS * messages.len()),
-            Action::Receive { max, .. } => ReplySize::Deliveries(MESSAGE_ITEMS * *max as usize),
+            Action::Send(messages) => ReplySize::Items(REPLY_ITEMS_PER_MESSAGE * messages.len()),
+            Action::Receive { max, .. } => {
+                ReplySize::Deliveries(REPLY_ITEMS_PER_MESSAGE * *max as usize)
+            }
             Action::Settle(held) => ReplySize::Items(held.len()),
-            _ => ReplySize::Items(NAMING_ITEMS),
+            _ => ReplySize::Items(REPLY_ITEMS_WITH_QUEUE_NAME),
         };
         let operation =
             Operation::new(&self.name, action).provided(self.precondition).with(options);

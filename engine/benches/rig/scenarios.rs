@@ -41,7 +41,7 @@ enum Kind {
 }
 
 /// Limits under which snapshots are taken as often as possible.
-fn eager() -> Limits {
+fn frequent_snapshot_limits() -> Limits {
     Limits { snapshot_log_bytes: 64 * 1024, ..Limits::default() }
 }
 
@@ -119,7 +119,7 @@ impl Rig<'_> {
 
 fn backlog(recorder: &mut Recorder, size: u64, kind: Kind) {
     let name = |phase| format!("{kind:?} messages: {phase}").to_lowercase();
-    let mut rig = Rig::new(recorder, 1, &eager());
+    let mut rig = Rig::new(recorder, 1, &frequent_snapshot_limits());
     rig.begin(name("sends"));
     rig.send(0..size, kind);
     rig.begin(name("snapshots"));
@@ -140,7 +140,7 @@ fn backlog(recorder: &mut Recorder, size: u64, kind: Kind) {
 
 /// Each message has an entry of its own, which the store keeps and later releases.
 fn lone_messages(recorder: &mut Recorder, count: u64) {
-    let mut rig = Rig::new(recorder, 1, &eager());
+    let mut rig = Rig::new(recorder, 1, &frequent_snapshot_limits());
     for number in 0..count {
         rig.apply([host::encode(&Command::Send { messages: vec![message(QUEUE, number)] })]);
     }
@@ -151,7 +151,7 @@ fn lone_messages(recorder: &mut Recorder, count: u64) {
 }
 
 fn queues(recorder: &mut Recorder, count: u64) {
-    let mut rig = Rig::new(recorder, 1, &eager());
+    let mut rig = Rig::new(recorder, 1, &frequent_snapshot_limits());
     let mut for_all = |name: &str, command: &dyn Fn(String, u64) -> Vec<u8>| {
         rig.begin(format!("queues: {name}"));
         for batch in batches(0..count) {
@@ -180,7 +180,7 @@ fn queues(recorder: &mut Recorder, count: u64) {
 
 /// Many sessions, each with the cached reply to a receive, expire in the same entry.
 fn sessions(recorder: &mut Recorder, count: u64) {
-    let mut rig = Rig::new(recorder, 1, &eager());
+    let mut rig = Rig::new(recorder, 1, &frequent_snapshot_limits());
     rig.send(0..count * 10, Kind::Plain);
     for batch in batches(0..count) {
         let mut session =
@@ -228,7 +228,7 @@ fn catch_up_by_log(recorder: &mut Recorder, size: u64) {
 
 fn catch_up_by_snapshot(recorder: &mut Recorder, size: u64) {
     for kind in [Kind::Plain, Kind::Grouped] {
-        let mut rig = Rig::new(recorder, 3, &eager());
+        let mut rig = Rig::new(recorder, 3, &frequent_snapshot_limits());
         rig.send(0..size / 2, kind);
         let follower = rig.cut_off_a_follower();
         rig.send(size / 2..size, kind);

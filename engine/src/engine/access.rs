@@ -39,7 +39,7 @@ impl Default for AccessState {
 }
 
 /// The result of authorising a request.
-enum Judged<R> {
+enum AccessDecision<R> {
     Allowed,
     /// Allowed, but this block, which names the session's owner, is proposed instead.
     Owned(Bytes),
@@ -72,13 +72,13 @@ impl<S: StateMachine> Engine<S> {
     ) {
         let (token, request) = asked;
         let refusal = match self.judge(who, &request) {
-            Judged::Allowed => return self.on_request(now, who, token, request, effects),
-            Judged::Owned(block) => {
+            AccessDecision::Allowed => return self.on_request(now, who, token, request, effects),
+            AccessDecision::Owned(block) => {
                 return self.on_request(now, who, token, Request::Propose(block), effects);
             }
-            Judged::NotYet => self.busy(),
+            AccessDecision::NotYet => self.busy(),
             // A newer leader may have granted the right.
-            Judged::Refused(_) => match self.check_room() {
+            AccessDecision::Refused(_) => match self.check_capacity() {
                 Ok(()) => {
                     self.await_read_round(who, token, request);
                     return self.after_raft(now, effects);
@@ -90,17 +90,19 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Rechecks a denied request, now that this member's state is confirmed to be current.
-    pub(super) fn judge_again(&self, who: Who, request: &Request) -> Response<S::Reply> {
+    pub(super) fn reauthorise(&self, who: Who, request: &Request) -> Response<S::Reply> {
         match self.judge(who, request) {
-            Judged::Refused(response) => response,
-            Judged::Allowed | Judged::Owned(_) | Judged::NotYet => Response::Rejected(self.busy()),
+            AccessDecision::Refused(response) => response,
+            AccessDecision::Allowed | AccessDecision::Owned(_) | AccessDecision::NotYet => {
+                Response::Rejected(self.busy())
+            }
         }
     }
 
-    fn judge(&self, who: Who, request: &Request) -> Judged<S::Reply> {
+    fn judge(&self, who: Who, request: &Request) -> AccessDecision<S::Reply> {
         let checked = match request {
             Request::Propose(block) if self.raft.is_leader() => {
-                return self.judge_block(who, block);
+                return self.authorise_block(who, block);
             }
             Request::Change(_) | Request::Transfer { .. } | Request::Backup(_) => {
                 self.check(who, User::check_administer)
@@ -112,8 +114,8 @@ impl<S: StateMachine> Engine<S> {
             Request::Propose(_) | Request::Query(_) | Request::QueryHere(_) => Ok(()),
         };
         checked.map_or_else(
-            |denied| Judged::Refused(Response::Rejected(denied.into())),
-            |()| Judged::Allowed,
+            |denied| AccessDecision::Refused(Response::Rejected(denied.into())),
+            |()| AccessDecision::Allowed,
         )
     }
 
@@ -147,41 +149,41 @@ impl<S: StateMachine> Engine<S> {
         user.map(User::without_tokens)
     }
 
-    fn judge_block(&self, who: Who, bytes: &[u8]) -> Judged<S::Reply> {
-        if !self.knows_enough_of(who) {
-            return Judged::NotYet;
+    fn authorise_block(&self, who: Who, bytes: &[u8]) -> AccessDecision<S::Reply> {
+        if !self.can_authorise(who) {
+            return AccessDecision::NotYet;
         }
         // A malformed block is rejected later, by the usual validation.
-        let Ok(block) = Block::parse(bytes) else { return Judged::Allowed };
+        let Ok(block) = Block::parse(bytes) else { return AccessDecision::Allowed };
         let checked = match block.kind {
             BlockKind::CloseSession if !self.may_use(who, block.session) => {
-                return Judged::Refused(Response::SessionClosed);
+                return AccessDecision::Refused(Response::SessionClosed);
             }
             BlockKind::Commands if !self.may_use(who, block.session) => {
                 let results = alloc::vec![Err(CommandError::SessionExpired); block.len()];
                 let (index, bodies) = (self.applied_index, Vec::new());
-                return Judged::Refused(Response::Applied { index, results, bodies });
+                return AccessDecision::Refused(Response::Applied { index, results, bodies });
             }
             BlockKind::OpenSession | BlockKind::CloseSession => self.check(who, |_| Ok(())),
             BlockKind::Commands => self.check(who, |user| check_commands::<S>(user, &block)),
         };
         match checked {
-            Err(denied) => Judged::Refused(Response::Rejected(denied.into())),
+            Err(denied) => AccessDecision::Refused(Response::Rejected(denied.into())),
             Ok(()) if block.kind == BlockKind::OpenSession && who.id() != UserId::ZERO => {
-                Judged::Owned(Bytes::from(BlockBuilder::open_session_of(who.id())))
+                AccessDecision::Owned(Bytes::from(BlockBuilder::open_session_of(who.id())))
             }
-            Ok(()) => Judged::Allowed,
+            Ok(()) => AccessDecision::Allowed,
         }
     }
 
     /// Whether this leader's state is current enough to authorise commands of `who`.
-    fn knows_enough_of(&self, who: Who) -> bool {
+    fn can_authorise(&self, who: Who) -> bool {
         match who {
             Who::Administrator => true,
-            Who::User(_) => self.knows_earlier_terms(),
+            Who::User(_) => self.has_applied_earlier_terms(),
             // An entry that refuses strangers may be pending, or applied while this connection is still open.
             Who::Anybody => {
-                self.may_agree() && self.accessing.access.admits_strangers != Some(false)
+                self.may_append_agreement() && self.accessing.access.admits_strangers != Some(false)
             }
         }
     }
@@ -208,23 +210,23 @@ impl<S: StateMachine> Engine<S> {
         change: &AccessChange,
     ) -> Result<(), AskError> {
         self.check_level(now, LEVEL_ACCESS)?;
-        self.check_agreeing()?;
+        self.check_may_append_agreement()?;
         // Commands already accepted without credentials must precede an entry that makes credentials mandatory.
         self.seal_open_batch(now);
         let decided = self.accessing.access.decide(change)?;
-        self.append_agreed(now, Some(token), |payload| decided.write(payload));
+        self.append_control_entry(now, Some(token), |payload| decided.write(payload));
         Ok(())
     }
 
     /// An entry with a change to the users is committed.
     pub(super) fn apply_access(&mut self, index: LogIndex, decided: Decided) {
         self.accessing.access.apply(index, decided);
-        self.note_verified(index);
+        self.update_verified_since(index);
     }
 
     /// Updates `verified_since` after entry `index`, which may have changed the level or whether credentials are
     /// mandatory.
-    pub(super) fn note_verified(&mut self, index: LogIndex) {
+    pub(super) fn update_verified_since(&mut self, index: LogIndex) {
         let is_known = self.agreement().level >= LEVEL_SENDERS;
         let are_away = is_known && self.accessing.access.admits_strangers == Some(false);
         let since = self.accessing.verified_since.unwrap_or(index);

@@ -50,7 +50,7 @@ impl<S: StateMachine> Engine<S> {
     /// The reason why the request is refused.
     pub fn ask(&mut self, now: Now, token: Token, ask: &Ask) -> Result<(), AskError> {
         self.check_may_append()?;
-        self.check_room()?;
+        self.check_capacity()?;
         match ask {
             Ask::Settings(change) => self.change_settings(now, token, change),
             Ask::Move { node, address } => self.move_member(now, token, *node, address),
@@ -67,25 +67,27 @@ impl<S: StateMachine> Engine<S> {
                 return Err(Rejection::NotLeader { leader: None });
             }
             Request::Propose(_) | Request::Change(_) => self.check_may_append()?,
-            Request::Query(_) | Request::Transfer { .. } => self.check_leads()?,
-            Request::Watch { .. } => return self.check_leads().and_then(|()| self.check_watches()),
+            Request::Query(_) | Request::Transfer { .. } => self.check_is_leader()?,
+            Request::Watch { .. } => {
+                return self.check_is_leader().and_then(|()| self.check_watches());
+            }
             Request::QueryHere(_) | Request::QueryStale(_) | Request::Backup(_) => {}
         }
-        self.check_room()
+        self.check_capacity()
     }
 
-    fn check_leads(&self) -> Result<(), Rejection> {
+    fn check_is_leader(&self) -> Result<(), Rejection> {
         let not_leader = || Rejection::NotLeader { leader: self.raft.leader() };
         self.raft.is_leader().then_some(()).ok_or_else(not_leader)
     }
 
     fn check_may_append(&self) -> Result<(), Rejection> {
-        self.check_leads()?;
+        self.check_is_leader()?;
         // A new entry would delay a transfer: it must reach the target first.
         self.raft.transferring_to().map_or(Ok(()), |to| Err(Rejection::Transferring { to }))
     }
 
-    pub(super) fn check_room(&self) -> Result<(), Rejection> {
+    pub(super) fn check_capacity(&self) -> Result<(), Rejection> {
         if REQUESTS_MAX.note_if(self.requests().is_full()) {
             return Err(self.busy());
         }

@@ -104,7 +104,7 @@ impl<S: StateMachine> Engine<S> {
 
     #[cold]
     fn raise_level(&mut self, now: Now) {
-        if !self.may_agree() {
+        if !self.may_append_agreement() {
             return;
         }
         // Include removed members that still receive the log.
@@ -122,22 +122,22 @@ impl<S: StateMachine> Engine<S> {
         if next.id_secret == 0 {
             next.id_secret = self.raft.mint().max(1);
         }
-        self.append_agreed(now, None, |payload| next.write(payload));
+        self.append_control_entry(now, None, |payload| next.write(payload));
     }
 
     /// Whether all earlier agreement entries, of any leader, are applied, so that a new one undoes none of them.
-    pub(super) fn may_agree(&self) -> bool {
+    pub(super) fn may_append_agreement(&self) -> bool {
         let is_under_way = self.agreeing.appended.is_some_and(|index| index > self.applied_index);
-        self.knows_earlier_terms() && !is_under_way && self.raft.transferring_to().is_none()
+        self.has_applied_earlier_terms() && !is_under_way && self.raft.transferring_to().is_none()
     }
 
     /// Whether this leader has applied all committed entries of earlier terms.
-    pub(super) fn knows_earlier_terms(&self) -> bool {
+    pub(super) fn has_applied_earlier_terms(&self) -> bool {
         self.raft.term_at(self.applied_index) == Some(self.raft.term())
     }
 
     /// Appends an agreement or a change to the users; `token` is answered when it is applied.
-    pub(super) fn append_agreed(
+    pub(super) fn append_control_entry(
         &mut self,
         now: Now,
         token: Option<Token>,
@@ -156,9 +156,9 @@ impl<S: StateMachine> Engine<S> {
     ) -> Result<(), AskError> {
         self.check_level(now, LEVEL_SETTINGS)?;
         let settings = self.agreeing.agreed.settings.changed(change)?;
-        self.check_agreeing()?;
+        self.check_may_append_agreement()?;
         let next = Agreement { settings, ..self.agreeing.agreed };
-        self.append_agreed(now, Some(token), |payload| next.write(payload));
+        self.append_control_entry(now, Some(token), |payload| next.write(payload));
         Ok(())
     }
 
@@ -179,13 +179,13 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Checks that a new agreement may be proposed now.
-    pub(super) fn check_agreeing(&self) -> Result<(), AskError> {
-        let may = self.agreeing.waiting.is_none() && self.may_agree();
+    pub(super) fn check_may_append_agreement(&self) -> Result<(), AskError> {
+        let may = self.agreeing.waiting.is_none() && self.may_append_agreement();
         may.then_some(()).ok_or(AskError::Pending)
     }
 
     /// Checks that this member speaks a level that the members have agreed on.
-    pub(super) fn check_spoken(&self, level: u16) -> Result<(), Unappliable> {
+    pub(super) fn check_level_supported(&self, level: u16) -> Result<(), Unappliable> {
         let spoken = self.agreeing.own_level.unwrap_or(LEVEL_MAX);
         if level > spoken {
             let why = format!("the members agree on level {level}, and this build speaks {spoken}");
@@ -195,18 +195,18 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Answers the request that waits for this entry, if any.
-    pub(super) fn answer_agreed(&mut self, index: LogIndex, effects: &mut Effects<S>) {
+    pub(super) fn answer_control_request(&mut self, index: LogIndex, effects: &mut Effects<S>) {
         let is_awaited = self.agreeing.appended == Some(index);
         respond_all(self.agreeing.waiting.take_if(|_| is_awaited), &self.changed(index), effects);
     }
 
     /// Puts `agreed` into effect from entry `index` on.
-    pub(super) fn take_agreement(&mut self, index: LogIndex, agreed: Agreement) {
+    pub(super) fn adopt_agreement(&mut self, index: LogIndex, agreed: Agreement) {
         self.agreeing.agreed = agreed;
         self.raft.note_agreement(agreed.since);
         self.sessions.limit(&agreed.settings);
         self.machine.agree(index, &agreed);
-        self.note_verified(index);
+        self.update_verified_since(index);
     }
 
     /// Leadership is lost: the outcome of a pending change is unknown.

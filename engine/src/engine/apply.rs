@@ -87,7 +87,7 @@ impl<S: StateMachine> Engine<S> {
 
     fn apply_and_answer(&mut self, effects: &mut Effects<S>) {
         self.collect_work();
-        if self.is_within_entry() && !self.turn.applying.is_spent_twice() {
+        if self.is_within_entry() && !self.turn.applying.is_double_ration_spent() {
             let (record, progress) = self.applying.paused.take().expect("an entry is paused");
             self.apply_record(record, progress, effects);
             self.turn.has_resumed = true;
@@ -134,7 +134,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Whether a snapshot may begin.
-    pub(super) fn is_at_rest(&self) -> bool {
+    pub(super) fn may_begin_snapshot(&self) -> bool {
         self.is_between_entries() && self.machine.is_tidy()
     }
 
@@ -174,13 +174,13 @@ impl<S: StateMachine> Engine<S> {
         let retry_time = self.timeline().retry_time(hlc, window_millis);
         while let Some(replies) = self.sessions.expire_one(retry_time) {
             self.turn.applying.add(Work::bounded(replies as u64));
-            if self.turn.applying.is_spent_twice() {
+            if self.turn.applying.is_double_ration_spent() {
                 return false;
             }
         }
         while !self.machine.prepare_advance(hlc) {
             self.turn.applying.add(self.machine.take_work());
-            if self.turn.applying.is_spent_twice() {
+            if self.turn.applying.is_double_ration_spent() {
                 return false;
             }
         }
@@ -247,8 +247,8 @@ impl<S: StateMachine> Engine<S> {
                 .for_each(|it| self.apply_access(index, it)),
             Some(Control::Agreement) => {
                 let agreed = Agreement::read(kind, payload)?.expect("the tag is its own");
-                self.check_spoken(agreed.level)?;
-                self.take_agreement(index, agreed);
+                self.check_level_supported(agreed.level)?;
+                self.adopt_agreement(index, agreed);
             }
             // Only checks that the change decodes: `apply_to_timeline` has already applied it.
             Some(Control::TimeChange) => drop(TimeChange::read(kind, payload)?),
@@ -257,7 +257,7 @@ impl<S: StateMachine> Engine<S> {
                 return Ok(());
             }
         }
-        self.answer_agreed(index, effects);
+        self.answer_control_request(index, effects);
         Ok(())
     }
 
@@ -272,7 +272,7 @@ impl<S: StateMachine> Engine<S> {
         let mut lookahead = Lookahead::new(upcoming);
         for block in block::in_payload(record.payload()).skip(progress.blocks) {
             let (start, block) = block?;
-            if self.turn.applying.is_spent_twice() {
+            if self.turn.applying.is_double_ration_spent() {
                 return Ok(false);
             }
             let response = match block.kind {
@@ -329,7 +329,7 @@ impl<S: StateMachine> Engine<S> {
             let sequence = Sequence(block.first_sequence.0 + done as u64);
             let offset = start.offset + u32::try_from(offset).expect("within a block");
             let result = loop {
-                if self.turn.applying.is_spent_twice() {
+                if self.turn.applying.is_double_ration_spent() {
                     progress.begun = Some((done, results));
                     return None;
                 }
@@ -353,13 +353,13 @@ impl<S: StateMachine> Engine<S> {
             done += 1;
             progress.commands += 1;
         }
-        self.sessions.count_latest();
+        self.sessions.count_latest_replies();
         Some(results)
     }
 
     /// Answers the blocks of the last applied entry, until the turn's ration of work is spent.
     fn send_responses(&mut self, effects: &mut Effects<S>) {
-        while !self.turn.applying.is_spent_twice()
+        while !self.turn.applying.is_double_ration_spent()
             && let Some(mut response) = self.applying.responses.pop_front()
         {
             // No token is left if this leader was deposed: it has already answered with `Response::Unknown`.

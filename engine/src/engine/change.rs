@@ -120,14 +120,14 @@ impl<S: StateMachine> Engine<S> {
 
     /// Appends the address corrections from the driver, unless a change is in progress.
     #[inline]
-    pub(super) fn append_places(&mut self, now: Now) {
+    pub(super) fn append_address_corrections(&mut self, now: Now) {
         if !self.changes.places.is_empty() {
-            self.correct_places(now);
+            self.correct_addresses(now);
         }
     }
 
     #[cold]
-    fn correct_places(&mut self, now: Now) {
+    fn correct_addresses(&mut self, now: Now) {
         let mut places = core::mem::take(&mut self.changes.places);
         if self.raft.membership_index() > self.raft.commit_index()
             || self.raft.transferring_to().is_some()

@@ -171,7 +171,7 @@ impl<R> Bodies<R> {
 
     /// Serves and caches an entry that arrived from the disk or from another member.
     pub(super) fn take(&mut self, record: &Record, effects: &mut Vec<Effect<R>>) {
-        self.hand_out(record.index(), |body| Some(body_of(record, body)), effects);
+        self.fill_waiting_answers(record.index(), |body| Some(body_of(record, body)), effects);
         self.recent.keep(record.clone());
     }
 
@@ -203,7 +203,7 @@ impl<R> Bodies<R> {
     }
 
     /// Fills in the bodies of an entry that waiting answers need and `find` has, and sends the completed answers.
-    fn hand_out(
+    fn fill_waiting_answers(
         &mut self,
         index: LogIndex,
         find: impl Fn(BodyRef) -> Option<Bytes>,
@@ -257,7 +257,7 @@ pub(super) fn body_of(record: &Record, body: BodyRef) -> Bytes {
 }
 
 /// A body from the ascending excerpts of its entry, if one of them holds it.
-fn body_among(excerpts: &[Excerpt], body: BodyRef) -> Option<Bytes> {
+fn body_from_excerpts(excerpts: &[Excerpt], body: BodyRef) -> Option<Bytes> {
     let part = part_of(body);
     let before = excerpts.partition_point(|excerpt| excerpt.offset <= part.start);
     let Excerpt { offset, bytes, .. } = excerpts[..before].last()?;
@@ -497,7 +497,11 @@ impl<S: StateMachine> Engine<S> {
         let Some(Purpose::Bodies(mut run)) = self.fetches.under_way.remove(&id) else { return };
         for of_entry in excerpts.chunk_by(|one, next| one.index == next.index) {
             let index = of_entry[0].index;
-            self.bodies.hand_out(index, |body| body_among(of_entry, body), effects);
+            self.bodies.fill_waiting_answers(
+                index,
+                |body| body_from_excerpts(of_entry, body),
+                effects,
+            );
             // Answers that came during the read may need other pages.
             self.fetch_if_awaited(index, effects);
             run.start = index.next();

@@ -13,10 +13,10 @@ use crate::timekeeping::Claim;
 /// The length of one comparison of the clocks, measured on whichever runs faster.
 const WINDOW: Micros = Micros::from_secs(1);
 /// A bad clock must keep pace with cluster time for this long to be trusted again.
-const SOUND_WINDOW: Micros = Micros::from_secs(10);
+const CLOCK_RECOVERY_WINDOW: Micros = Micros::from_secs(10);
 
 /// The interval between checks.
-const LOOK_EVERY: Micros = Micros::from_millis(10);
+const CHECK_INTERVAL: Micros = Micros::from_millis(10);
 
 /// The state kept between checks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -51,7 +51,7 @@ impl Fitness {
         is_incomplete: bool,
         cluster: Option<Claim>,
     ) -> HealthFlags {
-        self.look_at = now.monotonic + LOOK_EVERY;
+        self.look_at = now.monotonic + CHECK_INTERVAL;
         self.is_incomplete = is_incomplete;
         match cluster {
             Some(claim) => self.compare(now.monotonic, claim),
@@ -83,7 +83,7 @@ impl Fitness {
             // A second deviation in the opposite direction may only be cluster time jumping back, so it does not count.
             let is_certain = self.bad_windows > u32::from(self.was_slow != is_slow);
             (self.bad_windows, self.was_slow) = (if is_certain { 2 } else { 1 }, is_slow);
-        } else if went >= SOUND_WINDOW {
+        } else if went >= CLOCK_RECOVERY_WINDOW {
             self.bad_windows = 0;
         } else {
             return;

@@ -104,7 +104,7 @@ impl<S: StateMachine> Engine<S> {
     #[cold]
     pub(super) fn begin_install(&mut self, effects: &mut Effects<S>) {
         let meta = self.raft.snapshot().expect("a snapshot has arrived").clone();
-        self.give_up_state(&meta, effects);
+        self.abandon_state(&meta, effects);
         let mut discarded = self.install.take().map_or_else(Vec::new, |mut install| {
             install.stop();
             install.discarded
@@ -115,13 +115,13 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Ends all that depends on the state or the log before the snapshot.
-    fn give_up_state(&mut self, meta: &SnapshotMeta, effects: &mut Effects<S>) {
+    fn abandon_state(&mut self, meta: &SnapshotMeta, effects: &mut Effects<S>) {
         self.snapshots.on_installed(meta);
         self.applying.abandon();
-        self.live.abandon_pass();
+        self.live.abandon_purge();
         self.abandon_bodies(effects);
         self.abandon_backup(effects);
-        self.repair.begin_anew();
+        self.repair.restart_search();
     }
 
     /// Does this turn's slice of an install.
@@ -162,9 +162,9 @@ impl<S: StateMachine> Engine<S> {
             }
             Ok(Some(restored)) => {
                 let Restored { shortage, agreed, sessions, replied } = *restored;
-                self.take_state(index, shortage, agreed, sessions);
+                self.adopt_state(index, shortage, agreed, sessions);
                 self.note_body_changes();
-                self.live = Referenced::pinning(self.raft.base().index, replied);
+                self.live = Referenced::with_pinned(self.raft.base().index, replied);
                 install.stage = Stage::Listing(0, IndexSet::default());
             }
             Err(Unrestorable::Damaged) => {
@@ -246,7 +246,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Adopts the engine's own parts of a snapshot: everything except the state machine.
-    fn take_state(
+    fn adopt_state(
         &mut self,
         index: LogIndex,
         shortage: Option<Shortage>,
@@ -254,8 +254,8 @@ impl<S: StateMachine> Engine<S> {
         sessions: Sessions<S::Reply>,
     ) {
         self.sessions = sessions;
-        self.take_agreement(index, agreed.agreement_or_own(&self.limits));
-        self.take_timeline(agreed.timeline);
+        self.adopt_agreement(index, agreed.agreement_or_own(&self.limits));
+        self.adopt_timeline(agreed.timeline);
         self.space.shortage = shortage;
         self.stamping.bounds = agreed.stamp_bounds;
         self.restore_access(agreed.access, agreed.verified_since);
@@ -282,7 +282,7 @@ impl<S: StateMachine> Engine<S> {
             if let Some(restored) = restored.transpose() {
                 return Ok(restored.map(|restored| {
                     let Restored { shortage, agreed, sessions, .. } = *restored;
-                    self.take_state(meta.last.index, shortage, agreed, sessions);
+                    self.adopt_state(meta.last.index, shortage, agreed, sessions);
                     self.discard_work();
                 }));
             }
@@ -296,7 +296,7 @@ impl<S: StateMachine> Engine<S> {
     #[cold]
     pub(super) fn install_whole(&mut self, snapshot: Snapshot, effects: &mut Effects<S>) {
         effects.push(Effect::SaveSnapshot(Box::new(snapshot.clone())));
-        self.give_up_state(&snapshot.meta, effects);
+        self.abandon_state(&snapshot.meta, effects);
         match self.restore_whole(&snapshot, &mut |_| ()) {
             Ok(()) => self.end_install(&snapshot.meta, effects),
             Err(error) => self.refuse_snapshot(snapshot.meta.last.index, error, effects),
@@ -314,7 +314,7 @@ impl<S: StateMachine> Engine<S> {
         // version.
         self.machine.restore_telling(machine, tell)?;
         let sessions = Sessions::restore(&agreed.limits(&self.limits), sessions, S::read_reply)?;
-        self.take_state(snapshot.meta.last.index, shortage, agreed, sessions);
+        self.adopt_state(snapshot.meta.last.index, shortage, agreed, sessions);
         tell(snapshot.bytes.len());
         Ok(())
     }

@@ -39,7 +39,7 @@ impl LogSizes {
 
 impl<S: StateMachine> Engine<S> {
     /// The followers for which the log or a snapshot file is retained.
-    fn kept_for(&self) -> impl Iterator<Item = Joiner> {
+    fn followers_holding_log(&self) -> impl Iterator<Item = Joiner> {
         self.raft.joiners(self.turned_at).filter(|joiner| {
             let usual = self.snapshots.interval_bytes(&self.limits).saturating_mul(INTERVALS_MAX);
             let beyond = self.snapshots.log_sizes.after(joiner.needs_after).saturating_sub(usual);
@@ -52,11 +52,11 @@ impl<S: StateMachine> Engine<S> {
 
     /// The entry after which the log is kept for followers, if any needs that.
     pub(super) fn log_kept_after(&self) -> Option<LogIndex> {
-        self.kept_for().map(|joiner| joiner.needs_after).min()
+        self.followers_holding_log().map(|joiner| joiner.needs_after).min()
     }
 
     /// The snapshots whose files must stay, because followers are getting them.
     pub(crate) fn snapshots_in_transfer(&self) -> impl Iterator<Item = LogIndex> {
-        self.kept_for().filter_map(|joiner| joiner.snapshot)
+        self.followers_holding_log().filter_map(|joiner| joiner.snapshot)
     }
 }

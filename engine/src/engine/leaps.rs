@@ -23,7 +23,7 @@ use crate::timekeeping::{
 /// is applied. The voters may never agree on a time.
 const TIME_TIMEOUT: Micros = Micros::from_secs(2);
 /// The pause before a leader checks again whether the hold after a leap still protects something from expiring.
-const LOOK_AGAIN_AFTER: Micros = Micros::from_secs(1);
+const HOLD_RECHECK_INTERVAL: Micros = Micros::from_secs(1);
 /// An idle leader appends this many ticks per `LEAP_MILLIS_MAX`, so that an idle period is not mistaken for an outage.
 const TICKS_PER_LEAP: u64 = 3;
 
@@ -70,7 +70,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// How far log time, less its offset, is ahead of the cluster's time: 0 if it may be right, `None` if nobody knows.
     fn log_time_error(&self, now: Now) -> Option<i64> {
-        let claim = self.trusted_time(now).filter(|claim| is_exact(claim, now))?;
+        let claim = self.expected_log_time(now).filter(|claim| is_exact(claim, now))?;
         let error = self.log_time(now).0.cast_signed() - claim.middle().0.cast_signed();
         Some(if error.unsigned_abs() > (claim.error() + TOLERANCE).0 { error } else { 0 })
     }
@@ -83,24 +83,24 @@ impl<S: StateMachine> Engine<S> {
     /// level with timekeeping.
     #[inline]
     pub(super) fn is_settled(&self) -> bool {
-        self.leaps.is_settled && !(self.leaps.is_provisional && self.speaks_of_time())
+        self.leaps.is_settled && !(self.leaps.is_provisional && self.has_timekeeping_level())
     }
 
     /// Whether log time is set, and will not be set again by itself.
-    pub(super) fn is_settled_for_good(&self) -> bool {
+    pub(super) fn is_log_time_final(&self) -> bool {
         self.leaps.is_settled && !self.leaps.is_provisional
     }
 
     /// Records that log time is about to follow a stamp of another member, which may have arrived late.
-    pub(super) fn note_observed(&mut self) {
+    pub(super) fn note_peer_stamp(&mut self) {
         self.leaps.has_observed = true;
-        self.leaps.is_provisional |= !self.speaks_of_time() && !self.leaps.has_served;
+        self.leaps.is_provisional |= !self.has_timekeeping_level() && !self.leaps.has_served;
     }
 
     /// Commands are about to be stamped.
-    pub(super) fn note_serving(&mut self) {
+    pub(super) fn note_stamping_commands(&mut self) {
         self.leaps.has_served = true;
-        self.leaps.is_provisional &= self.speaks_of_time();
+        self.leaps.is_provisional &= self.has_timekeeping_level();
     }
 
     /// Whether log time is still a guess, which no leader should stamp commands with.
@@ -129,18 +129,18 @@ impl<S: StateMachine> Engine<S> {
     fn set_log_time(&mut self, now: Now, log: Micros) {
         self.clock.set(self.time.steady(now), log);
         self.leaps.is_settled = true;
-        self.leaps.is_provisional = !self.speaks_of_time() && !self.leaps.has_served;
+        self.leaps.is_provisional = !self.has_timekeeping_level() && !self.leaps.has_served;
         self.leaps.waits_until = None;
     }
 
     /// Sets log time before this member becomes leader, if the step is small, so that a failover need not wait for it.
-    pub(super) fn settle_early(&mut self, now: Now) {
+    pub(super) fn set_log_time_early(&mut self, now: Now) {
         if !self.is_unsettled() {
             // A new cluster's first stamp comes from the wall clock, so there is nothing to step.
             self.leaps.is_settled |= self.time.is_kept() && self.raft.is_leader();
             return;
         }
-        if self.raft.leader().is_some() && self.knows_earlier_terms() {
+        if self.raft.leader().is_some() && self.has_applied_earlier_terms() {
             self.leaps.waits_until.get_or_insert(now.monotonic + TIME_TIMEOUT);
         }
         let has_begun = self.raft.is_leader() && !self.raft.wants_first_entry();
@@ -162,22 +162,22 @@ impl<S: StateMachine> Engine<S> {
     #[inline]
     pub(super) fn append_time_change(&mut self, now: Now) {
         if self.is_unsettled() {
-            self.settle_as_leader(now);
+            self.set_log_time_as_leader(now);
         } else if self.leaps.timeline.hold().is_some() {
-            self.end_idle_hold(now);
+            self.end_unneeded_hold(now);
         }
     }
 
     #[cold]
-    fn settle_as_leader(&mut self, now: Now) {
+    fn set_log_time_as_leader(&mut self, now: Now) {
         if self.awaits_time(now) {
             self.time.hurry(now);
         }
-        if !self.may_agree() {
+        if !self.may_append_agreement() {
             return;
         }
         let log = self.log_time(now);
-        let target = match self.speaks_of_time() {
+        let target = match self.has_timekeeping_level() {
             true => self.leap_target(now),
             false => Some(if self.leaps.has_observed { log } else { log.max(now.wall) }),
         };
@@ -188,20 +188,20 @@ impl<S: StateMachine> Engine<S> {
         if self.has_timeline() {
             let step = TimeChange::Step { ahead_millis: self.leaps.timeline.ahead_millis() };
             let change = if self.leaps.is_restored { TimeChange::Restored } else { step };
-            self.append_agreed(now, None, |payload| change.write(payload));
+            self.append_control_entry(now, None, |payload| change.write(payload));
         }
     }
 
     #[cold]
-    fn end_idle_hold(&mut self, now: Now) {
+    fn end_unneeded_hold(&mut self, now: Now) {
         let (part, look_at) = self.leaps.search;
-        if now.monotonic < look_at || !self.may_agree() {
+        if now.monotonic < look_at || !self.may_append_agreement() {
             return;
         }
         match self.machine.is_holding_back(part) {
-            Some(true) => self.leaps.search.1 = now.monotonic + LOOK_AGAIN_AFTER,
+            Some(true) => self.leaps.search.1 = now.monotonic + HOLD_RECHECK_INTERVAL,
             Some(false) => self.leaps.search.0 += 1,
-            None => self.append_agreed(now, None, |payload| TimeChange::Keep.write(payload)),
+            None => self.append_control_entry(now, None, |payload| TimeChange::Keep.write(payload)),
         }
     }
 
@@ -219,7 +219,7 @@ impl<S: StateMachine> Engine<S> {
         request: TimeRequest,
     ) -> Result<(), AskError> {
         self.check_level(now, LEVEL_TIMELINE)?;
-        self.check_agreeing()?;
+        self.check_may_append_agreement()?;
         if self.awaits_time(now) {
             return Err(AskError::Pending);
         }
@@ -228,7 +228,7 @@ impl<S: StateMachine> Engine<S> {
             TimeRequest::Keep => TimeChange::Keep,
             TimeRequest::Step => self.step_log_time(now)?,
         };
-        self.append_agreed(now, Some(token), |payload| change.write(payload));
+        self.append_control_entry(now, Some(token), |payload| change.write(payload));
         Ok(())
     }
 
@@ -257,14 +257,14 @@ impl<S: StateMachine> Engine<S> {
             // leap here.
             EntryKind::Noop if self.has_timeline() => {
                 timeline.note_step(from, to);
-                self.take_timeline(timeline);
+                self.adopt_timeline(timeline);
             }
             // A time change that does not decode is skipped here, and stops the engine when the entry is applied.
             CONTROL => {
                 if let Ok(Some(change)) = TimeChange::read(record.kind(), record.payload()) {
                     self.leaps.is_restored = false;
                     timeline.apply(change, from, to);
-                    self.take_timeline(timeline);
+                    self.adopt_timeline(timeline);
                 }
             }
             EntryKind::Noop | EntryKind::Tick | EntryKind::Relocation => {}
@@ -272,7 +272,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Puts a timeline into effect, from an entry or a snapshot.
-    pub(super) fn take_timeline(&mut self, timeline: Timeline) {
+    pub(super) fn adopt_timeline(&mut self, timeline: Timeline) {
         (self.leaps.timeline, self.leaps.search) = (timeline, Default::default());
         self.machine.note_timeline(&timeline);
     }

@@ -22,12 +22,12 @@ impl<'a, I: Iterator<Item = &'a [u8]>> Lookahead<I> {
     #[inline]
     pub(super) fn before_command(&mut self, machine: &impl StateMachine) {
         if self.shown == 0 {
-            self.show_more(machine);
+            self.prefetch_more(machine);
         }
         self.shown = self.shown.saturating_sub(1);
     }
 
-    fn show_more(&mut self, machine: &impl StateMachine) {
+    fn prefetch_more(&mut self, machine: &impl StateMachine) {
         // A lone command has no other to overlap its cache misses with.
         let (Some(first), Some(second)) = (self.upcoming.next(), self.upcoming.next()) else {
             return;

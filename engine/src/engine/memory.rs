@@ -11,7 +11,7 @@ use crate::limits::bounds::STATE_BYTES_MAX;
 use crate::limits::{STATE_BYTES_SET_MAX, STATE_BYTES_SET_MIN};
 use crate::state_machine::StateMachine;
 use crate::time::Now;
-use crate::usage::{MEMORY_PER_STATE, Pool, PoolUse, Usage};
+use crate::usage::{MEMORY_PER_STATE_BYTE, Pool, PoolUse, Usage};
 
 impl<S: StateMachine> Engine<S> {
     /// See [`Replica::note_memory`](crate::replica::Replica::note_memory).
@@ -41,7 +41,7 @@ impl<S: StateMachine> Engine<S> {
         let members = self.raft.membership().members().iter();
         let before = self.agreement().state.bytes_max;
         let each = members.map(|member| {
-            self.memory.get(&member.node).map_or(before, |bytes| bytes / MEMORY_PER_STATE)
+            self.memory.get(&member.node).map_or(before, |bytes| bytes / MEMORY_PER_STATE_BYTE)
         });
         StateBound { bytes_max: each.fold(STATE_BYTES_MAX.get(), u64::min), is_set: false }
     }
@@ -56,8 +56,10 @@ impl<S: StateMachine> Engine<S> {
     pub(super) fn append_state_bound(&mut self, now: Now) {
         let agreed = *self.agreement();
         let state = self.state_bound(agreed.level);
-        if state != agreed.state && self.may_agree() {
-            self.append_agreed(now, None, |payload| Agreement { state, ..agreed }.write(payload));
+        if state != agreed.state && self.may_append_agreement() {
+            self.append_control_entry(now, None, |payload| {
+                Agreement { state, ..agreed }.write(payload)
+            });
         }
     }
 
@@ -81,9 +83,9 @@ impl<S: StateMachine> Engine<S> {
                 );
             }
         };
-        self.check_agreeing()?;
+        self.check_may_append_agreement()?;
         let next = Agreement { state, ..*self.agreement() };
-        self.append_agreed(now, Some(token), |payload| next.write(payload));
+        self.append_control_entry(now, Some(token), |payload| next.write(payload));
         Ok(())
     }
 }

@@ -319,7 +319,7 @@ impl<S: StateMachine> Engine<S> {
         if self.can_apply_more() || self.can_answer_more() || !self.machine.is_tidy() {
             return Some(Micros::ZERO);
         }
-        if self.live.is_passing() || self.snapshots.is_writing() || self.snapshots.is_preparing {
+        if self.live.is_purging() || self.snapshots.is_writing() || self.snapshots.is_preparing {
             return Some(Micros::ZERO);
         }
         if self.install.as_ref().is_some_and(|install| install.has_work()) {
@@ -353,7 +353,7 @@ impl<S: StateMachine> Engine<S> {
         if self.raft.is_leader() {
             self.append_first_entry(now);
             self.append_wanted_membership(now);
-            self.append_places(now);
+            self.append_address_corrections(now);
             self.append_space(now);
             self.append_agreement(now);
             self.append_time_change(now);
@@ -370,7 +370,7 @@ impl<S: StateMachine> Engine<S> {
         self.machine.tidy();
         self.collect_work();
         if !self.is_installing() {
-            self.keep_snapshots(effects);
+            self.maintain_snapshots(effects);
             self.note_many_body_changes();
             self.report_repaired(effects);
             self.settle(effects);
@@ -460,7 +460,9 @@ impl<S: StateMachine> Engine<S> {
                 self.repair.forget_from(from);
                 effects.push(Effect::Event(Event::Truncated { from }));
             }
-            Output::Forgotten { acknowledged } => self.on_forgotten(acknowledged, effects),
+            Output::Forgotten { acknowledged } => {
+                self.on_acknowledged_entry_missing(acknowledged, effects)
+            }
         }
     }
 

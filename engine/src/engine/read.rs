@@ -27,7 +27,7 @@ struct Watch {
 
 /// A wake-up to follow up on, because other watchers are still waiting.
 #[derive(Clone, Copy, Debug)]
-struct Announced {
+struct WakeUp {
     /// When to check whether the item was taken.
     look_at: Micros,
     /// The first available item, if the state machine identifies it.
@@ -57,7 +57,7 @@ pub(super) struct ReadQueue {
     deadlines: BTreeSet<(Micros, Token)>,
     watches: BTreeMap<Token, Watch>,
     /// The wake-up to follow up on, by key; only for keys that have watchers.
-    announced: BTreeMap<u64, Announced>,
+    announced: BTreeMap<u64, WakeUp>,
     /// The keys of `announced`, ordered by when they are checked.
     looks: BTreeSet<(Micros, u64)>,
     /// Keys for which a watcher was woken since the last turn.
@@ -128,7 +128,7 @@ impl ReadQueue {
             }
             if tokens.is_empty() {
                 self.watchers.remove(&key);
-                self.forget_announced(key);
+                self.cancel_wake_up_check(key);
             }
         }
     }
@@ -148,7 +148,7 @@ impl ReadQueue {
     }
 
     /// Schedules a check of `key`, if it still has watchers.
-    fn note_announced(&mut self, key: u64, announced: Announced) {
+    fn schedule_wake_up_check(&mut self, key: u64, announced: WakeUp) {
         if !self.watchers.contains_key(&key) {
             return;
         }
@@ -157,16 +157,16 @@ impl ReadQueue {
         self.announced.insert(key, announced);
     }
 
-    fn forget_announced(&mut self, key: u64) -> Option<Announced> {
+    fn cancel_wake_up_check(&mut self, key: u64) -> Option<WakeUp> {
         let announced = self.announced.remove(&key)?;
         self.looks.remove(&(announced.look_at, key));
         Some(announced)
     }
 
     /// Removes and returns a wake-up whose check is due.
-    fn take_due_look(&mut self, now: Micros) -> Option<(u64, Announced)> {
+    fn take_due_wake_up(&mut self, now: Micros) -> Option<(u64, WakeUp)> {
         let (_, key) = *self.looks.first().filter(|(look_at, _)| *look_at <= now)?;
-        Some((key, self.forget_announced(key)?))
+        Some((key, self.cancel_wake_up_check(key)?))
     }
 
     pub(super) fn expire_watches<R>(&mut self, now: Micros, effects: &mut Vec<Effect<R>>) {
@@ -213,7 +213,7 @@ impl<S: StateMachine> Engine<S> {
             let Some((who, request)) = self.reads.remove_query(token) else { continue };
             let judged = match &request {
                 Request::Query(query) => self.check_query(who, query).map(|()| query),
-                doubted => Err(self.judge_again(who, doubted)),
+                doubted => Err(self.reauthorise(who, doubted)),
             };
             let at = self.applied_index;
             let answer = |reply| Response::Answer { at, reply, bodies: Vec::new() };
@@ -326,22 +326,22 @@ impl<S: StateMachine> Engine<S> {
 
     /// Checks whether items were taken within `WAKE_UP_TERM` of a wake-up, and wakes more watchers if not.
     pub(super) fn check_wake_ups(&mut self, now: Micros, effects: &mut Effects<S>) {
-        while let Some((key, announced)) = self.reads.take_due_look(now) {
+        while let Some((key, announced)) = self.reads.take_due_wake_up(now) {
             let Some(first) = self.still_ready(key) else { continue };
             let is_fetched = first.is_some() && first != announced.first;
             let look_at = now + WAKE_UP_TERM;
             let next = if is_fetched {
-                Announced { look_at, first, log_end: self.raft.last_index(), wake: 1 }
+                WakeUp { look_at, first, log_end: self.raft.last_index(), wake: 1 }
             } else if self.applied_index < announced.log_end {
                 // The log is the bottleneck; waking more watchers would only slow it down.
-                Announced { look_at, ..announced }
+                WakeUp { look_at, ..announced }
             } else {
                 (0..announced.wake).for_each(|_| self.reads.wake(key, effects));
                 // Without `first_ready`, items may be coming and going unnoticed, so do not double.
                 let wake = if first.is_some() { 2 * announced.wake } else { 1 };
-                Announced { look_at, first, log_end: self.raft.last_index(), wake }
+                WakeUp { look_at, first, log_end: self.raft.last_index(), wake }
             };
-            self.reads.note_announced(key, next);
+            self.reads.schedule_wake_up_check(key, next);
         }
         let mut woken = core::mem::take(&mut self.reads.woken);
         for key in woken.drain(..) {
@@ -349,7 +349,7 @@ impl<S: StateMachine> Engine<S> {
                 && let Some(first) = self.still_ready(key)
             {
                 let (look_at, log_end) = (now + WAKE_UP_TERM, self.raft.last_index());
-                self.reads.note_announced(key, Announced { look_at, first, log_end, wake: 1 });
+                self.reads.schedule_wake_up_check(key, WakeUp { look_at, first, log_end, wake: 1 });
             }
         }
         self.reads.woken = woken;

@@ -14,7 +14,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-struct Alone {
+struct SingleNode {
     engine: Engine<Queues>,
     now: Now,
     /// The tokens of woken watchers, in order.
@@ -24,7 +24,7 @@ struct Alone {
     sent: u64,
 }
 
-impl Alone {
+impl SingleNode {
     fn new() -> Self {
         let config = Config {
             cluster: ClusterId([1; 16]),
@@ -113,7 +113,7 @@ impl Alone {
 
 #[test]
 fn whoever_hangs_keeps_no_message_from_the_next_in_line() {
-    let mut alone = Alone::with_message_for(3);
+    let mut alone = SingleNode::with_message_for(3);
     assert_eq!(alone.woken, [1]);
     alone.wait(Micros(WAKE_UP_TERM.0 - 1));
     assert_eq!(alone.woken, [1], "the first watcher still has time");
@@ -125,14 +125,14 @@ fn whoever_hangs_keeps_no_message_from_the_next_in_line() {
 
 #[test]
 fn a_hundred_that_are_gone_hold_a_message_up_for_seconds_at_most() {
-    let mut alone = Alone::with_message_for(101);
+    let mut alone = SingleNode::with_message_for(101);
     (0..7).for_each(|_| alone.wait(WAKE_UP_TERM));
     assert_eq!(alone.woken, (1..=101).collect::<Vec<_>>());
 }
 
 #[test]
 fn a_message_that_is_fetched_wakes_nobody_else() {
-    let mut alone = Alone::with_message_for(3);
+    let mut alone = SingleNode::with_message_for(3);
     alone.take();
     (0..5).for_each(|_| alone.wait(WAKE_UP_TERM));
     assert_eq!(alone.woken, [1]);
@@ -141,7 +141,7 @@ fn a_message_that_is_fetched_wakes_nobody_else() {
 
 #[test]
 fn a_queue_that_is_never_empty_wakes_one_for_each_message_while_they_are_fetched() {
-    let mut alone = Alone::with_message_for(100);
+    let mut alone = SingleNode::with_message_for(100);
     for _ in 0..50 {
         alone.wait(Micros(WAKE_UP_TERM.0 / 4));
         alone.send();
@@ -152,7 +152,7 @@ fn a_queue_that_is_never_empty_wakes_one_for_each_message_while_they_are_fetched
 
 #[test]
 fn those_who_are_gone_are_not_woken_and_their_bytes_are_free() {
-    let mut alone = Alone::with_message_for(3);
+    let mut alone = SingleNode::with_message_for(3);
     alone.step(Input::Forget { token: Token(2) });
     alone.wait(WAKE_UP_TERM);
     assert_eq!(alone.woken, [1, 3]);
@@ -161,7 +161,7 @@ fn those_who_are_gone_are_not_woken_and_their_bytes_are_free() {
 
 #[test]
 fn a_transfer_that_replaces_another_is_not_refused_with_it() {
-    let mut alone = Alone::new();
+    let mut alone = SingleNode::new();
     let three = Membership::new([1, 2, 3].map(NodeId).into());
     alone.engine.append_membership(alone.now, &three);
     alone.ask(1, Request::Transfer { to: Some(NodeId(2)) });
@@ -173,7 +173,7 @@ fn a_transfer_that_replaces_another_is_not_refused_with_it() {
 
 #[test]
 fn waiting_receivers_have_a_bound_of_their_own_and_block_no_send() {
-    let mut alone = Alone::new();
+    let mut alone = SingleNode::new();
     alone.engine.limits.waiting_requests_max = 3;
     alone.engine.limits.waiting_bytes_max = 12;
     (1..=4).for_each(|token| alone.watch(token));

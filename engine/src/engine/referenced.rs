@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 const WORD_BITS: u64 = u64::BITS as u64;
 
 /// The state machine's body changes are collected after this many applied entries, or units of work in a turn.
-const NOTED_EVERY: u64 = 64;
+const BODY_CHANGES_INTERVAL: u64 = 64;
 
 /// The set of referenced entries.
 #[derive(Debug, Default)]
@@ -78,7 +78,7 @@ impl Referenced {
 
     /// Builds the set for a log that begins after `base`, and replies that refer to `pinned`. The caller then adds the
     /// state machine's entries with [`name`](Self::name).
-    pub(super) fn pinning(base: LogIndex, mut pinned: BTreeSet<LogIndex>) -> Self {
+    pub(super) fn with_pinned(base: LogIndex, mut pinned: BTreeSet<LogIndex>) -> Self {
         pinned.split_off(&base.next());
         Self { ended: pinned, ..Self::restored(base, &[], &BTreeSet::new()) }
     }
@@ -150,7 +150,7 @@ impl Referenced {
     }
 
     /// The purge that makes `first` the log's first entry; starts it unless it is in progress.
-    fn pass_to(&mut self, first: LogIndex) -> &mut Pass {
+    fn begin_or_resume_purge(&mut self, first: LogIndex) -> &mut Pass {
         if self.pass.as_ref().is_none_or(|pass| pass.first != first) {
             (self.dead_bytes, self.unweighed, self.pass) = (0, Vec::new(), None);
         }
@@ -164,17 +164,17 @@ impl Referenced {
     }
 
     /// Whether a purge of the log is in progress.
-    pub(super) fn is_passing(&self) -> bool {
+    pub(super) fn is_purging(&self) -> bool {
         self.pass.is_some()
     }
 
     /// Abandons the purge in progress, without undoing its finished slices.
-    pub(super) fn abandon_pass(&mut self) {
+    pub(super) fn abandon_purge(&mut self) {
         self.pass = None;
     }
 
     /// Does one slice of the purge, once the pinned entries are known. The last slice ends the purge.
-    fn pass_some(&mut self, work: &Meter) -> ArchiveChanges {
+    fn purge_slice(&mut self, work: &Meter) -> ArchiveChanges {
         let mut changes = ArchiveChanges::default();
         let Some(mut pass) = self.pass.take() else { return changes };
         let ration = PASSED_PER_TURN_MAX.get();
@@ -212,8 +212,9 @@ impl Referenced {
 impl<S: StateMachine> Engine<S> {
     /// Collects the state machine's body changes before too many accumulate.
     pub(super) fn note_many_body_changes(&mut self) {
-        let is_busy = !self.machine.is_tidy() || self.turn.applying.units() >= NOTED_EVERY;
-        if is_busy || self.applied_index.0 - self.live.noted_index.0 >= NOTED_EVERY {
+        let is_busy =
+            !self.machine.is_tidy() || self.turn.applying.units() >= BODY_CHANGES_INTERVAL;
+        if is_busy || self.applied_index.0 - self.live.noted_index.0 >= BODY_CHANGES_INTERVAL {
             self.note_body_changes();
         }
     }
@@ -229,7 +230,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Rebuilds the set after a restore, for a log that begins after `base`. Returns the needed entries up to `base`,
     /// ascending.
-    pub(super) fn settle_live(&mut self, base: LogIndex) -> Vec<LogIndex> {
+    pub(super) fn rebuild_referenced(&mut self, base: LogIndex) -> Vec<LogIndex> {
         // Drain pending changes, so that only later ones reach the rebuilt set.
         self.note_body_changes();
         let mut entries = Vec::new();
@@ -245,9 +246,9 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Does a slice of the purge that lets the log begin with `first`. `None` while it searches the replies.
-    pub(super) fn pass_live(&mut self, first: LogIndex) -> Option<ArchiveChanges> {
+    pub(super) fn continue_purge(&mut self, first: LogIndex) -> Option<ArchiveChanges> {
         self.note_body_changes();
-        let pass = self.live.pass_to(first);
+        let pass = self.live.begin_or_resume_purge(first);
         let (mut searched, mut bodies) = (0, Vec::new());
         while let Some(slot) = pass.slot {
             if PASSED_PER_TURN_MAX.is_reached_by(searched) {
@@ -269,18 +270,18 @@ impl<S: StateMachine> Engine<S> {
         }
         let awaited = self.bodies.awaited().take_while(|index| *index < first);
         awaited.for_each(|index| pass.pinned.insert(index));
-        Some(self.live.pass_some(&self.work))
+        Some(self.live.purge_slice(&self.work))
     }
 
     /// The entries up to `last` that remembered replies, and answers under way, refer to.
     pub(super) fn pinned_until(&self, last: LogIndex) -> BTreeSet<LogIndex> {
-        let mut pinned = self.replied_until(last);
+        let mut pinned = self.reply_entries_until(last);
         pinned.extend(self.bodies.awaited().take_while(|index| *index <= last));
         pinned
     }
 
     /// The entries up to `last` that remembered replies refer to.
-    pub(super) fn replied_until(&self, last: LogIndex) -> BTreeSet<LogIndex> {
+    pub(super) fn reply_entries_until(&self, last: LogIndex) -> BTreeSet<LogIndex> {
         let mut pinned = BTreeSet::new();
         let mut bodies = Vec::new();
         let mut before = None;
@@ -315,9 +316,9 @@ mod tests {
     }
 
     fn pass(live: &mut Referenced, first: LogIndex, pinned: &BTreeSet<LogIndex>) -> ArchiveChanges {
-        pinned.iter().for_each(|index| live.pass_to(first).pinned.insert(*index));
-        live.pass_to(first);
-        live.pass_some(&Meter::default())
+        pinned.iter().for_each(|index| live.begin_or_resume_purge(first).pinned.insert(*index));
+        live.begin_or_resume_purge(first);
+        live.purge_slice(&Meter::default())
     }
 
     #[test]
@@ -328,7 +329,7 @@ mod tests {
         assert_eq!(pass(&mut live, far.next(), &set(&[])).keep, indices(&[1]));
         live.take(&mut changes(&[], &[1, far.0]));
         let rest = ArchiveChanges { keep: indices(&[far.0]), release: Vec::new() };
-        assert_eq!((pass(&mut live, far.next(), &set(&[])), live.is_passing()), (rest, false));
+        assert_eq!((pass(&mut live, far.next(), &set(&[])), live.is_purging()), (rest, false));
         assert_eq!(pass(&mut live, far.next(), &set(&[])).release, indices(&[1, far.0]));
     }
 

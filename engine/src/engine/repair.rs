@@ -70,12 +70,12 @@ struct Absence {
 impl Repair {
     /// Initialises the repair state from what recovery found.
     pub(super) fn recovered(&mut self, recovered: &Recovered) {
-        self.begin_anew();
+        self.restart_search();
         self.count = RepairCount::of(recovered);
     }
 
     /// Starts the search for missing entries over, after a recovery or when a snapshot is installed.
-    pub(super) fn begin_anew(&mut self) {
+    pub(super) fn restart_search(&mut self) {
         let count = core::mem::take(&mut self.count);
         *self = Self { wants_settling: true, count, ..Self::default() };
     }
@@ -186,7 +186,7 @@ impl<S: StateMachine> Engine<S> {
         // The log can be reset without a restore, when a snapshot only bridges the gap between log and state.
         let has_jumped = base != self.live.base() && !self.is_purge_due();
         if core::mem::take(&mut self.repair.wants_settling) || has_jumped {
-            let live = self.settle_live(base);
+            let live = self.rebuild_referenced(base);
             effects.push(Effect::Settle { live });
         }
     }
@@ -274,7 +274,7 @@ impl<S: StateMachine> Engine<S> {
                 return effects.push(Effect::Send { to, message });
             }
         }
-        self.conclude(now, &sources, effects);
+        self.end_search_round(now, &sources, effects);
     }
 
     /// Forgets missing entries that the state no longer refers to; other members may have released them too. A read
@@ -289,7 +289,7 @@ impl<S: StateMachine> Engine<S> {
         if ended.is_empty() {
             return;
         }
-        let replied = self.replied_until(base);
+        let replied = self.reply_entries_until(base);
         ended.retain(|index| !replied.contains(index));
         for index in ended {
             self.repair.forget(index);
@@ -298,7 +298,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Ends a round in which no member had the remaining entries. Those that the state refers to are lost.
-    fn conclude(&mut self, now: Micros, sources: &[NodeId], effects: &mut Effects<S>) {
+    fn end_search_round(&mut self, now: Micros, sources: &[NodeId], effects: &mut Effects<S>) {
         self.forget_unreferenced(effects);
         let is_everybodys = |absence: &Absence| sources.iter().all(|n| absence.nodes.contains(n));
         let alone = Absence::default();
@@ -310,13 +310,13 @@ impl<S: StateMachine> Engine<S> {
             // Members that applied the entry may have released it, and this member cannot catch up with them without
             // it.
             let is_in_the_way = index > self.applied_index && !self.raft.is_leader();
-            let is_certain = is_in_the_way || self.knows_since(absence.applied);
+            let is_certain = is_in_the_way || self.has_caught_up_to(absence.applied);
             if is_known && is_everybodys(absence) && is_certain {
                 gone.push(index);
             }
         }
         let replied =
-            if gone.is_empty() { BTreeSet::new() } else { self.replied_until(commit_index) };
+            if gone.is_empty() { BTreeSet::new() } else { self.reply_entries_until(commit_index) };
         for index in gone {
             let is_unapplied = index > self.applied_index;
             if is_unapplied && !self.raft.is_leader() {
@@ -341,7 +341,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Whether this member's state is at least as new as `applied`. With no other member to compare with, it must have
     /// applied every committed entry.
-    fn knows_since(&self, applied: LogIndex) -> bool {
+    fn has_caught_up_to(&self, applied: LogIndex) -> bool {
         self.raft.leader().is_some()
             && self.applied_index >= applied
             && self.machine.is_tidy()

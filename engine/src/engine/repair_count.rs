@@ -68,10 +68,14 @@ impl<S: StateMachine> Engine<S> {
     /// The log lacks an entry that this node once acknowledged. If recovery cut off the log's end, that end was damaged
     /// rather than torn, and the other members have the missing entries.
     #[cold]
-    pub(super) fn on_forgotten(&mut self, acknowledged: LogPosition, effects: &mut Effects<S>) {
+    pub(super) fn on_acknowledged_entry_missing(
+        &mut self,
+        acknowledged: LogPosition,
+        effects: &mut Effects<S>,
+    ) {
         let (node, last_index) = (self.raft.node(), self.raft.last_index());
         if !self.repair.count.was_cut {
-            return self.fail(older_copy(node, last_index, acknowledged), effects);
+            return self.fail(stale_directory_error(node, last_index, acknowledged), effects);
         }
         self.raft.heal_up_to(acknowledged);
         self.repair.count.shortened = Some((last_index, acknowledged.index));
@@ -106,7 +110,11 @@ fn is_in_log(damaged: &Damaged) -> bool {
 }
 
 /// The fatal error for a log that ends before an acknowledged entry.
-fn older_copy(node: NodeId, last: LogIndex, LogPosition { term, index }: LogPosition) -> String {
+fn stale_directory_error(
+    node: NodeId,
+    last: LogIndex,
+    LogPosition { term, index }: LogPosition,
+) -> String {
     format!(
         "the data of node {node} is an older copy of itself: its log ends at entry {last} and has no entry \
          {index} of term {term}, which this node has acknowledged; move the directory \

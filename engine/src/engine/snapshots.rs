@@ -133,7 +133,7 @@ impl Snapshots {
 
     /// Abandons this member's own snapshot, because the leader's needs the only temporary file. The own snapshot is
     /// retaken if the leader's is not installed.
-    fn make_way(&mut self) {
+    fn yield_temp_file(&mut self) {
         if let Some(writing) = self.writing.as_mut().filter(|writing| !writing.is_abandoned) {
             writing.is_abandoned = true;
             let last = writing.meta.last.index;
@@ -185,7 +185,7 @@ impl Snapshots {
 
 impl<S: StateMachine> Engine<S> {
     /// Takes a snapshot if one is due, and purges the entries that the last one made obsolete.
-    pub(super) fn keep_snapshots(&mut self, effects: &mut Effects<S>) {
+    pub(super) fn maintain_snapshots(&mut self, effects: &mut Effects<S>) {
         let newest = self.snapshot_index();
         let is_new = self.applied_index > newest;
         // Applied entries that are not durable here would be missing from the log after a crash.
@@ -193,7 +193,7 @@ impl<S: StateMachine> Engine<S> {
         self.snapshots.is_preparing = false;
         if is_new
             && is_durable
-            && self.is_at_rest()
+            && self.may_begin_snapshot()
             && !self.raft.is_receiving()
             && self.snapshots.saving.is_none()
             && self.snapshots.writing.is_none()
@@ -217,18 +217,18 @@ impl<S: StateMachine> Engine<S> {
     /// Does a slice of the purge that is due, unless a backup needs the log as it is.
     fn purge_log(&mut self, effects: &mut Effects<S>) {
         let Some(goal) = self.snapshots.purge.filter(|_| !self.backups.is_any()) else {
-            return self.live.abandon_pass();
+            return self.live.abandon_purge();
         };
         // Unsent responses may refer to bodies that no session remembers any more.
         if self.applying.has_responses() {
             return;
         }
         let before = self.live.base().next();
-        let Some(ArchiveChanges { keep, release }) = self.pass_live(goal) else { return };
+        let Some(ArchiveChanges { keep, release }) = self.continue_purge(goal) else { return };
         let first = self.live.base().next().min(goal);
         self.give_up_missing(before..first, &keep, &release);
         effects.push(Effect::Purge { first, keep, release });
-        if !self.live.is_passing() {
+        if !self.live.is_purging() {
             self.snapshots.purge = None;
             if self.raft.is_leader() {
                 self.relocation.begin(2 * self.snapshots.interval_bytes(&self.limits));
@@ -317,7 +317,7 @@ impl<S: StateMachine> Engine<S> {
     #[inline]
     pub(super) fn take_received(&mut self, effects: &mut Effects<S>) {
         for write in self.raft.take_received().into_iter().flatten() {
-            self.snapshots.make_way();
+            self.snapshots.yield_temp_file();
             let is_last = matches!(write, SnapshotWrite::Finish { .. });
             self.snapshots.sink.push(write);
             if is_last {

@@ -73,7 +73,7 @@ impl SpaceWatch {
 
     /// Whether the quorum is short, once that has been stable for `patience`: a new leader hears from its followers one
     /// by one.
-    fn settled_opinion(&self, patience: Micros, now: Micros) -> Option<bool> {
+    fn stable_quorum_shortage(&self, patience: Micros, now: Micros) -> Option<bool> {
         let (is_short, since) = self.opinion?;
         (now.since(since) >= patience).then_some(is_short)
     }
@@ -118,7 +118,8 @@ impl<S: StateMachine> Engine<S> {
 
     /// On a leader: logs the start or the end of a shortage.
     pub(super) fn append_space(&mut self, now: Now) {
-        let Some(is_short) = self.space.settled_opinion(self.patience(), now.monotonic) else {
+        let Some(is_short) = self.space.stable_quorum_shortage(self.patience(), now.monotonic)
+        else {
             return;
         };
         let is_under_way = self.space.appended.is_some_and(|index| index > self.applied_index);
@@ -146,7 +147,7 @@ impl<S: StateMachine> Engine<S> {
     /// Refuses a block that would grow the store during a shortage. Retries of applied commands pass: they grow
     /// nothing, and the client needs their outcome.
     pub(super) fn check_space(&self, now: Now, block: &Block<'_>) -> Result<(), Rejection> {
-        let opinion = self.space.settled_opinion(self.patience(), now.monotonic);
+        let opinion = self.space.stable_quorum_shortage(self.patience(), now.monotonic);
         // Full disks cannot store the shortage entry either, so the leader's own view is enough.
         if self.space.shortage.is_none() && opinion != Some(true) {
             return Ok(());
@@ -214,10 +215,10 @@ mod tests {
         let (mut watch, patience) = (watch(0), Micros(300));
         watch.note(Some(true), Micros(0));
         watch.note(None, Micros(100));
-        assert_eq!(watch.settled_opinion(patience, Micros(299)), None);
-        assert_eq!(watch.settled_opinion(patience, Micros(300)), Some(true));
+        assert_eq!(watch.stable_quorum_shortage(patience, Micros(299)), None);
+        assert_eq!(watch.stable_quorum_shortage(patience, Micros(300)), Some(true));
         watch.note(Some(false), Micros(400));
-        assert_eq!(watch.settled_opinion(patience, Micros(600)), None);
-        assert_eq!(watch.settled_opinion(patience, Micros(700)), Some(false));
+        assert_eq!(watch.stable_quorum_shortage(patience, Micros(600)), None);
+        assert_eq!(watch.stable_quorum_shortage(patience, Micros(700)), Some(false));
     }
 }

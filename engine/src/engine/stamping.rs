@@ -106,27 +106,28 @@ impl<S: StateMachine> Engine<S> {
     /// See [`Replica::is_log_time_settled`](crate::replica::Replica::is_log_time_settled).
     #[must_use]
     pub fn is_log_time_settled(&self) -> bool {
-        if self.time.is_kept() { self.is_settled_for_good() } else { self.clock.is_settled() }
+        if self.time.is_kept() { self.is_log_time_final() } else { self.clock.is_settled() }
     }
 }
 
 impl<S: StateMachine> Engine<S> {
-    pub(super) fn speaks_of_time(&self) -> bool {
+    pub(super) fn has_timekeeping_level(&self) -> bool {
         self.agreement().level >= LEVEL_TIME
     }
 
     pub(super) fn keep_time(&mut self, now: Now) {
-        let voters = if self.speaks_of_time() { self.raft.membership().incoming() } else { &[] };
+        let voters =
+            if self.has_timekeeping_level() { self.raft.membership().incoming() } else { &[] };
         self.time.on_turn(now, voters);
-        self.settle_early(now);
+        self.set_log_time_early(now);
     }
 
     /// The reference that log time follows. Without timekeeping it is the leader's wall clock.
     fn guide(&self, now: Now) -> Guide {
         match (self.time.is_kept(), self.is_settled()) {
             (true, false) => Guide::Pace(now.wall),
-            (true, true) if self.speaks_of_time() => {
-                self.trusted_time(now).map_or(Guide::Pace(now.wall), Guide::Time)
+            (true, true) if self.has_timekeeping_level() => {
+                self.expected_log_time(now).map_or(Guide::Pace(now.wall), Guide::Time)
             }
             (true, true) | (false, _) => Guide::Wall(now.wall),
         }
@@ -138,7 +139,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// The interval in which log time should be now: the trusted time plus the offset.
-    pub(super) fn trusted_time(&self, now: Now) -> Option<Claim> {
+    pub(super) fn expected_log_time(&self, now: Now) -> Option<Claim> {
         let offset = self.offset();
         let own = || self.clock.log_time(self.time.steady(now), &Guide::Pace(now.wall)) - offset;
         let Claim { earliest, latest } = self.time.trusted(now, own)?;
@@ -150,7 +151,7 @@ impl<S: StateMachine> Engine<S> {
     pub(super) fn follow_stamps(&mut self, now: Now) {
         let newest = self.newest_stamp();
         if newest > self.clock.last() {
-            self.note_observed();
+            self.note_peer_stamp();
             let guide = self.guide(now);
             self.clock.follow(newest, self.time.steady(now), &guide);
         }
@@ -167,8 +168,8 @@ impl<S: StateMachine> Engine<S> {
 
     /// Before an entry with messages: logs a new stamp bound if the last one no longer fits.
     pub(super) fn append_stamp_bound(&mut self, now: Now) {
-        self.note_serving();
-        if !self.speaks_of_time() {
+        self.note_stamping_commands();
+        if !self.has_timekeeping_level() {
             return;
         }
         let utc = self.log_time(now) - self.offset();

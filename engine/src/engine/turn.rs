@@ -38,7 +38,7 @@ impl Steps {
     /// Whether twice the ration is spent. An entry in progress may go on until then, so that only expensive entries are
     /// split across turns.
     #[inline]
-    pub(super) fn is_spent_twice(&self) -> bool {
+    pub(super) fn is_double_ration_spent(&self) -> bool {
         APPLY_WORK_PER_TURN.is_reached_by(self.units / 2)
     }
 }

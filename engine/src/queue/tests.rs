@@ -18,12 +18,12 @@ use alloc::vec::Vec;
 const WINDOW_MILLIS: u64 = 1_000;
 
 /// A machine fed with one command for each entry.
-struct Fed {
+struct TestMachine {
     machine: Queues,
     context: CommandContext,
 }
 
-impl Fed {
+impl TestMachine {
     /// At level 1. For a later level call `agree`, and again after each `restore`.
     fn new() -> Self {
         let limits = Limits { dedup_window_millis: WINDOW_MILLIS, ..Limits::default() };
@@ -120,7 +120,7 @@ fn queue(bytes: usize) -> String {
 
 #[test]
 fn a_position_is_where_the_message_lies_in_the_payload() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     let command = encoded(&Command::Send { messages: vec![message(1), message(2)] });
     fed.context.offset = 40;
     let Reply::SentMany(sent) = fed.machine.apply(fed.context, &command) else { panic!() };
@@ -137,7 +137,7 @@ fn a_position_is_where_the_message_lies_in_the_payload() {
 
 #[test]
 fn a_late_acknowledgement_of_an_expired_lease_does_not_touch_the_new_one() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     fed.send(0..1);
     let first = fed.lease(1);
     fed.wait(100);
@@ -150,7 +150,7 @@ fn a_late_acknowledgement_of_an_expired_lease_does_not_touch_the_new_one() {
 
 #[test]
 fn a_lease_ends_exactly_at_its_deadline() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     fed.send(0..1);
     let held = fed.lease(1);
     let until = fed.context.log_time.after_millis(100);
@@ -163,7 +163,7 @@ fn a_lease_ends_exactly_at_its_deadline() {
 
 #[test]
 fn a_message_that_comes_back_is_delivered_before_younger_ones() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     let sent = fed.send(0..4);
     let held = fed.lease(2);
     fed.apply(&Command::Nack { queue: "q".into(), held: vec![held[1]], delay_millis: 0 });
@@ -175,7 +175,7 @@ fn a_message_that_comes_back_is_delivered_before_younger_ones() {
 
 #[test]
 fn an_id_is_known_for_the_window_after_its_message_was_taken() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     let receipt = fed.send(0..1)[0].receipt;
     fed.receive(1, ReceiveMode::Take);
     fed.wait(WINDOW_MILLIS - 2);
@@ -187,7 +187,7 @@ fn an_id_is_known_for_the_window_after_its_message_was_taken() {
 
 #[test]
 fn an_id_is_known_for_as_long_as_its_message_waits() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     let receipt = fed.send(0..1)[0].receipt;
     fed.wait(10 * WINDOW_MILLIS);
     assert_eq!(fed.send(0..1), [Sent { receipt, duplicate: true }]);
@@ -198,7 +198,7 @@ fn an_id_is_known_for_as_long_as_its_message_waits() {
 
 #[test]
 fn a_busy_past_is_forgotten_in_steps_and_its_slots_are_used_again() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     for batch in 0..3 {
         fed.send(batch * 4_096..(batch + 1) * 4_096);
     }
@@ -206,7 +206,7 @@ fn a_busy_past_is_forgotten_in_steps_and_its_slots_are_used_again() {
     while !fed.machine.is_tidy() {
         fed.machine.tidy();
     }
-    let known = |fed: &Fed| fed.machine.state.dedup.len();
+    let known = |fed: &TestMachine| fed.machine.state.dedup.len();
     fed.wait(2 * WINDOW_MILLIS);
     assert_eq!(known(&fed), 2 * 4_096);
     fed.wait(1);
@@ -221,7 +221,7 @@ fn a_busy_past_is_forgotten_in_steps_and_its_slots_are_used_again() {
 
 #[test]
 fn an_entry_whose_messages_are_forgotten_lends_its_stamp_to_no_other() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     fed.send(0..1);
     fed.receive(1, ReceiveMode::Take);
     fed.machine.advance(fed.context.index, fed.context.log_time.after_millis(2 * WINDOW_MILLIS));
@@ -235,7 +235,7 @@ fn an_entry_whose_messages_are_forgotten_lends_its_stamp_to_no_other() {
 
 #[test]
 fn forgetting_keeps_up_with_any_rate_of_sending() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     let mut number = 0;
     for _ in 0..30 {
         fed.wait(WINDOW_MILLIS / 4);
@@ -255,7 +255,7 @@ fn forgetting_keeps_up_with_any_rate_of_sending() {
 
 #[test]
 fn leases_that_end_in_masses_come_back_in_steps_and_cannot_be_settled_meanwhile() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     let (batch, batches) = (4_096, 5);
     let mut held = Vec::new();
     for number in 0..batches {
@@ -284,7 +284,7 @@ fn leases_that_end_in_masses_come_back_in_steps_and_cannot_be_settled_meanwhile(
 
 #[test]
 fn a_delivery_stops_at_its_bytes_but_has_at_least_one_message() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     let sizes = [3, 2, 1, 9, 1].map(|mib: usize| mib << 20);
     for (number, size) in (0..).zip(sizes) {
         let body = vec![0; size - 64];
@@ -297,7 +297,7 @@ fn a_delivery_stops_at_its_bytes_but_has_at_least_one_message() {
 
 #[test]
 fn one_key_is_woken_for_each_message_that_becomes_available() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     fed.send(0..3);
     assert_eq!(fed.woken(), 3);
     assert_eq!(fed.woken(), 0);
@@ -313,7 +313,7 @@ fn one_key_is_woken_for_each_message_that_becomes_available() {
 
 #[test]
 fn a_browse_finds_its_place_in_a_long_queue_whatever_was_removed() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     let mut positions: Vec<Position> =
         fed.send(0..2_000).iter().map(|sent| sent.receipt.position).collect();
     let mut kept = Vec::new();
@@ -337,7 +337,7 @@ fn a_browse_finds_its_place_in_a_long_queue_whatever_was_removed() {
 
 #[test]
 fn a_milestone_at_the_end_of_a_queue_may_go_before_its_successor_comes() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     // The 257th message is the second in the browse index; the 256 before it stay.
     fed.send(0..257);
     fed.lease(256);
@@ -389,7 +389,7 @@ fn each_reason_for_refusal_is_named_and_has_no_effect() {
         (Command::Delete { queue: queue(1), ids: vec![] }, count(0)),
         (Command::Purge { queue: queue(300) }, Invalid::QueueName { bytes: 300 }),
     ];
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     let digest = fed.machine.digest();
     for (command, invalid) in cases {
         let bytes = encoded(&command);
@@ -405,7 +405,7 @@ fn each_reason_for_refusal_is_named_and_has_no_effect() {
 
 #[test]
 fn an_unknown_tag_or_version_is_undecodable() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     let undecodable = Reply::Invalid(Invalid::Undecodable);
     let mut bytes = encoded(&Command::Purge { queue: "q".into() });
     for (at, value) in [(0, 0), (0, 8), (1, 0), (1, 2)] {
@@ -424,7 +424,7 @@ fn an_unknown_tag_or_version_is_undecodable() {
 fn a_body_is_bounded_by_configuration_before_the_log_and_by_the_maximum_after_it() {
     let limits = Limits { body_bytes_max: 10, ..Limits::default() };
     let mut machine = Queues::new(&limits);
-    let context = Fed::new().context;
+    let context = TestMachine::new().context;
     let send = |bytes: usize| {
         encoded(&Command::Send { messages: vec![Message { body: vec![0; bytes], ..message(1) }] })
     };
@@ -439,7 +439,7 @@ fn a_body_is_bounded_by_configuration_before_the_log_and_by_the_maximum_after_it
 
 #[test]
 fn one_invalid_message_keeps_the_whole_send_out() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     let bad = Message { to: String::new(), ..message(2) };
     let reply = fed.apply(&Command::Send { messages: vec![message(1), bad] });
     assert_eq!(reply, Reply::Invalid(Invalid::QueueName { bytes: 0 }));
@@ -448,18 +448,18 @@ fn one_invalid_message_keeps_the_whole_send_out() {
 
 #[test]
 fn digests_tell_apart_states_that_differ_in_anything() {
-    let lease_and_nack = |fed: &mut Fed, max| {
+    let lease_and_nack = |fed: &mut TestMachine, max| {
         let held = fed.lease(max);
         fed.apply(&Command::Nack { queue: "q".into(), held, delay_millis: 0 });
     };
-    let digest = |sent, then: &dyn Fn(&mut Fed)| {
-        let mut fed = Fed::new();
+    let digest = |sent, then: &dyn Fn(&mut TestMachine)| {
+        let mut fed = TestMachine::new();
         fed.send(0..sent);
         then(&mut fed);
         fed.machine.digest()
     };
     let digests = [
-        Fed::new().machine.digest(),
+        TestMachine::new().machine.digest(),
         digest(1, &|_| {}),
         digest(2, &|_| {}),
         digest(2, &|fed| drop(fed.lease(1))),
@@ -502,7 +502,7 @@ fn the_encoding_of_commands_is_pinned() {
     assert_eq!(hex(&receive), "02010171030164");
 }
 
-impl Fed {
+impl TestMachine {
     fn configure(&mut self, limits: [Option<u64>; 3]) {
         let [max_age_millis, max_bytes, max_messages] = limits;
         let retention =
@@ -524,7 +524,7 @@ impl Fed {
 
 #[test]
 fn more_messages_than_a_queue_may_have_go_oldest_first() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     fed.configure([None, None, Some(3)]);
     let sent = fed.send(0..5);
     let waiting: Vec<Position> = sent[2..].iter().map(|sent| sent.receipt.position).collect();
@@ -537,7 +537,7 @@ fn more_messages_than_a_queue_may_have_go_oldest_first() {
 
 #[test]
 fn more_bytes_than_a_queue_may_have_go_oldest_first() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     let each = message(0).encode().len() as u64;
     fed.configure([None, Some(2 * each + 1), None]);
     let sent = fed.send(0..5);
@@ -548,7 +548,7 @@ fn more_bytes_than_a_queue_may_have_go_oldest_first() {
 
 #[test]
 fn a_message_goes_when_it_reaches_its_age_in_log_time() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     fed.configure([Some(50), None, None]);
     let receipt = fed.send(0..2)[0].receipt;
     assert_eq!(fed.machine.next_deadline(), Some(receipt.stamp.after_millis(50)));
@@ -561,7 +561,7 @@ fn a_message_goes_when_it_reaches_its_age_in_log_time() {
 
 #[test]
 fn what_is_held_neither_counts_nor_goes_until_it_comes_back() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     fed.configure([Some(60), None, Some(2)]);
     fed.send(0..2);
     let held = fed.lease(2);
@@ -579,17 +579,17 @@ fn what_is_held_neither_counts_nor_goes_until_it_comes_back() {
 
 #[test]
 fn limits_that_come_late_take_effect_over_several_entries() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     let count = u64::from(DROPS_PER_ENTRY_MAX) * 2 + 10;
     (0..count).step_by(4_000).for_each(|from| _ = fed.send(from..count.min(from + 4_000)));
     fed.configure([None, None, Some(5)]);
-    let left = |fed: &Fed| fed.info().available;
+    let left = |fed: &TestMachine| fed.info().available;
     assert_eq!(left(&fed), count - u64::from(DROPS_PER_ENTRY_MAX));
     assert!(fed.machine.next_deadline() <= Some(fed.context.log_time), "the next entry goes on");
     // A machine restored from a snapshot continues identically.
     let mut bytes = Vec::new();
     fed.machine.snapshot(&mut bytes);
-    let mut restored = Fed::new();
+    let mut restored = TestMachine::new();
     restored.machine.restore(&bytes).unwrap();
     restored.context = fed.context;
     for _ in 0..2 {
@@ -603,7 +603,7 @@ fn limits_that_come_late_take_effect_over_several_entries() {
 
 #[test]
 fn limits_that_keep_nothing_or_exceed_a_century_are_refused() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     let too_old = limits::RETENTION_MILLIS_MAX + 1;
     for (max_age_millis, max_messages, invalid) in [
         (Some(0), None, Invalid::Retention),
@@ -618,7 +618,7 @@ fn limits_that_keep_nothing_or_exceed_a_century_are_refused() {
 
 #[test]
 fn the_oldest_ids_are_forgotten_early_when_too_many_are_remembered() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     let limits = Limits { remembered_ids_max: 10, ..Limits::default() };
     fed.machine = Queues::new(&limits);
     fed.send(0..1);
@@ -637,7 +637,7 @@ fn the_oldest_ids_are_forgotten_early_when_too_many_are_remembered() {
 
 #[test]
 fn what_is_remembered_takes_a_part_of_what_waits() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     for from in (0..40_000).step_by(1_000) {
         fed.send(from..from + 1_000);
     }
@@ -663,7 +663,7 @@ fn the_id_of_a_send_is_found_without_decoding_the_rest() {
 
 #[test]
 fn a_snapshot_is_appended_to_what_the_buffer_holds() {
-    let mut fed = Fed::new();
+    let mut fed = TestMachine::new();
     fed.send(0..2);
     let (mut alone, mut appended) = (Vec::new(), vec![7]);
     fed.machine.snapshot(&mut alone);

@@ -52,7 +52,7 @@ impl SpaceMonitor {
 
 impl<S: StateMachine> Replica<S> {
     /// Polls the free space and retries a refused job, when they are due.
-    pub(super) fn watch_room(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn poll_free_space(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
         if self.room.asked.is_none() && self.room.ask_at <= now.monotonic {
             let id = self.next_job();
             self.room.asked = Some(id);
@@ -80,7 +80,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Handles `done` if it completes the poll, and returns whether it did.
-    pub(super) fn on_room(&mut self, done: &JobDone) -> bool {
+    pub(super) fn on_free_space(&mut self, done: &JobDone) -> bool {
         if self.room.asked != Some(done.id) {
             return false;
         }

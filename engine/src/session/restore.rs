@@ -55,7 +55,7 @@ impl<R: Clone> RestoringSessions<R> {
                     note(&reply);
                     let Sessions { slots, most_recent, .. } = &mut self.sessions;
                     slots[*most_recent as usize].replies.push_back(reply);
-                    self.sessions.count_latest();
+                    self.sessions.count_latest_replies();
                     self.replies_left -= 1;
                     Ok(())
                 }

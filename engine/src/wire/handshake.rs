@@ -135,7 +135,7 @@ pub enum Refusal {
         cluster: ClusterId,
     },
     /// Too many connections. A limit of 0 means that the node is still waiting for its cluster's founders.
-    #[error("{}", words_of_full(*max))]
+    #[error("{}", full_error_text(*max))]
     Full {
         /// The node's connection limit.
         max: u64,
@@ -151,7 +151,7 @@ pub enum Refusal {
     },
 }
 
-fn words_of_full(max: u64) -> String {
+fn full_error_text(max: u64) -> String {
     match max {
         0 => "this node waits until all founders of its cluster are started".into(),
         _ => alloc::format!(

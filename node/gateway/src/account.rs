@@ -60,14 +60,14 @@ pub(crate) struct Account {
     uploader: OnceCell<Client>,
     /// Each receive in flight on `client` holds a reference.
     shared_receives: Rc<()>,
-    cache: RefCell<BTreeMap<String, Rc<Known>>>,
+    cache: RefCell<BTreeMap<String, Rc<CachedQueue>>>,
     cache_bytes: Cell<usize>,
     traffic: RefCell<BTreeMap<String, Rc<Traffic>>>,
     traffic_max: Cell<usize>,
 }
 
 /// A queue as it was last described. Act on it only with its revision as the precondition.
-pub(crate) struct Known {
+pub(crate) struct CachedQueue {
     pub(crate) description: Description,
     /// When a receive last got as many messages as it asked for; `None` if a later one got fewer.
     pub(crate) filled_at: Cell<Option<Instant>>,
@@ -121,7 +121,7 @@ impl Account {
         further.get_or_try_init(|| Box::pin(self.dial.connect())).await.unwrap_or(&self.client)
     }
 
-    pub(crate) fn cached(&self, queue: &str) -> Option<Rc<Known>> {
+    pub(crate) fn cached(&self, queue: &str) -> Option<Rc<CachedQueue>> {
         self.cache.borrow().get(queue).cloned()
     }
 
@@ -143,12 +143,12 @@ impl Account {
         &self,
         queue: &str,
         described: Result<Description, QueueError>,
-    ) -> Result<Rc<Known>, QueueError> {
+    ) -> Result<Rc<CachedQueue>, QueueError> {
         let mut cache = self.cache.borrow_mut();
         let old = cache.remove(queue);
         self.cache_bytes.update(|bytes| bytes - old.as_ref().map_or(0, |old| old.bytes()));
         let filled_at = Cell::new(old.and_then(|old| old.filled_at.get()));
-        let known = Rc::new(Known { description: described?, filled_at });
+        let known = Rc::new(CachedQueue { description: described?, filled_at });
         if bounds::DESCRIPTION_CACHE_BYTES_MAX
             .is_exceeded_by(self.cache_bytes.get() + known.bytes())
         {
@@ -161,7 +161,7 @@ impl Account {
     }
 }
 
-impl Known {
+impl CachedQueue {
     fn bytes(&self) -> usize {
         let settings = &self.description.settings;
         let pairs = settings.attributes.iter().chain(&settings.tags);

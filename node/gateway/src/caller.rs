@@ -2,7 +2,7 @@
 //!
 //! Next: `account` for what the requests of a user share, `receive` and `fence` for calls that need more care.
 
-use crate::account::{Account, Known};
+use crate::account::{Account, CachedQueue};
 use crate::budget::{Budget, ROOM_TIMEOUT, SMALL_BODY_BYTES, STALL};
 use crate::exchange::Request;
 use crate::lifecycle::Lifecycle;
@@ -65,7 +65,7 @@ impl Caller {
     }
 
     /// Whether the cluster's level lets it detect late and repeated calls. False until all members are upgraded.
-    pub(crate) fn has_calls(&self) -> bool {
+    pub(crate) fn supports_call_ids(&self) -> bool {
         *self.resources.level.borrow() >= LEVEL_CALLS
     }
 
@@ -75,7 +75,7 @@ impl Caller {
     }
 
     /// Describes a queue linearizably, and caches the result.
-    pub(crate) async fn describe(&self, queue: &str) -> Result<Rc<Known>, QueueError> {
+    pub(crate) async fn describe(&self, queue: &str) -> Result<Rc<CachedQueue>, QueueError> {
         self.remember(queue, self.client.queue(queue).describe().await)
     }
 
@@ -94,7 +94,7 @@ impl Caller {
             let share = traffic.fetches.reserve(guess).await;
             (share, budget.fetches.of(guess).reserve(guess).await)
         };
-        let _held = timeout(ROOM_TIMEOUT, reserved).await.map_err(|_| no_room())?;
+        let _held = timeout(ROOM_TIMEOUT, reserved).await.map_err(|_| out_of_memory_error())?;
         let fetched = call.await?;
         let (bytes, written) = measure(&messages(&fetched));
         if written > 0 {
@@ -119,7 +119,7 @@ impl Caller {
             let share = traffic.small_receives.reserve(guess).await;
             (share, budget.small_receives.reserve(guess).await)
         };
-        let _room = timeout(ROOM_TIMEOUT, reserved).await.map_err(|_| no_room())?;
+        let _room = timeout(ROOM_TIMEOUT, reserved).await.map_err(|_| out_of_memory_error())?;
         let fetched = call.await?;
         let (bytes, written) = measure(&messages(&fetched));
         if written == 0 {
@@ -138,12 +138,12 @@ impl Caller {
 
     async fn reserve_answer(&self, bytes: usize) -> Result<(), CallError> {
         let room = self.resources.budget.answers.of(bytes).reserve(bytes);
-        self.room.set(Some(timeout(ROOM_TIMEOUT, room).await.map_err(|_| no_room())?));
+        self.room.set(Some(timeout(ROOM_TIMEOUT, room).await.map_err(|_| out_of_memory_error())?));
         Ok(())
     }
 
     /// Completes if this request is large and other requests wait for the memory that it holds.
-    pub(crate) async fn in_the_way(&self) {
+    pub(crate) async fn wait_until_memory_contended(&self) {
         if self.request_bytes <= SMALL_BODY_BYTES {
             return std::future::pending().await;
         }
@@ -173,7 +173,7 @@ fn escaped_bytes_max(bytes: &[u8]) -> usize {
     bytes.len() + bytes.len() / 3 + 5 * bytes.iter().filter(is_escaped).count()
 }
 
-fn no_room() -> CallError {
+fn out_of_memory_error() -> CallError {
     let trouble = "this node has no room for more messages in answers".to_owned();
     Rejected::Deadline { timeout: ROOM_TIMEOUT, trouble }.into()
 }

@@ -6,7 +6,7 @@
 use crate::budget::STALL;
 use crate::exchange::{Arrival, Response};
 use crate::lifecycle::Phase;
-use crate::listener::Place;
+use crate::listener::ConnectionSlot;
 use crate::pool::Charge;
 use crate::receive::Leases;
 use crate::routes::Routes;
@@ -43,7 +43,7 @@ pub(crate) const HEAD_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) struct Connection {
     routes: Rc<Routes>,
-    place: Place,
+    place: ConnectionSlot,
     idle_timeout: Duration,
     deadline: Cell<Instant>,
     /// Whether a part of a request has come and is not answered.
@@ -54,7 +54,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(routes: Rc<Routes>, place: Place, idle_timeout: Duration) -> Self {
+    pub(crate) fn new(routes: Rc<Routes>, place: ConnectionSlot, idle_timeout: Duration) -> Self {
         let deadline = Cell::new(Instant::now() + FIRST_REQUEST_TIMEOUT);
         let (has_input, is_body_unread, unwritten) = Default::default();
         Self { routes, place, idle_timeout, deadline, has_input, is_body_unread, unwritten }

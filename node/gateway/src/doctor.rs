@@ -67,7 +67,7 @@ impl Finding {
 }
 
 /// What one node says of itself.
-pub(crate) struct Examined {
+pub(crate) struct NodeReport {
     pub(crate) node: NodeId,
     pub(crate) address: String,
     pub(crate) status: Result<NodeStatus, CallError>,
@@ -83,7 +83,7 @@ pub(crate) struct Examined {
 
 /// What the nodes and their leader say.
 pub struct Examination {
-    pub(crate) nodes: Vec<Examined>,
+    pub(crate) nodes: Vec<NodeReport>,
     pub(crate) members: Result<Members, CallError>,
     pub(crate) time: Result<TimeStatus, OperateError>,
     agreement: Result<AgreementStatus, OperateError>,
@@ -106,7 +106,7 @@ impl Examination {
                     client.timeline(Some(node))
                 );
                 let is_exposed = is_reached_by_others(&address).await;
-                Examined {
+                NodeReport {
                     node,
                     address,
                     status,
@@ -130,7 +130,7 @@ impl Examination {
     /// A finding for each query that got no answer.
     pub fn of_failures(&self) -> Vec<Finding> {
         let silent =
-            |it: &Examined| Some(silent(it.node, &it.address).because(it.status.as_ref().err()?));
+            |it: &NodeReport| Some(silent(it.node, &it.address).because(it.status.as_ref().err()?));
         let of_leader = [
             self.members.as_ref().err().map(|error| leaderless().because(error)),
             self.time.as_ref().err().map(|error| unseen("the time", error)),

@@ -15,7 +15,7 @@ pub(crate) async fn as_of_now(caller: &Caller, queue: &str) -> Result<Queue, Que
     // command has been sent.
     let queue = caller.client.queue(queue);
     let index = queue.read_index().await?;
-    Ok(if caller.has_calls() { queue.as_of(index) } else { queue })
+    Ok(if caller.supports_call_ids() { queue.as_of(index) } else { queue })
 }
 
 /// Runs a change on [`as_of_now`], and retries if the queue was created or deleted in between.

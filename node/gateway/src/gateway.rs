@@ -36,8 +36,8 @@ const FULL_ACCOUNTS_MAX: usize = 16;
 /// How long a request waits for the members of a new cluster to agree on a level.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 const AGREEMENT_PAUSE: Duration = Duration::from_millis(20);
-const BEARER_WAY: &str = "show the token of a current pass as `Authorization: Bearer TOKEN`; `posthaste pass token` prints it";
-const ANY_WAY: &str = "show the token that `posthaste pass token` prints, or sign with the keys of `posthaste pass aws`";
+const BEARER_TOKEN_HINT: &str = "show the token of a current pass as `Authorization: Bearer TOKEN`; `posthaste pass token` prints it";
+const ANY_CREDENTIALS_HINT: &str = "show the token that `posthaste pass token` prints, or sign with the keys of `posthaste pass aws`";
 
 /// The credentials that an account's connections present to the cluster.
 pub(crate) struct Login {
@@ -128,7 +128,7 @@ impl Gateway {
     }
 
     /// Delays a request until a new cluster has agreed on its level.
-    pub(crate) async fn await_operations(&self) {
+    pub(crate) async fn await_level_agreement(&self) {
         if *self.node.level.borrow() < LEVEL_OPERATIONS {
             // Polled, since a `watch` wakes several requests in an order that no simulation can replay.
             let agreed = timeout(AGREEMENT_TIMEOUT, async {
@@ -154,12 +154,12 @@ impl Gateway {
                 let find = |_: &Security, access: &Access| {
                     (name == ADMINISTRATOR || access.named(name).is_some()).then_some(())
                 };
-                self.identify(security, head, &find, ANY_WAY).await
+                self.identify(security, head, &find, ANY_CREDENTIALS_HINT).await
             }
             None if token_in(head.headers()).is_some() || certificate_of(head).is_some() => {
                 self.caller(head).await.map(drop)
             }
-            None => self.stranger(head, ANY_WAY).await.map(drop),
+            None => self.stranger(head, ANY_CREDENTIALS_HINT).await.map(drop),
         }
     }
 
@@ -168,7 +168,7 @@ impl Gateway {
         let Some(token) = token_in(request.headers()) else {
             return match certificate_of(request) {
                 Some(certificate) => self.certified(request, certificate).await,
-                None => self.stranger(request, BEARER_WAY).await,
+                None => self.stranger(request, BEARER_TOKEN_HINT).await,
             };
         };
         let find = |security: &Security, access: &Access| {
@@ -182,7 +182,7 @@ impl Gateway {
             (user.is_some() || security.is_administrator(&token))
                 .then(|| Login { user, token: token.into() })
         };
-        self.authenticate(request, &find, BEARER_WAY).await
+        self.authenticate(request, &find, BEARER_TOKEN_HINT).await
     }
 
     async fn certified(

@@ -39,9 +39,11 @@ pub(crate) async fn readiness(node: &NodeView, gateway: &Lifecycle) -> Response 
         Err(_) => not_ready(&format!("the node's loop has not turned for {TURN_TIMEOUT:?}")),
         Ok(None) => stopping(),
         Ok(Some(Err(why))) => not_ready(&why),
-        Ok(Some(Ok(_))) if node.is_mute() || gateway.reach() != Reach::Reached => not_ready(
-            "the node gets no answer from the leader; can it connect to the other members?",
-        ),
+        Ok(Some(Ok(_))) if node.is_leader_link_down() || gateway.reach() != Reach::Reached => {
+            not_ready(
+                "the node gets no answer from the leader; can it connect to the other members?",
+            )
+        }
         Ok(Some(Ok(remark))) => plain(StatusCode::OK, &format!("ready{remark}")),
     }
 }

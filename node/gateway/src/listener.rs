@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-const SPARE_PLACES: usize = 8;
+const SPARE_SLOTS: usize = 8;
 /// A connection that has been idle for less than this may have a request on its way.
 const IDLE_MIN: Duration = Duration::from_millis(100);
 /// Pause while no slot is free, or after a connection could not be accepted.
@@ -24,7 +24,7 @@ const LAST_ACCEPTS_MAX: usize = 4_096;
 
 /// The connections of one listener.
 #[derive(Default)]
-pub(crate) struct Places {
+pub(crate) struct ConnectionSlots {
     max: usize,
     open: Cell<usize>,
     /// How many of the open connections use spare slots.
@@ -36,14 +36,14 @@ pub(crate) struct Places {
 }
 
 /// The slot of one connection, which starts out idle.
-pub(crate) struct Place {
-    places: Rc<Places>,
+pub(crate) struct ConnectionSlot {
+    places: Rc<ConnectionSlots>,
     idle_as: Cell<Option<u64>>,
     eviction: Rc<Notify>,
     is_spare: Cell<bool>,
 }
 
-impl Places {
+impl ConnectionSlots {
     pub(crate) fn new(max: usize) -> Rc<Self> {
         Rc::new(Self { max, ..Self::default() })
     }
@@ -53,10 +53,10 @@ impl Places {
         self: &Rc<Self>,
         socket: TcpListener,
         close: impl Future<Output = ()>,
-        serve: impl Fn(TcpStream, Place) -> F,
+        serve: impl Fn(TcpStream, ConnectionSlot) -> F,
     ) {
         let admit = |stream| {
-            let served = serve(stream, Place::new(self.clone()));
+            let served = serve(stream, ConnectionSlot::new(self.clone()));
             tokio::task::spawn_local(async { drop(served.await) });
         };
         let mut close = pin!(close);
@@ -78,7 +78,7 @@ impl Places {
 
     async fn accept(&self, socket: &TcpListener) -> TcpStream {
         loop {
-            if self.open.get() >= self.max + SPARE_PLACES {
+            if self.open.get() >= self.max + SPARE_SLOTS {
                 self.evict();
                 let _in_time = timeout(ACCEPT_PAUSE, self.left.notified()).await;
             } else if let Ok((stream, _)) = socket.accept().await {
@@ -108,8 +108,8 @@ impl Places {
     }
 }
 
-impl Place {
-    fn new(places: Rc<Places>) -> Self {
+impl ConnectionSlot {
+    fn new(places: Rc<ConnectionSlots>) -> Self {
         let is_spare = Cell::new(places.open.get() >= places.max);
         if is_spare.get() {
             places.evict();
@@ -174,7 +174,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.set_busy();
         self.places.open.update(|open| open - 1);

@@ -71,7 +71,7 @@ pub(crate) async fn receive(
             biased;
             () = caller.resources.lifecycle.at(Phase::Stopping) => break,
             woken = sleep(caller, receive.queue, &traffic, &mut watcher, until, sleep_max) => woken?,
-            () = caller.in_the_way() => break,
+            () = caller.wait_until_memory_contended() => break,
             () = sleep_until(until + WATCH_SLACK) => break,
         };
     }

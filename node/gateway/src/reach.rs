@@ -55,7 +55,10 @@ async fn is_answered(
         if timeout(patience, &mut answered).await.is_ok() {
             return true;
         }
-        if node.bytes_moved_at() == moved_at || node.is_mute() || Instant::now() >= until {
+        if node.bytes_moved_at() == moved_at
+            || node.is_leader_link_down()
+            || Instant::now() >= until
+        {
             return false;
         }
     }

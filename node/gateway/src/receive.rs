@@ -98,7 +98,7 @@ async fn lease_within_budget(
         (info.bytes / info.available.max(1) * info.available.min(receive.max.into())) as usize
     };
     // A small receive may give its messages back. That must not count as a delivery, nor race with a repetition.
-    if caller.has_calls()
+    if caller.supports_call_ids()
         && receive.id.is_none()
         && let Some(guess) = traffic.small_receive_bytes(described)
         && let Some(leased) =
@@ -117,7 +117,7 @@ async fn lease_in_task(
     let client = client.with_timeout(TASK_TIMEOUT);
     let source = client.with_withdrawal(&caller.withdrawal).queue(queue).provided(precondition);
     let source = id.into_iter().fold(source, Queue::once);
-    let give_back = match caller.has_calls() {
+    let give_back = match caller.supports_call_ids() {
         true => Settlement::Return,
         false => Settlement::Release { delay_millis: 0 },
     };

@@ -5,7 +5,7 @@ use crate::console::{self, Console};
 use crate::exchange::{Arrival, Rejection, Request, Response};
 use crate::gateway::Gateway;
 use crate::guard::Guard;
-use crate::listener::Place;
+use crate::listener::ConnectionSlot;
 use crate::pool::Charge;
 use crate::proxy::Ingress;
 use crate::{health, rest, sqs};
@@ -59,7 +59,7 @@ impl Routes {
         mut head: Parts,
         body: &mut Incoming,
         arrival: Arrival,
-        place: &Place,
+        place: &ConnectionSlot,
     ) -> (Response, bool) {
         self.ingress.resolve(&mut head, arrival);
         let mut request = Request::from_parts(head, Bytes::new());
@@ -97,7 +97,7 @@ impl Routes {
         &self,
         head: &Request,
         body: &mut Incoming,
-        place: &Place,
+        place: &ConnectionSlot,
     ) -> Result<(Bytes, Option<Charge>), Rejection> {
         if timeout(ROOM_TIMEOUT, place.admitted()).await.is_err() {
             let reason = format!(

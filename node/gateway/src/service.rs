@@ -10,7 +10,7 @@ use crate::console::{self, Console};
 use crate::gateway::Gateway;
 use crate::guard::Guard;
 use crate::lifecycle::{Lifecycle, Phase, Reach};
-use crate::listener::Places;
+use crate::listener::ConnectionSlots;
 use crate::ports::{Environment, Ports};
 use crate::proxy::Ingress;
 use crate::routes::Routes;
@@ -67,7 +67,8 @@ impl Service {
         tokio::task::spawn_local(reach::probe(gateway.clone(), config.failover_hold));
         let resources = gateway.resources.clone();
         let routes = Rc::new(Routes::new(start_console(gateway.clone()), gateway, ingress, guard));
-        let (places, lifecycle) = (Places::new(config.connections_max()), &config.lifecycle);
+        let (places, lifecycle) =
+            (ConnectionSlots::new(config.connections_max()), &config.lifecycle);
 
         let close = async {
             lifecycle.at(Phase::Stopping).await;

@@ -29,16 +29,16 @@ pub(crate) struct NodeView {
     pub(crate) timeline: watch::Receiver<Timeline>,
     /// A local instant and the cluster's time at that instant, if the node knows it.
     clock: watch::Receiver<Option<(Instant, u64)>>,
-    facts: Arc<Facts>,
+    facts: Arc<LoopState>,
     inspections: mpsc::Sender<Inspection>,
 }
 
 /// What the node's loop has seen, and its replica does not keep.
 #[derive(Default)]
-struct Facts {
+struct LoopState {
     is_open: AtomicBool,
     is_removed: AtomicBool,
-    is_mute: AtomicBool,
+    is_leader_link_down: AtomicBool,
     leader_commit: AtomicU64,
     flushes: AtomicU64,
     bytes_moved_at_us: AtomicU64,
@@ -52,7 +52,7 @@ struct Publisher {
     timeline: watch::Sender<Timeline>,
     clock: watch::Sender<Option<(Instant, u64)>>,
     clock_due: Micros,
-    facts: Arc<Facts>,
+    facts: Arc<LoopState>,
     inspections: mpsc::Receiver<Inspection>,
 }
 
@@ -95,8 +95,8 @@ impl NodeView {
     }
 
     /// Whether the node hears a leader to which it cannot connect.
-    pub(crate) fn is_mute(&self) -> bool {
-        self.facts.is_mute.load(Ordering::Relaxed)
+    pub(crate) fn is_leader_link_down(&self) -> bool {
+        self.facts.is_leader_link_down.load(Ordering::Relaxed)
     }
 
     /// The highest commit index that the node has heard from a leader.
@@ -152,7 +152,7 @@ impl Observer for Publisher {
     }
 
     fn on_leader_link(&mut self, is_up: bool) {
-        self.facts.is_mute.store(!is_up, Ordering::Relaxed);
+        self.facts.is_leader_link_down.store(!is_up, Ordering::Relaxed);
     }
 
     fn on_turn(&mut self, now: Now, replica: &Replica<Queues>) {

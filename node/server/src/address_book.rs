@@ -171,13 +171,13 @@ impl AddressBook {
     }
 
     /// Whether this node's address differs from the membership, and no other member has confirmed it.
-    pub(crate) fn is_own_doubtful(&self) -> bool {
+    pub(crate) fn is_own_address_unconfirmed(&self) -> bool {
         let is_alone = self.members.len() < 2;
-        self.is_own_misplaced() && !self.is_own_confirmed && !is_alone
+        self.has_own_address_changed() && !self.is_own_confirmed && !is_alone
     }
 
     /// Whether this node's address differs from the membership.
-    pub(crate) fn is_own_misplaced(&self) -> bool {
+    pub(crate) fn has_own_address_changed(&self) -> bool {
         let registered = self.registered(self.this_node);
         !self.own.is_empty() && registered.is_some_and(|it| it != self.own && !it.is_empty())
     }
@@ -191,7 +191,8 @@ impl AddressBook {
         let is_settled = |place: &MemberAddresses| now.since(place.since) >= SETTLED_AFTER;
         let found = self.members.iter().filter_map(|(node, place)| {
             let address = match *node == self.this_node {
-                true => (self.is_own_misplaced() && !self.is_own_doubtful()).then_some(&self.own),
+                true => (self.has_own_address_changed() && !self.is_own_address_unconfirmed())
+                    .then_some(&self.own),
                 false => {
                     place.answered.as_ref().filter(|_| place.is_advertised && is_connected(*node))
                 }

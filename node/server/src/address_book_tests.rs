@@ -85,10 +85,10 @@ fn a_node_takes_up_what_the_cluster_says_of_it_unless_it_was_started_with_an_add
 fn a_leader_puts_itself_elsewhere_only_once_another_member_reaches_it_there() {
     let mut address_book =
         begin("a2", GivenAddresses { is_own: true, ..GivenAddresses::default() });
-    assert!(address_book.is_own_misplaced() && address_book.is_own_doubtful());
+    assert!(address_book.has_own_address_changed() && address_book.is_own_address_unconfirmed());
     address_book.on_reached(START, NodeId(2), &reached("b", Some("b"), "a"));
     assert_eq!(address_book.misplaced(LATER, |_| true), []);
     address_book.on_reached(START, NodeId(3), &reached("c", Some("c"), "a2"));
-    assert!(!address_book.is_own_doubtful());
+    assert!(!address_book.is_own_address_unconfirmed());
     assert_eq!(address_book.misplaced(LATER, |_| true), [(NodeId(1), address("a2"))]);
 }

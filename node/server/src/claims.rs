@@ -29,7 +29,7 @@ use engine::raft::{Claim, LogPosition};
 use engine::storage::Identity;
 use engine::wire::client::DirectoryIds;
 use engine::wire::encode;
-use files::{ADDRESS, CLAIM, Home, KNOWN, SETTINGS, VOUCHED};
+use files::{ADDRESS, CLAIM, KNOWN, NodeDirectory, SETTINGS, VOUCHED};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -46,17 +46,17 @@ const KNOWN_MAX: usize = 1_024;
 /// # Errors
 /// It cannot be read or written, or belongs to a node at another address.
 pub fn read_or_make_claim(data: &Path, address: &str) -> Result<Claim, ClaimError> {
-    Home::unnamed(data).read_or_make_claim(address)
+    NodeDirectory::unnamed(data).read_or_make_claim(address)
 }
 
 /// Checks this module's files in a node's directory, and returns all errors. Writes nothing.
 #[must_use]
 pub fn inspect(data: &Path, identity: &Identity) -> Vec<ClaimError> {
-    let home = Home::of(data, identity);
+    let home = NodeDirectory::of(data, identity);
     // The node may not have run since it got its number.
-    let claim = home
-        .read_claim(&identity.address)
-        .or_else(|error| Home::unnamed(data).read_claim(&identity.address).map_err(|_| error));
+    let claim = home.read_claim(&identity.address).or_else(|error| {
+        NodeDirectory::unnamed(data).read_claim(&identity.address).map_err(|_| error)
+    });
     let others = [
         home.read_known().err(),
         home.read_vouched().err(),
@@ -69,7 +69,7 @@ pub fn inspect(data: &Path, identity: &Identity) -> Vec<ClaimError> {
 /// The last address that this directory's node has recorded for itself.
 #[must_use]
 pub fn address_of(data: &Path, identity: &Identity) -> String {
-    let moved = Home::of(data, identity).read_address().ok().flatten();
+    let moved = NodeDirectory::of(data, identity).read_address().ok().flatten();
     moved.unwrap_or_else(|| identity.address.clone())
 }
 
@@ -82,7 +82,7 @@ fn or_empty<T: Default>(read: Result<T, ClaimError>) -> T {
 #[derive(Debug, Default)]
 pub struct Claims {
     /// `None` in a simulation, where no directory is made twice.
-    own: Option<(Claim, Home)>,
+    own: Option<(Claim, NodeDirectory)>,
     known: Mutex<BTreeMap<NodeId, Claim>>,
     given: GivenAddresses,
 }
@@ -101,8 +101,8 @@ impl Claims {
     /// # Errors
     /// See [`read_or_make_claim`].
     pub fn open(data: &Path, identity: &Identity) -> Result<Self, ClaimError> {
-        let (home, address) = (Home::of(data, identity), &identity.address);
-        if let Ok(Some(claim)) = Home::unnamed(data).read_claim(address) {
+        let (home, address) = (NodeDirectory::of(data, identity), &identity.address);
+        if let Ok(Some(claim)) = NodeDirectory::unnamed(data).read_claim(address) {
             // The node has just got its number with this claim: bind the claim to that number.
             home.write_claim(claim, address)?;
         }

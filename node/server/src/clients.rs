@@ -53,7 +53,7 @@ pub(crate) struct Clients {
 
 /// The identity under which a client was admitted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Standing {
+pub(crate) enum ClientIdentity {
     /// Unauthenticated, which this node allows.
     Anybody,
     Administrator,
@@ -71,7 +71,7 @@ pub(crate) enum Proof {
     Certificate(u64),
 }
 
-impl Standing {
+impl ClientIdentity {
     fn who(self) -> Who {
         match self {
             Self::Anybody => Who::Anybody,
@@ -83,7 +83,7 @@ impl Standing {
 
 /// A client that is not greeted yet.
 #[derive(Debug)]
-pub(crate) struct Newcomer {
+pub(crate) struct PendingClient {
     pub(crate) connection: ConnectionId,
     pub(crate) address: SocketAddr,
     pub(crate) protocol: u16,
@@ -92,7 +92,7 @@ pub(crate) struct Newcomer {
 
 #[derive(Debug)]
 struct Client {
-    standing: Standing,
+    standing: ClientIdentity,
     address: SocketAddr,
     protocol: u16,
     outbound: Arc<Outbound>,
@@ -145,11 +145,11 @@ impl Clients {
     pub(crate) fn on_opened(
         &mut self,
         now: Micros,
-        newcomer: Newcomer,
-        standing: Standing,
+        newcomer: PendingClient,
+        standing: ClientIdentity,
         welcome: Welcome,
     ) {
-        let Newcomer { connection, address, protocol, outbound } = newcomer;
+        let PendingClient { connection, address, protocol, outbound } = newcomer;
         let is_full = self.connections.len() >= self.connections_max;
         if bounds::CLIENT_CONNECTIONS_MAX.note_if(is_full) && !self.make_room(now) {
             let refusal = Refusal::Full { max: self.connections_max as u64 };
@@ -162,13 +162,13 @@ impl Clients {
             return;
         }
         greet(&outbound, &Greeting::Welcome(welcome));
-        self.strangers += u64::from(standing == Standing::Anybody);
+        self.strangers += u64::from(standing == ClientIdentity::Anybody);
         let client = Client { standing, address, protocol, outbound, unanswered: 0, heard_at: now };
         self.connections.insert(connection, client);
     }
 
     /// Sends a new client the reason for its denial, and closes the connection.
-    pub(crate) fn deny(&mut self, now: Micros, newcomer: &Newcomer, denial: &Denial) {
+    pub(crate) fn deny(&mut self, now: Micros, newcomer: &PendingClient, denial: &Denial) {
         if let Some(suppressed) = self.log_limit.admit(now) {
             let address = newcomer.address;
             log::warn!(suppressed, "refused the connection from {address}: {}", Escaped(denial));
@@ -203,7 +203,7 @@ impl Clients {
     /// The token that a user's client has shown.
     pub(crate) fn token_shown(&self, connection: ConnectionId) -> Option<[u8; 32]> {
         let standing = self.connections.get(&connection)?.standing;
-        if let Standing::User(_, Proof::Token(token)) = standing { Some(token) } else { None }
+        if let ClientIdentity::User(_, Proof::Token(token)) = standing { Some(token) } else { None }
     }
 
     /// Logs a denied request.
@@ -231,18 +231,19 @@ impl Clients {
     }
 
     /// The number of unauthenticated clients.
-    pub(crate) fn stranger_count(&self) -> u64 {
+    pub(crate) fn unauthenticated_count(&self) -> u64 {
         self.strangers
     }
 
     /// The addresses of unauthenticated clients.
     pub(crate) fn strangers(&self) -> Vec<String> {
-        let strangers = self.connections.values().filter(|it| it.standing == Standing::Anybody);
+        let strangers =
+            self.connections.values().filter(|it| it.standing == ClientIdentity::Anybody);
         strangers.map(|client| client.address.to_string()).collect()
     }
 
     /// Disconnects the clients for which `may_stay` is false.
-    pub(crate) fn keep(&self, may_stay: impl Fn(Standing) -> bool) {
+    pub(crate) fn keep(&self, may_stay: impl Fn(ClientIdentity) -> bool) {
         let gone = self.connections.values().filter(|client| !may_stay(client.standing));
         gone.for_each(|client| {
             tracing::info!(target: "audit", "sent the client at {} away: it is not known any more", client.address);
@@ -308,7 +309,7 @@ impl Clients {
 
     fn remove(&mut self, connection: ConnectionId) -> Option<Client> {
         let client = self.connections.remove(&connection)?;
-        self.strangers -= u64::from(client.standing == Standing::Anybody);
+        self.strangers -= u64::from(client.standing == ClientIdentity::Anybody);
         Some(client)
     }
 
@@ -464,8 +465,9 @@ mod tests {
     fn come(clients: &mut Clients, now: Micros, connection: u64) -> Arc<Outbound> {
         let outbound = Arc::new(Outbound::open(1_000));
         let (connection, address) = (ConnectionId(connection), address());
-        let newcomer = Newcomer { connection, address, protocol: 1, outbound: outbound.clone() };
-        clients.on_opened(now, newcomer, Standing::Anybody, welcome());
+        let newcomer =
+            PendingClient { connection, address, protocol: 1, outbound: outbound.clone() };
+        clients.on_opened(now, newcomer, ClientIdentity::Anybody, welcome());
         outbound
     }
 

@@ -36,7 +36,7 @@ const READ_BYTES_MIN: usize = 8 * 1024;
 const READ_BYTES_MAX: usize = 64 * 1024;
 /// A new buffer is allocated once less than this is free. Frames share the buffer's memory, so allocating earlier would
 /// let a small record keep a large buffer alive.
-const READ_ROOM_MIN: usize = 2 * 1024;
+const READ_CAPACITY_MIN: usize = 2 * 1024;
 
 /// A connection, numbered as it was accepted.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -48,7 +48,12 @@ pub(crate) enum Inbound {
     /// A caller sent a valid hello; the driver sends the greeting.
     Opened { connection: ConnectionId, caller: Admitted, outbound: Arc<Outbound> },
     /// Frames of a client, with the budget that its blocks hold until they are answered.
-    Calls { connection: ConnectionId, calls: Vec<Asked>, room: InboxPermit, share: ProposalShare },
+    Calls {
+        connection: ConnectionId,
+        calls: Vec<DecodedFrame>,
+        room: InboxPermit,
+        share: ProposalShare,
+    },
     /// A long frame of a client is still arriving.
     Uploading { connection: ConnectionId },
     /// A client's blocks wait for the proposal budget, and its connection is not read.
@@ -75,14 +80,14 @@ pub(crate) enum Inbound {
 
 /// A decoded frame of a client.
 #[derive(Debug)]
-pub(crate) enum Asked {
+pub(crate) enum DecodedFrame {
     /// An ordinary frame and its tail.
     Frame(ClientFrame, Bytes),
     /// An operator request.
     Question { request: u64, question: AdminRequest },
 }
 
-impl Asked {
+impl DecodedFrame {
     pub(crate) fn read(frame: Frame) -> Result<Self, WireError> {
         if operator::is_question(&frame) {
             let (request, question) = operator::read_question(&frame)?;
@@ -182,7 +187,7 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
     async fn fill(&mut self) -> Result<bool, ConnectionError> {
         let missing = wire::missing_bytes(&self.buffer);
         let room = self.buffer.capacity() - self.buffer.len();
-        if room < READ_ROOM_MIN.max(missing) {
+        if room < READ_CAPACITY_MIN.max(missing) {
             // Doubling: a long frame is copied once on average, whatever its length.
             let wanted =
                 missing.min(self.buffer.len().max(2 * self.taken_bytes)).max(self.read_bytes);

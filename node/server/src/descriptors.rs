@@ -9,7 +9,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Reserved for open files, a connection to and from each peer, metrics, the log and the runtime.
-const KEPT_BACK: usize = 128;
+const RESERVED_DESCRIPTORS: usize = 128;
 /// Connections that have not sent their hello yet; a further one evicts the oldest.
 const HANDSHAKES_MAX: usize = 256;
 
@@ -52,7 +52,7 @@ pub(crate) fn raise_limit() {
 #[cfg(not(feature = "sim"))]
 pub fn set_aside(wanted: usize) -> usize {
     let (limit, in_use) = limit_and_use();
-    let granted = (limit.saturating_sub(in_use + KEPT_BACK) / 3).clamp(1, wanted);
+    let granted = (limit.saturating_sub(in_use + RESERVED_DESCRIPTORS) / 3).clamp(1, wanted);
     SET_ASIDE.fetch_add(granted, Ordering::Relaxed);
     granted
 }
@@ -73,7 +73,7 @@ pub(crate) fn share(clients_max: usize) -> Shares {
 }
 
 fn divide(free: usize, clients_max: usize) -> Shares {
-    let left = free.saturating_sub(KEPT_BACK);
+    let left = free.saturating_sub(RESERVED_DESCRIPTORS);
     let handshakes = HANDSHAKES_MAX.min(left / 4).max(1);
     let clients = left.saturating_sub(handshakes).max(1);
     Shares { clients: clients.min(clients_max), handshakes }

@@ -36,9 +36,9 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// From this level on a greeting has the node's actual address; below it, only the membership's.
-const LEVEL_PLACES: u16 = 2;
+const LEVEL_ADVERTISED_ADDRESSES: u16 = 2;
 /// First and longest timeout per address, if a peer has several candidates; doubles each round.
-const PLACE_TIMEOUTS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
+const ADDRESS_TIMEOUTS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
 /// The connect timeout per socket address. A name may resolve to several, and the first may never answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A live peer confirms received data well within this time, plus [`SILENT_ROUND_TRIPS`].
@@ -50,7 +50,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The context that all dialers share.
 #[derive(Clone, Debug)]
-pub(crate) struct Dialling {
+pub(crate) struct DialerContext {
     pub(crate) identity: Identity,
     pub(crate) claims: Arc<Claims>,
     pub(crate) levels: Arc<Levels>,
@@ -60,7 +60,7 @@ pub(crate) struct Dialling {
     pub(crate) security: Option<Security>,
 }
 
-impl Dialling {
+impl DialerContext {
     /// Adopts and persists the address that new dialers advertise for this node.
     pub(crate) fn adopt_address(&mut self, address: &str) {
         if self.identity.address != address {
@@ -79,7 +79,7 @@ impl Dialling {
 
 #[derive(Debug)]
 struct Dialer {
-    shared: Dialling,
+    shared: DialerContext,
     callee: Callee,
 }
 
@@ -128,7 +128,7 @@ impl Dialer {
         let to = self.callee.node;
         let mut pause = Backoff::new(seed_for(self.shared.seed, self.shared.identity.group, to));
         let mut places: Vec<_> = self.callee.places.iter().cloned().map(Resolver::new).collect();
-        let [mut patience, patience_max] = PLACE_TIMEOUTS;
+        let [mut patience, patience_max] = ADDRESS_TIMEOUTS;
         // Log only when the reason for failing changes, not for every attempt.
         let mut last_failure = None;
         loop {
@@ -242,7 +242,9 @@ impl Dialer {
         let silence_max = SILENCE_MAX + round_trip.min(connected_in) * SILENT_ROUND_TRIPS;
         let place_of = |node| {
             let found = view.nodes.iter().find(|member| member.node == node);
-            found.filter(|_| level >= LEVEL_PLACES).map(|member| member.address.clone())
+            found
+                .filter(|_| level >= LEVEL_ADVERTISED_ADDRESSES)
+                .map(|member| member.address.clone())
         };
         let (own, caller) = (place_of(self.callee.node), place_of(self.shared.identity.node));
         let reached = Reached { at: at.to_owned(), own, caller };
@@ -259,7 +261,7 @@ impl Dialer {
     }
 
     async fn shake_hands(&self, stream: &mut Wire) -> Result<Welcome, DialError> {
-        let Dialling { identity, claims, levels, .. } = &self.shared;
+        let DialerContext { identity, claims, levels, .. } = &self.shared;
         let (cluster, to) = (identity.cluster, self.callee.node);
         let hello = Hello { protocol_max: levels.max, ..hello_to(to, identity) };
         match say_hello(stream, &hello, claims.introduce(to)).await? {

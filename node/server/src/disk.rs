@@ -27,7 +27,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
-use worker::{Lanes, OPEN_FILES_MAX};
+use worker::{DiskThreads, OPEN_FILES_MAX};
 
 /// Parts of one vectored write; Linux takes at most 1,024.
 const WRITE_PARTS_MAX: usize = 1_024;
@@ -78,7 +78,7 @@ pub enum DirectoryError {
 #[derive(Debug)]
 pub struct FileDisk {
     directory: Directory,
-    lanes: Option<Lanes>,
+    lanes: Option<DiskThreads>,
 }
 
 impl FileDisk {
@@ -138,7 +138,7 @@ impl DiskPort for FileDisk {
     fn start(&mut self, done: UnboundedSender<JobDone>) {
         assert!(self.lanes.is_none(), "started once");
         self.directory.files.clear();
-        self.lanes = Some(Lanes::start(&self.directory, done));
+        self.lanes = Some(DiskThreads::start(&self.directory, done));
     }
 
     fn submit(&mut self, job: Job) {

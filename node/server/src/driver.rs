@@ -23,12 +23,12 @@ mod place;
 mod stop;
 mod time;
 
-use crate::clients::{Clients, Newcomer, greet};
+use crate::clients::{Clients, PendingClient, greet};
 use crate::clock::SystemClock;
 use crate::config::NodeConfig;
-use crate::connection::{Admitted, Asked, ConnectionId, Inbound};
+use crate::connection::{Admitted, ConnectionId, DecodedFrame, Inbound};
 use crate::descriptors::{self, Shares};
-use crate::dialer::Dialling;
+use crate::dialer::DialerContext;
 use crate::disk::FileDisk;
 use crate::error::NodeError;
 use crate::levels::Levels;
@@ -75,7 +75,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 /// How many times the driver yields after stopping, so that connection tasks can write their queued bytes.
-const LAST_TURNS: usize = 8;
+const YIELDS_AFTER_STOP: usize = 8;
 
 /// Runs a node until its shutdown signal, or until its disk fails.
 ///
@@ -171,7 +171,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let clock = Clock::new(ports.clock, options.clock_error);
     let (identity, window, seed) = (config.identity.clone(), ports.window, ports.seed);
     let security = options.security;
-    let dialling = Dialling { identity, claims, levels, inbox, window, seed, security };
+    let dialling = DialerContext { identity, claims, levels, inbox, window, seed, security };
     let (disk, settings) = (ports.disk, config.clone());
     let open = move |cancellation: &Cancellation| {
         Driver::open(&settings, clock, disk, cancellation, done, dialling, served)
@@ -238,7 +238,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
         driver.turn()?;
     }
     driver.dialling.claims.note_vouched(driver.replica.raft().vouched_by());
-    for _ in 0..LAST_TURNS {
+    for _ in 0..YIELDS_AFTER_STOP {
         tokio::task::yield_now().await;
     }
     Ok(())
@@ -258,7 +258,7 @@ struct Driver<D, C, S: Service> {
     priority: u8,
     clients: Clients,
     peers: Peers,
-    dialling: Dialling,
+    dialling: DialerContext,
     view: ClusterView,
     view_check_at: Micros,
     view_check_interval: Micros,
@@ -287,7 +287,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         mut disk: D,
         cancellation: &Cancellation,
         done: mpsc::UnboundedSender<JobDone>,
-        dialling: Dialling,
+        dialling: DialerContext,
         Served { machine, mut service }: Served<S>,
     ) -> Result<Self, NodeError> {
         let now = clock.now();
@@ -399,7 +399,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let performed = effects.drain(..).try_for_each(|effect| self.perform(effect));
         self.effects = effects;
         performed?;
-        self.perform_for_time();
+        self.perform_time_effects();
         self.watch_agreement();
         self.watch_users();
         self.peers.expire(self.now.monotonic);
@@ -518,11 +518,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 self.clients.on_heard(self.now.monotonic, connection);
                 for asked in calls {
                     match asked {
-                        Asked::Frame(call, tail) => {
+                        DecodedFrame::Frame(call, tail) => {
                             self.on_client_frame(connection, call, tail, &mut share)
                         }
-                        Asked::Question { request, question } => {
-                            self.on_question(connection, request, &question);
+                        DecodedFrame::Question { request, question } => {
+                            self.on_admin_request(connection, request, &question);
                         }
                     }
                 }
@@ -564,7 +564,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     fn on_opened(&mut self, connection: ConnectionId, caller: Admitted, outbound: Arc<Outbound>) {
         match caller {
             Admitted::Client { address, protocol, claimed } => {
-                let newcomer = Newcomer { connection, address, protocol, outbound };
+                let newcomer = PendingClient { connection, address, protocol, outbound };
                 self.on_claimed(newcomer, claimed);
             }
             Admitted::Peer { from, address, protocol } => {
@@ -584,7 +584,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     fn check_view(&mut self) {
         self.view_check_at = self.now.monotonic + self.view_check_interval;
         let is_leader = self.replica.raft().is_leader();
-        let misplaced = self.peers.watch_places(self.now.monotonic, is_leader);
+        let misplaced = self.peers.check_addresses(self.now.monotonic, is_leader);
         self.replica.note_places(misplaced);
         self.watch_timeout();
         self.watch_memory();

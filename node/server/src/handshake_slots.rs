@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
-const NO_PANIC: &str = "nothing panics while it holds this lock";
+const LOCK_NOT_POISONED: &str = "nothing panics while it holds this lock";
 
 /// The slots of all unfinished handshakes.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ impl HandshakeSlots {
     /// Takes a slot, evicting the oldest handshake if none is free.
     pub(crate) fn enter(self: &Arc<Self>) -> Slot {
         let gone = Arc::new(Notify::new());
-        let mut slots = self.slots.lock().expect(NO_PANIC);
+        let mut slots = self.slots.lock().expect(LOCK_NOT_POISONED);
         if slots.len() >= self.slots_max
             && let Some(longest) = slots.pop_front()
         {
@@ -51,7 +51,7 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut slots = self.handshake_slots.slots.lock().expect(NO_PANIC);
+        let mut slots = self.handshake_slots.slots.lock().expect(LOCK_NOT_POISONED);
         if let Some(at) = slots.iter().position(|slot| Arc::ptr_eq(slot, &self.gone)) {
             slots.remove(at);
         }

@@ -8,10 +8,10 @@
 use crate::claims::{Claims, DirectoryMismatch};
 use crate::config::NodeConfig;
 use crate::connection::{
-    Admitted, Asked, ConnectionError, ConnectionId, FrameReader, HANDSHAKE_BYTES_MAX,
+    Admitted, ConnectionError, ConnectionId, DecodedFrame, FrameReader, HANDSHAKE_BYTES_MAX,
     HANDSHAKE_TIMEOUT, Inbound, InboxBudget, SILENT,
 };
-use crate::dialer::Dialling;
+use crate::dialer::DialerContext;
 use crate::error::NodeError;
 use crate::handshake_slots::{HandshakeSlots, Slot};
 use crate::levels::Levels;
@@ -44,7 +44,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// The shortest interval between signs of life to a sending peer or client.
-const HEARD_EVERY: Duration = Duration::from_millis(250);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(250);
 /// Pause after the system refused a connection, which it does when it is out of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -88,7 +88,7 @@ async fn listen(address: &str) -> io::Result<TcpListener> {
 /// What every connection's task needs.
 #[derive(Debug)]
 struct Shared {
-    node: Dialling,
+    node: DialerContext,
     checksum_seed: ChecksumSeed,
     outbound_bytes_max: usize,
     heartbeat_interval: Duration,
@@ -104,7 +104,7 @@ struct Shared {
 pub(crate) async fn accept_all(
     listener: TcpListener,
     config: &NodeConfig,
-    dialling: &Dialling,
+    dialling: &DialerContext,
     handshakes_max: usize,
 ) {
     let identity = &config.identity;
@@ -175,7 +175,7 @@ impl Shared {
             () = slot.is_evicted() => return Ok(()),
         };
         let Some((wire, shown, introduction)) = met else { return Ok(()) };
-        let Introduction { hello, acquaintance, credentials, read } = introduction;
+        let DecodedHello { hello, acquaintance, credentials, read } = introduction;
         let (reader, mut writer) = tokio::io::split(Watched::from(wire));
         let mut reader = FrameReader::resumed(reader, read);
         let claimed = match &self.node.security {
@@ -186,7 +186,7 @@ impl Shared {
             Ok(claimed) => claimed,
             Err(denial) => return self.deny(&mut writer, address, &denial).await,
         };
-        let Dialling { identity, claims, levels, .. } = &self.node;
+        let DialerContext { identity, claims, levels, .. } = &self.node;
         let (protocol, admission) = match admit(identity, claims, levels, &hello, acquaintance) {
             Ok(admitted) => admitted,
             Err(refusal) => {
@@ -238,7 +238,7 @@ impl Shared {
     async fn meet(
         &self,
         stream: TcpStream,
-    ) -> Result<Option<(Wire, Shown, Introduction)>, ConnectionError> {
+    ) -> Result<Option<(Wire, Shown, DecodedHello)>, ConnectionError> {
         let (mut wire, shown) = match &self.node.security {
             Some(security) => {
                 timeout(HANDSHAKE_TIMEOUT, security.accept(stream)).await.map_err(|_| SILENT)??
@@ -271,7 +271,7 @@ impl Shared {
         reader: &mut FrameReader<impl AsyncRead + Unpin>,
     ) -> Result<(), ConnectionError> {
         let mut frames = Vec::new();
-        let mut uploading = Throttle::new(HEARD_EVERY);
+        let mut uploading = Throttle::new(KEEPALIVE_INTERVAL);
         let mut waiting_told_at = Instant::now();
         while reader.next_frames(&mut frames).await? {
             if reader.is_within_long_frame() && uploading.admit() {
@@ -287,7 +287,7 @@ impl Shared {
                 None => self.wait_for_share(connection, bytes, &mut waiting_told_at).await,
             };
             let room = self.client_room.take(&frames).await;
-            let calls: Result<Vec<_>, _> = frames.drain(..).map(Asked::read).collect();
+            let calls: Result<Vec<_>, _> = frames.drain(..).map(DecodedFrame::read).collect();
             let calls = Inbound::Calls { connection, calls: calls?, room, share };
             if self.node.inbox.send(calls).await.is_err() {
                 break;
@@ -309,7 +309,7 @@ impl Shared {
             tokio::select! {
                 biased;
                 share = &mut share => return share,
-                () = sleep_until(*told_at + HEARD_EVERY) => *told_at = Instant::now(),
+                () = sleep_until(*told_at + KEEPALIVE_INTERVAL) => *told_at = Instant::now(),
             }
             // If the node is stopping, the connection ends anyway.
             let _ = self.node.inbox.send(Inbound::HeldBack { connection }).await;
@@ -333,7 +333,7 @@ impl Shared {
                     // Ignore overflow: a peer that does not read its signs of life times out by itself.
                     let _ = outbound.append(|bytes| bytes.put_u8(HEARD));
                     is_owed = false;
-                    due.as_mut().reset(Instant::now() + HEARD_EVERY);
+                    due.as_mut().reset(Instant::now() + KEEPALIVE_INTERVAL);
                     continue;
                 }
                 is_more = reader.next_frames(&mut frames) => is_more?,
@@ -387,7 +387,7 @@ impl Throttle {
 }
 
 /// A caller's decoded first frame.
-struct Introduction {
+struct DecodedHello {
     hello: Hello,
     /// Sent only by peers.
     acquaintance: Option<DirectoryIds>,
@@ -397,7 +397,7 @@ struct Introduction {
     read: BytesMut,
 }
 
-async fn read_hello(stream: &mut Wire) -> Result<Option<Introduction>, ConnectionError> {
+async fn read_hello(stream: &mut Wire) -> Result<Option<DecodedHello>, ConnectionError> {
     let mut reader = FrameReader::new(stream);
     let frame = timeout(HANDSHAKE_TIMEOUT, reader.first_frame(HANDSHAKE_BYTES_MAX))
         .await
@@ -411,7 +411,7 @@ async fn read_hello(stream: &mut Wire) -> Result<Option<Introduction>, Connectio
         Caller::Client { .. } => credentials = Some(wire::decode("credentials", &frame.tail)?),
     }
     let read = reader.into_rest();
-    Ok(Some(Introduction { hello, acquaintance, credentials, read }))
+    Ok(Some(DecodedHello { hello, acquaintance, credentials, read }))
 }
 
 /// The protocol version and the kind of the caller, or a refusal. Membership is not checked: this node's log may lag,

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The interval between progress lines; a shorter recovery logs none.
-const LINES_APART: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The current phase, with its finished and total bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,7 +50,7 @@ pub(crate) fn open<M: StateMachine>(
     clock: impl Fn() -> Duration,
     tell: impl FnMut(Stage, Duration),
 ) -> Result<Replica<M>, OpenError> {
-    let pace = RefCell::new(Pace { clock, tell, told_at: Duration::ZERO });
+    let pace = RefCell::new(ProgressThrottle { clock, tell, told_at: Duration::ZERO });
     let is_restoring = Cell::new(false);
     let mut reading = CountingDisk {
         disk,
@@ -70,16 +70,16 @@ pub(crate) fn open<M: StateMachine>(
 }
 
 /// Limits progress reports to one a second.
-struct Pace<C, T> {
+struct ProgressThrottle<C, T> {
     clock: C,
     tell: T,
     told_at: Duration,
 }
 
-impl<C: Fn() -> Duration, T: FnMut(Stage, Duration)> Pace<C, T> {
+impl<C: Fn() -> Duration, T: FnMut(Stage, Duration)> ProgressThrottle<C, T> {
     fn pass(&mut self, stage: impl FnOnce() -> Stage) {
         let elapsed = (self.clock)();
-        if elapsed >= self.told_at + LINES_APART {
+        if elapsed >= self.told_at + PROGRESS_INTERVAL {
             self.told_at = elapsed;
             (self.tell)(stage(), elapsed);
         }
@@ -97,7 +97,7 @@ struct Segment {
 /// A disk wrapper that counts what recovery reads.
 struct CountingDisk<'a, D, C, T> {
     disk: &'a mut D,
-    pace: &'a RefCell<Pace<C, T>>,
+    pace: &'a RefCell<ProgressThrottle<C, T>>,
     segments: Vec<Segment>,
     /// The newest snapshot and the index files with their bytes that are still unread.
     whole: Vec<(FileName, u64)>,

@@ -25,9 +25,9 @@ use std::sync::Arc;
 /// after a long partition TCP itself would wait for many seconds before it tries again.
 const SILENCE_MAX: Micros = Micros::from_secs(2);
 /// A non-member is dialled for this long after the last message to it.
-const STRANGER_GRACE: Micros = Micros::from_secs(5);
+const NON_MEMBER_GRACE: Micros = Micros::from_secs(5);
 /// How long a moved node waits for a member to connect before it logs a warning.
-const UNCALLED_MAX: Micros = Micros::from_secs(10);
+const NO_INBOUND_WARNING_AFTER: Micros = Micros::from_secs(10);
 /// The first interval at which a moved leader asks peers to confirm its address; doubles each time.
 const ASK_INTERVAL_MIN: Micros = Micros::from_secs(1);
 
@@ -132,13 +132,13 @@ impl Peers {
         for node in self.address_book.members().collect::<Vec<_>>() {
             self.strangers.remove(&node);
             if node != self.this_node {
-                self.look_for(node, is_own_new);
+                self.dial_member(node, is_own_new);
             }
         }
         let mut departed = Vec::new();
         for (node, peer) in &mut self.peers {
             if !self.address_book.is_member(*node) && peer.until.is_none() {
-                peer.until = Some(now + STRANGER_GRACE);
+                peer.until = Some(now + NON_MEMBER_GRACE);
                 departed.push((*node, peer.places[0].clone()));
             }
         }
@@ -148,7 +148,7 @@ impl Peers {
     }
 
     /// Dials a member. Keeps its existing dialer unless there is a new candidate address or `is_anew` is set.
-    fn look_for(&mut self, node: NodeId, is_anew: bool) {
+    fn dial_member(&mut self, node: NodeId, is_anew: bool) {
         let places = self.address_book.places(node);
         if places.is_empty() {
             return;
@@ -176,7 +176,7 @@ impl Peers {
         let is_new = peer.is_some_and(|peer| !peer.places.contains(&address));
         let is_connected = peer.is_some_and(|peer| peer.is_connected);
         self.address_book.on_called(from, address.clone());
-        self.look_for(from, false);
+        self.dial_member(from, false);
         if let Some(peer) = self.peers.get_mut(&from).filter(|_| is_new && is_connected) {
             peer.rival = Some(address);
         }
@@ -237,7 +237,7 @@ impl Peers {
         let (group, silence_max) = (self.group, SILENCE_MAX + self.allowance);
         let Some(peer) = self.peers.get_mut(&to) else { return self.call_back(now, to) };
         if peer.until.is_some() {
-            peer.until = Some(now + STRANGER_GRACE);
+            peer.until = Some(now + NON_MEMBER_GRACE);
         }
         if !peer.is_connected {
             return;
@@ -284,7 +284,7 @@ impl Peers {
         if let Some(stranger) = self.strangers.get_mut(&to) {
             stranger.seen_at = now;
             let address = stranger.address.clone();
-            self.call(to, vec![address], Some(now + STRANGER_GRACE));
+            self.call(to, vec![address], Some(now + NON_MEMBER_GRACE));
         }
     }
 
@@ -318,7 +318,7 @@ impl Peers {
         let Some(reached) = reached else {
             // The candidate addresses may have changed since the dialer started.
             if peer.until.is_none() && self.address_book.places(to) != peer.places {
-                self.look_for(to, true);
+                self.dial_member(to, true);
             }
             return;
         };
@@ -335,36 +335,40 @@ impl Peers {
 
     /// On the leader, returns the members whose confirmed address differs from the membership, so that it can be
     /// corrected. Also warns if this node has moved and no member connects to it.
-    pub(crate) fn watch_places(&mut self, now: Micros, is_leader: bool) -> Vec<(NodeId, String)> {
-        let is_misplaced = self.address_book.is_own_misplaced();
-        if !self.is_call_settled && now.since(self.begun_at) >= UNCALLED_MAX {
+    pub(crate) fn check_addresses(
+        &mut self,
+        now: Micros,
+        is_leader: bool,
+    ) -> Vec<(NodeId, String)> {
+        let is_misplaced = self.address_book.has_own_address_changed();
+        if !self.is_call_settled && now.since(self.begun_at) >= NO_INBOUND_WARNING_AFTER {
             self.is_call_settled = true;
             if is_misplaced {
-                self.tell_that_nobody_calls();
+                self.warn_no_inbound_connection();
             }
         }
         if !is_leader {
             return Vec::new();
         }
-        if now >= self.ask_at && self.address_book.is_own_doubtful() {
-            self.ask_for_own_place(now);
+        if now >= self.ask_at && self.address_book.is_own_address_unconfirmed() {
+            self.confirm_own_address(now);
         }
         let is_connected = |node| self.is_connected(node);
         self.address_book.misplaced(now, is_connected)
     }
 
     /// Reconnects to a member, a different one each time: its greeting has the address at which it reaches this node.
-    fn ask_for_own_place(&mut self, now: Micros) {
+    fn confirm_own_address(&mut self, now: Micros) {
         self.ask_at = now + self.ask_interval;
         self.ask_interval = self.ask_interval + self.ask_interval;
         let connected = self.peers.iter().filter(|(_, peer)| peer.is_connected);
         let longest = connected.min_by_key(|(_, peer)| peer.dialer).map(|(node, _)| *node);
         if let Some(node) = longest {
-            self.look_for(node, true);
+            self.dial_member(node, true);
         }
     }
 
-    fn tell_that_nobody_calls(&self) {
+    fn warn_no_inbound_connection(&self) {
         let (node, own) = (self.this_node, self.own_address());
         let registered = self.address_book.registered(node).unwrap_or_default();
         log::warn!(

@@ -141,16 +141,16 @@ fn a_new_member_is_called_and_a_departed_one_for_a_while_longer() {
     // Another message to it restarts the grace period.
     let later = START + Micros::from_secs(4);
     peers.send(later, NodeId(3), &vote());
-    peers.expire(START + STRANGER_GRACE);
+    peers.expire(START + NON_MEMBER_GRACE);
     assert_eq!(called(&peers), [2, 3, 4]);
-    assert_eq!(peers.next_expiry(), Some(later + STRANGER_GRACE));
-    peers.expire(later + STRANGER_GRACE);
+    assert_eq!(peers.next_expiry(), Some(later + NON_MEMBER_GRACE));
+    peers.expire(later + NON_MEMBER_GRACE);
     assert_eq!(called(&peers), [2, 4]);
 
     // If the change of membership is undone, the removed node is dialled again.
     peers.on_membership(later, &membership());
     assert_eq!((called(&peers), peers.next_expiry().is_some()), (vec![2, 3, 4], true));
-    peers.expire(later + STRANGER_GRACE);
+    peers.expire(later + NON_MEMBER_GRACE);
     assert_eq!((called(&peers), peers.next_expiry()), (vec![2, 3], None));
 }
 
@@ -178,7 +178,7 @@ fn a_stranger_is_called_back_only_when_there_is_something_to_tell_it() {
     peers.send(START, NodeId(4), &vote());
     assert_eq!(called(&peers), [2, 3, 4]);
     connect(&mut peers, 4);
-    peers.expire(START + STRANGER_GRACE);
+    peers.expire(START + NON_MEMBER_GRACE);
     assert_eq!(called(&peers), [2, 3]);
     // Once it is a member, the same connection is kept without expiry.
     peers.send(START, NodeId(4), &vote());

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The minimum budget for small blocks, and for large ones, so that a few slow answers do not block all clients.
-const ROOM_BYTES_MIN: usize = 64 * 1024;
+const BUDGET_BYTES_MIN: usize = 64 * 1024;
 /// A block is large if it exceeds the budget divided by this: 64 KiB by default.
-const SMALL_PARTS: usize = 256;
+const LARGE_BLOCK_DIVISOR: usize = 256;
 
 /// The byte budget for the unanswered blocks of all clients.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub(crate) struct ProposalShare(Option<OwnedSemaphorePermit>);
 impl ProposalBudget {
     /// Small and large blocks each get a quarter of the engine's limit: by default, what a follower may have in flight.
     pub(crate) fn new(uncommitted_bytes_max: usize) -> Self {
-        let bytes_max = (uncommitted_bytes_max / 4).clamp(ROOM_BYTES_MIN, 1 << 28);
+        let bytes_max = (uncommitted_bytes_max / 4).clamp(BUDGET_BYTES_MIN, 1 << 28);
         let room = || Arc::new(Semaphore::new(bytes_max));
         Self { small: room(), large: room(), bytes_max }
     }
@@ -49,7 +49,8 @@ impl ProposalBudget {
     /// The semaphore and the permits for a block of `bytes`: at most half of the budget, so that two of the largest
     /// blocks can be in flight.
     fn claim(&self, bytes: usize) -> (Arc<Semaphore>, u32) {
-        let room = if bytes <= self.bytes_max / SMALL_PARTS { &self.small } else { &self.large };
+        let room =
+            if bytes <= self.bytes_max / LARGE_BLOCK_DIVISOR { &self.small } else { &self.large };
         (room.clone(), bytes.min(self.bytes_max / 2) as u32)
     }
 }

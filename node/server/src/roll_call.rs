@@ -34,7 +34,7 @@ const WAITING: Refusal = Refusal::Full { max: 0 };
 /// How often the others are called.
 const CALL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the missing founders are logged.
-const TELL_INTERVAL: Duration = Duration::from_secs(30);
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A founder that remembers a different directory for this node.
 #[derive(Debug)]
@@ -106,7 +106,7 @@ impl RollCall {
     }
 
     async fn call_all(&self) -> Result<Vec<(NodeId, Claim)>, Objection> {
-        let mut tell_at = Instant::now() + TELL_INTERVAL;
+        let mut tell_at = Instant::now() + LOG_INTERVAL;
         loop {
             let mut calls = JoinSet::new();
             for (node, other) in &*self.others.borrow() {
@@ -119,19 +119,19 @@ impl RollCall {
                 let (node, answer) = called.expect("calls do not panic");
                 self.take_answer(node, answer)?;
             }
-            if let Some(heard) = self.all_heard() {
+            if let Some(heard) = self.claims_if_complete() {
                 return Ok(heard);
             }
             if Instant::now() >= tell_at {
-                self.tell_all();
-                tell_at = Instant::now() + TELL_INTERVAL;
+                self.log_missing_founders();
+                tell_at = Instant::now() + LOG_INTERVAL;
             }
             sleep(CALL_INTERVAL).await;
         }
     }
 
     /// The claims of the founders that agree, once the roll call is complete.
-    fn all_heard(&self) -> Option<Vec<(NodeId, Claim)>> {
+    fn claims_if_complete(&self) -> Option<Vec<(NodeId, Claim)>> {
         let others = self.others.borrow();
         let agreed = others.iter().filter(|(_, other)| other.missing.is_none());
         let heard: Vec<_> =
@@ -163,7 +163,7 @@ impl RollCall {
     }
 
     /// Logs every founder that is still missing.
-    fn tell_all(&self) {
+    fn log_missing_founders(&self) {
         for (node, Other { address, claim, missing }) in &*self.others.borrow() {
             let own = &self.identity.address;
             match missing {

@@ -54,7 +54,7 @@ use zeroize::Zeroizing;
 const PASS_FILE: &str = "admin.pass";
 /// The first bytes of TLS: the handshake record type and the major version. Our own hello would have to be 790 bytes
 /// long to begin this way.
-const TLS_BEGINS: [u8; 2] = [22, 3];
+const TLS_PREFIX: [u8; 2] = [22, 3];
 /// The prefix of the server names that peers use; a caller that requests one must present a certificate.
 const NODE: &str = "node-";
 /// TLS handshakes per second; each takes up to a millisecond of the node's thread. Peers have their own limit, so ten
@@ -64,7 +64,7 @@ const NODES_PER_SECOND: u32 = 50;
 /// HTTP callers have their own limits too. A resumed handshake needs no certificate and no signature.
 const HTTP_CALLERS_PER_SECOND: u32 = 500;
 const RESUMPTIONS_PER_SECOND: u32 = 5_000;
-const NO_PANIC: &str = "nothing panics while it holds this lock";
+const LOCK_NOT_POISONED: &str = "nothing panics while it holds this lock";
 
 /// The keys and admission policy of a node in a secured cluster.
 #[derive(Clone)]
@@ -195,7 +195,7 @@ impl Security {
         loop {
             let old = self.keys();
             let new = Arc::new(make(&old)?);
-            let mut current = self.0.keys.write().expect(NO_PANIC);
+            let mut current = self.0.keys.write().expect(LOCK_NOT_POISONED);
             if Arc::ptr_eq(&current, &old) {
                 *current = new;
                 return Ok(());
@@ -204,7 +204,7 @@ impl Security {
     }
 
     fn keys(&self) -> Arc<Keys> {
-        self.0.keys.read().expect(NO_PANIC).clone()
+        self.0.keys.read().expect(LOCK_NOT_POISONED).clone()
     }
 
     #[doc(hidden)]
@@ -358,8 +358,8 @@ impl Security {
 }
 
 fn begins_tls(first: &[u8]) -> bool {
-    let compared = first.len().min(TLS_BEGINS.len());
-    compared > 0 && first[..compared] == TLS_BEGINS[..compared]
+    let compared = first.len().min(TLS_PREFIX.len());
+    compared > 0 && first[..compared] == TLS_PREFIX[..compared]
 }
 
 async fn finish_handshake(

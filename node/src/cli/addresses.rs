@@ -12,9 +12,9 @@ use std::net::{IpAddr, TcpListener};
 /// # Errors
 /// The address is malformed or names no single host; the message gives the remedy.
 pub fn parse_address(text: &str) -> Result<String, String> {
-    let address = parse_callee(text)?;
+    let address = parse_dial_address(text)?;
     let host = host_of(text);
-    if is_everywhere(host) {
+    if is_wildcard_or_multicast(host) {
         return Err(format!(
             "nobody can call `{host}`: it means all addresses of whoever uses it. Give the name or the \
              address at which the others reach this machine; `{text}` is for --listen"
@@ -24,7 +24,7 @@ pub fn parse_address(text: &str) -> Result<String, String> {
 }
 
 /// Checks an address that only this machine dials: it needs a host and a port.
-pub(super) fn parse_callee(text: &str) -> Result<String, String> {
+pub(super) fn parse_dial_address(text: &str) -> Result<String, String> {
     let form = |what: &str| format!("`{text}` {what}; write it as HOST:PORT, like 10.0.0.4:7400");
     let Some((host, port)) = text.rsplit_once(':') else {
         return Err(form("is not an address: it has no port"));
@@ -52,7 +52,7 @@ fn ip_of(host: &str) -> Option<IpAddr> {
     host.trim_start_matches('[').trim_end_matches(']').parse().ok()
 }
 
-pub(super) fn is_everywhere(host: &str) -> bool {
+pub(super) fn is_wildcard_or_multicast(host: &str) -> bool {
     let is_no_place = |ip: IpAddr| {
         let ip = ip.to_canonical();
         ip.is_unspecified() || ip.is_multicast() || ip == IpAddr::from([255; 4])
@@ -70,14 +70,14 @@ fn is_loopback(address: &str) -> bool {
 }
 
 /// Whether the host is this machine. A name that does not resolve counts as remote.
-pub(super) fn is_here(address: &str) -> bool {
+pub(super) fn is_local_host(address: &str) -> bool {
     // Only a local address can be bound.
     let host = host_of(address).trim_start_matches('[').trim_end_matches(']');
     TcpListener::bind((host, 0)).is_ok()
 }
 
 /// Whether the host in `address` is `name`, ignoring everything from the first dot.
-pub(super) fn is_called(address: &str, name: &str) -> bool {
+pub(super) fn has_host_name(address: &str, name: &str) -> bool {
     let label = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
     !name.is_empty() && label(host_of(address)) == label(name)
 }
@@ -92,7 +92,7 @@ pub fn check_reach<'a>(addresses: impl Iterator<Item = &'a str> + Clone) -> Resu
     };
     // Resolve names only if there is a loopback address.
     let remote =
-        addresses.filter(|address| !is_loopback(address)).find(|address| !is_here(address));
+        addresses.filter(|address| !is_loopback(address)).find(|address| !is_local_host(address));
     match remote {
         Some(remote) => Err(format!(
             "{loopback} is this machine only for itself: {remote} would call itself there. Give the name or the \
@@ -145,10 +145,10 @@ mod tests {
 
     #[test]
     fn a_machine_is_known_by_its_name_in_any_domain() {
-        assert!(is_called("posthaste-1.posthaste:7400", "posthaste-1"));
-        assert!(is_called("N1:7400", "n1.example"));
-        assert!(!is_called("posthaste-1.posthaste:7400", "posthaste-11"));
-        assert!(!is_called(":7400", ""));
+        assert!(has_host_name("posthaste-1.posthaste:7400", "posthaste-1"));
+        assert!(has_host_name("N1:7400", "n1.example"));
+        assert!(!has_host_name("posthaste-1.posthaste:7400", "posthaste-11"));
+        assert!(!has_host_name(":7400", ""));
     }
 
     #[test]

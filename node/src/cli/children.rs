@@ -21,21 +21,21 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// Lines of a failed node's log that are shown.
-const LAST_WORDS_LINES: usize = 8;
+const LOG_TAIL_LINES: usize = 8;
 /// A node that has not stopped this long after the signal is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the processes are polled.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Where the data directories are.
-pub(super) enum Home {
+pub(super) enum DataRoot {
     /// Removed at the end.
     Temporary(TempDir),
     /// Kept at the end.
     Given(PathBuf),
 }
 
-impl Home {
+impl DataRoot {
     /// The given directory, or else a temporary one.
     fn new(given: Option<PathBuf>) -> Result<Self, Failure> {
         if let Some(given) = given {
@@ -66,7 +66,7 @@ impl Home {
 pub(super) struct Nodes {
     pub(super) members: Vec<Member>,
     pub(super) cluster: ClusterId,
-    pub(super) home: Home,
+    pub(super) home: DataRoot,
 }
 
 /// One node, running or not.
@@ -87,7 +87,7 @@ impl Nodes {
         count: u64,
         first_port: Option<u16>,
     ) -> Result<Self, Failure> {
-        let home = Home::new(home)?;
+        let home = DataRoot::new(home)?;
         let first = data_of(home.path(), NodeId(1));
         let existing = if first.exists() { Some(data::open(&first)?.1) } else { None };
         let identity = match existing {
@@ -265,7 +265,7 @@ impl Member {
         self.process = None;
         let log = fs::read_to_string(self.log()).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
-        let last = lines[lines.len().saturating_sub(LAST_WORDS_LINES)..].join("\n  ");
+        let last = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n  ");
         Some(format!("node {} ended with {status}; its last words:\n  {last}", self.node))
     }
 }

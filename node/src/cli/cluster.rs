@@ -1,6 +1,6 @@
 //! `node cluster`: a cluster to play with, in the foreground.
 
-use super::children::{CHECK_INTERVAL, Home, Nodes};
+use super::children::{CHECK_INTERVAL, DataRoot, Nodes};
 use super::signals::stop_signal;
 use super::{Failure, STRONG, describe_time, runtime};
 use client::Client;
@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 /// How long to wait for the cluster time before leaving out its line.
-const TIME_PATIENCE: Duration = Duration::from_secs(2);
+const CLUSTER_TIME_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Run a whole cluster on this machine, to try things out.
 ///
@@ -54,7 +54,7 @@ impl Cluster {
                 _ = &mut stop => return Ok(ExitCode::SUCCESS),
                 found = nodes.wait_for_leader() => found?,
             };
-            introduce(&nodes, leader.0, time_of(&client).await, self.sqs.is_some());
+            print_instructions(&nodes, leader.0, time_of(&client).await, self.sqs.is_some());
             drop(client);
             tokio::select! {
                 biased;
@@ -80,10 +80,10 @@ async fn time_of(client: &Client) -> Option<String> {
             }
         }
     };
-    tokio::time::timeout(TIME_PATIENCE, known).await.ok()
+    tokio::time::timeout(CLUSTER_TIME_TIMEOUT, known).await.ok()
 }
 
-fn introduce(nodes: &Nodes, leader: u64, time: Option<String>, is_for_sqs: bool) {
+fn print_instructions(nodes: &Nodes, leader: u64, time: Option<String>, is_for_sqs: bool) {
     say!("{STRONG}Cluster {} is up.{STRONG:#}\n", nodes.cluster);
     for member in &nodes.members {
         let role = if member.node.0 == leader { "leads  " } else { "follows" };
@@ -113,15 +113,15 @@ fn introduce(nodes: &Nodes, leader: u64, time: Option<String>, is_for_sqs: bool)
         say!("  kill -9 {process}    # the leader; another takes over");
     }
     say!("\nAfter the first line {flag} can be left out.");
-    introduce_http(nodes, leader, is_for_sqs, flag == "--pass");
+    print_http_instructions(nodes, leader, is_for_sqs, flag == "--pass");
     let what = match nodes.home {
-        Home::Temporary(_) => "and removes the data",
-        Home::Given(_) => "and keeps the data",
+        DataRoot::Temporary(_) => "and removes the data",
+        DataRoot::Given(_) => "and keeps the data",
     };
     say!("Ctrl-C stops the cluster {what}.");
 }
 
-fn introduce_http(nodes: &Nodes, leader: u64, is_for_sqs: bool, is_secured: bool) {
+fn print_http_instructions(nodes: &Nodes, leader: u64, is_for_sqs: bool, is_secured: bool) {
     let Some(address) = &nodes.members[0].http else { return };
     let url = format!("{}://{address}", if is_secured { "https" } else { "http" });
     if is_for_sqs {

@@ -4,7 +4,7 @@
 //! same either way. So every founder has to agree: see `roll_call`. Founders record each other's claims before the
 //! first vote, so a lost directory is recreated only if all founders have lost theirs at once.
 
-use super::addresses::{check_reach, is_called, is_here, parse_address};
+use super::addresses::{check_reach, has_host_name, is_local_host, parse_address};
 use super::init::{Member, check_members};
 use super::secure::GivenSecret;
 use super::{Failure, data};
@@ -83,7 +83,7 @@ impl ClusterName {
     fn id(&self, members: &[(NodeId, String)]) -> ClusterId {
         match self {
             Self::Id(id) => *id,
-            Self::Name(name) => ClusterId::mint(random_half(name), GROUP, members),
+            Self::Name(name) => ClusterId::mint(name_hash(name), GROUP, members),
         }
     }
 
@@ -91,13 +91,13 @@ impl ClusterName {
     fn is_of(&self, cluster: ClusterId) -> bool {
         match self {
             Self::Id(id) => *id == cluster,
-            Self::Name(name) => cluster.0[..8] == random_half(name),
+            Self::Name(name) => cluster.0[..8] == name_hash(name),
         }
     }
 }
 
 /// The hash of the name, which fills the otherwise random half of a cluster id.
-fn random_half(name: &str) -> [u8; 8] {
+fn name_hash(name: &str) -> [u8; 8] {
     xxh3_64(name.as_bytes()).to_le_bytes()
 }
 
@@ -122,7 +122,7 @@ pub(super) struct Founders {
 
 /// The member addresses given at this start.
 #[derive(Debug, Default)]
-pub(super) struct Places {
+pub(super) struct MemberAddresses {
     pub(super) own: Option<String>,
     pub(super) others: Vec<(NodeId, String)>,
 }
@@ -207,7 +207,7 @@ impl Founders {
             return Err(format!("there is no node in {}, and {INCOMPLETE}", data.display()).into());
         };
         if others.is_empty() {
-            return Err(lone_founder(data, *some_node, address).into());
+            return Err(lone_founder_message(data, *some_node, address).into());
         }
         let cluster = name.id(&self.members);
         Identity::founder(cluster, GROUP, *some_node, self.members.clone()).check_founders()?;
@@ -243,7 +243,7 @@ impl Founders {
             Err(Objection { by, address }) => {
                 // A node that later joins with this directory must not be mistaken for the founder.
                 clear_claims(data)?;
-                Err(lost(data, &identity, by, &address).into())
+                Err(lost_directory_message(data, &identity, by, &address).into())
             }
         }
     }
@@ -271,7 +271,7 @@ impl Founders {
     }
 
     /// The addresses that the flags give for this node and for the others.
-    pub(super) fn places(&self, identity: &Identity) -> Result<Places, Failure> {
+    pub(super) fn places(&self, identity: &Identity) -> Result<MemberAddresses, Failure> {
         let node = identity.node;
         let (own, others): (Vec<_>, Vec<_>) =
             self.members.iter().cloned().partition(|(member, _)| *member == node);
@@ -283,7 +283,7 @@ impl Founders {
             check_reach(others.map(|(_, address)| address).chain([address]).map(String::as_str))?;
         }
         let listed = own.into_iter().next().map(|(_, address)| address);
-        Ok(Places { own: self.address.clone().or(listed), others })
+        Ok(MemberAddresses { own: self.address.clone().or(listed), others })
     }
 
     /// Checks that --address and --member agree on this node's address.
@@ -322,12 +322,12 @@ impl Founders {
             let found = self.members.iter().filter(|(_, address)| is_own(address));
             found.collect::<Vec<_>>()
         };
-        let mut here = find(&is_here);
+        let mut here = find(&is_local_host);
         // Fall back on `HOSTNAME`: in a new container it is set before the name resolves.
         if here.is_empty()
             && let Some(name) = variable("HOSTNAME")
         {
-            here = find(&|address| is_called(address, &name));
+            here = find(&|address| has_host_name(address, &name));
         }
         match here[..] {
             [(node, _)] => Ok(*node),
@@ -393,7 +393,12 @@ fn initialise(
     Ok(())
 }
 
-fn lost(data: &Path, identity: &Identity, by: NodeId, remembered_at: &str) -> String {
+fn lost_directory_message(
+    data: &Path,
+    identity: &Identity,
+    by: NodeId,
+    remembered_at: &str,
+) -> String {
     let (node, address, shown) = (identity.node, &identity.address, data.display());
     let others = identity.members.iter().filter(|(other, _)| *other != node);
     let others: Vec<&str> = others.map(|(_, address)| address.as_str()).collect();
@@ -411,7 +416,7 @@ fn lost(data: &Path, identity: &Identity, by: NodeId, remembered_at: &str) -> St
     )
 }
 
-fn lone_founder(data: &Path, node: NodeId, address: &str) -> String {
+fn lone_founder_message(data: &Path, node: NodeId, address: &str) -> String {
     format!(
         "there is no node in {shown}, and a cluster's only founder is not made by `start`: if its directory was lost, \
          nobody could tell. If a volume should be there, mount it. If the node never ran, make it once by\n\n  \
@@ -511,7 +516,7 @@ mod tests {
             let founders = read(variables).unwrap().unwrap();
             founders.places(&identity).map_err(|error| error.to_string())
         };
-        let Places { own, others } = places(&[("POSTHASTE_MEMBERS", LIST)]).unwrap();
+        let MemberAddresses { own, others } = places(&[("POSTHASTE_MEMBERS", LIST)]).unwrap();
         assert_eq!(own.unwrap(), "127.0.0.2:7400");
         assert_eq!(others.len(), 2);
         let one = ("POSTHASTE_MEMBERS", "1=127.0.0.1:7400");

@@ -4,7 +4,7 @@
 //! and a wiped directory cannot be mistaken for the one that joined. Next: `start` for how the node runs, and
 //! `engine::raft::membership` for how the leader uses the claim.
 
-use super::addresses::{check_reach, parse_address, parse_callee};
+use super::addresses::{check_reach, parse_address, parse_dial_address};
 use super::signals::stop_signal;
 use super::start::RunArgs;
 use super::{Failure, data, runtime};
@@ -28,7 +28,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// After this a request is retried, and the reason is logged.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a joining node polls its progress.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Join a running cluster, and run the node.
 ///
@@ -45,7 +45,7 @@ pub(super) struct Join {
         value_name = "HOST:PORT",
         value_delimiter = ',',
         required = true,
-        value_parser = parse_callee
+        value_parser = parse_dial_address
     )]
     cluster_addresses: Vec<String>,
     /// Get the log and do not vote, until `posthaste members promote`.
@@ -71,7 +71,7 @@ impl Join {
                     setup.secret.keep(&setup.data)?;
                     let claim = read_or_make_claim(&setup.data, &address)?;
                     let request = JoinRequest { address, claim, is_learner: learner };
-                    let asked = ask_for_place(&request, &setup.data, &cluster_addresses);
+                    let asked = request_join(&request, &setup.data, &cluster_addresses);
                     let identity = tokio::select! {
                         biased;
                         _ = &mut stop => return Ok(ExitCode::SUCCESS),
@@ -84,7 +84,7 @@ impl Join {
             let (node, data) = (identity.node, setup.data.clone());
             let _teller = AbortOnDrop(tokio::spawn(async move {
                 // This only logs progress; joining does not depend on it.
-                if let Err(error) = tell_progress(node, &data, &cluster_addresses).await {
+                if let Err(error) = report_progress(node, &data, &cluster_addresses).await {
                     tracing::warn!("cannot tell how far node {node} is: {error}");
                 }
             }));
@@ -116,7 +116,7 @@ fn known_identity(
 }
 
 /// Sends the request to the leader, and retries temporary failures for ever.
-async fn ask_for_place(
+async fn request_join(
     request: &JoinRequest,
     data: &Path,
     nodes: &[String],
@@ -127,9 +127,9 @@ async fn ask_for_place(
     let identity = loop {
         match request.ask(&client).await {
             Ok(identity) => break identity,
-            Err(error) => judge(error)?,
+            Err(error) => check_retryable(error)?,
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     };
     let gone = || format!("the place at {address} was taken away again; run this once more");
     let identity = identity.ok_or_else(gone)?;
@@ -138,7 +138,7 @@ async fn ask_for_place(
 }
 
 /// `Ok` if the error is temporary, so that the request should be retried.
-fn judge(error: CallError) -> Result<(), Failure> {
+fn check_retryable(error: CallError) -> Result<(), Failure> {
     match error {
         CallError::Rejected(Rejected::Change(ChangeError::AddressTaken { address, node })) => {
             Err(format!(
@@ -169,7 +169,7 @@ async fn connect(data: &Path, nodes: &[String]) -> Result<Client, Failure> {
 }
 
 /// Logs the node's progress until it has caught up in its intended role.
-async fn tell_progress(node: NodeId, data: &Path, nodes: &[String]) -> Result<(), Failure> {
+async fn report_progress(node: NodeId, data: &Path, nodes: &[String]) -> Result<(), Failure> {
     let client = connect(data, nodes).await?;
     let mut told = String::new();
     loop {
@@ -193,6 +193,6 @@ async fn tell_progress(node: NodeId, data: &Path, nodes: &[String]) -> Result<()
                 told = line;
             }
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

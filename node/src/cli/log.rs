@@ -18,7 +18,7 @@ use tracing_subscriber::prelude::*;
 /// Holds the log filter, such as `info,node=debug`.
 const FILTER_VARIABLE: &str = "RUST_LOG";
 /// Log targets that a filter may name without a level.
-const PARTS: [&str; 2] = ["node", "client"];
+const LOG_TARGETS: [&str; 2] = ["node", "client"];
 /// The code with which Rust programs end after a panic.
 const PANIC_CODE: i32 = 101;
 
@@ -74,7 +74,7 @@ fn parse_filter(text: &str) -> Result<Targets, String> {
         )
     };
     // The parser takes a misspelt level for a target, which disables all other logging.
-    let is_part = |word: &str| PARTS.iter().any(|part| word.starts_with(part));
+    let is_part = |word: &str| LOG_TARGETS.iter().any(|part| word.starts_with(part));
     let is_known =
         |word: &&str| word.contains('=') || word.parse::<LevelFilter>().is_ok() || is_part(word);
     if let Some(word) = words.iter().find(|word| !is_known(word)) {

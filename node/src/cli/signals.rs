@@ -10,7 +10,7 @@ pub(super) fn stop_signal() -> Result<impl Future<Output = &'static str> + Send,
     let watch = |kind| signal(kind).map_err(failed);
     let mut interrupt = watch(SignalKind::interrupt())?;
     let mut terminate = watch(SignalKind::terminate())?;
-    let hangup = end_of_terminal(watch(SignalKind::hangup())?, std::io::stdin().is_terminal());
+    let hangup = terminal_closed(watch(SignalKind::hangup())?, std::io::stdin().is_terminal());
     Ok(async move {
         tokio::select! {
             biased;
@@ -23,7 +23,7 @@ pub(super) fn stop_signal() -> Result<impl Future<Output = &'static str> + Send,
 
 /// With a terminal, SIGHUP means that it was closed. For a service it means "reload the settings", which a node does
 /// not support; `systemctl reload` must not stop it.
-async fn end_of_terminal(mut hangup: Signal, has_terminal: bool) {
+async fn terminal_closed(mut hangup: Signal, has_terminal: bool) {
     while hangup.recv().await.is_some() && !has_terminal {
         tracing::info!("SIGHUP changes nothing: a node reads its settings when it starts");
     }

@@ -4,7 +4,7 @@
 //! tell a lost directory from a new one, so it never runs a node that another command made. Next: `start` for what
 //! runs.
 
-use super::addresses::{is_everywhere, parse_address};
+use super::addresses::{is_wildcard_or_multicast, parse_address};
 use super::init::mint_cluster;
 use super::signals::stop_signal;
 use super::start::{RunArgs, Start};
@@ -89,7 +89,7 @@ impl Single {
         let listen = gathered.settings.listen.get_or_insert_with(|| LISTEN_DEFAULT.to_owned());
         let host = host_of(listen);
         gathered.http.sqs.get_or_insert_with(|| format!("{host}:{HTTP_PORT_DEFAULT}"));
-        if !is_everywhere(host) {
+        if !is_wildcard_or_multicast(host) {
             return listen.clone();
         }
         let address = listen.replacen(host, "127.0.0.1", 1);

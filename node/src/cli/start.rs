@@ -2,7 +2,7 @@
 //!
 //! Owns where its settings come from. Next: `founding` for the first start, `server` for what runs.
 
-use super::founding::{self, Founders, Founding, Places};
+use super::founding::{self, Founders, Founding, MemberAddresses};
 use super::log::start_log;
 use super::secure::{self, GivenSecret, secure, watch};
 use super::signals::stop_signal;
@@ -92,7 +92,7 @@ pub(super) struct Setup {
     secured: Arc<OnceLock<Security>>,
     /// Tells the endpoint whether the gateway is ready.
     lifecycle: Lifecycle,
-    pub(super) places: Places,
+    pub(super) places: MemberAddresses,
 }
 
 impl From<RunArgs> for Start {
@@ -210,7 +210,7 @@ impl RunArgs {
             observer: None,
             secured: Arc::default(),
             lifecycle: Lifecycle::default(),
-            places: Places::default(),
+            places: MemberAddresses::default(),
         })
     }
 }
@@ -311,7 +311,7 @@ impl Setup {
     ) -> Result<ExitCode, Failure> {
         identity.check_founders()?;
         let mut claims = Claims::open(&self.data, &identity)?;
-        let Places { own, others } = std::mem::take(&mut self.places);
+        let MemberAddresses { own, others } = std::mem::take(&mut self.places);
         let identity = claims.locate(identity, own, others)?;
         let security = self.security(&identity)?;
         let mut config = NodeConfig::new(identity);
@@ -351,7 +351,7 @@ impl Setup {
             ports = gateway::spawn(address, http)?.attach(ports);
         }
         let mut options = self.time.options();
-        options.http_url = self.http.told_url(&config.identity.address, security.is_some());
+        options.http_url = self.http.advertised_url(&config.identity.address, security.is_some());
         options.security = security;
         options.is_timeout_adaptive = Some(self.settings.election_timeout.is_none());
         options.memory_bytes = memory_bytes;

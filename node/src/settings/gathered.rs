@@ -194,7 +194,7 @@ impl Gathered {
     /// All parse errors and range errors, each with its source.
     #[must_use]
     pub fn check(&self) -> Vec<String> {
-        let mut config = some_config();
+        let mut config = dummy_config();
         let mut out_of_range = super::ranges::apply(&self.settings, &mut config);
         out_of_range.extend(self.time.check());
         out_of_range.extend(self.memory.check());
@@ -275,7 +275,7 @@ fn nearest(key: &str) -> Option<&'static str> {
 }
 
 /// A dummy configuration for validating settings.
-fn some_config() -> NodeConfig {
+fn dummy_config() -> NodeConfig {
     let members = vec![(NodeId(1), String::new())];
     NodeConfig::new(Identity::founder(ClusterId::default(), GroupId(0), NodeId(1), members))
 }

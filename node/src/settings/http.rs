@@ -101,7 +101,7 @@ impl HttpSettings {
     /// The URL that the node at `address` advertises to `posthaste top` and the other nodes' consoles. With TLS it is
     /// never the public URL: `top` trusts only the cluster's authority, and a proxy may have another.
     #[cfg(not(feature = "sim"))]
-    pub(crate) fn told_url(&self, address: &str, is_secured: bool) -> Option<String> {
+    pub(crate) fn advertised_url(&self, address: &str, is_secured: bool) -> Option<String> {
         let own = gateway::url(self.sqs.as_ref()?, address, is_secured);
         let public = self.parsed_public_url().map(|url| url.to_string());
         Some(public.filter(|url| !is_secured && url.starts_with("http:")).unwrap_or(own))

@@ -17,15 +17,15 @@ use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
 
 type NumberMap<K, V> = HashMap<K, V, FixedHash>;
 
-/// The number of rows in a `Shelf`; each is twice as long as the one before.
+/// The number of rows in a `AppendOnlyTable`; each is twice as long as the one before.
 const ROWS: usize = 32;
 
 /// An append-only table of values, indexed by number. Any thread may add to it, and reads take no lock.
-struct Shelf<T> {
+struct AppendOnlyTable<T> {
     rows: [OnceLock<Box<[OnceLock<T>]>>; ROWS],
 }
 
-impl<T> Shelf<T> {
+impl<T> AppendOnlyTable<T> {
     fn new() -> Self {
         Self { rows: [const { OnceLock::new() }; ROWS] }
     }
@@ -53,12 +53,12 @@ impl<T> Shelf<T> {
 /// Interns values: assigns a number to each distinct digest.
 struct Index<T> {
     numbers: Mutex<NumberMap<u64, u32>>,
-    shelf: Shelf<T>,
+    shelf: AppendOnlyTable<T>,
 }
 
 impl<T> Index<T> {
     fn new() -> Self {
-        Self { numbers: Mutex::default(), shelf: Shelf::new() }
+        Self { numbers: Mutex::default(), shelf: AppendOnlyTable::new() }
     }
 
     /// The number of the value with this key, which is added if it is new.
@@ -141,7 +141,7 @@ pub(super) struct Catalog {
     members: Index<MemberEntry>,
     messages: Index<MessageEntry>,
     step_numbers: Vec<RwLock<NumberMap<(u32, Event), u32>>>,
-    steps: Shelf<Step>,
+    steps: AppendOnlyTable<Step>,
     steps_count: AtomicU32,
     /// Members that were merged with known ones; kept only for an audit.
     aliases: Option<Mutex<NumberMap<u64, (u32, Member)>>>,
@@ -156,7 +156,7 @@ impl Catalog {
             members: Index::new(),
             messages: Index::new(),
             step_numbers: (0..SHARDS).map(|_| RwLock::default()).collect(),
-            steps: Shelf::new(),
+            steps: AppendOnlyTable::new(),
             steps_count: AtomicU32::new(0),
             aliases: keeps_aliases.then(Mutex::default),
         }

@@ -81,7 +81,7 @@ fn cause(group: &Group, action: &Action) -> String {
         Event::Propose => "appends an entry".to_owned(),
         Event::Change(number) => {
             let request = &group.shared.catalog.menu[usize::from(number)];
-            format!("is asked for {}", brief(request))
+            format!("is asked for {}", short_debug(request))
         }
         Event::Flush(count) => format!("has flushed {count}"),
         Event::Crash(kept) => format!("crashes and recovers, with {kept} unsynced kept"),
@@ -89,11 +89,11 @@ fn cause(group: &Group, action: &Action) -> String {
 }
 
 fn told(message: &Message) -> String {
-    format!("{} of term {}", brief(&message.body), message.term)
+    format!("{} of term {}", short_debug(&message.body), message.term)
 }
 
 fn written(persist: &Persist) -> String {
-    let hard_state = brief(&persist.hard_state);
+    let hard_state = short_debug(&persist.hard_state);
     let terms: Vec<u64> = persist.records.iter().map(|record| record.term().0).collect();
     match persist.records.first() {
         Some(first) => format!("{hard_state} and terms {terms:?} from {} on", first.index()),
@@ -102,7 +102,7 @@ fn written(persist: &Persist) -> String {
 }
 
 /// The `Debug` text without record bytes and wrapper type names.
-fn brief(value: &impl Debug) -> String {
+fn short_debug(value: &impl Debug) -> String {
     let mut text = format!("{value:?}");
     while let Some(at) = text.find(", bytes: b\"") {
         let len = text[at..].find("\" }").expect("a record's last field") + 1;

@@ -101,7 +101,7 @@ impl Digests {
     }
 
     /// Combines with `other`, independently of order.
-    fn along(&mut self, other: &Self, renamings: usize) {
+    fn mix_unordered(&mut self, other: &Self, renamings: usize) {
         for (digest, other) in self.0.iter_mut().zip(&other.0).take(renamings) {
             *digest = digest.wrapping_add(mix(*other, 0x5f35_6495));
         }
@@ -353,7 +353,7 @@ impl<'a> Reader<'a> {
         let mut list = Item::leaf(mix(3, items.len() as u64));
         for item in &items {
             if is_set {
-                list.digests.along(&item.digests, self.frame.renamings.len());
+                list.digests.mix_unordered(&item.digests, self.frame.renamings.len());
             } else {
                 list.digests.then(&item.digests, self.frame.renamings.len());
             }

@@ -119,20 +119,20 @@ impl Group {
 
     /// `state` after `leader` was elected by `voter` alone and then isolated, so that only it has the entries of its
     /// term. If two messages may be in flight, its vote request to the third member remains in flight.
-    fn led_by(&self, state: &State, leader: u64, voter: u64) -> State {
+    fn with_isolated_leader(&self, state: &State, leader: u64, voter: u64) -> State {
         let mut state = state.clone();
         state.network = Network::default();
         while self.summary(&state, leader).is_leader {
-            self.happens(&mut state, leader, Event::TimeOut);
+            self.apply_event(&mut state, leader, Event::TimeOut);
         }
         // The voter forgets the previous leader; the messages of its own campaign are lost.
-        self.happens(&mut state, voter, Event::TimeOut);
+        self.apply_event(&mut state, voter, Event::TimeOut);
         let is_roomy = self.bounds.in_flight > 1;
         // The first campaign may only reveal that the candidate's term is stale.
         for _ in 0..3 {
             let mut waiting = VecDeque::from([(leader, Event::TimeOut)]);
             while let Some((node, event)) = waiting.pop_front() {
-                for number in self.happens(&mut state, node, event) {
+                for number in self.apply_event(&mut state, node, event) {
                     let MessageEntry { to, message, .. } = self.shared.catalog.message(number);
                     if [leader, voter].contains(&to.0) {
                         waiting.push_back((to.0, Event::Deliver(number)));
@@ -156,12 +156,12 @@ impl Group {
     fn flush(&self, state: &mut State, node: u64) {
         let unsynced = self.summary(state, node).unsynced;
         if unsynced > 0 {
-            self.happens(state, node, Event::Flush(unsynced));
+            self.apply_event(state, node, Event::Flush(unsynced));
         }
     }
 
     /// Applies `event` to `node`, and returns the messages that it sends.
-    fn happens(&self, state: &mut State, node: u64, event: Event) -> Vec<u32> {
+    fn apply_event(&self, state: &mut State, node: u64, event: Event) -> Vec<u32> {
         let member = &mut state.members[node as usize - 1];
         let step = self.step(self.shared.catalog.step_number(*member, event));
         let before = &self.entry(*member).summary;
@@ -214,7 +214,7 @@ impl Group {
     }
 
     /// Adds an event's actions: one for each subset of its messages that may get through.
-    fn offer(
+    fn add_actions(
         &self,
         state: &State,
         at: u8,
@@ -281,10 +281,10 @@ impl Model for Group {
         let mut state = self.fresh();
         for term in 1..=self.bounds.feuds {
             let leader = if term == 2 || term == 3 { 3 } else { 1 };
-            state = self.led_by(&state, leader, 2);
+            state = self.with_isolated_leader(&state, leader, 2);
             if term == 1 {
                 // An extra entry makes the oldest leader's log the longest, though not the most up to date (§5.4.1).
-                self.happens(&mut state, leader, Event::Propose);
+                self.apply_event(&mut state, leader, Event::Propose);
                 self.flush(&mut state, leader);
             }
         }
@@ -304,7 +304,7 @@ impl Model for Group {
         for at in 0..self.bounds.members {
             let summary = &self.entry(state.members[usize::from(at)]).summary;
             for event in self.events(state, summary) {
-                self.offer(state, at, event, false, actions);
+                self.add_actions(state, at, event, false, actions);
             }
         }
         let mut previous = None;
@@ -314,9 +314,9 @@ impl Model for Group {
             }
             let to = self.shared.catalog.message(*number).to;
             let at = u8::try_from(to.0 - 1).expect("one of a few members");
-            self.offer(state, at, Event::Deliver(*number), false, actions);
+            self.add_actions(state, at, Event::Deliver(*number), false, actions);
             if state.duplicates_left > 0 {
-                self.offer(state, at, Event::Deliver(*number), true, actions);
+                self.add_actions(state, at, Event::Deliver(*number), true, actions);
             }
         }
     }

@@ -4,7 +4,7 @@ use super::Coverage;
 
 /// A situation in which something takes unusually long, such as a frame that outlasts the election timeout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Strain {
+pub(crate) enum SlowEvent {
     LongFrame,
     LongCall,
     LongTransfer,
@@ -13,7 +13,7 @@ pub(crate) enum Strain {
     LateRestore,
 }
 
-/// A description of each [`Strain`], in the order of the variants.
+/// A description of each [`SlowEvent`], in the order of the variants.
 const NAMES: [&str; 6] = [
     "a frame between nodes outlasts the election timeout",
     "a frame from or to a client outlasts the election timeout",
@@ -24,7 +24,7 @@ const NAMES: [&str; 6] = [
 ];
 
 impl Coverage {
-    pub(crate) const fn add_strain(&mut self, strain: Strain) {
+    pub(crate) const fn add_slow_event(&mut self, strain: SlowEvent) {
         self.strains |= 1 << strain as u8;
     }
 

@@ -17,7 +17,7 @@ use engine::storage::{Identity, Store};
 
 /// Chooses where a machine's disk is damaged: from the tape, or else from the seed.
 #[derive(Debug)]
-pub(super) struct Aim {
+pub(super) struct DamagePicker {
     node: u64,
     taped: Vec<Damage>,
     /// The damage attempted so far, in order.
@@ -25,7 +25,7 @@ pub(super) struct Aim {
     recorder: Recorder,
 }
 
-impl Aim {
+impl DamagePicker {
     pub(super) fn new(scenario: &Scenario, node: NodeId, recorder: &Recorder) -> Self {
         let taped = scenario.tape.iter().flat_map(|tape| &tape.damages);
         let taped = taped.filter(|damage| damage.node == node.0).copied().collect();
@@ -72,7 +72,7 @@ pub(super) struct Faults {
 pub(super) struct Drive {
     pub(super) faults: Faults,
     /// Chooses where the disk is damaged.
-    pub(super) aim: Aim,
+    pub(super) aim: DamagePicker,
     /// What the disk holds after a power failure.
     pub(super) power: Power,
     /// Whether a fault makes its syncs do nothing.
@@ -109,7 +109,7 @@ impl Drive {
         disk.set_sync_lying(scenario.disk.lying_sync);
         Self {
             faults: Faults::default(),
-            aim: Aim::new(scenario, id, recorder),
+            aim: DamagePicker::new(scenario, id, recorder),
             power: Power::new(scenario, id, recorder),
             is_lying: false,
             is_struck: false,
@@ -195,7 +195,7 @@ impl Drive {
     }
 
     /// If the power is to fail during this job, performs its first operations and returns the outage in milliseconds.
-    pub(super) fn break_off(&mut self, id: JobId) -> Option<u64> {
+    pub(super) fn interrupt_job(&mut self, id: JobId) -> Option<u64> {
         let (count, for_ms) = self.faults.crash_after?;
         let place = self.place_of(id).filter(|place| self.jobs[*place].lane == Lane::Write)?;
         power::perform_first(&mut self.disk, &self.jobs.remove(place), count);

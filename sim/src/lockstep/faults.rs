@@ -3,14 +3,14 @@
 //! Faults that target leaders, take several steps or damage disks go to the world's subject. Next: `queues::faults`.
 
 use super::event::Event;
-use super::node::{Standstill, slot};
+use super::node::{DownReason, slot};
 use super::world::{Checked, Subject, World};
 use crate::scenario::Fault;
 use crate::trace::{Party, What, format};
 
 impl<T: Subject> World<'_, T> {
     pub(super) fn on_fault(&mut self, fault: Fault) -> Checked {
-        self.tell_plain(Party::World, || What::Fault(format::fault(&fault)));
+        self.trace_step(Party::World, || What::Fault(format::fault(&fault)));
         let (now_us, machines) = (self.now_us, self.scenario.machines());
         if self.links.apply_fault(&fault, machines) || self.apply_machine_fault(&fault) {
             return Ok(());
@@ -42,7 +42,7 @@ impl<T: Subject> World<'_, T> {
     /// Stops a node's process, with or without a power failure.
     pub(super) fn crash(&mut self, node: u64, is_power_lost: bool) {
         let is_power_lost = is_power_lost && T::loses_power(self, node);
-        self.node(node).stop(Standstill::Crashed, is_power_lost);
+        self.node(node).stop(DownReason::Crashed, is_power_lost);
     }
 
     /// Applies a fault that affects only one machine; false if it is not such a fault.

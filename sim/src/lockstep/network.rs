@@ -228,7 +228,7 @@ impl Links {
 
     /// Microseconds until a request reaches a time server, and until its reply is back. Partitions do not apply, and
     /// the two directions may differ widely.
-    pub(super) fn server_ways(&mut self, node: u64, server: usize) -> Option<[u64; 2]> {
+    pub(super) fn server_latencies_us(&mut self, node: u64, server: usize) -> Option<[u64; 2]> {
         let way = 1 << 32 | node << 8 | server as u64;
         let ordinal = self.sent_of_time.entry(way).or_default();
         *ordinal += 1;

@@ -130,7 +130,7 @@ pub(super) enum Arrival {
 
 /// Why a node does not run.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Standstill {
+pub(super) enum DownReason {
     /// It was crashed or killed by a fault.
     Crashed,
     /// The node stopped itself after a disk failure.
@@ -199,7 +199,7 @@ pub(super) struct Node<S: StateMachine = Queues> {
     /// The last replica while the process is down, which still shows what was durable.
     pub(super) remains: Option<Replica<S>>,
     /// Why it does not run, if it doesn't.
-    pub(super) standstill: Standstill,
+    pub(super) standstill: DownReason,
     /// The role and term that it last reported.
     pub(super) role: (RoleName, Term),
     /// Each turn takes this much longer.
@@ -240,7 +240,7 @@ impl<S: StateMachine> Node<S> {
             drive: Drive::new(scenario, id, &identity, recorder),
             driver: Driver::default(),
             seen: Seen::default(),
-            standstill: Standstill::Crashed,
+            standstill: DownReason::Crashed,
             role: (RoleName::Follower, Term::ZERO),
             turn_slow_us: 0,
             points: scenario.turns.points.clone(),
@@ -286,14 +286,14 @@ impl<S: StateMachine> Node<S> {
             }
             Err(error) => {
                 let excuse = excuses::check(now_us, self.id, &error, &self.drive.disk)?;
-                self.standstill = Standstill::Refuses(excuse);
+                self.standstill = DownReason::Refuses(excuse);
                 Ok(())
             }
         }
     }
 
     /// Ends the process. If the power fails too, unsynced writes may be lost, kept or torn.
-    pub(super) fn stop(&mut self, why: Standstill, is_power_lost: bool) {
+    pub(super) fn stop(&mut self, why: DownReason, is_power_lost: bool) {
         if let Some(replica) = self.replica.take() {
             if replica.failure().is_none() {
                 replica.check_invariants();
@@ -326,7 +326,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Whether the process reports no missing or lost entries and no repair in progress.
-    pub(super) fn finds_itself_whole(&self) -> bool {
+    pub(super) fn reports_no_damage(&self) -> bool {
         self.replica.as_ref().is_some_and(|replica| {
             let status = replica.status();
             status.missing == 0 && status.lost == 0 && !replica.raft().is_healing()
@@ -519,14 +519,14 @@ impl<S: StateMachine> Node<S> {
 
     /// Whether it refuses to run because of injected disk damage.
     pub(super) fn is_excused(&self) -> bool {
-        self.replica.is_none() && matches!(self.standstill, Standstill::Refuses(_))
+        self.replica.is_none() && matches!(self.standstill, DownReason::Refuses(_))
     }
 
     /// Its state for the convergence check.
     pub(super) fn state(&self) -> NodeState {
         let Some(replica) = &self.replica else {
             return match &self.standstill {
-                Standstill::Refuses(excuse) => NodeState::Excused(*excuse),
+                DownReason::Refuses(excuse) => NodeState::Excused(*excuse),
                 why => NodeState::Down { reason: format!("{why:?}") },
             };
         };

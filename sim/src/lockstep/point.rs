@@ -10,7 +10,7 @@ use engine::state_machine::StateMachine;
 use engine::storage::disk::Lane;
 
 /// The longest wait of a disk job behind unrelated jobs, microseconds.
-const OTHERS_JOBS_US_MAX: u64 = 50_000;
+const CONTENTION_DELAY_US_MAX: u64 = 50_000;
 
 impl<S: StateMachine> Node<S> {
     /// A random stream if the injection point fires now.
@@ -47,11 +47,11 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// How long a disk job waits behind unrelated jobs, microseconds.
-    pub(super) fn others_jobs_us(&mut self, lane: Lane) -> u64 {
+    pub(super) fn contention_delay_us(&mut self, lane: Lane) -> u64 {
         let point = match lane {
             Lane::Write => Point::WriteLaneFull,
             Lane::Read => Point::ReadsOvertaken,
         };
-        self.point(point).map_or(0, |mut stream| stream.between(0, OTHERS_JOBS_US_MAX))
+        self.point(point).map_or(0, |mut stream| stream.between(0, CONTENTION_DELAY_US_MAX))
     }
 }

@@ -12,7 +12,7 @@ use engine::timekeeping::PACKET_BYTES;
 /// From 1900, where NTP begins, to 1970, microseconds.
 const NTP_EPOCH_US: u64 = 2_208_988_800_000_000;
 /// The polling interval; a realistic one would be longer than most runs.
-const ASKED_EVERY: Micros = Micros::from_millis(700);
+const POLL_INTERVAL: Micros = Micros::from_millis(700);
 /// The most time servers that a node accepts.
 const SERVERS_MAX: u64 = 8;
 
@@ -90,7 +90,7 @@ impl TimeServers {
 
     /// The polling interval of each server.
     pub(super) fn intervals(&self) -> impl Iterator<Item = Micros> {
-        self.servers.iter().map(|_| ASKED_EVERY)
+        self.servers.iter().map(|_| POLL_INTERVAL)
     }
 
     /// Whether fewer than half of the servers lie, or have lied.

@@ -4,7 +4,7 @@
 //! Next: `node` for the machine.
 
 use super::event::Event;
-use super::node::{Arrival, Standstill, slot};
+use super::node::{Arrival, DownReason, slot};
 use super::world::{Checked, Subject, World, kind};
 use crate::oracle::Rule;
 use crate::oracle::excuses::Excuse;
@@ -121,7 +121,7 @@ impl<T: Subject> World<'_, T> {
         let work_us = self.physics.work_us(units);
         machine.driver.works_until_us = self.now_us + work_us;
         if let Some(words) = format::long_turn(units, work_us) {
-            self.tell_plain(Party::Node(node), || words);
+            self.trace_step(Party::Node(node), || words);
         }
     }
 
@@ -134,9 +134,9 @@ impl<T: Subject> World<'_, T> {
             return self.fail(Rule::Recovery, explanation);
         }
         // After the repair a node restarts once on a damaged disk; a second stop for the same reason is excused.
-        let why = Standstill::DiskFailed(reason);
+        let why = DownReason::DiskFailed(reason);
         let is_excused = is_healed && machine.drive.is_struck && machine.standstill == why;
-        machine.stop(if is_excused { Standstill::Refuses(Excuse::StopsAgain) } else { why }, false);
+        machine.stop(if is_excused { DownReason::Refuses(Excuse::StopsAgain) } else { why }, false);
         if is_healed && !is_excused { T::start_node(self, node) } else { Ok(()) }
     }
 
@@ -150,7 +150,7 @@ impl<T: Subject> World<'_, T> {
         let machine = &mut self.nodes[slot(node)];
         let tell = |index, term| machine.writes(now_us, index, term);
         self.committed.saw_job(now_us, self.record_seed, &job, tell)?;
-        let latency_us = latency_us + machine.others_jobs_us(job.lane);
+        let latency_us = latency_us + machine.contention_delay_us(job.lane);
         let rate = self.physics.read_bytes_per_second;
         let latency_us = latency_us + machine.drive.reads_us(now_us, &job, rate);
         let at_us = machine.drive.submit(now_us, latency_us, job);
@@ -164,7 +164,7 @@ impl<T: Subject> World<'_, T> {
         if machine.life != life {
             return;
         }
-        if let Some(for_ms) = machine.drive.break_off(job) {
+        if let Some(for_ms) = machine.drive.interrupt_job(job) {
             self.crash(node, true);
             self.follow_up(for_ms, Fault::Restart { node });
         } else if let Some(done) = machine.drive.perform(job) {

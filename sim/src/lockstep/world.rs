@@ -159,7 +159,7 @@ impl<'s, T: Subject> World<'s, T> {
             self.events.push(fault.at_ms * 1_000, Event::Fault(ordinal));
         }
         for timed in self.scenario.faults.iter().filter(|timed| timed.fault.is_physics()) {
-            self.tell_plain(Party::World, || What::Fault(format::fault(&timed.fault)));
+            self.trace_step(Party::World, || What::Fault(format::fault(&timed.fault)));
         }
         self.events.push(self.scenario.healed_us(), Event::Repair);
         (1..=self.scenario.machines()).try_for_each(|node| T::start_node(self, node))?;
@@ -254,7 +254,7 @@ impl<'s, T: Subject> World<'s, T> {
     }
 
     /// Adds a step without a role to the trace, if the trace has a reader.
-    pub(super) fn tell_plain(&mut self, who: Party, what: impl FnOnce() -> What) {
+    pub(super) fn trace_step(&mut self, who: Party, what: impl FnOnce() -> What) {
         if self.trace.is_read() {
             self.trace.tell(Step { at_us: self.now_us, who, role: ' ', what: what() });
         }

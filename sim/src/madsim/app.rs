@@ -74,7 +74,7 @@ impl Simulation {
     /// 3 to 20 simulated seconds; then everything is repaired.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
-        Self::of(Scenario::without_physics(seed).never_full())
+        Self::of(Scenario::without_physics(seed).without_capacity_bounds())
     }
 
     /// Three nodes, and nothing ever fails.

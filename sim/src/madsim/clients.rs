@@ -93,7 +93,7 @@ impl Caller for Recorded {
             error @ (CallError::Unknown(_) | CallError::Rejected(Rejected::Deadline { .. })),
         ) = &result
         {
-            self.check_excused(number, error);
+            self.check_failure_allowed(number, error);
         }
         let end = result.unwrap_or_else(|error| match error {
             CallError::Rejected(rejected) => End::NoEffect(rejected.to_string()),
@@ -148,7 +148,7 @@ impl Recorded {
     }
 
     /// Reports a failed call as a violation if the scenario has no faults, however slow its links are.
-    fn check_excused(&self, operation: usize, error: &CallError) {
+    fn check_failure_allowed(&self, operation: usize, error: &CallError) {
         let mut world = self.shared.lock();
         if world.scenario.is_faultless() {
             let Call { action, invoked_us, .. } = &world.calls[operation];

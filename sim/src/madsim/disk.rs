@@ -17,7 +17,7 @@ use node::DiskPort;
 
 /// A machine's disk as its process uses it.
 #[derive(Debug)]
-pub(super) struct DiskOfMachine {
+pub(super) struct MachineDisk {
     port: Port,
     running: Option<Running>,
 }
@@ -28,13 +28,13 @@ struct Running {
     writes: UnboundedSender<Job>,
 }
 
-impl DiskOfMachine {
+impl MachineDisk {
     pub(super) fn new(port: Port) -> Self {
         Self { port, running: None }
     }
 }
 
-impl DiskPort for DiskOfMachine {
+impl DiskPort for MachineDisk {
     type Recovery = Port;
 
     fn recovery(&mut self) -> &mut Port {
@@ -49,7 +49,7 @@ impl DiskPort for DiskOfMachine {
 
     fn submit(&mut self, job: Job) {
         let running = self.running.as_ref().expect("jobs follow the start");
-        self.port.show_records(&job);
+        self.port.report_records_to_oracle(&job);
         match job.lane {
             // Sending fails only if the process has ended, and then nothing waits for the job.
             Lane::Write => drop(running.writes.send(job)),
@@ -112,7 +112,7 @@ impl Port {
     }
 
     /// Passes the records of a write to the log-matching oracle.
-    fn show_records(&self, job: &Job) {
+    fn report_records_to_oracle(&self, job: &Job) {
         let seed = ChecksumSeed::of(CLUSTER, GROUP);
         let mut world = self.shared.lock();
         for op in &job.ops {

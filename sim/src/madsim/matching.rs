@@ -22,7 +22,7 @@ enum Owner {
     Call(usize),
     /// An empty attempt of this waiting receive, which may own any number of such effects.
     EmptyAttempt(usize),
-    /// The client library sent the command on its own; see [`is_of_library`].
+    /// The client library sent the command on its own; see [`is_sent_by_library`].
     Library,
 }
 
@@ -56,7 +56,7 @@ impl<'a> Matched<'a> {
             }
         }
         for (ordinal, effect) in effects.iter().enumerate() {
-            if is_of_library(effect) {
+            if is_sent_by_library(effect) {
                 matched.owners[ordinal] = Owner::Library;
             } else {
                 groups.entry(content(&effect.command)).or_default().effects.push(ordinal);
@@ -176,7 +176,7 @@ impl<'a> Matched<'a> {
 /// Whether the client library sent a command on its own: a placeholder for an abandoned command, a touch that keeps a
 /// queue alive during a wait, or a detailed receive that an older cluster rejected and that is repeated without
 /// details.
-fn is_of_library(Effect { command, reply, .. }: &Effect) -> bool {
+fn is_sent_by_library(Effect { command, reply, .. }: &Effect) -> bool {
     let is_too_new = *reply == Reply::Invalid(Invalid::Undecodable);
     let is_own = envelope::open(command).is_some_and(|it| match it.action {
         QueueAction::Receive { .. } => {

@@ -2,7 +2,7 @@
 //!
 //! Owns the start of each life, and judges a process that ends by itself. Next: `faults`, which kills and restarts it.
 
-use super::disk::DiskOfMachine;
+use super::disk::MachineDisk;
 use super::flow_control::Bandwidth;
 use super::hosts::{Subnet, address_behind, http_address};
 use super::machine::Process;
@@ -52,7 +52,7 @@ async fn live(shared: Shared, node: u64) {
         world.event(kind::START, node, [life, seed]);
         world.trace_sign(node, Sign::Starts, &format!("starts, life {life}"));
         let ports = Ports {
-            disk: DiskOfMachine::new(port.clone()),
+            disk: MachineDisk::new(port.clone()),
             claims: Claims::default(),
             clock: port.clone(),
             seed,

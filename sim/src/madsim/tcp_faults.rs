@@ -30,9 +30,9 @@ const PIECES_MAX: usize = 256;
 /// How often a half-open stream checks whether the network was repaired.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Longest delay of a piece, in microseconds. Later pieces wait behind it, even after the repair.
-const WAY_US_MAX: u64 = 2_000_000;
+const DELAY_US_MAX: u64 = 2_000_000;
 /// Longest delay after the repair, in microseconds.
-const HEALED_WAY_US_MAX: u64 = 1_000;
+const HEALED_DELAY_US_MAX: u64 = 1_000;
 
 /// Whether the scenario has faults that only relays can inject.
 pub(super) fn needs_relays(scenario: &Scenario) -> bool {
@@ -128,8 +128,8 @@ impl Pipe {
             }
             self.inject_faults(&mut buffer[..count]).await?;
             self.reader.iter().for_each(|reader| reader.take(count));
-            let due =
-                Instant::now() + Duration::from_micros(self.draw_way_us() + self.carry_us(count));
+            let due = Instant::now()
+                + Duration::from_micros(self.draw_way_us() + self.transmission_us(count));
             // Fragmentation is normal for TCP, so it continues after the repair.
             let is_cut = count > 1 && self.stream.chance(self.settings.cut_ppm);
             let cut = if is_cut { 1 + self.stream.below(count - 1) } else { count };
@@ -142,7 +142,7 @@ impl Pipe {
     }
 
     /// How long the next bytes take on the link, including the wait behind earlier bytes.
-    fn carry_us(&mut self, bytes: usize) -> u64 {
+    fn transmission_us(&mut self, bytes: usize) -> u64 {
         let Some(link) = self.link else { return 0 };
         let world = &mut *self.port.shared.lock();
         let now_us = world.now_us();
@@ -154,7 +154,7 @@ impl Pipe {
         let Network { latency_us_min, mut loss_ppm, mut straggler_ppm, straggler_us_max, .. } =
             self.network;
         if self.port.shared.lock().is_healed {
-            return latency_us_min.min(HEALED_WAY_US_MAX);
+            return latency_us_min.min(HEALED_DELAY_US_MAX);
         }
         if let Some(poor) = self.poor {
             loss_ppm += poor.loss_ppm;
@@ -165,11 +165,11 @@ impl Pipe {
             way_us += self.stream.between(0, straggler_us_max);
         }
         let mut again_us = 2 * way_us.max(1);
-        while way_us < WAY_US_MAX && self.stream.chance(loss_ppm) {
+        while way_us < DELAY_US_MAX && self.stream.chance(loss_ppm) {
             way_us += again_us;
             again_us *= 2;
         }
-        way_us.min(WAY_US_MAX)
+        way_us.min(DELAY_US_MAX)
     }
 
     /// Injects faults into the connection and into the bytes just read.

@@ -79,7 +79,7 @@ impl Arguments {
 }
 
 /// The result for one mutant: its searches, and the number of events left after shrinking.
-type Hunted = Result<(Vec<Trial>, Option<u64>), Error>;
+type SearchResult = Result<(Vec<Trial>, Option<u64>), Error>;
 
 /// Looks for all planted bugs that `arguments` name and prints the score. Returns whether all were found and
 /// the control run was clean.
@@ -98,7 +98,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let controls = build_controls(&scratch, &mutants).map_err(say)?;
     let jobs = threads(arguments.jobs).max(1);
     let total = mutants.len();
-    let (mut scores, mut needed, mut broken) = (Vec::new(), Needed::new(), 0);
+    let (mut scores, mut needed, mut broken) = (Vec::new(), SeedsNeeded::new(), 0);
     hunt_all(&scratch, mutants, jobs, arguments.effort(), |mutant, hunted| match hunted {
         Ok((trials, shrunk)) => {
             note_needed(&mut needed, &mutant.finder, &trials);
@@ -173,7 +173,7 @@ fn hunt_all(
     mutants: Vec<Mutant>,
     jobs: usize,
     effort: Effort,
-    mut take: impl FnMut(Mutant, Hunted),
+    mut take: impl FnMut(Mutant, SearchResult),
 ) {
     // Queue one built program per search thread: more would only fill the disk.
     let (ready, waiting) = mpsc::sync_channel::<(Mutant, PathBuf)>(jobs);
@@ -211,7 +211,7 @@ fn hunt_all(
     });
 }
 
-fn hunt_one(finder: &Finder, program: &Path, effort: Effort) -> Hunted {
+fn hunt_one(finder: &Finder, program: &Path, effort: Effort) -> SearchResult {
     let starts = if finder.has_seeds() { effort.starts } else { 1 };
     let search = |ordinal| hunt::search(program, finder, hunt::start(ordinal), effort.seeds_max);
     let trials = (0..starts).map(search).collect::<Result<Vec<Trial>, Error>>()?;
@@ -221,9 +221,9 @@ fn hunt_one(finder: &Finder, program: &Path, effort: Effort) -> Hunted {
 }
 
 /// The most seeds that a successful search needed, by world and starting seed.
-type Needed = BTreeMap<(u8, u64), u64>;
+type SeedsNeeded = BTreeMap<(u8, u64), u64>;
 
-fn note_needed(needed: &mut Needed, finder: &Finder, trials: &[Trial]) {
+fn note_needed(needed: &mut SeedsNeeded, finder: &Finder, trials: &[Trial]) {
     for trial in trials.iter().filter(|trial| trial.oracle.is_some()) {
         if let Some(seeds) = trial.seeds {
             let most = needed.entry((kind_of(finder), trial.start)).or_default();
@@ -233,7 +233,11 @@ fn note_needed(needed: &mut Needed, finder: &Finder, trials: &[Trial]) {
 }
 
 /// Runs the needed seeds and all suites on the unpatched programs, and returns the names of the failures.
-fn run_controls(controls: &Controls, needed: &Needed, jobs: usize) -> Result<Vec<String>, Error> {
+fn run_controls(
+    controls: &Controls,
+    needed: &SeedsNeeded,
+    jobs: usize,
+) -> Result<Vec<String>, Error> {
     let work: Vec<_> = controls
         .iter()
         .flat_map(|(finder, program)| {

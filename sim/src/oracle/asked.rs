@@ -15,7 +15,7 @@ use std::collections::HashMap;
 
 /// The commands that clients sent, indexed by session and sequence.
 #[derive(Clone, Debug)]
-pub(super) struct Asked {
+pub(super) struct SentCommands {
     /// The operations of each session, in the order of their sequence.
     sessions: HashMap<SessionId, Vec<(Sequence, OperationId)>, FixedHash>,
     /// How many operations of the history are indexed.
@@ -26,7 +26,7 @@ pub(super) struct Asked {
     empty_send: Vec<u8>,
 }
 
-impl Asked {
+impl SentCommands {
     pub(super) fn new() -> Self {
         let mut empty_send = Vec::new();
         Command::Send { messages: Vec::new() }.encode_into(&mut empty_send);
@@ -141,7 +141,7 @@ mod tests {
         let all =
             [send("x", b"body"), send("y", b"body"), send("x", b"bode"), purge("b"), purge("c")];
         for (sent, held) in all.iter().flat_map(|sent| all.iter().map(move |held| (sent, held))) {
-            let (mut history, mut asked) = (History::default(), Asked::new());
+            let (mut history, mut asked) = (History::default(), SentCommands::new());
             let name = (SessionId(1), Sequence(1));
             history.invoke(0, 1, Some(name), Action::Command(sent.clone()));
             asked.learn(&history);

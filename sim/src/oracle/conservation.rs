@@ -6,7 +6,7 @@
 //! that model. Below [`LEVEL_CALLS`](engine::agreement::LEVEL_CALLS) any exceeded limit justifies a removal, so that
 //! old logs replay as they were applied. Next: `replay`, the caller.
 
-use super::queues::{Departure, Fact, QueueModel, ROOM};
+use super::queues::{Departure, Fact, QueueModel, REORDER_PREFIX};
 use super::{Rule, Violation};
 use crate::envelope;
 use engine::hlc::Hlc;
@@ -15,7 +15,7 @@ use engine::queue::{Action, Command, Outcome, ReceiveMode, Reply, Sent, Settled,
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A message's queue, its group, and a number that rises with every arrival.
-type Seat = (usize, Option<String>, u64);
+type ArrivalKey = (usize, Option<String>, u64);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
@@ -27,7 +27,7 @@ enum State {
 /// The ledger's record of a message that is in a queue.
 #[derive(Clone, Debug)]
 struct Account {
-    seat: Seat,
+    seat: ArrivalKey,
     state: State,
     /// The log time and the entry at which it arrived in its queue.
     arrived: (Hlc, LogIndex),
@@ -44,7 +44,7 @@ struct Account {
 pub(super) struct Ledger {
     accounts: BTreeMap<Position, Account>,
     /// The sort keys of the messages that are leased or delayed.
-    held: BTreeSet<Seat>,
+    held: BTreeSet<ArrivalKey>,
     /// Available messages that have not been deliverable yet, because of a pause or an earlier message of their group.
     unoffered: BTreeSet<Position>,
     arrivals: u64,
@@ -269,7 +269,7 @@ impl<'a> Removal<'a> {
 
     fn takes(&self, position: Position, account: &Account, departure: &Departure) -> bool {
         let is_in = |queue: &str| {
-            departure.queue == queue || departure.queue.strip_prefix(ROOM) == Some(queue)
+            departure.queue == queue || departure.queue.strip_prefix(REORDER_PREFIX) == Some(queue)
         };
         match self {
             Self::Positions(all) => all.contains(&position),

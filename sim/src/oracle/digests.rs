@@ -12,7 +12,7 @@ pub struct Digests {
 
 /// Digests are compared at one index in this many, and less often for large states: a digest reads the whole state, and
 /// this keeps the cost per entry to about this many messages.
-const EVERY: u64 = 16;
+const DIGEST_INTERVAL: u64 = 16;
 
 impl Digests {
     /// Whether to compare the digest of a node that is at `index` and holds this many messages. Intervals are powers of
@@ -20,7 +20,9 @@ impl Digests {
     /// messages are gone, and all nodes are compared again when the cluster has converged.
     #[must_use]
     pub fn is_due(index: LogIndex, messages: u64) -> bool {
-        index.0.is_multiple_of((messages / EVERY).next_power_of_two().max(EVERY))
+        index
+            .0
+            .is_multiple_of((messages / DIGEST_INTERVAL).next_power_of_two().max(DIGEST_INTERVAL))
     }
 
     /// A node has applied up to `index` and its state has this digest.

@@ -6,7 +6,7 @@
 //! checks each delivery from such a queue. Once a queue may have groups, delayed sends or redriven messages,
 //! `group_order` takes over.
 
-use super::queues::ROOM;
+use super::queues::REORDER_PREFIX;
 use super::returns::Returns;
 use super::seen::Seen;
 use super::{Rule, Violation, group_order};
@@ -80,7 +80,7 @@ pub(super) fn check_with(history: &History, seen: Option<&Seen>) -> Result<(), V
 /// The queue that an operation orders by `sent_at`, if any.
 fn ordered(operation: &Operation) -> Option<&str> {
     let Action::Command(Command::Configure { queue, .. }) = &operation.action else { return None };
-    queue.strip_prefix(ROOM)
+    queue.strip_prefix(REORDER_PREFIX)
 }
 
 fn settings(operation: &queue::Operation) -> Option<&queue::QueueSettings> {

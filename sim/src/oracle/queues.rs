@@ -20,7 +20,7 @@ mod reads;
 
 pub(crate) use journal::{Departure, Fact};
 pub(crate) use leaps::Expiry;
-pub(crate) use queue::ROOM;
+pub(crate) use queue::REORDER_PREFIX;
 
 use crate::envelope;
 use crate::fixed_hash::FixedHash;
@@ -35,7 +35,7 @@ use engine::limits::bounds::{
 };
 use engine::queue::{Command, Receipt, Reply, Retention};
 use engine::state_machine::CommandContext;
-use queue::{Holder, Name, Queue, QueueNumber, Waiting};
+use queue::{Holder, Name, Queue, QueueNumber, QueuedMessage};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 #[derive(Clone, Copy, Debug)]
@@ -156,7 +156,7 @@ impl QueueModel {
         for _ in 0..FORGET_PER_ADVANCE_MIN.get() + 2 * sends as u64 {
             let Some((stamp, name)) = self.window.front().copied() else { break };
             if stamp.after_millis(self.window_millis) >= self.retry_time()
-                && !self.are_too_many_gone()
+                && !self.has_too_many_removed_ids()
             {
                 break;
             }
@@ -170,7 +170,7 @@ impl QueueModel {
         self.window_len_before = self.window.len();
     }
 
-    fn are_too_many_gone(&self) -> bool {
+    fn has_too_many_removed_ids(&self) -> bool {
         let known = self.ids.len() as u64;
         known > self.gone_max && known - self.waiting() > self.gone_max
     }
@@ -192,15 +192,15 @@ impl QueueModel {
             self.calls.since = self.index;
         }
         self.level = agreement.level;
-        self.find_rooms();
+        self.find_reorder_buffers();
     }
 
-    /// Rebuilds `rooms`: a queue with the prefix `ROOM` is the reorder buffer of its dead-letter queue.
-    fn find_rooms(&mut self) {
+    /// Rebuilds `rooms`: a queue with the prefix `REORDER_PREFIX` is the reorder buffer of its dead-letter queue.
+    fn find_reorder_buffers(&mut self) {
         let rooms = self.numbers.iter().filter_map(|(name, room)| {
             let Retention { max_age_millis, dead_letter, .. } =
                 &self.queues[*room].settings.retention;
-            let (named, queue) = (name.strip_prefix(ROOM)?, dead_letter.as_ref()?);
+            let (named, queue) = (name.strip_prefix(REORDER_PREFIX)?, dead_letter.as_ref()?);
             let counts = match self.level {
                 ..LEVEL_TIME => false,
                 LEVEL_TIME..LEVEL_LASTING_ROOMS => max_age_millis.is_some(),
@@ -247,12 +247,12 @@ impl QueueModel {
         *self.letters.get(&position).unwrap_or(&position)
     }
 
-    fn message(&self, queue: QueueNumber, position: Position) -> Option<&Waiting> {
+    fn message(&self, queue: QueueNumber, position: Position) -> Option<&QueuedMessage> {
         let message = self.queues[queue].messages.get(&self.place(position))?;
         (message.receipt.position == position).then_some(message)
     }
 
-    fn message_mut(&mut self, queue: QueueNumber, position: Position) -> &mut Waiting {
+    fn message_mut(&mut self, queue: QueueNumber, position: Position) -> &mut QueuedMessage {
         let place = self.place(position);
         self.queues[queue].messages.get_mut(&place).expect("the caller found the message")
     }
@@ -299,7 +299,7 @@ impl QueueModel {
 
     /// Moves an available message to the end of the queue `to`.
     fn move_to_end(&mut self, queue: QueueNumber, position: Position, to: QueueNumber) {
-        self.hand_on_age(queue, position);
+        self.restart_age_of_next(queue, position);
         let place = self.letters.insert(position, self.place_next).unwrap_or(position);
         let mut message = self.queues[queue].remove(place);
         if self.queues[queue].is_room {
@@ -354,7 +354,7 @@ impl QueueModel {
 
     fn set_holder(&mut self, queue: QueueNumber, position: Position, holder: Holder) {
         self.note_holder(position, holder);
-        self.age_with_holder(queue, position, holder);
+        self.update_ages_for_holder(queue, position, holder);
         let place = self.place(position);
         let before = self.queues[queue].set_holder(place, holder);
         if let Some(until) = before.until() {
@@ -367,7 +367,7 @@ impl QueueModel {
 
     fn remove(&mut self, queue: QueueNumber, position: Position) {
         self.note_departure(queue, position);
-        self.hand_on_age(queue, position);
+        self.restart_age_of_next(queue, position);
         let place = self.letters.remove(&position).unwrap_or(position);
         let message = self.queues[queue].remove(place);
         if let Some(until) = message.holder.until() {

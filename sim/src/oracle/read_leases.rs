@@ -8,7 +8,7 @@ use engine::ids::{NodeId, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A read lease may end early by one part in this many, because clock rates differ.
-const SLACK_SHARE: u64 = 10;
+const SLACK_DIVISOR: u64 = 10;
 
 /// The promises in force, and the candidates that are exempt from them.
 #[derive(Clone, Default, Debug)]
@@ -31,7 +31,7 @@ impl ReadLeases {
     pub fn promised(&mut self, follower: NodeId, term: Term, round: u64, promise_ms: u32) {
         let Some(began_us) = self.rounds.get(&(term, round)) else { return };
         let promise_us = 1_000 * u64::from(promise_ms);
-        let until_us = began_us + promise_us - promise_us / SLACK_SHARE;
+        let until_us = began_us + promise_us - promise_us / SLACK_DIVISOR;
         let bound_until_us = self.bound_until_us.entry(follower).or_default();
         *bound_until_us = until_us.max(*bound_until_us);
     }

@@ -6,7 +6,7 @@
 //! keeps the expected replies to commands, but no past states: a read can be checked only while its entry is the
 //! latest.
 
-use super::asked::Asked;
+use super::asked::SentCommands;
 use super::conservation::Ledger;
 use super::model::{BlockReply, CommandReply, Effective, Model, ReplyNumber};
 use super::queues::QueueModel;
@@ -51,7 +51,7 @@ pub(crate) fn blocks(payload: &[u8]) -> impl Iterator<Item = Option<(usize, &[u8
 
 /// The expected answer to a block.
 #[derive(Clone, Debug)]
-struct Given {
+struct ExpectedAnswer {
     /// Where the block is in its entry's payload.
     block: Range<usize>,
     /// Where its results are among those of the model.
@@ -172,13 +172,13 @@ impl State {
 #[derive(Clone, Debug)]
 pub struct Replay {
     state: State,
-    asked: Asked,
+    asked: SentCommands,
     ledger: Ledger,
     /// What each operation of the history did, if it took effect.
     effects: Vec<Option<PlacedEffect>>,
     /// The operations that took effect, in log order and so indexed by reply number.
     took_effect: Vec<OperationId>,
-    given: Vec<Given>,
+    given: Vec<ExpectedAnswer>,
     /// For each entry, the index in `given` of its first block.
     given_before: Vec<usize>,
     opened: BTreeSet<SessionId>,
@@ -218,7 +218,7 @@ impl Replay {
         Self {
             state,
             ledger: Ledger::default(),
-            asked: Asked::new(),
+            asked: SentCommands::new(),
             effects: Vec::new(),
             took_effect: Vec::new(),
             given: Vec::new(),
@@ -341,7 +341,7 @@ impl Replay {
             BlockReply::Closed => {}
             BlockReply::Results(results) => {
                 let is_known = took_effect == results.len();
-                given.push(Given { block, results, is_known });
+                given.push(ExpectedAnswer { block, results, is_known });
             }
         })?;
         ledger.end_entry(&mut state.model.queues)
@@ -369,10 +369,11 @@ impl Replay {
         let end = self.given_before.get(ordinal).copied().unwrap_or(self.given.len());
         let given = &self.given[self.given_before[ordinal - 1]..end];
         // A block that arrived twice may be in the entry twice; either copy may match.
-        if given.iter().any(|given| self.is_given(given, &entry.payload, answer)) {
+        if given.iter().any(|given| self.matches_expected(given, &entry.payload, answer)) {
             return Ok(());
         }
-        let broken = given.iter().find_map(|given| self.breaks_pool(given, &entry.payload, answer));
+        let broken =
+            given.iter().find_map(|given| self.pool_violation(given, &entry.payload, answer));
         if let Some((rule, explanation)) = broken {
             let violation = Violation::new(rule, answer.at_us, explanation);
             return Err(violation.about(history, self.answered(history, answer)));
@@ -390,9 +391,9 @@ impl Replay {
         Err(violation(answer.at_us, explanation).about(history, self.answered(history, answer)))
     }
 
-    fn breaks_pool(
+    fn pool_violation(
         &self,
-        given: &Given,
+        given: &ExpectedAnswer,
         payload: &[u8],
         answer: &Answer,
     ) -> Option<(Rule, String)> {
@@ -404,7 +405,7 @@ impl Replay {
         })
     }
 
-    fn is_given(&self, given: &Given, payload: &[u8], answer: &Answer) -> bool {
+    fn matches_expected(&self, given: &ExpectedAnswer, payload: &[u8], answer: &Answer) -> bool {
         let results = &self.state.model.results()[given.results.clone()];
         let is_equal = |(told, given): (&Result<Reply, _>, &CommandReply)| match (told, given) {
             (Ok(told), Ok(given)) => told == self.state.model.reply(*given),

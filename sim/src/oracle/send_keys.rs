@@ -23,12 +23,12 @@ pub(super) fn check(seen: &Seen) -> Result<(), Violation> {
             seen.changes.iter().any(|(span, it)| span.id == purge.id && it.options.as_of.is_some())
         };
         let whole: Vec<Span> = purges.iter().copied().filter(|it| !is_bounded(it)).collect();
-        check_swallowed(key, sends, &whole)?;
+        check_false_duplicates(key, sends, &whole)?;
         check_stored(key, sends, &purges, &timers)
     })
 }
 
-fn check_swallowed(key: &str, sends: &Sends<'_>, purges: &[Span]) -> Result<(), Violation> {
+fn check_false_duplicates(key: &str, sends: &Sends<'_>, purges: &[Span]) -> Result<(), Violation> {
     for (Sending { span, queue, id: own, accepted, .. }, _) in sends {
         let Some(Accepted { id, sent }) = accepted.filter(|it| it.id != *own) else { continue };
         let stamp = sent.receipt.stamp;

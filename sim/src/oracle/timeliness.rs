@@ -11,7 +11,7 @@ mod rations;
 mod transfers;
 
 use super::Violation;
-use crate::coverage::{Coverage, Strain};
+use crate::coverage::{Coverage, SlowEvent};
 use crate::history::CommittedLog;
 use crate::scenario::{Physics, Scenario};
 use catch_up::CatchUp;
@@ -23,7 +23,7 @@ use engine::replica::Replica;
 use transfers::{Chunk, Transfers};
 
 /// The time limit for an election or a catch-up, in election timeouts plus round trips. A few should be enough.
-const PATIENCE_ROUNDS: u64 = 20;
+const TIME_LIMIT_ROUNDS: u64 = 20;
 
 /// A completed turn of a node.
 pub(crate) struct Turn<'a> {
@@ -51,7 +51,7 @@ impl Timeliness {
         let (physics, members) = (scenario.physics(), scenario.nodes as usize);
         let election_timeout_us = scenario.engine.election_timeout_ms * 1_000;
         let round_trip_us = physics.peers.map_or(0, |link| link.round_trip_us);
-        let patience_us = PATIENCE_ROUNDS * (election_timeout_us + round_trip_us);
+        let patience_us = TIME_LIMIT_ROUNDS * (election_timeout_us + round_trip_us);
         Self {
             physics,
             is_gentle: scenario.is_gentle(),
@@ -72,8 +72,8 @@ impl Timeliness {
     /// Records, for coverage, that a frame kept a link busy for `busy_us`.
     pub(crate) fn carried(&mut self, is_among_peers: bool, busy_us: u64) {
         if busy_us > self.election_timeout_us {
-            let strain = if is_among_peers { Strain::LongFrame } else { Strain::LongCall };
-            self.coverage.add_strain(strain);
+            let strain = if is_among_peers { SlowEvent::LongFrame } else { SlowEvent::LongCall };
+            self.coverage.add_slow_event(strain);
         }
     }
 
@@ -92,7 +92,7 @@ impl Timeliness {
         }
         let work_us = self.physics.work_us(work.units);
         if work_us > self.election_timeout_us / 10 {
-            self.coverage.add_strain(Strain::LongTurn);
+            self.coverage.add_slow_event(SlowEvent::LongTurn);
         }
         self.follow_lives(at_us, life_of);
         while let Some(entry) = log.entry(LogIndex(self.catch_up.last_index().0 + 1)) {
@@ -107,7 +107,7 @@ impl Timeliness {
             if self.elections.saw(at_us, node, view)? {
                 self.catch_up.begin_for_all(at_us);
                 if self.elections.count() > 1 && self.physics.peers.is_some() {
-                    self.coverage.add_strain(Strain::FailOver);
+                    self.coverage.add_slow_event(SlowEvent::FailOver);
                 }
             }
             self.catch_up.applied(node, replica.applied_index(), work_us);
@@ -148,7 +148,7 @@ impl Timeliness {
             self.catch_up.gets_snapshot(at_us, node, size);
             let link = self.physics.link(node.0, Some(from.0));
             if link.is_some_and(|link| link.busy_us(size) > self.election_timeout_us) {
-                self.coverage.add_strain(Strain::LongTransfer);
+                self.coverage.add_slow_event(SlowEvent::LongTransfer);
             }
         }
         Ok(())

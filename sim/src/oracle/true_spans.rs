@@ -24,17 +24,17 @@ use std::collections::BTreeMap;
 
 /// A clock counts as wrong if its error exceeds this. Healthy wall clocks are off by up to 100 ms, and lying servers by
 /// 60 ms or more.
-const WRONG_US: u64 = 150_000;
+const CLOCK_ERROR_US_MAX: u64 = 150_000;
 /// How far stamps may be from true time while no clock is wrong, in addition to the error of the cluster's time.
-const NEAR_US: u64 = 600_000;
+const STAMP_ERROR_US_MAX: u64 = 600_000;
 /// The error that may remain after an operator steps log time: a step does not correct errors of up to a second.
 const STEP_SLACK_US: u64 = 1_200_000;
 /// A leader waits at least this long for cluster time before it accepts commands without it.
-const PATIENCE_US: u64 = 1_500_000;
+const CLUSTER_TIME_WAIT_US: u64 = 1_500_000;
 
 /// The true time at which each entry was stamped, and the clock faults that excuse a wrong stamp.
 #[derive(Default, Debug)]
-pub(super) struct TrueSpans {
+pub(super) struct EarlyExpiryOracle {
     /// The true time of each entry, by term and stamp, in microseconds since 1970.
     truth: BTreeMap<(Term, Hlc), u64>,
     /// Whether anything has happened that log time takes a while to recover from.
@@ -46,7 +46,7 @@ pub(super) struct TrueSpans {
     error_us: u64,
 }
 
-impl TrueSpans {
+impl EarlyExpiryOracle {
     /// Notes what is wrong with the clocks of a node.
     pub(super) fn turned<S: StateMachine>(&mut self, moment: &Moment, replica: &Replica<S>) {
         let node = replica.raft().node();
@@ -60,8 +60,9 @@ impl TrueSpans {
             [report.claim, report.wall].map(|it| it.middle().0.abs_diff(moment.truth.0));
         let is_refuted = report.servers == 1 && claim_us / 2_000 > LEAP_MILLIS_MAX.get();
         self.has_bad_crystal |= !moment.is_steady_sound;
-        self.is_disturbed |=
-            self.has_bad_crystal || wall_us > WRONG_US || claim_us > WRONG_US && !is_refuted;
+        self.is_disturbed |= self.has_bad_crystal
+            || wall_us > CLOCK_ERROR_US_MAX
+            || claim_us > CLOCK_ERROR_US_MAX && !is_refuted;
     }
 
     /// Checks an entry that a leader has just stamped. `was_settled` says whether its log time was set in its previous
@@ -99,12 +100,13 @@ impl TrueSpans {
         // Stamps are guesses below `LEVEL_TIME`, where an outdated stamp is taken as the current time, and when a
         // leader has given up waiting for cluster time.
         let since_us = self.unsettled_us.get(&replica.raft().node());
-        let has_waited = since_us.is_some_and(|since_us| moment.at_us - since_us >= PATIENCE_US);
+        let has_waited =
+            since_us.is_some_and(|since_us| moment.at_us - since_us >= CLUSTER_TIME_WAIT_US);
         let is_guess = replica.agreement().level < LEVEL_TIME || has_waited;
-        self.is_disturbed |= is_guess && off_us > WRONG_US;
+        self.is_disturbed |= is_guess && off_us > CLOCK_ERROR_US_MAX;
         let error_us = time.map_or(0, |time| time.error().0);
         self.error_us = self.error_us.max(if error_us < 10_000_000 { error_us } else { 0 });
-        if self.is_disturbed || off_us <= NEAR_US + self.error_us {
+        if self.is_disturbed || off_us <= STAMP_ERROR_US_MAX + self.error_us {
             return Ok(());
         }
         broken(
@@ -142,8 +144,8 @@ impl TrueSpans {
     }
 
     /// The large steps by which log time has outrun true time since the stamp `start`.
-    fn gains(&self, log: &CommittedLog, start: Hlc) -> Vec<Gain> {
-        let (mut gains, mut before) = (Vec::<Gain>::new(), None);
+    fn gains(&self, log: &CommittedLog, start: Hlc) -> Vec<LogTimeLeap> {
+        let (mut gains, mut before) = (Vec::<LogTimeLeap>::new(), None);
         for entry in log.entries().iter().filter(|entry| entry.stamp >= start) {
             if entry.time_change() == Some(TimeChange::Release) {
                 for gain in &mut gains {
@@ -159,7 +161,7 @@ impl TrueSpans {
                 let passed = ended.saturating_sub(began);
                 let millis = (at.millis() - from.millis()).saturating_sub(passed + passed / 7);
                 if millis > LEAP_MILLIS_MAX.get() {
-                    gains.push(Gain { at, millis, released_at: None });
+                    gains.push(LogTimeLeap { at, millis, released_at: None });
                 }
             }
         }
@@ -168,7 +170,7 @@ impl TrueSpans {
 }
 
 /// A large step of log time in which no true time passed.
-struct Gain {
+struct LogTimeLeap {
     at: Hlc,
     millis: u64,
     released_at: Option<Hlc>,

@@ -4,7 +4,7 @@
 //! time, so this is checked and not estimated. Next: `engine::timekeeping` for how it is done, `log_time` for the pace.
 
 use super::model::Model;
-use super::true_spans::TrueSpans;
+use super::true_spans::EarlyExpiryOracle;
 use super::{Rule, Violation};
 use crate::clocks::Clocks;
 use crate::history::CommittedLog;
@@ -19,7 +19,7 @@ use engine::timekeeping::StampBound;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a member's claim can affect others: it is used for ten seconds, and is up to a second old on arrival.
-const BELIEVED_US: u64 = 12_000_000;
+const CLAIM_LIFETIME_US: u64 = 12_000_000;
 /// Tolerance for the duration of a turn, which is zero or nearly so.
 const SLACK: Micros = Micros(100);
 /// Log time's lead over true time may grow only by the drift of steady clocks until the members agree on the time.
@@ -66,7 +66,7 @@ pub struct TrueTime {
     appended: BTreeMap<NodeId, Appended>,
     /// How far the latest stamp of any leader was ahead of true time, microseconds.
     ahead_us: u64,
-    spans: TrueSpans,
+    spans: EarlyExpiryOracle,
     /// Statistics on the width of claimed time intervals and the error of stamps.
     pub clocks: Clocks,
 }
@@ -102,7 +102,7 @@ impl TrueTime {
         }
         let voters = raft.membership().incoming();
         let is_wrong = |node: &NodeId| {
-            self.wrong_us.get(node).is_some_and(|wrong_us| at_us - wrong_us < BELIEVED_US)
+            self.wrong_us.get(node).is_some_and(|wrong_us| at_us - wrong_us < CLAIM_LIFETIME_US)
         };
         let wrong = voters.iter().filter(|voter| is_wrong(voter)).count();
         let is_excused = wrong > voters.len().saturating_sub(1) / 2 || is_wrong(&node);

@@ -17,7 +17,7 @@ use engine::state_machine::StateMachine;
 use std::collections::BTreeMap;
 
 /// The engine's wake-up period, plus a quarter for clock drift and late turns.
-const TERM_US: u64 = WAKE_UP_TERM.0 * 5 / 4;
+const WAKE_UP_PERIOD_US: u64 = WAKE_UP_TERM.0 * 5 / 4;
 
 /// How many watches a queue must wake: one per available message, but none if it is paused, and for a grouped queue one
 /// if any group is ready.
@@ -137,11 +137,12 @@ impl WakeUps {
             watch.available = deliverable(machine, &watch.queue);
             watch.is_settled = true;
         }
-        if self.watches.is_empty() || at_us < self.checked_us + TERM_US / 4 {
+        if self.watches.is_empty() || at_us < self.checked_us + WAKE_UP_PERIOD_US / 4 {
             return Ok(());
         }
         // Deadlines do not apply to a node that was paused or whose log is slow.
-        let is_slow = at_us > self.checked_us + TERM_US || replica.applied_index() < self.log_end;
+        let is_slow =
+            at_us > self.checked_us + WAKE_UP_PERIOD_US || replica.applied_index() < self.log_end;
         (self.checked_us, self.log_end) = (at_us, replica.raft().last_index());
         let first = |watch: &Watch| machine.first_ready(&watch.query);
         self.check_overdue(at_us, replica.raft().node(), is_slow, first)
@@ -166,7 +167,7 @@ impl WakeUps {
                 watch.first = now_first;
                 // Each period wakes twice as many watches as the one before.
                 let terms = 3 + u64::from(older.checked_ilog2().map_or(0, |log| log + 1));
-                watch.first_until_us = at_us + terms * TERM_US;
+                watch.first_until_us = at_us + terms * WAKE_UP_PERIOD_US;
             }
             *older += 1;
             if watch.first.is_some() && at_us > watch.first_until_us {
@@ -213,9 +214,9 @@ mod tests {
         let mut look =
             |at_us, first| wake_ups.check_overdue(at_us, NodeId(1), false, |_| first).is_ok();
         assert!(look(0, None));
-        assert!(look(100 * TERM_US, Some(7)), "it has just come");
-        assert!(look(103 * TERM_US, Some(7)));
-        assert!(look(104 * TERM_US, Some(8)), "somebody fetched the first");
-        assert!(!look(108 * TERM_US, Some(8)));
+        assert!(look(100 * WAKE_UP_PERIOD_US, Some(7)), "it has just come");
+        assert!(look(103 * WAKE_UP_PERIOD_US, Some(7)));
+        assert!(look(104 * WAKE_UP_PERIOD_US, Some(8)), "somebody fetched the first");
+        assert!(!look(108 * WAKE_UP_PERIOD_US, Some(8)));
     }
 }

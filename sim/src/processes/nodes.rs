@@ -23,7 +23,7 @@ const PORTS: std::ops::Range<u16> = 20_000..32_000;
 /// Ports tried before giving up.
 const PORT_ATTEMPTS_MAX: usize = 1_000;
 /// Lines of a process's log that are shown.
-const LAST_WORDS_LINES: usize = 8;
+const LOG_TAIL_LINES: usize = 8;
 /// Bytes of the log that are read at once.
 const READ_BYTES: usize = 1024 * 1024;
 
@@ -154,7 +154,7 @@ impl Member {
         self.process = None;
         let log = std::fs::read_to_string(self.log()).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
-        let last = lines[lines.len().saturating_sub(LAST_WORDS_LINES)..].join("\n  ");
+        let last = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n  ");
         Some(format!("node {} ended with {status}; its last words:\n  {last}", self.node))
     }
 

@@ -2,7 +2,7 @@
 
 use crate::history::CommittedEntry;
 use crate::oracle::model::{Effect, Model};
-use crate::oracle::queues::ROOM;
+use crate::oracle::queues::REORDER_PREFIX;
 use crate::oracle::replay::blocks;
 use crate::oracle::{Rule, Violation};
 use engine::queue::{Query, Reply};
@@ -22,8 +22,8 @@ pub(crate) fn browses(listed: &Reply) -> Vec<Query> {
     let Reply::Queues(queues) = listed else { return Vec::new() };
     let names = queues.iter().map(|queue| queue.name.clone());
     let delaying = queues.iter().filter(|queue| queue.delayed > 0);
-    let rooms = delaying.map(|queue| format!("{ROOM}{}", queue.name));
-    names.chain(rooms).map(|queue| Query::Browse { queue, after: None, max: PAGE_MAX }).collect()
+    let buffers = delaying.map(|queue| format!("{REORDER_PREFIX}{}", queue.name));
+    names.chain(buffers).map(|queue| Query::Browse { queue, after: None, max: PAGE_MAX }).collect()
 }
 
 /// Answers a query from a node's recorded contents. A queue that it did not list is empty.

@@ -76,17 +76,17 @@ impl Compact {
     pub fn read(&mut self, step: Step) {
         let Step { at_us, who, what, .. } = step;
         if self.turns.first().is_some_and(|(since_us, ..)| *since_us != at_us) {
-            self.print_turns();
+            self.print_major_events();
         }
         match (what, who) {
             (What::Turn(sign, words), Party::Node(node)) => {
-                self.fold_up();
+                self.print_routine_events();
                 self.turns.push((at_us, node, sign, words));
             }
             (What::State(state), Party::Node(node)) => self.on_state(at_us, node, state),
             (What::Fault(words) | What::Words(words), who) => {
-                self.fold_up();
-                self.print_turns();
+                self.print_routine_events();
+                self.print_major_events();
                 self.print(at_us, &who, None, &words);
             }
             (What::Asks { operation, what }, who) => {
@@ -114,7 +114,7 @@ impl Compact {
 
     fn on_state(&mut self, at_us: u64, node: u64, state: NodeState) {
         let before = std::mem::replace(&mut self.lane(node).state, state);
-        self.print_turns();
+        self.print_major_events();
         if state.commit > before.commit && state.life == before.life {
             let (who, what) = (Party::Node(node), format!("commits {}", state.commit));
             self.add_routine(Routine { at_us, who, what, is_answer: false });
@@ -123,12 +123,12 @@ impl Compact {
 
     fn add_routine(&mut self, routine: Routine) {
         if self.routine.first().is_some_and(|first| routine.at_us - first.at_us > FOLDED_US_MAX) {
-            self.fold_up();
+            self.print_routine_events();
         }
         self.routine.push(routine);
     }
 
-    fn print_turns(&mut self) {
+    fn print_major_events(&mut self) {
         for (at_us, node, sign, words) in std::mem::take(&mut self.turns) {
             let lane = self.lane(node);
             match sign {
@@ -142,7 +142,7 @@ impl Compact {
     }
 
     /// Prints the buffered routine events: a few singly, more as one line.
-    fn fold_up(&mut self) {
+    fn print_routine_events(&mut self) {
         let routine = std::mem::take(&mut self.routine);
         let Some(last) = routine.last() else { return };
         if routine.len() <= UNFOLDED_MAX {
@@ -209,8 +209,8 @@ impl Compact {
 impl Drop for Compact {
     /// Prints the buffered events, because a run may end at any step.
     fn drop(&mut self) {
-        self.fold_up();
-        self.print_turns();
+        self.print_routine_events();
+        self.print_major_events();
     }
 }
 

@@ -72,7 +72,7 @@ impl Recording {
         self.end_us = step.at_us;
         match &step.what {
             What::Applies(_) => return,
-            What::Turn(..) | What::Fault(_) => self.keep_turn(step.clone()),
+            What::Turn(..) | What::Fault(_) => self.keep_major_event(step.clone()),
             What::Asks { operation, what } => self.operations.push(Operation {
                 operation: *operation,
                 who: step.who.clone(),
@@ -103,7 +103,7 @@ impl Recording {
         self.steps.push_back(step);
     }
 
-    fn keep_turn(&mut self, step: Step) {
+    fn keep_major_event(&mut self, step: Step) {
         if self.turns.len() < TURNS_MAX {
             self.turns.push_back(step);
             return;

@@ -10,7 +10,7 @@ use engine::bound::Declared;
 use engine::bound::lowered::Lowered;
 
 /// A lowered bound is at most this many times its lowest value.
-const SPREAD: u64 = 32;
+const LOWERED_FACTOR_MAX: u64 = 32;
 
 impl Scenario {
     /// In a third of all scenarios, lowers each bound with probability 1/4; half of the time to its lowest value.
@@ -23,7 +23,7 @@ impl Scenario {
             let stream = &mut Stream::new(self.seed, bound.name);
             let lowest = self.lowest(bound);
             if lowest < bound.default && stream.one_in(4) {
-                let highest = (SPREAD * lowest.max(1)).min(bound.default - 1);
+                let highest = (LOWERED_FACTOR_MAX * lowest.max(1)).min(bound.default - 1);
                 let value = if stream.one_in(2) { lowest } else { stream.skewed(lowest, highest) };
                 self.lower(bound.name, value);
             }
@@ -36,7 +36,7 @@ impl Scenario {
     }
 
     /// Resets the bounds at which the cluster refuses calls as full, for clients that expect every send to be stored.
-    pub(crate) fn never_full(self) -> Self {
+    pub(crate) fn without_capacity_bounds(self) -> Self {
         self.without_bounds(&["STATE_BYTES_MAX", "REMEMBERED_IDS_MAX", "KEYS_MAX", "CALLS_MAX"])
     }
 

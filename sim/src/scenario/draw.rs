@@ -49,19 +49,19 @@ impl Scenario {
         scenario.faults = scenario.plan(Stream::new(seed, "faults")).draw();
         let nodes = scenario.machines();
         scenario.network.poor_links = draw_poor_links(&mut Stream::new(seed, "poor links"), nodes);
-        draw_poor_ways(&mut Stream::new(seed, "poor ways"), &mut scenario.network);
+        draw_poor_link_faults(&mut Stream::new(seed, "poor ways"), &mut scenario.network);
         let mut scenario = match shape.weighted(&[60, 30, 10, 8]) {
             0 => scenario.with_damage().with_bad_sectors(),
-            1 => scenario.into_storm().with_damage(),
-            2 => scenario.into_delusion(),
-            _ => scenario.into_vigil(),
+            1 => scenario.into_election_storm().with_damage(),
+            2 => scenario.into_stale_leaders(),
+            _ => scenario.into_long_quiet_run(),
         };
         scenario = scenario.with_upgrades().with_quick_restarts();
         scenario.draw_crowd(&mut Stream::new(seed, "crowd"));
         scenario.draw_body_limit(&mut Stream::new(seed, "body limit"));
         let percent = Stream::new(seed, "operations").pick(&[0, 0, 0, 0, 0, 30, 60, 90]);
         scenario.workload.mix.set_operations_percent(percent);
-        scenario.make_room();
+        scenario.raise_limits_for_workload();
         scenario.draw_bounds();
         scenario.with_leap()
     }
@@ -99,7 +99,7 @@ impl Scenario {
     }
 
     /// Raises limits below which the workload could not be served, however long it took.
-    pub(super) fn make_room(&mut self) {
+    pub(super) fn raise_limits_for_workload(&mut self) {
         let Workload { clients, body_bytes_max, .. } = self.workload;
         let engine = &mut self.engine;
         let longest = u32::try_from(body_bytes_max).expect("bodies have a limit");
@@ -117,7 +117,7 @@ impl Scenario {
 
     /// A quiet run of minutes with long timeouts: leases, delays, dedup windows and sessions expire by time alone,
     /// ticks advance log time, and a node may be down for a very long time.
-    fn into_vigil(mut self) -> Self {
+    fn into_long_quiet_run(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "vigil");
         self.faults_ms = stream.between(100_000, 600_000);
         self.engine.election_timeout_ms = stream.pick(&[1_000, 3_000, 5_000]);
@@ -138,7 +138,7 @@ impl Scenario {
     /// A storm of elections. Subtle consensus bugs show when logs diverge, and logs diverge when leaders fail with
     /// entries in flight. So entries are sent one by one over a network that is slow compared with the election
     /// timeout, and a fault hits each leader soon after its election.
-    fn into_storm(mut self) -> Self {
+    fn into_election_storm(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "storm");
         self.nodes = stream.pick(&[3, 3, 5]);
         self.faults_ms = stream.between(3_000, 8_000);
@@ -174,7 +174,7 @@ impl Scenario {
     }
 
     /// Successive leaders are deposed without noticing, while clients read from all nodes.
-    fn into_delusion(mut self) -> Self {
+    fn into_stale_leaders(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "delusion");
         self.nodes = stream.pick(&[3, 3, 5]);
         (self.spares, self.admin) = (0, Admin::default());
@@ -193,7 +193,7 @@ impl Scenario {
             self.workload.read_here_ppm = 0;
             self.faults = self.plan(stream).draw_lost_transfers();
         } else {
-            self.faults = self.plan(stream).draw_delusions();
+            self.faults = self.plan(stream).draw_stale_leaders();
         }
         self
     }
@@ -323,7 +323,7 @@ fn draw_poor_links(stream: &mut Stream, nodes: u64) -> Vec<PoorLink> {
 }
 
 /// A poor link may also duplicate and delay messages, and have its own latency distribution.
-fn draw_poor_ways(stream: &mut Stream, network: &mut Network) {
+fn draw_poor_link_faults(stream: &mut Stream, network: &mut Network) {
     for link in &mut network.poor_links {
         stream.maybe_pick(3, &mut link.duplicate_ppm, &[20_000, 200_000, 700_000]);
         stream.maybe_pick(3, &mut link.straggler_ppm, &[10_000, 100_000, 700_000]);

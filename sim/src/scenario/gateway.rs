@@ -37,7 +37,7 @@ impl Scenario {
         scenario.faults.sort_by_key(|timed| timed.at_ms);
         scenario.draw_bounds();
         // Gateways are clients too, with several connections each. A gateway whose connection is refused cannot serve.
-        scenario.never_full().without_bounds(&["CLIENT_CONNECTIONS_MAX"])
+        scenario.without_capacity_bounds().without_bounds(&["CLIENT_CONNECTIONS_MAX"])
     }
 
     /// Whether a caller of this seed asks for 100 MB at once, which makes a run several times as expensive.
@@ -79,7 +79,7 @@ impl Scenario {
     fn rough(seed: u64, stream: &mut Stream) -> Self {
         let mut scenario = Self::from_seed(seed);
         scenario.faults_ms = scenario.faults_ms.min(FAULTS_MS_MAX);
-        scenario.faults.retain(|timed| !timed.fault.is_of_clocks());
+        scenario.faults.retain(|timed| !timed.fault.is_clock_fault());
         // Delay all faults, so that the queues are usually set up before the first.
         scenario.faults.iter_mut().for_each(|timed| timed.at_ms += QUIET_START_MS);
         scenario.faults_ms += QUIET_START_MS;
@@ -142,7 +142,7 @@ impl Scenario {
 
 impl Fault {
     /// Whether this is a clock fault or the repair of one.
-    pub(crate) const fn is_of_clocks(&self) -> bool {
+    pub(crate) const fn is_clock_fault(&self) -> bool {
         matches!(
             self,
             Self::TimeServer { .. }

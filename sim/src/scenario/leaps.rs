@@ -19,7 +19,7 @@ impl Scenario {
         }
         // Usually remove other clock faults, because the oracles tolerate timing errors under them.
         if !stream.one_in(4) {
-            self.faults.retain(|timed| !timed.fault.is_of_clocks());
+            self.faults.retain(|timed| !timed.fault.is_clock_fault());
         }
         self.faults_ms = self.faults_ms.max(FAULTS_MS_MIN);
         if stream.one_in(2) {
@@ -55,7 +55,7 @@ impl Scenario {
         self.workload = Workload { pause_us: 20_000, ..Workload::default() };
         self.workload.mix.configure = 20;
         self.workload.mix.set_operations_percent(30);
-        self.make_room();
+        self.raise_limits_for_workload();
     }
 
     fn restarts(&self, stream: &mut Stream) -> Vec<(u64, Fault)> {

@@ -36,7 +36,7 @@ impl Scenario {
             1 => varied.faults = varied.plan(stream).draw(),
             _ => varied.shift_faults(&mut stream),
         }
-        varied.make_room();
+        varied.raise_limits_for_workload();
         varied.healing_ms = healing_ms(&varied.engine);
         // Read leases are unsafe if clocks drift beyond the bound.
         let has_wild_clock = |timed: &TimedFault| match &timed.fault {

@@ -108,10 +108,10 @@ impl Network {
     /// Draws a one-way latency in microseconds, for the `poor` link if one is given.
     pub fn draw_way_us(&self, poor: Option<&PoorLink>, stream: &mut Stream) -> u64 {
         let shape = poor.and_then(|link| link.shape).unwrap_or(self.shape);
-        poor.map_or(1, |link| link.slower) * self.draw_usual_way_us(shape, stream)
+        poor.map_or(1, |link| link.slower) * self.draw_base_latency_us(shape, stream)
     }
 
-    fn draw_usual_way_us(&self, shape: Shape, stream: &mut Stream) -> u64 {
+    fn draw_base_latency_us(&self, shape: Shape, stream: &mut Stream) -> u64 {
         let (min, max) = (self.latency_us_min, self.latency_us_max);
         match shape {
             Shape::Uniform => stream.between(min, max),

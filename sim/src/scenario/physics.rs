@@ -115,7 +115,7 @@ impl Scenario {
             && self.faults.iter().all(|it| it.fault.is_condition() || is_restart(&it.fault))
             && self.is_network_sound()
             && self.are_machines_sound()
-            && self.is_left_alone()
+            && self.has_default_administration()
     }
 
     /// Whether the scenario has [`Physics`], and no faults at all.
@@ -145,7 +145,7 @@ impl Scenario {
 
     /// Whether there are no leadership transfers, priorities or membership changes, and no replication windows too
     /// small for a high-latency link.
-    fn is_left_alone(&self) -> bool {
+    fn has_default_administration(&self) -> bool {
         let (engine, usual) = (&self.engine, EngineSettings::default());
         (self.spares, self.admin.pause_ms) == (0, 0)
             && self.tape.as_ref().is_none_or(|tape| tape.deeds.is_empty())

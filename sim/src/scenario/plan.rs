@@ -39,7 +39,7 @@ const FAULT_CLASSES: [FaultClass; 17] = [
     |plan, it| plan.add_outage(Fault::DiskError { node: it.node }, it.at_ms, it.until_ms),
     FaultPlan::draw_full_disks,
     FaultPlan::draw_elections,
-    |plan, it| plan.draw_strike(it.at_ms, it.until_ms - it.at_ms),
+    |plan, it| plan.draw_leader_fault(it.at_ms, it.until_ms - it.at_ms),
     FaultPlan::draw_lag,
     FaultPlan::draw_ambush,
 ];
@@ -113,7 +113,7 @@ impl FaultPlan {
                 self.draw_fault(other, at_ms);
             } else {
                 let for_ms = self.stream.between(1, 3 * timeout_ms);
-                self.draw_strike(at_ms, for_ms);
+                self.draw_leader_fault(at_ms, for_ms);
             }
             at_ms += self.stream.between(1, 4 * pause_ms);
         }
@@ -135,7 +135,7 @@ impl FaultPlan {
 
     /// Repeatedly deposes a leader without its noticing. These faults never overlap, because another fault would make
     /// the old leader notice too soon.
-    pub(super) fn draw_delusions(mut self) -> Vec<TimedFault> {
+    pub(super) fn draw_stale_leaders(mut self) -> Vec<TimedFault> {
         let timeout_ms = self.election_timeout_ms;
         let mut at_ms = 5 * timeout_ms;
         while at_ms < self.end_ms {
@@ -293,7 +293,7 @@ impl FaultPlan {
         }
     }
 
-    fn draw_strike(&mut self, at_ms: u64, for_ms: u64) {
+    fn draw_leader_fault(&mut self, at_ms: u64, for_ms: u64) {
         let blows = [
             LeaderFault::Crash,
             LeaderFault::Crash,

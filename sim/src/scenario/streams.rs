@@ -49,7 +49,7 @@ impl Streams {
     pub(super) fn draw(seed: u64) -> Self {
         let mut flips = Stream::new(seed, "flipped bits");
         let flip_ppm = if flips.one_in(6) { flips.pick(&[500, 5_000]) } else { 0 };
-        let rough = Self::draw_rough(&mut Stream::new(seed, "streams settings"));
+        let rough = Self::draw_tcp_faults(&mut Stream::new(seed, "streams settings"));
         let window = &mut Stream::new(seed, "windows");
         // A window matters only if it can fill up.
         let can_fill = rough.stall_ppm > 0 || rough.half_open_ppm > 0;
@@ -58,7 +58,7 @@ impl Streams {
     }
 
     /// A third of all scenarios get a random subset of the faults.
-    fn draw_rough(stream: &mut Stream) -> Self {
+    fn draw_tcp_faults(stream: &mut Stream) -> Self {
         if !stream.one_in(3) {
             return Self::default();
         }

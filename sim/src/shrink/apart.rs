@@ -74,7 +74,7 @@ impl Apart {
         let end = match worker.ends.recv_timeout(self.patience) {
             Ok(end) => end,
             Err(RecvTimeoutError::Timeout) => return Err("hang".to_owned()),
-            Err(RecvTimeoutError::Disconnected) => return Err(worker.last_words()),
+            Err(RecvTimeoutError::Disconnected) => return Err(worker.exit_reason()),
         };
         let (verdict, counts, trace_hash) = serde_json::from_str::<End>(&end)
             .map_err(|error| format!("{:?} says {end:?}: {error}", self.command))?;
@@ -105,7 +105,7 @@ impl Worker {
     }
 
     /// The first line of the child's standard error, or else its exit status.
-    fn last_words(mut self) -> String {
+    fn exit_reason(mut self) -> String {
         let mut said = String::new();
         if let Some(mut errors) = self.child.stderr.take() {
             // On a read error the exit status is reported instead.

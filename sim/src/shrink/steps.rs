@@ -26,7 +26,7 @@ impl Search<'_> {
         self.drop_machines();
         self.drop_clients();
         if self.throws.start == 0 {
-            self.calm_down();
+            self.reset_settings();
             self.simplify_links();
             self.simplify_operations();
             self.cut();
@@ -38,9 +38,9 @@ impl Search<'_> {
     }
 
     /// Tighter limits may need fewer events to fail: a snapshot follows one entry instead of a thousand. They are kept
-    /// only if they save events, so that this and [`calm_down`](Self::calm_down) do not undo each other forever.
+    /// only if they save events, so that this and [`reset_settings`](Self::calm_down) do not undo each other forever.
     fn tighten(&mut self) {
-        for tighter in TIGHTER {
+        for tighter in LIMIT_TIGHTENERS {
             let before = self.best.clone();
             if self.tries_with(|it| tighter(&mut it.engine)) {
                 self.cut();
@@ -124,7 +124,7 @@ impl Search<'_> {
     }
 
     /// Resets settings to their defaults, by section and then by key. Without a tape, also reduces random events.
-    fn calm_down(&mut self) {
+    fn reset_settings(&mut self) {
         let is_taped = self.best().tape.is_some();
         for section in SECTIONS.into_iter().filter(|section| is_taped || *section != "workload") {
             self.tries_without(&[section]);
@@ -135,7 +135,7 @@ impl Search<'_> {
             }
         }
         if !is_taped {
-            for calmer in CALMER {
+            for calmer in SCENARIO_SIMPLIFIERS {
                 self.tries_with(calmer);
             }
         }
@@ -150,7 +150,7 @@ impl Search<'_> {
             self.tries(candidate)
         });
         for at in 0..self.best().network.poor_links.len() {
-            for better in BETTER {
+            for better in LINK_SIMPLIFIERS {
                 self.tries_with(|it| better(&mut it.network.poor_links[at]));
             }
         }
@@ -221,14 +221,14 @@ impl Search<'_> {
 }
 
 /// The tightest limits that a node supports: a snapshot after each entry, and the smallest segments.
-const TIGHTER: [fn(&mut EngineSettings); 3] = [
+const LIMIT_TIGHTENERS: [fn(&mut EngineSettings); 3] = [
     |it| (it.snapshot_log_bytes, it.segment_bytes_max) = (1, 4_096),
     |it| it.snapshot_log_bytes = 1,
     |it| it.segment_bytes_max = 4_096,
 ];
 
 /// Simplifications for scenarios without a tape.
-const CALMER: [fn(&mut Scenario); 10] = [
+const SCENARIO_SIMPLIFIERS: [fn(&mut Scenario); 10] = [
     |it| it.workload.mix.set_operations_percent(0),
     |it| it.admin = Admin::default(),
     |it| it.network.loss_ppm = 0,
@@ -241,7 +241,7 @@ const CALMER: [fn(&mut Scenario); 10] = [
     |it| it.workload.duplicate_id_ppm = 0,
 ];
 
-const BETTER: [fn(&mut PoorLink); 5] = [
+const LINK_SIMPLIFIERS: [fn(&mut PoorLink); 5] = [
     |link| link.slower = 1,
     |link| link.loss_ppm = 0,
     |link| link.duplicate_ppm = 0,

@@ -2,14 +2,14 @@
 
 use crate::scenario::tape::task::{Guard, SendSpec, Settings, Task, Verb};
 
-const PLAINER_PARCELS: [fn(&mut SendSpec); 4] = [
+const SEND_SIMPLIFIERS: [fn(&mut SendSpec); 4] = [
     |it| (it.bytes, it.is_wide) = (0, false),
     |it| it.options.delay_millis = 0,
     |it| it.options.group = None,
     |it| it.options.key = None,
 ];
 
-const PLAINER_SETTINGS: [fn(&mut Settings); 4] = [
+const SETTINGS_SIMPLIFIERS: [fn(&mut Settings); 4] = [
     |it| it.grouped = false,
     |it| it.paused = false,
     |it| it.unused_ms = None,
@@ -43,7 +43,7 @@ pub(super) fn simpler(task: &Task) -> Vec<Task> {
         Verb::Redrive { per_second, .. } => *per_second = None,
         _ => {}
     });
-    for (parcel, settings) in PLAINER_PARCELS.into_iter().zip(PLAINER_SETTINGS) {
+    for (parcel, settings) in SEND_SIMPLIFIERS.into_iter().zip(SETTINGS_SIMPLIFIERS) {
         add(&|it| match &mut it.verb {
             Verb::Send(all) => all.iter_mut().for_each(parcel),
             Verb::Create(own) | Verb::Update(own) => settings(own),

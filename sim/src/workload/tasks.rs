@@ -19,7 +19,7 @@ use std::collections::hash_map::Entry;
 
 /// What a client last saw of a queue.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Known {
+pub(super) struct QueueSeen {
     revision: u64,
     redrive: u64,
 }
@@ -86,7 +86,7 @@ impl Generator {
     fn verb(&mut self, queue: u64) -> Verb {
         // Often create a queue at its first use, so that even short runs have queues with settings.
         if let Entry::Vacant(unknown) = self.known.entry(queue_name(queue)) {
-            unknown.insert(Known::default());
+            unknown.insert(QueueSeen::default());
             if self.stream.one_in(2) {
                 return Verb::Create(self.settings(queue));
             }
@@ -172,9 +172,9 @@ impl Generator {
         let queue = queue_name(task.queue);
         let known = self.known.get(&queue).copied().unwrap_or_default();
         let action = match task.verb {
-            Verb::Send(ref all) => {
-                Action::Send(all.iter().map(|it| self.sending(task.queue, it)).collect())
-            }
+            Verb::Send(ref all) => Action::Send(
+                all.iter().map(|it| self.message_with_options(task.queue, it)).collect(),
+            ),
             Verb::Receive { max, lease_ms, .. } => {
                 let mode =
                     lease_ms.map_or(ReceiveMode::Take, |millis| ReceiveMode::Lease { millis });
@@ -218,7 +218,7 @@ impl Generator {
         })
     }
 
-    fn sending(&self, queue: u64, parcel: &SendSpec) -> (Message, SendOptions) {
+    fn message_with_options(&self, queue: u64, parcel: &SendSpec) -> (Message, SendOptions) {
         let SendSpec { id, bytes, is_wide, options } = parcel.clone();
         let mut message = self.message(&Letter { queue, id, bytes });
         if is_wide {
@@ -263,7 +263,9 @@ impl Generator {
                 let ended = all.iter().filter(|(_, how)| {
                     !matches!(how, Settlement::Extend { .. } | Settlement::Hide { .. })
                 });
-                self.let_go(&ended.map(|(held, _)| *held).collect::<Vec<LeaseRef>>());
+                self.forget_settled_leases(
+                    &ended.map(|(held, _)| *held).collect::<Vec<LeaseRef>>(),
+                );
             }
             (_, Some(Outcome::Sent(all))) => {
                 let indexes = all.iter().map(|it| it.sent.receipt.position.index);
@@ -278,7 +280,7 @@ impl Generator {
     pub(crate) fn learn_description(&mut self, reply: &Reply) {
         if let Some(Outcome::Described(it)) = Outcome::of(reply) {
             let redrive = it.redrives.first().map_or(0, |redrive| redrive.id);
-            self.known.insert(it.info.name, Known { revision: it.revision, redrive });
+            self.known.insert(it.info.name, QueueSeen { revision: it.revision, redrive });
         }
     }
 }

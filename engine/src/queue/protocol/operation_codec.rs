@@ -11,7 +11,7 @@
 use super::invalid::Invalid;
 use super::operation::{Action, CallId, CallOptions, Inquiry, Operation, Precondition, Settlement};
 use super::outcome::Description;
-use super::request::{Outgoing, Request, Sending, Settlements, Terms, Verb};
+use super::request::{MessageWithOptions, Outgoing, Request, Settlements, Terms, Verb};
 use super::settings::Setting;
 use super::views::{MessageView, SentView};
 use crate::agreement::{LEVEL_CALLS, LEVEL_OPERATIONS};
@@ -227,7 +227,11 @@ fn decode_send<'a>(command: &'a [u8], mut reader: Reader<'a>) -> Option<Request<
         let start = command.len() - reader.0.len();
         let message = MessageView::read(&mut reader)?;
         let sent = SentView::new(command, start..command.len() - reader.0.len(), &message)?;
-        Some(Sending { sent, message, options: read_value(&mut reader.0, "options").ok()? })
+        Some(MessageWithOptions {
+            sent,
+            message,
+            options: read_value(&mut reader.0, "options").ok()?,
+        })
     });
     let messages = Outgoing::WithOptions(each.collect::<Option<_>>()?);
     let (queue, terms): (_, EncodedTerms) = encoding::decode("an operation", reader.0).ok()?;

@@ -75,12 +75,12 @@ pub(crate) enum Outgoing<'a> {
     /// Messages without options, each addressed to any queue.
     Plain(PackedMessages<'a>),
     /// Messages with options, all addressed to the request's queue.
-    WithOptions(Vec<Sending<'a>>),
+    WithOptions(Vec<MessageWithOptions<'a>>),
 }
 
 /// A message with its options.
 #[derive(Debug)]
-pub(crate) struct Sending<'a> {
+pub(crate) struct MessageWithOptions<'a> {
     pub(crate) sent: SentView<'a>,
     pub(crate) message: MessageView<'a>,
     pub(crate) options: SendOptions,
@@ -174,7 +174,7 @@ fn check_settlement(settlement: Settlement) -> Result<(), Invalid> {
     }
 }
 
-impl Sending<'_> {
+impl MessageWithOptions<'_> {
     fn check(&self, queue: &str, body_bytes_max: u32) -> Result<(), Invalid> {
         let Self { sent, message, options } = self;
         if message.to != queue.as_bytes() {

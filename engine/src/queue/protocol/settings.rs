@@ -124,7 +124,7 @@ macro_rules! tagged_settings {
             }
 
             /// Takes over the tagged settings of `old` that are at their defaults here, unless their bit is in `resets`.
-            pub(crate) fn keep_unnamed(&mut self, old: &Self, resets: u32) {
+            pub(crate) fn keep_unset_tagged(&mut self, old: &Self, resets: u32) {
                 let named = self.set_tags() | resets;
                 $(if named >> $tag & 1 == 0 {
                     self.$field.clone_from(&old.$field);

@@ -20,7 +20,7 @@ impl State {
     /// XXH3 over the state in an order that depends on nothing but the log.
     pub(crate) fn digest(&self) -> u64 {
         let mut hashed =
-            Hashed { hasher: Xxh3::new(), bytes: Vec::with_capacity(HASHED_AT_ONCE_BYTES) };
+            BufferedHasher { hasher: Xxh3::new(), bytes: Vec::with_capacity(HASHED_AT_ONCE_BYTES) };
         hashed.take([self.token_last.0, self.dedup.sends_since_forgetting]);
         if let Some(PerQueue { secret, since }) = self.queues.scope().0 {
             hashed.take([secret, since.0]);
@@ -73,7 +73,7 @@ impl State {
     }
 
     /// Hashes a queued message. The flags determine which optional fields follow.
-    fn digest_message(&self, slot: Slot, hashed: &mut Hashed) {
+    fn digest_message(&self, slot: Slot, hashed: &mut BufferedHasher) {
         let Key { low, high } = self.messages.key(slot);
         let Receipt { position, term, stamp } = self.messages.receipt(slot);
         let message = self.messages.queued_at(At::Now, slot).expect("the message is queued");
@@ -111,12 +111,12 @@ impl State {
 }
 
 /// Buffers numbers for the hasher, which is several times slower when fed one at a time.
-struct Hashed {
+struct BufferedHasher {
     hasher: Xxh3,
     bytes: Vec<u8>,
 }
 
-impl Hashed {
+impl BufferedHasher {
     fn take<const N: usize>(&mut self, numbers: [u64; N]) {
         if self.bytes.len() + N * 8 > HASHED_AT_ONCE_BYTES {
             self.hasher.update(&self.bytes);

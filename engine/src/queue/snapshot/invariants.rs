@@ -20,7 +20,7 @@ impl State {
             held += queue.leased + queue.delayed;
             self.check_holds(queue);
             queue.check_ages(&self.messages);
-            let is_placed = self.features.operations || queue.ends_with_the_fresh(&self.messages);
+            let is_placed = self.features.operations || queue.ends_with_undelivered(&self.messages);
             assert!(is_placed, "fresh_messages_are_the_end");
             let derived = queue.meta.is_grouped().then(|| self.derive_groups(queue));
             assert!(queue.groups.as_deref() == derived.as_ref(), "groups_have_their_messages");

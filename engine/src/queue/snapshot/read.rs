@@ -253,7 +253,7 @@ impl State {
             0 => None,
             _ => Some(self.read_letter(reader, last)?),
         };
-        last.take_span(reader)?;
+        last.check_message_range(reader)?;
         let slot = self.restore_slot(key, last.len, last);
         if let Some(letter) = letter {
             self.messages.become_dead_letter(slot, last.queue, letter);
@@ -457,7 +457,7 @@ impl Last {
     }
 
     /// Validates the byte range of a queued message and records its end.
-    fn take_span(&mut self, reader: &SnapshotReader<'_>) -> Result<(), RestoreError> {
+    fn check_message_range(&mut self, reader: &SnapshotReader<'_>) -> Result<(), RestoreError> {
         let offset = self.receipt.position.offset;
         reader.check(self.len > 0, "a message is empty")?;
         reader.check(offset >= self.end, "messages of an entry overlap")?;

@@ -53,7 +53,7 @@ fn put(number: u64, out: &mut Vec<u8>) {
 
 /// Writes a value and sets its flag, unless it equals `last`.
 #[inline(always)]
-fn put_new(flag: u8, value: u32, last: &mut u32, flags: &mut u8, out: &mut Vec<u8>) {
+fn put_if_changed(flag: u8, value: u32, last: &mut u32, flags: &mut u8, out: &mut Vec<u8>) {
     if value != *last {
         *flags |= flag;
         put(u64::from(value), out);
@@ -257,7 +257,7 @@ impl SnapshotWriter {
             self.stage = match core::mem::replace(&mut self.stage, Stage::Done) {
                 Stage::Head => self.write_head(out),
                 Stage::Names(ordinal) => self.write_queue(ordinal, out),
-                Stage::Firsts(queue) => self.look_at_first(state, queue),
+                Stage::Firsts(queue) => self.collect_first_message(state, queue),
                 Stage::DeadLetters(queue, NO_SLOT) => Stage::Firsts(queue + 1),
                 Stage::DeadLetters(queue, slot) => {
                     let message = state.messages.queued_at(self.at, slot).expect("it is queued");
@@ -333,7 +333,7 @@ impl SnapshotWriter {
         Some(record.end())
     }
 
-    fn look_at_first(&mut self, state: &State, queue: usize) -> Stage {
+    fn collect_first_message(&mut self, state: &State, queue: usize) -> Stage {
         match self.headers.get(queue) {
             None => return Stage::Messages,
             Some(head) if head.unremembered == 0 => {}
@@ -450,12 +450,12 @@ impl SnapshotWriter {
 
         if let Some(message) = message {
             let ordinal = self.ordinals[message.queue.index()];
-            put_new(QUEUE, ordinal, &mut last.queue, &mut flags, out);
-            put_new(LEN, message.len, &mut last.len, &mut flags, out);
+            put_if_changed(QUEUE, ordinal, &mut last.queue, &mut flags, out);
+            put_if_changed(LEN, message.len, &mut last.len, &mut flags, out);
             let what = u32::from(message.is_dead_letter()) | u32::from(message.is_moved()) << 1;
             let what = what | u32::from(extras.is_some()) << 2;
             let attempts = message.attempts() << attempts_shift(self.features);
-            put_new(ATTEMPTS, attempts | what, &mut 0, &mut flags, out);
+            put_if_changed(ATTEMPTS, attempts | what, &mut 0, &mut flags, out);
             if what != 0 {
                 self.write_optional(state, slot, extras, out);
             }

@@ -66,7 +66,7 @@ pub(crate) fn labels_bytes(settings: &QueueSettings) -> u64 {
 
 /// The bytes of a queue without its tags, attributes and deduplication keys.
 #[inline]
-fn bare_bytes(queue: &Queue) -> u64 {
+fn bytes_without_labels(queue: &Queue) -> u64 {
     if queue.meta.is_deleted {
         return 0;
     }
@@ -91,12 +91,12 @@ impl Accounts {
             .sum()
     }
 
-    pub(crate) fn use_of(&self, queues: &Catalog, id: QueueId) -> QueueUse {
+    pub(crate) fn queue_usage(&self, queues: &Catalog, id: QueueId) -> QueueUse {
         QueueUse::new(reorder::public_name(&queues[id].name), self.bytes_of(queues, id))
     }
 
     pub(crate) fn largest(&self, queues: &Catalog) -> Option<QueueUse> {
-        self.by_size.last_key_value().map(|(_, id)| self.use_of(queues, *id))
+        self.by_size.last_key_value().map(|(_, id)| self.queue_usage(queues, *id))
     }
 
     /// A queue's usage of its byte quota and of its limit on deduplication keys, where these apply.
@@ -119,7 +119,7 @@ impl Accounts {
     ) -> Vec<(QueueUse, PoolUse)> {
         let near = self.nearly_full.values().flat_map(|id| {
             let pools = self.pools_of(queues, keys, *id).into_iter().flatten();
-            pools.filter(PoolUse::is_nearly_full).map(|pool| (self.use_of(queues, *id), pool))
+            pools.filter(PoolUse::is_nearly_full).map(|pool| (self.queue_usage(queues, *id), pool))
         });
         near.take(NEARLY_FULL_LISTED_MAX).collect()
     }
@@ -150,7 +150,7 @@ impl Accounts {
             account.settings.clone_from(settings);
         }
         self.bytes -= account.bytes;
-        account.bytes = bare_bytes(queue) + account.labels;
+        account.bytes = bytes_without_labels(queue) + account.labels;
         self.bytes += account.bytes;
         account.keys = keys.count(queue.meta.key_scope);
         let class = size_class(account.all_bytes());
@@ -203,7 +203,8 @@ impl Accounts {
         let (mut sum, mut ranked) = (0, 0);
         for id in queues.named_after(None) {
             let queue = &queues[id];
-            let bytes = bare_bytes(queue) + queue.meta.settings.as_deref().map_or(0, labels_bytes);
+            let bytes = bytes_without_labels(queue)
+                + queue.meta.settings.as_deref().map_or(0, labels_bytes);
             let account = self.by_id.get(id.index()).cloned().unwrap_or_default();
             assert!(
                 (account.bytes, account.keys) == (bytes, keys.count(queue.meta.key_scope)),

@@ -332,7 +332,7 @@ impl Catalog {
     }
 
     /// The queues that are due for deletion as unused, each with its due time, the earliest first.
-    pub(crate) fn endings_due(&self, now: Hlc) -> impl Iterator<Item = (Hlc, QueueId)> {
+    pub(crate) fn unused_queues_due(&self, now: Hlc) -> impl Iterator<Item = (Hlc, QueueId)> {
         self.endings.iter().take_while(move |timer| timer.0 <= now).map(|timer| (timer.0, timer.2))
     }
 

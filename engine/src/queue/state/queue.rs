@@ -203,8 +203,8 @@ impl Queue {
     #[inline]
     pub(crate) fn push(&mut self, messages: &mut Messages, slot: Slot, queue: QueueId, len: u32) {
         messages.begin_queued(slot, QueuedMessage::sent(queue, len, self.last));
-        self.count_fresh(messages, slot, len);
-        self.note_eldest(messages, slot);
+        self.add_available(messages, slot, len);
+        self.update_age_cursor(messages, slot);
         self.append(messages, slot);
     }
 
@@ -215,8 +215,8 @@ impl Queue {
         (message.previous, message.next) = (self.last, NO_SLOT);
         self.unremembered += u64::from(!message.is_remembered());
         let len = message.len;
-        self.count_fresh(messages, slot, len);
-        self.note_eldest(messages, slot);
+        self.add_available(messages, slot, len);
+        self.update_age_cursor(messages, slot);
         self.append(messages, slot);
     }
 
@@ -231,20 +231,20 @@ impl Queue {
     }
 
     #[inline]
-    fn note_eldest(&mut self, messages: &Messages, slot: Slot) {
+    fn update_age_cursor(&mut self, messages: &Messages, slot: Slot) {
         if self.groups.is_none() {
             self.eldest.on_enter(messages, slot);
         }
     }
 
-    fn note_aging(&mut self, messages: &Messages, slot: Slot) {
+    fn add_to_age_index(&mut self, messages: &Messages, slot: Slot) {
         if self.groups.is_none() {
             self.aging.insert(messages.age_key(slot), slot);
         }
     }
 
     #[inline]
-    fn count_fresh(&mut self, messages: &Messages, slot: Slot, len: u32) {
+    fn add_available(&mut self, messages: &Messages, slot: Slot, len: u32) {
         self.fresh.on_enter(messages, slot);
         self.available += 1;
         self.bytes += u64::from(len);
@@ -263,10 +263,10 @@ impl Queue {
             return false;
         }
         if message.is_fresh() && state == MessageState::Available {
-            self.count_fresh(messages, slot, message.len);
+            self.add_available(messages, slot, message.len);
             match messages.is_age_restarted(slot) {
-                true => self.note_aging(messages, slot),
-                false => self.note_eldest(messages, slot),
+                true => self.add_to_age_index(messages, slot),
+                false => self.update_age_cursor(messages, slot),
             }
         } else {
             if state == MessageState::Available {
@@ -468,7 +468,7 @@ impl Queue {
         if self.eldest.is_before(messages, place) && !messages.is_age_restarted(slot) {
             self.eldest.on_enter(messages, slot);
         }
-        self.note_aging(messages, slot);
+        self.add_to_age_index(messages, slot);
     }
 
     /// Unlinks a message that has left this queue; `message` is its last record here.
@@ -484,7 +484,7 @@ impl Queue {
         }
         self.unremembered -= u64::from(!message.is_remembered());
         if message.is_indexed() {
-            self.pass_index_on(messages, slot, message);
+            self.index_successor(messages, slot, message);
         }
         match message.previous {
             NO_SLOT => self.first = message.next,
@@ -504,7 +504,7 @@ impl Queue {
     /// Indexes the successor of a removed message, unless that one was first or directly followed another indexed one.
     /// So the gaps in the index never grow.
     #[cold]
-    fn pass_index_on(&mut self, messages: &mut Messages, slot: Slot, message: &QueuedMessage) {
+    fn index_successor(&mut self, messages: &mut Messages, slot: Slot, message: &QueuedMessage) {
         self.browse_index.remove(&messages.place_of(slot, message));
         let is_needed = message.previous != NO_SLOT && !messages[message.previous].is_indexed();
         if !is_needed {
@@ -536,7 +536,7 @@ impl Queue {
 
     /// Whether the messages that were never delivered are all available and at the end of the queue, as they are
     /// without delays and groups.
-    pub(crate) fn ends_with_the_fresh(&self, messages: &Messages) -> bool {
+    pub(crate) fn ends_with_undelivered(&self, messages: &Messages) -> bool {
         let all = self.after(messages, None).map(|slot| &messages[slot]);
         let mut end = all.skip_while(|message| !message.is_fresh());
         end.all(|message| message.is_fresh() && message.state() == MessageState::Available)

@@ -28,10 +28,10 @@ impl Quotas {
 }
 
 /// Seven eighths of a pool's limit; the rest is reserved for other queues, or for calls that free state.
-pub(crate) fn most_of(max: u64) -> u64 {
+pub(crate) fn unreserved_part(max: u64) -> u64 {
     max - max / 8
 }
 
 pub(crate) fn keys_per_queue_max() -> u64 {
-    most_of(KEYS_MAX.get())
+    unreserved_part(KEYS_MAX.get())
 }

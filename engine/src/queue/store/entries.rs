@@ -57,7 +57,7 @@ impl Entry {
 
     /// The packed distance of `context`'s entry, whose message is at `offset`; `None` if it cannot join this run.
     #[inline]
-    pub(crate) fn step_to(&self, context: CommandContext, offset: u32) -> Option<u32> {
+    pub(crate) fn packed_delta(&self, context: CommandContext, offset: u32) -> Option<u32> {
         let ahead = u8::try_from(context.index.0.checked_sub(self.index.0)?).ok()?;
         let millis = context.log_time.millis().checked_sub(self.stamp.millis())?;
         let (millis, counter) = (u16::try_from(millis).ok()?, context.log_time.counter());
@@ -132,7 +132,7 @@ mod tests {
         let run = Entry::run(context(70, first), 34);
         let latest = Hlc(Hlc::from_millis(1_000 + 0xffff).0 + 0xff);
         for (index, stamp) in [(70, first), (71, first.next()), (72, latest), (70 + 0xff, latest)] {
-            let step = run.step_to(context(index, stamp), 34).expect("it is near enough");
+            let step = run.packed_delta(context(index, stamp), 34).expect("it is near enough");
             assert_eq!(run.position(step), Position { index: LogIndex(index), offset: 34 });
             assert_eq!(run.stamp(step), stamp);
         }
@@ -142,12 +142,12 @@ mod tests {
     fn an_entry_that_is_too_far_away_or_unlike_is_not_one_of_a_run() {
         let first = Hlc::from_millis(1_000);
         let run = Entry::run(context(70, first), 34);
-        assert_eq!(run.step_to(context(70 + 0x100, first), 34), None);
-        assert_eq!(run.step_to(context(71, Hlc::from_millis(1_000 + 0x1_0000)), 34), None);
-        assert_eq!(run.step_to(context(71, Hlc(first.0 + 0x100)), 34), None);
-        assert_eq!(run.step_to(context(71, first), 35), None);
-        assert_eq!(run.step_to(context(71, first), RUN | 34), None);
-        assert_eq!(run.step_to(context(69, first), 34), None);
-        assert_eq!(Entry::new(LogIndex(70), first).step_to(context(71, first), 0), None);
+        assert_eq!(run.packed_delta(context(70 + 0x100, first), 34), None);
+        assert_eq!(run.packed_delta(context(71, Hlc::from_millis(1_000 + 0x1_0000)), 34), None);
+        assert_eq!(run.packed_delta(context(71, Hlc(first.0 + 0x100)), 34), None);
+        assert_eq!(run.packed_delta(context(71, first), 35), None);
+        assert_eq!(run.packed_delta(context(71, first), RUN | 34), None);
+        assert_eq!(run.packed_delta(context(69, first), 34), None);
+        assert_eq!(Entry::new(LogIndex(70), first).packed_delta(context(71, first), 0), None);
     }
 }

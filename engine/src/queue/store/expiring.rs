@@ -2,7 +2,7 @@
 //!
 //! Owns lookup and expiry; `admit` keeps the bounds. A record costs about 250 bytes. Next: `send_keys` and `calls`, which use it.
 
-use super::garbage::{Garbage, Inert};
+use super::garbage::{Discardable, Garbage};
 use super::table::Table;
 use crate::hlc::Hlc;
 use crate::ids::Position;
@@ -132,7 +132,7 @@ impl<R: Record> Expiring<R> {
 
     pub(crate) fn discard(self, garbage: &mut Garbage)
     where
-        R: Inert,
+        R: Discardable,
     {
         garbage.add(self.records);
         self.ends.into_iter().for_each(|ends| ends.discard(garbage));
@@ -162,7 +162,7 @@ impl<R: Record> Expiring<R> {
 
     pub(crate) fn thaw(&mut self, garbage: &mut Garbage)
     where
-        R: Inert,
+        R: Discardable,
     {
         self.frozen.take().into_iter().for_each(|(_, ended)| garbage.add(ended));
     }

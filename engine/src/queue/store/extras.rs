@@ -15,7 +15,7 @@ impl Messages {
     }
 
     /// Forgets the leases and the age of a message that moves to another queue.
-    pub(crate) fn forget_queue(&mut self, slot: Slot) {
+    pub(crate) fn reset_for_move(&mut self, slot: Slot) {
         self.set_lapsed(slot, LeaseToken::ZERO);
         self.change_extras(slot, |extras| {
             (extras.previous, extras.is_seen, extras.age_restart) = Default::default();

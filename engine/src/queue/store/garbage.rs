@@ -8,24 +8,26 @@ use core::panic::{RefUnwindSafe, UnwindSafe};
 const BYTES_PER_ITEM: usize = 1_024;
 
 /// The marker traits that a value needs to be kept as garbage.
-pub(crate) trait Inert: Send + Sync + UnwindSafe + RefUnwindSafe + 'static {}
+pub(crate) trait Discardable: Send + Sync + UnwindSafe + RefUnwindSafe + 'static {}
 
-impl<T: Send + Sync + UnwindSafe + RefUnwindSafe + 'static> Inert for T {}
+impl<T: Send + Sync + UnwindSafe + RefUnwindSafe + 'static> Discardable for T {}
 
 /// A container whose items can be dropped a few at a time. The marker traits are those that `Queues` has.
-pub(crate) trait Rest: Send + Sync + UnwindSafe + RefUnwindSafe + 'static {
+pub(crate) trait IncrementalDrop:
+    Send + Sync + UnwindSafe + RefUnwindSafe + 'static
+{
     /// Drops up to `max` items, and returns how many.
     fn drop_some(&mut self, max: usize) -> usize;
 }
 
-impl<I: Iterator + Send + Sync + UnwindSafe + RefUnwindSafe + 'static> Rest for I {
+impl<I: Iterator + Send + Sync + UnwindSafe + RefUnwindSafe + 'static> IncrementalDrop for I {
     fn drop_some(&mut self, max: usize) -> usize {
         self.by_ref().take(max).map(drop).count()
     }
 }
 
 #[derive(Default)]
-pub(crate) struct Garbage(Vec<Box<dyn Rest>>);
+pub(crate) struct Garbage(Vec<Box<dyn IncrementalDrop>>);
 
 impl core::fmt::Debug for Garbage {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
@@ -34,7 +36,7 @@ impl core::fmt::Debug for Garbage {
 }
 
 impl Garbage {
-    pub(crate) fn add(&mut self, container: impl IntoIterator<IntoIter: Rest>) {
+    pub(crate) fn add(&mut self, container: impl IntoIterator<IntoIter: IncrementalDrop>) {
         let items = container.into_iter();
         if items.size_hint().1 != Some(0) {
             self.0.push(Box::new(items));
@@ -44,7 +46,7 @@ impl Garbage {
     /// Adds a container of large blocks, each of which counts by its size.
     pub(crate) fn add_blocks<T: 'static>(
         &mut self,
-        blocks: impl IntoIterator<Item = T, IntoIter: Inert>,
+        blocks: impl IntoIterator<Item = T, IntoIter: Discardable>,
         bytes_of: fn(&T) -> usize,
     ) {
         let items = move |block: T| core::iter::repeat_n((), bytes_of(&block) / BYTES_PER_ITEM);

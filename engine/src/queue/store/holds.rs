@@ -6,7 +6,7 @@
 
 use super::garbage::Garbage;
 use super::slab::NONE;
-use super::table::{Table, beside, fold};
+use super::table::{Table, fold, hash_in_shard_of};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use crate::limits::PREFETCH_MAX;
@@ -41,7 +41,7 @@ pub(crate) struct Holds {
 
 /// Messages of nearby entries are leased and settled together, so they share a shard.
 fn hash(Position { index, offset }: Position) -> u64 {
-    beside(fold(index.0 / 16, 0), fold(index.0, u64::from(offset)))
+    hash_in_shard_of(fold(index.0 / 16, 0), fold(index.0, u64::from(offset)))
 }
 
 impl Holds {

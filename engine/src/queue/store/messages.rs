@@ -20,7 +20,7 @@ use super::entries::Entry;
 use super::garbage::Garbage;
 use super::key::Key;
 use super::message::{DeadLetter, Extras, MessageState, QueueId, QueuedMessage, Slot};
-use super::slab::{At, CHUNK_LEN, Column, Numbers, chunk_of};
+use super::slab::{At, CHUNK_LEN, Column, SlotAllocator, chunk_of};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term, term_in_runs};
 use crate::queue::protocol::message::Receipt;
@@ -33,12 +33,12 @@ use core::ops::{Index, IndexMut, Range};
 
 /// A message's key and log position, kept for as long as its id is known.
 #[derive(Clone, Default, Debug)]
-struct Known {
+struct KeyAndPosition {
     /// Its id, under the mask of its queue; see `key`.
     key: Key,
     /// The number of its entry or run.
     entry: u32,
-    /// Its offset; in a run, the result of [`Entry::step_to`].
+    /// Its offset; in a run, the result of [`Entry::packed_delta`].
     offset: u32,
 }
 
@@ -50,11 +50,11 @@ struct Moved {
     offset: u32,
 }
 
-const _: () = assert!(size_of::<Known>() == 24 && size_of::<Moved>() == 8);
+const _: () = assert!(size_of::<KeyAndPosition>() == 24 && size_of::<Moved>() == 8);
 
 /// Where the entry metadata of the latest message is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Latest {
+enum LatestEntry {
     /// The entry with this number.
     Entry(u32),
     /// A run: the message in this slot is so far the only one in its entry.
@@ -64,8 +64,8 @@ enum Latest {
 /// All messages that are in a queue or remembered.
 #[derive(Default, Debug)]
 pub(crate) struct Messages {
-    numbers: Numbers,
-    known: Column<Known>,
+    numbers: SlotAllocator,
+    known: Column<KeyAndPosition>,
     /// Only the latest chunk and chunks with queued messages are allocated.
     queued: Column<QueuedMessage>,
     /// A chunk is allocated for its first dead letter, and freed with the chunk of `known`.
@@ -75,7 +75,7 @@ pub(crate) struct Messages {
     /// The chunk of the latest message. Kept even when empty: otherwise a mostly empty queue would allocate and free
     /// memory for each message.
     chunk_latest: usize,
-    entry_numbers: Numbers,
+    entry_numbers: SlotAllocator,
     entries: Column<Entry>,
     /// The positions of relocated bodies.
     moved: Column<Moved>,
@@ -83,7 +83,7 @@ pub(crate) struct Messages {
     /// The messages that may be settled late.
     pub(crate) lapsed: BTreeMap<Position, Slot>,
     /// The entry that brought the latest message or body, while it is in use.
-    latest: Option<(LogIndex, Latest)>,
+    latest: Option<(LogIndex, LatestEntry)>,
     /// The shared record of consecutive one-message entries, which the next such entry may join.
     run_latest: Option<u32>,
     /// The first entry of each term that brought messages; 16 bytes for each such term, until no message
@@ -121,9 +121,9 @@ impl Messages {
             (entry, offset)
         });
         if joined.is_some() {
-            self.latest = Some((context.index, Latest::Alone(slot)));
+            self.latest = Some((context.index, LatestEntry::Alone(slot)));
         }
-        self.known.put(slot, Known { key, entry, offset });
+        self.known.put(slot, KeyAndPosition { key, entry, offset });
         slot
     }
 
@@ -200,12 +200,13 @@ impl Messages {
     /// Adds the first message of `context`'s entry to the latest run or a new one, if it fits the packed form.
     fn join_run(&mut self, context: CommandContext, offset: u32) -> Option<(u32, u32)> {
         self.note_term(context);
-        let latest = self.run_latest.map(|run| (run, self.entries[run].step_to(context, offset)));
+        let latest =
+            self.run_latest.map(|run| (run, self.entries[run].packed_delta(context, offset)));
         let (run, step) = match latest {
             Some((run, Some(step))) => (run, step),
             Some((_, None)) | None => {
                 let run = Entry::run(context, offset);
-                let step = run.step_to(context, offset)?;
+                let step = run.packed_delta(context, offset)?;
                 let run = self.put_entry(run);
                 self.run_latest = Some(run);
                 (run, step)
@@ -218,7 +219,7 @@ impl Messages {
 
     /// Takes a message's entry out of its run, because the entry gets a second message or body.
     fn leave_run(&mut self, slot: Slot) -> u32 {
-        let Known { entry: run, offset: step, .. } = self.known[slot];
+        let KeyAndPosition { entry: run, offset: step, .. } = self.known[slot];
         let (position, stamp) = (self.entries[run].position(step), self.entries[run].stamp(step));
         let here = self.queued_at(At::Now, slot).filter(|message| !message.is_moved());
         let len = here.map_or(0, |message| message.len);
@@ -235,14 +236,16 @@ impl Messages {
     #[inline]
     fn entry_of(&mut self, context: CommandContext) -> u32 {
         let entry = match self.latest {
-            Some((index, Latest::Entry(entry))) if index == context.index => return entry,
-            Some((index, Latest::Alone(slot))) if index == context.index => self.leave_run(slot),
+            Some((index, LatestEntry::Entry(entry))) if index == context.index => return entry,
+            Some((index, LatestEntry::Alone(slot))) if index == context.index => {
+                self.leave_run(slot)
+            }
             Some(_) | None => {
                 self.note_term(context);
                 self.put_entry(Entry::new(context.index, context.log_time))
             }
         };
-        self.latest = Some((context.index, Latest::Entry(entry)));
+        self.latest = Some((context.index, LatestEntry::Entry(entry)));
         entry
     }
 
@@ -298,9 +301,9 @@ impl Messages {
         let message = &mut self.queued[slot];
         let before = message.clone();
         message.set_state(MessageState::Gone);
-        let Known { entry, offset, .. } = self.known[slot];
+        let KeyAndPosition { entry, offset, .. } = self.known[slot];
         let position = if before.is_moved() {
-            self.leave_moved(slot, before.len);
+            self.release_relocated_body(slot, before.len);
             self.entries[entry].position(offset)
         } else {
             self.release_body(entry, offset, before.len)
@@ -325,7 +328,7 @@ impl Messages {
     }
 
     /// Releases a relocated body and its reference to the entry that holds it.
-    fn leave_moved(&mut self, slot: Slot, len: u32) {
+    fn release_relocated_body(&mut self, slot: Slot, len: u32) {
         let Moved { entry, offset } = self.moved[slot];
         self.release_body(entry, offset, len);
         self.release_entry(entry);
@@ -358,9 +361,9 @@ impl Messages {
             return false;
         }
         if self.queued[slot].is_moved() {
-            self.leave_moved(slot, len);
+            self.release_relocated_body(slot, len);
         } else {
-            let Known { entry, offset, .. } = self.known[slot];
+            let KeyAndPosition { entry, offset, .. } = self.known[slot];
             self.release_body(entry, offset, len);
         }
         self.moved.put(slot, Moved { entry: entry_number, offset });
@@ -402,7 +405,7 @@ impl Messages {
     /// Frees the number of a message that is gone.
     pub(crate) fn remove(&mut self, slot: Slot) {
         self.release_entry(self.known[slot].entry);
-        self.latest.take_if(|(_, latest)| *latest == Latest::Alone(slot));
+        self.latest.take_if(|(_, latest)| *latest == LatestEntry::Alone(slot));
         let chunk = chunk_of(slot);
         if self.numbers.free(slot) && chunk != self.chunk_latest {
             self.known.release(chunk);
@@ -416,7 +419,7 @@ impl Messages {
         entry.known -= 1;
         if entry.known == 0 {
             assert!(entry.is_run() || entry.live_bytes() == 0, "a live entry is referenced");
-            self.latest.take_if(|(_, latest)| *latest == Latest::Entry(entry_number));
+            self.latest.take_if(|(_, latest)| *latest == LatestEntry::Entry(entry_number));
             self.run_latest.take_if(|run| *run == entry_number);
             if self.entry_numbers.free(entry_number) {
                 self.entries.release(chunk_of(entry_number));
@@ -430,7 +433,7 @@ impl Messages {
     }
 
     #[inline(always)]
-    fn receipt_of(&self, known: &Known, entry: &Entry) -> Receipt {
+    fn receipt_of(&self, known: &KeyAndPosition, entry: &Entry) -> Receipt {
         let position = entry.position(known.offset);
         Receipt { position, term: self.term_of(position.index), stamp: entry.stamp(known.offset) }
     }
@@ -448,7 +451,7 @@ impl Messages {
 
     /// The log position at which a message was sent.
     pub(crate) fn position(&self, slot: Slot) -> Position {
-        let Known { entry, offset, .. } = self.known[slot];
+        let KeyAndPosition { entry, offset, .. } = self.known[slot];
         self.entries[entry].position(offset)
     }
 
@@ -463,7 +466,7 @@ impl Messages {
 
     /// The log time of a message's send.
     pub(crate) fn stamp(&self, slot: Slot) -> Hlc {
-        let Known { entry, offset, .. } = self.known[slot];
+        let KeyAndPosition { entry, offset, .. } = self.known[slot];
         self.entries[entry].stamp(offset)
     }
 

@@ -5,7 +5,7 @@
 //! the snapshot reads the state as of its start, and each step pays for the chunks that it touches.
 //! Next: `messages`, which stores its metadata here; `snapshot`, which reads the copies.
 
-use super::garbage::{Garbage, Inert};
+use super::garbage::{Discardable, Garbage};
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -35,7 +35,7 @@ pub(crate) enum At {
 
 /// A chunk as it was when the snapshot began.
 #[derive(Debug)]
-enum Kept<T> {
+enum FrozenChunk<T> {
     Unchanged,
     Absent,
     Copy(Chunk<T>),
@@ -47,7 +47,7 @@ pub(crate) struct Column<T> {
     chunks: Vec<Option<Chunk<T>>>,
     is_frozen: bool,
     /// One item for each chunk that existed when the column was frozen.
-    kept: Vec<Kept<T>>,
+    kept: Vec<FrozenChunk<T>>,
 }
 
 impl<T: Clone + Default> Column<T> {
@@ -86,9 +86,10 @@ impl<T: Clone + Default> Column<T> {
     pub(crate) fn release(&mut self, chunk: usize) {
         let values = self.chunks.get_mut(chunk).and_then(Option::take);
         if self.is_frozen
-            && let (Some(kept @ Kept::Unchanged), Some(values)) = (self.kept.get_mut(chunk), values)
+            && let (Some(kept @ FrozenChunk::Unchanged), Some(values)) =
+                (self.kept.get_mut(chunk), values)
         {
-            *kept = Kept::Copy(values);
+            *kept = FrozenChunk::Copy(values);
         }
     }
 
@@ -100,8 +101,8 @@ impl<T: Clone + Default> Column<T> {
     /// Preserves the current values for reads with [`At::Freeze`].
     pub(crate) fn freeze(&mut self) {
         let kept = |chunk: &Option<Chunk<T>>| match chunk {
-            Some(_) => Kept::Unchanged,
-            None => Kept::Absent,
+            Some(_) => FrozenChunk::Unchanged,
+            None => FrozenChunk::Absent,
         };
         self.kept.clear();
         self.kept.extend(self.chunks.iter().map(kept));
@@ -120,9 +121,9 @@ impl<T: Clone + Default> Column<T> {
         if at == At::Freeze {
             assert!(self.is_frozen);
             match self.kept.get(chunk)? {
-                Kept::Unchanged => {}
-                Kept::Absent => return None,
-                Kept::Copy(values) => return Some(values),
+                FrozenChunk::Unchanged => {}
+                FrozenChunk::Absent => return None,
+                FrozenChunk::Copy(values) => return Some(values),
             }
         }
         self.chunks.get(chunk)?.as_deref()
@@ -135,7 +136,7 @@ impl<T: Clone + Default> Column<T> {
         while *budget > 0
             && let Some(kept) = self.kept.pop()
         {
-            *budget -= usize::from(matches!(kept, Kept::Copy(_)));
+            *budget -= usize::from(matches!(kept, FrozenChunk::Copy(_)));
         }
         if self.kept.is_empty() {
             self.kept = Vec::new();
@@ -145,19 +146,20 @@ impl<T: Clone + Default> Column<T> {
 
     pub(crate) fn discard(self, garbage: &mut Garbage)
     where
-        T: Inert,
+        T: Discardable,
     {
         garbage.add_blocks(self.chunks, |it| it.as_deref().map_or(0, size_of_val));
         garbage.add_blocks(self.kept, |kept| match kept {
-            Kept::Copy(chunk) => size_of_val(&**chunk),
-            Kept::Unchanged | Kept::Absent => 0,
+            FrozenChunk::Copy(chunk) => size_of_val(&**chunk),
+            FrozenChunk::Unchanged | FrozenChunk::Absent => 0,
         });
     }
 
     #[cold]
     fn keep(&mut self, chunk: usize) {
-        if let Some(kept @ Kept::Unchanged) = self.kept.get_mut(chunk) {
-            *kept = Kept::Copy(self.chunks[chunk].clone().expect("an unchanged chunk exists"));
+        if let Some(kept @ FrozenChunk::Unchanged) = self.kept.get_mut(chunk) {
+            *kept =
+                FrozenChunk::Copy(self.chunks[chunk].clone().expect("an unchanged chunk exists"));
         }
     }
 }
@@ -192,14 +194,14 @@ struct Used {
     count: u32,
     /// No word before this one has a free number.
     word_first: u32,
-    /// Whether the chunk is in [`Numbers::partial`].
+    /// Whether the chunk is in [`SlotAllocator::partial`].
     is_listed: bool,
 }
 
 /// An allocator of reusable numbers. Consecutive allocations are mostly adjacent, and partly used chunks are filled
 /// before empty ones, so that those stay empty.
 #[derive(Default, Debug)]
-pub(crate) struct Numbers {
+pub(crate) struct SlotAllocator {
     chunks: Vec<Used>,
     /// Chunks that had free numbers when they were put here; the last is looked at first.
     partial: Vec<u32>,
@@ -211,12 +213,12 @@ pub(crate) struct Numbers {
     used: u32,
 }
 
-impl Numbers {
+impl SlotAllocator {
     /// Allocates a number.
     #[inline]
     pub(crate) fn take(&mut self) -> u32 {
         if self.run.0 == self.run.1 {
-            self.run = self.set_aside();
+            self.run = self.reserve_range();
             self.used += self.run.1 - self.run.0;
         }
         let number = self.run.0;
@@ -225,11 +227,11 @@ impl Numbers {
     }
 
     /// Reserves up to 64 consecutive free numbers.
-    fn set_aside(&mut self) -> (u32, u32) {
+    fn reserve_range(&mut self) -> (u32, u32) {
         while let Some(&chunk) = self.partial.last() {
             let used = &mut self.chunks[chunk as usize];
             if (1..CHUNK_LEN as u32).contains(&used.count) {
-                return Self::set_aside_of(used, chunk);
+                return Self::reserve_range_in(used, chunk);
             }
             used.is_listed = false;
             if used.count == 0 {
@@ -246,10 +248,10 @@ impl Numbers {
         self.partial.push(chunk);
         let used = &mut self.chunks[chunk as usize];
         used.is_listed = true;
-        Self::set_aside_of(used, chunk)
+        Self::reserve_range_in(used, chunk)
     }
 
-    fn set_aside_of(used: &mut Used, chunk: u32) -> (u32, u32) {
+    fn reserve_range_in(used: &mut Used, chunk: u32) -> (u32, u32) {
         while used.bits[used.word_first as usize] == u64::MAX {
             used.word_first += 1;
         }

@@ -10,7 +10,7 @@ use crate::queue::protocol::request::{Outgoing, Verb};
 use crate::queue::protocol::settings::QueueSettings;
 use crate::queue::state::State;
 use crate::queue::state::accounts::labels_bytes;
-use crate::queue::state::quotas::most_of;
+use crate::queue::state::quotas::unreserved_part;
 use crate::queue::store::message::QueueId;
 use crate::usage::{Full, Pool, PoolUse, Usage, weight};
 use alloc::boxed::Box;
@@ -47,7 +47,8 @@ impl State {
     }
 
     pub(crate) fn report_usage(&self, sessions_bytes: u64, usage: &mut Usage) {
-        let calls = PoolUse::new(Pool::Calls, self.calls.done.weight(), most_of(self.quotas.calls));
+        let calls =
+            PoolUse::new(Pool::Calls, self.calls.done.weight(), unreserved_part(self.quotas.calls));
         usage.pools.extend([self.state_pool(sessions_bytes), self.id_pool(), self.key_pool()]);
         usage.pools.extend(
             self.features.calls.then(|| [calls, self.receive_pool()]).into_iter().flatten(),
@@ -117,7 +118,7 @@ impl State {
     pub(super) fn admit_call(&self, verb: &Verb<'_>) -> Admitted {
         let max = match verb {
             Verb::Purge | Verb::Delete => self.quotas.calls,
-            _ => most_of(self.quotas.calls),
+            _ => unreserved_part(self.quotas.calls),
         };
         self.admit_to(PoolUse::new(Pool::Calls, self.calls.done.weight(), max))
     }
@@ -139,7 +140,7 @@ impl State {
         CALLS_MAX.note_if(matches!(usage.pool, Pool::Calls | Pool::Receives));
         let queue = match usage.pool {
             Pool::Share | Pool::QueueKeys => {
-                queue.map(|queue| self.accounts.use_of(&self.queues, queue))
+                queue.map(|queue| self.accounts.queue_usage(&self.queues, queue))
             }
             Pool::State | Pool::Keys => self.accounts.largest(&self.queues),
             Pool::Ids | Pool::Calls | Pool::Receives => None,

@@ -34,12 +34,12 @@ impl State {
         {
             self.restart_age(slot, self.now);
         }
-        self.hand_on_age(slot);
+        self.pass_age_to_next(slot);
     }
 
     /// Passes the start of a message's age on to the next of its group. Called before the message leaves its queue or
     /// its hold ends.
-    pub(super) fn hand_on_age(&mut self, slot: Slot) {
+    pub(super) fn pass_age_to_next(&mut self, slot: Slot) {
         if let Some(next) = self.next_in_group(slot) {
             let is_held = self.messages[slot].state() != MessageState::Available;
             let at = if is_held { self.now } else { self.messages.extras(slot).age_restart };

@@ -96,7 +96,11 @@ impl State {
         if self.features.calls && was_paused && !settings.paused {
             self.queues[id].history.resumed = (self.now, self.place_next);
         }
-        self.queues[id].meta.settings.iter().for_each(|old| settings.keep_unnamed(old, resets));
+        self.queues[id]
+            .meta
+            .settings
+            .iter()
+            .for_each(|old| settings.keep_unset_tagged(old, resets));
         self.set_limits(id, retention, dead_letter);
         self.queues.change_meta(id, |meta| meta.settings = Some(Arc::new(settings)));
         self.revise(id);
@@ -131,9 +135,9 @@ impl State {
     }
 
     /// Deletes the queues whose inactivity timeout has passed, if they are empty and not needed.
-    pub(super) fn end_unused(&mut self) {
+    pub(super) fn delete_unused_queues(&mut self) {
         for count in 0.. {
-            let first = self.queues.endings_due(self.now).next();
+            let first = self.queues.unused_queues_due(self.now).next();
             let Some((_, queue)) = first.filter(|(due, _)| !self.timeline.holds_back(*due)) else {
                 return;
             };

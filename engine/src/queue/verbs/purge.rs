@@ -166,7 +166,8 @@ impl State {
             .work
             .charge_rationed((queued + found.len()) as u64, (expiries + ration) as u64);
         found.iter().for_each(|slot| self.free_message(*slot));
-        let may_keep_queue = self.detached.has_dead_letters && self.is_ending_referenced(log_time);
+        let may_keep_queue =
+            self.detached.has_dead_letters && self.is_due_queue_referenced(log_time);
         if may_keep_queue {
             self.free_detached(ration);
         }
@@ -175,8 +176,8 @@ impl State {
     }
 
     /// Whether an unused queue that is due for deletion at `log_time` is still referenced by a queue or dead letter.
-    fn is_ending_referenced(&self, log_time: Hlc) -> bool {
-        let mut due = self.queues.endings_due(log_time).take(ENDINGS_PER_ENTRY_MAX.get());
+    fn is_due_queue_referenced(&self, log_time: Hlc) -> bool {
+        let mut due = self.queues.unused_queues_due(log_time).take(ENDINGS_PER_ENTRY_MAX.get());
         due.any(|(_, queue)| self.queues[queue].references > 0)
     }
 }

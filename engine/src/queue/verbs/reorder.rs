@@ -52,7 +52,7 @@ impl State {
 
     /// The buffer through which sends to a queue pass, if any.
     #[inline]
-    pub(super) fn open_buffer(&self, queue: QueueId) -> Option<QueueId> {
+    pub(super) fn active_reorder_buffer(&self, queue: QueueId) -> Option<QueueId> {
         let buffer = self.queues[queue].buffer?;
         let has_window = window_millis(self.queues[buffer].retention()).is_some();
         (has_window || self.features.reordering != Reordering::Always).then_some(buffer)

@@ -79,10 +79,10 @@ impl State {
     /// left.
     #[inline]
     pub(super) fn correct_stale(&mut self, now: Hlc) -> bool {
-        self.drops.next_deadline().is_none_or(|at| at > now) || self.correct_due(now)
+        self.drops.next_deadline().is_none_or(|at| at > now) || self.recompute_due_times(now)
     }
 
-    fn correct_due(&mut self, now: Hlc) -> bool {
+    fn recompute_due_times(&mut self, now: Hlc) -> bool {
         let (mut exact, mut stale) = (0, Vec::new());
         let is_due = |at| at <= now && !self.timeline.holds_back(at);
         for (known, queue) in self.drops.iter().take_while(|(known, _)| is_due(known.0)) {

@@ -5,7 +5,7 @@ use crate::limits::PREFETCH_MAX;
 use crate::queue::protocol::message::{Receipt, Sent};
 use crate::queue::protocol::operation::SendOptions;
 use crate::queue::protocol::outcome::{Accepted, Refusal};
-use crate::queue::protocol::request::{Outgoing, Sending};
+use crate::queue::protocol::request::{MessageWithOptions, Outgoing};
 use crate::queue::protocol::response::{Refused, Response};
 use crate::queue::protocol::views::{PackedMessages, SentView};
 use crate::queue::state::State;
@@ -71,7 +71,7 @@ impl State {
         &mut self,
         context: CommandContext,
         name: &str,
-        all: &[Sending<'_>],
+        all: &[MessageWithOptions<'_>],
     ) -> Vec<Accepted> {
         let queue = self.queue_of_send(name.as_bytes());
         let mut accepted = Vec::with_capacity(all.len());
@@ -87,7 +87,7 @@ impl State {
         &mut self,
         context: CommandContext,
         queue: QueueId,
-        Sending { sent, options, .. }: &Sending<'_>,
+        MessageWithOptions { sent, options, .. }: &MessageWithOptions<'_>,
     ) -> Accepted {
         let key = options.key.as_ref();
         let key =
@@ -172,7 +172,7 @@ impl State {
         }
         if let Some(options) = options.filter(|options| options.delay_millis > 0) {
             self.append_delayed(queue, slot, sent.len, self.now.after_millis(options.delay_millis));
-        } else if let Some(buffer) = self.open_buffer(queue) {
+        } else if let Some(buffer) = self.active_reorder_buffer(queue) {
             self.append_to_buffer(buffer, slot, sent);
         } else {
             self.append(queue, slot, sent.len);

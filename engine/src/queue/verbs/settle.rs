@@ -22,13 +22,13 @@ use crate::queue::store::message::{DeadLetter, QueueId, Slot};
 use alloc::vec::Vec;
 
 /// An offset past the end of any entry's payload.
-const BEHIND_ALL_BYTES: u32 = 1 << 31;
+const OFFSET_PAST_PAYLOAD: u32 = 1 << 31;
 
-const _: () = assert!(limits::RECORD_PAYLOAD_BYTES_MAX < BEHIND_ALL_BYTES as usize);
+const _: () = assert!(limits::RECORD_PAYLOAD_BYTES_MAX < OFFSET_PAST_PAYLOAD as usize);
 
 /// The first place for messages whose lease has ended when the entry at `index` begins.
 pub(super) fn place_before(index: LogIndex) -> Position {
-    Position { index: LogIndex(index.0.saturating_sub(1)), offset: BEHIND_ALL_BYTES }
+    Position { index: LogIndex(index.0.saturating_sub(1)), offset: OFFSET_PAST_PAYLOAD }
 }
 
 impl State {

@@ -45,7 +45,7 @@ impl State {
         self.messages.work.allow(expiries.min(EXPIRIES_PER_ADVANCE_MAX.get()) as u64);
         if self.queues.next_deadline(&self.timeline).is_some_and(|at| at <= log_time) {
             self.continue_redrive();
-            self.end_unused();
+            self.delete_unused_queues();
         }
         self.drops.renew_budget();
         self.drop_excess();

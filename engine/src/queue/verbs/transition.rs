@@ -84,7 +84,7 @@ impl State {
     /// Moves a hidden message to the end of the queue `to`. `letter` must carry the next free place.
     pub(super) fn move_hidden(&mut self, slot: Slot, to: QueueId, letter: DeadLetter) {
         self.leave_group(slot);
-        self.messages.forget_queue(slot);
+        self.messages.reset_for_move(slot);
         let message = self.messages[slot].clone();
         self.queues[message.queue].unlink(&mut self.messages, slot, &message);
         self.queues.mark_changed(message.queue);
@@ -160,7 +160,7 @@ impl State {
     fn leave_group(&mut self, slot: Slot) {
         let queue = self.messages[slot].queue;
         if self.queues[queue].groups.is_some() {
-            self.hand_on_age(slot);
+            self.pass_age_to_next(slot);
             self.regroup(queue, slot, false);
         }
     }

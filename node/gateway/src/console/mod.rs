@@ -33,9 +33,9 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The console counts as in use for this long after a request.
-const ATTENTION: Duration = Duration::from_secs(30);
+const IN_USE_AFTER_REQUEST: Duration = Duration::from_secs(30);
 /// How long the first request waits for a census and an examination; then it is answered without.
-const FIRST_PATIENCE: Duration = Duration::from_secs(2);
+const FIRST_DATA_TIMEOUT: Duration = Duration::from_secs(2);
 const EXAMINATION_PAUSE: Duration = Duration::from_secs(2);
 /// The pause between two censuses grows with the queues, so censuses take a bounded share of the time.
 const CENSUS_PAUSE_PER_QUEUE: Duration = Duration::from_micros(50);
@@ -126,7 +126,7 @@ impl Console {
     /// Marks the console as in use, and waits until it has data to show.
     async fn look(&self) {
         let now = Instant::now();
-        self.watched_until.set(now + ATTENTION);
+        self.watched_until.set(now + IN_USE_AFTER_REQUEST);
         self.wanted.notify_waiters();
         let is_ready =
             || self.listing.borrow().is_some() && self.observed.borrow().examination.is_some();
@@ -135,7 +135,7 @@ impl Console {
                 self.updated.notified().await;
             }
         };
-        let _in_time = timeout(FIRST_PATIENCE, ready).await;
+        let _in_time = timeout(FIRST_DATA_TIMEOUT, ready).await;
     }
 
     fn is_watched(&self) -> bool {

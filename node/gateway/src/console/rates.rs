@@ -14,7 +14,7 @@ const STEPS: usize = 60;
 const CURVES_MAX: usize = 2_048;
 
 /// A queue's counters at the last census.
-struct Mark {
+struct QueueCounters {
     name_hash: u64,
     sent: u32,
     messages: u32,
@@ -68,7 +68,7 @@ fn seconds(millis: u64) -> f32 {
 pub(super) struct Rates {
     /// The time of the last census, on a monotonic clock.
     at_millis: Option<u64>,
-    marks: Vec<Mark>,
+    marks: Vec<QueueCounters>,
     pub(super) curves: BTreeMap<String, Curve>,
     pub(super) of_all: Curve,
 }
@@ -76,7 +76,7 @@ pub(super) struct Rates {
 impl Rates {
     /// Takes in a census, and fills in its rates.
     pub(super) fn note(&mut self, census: &mut Census, at_millis: u64) {
-        let marks = census.rows.iter().map(|row| Mark {
+        let marks = census.rows.iter().map(|row| QueueCounters {
             name_hash: xxh3_64(census.name(row).as_bytes()),
             sent: row.sent,
             messages: row.messages(),
@@ -142,7 +142,7 @@ impl Rates {
 }
 
 /// The rows whose counters have changed, with the numbers of messages in and out.
-fn differences(before: &[Mark], now: &[Mark]) -> Vec<(usize, [u32; 2])> {
+fn differences(before: &[QueueCounters], now: &[QueueCounters]) -> Vec<(usize, [u32; 2])> {
     // Both lists have the same order, so the index is needed only where queues were created or deleted.
     let index = LazyCell::new(|| {
         let mut index = Vec::from_iter(before.iter().map(|it| it.name_hash).zip(0_usize..));

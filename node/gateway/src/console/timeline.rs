@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 const HOUR_MILLIS: u64 = 3_600_000;
 /// The most cluster views kept; a new one evicts the oldest.
-const MOMENTS_MAX: usize = 1_024;
+const VIEWS_MAX: usize = 1_024;
 /// A starting node connects to its peers within this time, which must not show as the end of an outage.
 const START_MILLIS: u64 = 2_000;
 /// A shorter time without a leader is a part of any election, and no event of its own.
@@ -32,7 +32,7 @@ pub(super) struct Since {
     pub(super) is_exact: bool,
 }
 
-struct Moment {
+struct TimedView {
     at_millis: u64,
     view: ClusterView,
     /// Whether the term began with a hand-over; `None` if the node missed its election.
@@ -41,7 +41,7 @@ struct Moment {
 
 #[derive(Default)]
 pub(super) struct Timeline {
-    moments: Vec<Moment>,
+    moments: Vec<TimedView>,
 }
 
 pub(super) fn is_unreachable(view: &ClusterView, node: NodeId) -> bool {
@@ -62,13 +62,12 @@ fn leadership(view: &ClusterView) -> Option<(NodeId, Term)> {
 }
 
 impl Timeline {
-    fn push(&mut self, mut moment: Moment) {
+    fn push(&mut self, mut moment: TimedView) {
         let last = self.moments.last().map_or(0, |last| last.at_millis);
         moment.at_millis = moment.at_millis.max(last);
-        let is_starting = matches!(&self.moments[..], [Moment { view, .. }]
+        let is_starting = matches!(&self.moments[..], [TimedView { view, .. }]
             if view.nodes.iter().any(|it| phase(view, it.node) >= Phase::Leaderless));
-        if is_starting && moment.at_millis < last + START_MILLIS
-            || self.moments.len() == MOMENTS_MAX
+        if is_starting && moment.at_millis < last + START_MILLIS || self.moments.len() == VIEWS_MAX
         {
             self.moments.remove(0);
         }
@@ -102,7 +101,7 @@ impl Timeline {
     pub(super) fn periods(&self, node: NodeId, now: u64) -> Vec<Period> {
         let (mut periods, start) = (Vec::<Period>::new(), self.start(now));
         let ends = self.moments.iter().skip(1).map(|next| next.at_millis).chain([now]);
-        for (Moment { at_millis, view, .. }, until_millis) in self.moments.iter().zip(ends) {
+        for (TimedView { at_millis, view, .. }, until_millis) in self.moments.iter().zip(ends) {
             if until_millis < start || view.nodes.iter().all(|it| it.node != node) {
                 continue;
             }
@@ -158,7 +157,7 @@ impl Timeline {
     }
 }
 
-impl Moment {
+impl TimedView {
     fn event(&self, kind: &str, node: Option<NodeId>, text: String) -> Event {
         Event { at_millis: self.at_millis, kind: kind.into(), node: node.map(|it| it.0), text }
     }
@@ -202,7 +201,7 @@ impl Observer for Recorder {
     fn on_turn(&mut self, now: Now, replica: &Replica<Queues>) {
         let Some(view) = self.changed.take() else { return };
         let is_handover = self.election.filter(|(term, _)| *term == view.term).map(|(_, is)| is);
-        let moment = Moment { at_millis: millis(now, replica), view, is_handover };
+        let moment = TimedView { at_millis: millis(now, replica), view, is_handover };
         self.timeline.send_modify(|timeline| timeline.push(moment));
     }
 }
@@ -223,7 +222,7 @@ mod tests {
             }));
             let leader = (leader > 0).then_some(NodeId(leader));
             let view = ClusterView { leader, term: Term(term), nodes, ..Default::default() };
-            timeline.push(Moment { at_millis: second * 1_000, view, is_handover: None });
+            timeline.push(TimedView { at_millis: second * 1_000, view, is_handover: None });
         }
         timeline
     }
@@ -251,6 +250,6 @@ mod tests {
     #[test]
     fn a_flapping_node_cannot_fill_the_memory() {
         let it = timeline((0..5_000).map(|second| [second, 1, 1, second % 2 * 3]));
-        assert_eq!((it.moments.len(), it.leader_since().is_exact), (MOMENTS_MAX, false));
+        assert_eq!((it.moments.len(), it.leader_since().is_exact), (VIEWS_MAX, false));
     }
 }

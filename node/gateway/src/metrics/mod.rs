@@ -10,7 +10,7 @@ use crate::connection::HEAD_BYTES_MAX;
 use crate::exchange::{Response, token_in};
 use crate::health::{self, plain, stopping};
 use crate::lifecycle::Lifecycle;
-use crate::listener::{Place, Places};
+use crate::listener::{ConnectionSlot, ConnectionSlots};
 use crate::view::{self, NodeView};
 use accept::format_for;
 use client::tls::Wire;
@@ -63,7 +63,7 @@ impl Endpoint {
     /// Serves for ever. Spawns local tasks, so real tokio must run it in a `LocalSet`.
     pub async fn run(self, listener: TcpListener) {
         let endpoint = Rc::new(self);
-        let serve = |stream, place: Place| {
+        let serve = |stream, place: ConnectionSlot| {
             let endpoint = endpoint.clone();
             async move {
                 tokio::select! {
@@ -75,10 +75,12 @@ impl Endpoint {
                 }
             }
         };
-        Places::new(CONNECTIONS_MAX).accept_all(listener, std::future::pending(), serve).await;
+        ConnectionSlots::new(CONNECTIONS_MAX)
+            .accept_all(listener, std::future::pending(), serve)
+            .await;
     }
 
-    async fn serve(&self, stream: TcpStream, place: &Place) -> io::Result<()> {
+    async fn serve(&self, stream: TcpStream, place: &ConnectionSlot) -> io::Result<()> {
         let stream = match self.security.get() {
             Some(security) => security.accept_http(stream).await?.0,
             None => Wire::Plain(stream),

@@ -70,9 +70,9 @@ impl<'a, T: Deserialize<'a>, const MAX: usize> Visitor<'a> for ListVisitor<T, MA
 }
 
 /// An integer as JSON Schema means it: `172800000.0` and `1.728e8` are whole numbers too.
-pub(super) struct Whole<T>(pub(super) T);
+pub(super) struct JsonInteger<T>(pub(super) T);
 
-impl<'a, T: TryFrom<u64>> Deserialize<'a> for Whole<T> {
+impl<'a, T: TryFrom<u64>> Deserialize<'a> for JsonInteger<T> {
     fn deserialize<D: Deserializer<'a>>(parser: D) -> Result<Self, D::Error> {
         /// Above this value, a float may differ from the integer that was written.
         const EXACT_MAX: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;

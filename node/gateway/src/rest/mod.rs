@@ -93,7 +93,7 @@ pub(crate) async fn answer(gateway: &Gateway, request: &Request, is_page: bool) 
     let segment = |at| path.split('/').nth(at).unwrap_or_default();
     let queue = caller.client.queue(queue_name(segment(2))?);
     if !parameters.flag("stale")? {
-        gateway.await_operations().await;
+        gateway.await_level_agreement().await;
     }
     body.check_right(&caller, &queue).await?;
     handler(Call {

@@ -19,7 +19,7 @@ use std::marker::PhantomData;
 /// The default deduplication window of a key: five minutes, as in SQS.
 const KEY_WINDOW_MILLIS_DEFAULT: u64 = 5 * 60 * 1_000;
 /// A batch that needs no more memory than this never waits for it.
-const PARSED_BYTES_FREE: usize = 64 << 10;
+const PARSED_BYTES_UNMETERED: usize = 64 << 10;
 /// What a message and a header take in memory besides their text, with their allocations and receipts.
 const MESSAGE_OVERHEAD_BYTES: usize = 512;
 const HEADER_OVERHEAD_BYTES: usize = 128;
@@ -121,7 +121,7 @@ pub(super) async fn batch(call: Call<'_>) -> Answer {
         overhead_bytes(&messages, &trace).saturating_sub(call.body.len()).min(PARSED_BYTES_MAX);
     let room = &call.gateway.parsed_bytes;
     let mut _taken = room.try_acquire_many(excess as u32).ok();
-    if _taken.is_none() && excess > PARSED_BYTES_FREE {
+    if _taken.is_none() && excess > PARSED_BYTES_UNMETERED {
         drop(messages);
         _taken = room.acquire_many(excess as u32).await.ok();
         messages = call.parse(parse_batch)?;

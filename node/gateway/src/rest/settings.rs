@@ -1,6 +1,6 @@
 //! The settings of a queue, as JSON.
 
-use super::json::{self, Whole};
+use super::json::{self, JsonInteger};
 use crate::exchange::Rejection;
 use client::QueueSettings;
 use serde::Deserialize;
@@ -82,7 +82,7 @@ fn limit<'a, A: MapAccess<'a>, T: TryFrom<u64>>(
     map: &mut A,
     name: &str,
 ) -> Result<Option<T>, A::Error> {
-    Ok(value::<_, Option<Whole<T>>>(map, name)?.map(|whole| whole.0))
+    Ok(value::<_, Option<JsonInteger<T>>>(map, name)?.map(|whole| whole.0))
 }
 
 #[derive(Default)]

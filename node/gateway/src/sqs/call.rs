@@ -9,7 +9,7 @@ use super::input::Value;
 use super::names::{self, ACCOUNT, Seal, escaped};
 use super::output::{Output, Protocol};
 use super::signature::Signature;
-use crate::account::{CALL_TIMEOUT, Known};
+use crate::account::{CALL_TIMEOUT, CachedQueue};
 use crate::caller::Caller;
 use crate::exchange::Request;
 use crate::gateway::Gateway;
@@ -77,7 +77,7 @@ impl<'a> Call<'a> {
     }
 
     /// Reads a queue linearizably; `None` if it does not exist.
-    pub(super) async fn find(&self, name: &str) -> Result<Option<Rc<Known>>> {
+    pub(super) async fn find(&self, name: &str) -> Result<Option<Rc<CachedQueue>>> {
         if !(1..=limits::NAME_BYTES_MAX).contains(&name.len()) {
             return Ok(None);
         }
@@ -88,7 +88,7 @@ impl<'a> Call<'a> {
     }
 
     /// Reads the request's queue linearizably.
-    pub(super) async fn describe(&self) -> Result<Rc<Known>> {
+    pub(super) async fn describe(&self) -> Result<Rc<CachedQueue>> {
         self.find(&self.queue_name()?).await?.ok_or_else(Error::no_queue)
     }
 

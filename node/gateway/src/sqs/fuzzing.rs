@@ -40,7 +40,7 @@ pub fn is_signed_by(request: &Request, secret: [u8; 32], now_seconds: u64) -> bo
 /// A receipt handle of this queue.
 #[must_use]
 pub fn seal_receipt(queue: &str, handle: Handle, received_millis: Option<u64>) -> String {
-    Seal::new(ClusterId::default(), queue).close_receipt(Receipt { handle, received_millis })
+    Seal::new(ClusterId::default(), queue).encode_receipt(Receipt { handle, received_millis })
 }
 
 /// What a receipt handle of this queue holds.

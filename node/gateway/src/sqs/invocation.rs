@@ -67,7 +67,7 @@ fn change_id(call: &Call<'_>) -> Option<CallId> {
     let query = call.request.uri().query().unwrap_or_default();
     // Each attempt of a call that is signed in its URL has another signature.
     let parameters = query.split('&').filter(|pair| !pair.starts_with("X-Amz-")).map(str::as_bytes);
-    let invocation = Invocation::of(call).filter(|_| call.caller.has_calls())?;
+    let invocation = Invocation::of(call).filter(|_| call.caller.supports_call_ids())?;
     Some(invocation.entry_id(parameters.chain([&call.request.body()[..]])))
 }
 

@@ -122,7 +122,7 @@ async fn serve(
         })?,
     };
     let action = action.strip_prefix("AmazonSQS.").unwrap_or(action);
-    gateway.await_operations().await;
+    gateway.await_level_agreement().await;
     let (caller, input, cluster) = (&*caller, &input, gateway.identity.cluster);
     let call =
         Call { gateway, request, caller, cluster, signature, protocol, action, input, began };

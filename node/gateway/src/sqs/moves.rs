@@ -5,7 +5,7 @@ use super::error::{Error, Kind, Result};
 use super::invocation::{Effect, effect, once};
 use super::names::queue_in;
 use super::output::Output;
-use crate::account::Known;
+use crate::account::CachedQueue;
 use crate::fence;
 use client::{Description, Redrive, RedriveState};
 use std::rc::Rc;
@@ -70,7 +70,7 @@ pub(super) async fn cancel<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     Ok(output)
 }
 
-async fn queue_of(call: &Call<'_>, parameter: &str) -> Result<Rc<Known>> {
+async fn queue_of(call: &Call<'_>, parameter: &str) -> Result<Rc<CachedQueue>> {
     let name = queue_in(call.input.required(parameter)?, ':');
     call.find(&name).await?.ok_or_else(|| Error::no_resource(parameter))
 }

@@ -77,7 +77,7 @@ impl Seal {
     }
 
     /// Makes a receipt handle, whose scope is its queue.
-    pub(super) fn close_receipt(&self, Receipt { handle, received_millis }: Receipt) -> String {
+    pub(super) fn encode_receipt(&self, Receipt { handle, received_millis }: Receipt) -> String {
         self.close(
             received_millis
                 .map_or_else(|| handle.to_string(), |millis| format!("{handle} {millis}")),
@@ -121,6 +121,6 @@ mod tests {
         let old = seal.close("42.0.7".to_owned());
         let receipt = seal.open_receipt(&old).unwrap();
         assert_eq!((&*receipt.handle.to_string(), receipt.received_millis), ("42.0.7", None));
-        assert_eq!(seal.close_receipt(receipt), old);
+        assert_eq!(seal.encode_receipt(receipt), old);
     }
 }

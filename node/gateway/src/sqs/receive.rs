@@ -35,7 +35,7 @@ pub(super) async fn receive<'a>(call: &Call<'a>, queue: &Description) -> Result<
     let wait = input.number("WaitTimeSeconds", WAIT.range())?.unwrap_or(WAIT.of(settings));
     let attempt_id = input.text("ReceiveRequestAttemptId")?;
     check_id("ReceiveRequestAttemptId", attempt_id)?;
-    let attempt_id = attempt_id.filter(|_| settings.grouped && call.caller.has_calls());
+    let attempt_id = attempt_id.filter(|_| settings.grouped && call.caller.supports_call_ids());
     let mut system_names = input.texts("MessageSystemAttributeNames")?;
     system_names.extend(input.texts("AttributeNames")?);
     let (seal, patterns) = (call.seal(&queue.info.name), input.texts("MessageAttributeNames")?);
@@ -103,10 +103,10 @@ impl Format<'_> {
 
     fn receipt_handle(&self, delivery: &Delivery) -> String {
         // The handle may be sent to any member, so it has the time of the receive only if all members can parse that.
-        let is_understood = self.call.caller.has_calls();
+        let is_understood = self.call.caller.supports_call_ids();
         let until_millis = self.call.caller.utc_millis(delivery.leased_until);
         let received_millis = is_understood.then(|| until_millis.saturating_sub(self.lease_millis));
-        self.seal.close_receipt(Receipt { handle: delivery.handle, received_millis })
+        self.seal.encode_receipt(Receipt { handle: delivery.handle, received_millis })
     }
 
     fn wants(&self, name: &str) -> bool {
@@ -121,7 +121,7 @@ impl Format<'_> {
         let Delivery { handle, message, attempt, .. } = delivery;
         let header = |name| message.headers.iter().find(|it| it.0 == name).map(|it| it.1.clone());
         let sender = if message.from.is_empty() { ACCOUNT } else { &message.from };
-        let source = match self.call.caller.has_calls() {
+        let source = match self.call.caller.supports_call_ids() {
             true => received.source.as_ref(),
             false => Some(&message.to).filter(|to| **to != self.queue.info.name),
         };

@@ -66,7 +66,7 @@ pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Out
         false => call.unchanged(queue).send_many(messages).await?,
     };
     if invocation.is_some_and(|it| it.is_first) && accepted.iter().any(|it| it.sent.duplicate) {
-        Box::pin(store_anew(call, queue, &valid, &mut accepted)).await?;
+        Box::pin(store_under_fresh_ids(call, queue, &valid, &mut accepted)).await?;
     }
     let mut accepted = accepted.into_iter();
     let mut with_receipt = |digests| (digests, accepted.next().expect("one for each message"));
@@ -81,7 +81,7 @@ pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Out
 
 /// Stores under fresh ids the entries of a first attempt that were reported as duplicates. The caller is still waiting,
 /// so it has not retried: the messages stored under the original ids belong to another call.
-async fn store_anew(
+async fn store_under_fresh_ids(
     call: &Call<'_>,
     queue: &Description,
     entries: &[(&Entry<'_>, Option<MessageId>)],

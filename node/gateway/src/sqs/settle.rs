@@ -24,7 +24,9 @@ pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<O
     let checked: Vec<Result<&str>> = entries.iter().map(check).collect();
     let mut settled = match deliveries.is_empty() {
         true => call.confirm(queue).await.map(|()| Vec::new())?.into_iter(),
-        false => match Invocation::of(call).filter(|_| !is_delete && call.caller.has_calls()) {
+        false => match Invocation::of(call)
+            .filter(|_| !is_delete && call.caller.supports_call_ids())
+        {
             Some(invocation) => Box::pin(hide_once(call, queue, invocation, deliveries)).await?,
             None => call.unchanged(queue).settle(&deliveries).await?,
         }
@@ -51,7 +53,7 @@ pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<O
 /// has had works, even after others have received it.
 fn for_any_handle(call: &Call<'_>, settlement: Settlement) -> Settlement {
     match settlement {
-        _ if !call.caller.has_calls() => settlement,
+        _ if !call.caller.supports_call_ids() => settlement,
         Settlement::Acknowledge => Settlement::Remove,
         Settlement::Extend { lease_millis } => Settlement::Hide { millis: lease_millis },
         _ => Settlement::Hide { millis: 0 },

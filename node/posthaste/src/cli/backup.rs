@@ -19,7 +19,7 @@ use std::io::{self, BufWriter, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
 /// The file name that stands for standard output or input.
-const STANDARD: &str = "-";
+const STDIO_PATH: &str = "-";
 
 /// Writes a running cluster's contents to one file, including everything acknowledged so far. Members are tried in turn
 /// until one serves it; `posthasted restore` creates a new cluster from it.
@@ -36,7 +36,7 @@ pub(super) struct BackupArgs {
 }
 
 pub(super) async fn backup(client: &Client, args: &BackupArgs, printer: Printer) -> Outcome {
-    if args.file == Path::new(STANDARD) {
+    if args.file == Path::new(STDIO_PATH) {
         return write_out(client, args, printer).await;
     }
     if args.file.exists() {
@@ -173,7 +173,7 @@ pub(super) fn verify(args: &BackupArgs, printer: Printer) -> Outcome {
     let shown = args.file.display();
     let unreadable = |error| Failure::Backup(format!("cannot read {shown}: {error}"));
     let bar = printer.bar(None);
-    let mut file: Box<dyn Read> = if args.file == Path::new(STANDARD) {
+    let mut file: Box<dyn Read> = if args.file == Path::new(STDIO_PATH) {
         bar.set_style(ProgressStyle::with_template("{spinner} {bytes}").expect("valid"));
         Box::new(io::stdin().lock())
     } else {

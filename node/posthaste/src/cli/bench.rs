@@ -181,27 +181,27 @@ pub(super) async fn run(shared: &Shared, command: BenchCommand, printer: Printer
             let (tally, elapsed) = measure(clients, work).await;
             bar.finish_and_clear();
             if !tally.latencies.is_empty() {
-                tell_what_stays(&load, tally.latencies.len(), printer);
+                report_leftovers(&load, tally.latencies.len(), printer);
             }
             finish("send", &load, tally, elapsed, printer)
         }
         BenchCommand::Receive(ReceiveBench { load }) => {
             let clients = load.connect(shared).await?;
-            check_supply(&clients[0], &load).await?;
+            check_enough_messages(&clients[0], &load).await?;
             let bar = printer.progress(Some(load.messages as u64));
             let work = |at: usize, client: Client| {
                 receive(client, load.clone(), at, load.share(at), bar.clone())
             };
             let (tally, elapsed) = measure(clients, work).await;
             bar.finish_and_clear();
-            tell_what_stays(&load, 0, printer);
+            report_leftovers(&load, 0, printer);
             finish("receive", &load, tally, elapsed, printer)
         }
     }
 }
 
 /// Reports what the benchmark leaves behind: its queues, and sent messages for `bench receive`.
-fn tell_what_stays(load: &Load, messages: u64, printer: Printer) {
+fn report_leftovers(load: &Load, messages: u64, printer: Printer) {
     if printer.is_json() {
         return;
     }
@@ -304,7 +304,7 @@ async fn settle(pending: &mut VecDeque<(Instant, Pending<Sent>)>, tally: &mut Ta
 }
 
 /// Checks that enough messages are available for the receive benchmark.
-async fn check_supply(client: &Client, load: &Load) -> Outcome {
+async fn check_enough_messages(client: &Client, load: &Load) -> Outcome {
     let wanted: Vec<String> = (0..usize::from(load.queues)).map(|at| load.queue(at)).collect();
     let queues = client.list().await?;
     let there: u64 = queues

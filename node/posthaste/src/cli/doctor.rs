@@ -15,7 +15,7 @@ use std::time::UNIX_EPOCH;
 
 pub(super) async fn doctor(client: &Client, printer: Printer) -> Outcome {
     let client = &client.with_timeout(client.allow_for_distance(PATIENCE));
-    let mut found = look(client).await;
+    let mut found = collect_findings(client).await;
     found.sort_by_key(|finding| finding.urgency);
     if found.is_empty() {
         return Ok(printer.line(&json!({"findings": 0}), "nothing is wrong with this cluster")?);
@@ -34,7 +34,7 @@ pub(super) async fn doctor(client: &Client, printer: Printer) -> Outcome {
     }
 }
 
-async fn look(client: &Client) -> Vec<Finding> {
+async fn collect_findings(client: &Client) -> Vec<Finding> {
     wait_for_connections(client).await;
     let (examination, queues) = tokio::join!(Examination::of(client), client.list());
     let now_millis = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;

@@ -11,7 +11,7 @@ const UNKNOWN: u8 = 3;
 /// Exit code: something could not be read or written.
 pub(super) const UNREADABLE: u8 = 6;
 /// Exit code: partial success.
-pub(super) const IN_PART: u8 = 7;
+pub(super) const EXIT_PARTIAL_SUCCESS: u8 = 7;
 
 /// How a command can fail.
 #[derive(Debug)]
@@ -92,7 +92,7 @@ impl Failure {
             Self::Refused(_) => 1,
             Self::Nothing(_) => 5,
             Self::Usage(_) => 2,
-            Self::InPart(_) => IN_PART,
+            Self::InPart(_) => EXIT_PARTIAL_SUCCESS,
             Self::Lines { exit_code, .. } => *exit_code,
             Self::Input(_) | Self::Backup(_) | Self::Io(_) => UNREADABLE,
         }
@@ -130,7 +130,7 @@ impl Failure {
                  this machine, and --connect-timeout 1m waits for those that are just starting"
                     .to_owned(),
             ),
-            Self::Lines { exit_code: IN_PART, .. } => {
+            Self::Lines { exit_code: EXIT_PARTIAL_SUCCESS, .. } => {
                 Some("send only what is not stored; the rest would be there twice".to_owned())
             }
             Self::Refused(_)
@@ -184,7 +184,7 @@ mod tests {
             Failure::Call(deadline.into()),
             Failure::Nothing(String::new()),
             Failure::Io(io::Error::other("x")),
-            Failure::Lines { what: String::new(), exit_code: IN_PART },
+            Failure::Lines { what: String::new(), exit_code: EXIT_PARTIAL_SUCCESS },
         ];
         assert!(codes.iter().map(Failure::exit_code).eq(1..=7));
     }

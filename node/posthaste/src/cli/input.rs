@@ -9,7 +9,7 @@ use std::io::{self, BufRead, Read};
 /// One byte over the body limit: enough to detect an oversized body, and a bound on endless input.
 const READ_BYTES_MAX: u64 = BODY_BYTES_MAX as u64 + 1;
 /// Bytes examined to detect UTF-16 without a byte order mark.
-const LOOK_BYTES: usize = 64;
+const ENCODING_SNIFF_BYTES: usize = 64;
 
 /// All of the input as one body.
 pub(super) fn read_whole(input: impl Read) -> io::Result<Vec<u8>> {
@@ -81,7 +81,7 @@ fn wide_encoding(text: &[u8]) -> Option<&'static str> {
     if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
         return Some("UTF-16");
     }
-    let pairs = || text.chunks_exact(2).take(LOOK_BYTES / 2);
+    let pairs = || text.chunks_exact(2).take(ENCODING_SNIFF_BYTES / 2);
     let is_wide = |zero: usize| pairs().all(|pair| pair[zero] == 0 && pair[1 - zero] != 0);
     (text.len() >= 2 && (is_wide(0) || is_wide(1))).then_some("UTF-16 without a mark")
 }

@@ -1,7 +1,7 @@
 //! Commands that inspect queues and nodes or delete messages: `get`, `browse`, `list`, `delete`, `purge`, `nodes`.
 //! Next: `status` for the details of one node.
 
-use super::metadata::{Metadata, Remarks};
+use super::metadata::{Metadata, MetadataText};
 use super::output::{Printer, message_json, time};
 use super::values::{escape, parse_id};
 use super::{Failure, Outcome};
@@ -119,7 +119,7 @@ fn in_utc(mut stored: Stored, printer: Printer) -> Stored {
 }
 
 /// A stored message and its metadata as JSON.
-fn stored_json(stored: &Stored, metadata: &Metadata) -> (Value, Remarks) {
+fn stored_json(stored: &Stored, metadata: &Metadata) -> (Value, MetadataText) {
     let mut value = message_json(&stored.message);
     value["position"] = json!(stored.receipt.position.to_string());
     value["attempts"] = json!(stored.attempts);
@@ -142,7 +142,8 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
     if args.raw {
         return Ok(printer.raw(&message.body)?);
     }
-    let (value, Remarks { within, sender }) = stored_json(&stored, &Metadata::ask(client).await);
+    let (value, MetadataText { within, sender }) =
+        stored_json(&stored, &Metadata::ask(client).await);
     let mut lines = vec![
         format!("id           {}", message.id),
         format!("from         {}{sender}", escape(message.from.as_bytes())),
@@ -164,7 +165,7 @@ fn until(stamp: engine::hlc::Hlc) -> String {
 }
 
 /// Formats a deadline without its date, to fit a table: no lease or delay exceeds 12 hours.
-fn until_hour(stamp: engine::hlc::Hlc) -> String {
+fn until_time_of_day(stamp: engine::hlc::Hlc) -> String {
     let text = time(stamp);
     let hour = text.split_once('T').and_then(|(_, rest)| rest.split('.').next());
     format!("until {}Z", hour.unwrap_or(&text))
@@ -194,7 +195,7 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
         let cells = vec![
             stored.message.id.to_string(),
             stored.attempts.to_string(),
-            stored.unavailable_until.map_or("available".to_owned(), until_hour),
+            stored.unavailable_until.map_or("available".to_owned(), until_time_of_day),
             escape(&stored.message.body).chars().take(PREVIEW_CHARS).collect(),
         ];
         (stored_json(stored, &metadata).0, cells)
@@ -273,7 +274,7 @@ pub(super) async fn nodes(client: &Client, args: NodesArgs, printer: Printer) ->
 
 /// Waits for the connections to all nodes, but not for long.
 pub(super) async fn wait_for_connections(client: &Client) -> Cluster {
-    const PATIENCE: Duration = Duration::from_millis(300);
+    const CONNECT_ALL_TIMEOUT: Duration = Duration::from_millis(300);
     let mut cluster = client.nodes();
     let all_connected = async {
         while !cluster.nodes.iter().all(|node| node.connected) {
@@ -284,7 +285,8 @@ pub(super) async fn wait_for_connections(client: &Client) -> Cluster {
         }
     };
     // Nodes that miss the timeout are shown as not connected.
-    let _settled = tokio::time::timeout(client.allow_for_distance(PATIENCE), all_connected).await;
+    let _settled =
+        tokio::time::timeout(client.allow_for_distance(CONNECT_ALL_TIMEOUT), all_connected).await;
     cluster
 }
 

@@ -3,7 +3,7 @@
 //! A pending change shows what it waits for. Never decides which changes are legal: the leader refuses with a reason,
 //! and only "has not caught up yet" is retried here.
 
-use super::output::{Printer, Waiting};
+use super::output::{Printer, WaitProgress};
 use super::status::ask_all;
 use super::values::parse_address;
 use super::{Failure, Outcome};
@@ -22,9 +22,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Interval for polling progress, and for retrying a change while a node catches up.
-const LOOK_INTERVAL: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Timeout for one poll of the leader.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A healthy member reports its release within this time.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(400);
 /// The limit of a wait without `--timeout`.
@@ -157,8 +157,8 @@ pub(super) async fn members(
         Some(MembersCommand::Demote(args)) => context.step(Step::Demote, &args).await,
         Some(MembersCommand::Replace(args)) => context.replace(args).await,
         Some(MembersCommand::Move(args)) => context.relocate(args).await,
-        Some(MembersCommand::Leave) => context.change_and_tell(ChangeRequest::Leave).await,
-        Some(MembersCommand::Cancel) => context.change_and_tell(ChangeRequest::Cancel).await,
+        Some(MembersCommand::Leave) => context.change_and_print(ChangeRequest::Leave).await,
+        Some(MembersCommand::Cancel) => context.change_and_print(ChangeRequest::Cancel).await,
     }
 }
 
@@ -210,10 +210,10 @@ impl Context<'_> {
     }
 
     /// The cluster's level, and the members that hold it back.
-    async fn agreed(&self) -> Result<Agreed, Failure> {
+    async fn agreed(&self) -> Result<AgreedLevel, Failure> {
         match self.client.agreement().await {
-            Ok(status) => Ok(Agreed::of(status)),
-            Err(OperateError::TooOld { node, release }) => Ok(Agreed {
+            Ok(status) => Ok(AgreedLevel::of(status)),
+            Err(OperateError::TooOld { node, release }) => Ok(AgreedLevel {
                 level: LEVEL_MIN,
                 members: Vec::new(),
                 words: format!(
@@ -257,18 +257,18 @@ impl Context<'_> {
         let old = NodeId(args.old);
         let new = match args.new {
             Newcomer::Node(node) => node,
-            Newcomer::Address(address) => self.place_at(&address).await?,
+            Newcomer::Address(address) => self.find_or_reserve_member(&address).await?,
         };
         if old == new {
             return Err(Failure::Usage(format!("node {old} cannot replace itself")));
         }
         let steps = vec![Step::Promote(new), Step::Remove(old)];
         let change = Change { steps, leave: args.end.leave() };
-        self.change_and_tell(ChangeRequest::Change(change)).await
+        self.change_and_print(ChangeRequest::Change(change)).await
     }
 
     /// The member at this address; reserves a place there if there is none.
-    async fn place_at(&self, address: &str) -> Result<NodeId, Failure> {
+    async fn find_or_reserve_member(&self, address: &str) -> Result<NodeId, Failure> {
         let members = self.client.members().await?;
         if let Some(member) = members.list.iter().find(|member| member.address == address) {
             return Ok(member.node);
@@ -298,10 +298,10 @@ impl Context<'_> {
     async fn step(&self, step: fn(NodeId) -> Step, args: &ChangeArgs) -> Outcome {
         let steps = vec![step(NodeId(args.node))];
         let change = Change { steps, leave: args.end.leave() };
-        self.change_and_tell(ChangeRequest::Change(change)).await
+        self.change_and_print(ChangeRequest::Change(change)).await
     }
 
-    async fn change_and_tell(&self, request: ChangeRequest) -> Outcome {
+    async fn change_and_print(&self, request: ChangeRequest) -> Outcome {
         let Changed { index, membership } = self.change(request).await?;
         let voters: Vec<u64> = membership.incoming().iter().map(|node| node.0).collect();
         let learners: Vec<u64> = membership.learners().map(|node| node.0).collect();
@@ -353,22 +353,22 @@ impl Context<'_> {
                 },
                 never = self.watch(&mut waiting) => match never {},
             };
-            if let Ok(members) = self.client.with_timeout(LOOK_TIMEOUT).members().await {
-                reason = self.tell_progress(&mut waiting, &members, lagging);
+            if let Ok(members) = self.client.with_timeout(POLL_TIMEOUT).members().await {
+                reason = self.report_progress(&mut waiting, &members, lagging);
             }
-            if Instant::now() + LOOK_INTERVAL >= self.until {
+            if Instant::now() + POLL_INTERVAL >= self.until {
                 let (timeout, trouble) = (self.limit, reason);
                 return Err(CallError::from(Rejected::Deadline { timeout, trouble }).into());
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Keeps showing what a requested change waits for.
-    async fn watch(&self, waiting: &mut Waiting) -> std::convert::Infallible {
-        let client = self.client.with_timeout(LOOK_TIMEOUT);
+    async fn watch(&self, waiting: &mut WaitProgress) -> std::convert::Infallible {
+        let client = self.client.with_timeout(POLL_TIMEOUT);
         loop {
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
             match client.members().await {
                 Ok(members) => {
                     let words = members.under_way();
@@ -379,7 +379,12 @@ impl Context<'_> {
         }
     }
 
-    fn tell_progress(&self, waiting: &mut Waiting, members: &Members, node: NodeId) -> String {
+    fn report_progress(
+        &self,
+        waiting: &mut WaitProgress,
+        members: &Members,
+        node: NodeId,
+    ) -> String {
         let (share, words) = match members.progress_of(node) {
             Some((share, words)) => (Some(share), format!("node {node} has {words}")),
             None => (None, format!("node {node} is not a member")),
@@ -390,13 +395,13 @@ impl Context<'_> {
 }
 
 /// The cluster's agreed level, as numbers and as a description.
-struct Agreed {
+struct AgreedLevel {
     level: u16,
     members: Vec<MemberLevel>,
     words: String,
 }
 
-impl Agreed {
+impl AgreedLevel {
     fn of(status: AgreementStatus) -> Self {
         let level = status.agreement.level;
         let mut words = format!("The cluster speaks level {level}");
@@ -405,7 +410,7 @@ impl Agreed {
         }
         for (at, member) in status.holding_back().enumerate() {
             words.push_str(if at == 0 { ": " } else { "; " });
-            words.push_str(&what_is_in_the_way(member));
+            words.push_str(&describe_level_blocker(member));
         }
         words.push('.');
         Self { level, members: status.members, words }
@@ -417,7 +422,7 @@ impl Agreed {
     }
 }
 
-fn what_is_in_the_way(MemberLevel { node, level, is_there, .. }: &MemberLevel) -> String {
+fn describe_level_blocker(MemberLevel { node, level, is_there, .. }: &MemberLevel) -> String {
     match level {
         _ if !is_there => format!("node {node} does not answer; start it, or remove it"),
         Some(level) => format!("node {node} speaks level {level}; start it with a newer build"),

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Timeout for fetching stamps; after it, messages are printed without them.
-const PATIENCE: Duration = Duration::from_millis(300);
+const STAMP_FETCH_TIMEOUT: Duration = Duration::from_millis(300);
 
 #[derive(Default)]
 pub(super) struct Metadata {
@@ -24,7 +24,7 @@ pub(super) struct Metadata {
 }
 
 /// The metadata of one message, as text.
-pub(super) struct Remarks {
+pub(super) struct MetadataText {
     /// How near to true time its stamp is.
     pub(super) within: String,
     /// Whether its sender is verified.
@@ -38,8 +38,8 @@ impl Metadata {
     }
 
     /// As `ask`, and also fetches the stamps of these deliveries.
-    pub(super) async fn ask_of(client: &Client, deliveries: &[Delivery]) -> Self {
-        let patient = client.with_timeout(client.allow_for_distance(PATIENCE));
+    pub(super) async fn ask_with_stamps(client: &Client, deliveries: &[Delivery]) -> Self {
+        let patient = client.with_timeout(client.allow_for_distance(STAMP_FETCH_TIMEOUT));
         let (metadata, stamps) = tokio::join!(Self::ask(client), patient.stamps(deliveries));
         let positions = deliveries.iter().map(|delivery| delivery.handle.0.position);
         let stamps = positions.zip(stamps.unwrap_or_default());
@@ -62,13 +62,13 @@ impl Metadata {
         position: Position,
         stamp: Option<Hlc>,
         value: &mut Value,
-    ) -> Remarks {
+    ) -> MetadataText {
         let mut within = String::new();
         if let Some(stamp) = stamp {
             value["stored_at"] = json!(time(stamp));
             value["stored_at_millis"] = json!(stamp.millis());
             within = annotate_bound(self.bounds.as_ref(), position.index, value);
         }
-        Remarks { within, sender: annotate_sender(self.senders.as_ref(), position, value) }
+        MetadataText { within, sender: annotate_sender(self.senders.as_ref(), position, value) }
     }
 }

@@ -45,7 +45,7 @@ const NODE: &str = "127.0.0.1:7400";
 /// Pause between attempts to connect to a cluster that is starting.
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 
-const MORE: &str = "\
+const AFTER_HELP: &str = "\
 What to look at:
   doctor    the cluster: what is wrong with it, and how to fix it
   top       the cluster, live: its nodes, and its queues with their rates
@@ -69,7 +69,7 @@ Exit codes:
 
 /// Sends to, receives from and looks into a Posthaste cluster.
 #[derive(Parser, Debug)]
-#[command(name = "posthaste", version, after_help = MORE)]
+#[command(name = "posthaste", version, after_help = AFTER_HELP)]
 struct Cli {
     #[command(flatten)]
     shared: Shared,
@@ -187,7 +187,7 @@ pub(crate) fn main() -> ExitCode {
     let parsed = definition().try_get_matches();
     let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
-        Err(error) => return refuse(&error),
+        Err(error) => return report_usage_error(&error),
     };
     let printer = Printer::new(cli.shared.json);
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -207,7 +207,7 @@ pub(crate) fn main() -> ExitCode {
 }
 
 /// Reports a usage error, or prints the requested help or version.
-fn refuse(error: &clap::Error) -> ExitCode {
+fn report_usage_error(error: &clap::Error) -> ExitCode {
     let is_json = std::env::args_os().any(|argument| argument == "--json");
     if !is_json || !error.use_stderr() {
         error.exit();
@@ -219,7 +219,7 @@ fn refuse(error: &clap::Error) -> ExitCode {
 }
 
 fn report(printer: Printer, failure: &Failure) -> ExitCode {
-    printer.complain(&failure.to_json(), &failure.to_text());
+    printer.print_error(&failure.to_json(), &failure.to_text());
     ExitCode::from(failure.exit_code())
 }
 

@@ -10,17 +10,17 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
 /// First interval for polling the pipe; it doubles each time.
-const LOOK_MIN: Duration = Duration::from_millis(1);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
 /// Longest interval for polling the pipe.
-const LOOK_MAX: Duration = Duration::from_millis(50);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
 /// Standard output.
-pub(super) struct Outlet {
+pub(super) struct StdoutMonitor {
     /// `None` unless standard output is a pipe.
     pipe: Option<OwnedFd>,
 }
 
-impl Outlet {
+impl StdoutMonitor {
     pub(super) fn new() -> Self {
         Self { pipe: pipe(io::stdout()).ok().flatten() }
     }
@@ -47,7 +47,7 @@ impl Outlet {
     /// The reader closed the pipe with bytes unread.
     pub(super) async fn drained(&self) -> io::Result<()> {
         let Some(pipe) = &self.pipe else { return Ok(()) };
-        let mut pause = LOOK_MIN;
+        let mut pause = POLL_INTERVAL_MIN;
         loop {
             // Check this before the unread bytes: a reader may drain the pipe and exit between the two checks.
             let is_abandoned = has_no_reader(pipe)?;
@@ -56,7 +56,7 @@ impl Outlet {
                 _ if is_abandoned => return Err(io::ErrorKind::BrokenPipe.into()),
                 _ => tokio::time::sleep(pause).await,
             }
-            pause = (pause * 2).min(LOOK_MAX);
+            pause = (pause * 2).min(POLL_INTERVAL_MAX);
         }
     }
 }
@@ -81,7 +81,7 @@ mod tests {
     #[tokio::test]
     async fn a_pipe_is_drained_once_its_reader_has_everything() {
         let (mut reader, mut writer) = io::pipe().unwrap();
-        let outlet = Outlet { pipe: pipe(&writer).unwrap() };
+        let outlet = StdoutMonitor { pipe: pipe(&writer).unwrap() };
         writer.write_all(b"hello").unwrap();
         assert_eq!(outlet.unread_bytes(), 5);
         let reading = tokio::task::spawn_blocking(move || {
@@ -97,7 +97,7 @@ mod tests {
     #[tokio::test]
     async fn a_reader_that_goes_leaves_what_it_has_not_read() {
         let (reader, mut writer) = io::pipe().unwrap();
-        let outlet = Outlet { pipe: pipe(&writer).unwrap() };
+        let outlet = StdoutMonitor { pipe: pipe(&writer).unwrap() };
         writer.write_all(b"hello").unwrap();
         drop(reader);
         assert_eq!(outlet.drained().await.unwrap_err().kind(), io::ErrorKind::BrokenPipe);

@@ -56,26 +56,26 @@ impl Printer {
     /// Prints a list, as one JSON object per line or as a table. Only the last column is broken into lines where
     /// the terminal is narrow, so that names and ids can be copied.
     pub(super) fn table(self, header: &[&str], rows: impl Rows) -> io::Result<()> {
-        self.list(header, rows, Last::Wraps)
+        self.list(header, rows, LastColumn::Wraps)
     }
 
     /// As [`table`](Self::table), with the last column cut off where the terminal ends.
     pub(super) fn table_cut(self, header: &[&str], rows: impl Rows) -> io::Result<()> {
-        self.list(header, rows, Last::IsCut)
+        self.list(header, rows, LastColumn::IsCut)
     }
 
     /// As [`table`](Self::table), with cells of several lines. The caller escapes line breaks in what users wrote.
     pub(super) fn table_of_lines(self, header: &[&str], rows: impl Rows) -> io::Result<()> {
-        self.list(header, rows, Last::HasLines)
+        self.list(header, rows, LastColumn::HasLines)
     }
 
-    fn list(self, header: &[&str], rows: impl Rows, last: Last) -> io::Result<()> {
+    fn list(self, header: &[&str], rows: impl Rows, last: LastColumn) -> io::Result<()> {
         let mut out = io::stdout().lock();
         let mut cells = Vec::new();
         for (value, row) in rows {
             if self.json {
                 writeln!(out, "{}", json_text(&value))?;
-            } else if matches!(last, Last::HasLines) {
+            } else if matches!(last, LastColumn::HasLines) {
                 cells.push(row.iter().map(|cell| escape_each_line(cell)).collect());
             } else {
                 cells.push(row.iter().map(|cell| escape(cell.as_bytes())).collect());
@@ -125,12 +125,12 @@ impl Printer {
     }
 
     /// Starts a progress display for a wait.
-    pub(super) fn waiting(self) -> Waiting {
-        Waiting { printer: self, bar: self.bar(Some(WAITING_STEPS)), told: None }
+    pub(super) fn waiting(self) -> WaitProgress {
+        WaitProgress { printer: self, bar: self.bar(Some(WAITING_STEPS)), told: None }
     }
 
     /// Prints an error on standard error.
-    pub(super) fn complain(self, value: &Value, text: &str) {
+    pub(super) fn print_error(self, value: &Value, text: &str) {
         self.to_standard_error(
             value,
             &format!("{ERROR}error:{ERROR:#} {}", escape_each_line(text)),
@@ -191,7 +191,7 @@ fn json_text(json: &impl ToString) -> String {
 
 /// How a table's last column overflows.
 #[derive(Clone, Copy, Debug)]
-enum Last {
+enum LastColumn {
     Wraps,
     HasLines,
     IsCut,
@@ -201,13 +201,18 @@ enum Last {
 const LAST_WIDTH_MIN: u16 = 12;
 
 /// Lays a table out for a terminal of this width, or at its natural width if `None`.
-fn arrange(header: &[&str], rows: Vec<Vec<String>>, last: Last, width: Option<u16>) -> String {
+fn arrange(
+    header: &[&str],
+    rows: Vec<Vec<String>>,
+    last: LastColumn,
+    width: Option<u16>,
+) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
     table.set_header(header.to_vec());
     for cells in rows {
         let mut row = Row::from(cells);
-        if matches!(last, Last::IsCut) {
+        if matches!(last, LastColumn::IsCut) {
             row.max_height(1);
         }
         table.add_row(row);
@@ -224,17 +229,17 @@ fn arrange(header: &[&str], rows: Vec<Vec<String>>, last: Last, width: Option<u1
 /// The number of steps in the progress bar of a wait.
 const WAITING_STEPS: u64 = 1_000;
 /// Minimum interval between progress lines when there is no terminal.
-const WAITING_LINES_APART: Duration = Duration::from_secs(5);
+const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Shows the reason for a wait: as a bar on a terminal, otherwise as occasional lines.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct WaitProgress {
     printer: Printer,
     bar: ProgressBar,
     told: Option<(Instant, String)>,
 }
 
-impl Waiting {
+impl WaitProgress {
     /// Shows the progress (0 to 1), if known, and the reason for waiting.
     pub(super) fn tell(&mut self, share: Option<f64>, why: &str) {
         if self.printer.draws_bars() {
@@ -249,7 +254,7 @@ impl Waiting {
         let is_news = self
             .told
             .as_ref()
-            .is_none_or(|(at, last)| last != why && at.elapsed() >= WAITING_LINES_APART);
+            .is_none_or(|(at, last)| last != why && at.elapsed() >= PROGRESS_LINE_INTERVAL);
         if is_news {
             self.printer.note(&json!({"waiting": why}), &format!("waiting: {why}"));
             self.told = Some((Instant::now(), why.to_owned()));
@@ -257,7 +262,7 @@ impl Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for WaitProgress {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
     }
@@ -309,7 +314,7 @@ mod tests {
         let header = ["id", "attempts", "state", "body"];
         for width in [None, Some(20), Some(60), Some(80), Some(100), Some(300)] {
             let rows = vec![row.map(str::to_owned).to_vec(); 2];
-            let text = arrange(&header, rows, Last::IsCut, width);
+            let text = arrange(&header, rows, LastColumn::IsCut, width);
             assert_eq!(text.matches(id).count(), 2, "{text}");
             assert_eq!(text.lines().count(), 3, "{text}");
             let is_wide = width.is_some_and(|width| width >= 80);

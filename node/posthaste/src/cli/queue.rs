@@ -14,14 +14,14 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 /// Interval for polling a running redrive.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const REDRIVE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Subcommand, Debug)]
 pub(super) enum QueueCommand {
     /// Create a queue; succeeds if it exists with the same settings
     Create(CreateArgs),
     /// Show a queue's counters, settings and last redrive
-    Show(Named),
+    Show(QueueNameArg),
     /// Replace a queue's limits; a limit that is omitted is removed
     ///
     /// The limits on age, bytes and messages apply to available messages: the excess is dropped, oldest first. A held
@@ -35,20 +35,20 @@ pub(super) enum QueueCommand {
     /// Set the memory that a queue may take, at which it refuses sends and drops nothing
     Share(ShareArgs),
     /// Stop deliveries; sends and acknowledgements go on
-    Pause(Named),
+    Pause(QueueNameArg),
     /// Go on with deliveries after a pause
-    Resume(Named),
+    Resume(QueueNameArg),
     /// Move the available messages of a dead-letter queue back to the queues that they were sent to
     ///
     /// The cluster does the work, and goes on if this command is interrupted. Deliveries and age of a moved message count
     /// from zero.
     Redrive(RedriveArgs),
     /// Delete a queue with its messages and settings
-    Delete(Named),
+    Delete(QueueNameArg),
 }
 
 #[derive(Args, Debug)]
-pub(super) struct Named {
+pub(super) struct QueueNameArg {
     /// Name of the queue
     queue: String,
 }
@@ -119,7 +119,7 @@ fn parse_tag(text: &str) -> Result<(String, String), String> {
 pub(super) async fn run(client: &Client, command: QueueCommand, printer: Printer) -> Outcome {
     match command {
         QueueCommand::Create(args) => create(client, args, printer).await,
-        QueueCommand::Show(Named { queue }) => show(client, &queue, printer).await,
+        QueueCommand::Show(QueueNameArg { queue }) => show(client, &queue, printer).await,
         QueueCommand::Set(args) => queues::set(client, args, printer).await,
         QueueCommand::Tag(args) => tag(client, args, printer).await,
         QueueCommand::Share(ShareArgs { queue, share, .. }) => {
@@ -128,10 +128,10 @@ pub(super) async fn run(client: &Client, command: QueueCommand, printer: Printer
                 .map_or("has no share".to_owned(), |it| format!("has a share of {}", Size(it)));
             report(printer, &queue, json!({"share_bytes": share}), &text)
         }
-        QueueCommand::Pause(Named { queue }) => pause(client, &queue, true, printer).await,
-        QueueCommand::Resume(Named { queue }) => pause(client, &queue, false, printer).await,
+        QueueCommand::Pause(QueueNameArg { queue }) => pause(client, &queue, true, printer).await,
+        QueueCommand::Resume(QueueNameArg { queue }) => pause(client, &queue, false, printer).await,
         QueueCommand::Redrive(args) => redrive(client, args, printer).await,
-        QueueCommand::Delete(Named { queue }) => {
+        QueueCommand::Delete(QueueNameArg { queue }) => {
             let count = client.queue(&queue).delete().await?;
             let text = format!("deleted; messages removed: {count}");
             report(printer, &queue, json!({"deleted": true, "removed": count}), &text)
@@ -218,8 +218,9 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
     value["max_unused_ms"] = json!(settings.unused_millis_max);
     let unused = settings.unused_millis_max.map(|it| Span::from(Duration::from_millis(it)));
     rows.extend(unused.map(|span| ("ends", format!("when empty and unused for {span}"))));
-    value["redrives"] = redrives.iter().map(|redrive| redrive_facts(redrive, printer).0).collect();
-    rows.extend(redrives.first().map(|redrive| ("redrive", redrive_facts(redrive, printer).1)));
+    value["redrives"] =
+        redrives.iter().map(|redrive| describe_redrive(redrive, printer).0).collect();
+    rows.extend(redrives.first().map(|redrive| ("redrive", describe_redrive(redrive, printer).1)));
     let lines = rows.iter().map(|(name, text)| format!("{name:<12}{}", escape(text.as_bytes())));
     Ok(printer.line(&value, &lines.collect::<Vec<_>>().join("\n"))?)
 }
@@ -232,7 +233,7 @@ async fn redrive(client: &Client, args: RedriveArgs, printer: Printer) -> Outcom
     } else {
         follow(&queue, queue.redrive(args.to.as_deref(), args.per_second).await?, printer).await?
     };
-    let (value, text) = redrive_facts(&ended, printer);
+    let (value, text) = describe_redrive(&ended, printer);
     let remedy = match ended.state {
         RedriveState::Failed => "the others have no queue to go to; name one with --to",
         RedriveState::Cancelled if !args.cancel => "another client stopped it",
@@ -249,7 +250,7 @@ async fn follow(queue: &Queue, mut redrive: Redrive, printer: Printer) -> Result
         Failure::InPart(format!("the redrive has begun, and its progress cannot be read: {why}"))
     };
     while redrive.state == RedriveState::Running {
-        tokio::time::sleep(LOOK_AGAIN_AFTER).await;
+        tokio::time::sleep(REDRIVE_POLL_INTERVAL).await;
         let all = queue.describe().await.map_err(|error| lost(error.to_string()))?.redrives;
         let own = all.into_iter().find(|other| other.id == redrive.id);
         redrive = own.ok_or_else(|| lost("the queue no longer lists it".to_owned()))?;
@@ -260,7 +261,7 @@ async fn follow(queue: &Queue, mut redrive: Redrive, printer: Printer) -> Result
 }
 
 /// Describes a redrive, as JSON and as text.
-fn redrive_facts(redrive: &Redrive, printer: Printer) -> (Value, String) {
+fn describe_redrive(redrive: &Redrive, printer: Printer) -> (Value, String) {
     let Redrive { id, to, started, total, moved, .. } = redrive;
     let state = match redrive.state {
         RedriveState::Running => "running",

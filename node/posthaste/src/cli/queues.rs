@@ -74,7 +74,7 @@ pub(super) async fn set(client: &Client, args: SetArgs, printer: Printer) -> Out
     add_limits(&retention, &mut value);
     let window = by_sent_at.then_some(window);
     add_order(window, &mut value);
-    let limits = described(&retention) + &described_order(window);
+    let limits = describe_retention(&retention) + &describe_order(window);
     Ok(printer.line(&value, &format!("{} keeps: {limits}", escape(queue.as_bytes())))?)
 }
 
@@ -106,7 +106,7 @@ pub(super) fn row(queue: &QueueInfo, window: Option<Duration>) -> (Value, Vec<St
     let counts = [available, leased, delayed, bytes, dropped_total, dead_lettered_total];
     let mut cells = vec![escape(queue.name.as_bytes())];
     cells.extend(counts.map(|count| count.to_string()));
-    cells.push(described(&queue.retention) + &described_order(window));
+    cells.push(describe_retention(&queue.retention) + &describe_order(window));
     (value, cells)
 }
 
@@ -123,12 +123,12 @@ fn add_order(window: Option<Duration>, value: &mut Value) {
     value["order_window_ms"] = json!(window.map(|window| window.as_millis() as u64));
 }
 
-fn described_order(window: Option<Duration>) -> String {
+fn describe_order(window: Option<Duration>) -> String {
     let window = window.map(|window| format!("; ordered by sent_at within {}", Span::from(window)));
     window.unwrap_or_default()
 }
 
-fn described(retention: &Retention) -> String {
+fn describe_retention(retention: &Retention) -> String {
     let Retention { max_age_millis, max_bytes, max_messages, max_deliveries, dead_letter } =
         retention;
     let then = dead_letter.as_ref().map(|queue| format!(", then to {}", escape(queue.as_bytes())));
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn limits_are_told_in_words_and_numbers() {
         let none = Retention::default();
-        assert_eq!(described(&none), "everything");
+        assert_eq!(describe_retention(&none), "everything");
         let some = Retention {
             max_age_millis: Some(90_000),
             max_bytes: Some(2048),
@@ -157,7 +157,7 @@ mod tests {
             max_deliveries: Some(3),
             dead_letter: Some("dead".to_owned()),
         };
-        assert_eq!(described(&some), "90s, 2KiB, 5 messages, 3 deliveries, then to dead");
+        assert_eq!(describe_retention(&some), "90s, 2KiB, 5 messages, 3 deliveries, then to dead");
         let mut value = json!({});
         add_limits(&some, &mut value);
         let expected = json!({

@@ -5,7 +5,7 @@
 //! is detected, `settle` for ack, nack and extend.
 
 use super::metadata::Metadata;
-use super::outlet::Outlet;
+use super::outlet::StdoutMonitor;
 use super::output::{Printer, message_json, time};
 use super::settle::all_held;
 use super::values::parse_duration;
@@ -24,7 +24,7 @@ use std::time::Duration;
 /// How long each receive call waits with `--follow`.
 const FOLLOW_WAIT: Duration = Duration::from_secs(30);
 /// A reader that has not drained the pipe within this time is slow, or reads only after this program exits.
-const QUICK: Duration = Duration::from_millis(100);
+const FAST_READER_TIMEOUT: Duration = Duration::from_millis(100);
 /// Minimum interval between lease extensions for unread messages.
 const EXTEND_MIN: Duration = Duration::from_millis(10);
 /// A fast reader's batch is its count so far divided by this, so that few messages are in flight when it exits.
@@ -129,7 +129,7 @@ struct Relay<'a> {
     client: &'a Client,
     args: &'a ReceiveArgs,
     printer: Printer,
-    outlet: Outlet,
+    outlet: StdoutMonitor,
     /// How many consecutive messages the reader has read without delay.
     taken: usize,
     /// The reader has read something, so it is not waiting for this program to exit.
@@ -142,7 +142,7 @@ struct Relay<'a> {
 
 impl<'a> Relay<'a> {
     fn new(client: &'a Client, args: &'a ReceiveArgs, printer: Printer) -> Self {
-        let outlet = Outlet::new();
+        let outlet = StdoutMonitor::new();
         Self {
             client,
             args,
@@ -169,7 +169,7 @@ impl<'a> Relay<'a> {
     async fn pass_on(&mut self, deliveries: &[Delivery]) -> Outcome {
         // Only JSON output shows the metadata, which costs requests to the leader.
         if self.printer.is_json() && !deliveries.is_empty() {
-            self.metadata = Metadata::ask_of(self.client, deliveries).await;
+            self.metadata = Metadata::ask_with_stamps(self.client, deliveries).await;
         }
         let mut rest = deliveries;
         while !rest.is_empty() {
@@ -178,14 +178,14 @@ impl<'a> Relay<'a> {
             let lens: Vec<usize> = texts.iter().map(Vec::len).collect();
             let (written, mut printed) = self.hold(rest, write(texts)).await;
             if written > 0 {
-                self.tell_of_lease(portion[0].handle);
+                self.note_redelivery(portion[0].handle);
             }
             if printed.is_ok() {
                 printed = self.wait_for_reader(rest).await;
             }
             let read = match &printed {
                 Ok(()) => written,
-                Err(_) => read_of(&lens[..written], self.outlet.unread_bytes()),
+                Err(_) => count_fully_read(&lens[..written], self.outlet.unread_bytes()),
             };
             self.acknowledge(&portion[..read]).await?;
             if let Err(error) = printed {
@@ -202,7 +202,8 @@ impl<'a> Relay<'a> {
         if !self.outlet.is_pipe() || self.is_reader_late {
             return Ok(());
         }
-        if let Ok(drained) = tokio::time::timeout(QUICK, self.outlet.drained()).await {
+        if let Ok(drained) = tokio::time::timeout(FAST_READER_TIMEOUT, self.outlet.drained()).await
+        {
             self.taken += self.portion();
             self.has_reader = true;
             return drained;
@@ -275,7 +276,7 @@ impl<'a> Relay<'a> {
     }
 
     /// Notes once, in text output, that an unacknowledged message will be redelivered.
-    fn tell_of_lease(&mut self, handle: Handle) {
+    fn note_redelivery(&mut self, handle: Handle) {
         let is_settled = self.args.take || self.args.ack;
         if is_settled
             || self.printer.is_json()
@@ -312,7 +313,7 @@ fn handles(deliveries: &[Delivery]) -> Vec<Handle> {
 }
 
 /// How many messages were read completely, given the size of each and the number of unread bytes.
-fn read_of(printed: &[usize], mut unread: usize) -> usize {
+fn count_fully_read(printed: &[usize], mut unread: usize) -> usize {
     let mut read = printed.len();
     while unread > 0 && read > 0 {
         read -= 1;
@@ -328,7 +329,7 @@ mod tests {
     #[test]
     fn a_message_is_read_when_all_of_its_bytes_are() {
         for (unread, read) in [(0, 3), (1, 2), (30, 2), (31, 1), (51, 0), (60, 0), (1_000, 0)] {
-            assert_eq!(read_of(&[10, 20, 30], unread), read, "{unread}");
+            assert_eq!(count_fully_read(&[10, 20, 30], unread), read, "{unread}");
         }
     }
 }

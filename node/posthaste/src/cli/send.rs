@@ -3,7 +3,7 @@
 //! Sends one message, from the command line, a file or standard input, or one message per line. Each line has its own
 //! outcome, so that the user knows which lines to resend. Next: `input` for how input is read.
 
-use super::failure::{IN_PART, UNREADABLE};
+use super::failure::{EXIT_PARTIAL_SUCCESS, UNREADABLE};
 use super::input::{Lines, read_whole, without_line_end};
 use super::output::{Printer, time};
 use super::time::{annotate_bound, stamp_bounds};
@@ -32,12 +32,12 @@ const LINES_AHEAD: usize = 1_024;
 const PENDING_MAX: usize = 1_024;
 
 /// Help on features that users of other systems may expect.
-const NOT_THERE: &str = "\
+const UNSUPPORTED_FEATURES_HELP: &str = "\
 A message cannot be given a time to live or a priority of its own, or sent to several queues at once. A whole queue can \
 have a maximum age (`posthaste queue set QUEUE --max-age 48h`).";
 
 #[derive(Args, Debug)]
-#[command(after_help = NOT_THERE)]
+#[command(after_help = UNSUPPORTED_FEATURES_HELP)]
 pub(super) struct SendArgs {
     /// Queue to send to; it exists once something was sent to it
     queue: String,
@@ -74,21 +74,23 @@ pub(super) struct SendArgs {
 }
 
 /// The input to send.
-pub(super) enum Load {
+pub(super) enum SendInput {
     One(Vec<u8>),
     Lines,
 }
 
 impl SendArgs {
     /// Reads the body of a single message, before connecting. Lines are read later.
-    pub(super) fn load(&self) -> Result<Load, Failure> {
+    pub(super) fn load(&self) -> Result<SendInput, Failure> {
         let stdin = io::stdin();
         match (&self.file, self.body.as_deref()) {
-            (Some(file), _) if file == Path::new("-") => Ok(Load::One(read_whole(stdin.lock())?)),
+            (Some(file), _) if file == Path::new("-") => {
+                Ok(SendInput::One(read_whole(stdin.lock())?))
+            }
             (Some(file), _) => {
                 let body = File::open(file).and_then(read_whole);
                 let unreadable = |error| format!("cannot read {}: {error}", file.display());
-                Ok(Load::One(body.map_err(|error| Failure::Input(unreadable(error)))?))
+                Ok(SendInput::One(body.map_err(|error| Failure::Input(unreadable(error)))?))
             }
             (None, Some("-")) if self.id.is_some() => {
                 let usage = "--id names one message, and `-` sends many; leave one of them out";
@@ -103,13 +105,13 @@ impl SendArgs {
                     "--settled waits for one message, and `-` sends many; leave one of them out";
                 Err(Failure::Usage(usage.to_owned()))
             }
-            (None, Some("-")) => Ok(Load::Lines),
-            (None, Some(body)) => Ok(Load::One(body.into())),
+            (None, Some("-")) => Ok(SendInput::Lines),
+            (None, Some(body)) => Ok(SendInput::One(body.into())),
             (None, None) if stdin.is_terminal() => {
                 let usage = "there is no message; give a body, --file FILE, or `-` and then a line for each";
                 Err(Failure::Usage(usage.to_owned()))
             }
-            (None, None) => Ok(Load::One(without_line_end(read_whole(stdin.lock())?))),
+            (None, None) => Ok(SendInput::One(without_line_end(read_whole(stdin.lock())?))),
         }
     }
 
@@ -157,10 +159,15 @@ fn failure(error: QueueError, id: MessageId) -> Failure {
     }
 }
 
-pub(super) async fn send(client: &Client, args: SendArgs, load: Load, printer: Printer) -> Outcome {
+pub(super) async fn send(
+    client: &Client,
+    args: SendArgs,
+    load: SendInput,
+    printer: Printer,
+) -> Outcome {
     let body = match load {
-        Load::One(body) => body,
-        Load::Lines => return send_lines(client, args, printer).await,
+        SendInput::One(body) => body,
+        SendInput::Lines => return send_lines(client, args, printer).await,
     };
     let id = args.id.unwrap_or_else(|| client.mint_id());
     let queue = client.queue(&args.queue);
@@ -211,12 +218,12 @@ async fn send_lines(client: &Client, args: SendArgs, printer: Printer) -> Outcom
     let mut lines = read_lines();
     let mut tally = Tally { printer, ..Tally::default() };
     let progress = printer.progress(None);
-    let mut pending: VecDeque<Underway<'_>> = VecDeque::new();
+    let mut pending: VecDeque<PendingLine<'_>> = VecDeque::new();
     let mut number = 0;
     while !tally.is_over || !pending.is_empty() {
         tokio::select! {
             biased;
-            (number, id, answer) = front(&mut pending), if !pending.is_empty() => {
+            (number, id, answer) = await_oldest(&mut pending), if !pending.is_empty() => {
                 tally.count(number, id, answer);
                 progress.inc(1);
             }
@@ -239,10 +246,10 @@ async fn send_lines(client: &Client, args: SendArgs, printer: Printer) -> Outcom
 }
 
 /// A line's number, its message id, and its pending result.
-type Underway<'a> = (u64, MessageId, Pending<'a>);
+type PendingLine<'a> = (u64, MessageId, Pending<'a>);
 
 /// Awaits the oldest result. Cancel-safe: the entry is removed only once it is answered.
-async fn front(pending: &mut VecDeque<Underway<'_>>) -> (u64, MessageId, Answer) {
+async fn await_oldest(pending: &mut VecDeque<PendingLine<'_>>) -> (u64, MessageId, Answer) {
     let Some((number, id, answer)) = pending.front_mut() else {
         return std::future::pending().await;
     };
@@ -299,9 +306,9 @@ impl Tally {
         let is_same = self.last_reason.as_ref() == Some(&reason);
         // Many lines may fail for one reason. Print it once, but print every id that a retry may need.
         if !is_same {
-            self.printer.complain(&value, &format!("line {line}: {}", failure.to_text()));
+            self.printer.print_error(&value, &format!("line {line}: {}", failure.to_text()));
         } else if is_unknown || self.printer.is_json() {
-            self.printer.complain(&value, &format!("line {line}: the same, with --id {id}"));
+            self.printer.print_error(&value, &format!("line {line}: the same, with --id {id}"));
         }
         self.last_reason = Some(reason);
         // The exit code for an unknown outcome takes precedence: every other code promises that nothing was stored.
@@ -339,7 +346,7 @@ impl Tally {
             parts.push(format!("nothing after line {read} was sent"));
         }
         parts.extend(input_error.map(|error| format!("cannot read line {}: {error}", read + 1)));
-        let exit_code = if stored == 0 { exit_code } else { IN_PART };
+        let exit_code = if stored == 0 { exit_code } else { EXIT_PARTIAL_SUCCESS };
         Err(Failure::Lines { what: parts.join("; "), exit_code })
     }
 }

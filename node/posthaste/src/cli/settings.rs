@@ -65,7 +65,7 @@ pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Print
     // By default JSON omits `state_bytes_max`: scripts written for earlier releases expect exactly three lines.
     let mut lists_state = args.all || !printer.is_json();
     if let Some(SettingsCommand::Set { changes }) = args.command {
-        let (change, state_bytes_max) = change_of(&changes);
+        let (change, state_bytes_max) = split_assignments(&changes);
         if let Some(size) = state_bytes_max {
             client.set_state_bytes_max(size.map(|size| size.0)).await?;
             lists_state = true;
@@ -95,7 +95,7 @@ pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Print
 }
 
 /// Splits the assignments into a settings change and a new `state_bytes_max`, which takes a separate call.
-fn change_of(changes: &[Assignment]) -> (SettingsChange, Option<Option<Size>>) {
+fn split_assignments(changes: &[Assignment]) -> (SettingsChange, Option<Option<Size>>) {
     let (mut change, mut state_bytes_max) = (SettingsChange::default(), None);
     for assignment in changes {
         match assignment {

@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// Default for `--timeout`: a healthy, nearby node answers within this time.
-const PATIENCE: Duration = Duration::from_millis(400);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
 
 #[derive(Args, Debug)]
 pub(super) struct StatusArgs {
@@ -49,7 +49,7 @@ pub(super) async fn status(
     } else {
         args.numbers.iter().copied().map(NodeId).collect()
     };
-    let timeout = timeout.unwrap_or_else(|| client.allow_for_distance(PATIENCE));
+    let timeout = timeout.unwrap_or_else(|| client.allow_for_distance(STATUS_TIMEOUT));
     let rows = ask_all(&client.with_timeout(timeout), &cluster, nodes).await;
     if args.numbers.is_empty() || printer.is_json() {
         print_table(&rows, args.wide, printer)?;

@@ -17,9 +17,9 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 /// Timeout for fetching the accuracy of stamps, which is optional output.
-const PATIENCE: Duration = Duration::from_millis(300);
+const STAMP_BOUNDS_TIMEOUT: Duration = Duration::from_millis(300);
 /// Timeout for fetching the offset of stamps from UTC, which is 0 in nearly all clusters.
-const TIMELINE_PATIENCE: Duration = Duration::from_secs(1);
+const TIMELINE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug)]
 pub(super) struct TimeArgs {
@@ -41,14 +41,14 @@ enum TimeCommand {
 pub(super) async fn in_utc(client: &Client, printer: Printer) -> Printer {
     let connected = client.nodes().nodes.into_iter().filter(|node| node.connected);
     let node = connected.max_by_key(|node| node.leader).map(|node| node.node);
-    let status = client.with_timeout(TIMELINE_PATIENCE).timeline(node).await;
+    let status = client.with_timeout(TIMELINE_TIMEOUT).timeline(node).await;
     printer.with_timeline(status.unwrap_or_default().timeline)
 }
 
 /// The accuracy of message stamps; `None` if the cluster is too old or does not answer.
 pub(super) async fn stamp_bounds(client: &Client) -> Option<StampBounds> {
     client
-        .with_timeout(client.allow_for_distance(PATIENCE))
+        .with_timeout(client.allow_for_distance(STAMP_BOUNDS_TIMEOUT))
         .time()
         .await
         .ok()
@@ -154,7 +154,14 @@ fn cells(member: &MemberTime, is_leader: bool) -> Vec<String> {
         format!("{sign}{}{wrong}", describe_span(Micros(ahead.unsigned_abs())))
     });
     let drift = report.drift_ppb.map_or("-".to_owned(), |ppb| format!("{:+} ppm", ppb / 1_000));
-    vec![name, wall, describe_span(report.claim.error()), by(report), drift, remedy(member, report)]
+    vec![
+        name,
+        wall,
+        describe_span(report.claim.error()),
+        time_source(report),
+        drift,
+        remedy(member, report),
+    ]
 }
 
 fn remedy(member: &MemberTime, report: &Report) -> String {
@@ -174,7 +181,7 @@ fn remedy(member: &MemberTime, report: &Report) -> String {
     String::new()
 }
 
-fn by(report: &Report) -> String {
+fn time_source(report: &Report) -> String {
     let Report { servers, servers_answering, is_known, .. } = report;
     match (servers, is_known) {
         (0, _) => "its wall clock".to_owned(),

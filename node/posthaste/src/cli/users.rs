@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Timeout for checking the sender before a message is printed.
-const PATIENCE: Duration = Duration::from_millis(300);
+const SENDER_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long `pass authority` waits for the cluster, and for each node.
 const AUTHORITY_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -32,7 +32,7 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         rights: GivenRights,
         #[command(flatten)]
-        out: Out,
+        out: PassOutputArgs,
     },
     /// Replace all rights of a user
     Set {
@@ -49,7 +49,7 @@ pub(super) enum UserCommand {
         #[arg(long)]
         at_once: bool,
         #[command(flatten)]
-        out: Out,
+        out: PassOutputArgs,
     },
     /// Remove a user and disconnect its clients
     Remove {
@@ -97,7 +97,7 @@ impl From<GivenRights> for Rights {
 }
 
 #[derive(Args, Debug)]
-pub(super) struct Out {
+pub(super) struct PassOutputArgs {
     /// File for the pass, which must not exist yet [default: NAME.pass]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -109,7 +109,7 @@ struct NewPassFile {
     file: File,
 }
 
-impl Out {
+impl PassOutputArgs {
     fn make(&self, name: &str) -> Result<NewPassFile, Failure> {
         let path = self.out.clone().unwrap_or_else(|| format!("{name}.pass").into());
         let file = private_file::create(&path);
@@ -244,8 +244,11 @@ enum SecurityCommand {
 
 /// Which messages have a verified sender; `None` if unknown, as in an open cluster.
 pub(super) async fn verified_senders(client: &Client) -> Option<VerifiedSenders> {
-    let senders =
-        client.with_timeout(client.allow_for_distance(PATIENCE)).verified_senders().await.ok()?;
+    let senders = client
+        .with_timeout(client.allow_for_distance(SENDER_CHECK_TIMEOUT))
+        .verified_senders()
+        .await
+        .ok()?;
     (senders.until > LogIndex::ZERO).then_some(senders)
 }
 
@@ -279,9 +282,9 @@ pub(super) async fn security(client: &Client, args: SecurityArgs, printer: Print
     Ok(printer.table(&["node", "secret", "lets in", "without a pass now"], rows)?)
 }
 
-type Seen = Result<SecurityStatus, OperateError>;
+type SecurityStatusResult = Result<SecurityStatus, OperateError>;
 
-async fn security_statuses(client: &Client) -> Vec<(NodeId, Seen)> {
+async fn security_statuses(client: &Client) -> Vec<(NodeId, SecurityStatusResult)> {
     let mut nodes = Vec::new();
     for node in client.nodes().nodes {
         nodes.push((node.node, client.security(node.node).await));
@@ -290,7 +293,7 @@ async fn security_statuses(client: &Client) -> Vec<(NodeId, Seen)> {
 }
 
 /// Describes a node or clients that requiring authentication might lock out.
-fn obstacle(nodes: &[(NodeId, Seen)]) -> Option<String> {
+fn obstacle(nodes: &[(NodeId, SecurityStatusResult)]) -> Option<String> {
     nodes.iter().find_map(|(node, status)| match status {
         Err(error) => Some(format!("node {node} does not say how it is: {error}")),
         Ok(SecurityStatus { fingerprint: None, .. }) => Some(format!(
@@ -304,7 +307,7 @@ fn obstacle(nodes: &[(NodeId, Seen)]) -> Option<String> {
     })
 }
 
-fn row(node: NodeId, status: &Seen) -> (Value, Vec<String>) {
+fn row(node: NodeId, status: &SecurityStatusResult) -> (Value, Vec<String>) {
     let status = match status {
         Ok(status) => status,
         Err(error) => {

@@ -125,12 +125,12 @@ pub enum ClaimError {
 
 /// A data directory and its owner.
 #[derive(Debug)]
-pub(super) struct Home {
+pub(super) struct NodeDirectory {
     data: PathBuf,
     pub(super) owner: Owner,
 }
 
-impl Home {
+impl NodeDirectory {
     pub(super) fn of(data: &Path, identity: &Identity) -> Self {
         let owner = Owner::new(identity.cluster, identity.group, identity.node);
         Self { data: data.to_owned(), owner }

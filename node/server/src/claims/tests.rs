@@ -119,7 +119,7 @@ fn files_of_builds_before_the_first_release_and_of_later_ones_are_told_as_such()
     assert!(error.contains("before the first release"), "{error}");
 
     bytes[11] = VERSION + 1;
-    let checksum = Home::of(home.path(), &identity(1, 1)).owner.checksum(&bytes[8..]);
+    let checksum = NodeDirectory::of(home.path(), &identity(1, 1)).owner.checksum(&bytes[8..]);
     bytes[..8].copy_from_slice(&checksum.to_le_bytes());
     fs::write(&path, bytes).unwrap();
     let error = open(home.path()).unwrap_err().to_string();
@@ -177,7 +177,7 @@ fn what_a_caller_says_keeps_its_bytes() {
 #[test]
 fn the_files_keep_their_bytes() {
     let home = some_home();
-    Home::of(home.path(), &identity(1, 1)).write_claim(Claim([9; 16]), MADE_AT).unwrap();
+    NodeDirectory::of(home.path(), &identity(1, 1)).write_claim(Claim([9; 16]), MADE_AT).unwrap();
     let claim = fs::read(home.path().join(CLAIM.name)).unwrap();
     assert_eq!(claim[8..], [&b"PHC\x01"[..], &[9; 16], b"\x03a:1"].concat());
     let known = fs::read(home.path().join(KNOWN.name)).unwrap();

@@ -22,12 +22,12 @@ const DESCRIPTOR_PAUSE: Duration = Duration::from_millis(50);
 
 /// One writer thread and one reader thread.
 #[derive(Debug)]
-pub(super) struct Lanes {
+pub(super) struct DiskThreads {
     writer: Worker,
     reader: Worker,
 }
 
-impl Lanes {
+impl DiskThreads {
     pub(super) fn start(directory: &Directory, done: UnboundedSender<JobDone>) -> Self {
         let writer = Worker::start("disk-writer", directory.fresh(OPEN_FILES_MAX), done.clone());
         // The reader keeps no file open between jobs, or a deleted segment would hold its space.

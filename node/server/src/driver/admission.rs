@@ -4,7 +4,7 @@
 //! leader. So a new pass works on every node at once. Next: `security` for the earlier checks.
 
 use super::Driver;
-use crate::clients::{Newcomer, Proof, Standing};
+use crate::clients::{ClientIdentity, PendingClient, Proof};
 use crate::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
 use crate::security::{Claimed, Security, certified_name, hash, is_among};
@@ -27,7 +27,7 @@ const SLOT: u64 = u32::MAX as u64 - 1;
 #[derive(Debug, Default)]
 pub(super) struct Admission {
     /// Clients that wait for a decision, by the number of the read issued for each.
-    unknown: BTreeMap<u64, (Newcomer, Claimed)>,
+    unknown: BTreeMap<u64, (PendingClient, Claimed)>,
     last: u64,
     /// The last change of users against which connections were checked.
     seen: LogIndex,
@@ -47,25 +47,27 @@ impl Admission {
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     /// Handles a new client and its claimed identity.
-    pub(super) fn on_claimed(&mut self, newcomer: Newcomer, claimed: Claimed) {
+    pub(super) fn on_claimed(&mut self, newcomer: PendingClient, claimed: Claimed) {
         match claimed {
-            Claimed::Nobody => self.let_in(newcomer, Standing::Anybody),
-            Claimed::Administrator => self.let_in(newcomer, Standing::Administrator),
-            Claimed::User(_) | Claimed::Certified(..) => match self.standing_of(&claimed) {
-                Ok(standing) => self.let_in(newcomer, standing),
-                Err(_) => self.recheck_after_read(newcomer, claimed),
-            },
+            Claimed::Nobody => self.let_in(newcomer, ClientIdentity::Anybody),
+            Claimed::Administrator => self.let_in(newcomer, ClientIdentity::Administrator),
+            Claimed::User(_) | Claimed::Certified(..) => {
+                match self.authenticate_claimed(&claimed) {
+                    Ok(standing) => self.let_in(newcomer, standing),
+                    Err(_) => self.recheck_after_read(newcomer, claimed),
+                }
+            }
         }
     }
 
-    fn let_in(&mut self, newcomer: Newcomer, standing: Standing) {
+    fn let_in(&mut self, newcomer: PendingClient, standing: ClientIdentity) {
         let welcome = self.welcome(newcomer.protocol);
         let connection = newcomer.connection;
         self.clients.on_opened(self.now.monotonic, newcomer, standing, welcome);
         self.audit_login(connection);
     }
 
-    fn standing_of(&self, claimed: &Claimed) -> Result<Standing, Denial> {
+    fn authenticate_claimed(&self, claimed: &Claimed) -> Result<ClientIdentity, Denial> {
         let (user, certificate, token) = match claimed {
             Claimed::User(Credentials { user, token }) => (user, None, token),
             Claimed::Certified(user, certificate) => (user, Some(certificate), &[0; 32]),
@@ -77,7 +79,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             None if is_among(&known.tokens, token) => Proof::Token(*token),
             None => {
                 let security = self.dialling.security.as_ref();
-                let behind = security.and_then(|security| security.token_behind(known, token));
+                let behind = security.and_then(|security| security.token_of_key(known, token));
                 Proof::SecretKey(behind.ok_or_else(|| Denial::OldToken { user: user.clone() })?)
             }
             Some(certificate) => {
@@ -86,11 +88,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 Proof::Certificate(xxh3_64(name.as_bytes()))
             }
         };
-        Ok(Standing::User(known.id, proof))
+        Ok(ClientIdentity::User(known.id, proof))
     }
 
     /// Issues a linearizable read, since this node may lag: once it is answered, the applied state is recent enough.
-    fn recheck_after_read(&mut self, newcomer: Newcomer, claimed: Claimed) {
+    fn recheck_after_read(&mut self, newcomer: PendingClient, claimed: Claimed) {
         self.admission.last = self.admission.last.wrapping_add(1) & u64::from(u32::MAX);
         let number = self.admission.last;
         self.admission.unknown.insert(number, (newcomer, claimed));
@@ -110,7 +112,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let Some((newcomer, claimed)) = self.admission.unknown.remove(&(token.0 >> 32)) else {
             return true;
         };
-        match (response, self.standing_of(&claimed)) {
+        match (response, self.authenticate_claimed(&claimed)) {
             (_, Ok(standing)) => self.let_in(newcomer, standing),
             (Response::Answer { .. }, Err(denial)) => {
                 if let Some(security) = &self.dialling.security {
@@ -127,7 +129,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     /// If the cluster was secured before its first start, records in the log that authentication is required. Backups
     /// then carry this, and receivers know that senders are verified. Only founders do so: a node that joined cannot
     /// know whether the others are still being secured.
-    fn keep_strangers_out(&mut self) {
+    fn require_authentication(&mut self) {
         let Some(security) = &self.dialling.security else { return };
         if self.replica.access().admits_strangers.is_none()
             && !security.is_gradual()
@@ -143,9 +145,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 
     /// Disconnects clients whose access is revoked in the applied state.
     pub(super) fn watch_users(&mut self) {
-        self.keep_strangers_out();
+        self.require_authentication();
         if let Some(security) = &self.dialling.security {
-            security.counts().set_strangers(self.clients.stranger_count());
+            security.counts().set_unauthenticated(self.clients.unauthenticated_count());
         }
         let access = self.replica.access();
         if access.changed_at == self.admission.seen {
@@ -158,9 +160,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         }
         let admits_strangers = security.is_gradual();
         self.clients.keep(|standing| match standing {
-            Standing::Anybody => admits_strangers,
-            Standing::Administrator => true,
-            Standing::User(id, proof) => access.user(id).is_some_and(|user| match proof {
+            ClientIdentity::Anybody => admits_strangers,
+            ClientIdentity::Administrator => true,
+            ClientIdentity::User(id, proof) => access.user(id).is_some_and(|user| match proof {
                 Proof::Token(token) => is_among(&user.tokens, &token),
                 Proof::SecretKey(token) => user.tokens.contains(&token),
                 Proof::Certificate(name) => names_of(user).any(|known| known == name),
@@ -192,7 +194,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 
     /// Whether a client may ask this.
-    pub(super) fn check_question(
+    pub(super) fn authorize_admin_request(
         &self,
         connection: ConnectionId,
         question: &AdminRequest,

@@ -50,13 +50,13 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         }
     }
 
-    pub(super) fn on_question(
+    pub(super) fn on_admin_request(
         &mut self,
         connection: ConnectionId,
         request: u64,
         question: &AdminRequest,
     ) {
-        if let Err(error) = self.check_question(connection, question) {
+        if let Err(error) = self.authorize_admin_request(connection, question) {
             return self.clients.tell(connection, request, &AdminResponse::Refused(error));
         }
         let told = match question {

@@ -21,7 +21,7 @@ pub(super) enum AuditEvent<'a> {
 
 impl AuditEvent<'_> {
     /// Whether the action is audited. Message traffic is not.
-    fn is_noted(&self) -> bool {
+    fn is_audited(&self) -> bool {
         match self {
             Self::Ask(_) => true,
             // The first piece of a backup.
@@ -69,7 +69,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             for (_, command) in block.commands() {
                 let Some(deed) = S::deed(command) else { continue };
                 if self.will_execute(connection, |user| S::Machine::permits(user, command)) {
-                    self.note_deed(connection, &deed);
+                    self.write_audit_line(connection, &deed);
                 }
             }
             return;
@@ -80,8 +80,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             }
             AuditEvent::Ask(_) | AuditEvent::Request(_) => true,
         };
-        if deed.is_noted() && is_done {
-            self.note_deed(connection, deed);
+        if deed.is_audited() && is_done {
+            self.write_audit_line(connection, deed);
         }
     }
 
@@ -102,7 +102,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         }
     }
 
-    fn note_deed(&mut self, connection: ConnectionId, deed: &dyn fmt::Display) {
+    fn write_audit_line(&mut self, connection: ConnectionId, deed: &dyn fmt::Display) {
         let name = name_of(self.clients.who(connection), self.replica.access());
         self.clients.audit(self.now.monotonic, connection, &format_args!("{name} {deed}"));
     }

@@ -37,7 +37,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 Request::Watch { query: tail, until: self.now.monotonic + timeout }
             }
             Call::Backup(request) => Request::Backup(request),
-            Call::Status => return self.tell_status(connection, request),
+            Call::Status => return self.send_status(connection, request),
         };
         let Some(token) = self.clients.on_call(connection, request) else { return };
         if let Request::Propose(block) = &asked {
@@ -55,7 +55,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.replica.request_of(self.now, who, (token, asked), &mut self.effects);
     }
 
-    fn tell_status(&mut self, connection: ConnectionId, request: u64) {
+    fn send_status(&mut self, connection: ConnectionId, request: u64) {
         let who = self.clients.who(connection);
         let Err(denied) = self.replica.check(who, User::check_observe) else {
             let status = Box::new(self.node_status());

@@ -9,7 +9,7 @@ use engine::ids::LogIndex;
 use engine::storage::{Damage, Damaged};
 
 /// Damaged places that are logged one by one at start-up; further ones are only counted.
-const PLACES_MAX: usize = 20;
+const DAMAGE_LINES_MAX: usize = 20;
 
 /// Logs the torn and damaged bytes that recovery found.
 pub(super) fn log_recovered(damaged: &[Damaged], wear: &DamageStats) {
@@ -21,7 +21,7 @@ pub(super) fn log_recovered(damaged: &[Damaged], wear: &DamageStats) {
              acknowledged"
         );
     }
-    for place in damaged.iter().take(PLACES_MAX) {
+    for place in damaged.iter().take(DAMAGE_LINES_MAX) {
         log::error!(file = %place.file, "the disk has damaged {place}");
     }
     if !damaged.is_empty() {

@@ -27,7 +27,7 @@ impl LoggedTimeout {
     }
 
     /// Whether to log this state now. A change by less than a quarter is jitter.
-    fn is_news(&mut self, now: Micros, timeout: Micros, is_too_short: bool) -> bool {
+    fn should_log(&mut self, now: Micros, timeout: Micros, is_too_short: bool) -> bool {
         let is_same = is_too_short == self.is_too_short
             && timeout.0.abs_diff(self.timeout.0) < self.timeout.0 / 4;
         if is_same {
@@ -59,7 +59,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let (timeout, needed) = (status.election_timeout, status.needed());
         self.peers.set_allowance(self.replica.raft().distance_allowance());
         let Some((node, round_trip)) = status.farthest() else { return };
-        if !self.logged_timeout.is_news(self.now.monotonic, timeout, needed.is_some()) {
+        if !self.logged_timeout.should_log(self.now.monotonic, timeout, needed.is_some()) {
             return;
         }
         let (timeout, millis) = (Span(timeout), round_trip.as_millis());
@@ -83,12 +83,16 @@ mod tests {
     #[test]
     fn only_a_lasting_change_is_logged_and_only_once() {
         let mut logged = LoggedTimeout::new(Micros::from_millis(150));
-        let mut is_news = |second, millis, is_too_short| {
-            logged.is_news(Micros::from_secs(second), Micros::from_millis(millis), is_too_short)
+        let mut should_log = |second, millis, is_too_short| {
+            logged.should_log(Micros::from_secs(second), Micros::from_millis(millis), is_too_short)
         };
-        assert!(!is_news(0, 900, false) && !is_news(1, 150, false) && !is_news(4, 900, false));
-        assert!(is_news(7, 950, false));
-        assert!(!is_news(8, 900, false) && !is_news(20, 900, false));
-        assert!(!is_news(21, 950, true) && is_news(24, 950, true) && !is_news(30, 950, true));
+        assert!(
+            !should_log(0, 900, false) && !should_log(1, 150, false) && !should_log(4, 900, false)
+        );
+        assert!(should_log(7, 950, false));
+        assert!(!should_log(8, 900, false) && !should_log(20, 900, false));
+        assert!(
+            !should_log(21, 950, true) && should_log(24, 950, true) && !should_log(30, 950, true)
+        );
     }
 }

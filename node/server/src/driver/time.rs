@@ -33,7 +33,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.logged_time.servers = servers.iter().map(|name| (name.clone(), None)).collect();
     }
 
-    pub(super) fn perform_for_time(&mut self) {
+    pub(super) fn perform_time_effects(&mut self) {
         for effect in self.replica.take_time_effects() {
             match effect {
                 TimeEffect::Send { to, message } => self.peers.send_time(to, &message),

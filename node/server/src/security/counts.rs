@@ -42,7 +42,7 @@ impl Counts {
     }
 
     /// Sets the number of unauthenticated clients.
-    pub(crate) fn set_strangers(&self, count: u64) {
+    pub(crate) fn set_unauthenticated(&self, count: u64) {
         self.strangers.store(count, Ordering::Relaxed);
     }
 

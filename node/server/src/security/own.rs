@@ -113,7 +113,7 @@ impl OwnFiles {
         let own = self.read()?;
         let unusable = |files: &[&Option<PathBuf>], error| {
             let files: Vec<_> = files.iter().copied().flatten().map(|it| name_of(it)).collect();
-            OwnError::Unusable { files: files.join(" and "), reason: words_of(&error) }
+            OwnError::Unusable { files: files.join(" and "), reason: describe_error(&error) }
         };
         if let Some((chain, key)) = &own.shown {
             CertifiedKey::from_der(chain.clone(), key.clone_key(), &client::tls::provider())
@@ -135,7 +135,7 @@ impl Own {
     }
 }
 
-fn words_of(error: &rustls::Error) -> String {
+fn describe_error(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InconsistentKeys(_) => {
             "the key is not that of the first certificate; the node's own comes before its intermediates".to_owned()

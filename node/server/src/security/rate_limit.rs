@@ -1,6 +1,6 @@
 //! Rate-limits TLS handshakes: anyone can start one, and they cost the node's thread more than messages do.
 
-use super::NO_PANIC;
+use super::LOCK_NOT_POISONED;
 use std::io::{self, ErrorKind};
 use std::sync::Mutex;
 use std::time::Duration;
@@ -24,14 +24,15 @@ impl RateLimit {
     /// Uses up the rate limit for the next hour.
     #[cfg(all(test, not(feature = "sim")))]
     pub(super) fn exhaust(&self) {
-        *self.next.lock().expect(NO_PANIC) = Some(Instant::now() + Duration::from_secs(3_600));
+        *self.next.lock().expect(LOCK_NOT_POISONED) =
+            Some(Instant::now() + Duration::from_secs(3_600));
     }
 
     /// Waits until the rate limit allows another handshake.
     pub(super) async fn wait(&self) -> io::Result<()> {
         let now = Instant::now();
         let turn = {
-            let mut next = self.next.lock().expect(NO_PANIC);
+            let mut next = self.next.lock().expect(LOCK_NOT_POISONED);
             let turn = next.map_or(now, |next| next.max(now));
             if turn > now + WAIT_MAX {
                 let why = "too many callers begin to encrypt at once";

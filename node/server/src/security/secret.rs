@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 /// The file in the data directory.
 const FILE: &str = "secret";
 /// While this file exists, unauthenticated callers are admitted too.
-const GRADUAL_FILE: &str = "plain";
+const ALLOW_UNAUTHENTICATED_FILE: &str = "plain";
 /// What every secret begins with.
 const PREFIX: &str = "phs1_";
 /// Starts a comment in the file.
@@ -205,7 +205,7 @@ impl Secret {
     /// Whether this directory's node also admits unauthenticated callers.
     #[must_use]
     pub fn is_gradual(data: &Path) -> bool {
-        data.join(GRADUAL_FILE).exists()
+        data.join(ALLOW_UNAUTHENTICATED_FILE).exists()
     }
 
     /// Sets whether this directory's node also admits unauthenticated callers, from its next start on.
@@ -214,12 +214,17 @@ impl Secret {
     /// The marker file cannot be written or deleted.
     pub fn set_gradual(data: &Path, is_gradual: bool) -> Result<(), SecretError> {
         if is_gradual {
-            return write_private(data, GRADUAL_FILE, "Whoever shows nothing is let in as well.\n");
+            return write_private(
+                data,
+                ALLOW_UNAUTHENTICATED_FILE,
+                "Whoever shows nothing is let in as well.\n",
+            );
         }
-        match fs::remove_file(data.join(GRADUAL_FILE)) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(SecretError::Io { file: data.join(GRADUAL_FILE).display().to_string(), error })
-            }
+        match fs::remove_file(data.join(ALLOW_UNAUTHENTICATED_FILE)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(SecretError::Io {
+                file: data.join(ALLOW_UNAUTHENTICATED_FILE).display().to_string(),
+                error,
+            }),
             Ok(()) | Err(_) => Ok(()),
         }
     }

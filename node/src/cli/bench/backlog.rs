@@ -5,7 +5,7 @@
 
 use super::super::children::Nodes;
 use super::super::{Failure, STRONG};
-use super::{SENDERS, Shared, connect, disk_bytes, memory_bytes, only};
+use super::{SENDERS, Shared, connect, disk_bytes, memory_bytes, sole_member};
 use crate::settings::Size;
 use indicatif::{ProgressBar, ProgressStyle};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
@@ -16,7 +16,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// Timeout for calls and for the node's start: recovering ten million messages may take this long.
-const PATIENCE: Duration = Duration::from_secs(600);
+const NODE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Sends messages that nobody receives, measures memory and disk, kills the node and measures how long it
 /// takes to serve again.
@@ -33,7 +33,7 @@ pub(in crate::cli) struct Backlog {
 }
 
 /// Memory is at rest after this many samples without a decrease, half a second apart.
-const LOOKS_AT_REST: u32 = 6;
+const STABLE_SAMPLES: u32 = 6;
 
 /// What was measured, in the order in which it is printed.
 #[derive(serde::Serialize)]
@@ -61,15 +61,15 @@ impl Backlog {
         let mut nodes = Nodes::prepare(self.shared.data.clone(), 1, None)?;
         let idle_bytes = self.start(&mut nodes).await?;
         let (send_s, tenth_bytes) = self.fill(&mut nodes).await?;
-        let process = only(&mut nodes).process_id().ok_or("the node has ended")?;
-        let resident_bytes = at_rest(process).await?;
+        let process = sole_member(&mut nodes).process_id().ok_or("the node has ended")?;
+        let resident_bytes = stable_resident_bytes(process).await?;
         let resident_bytes_max = memory_bytes(process, "VmHWM:")?;
-        let disk_bytes = disk_bytes(&only(&mut nodes).data)?;
+        let disk_bytes = disk_bytes(&sole_member(&mut nodes).data)?;
 
-        only(&mut nodes).kill();
+        sole_member(&mut nodes).kill();
         let began = Instant::now();
         self.start(&mut nodes).await?;
-        let client = connect(&nodes, PATIENCE).await?;
+        let client = connect(&nodes, NODE_TIMEOUT).await?;
         let waiting: u64 = client.list().await?.iter().map(|queue| queue.available).sum();
         let serving_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
         if waiting < self.messages {
@@ -79,8 +79,8 @@ impl Backlog {
             )
             .into());
         }
-        let process = only(&mut nodes).process_id().ok_or("the node has ended")?;
-        let restarted_resident_bytes = at_rest(process).await?;
+        let process = sole_member(&mut nodes).process_id().ok_or("the node has ended")?;
+        let restarted_resident_bytes = stable_resident_bytes(process).await?;
         let of_each = |bytes: u64, count: u64| (bytes as f64 / count as f64 * 10.0).round() / 10.0;
         let report = Report {
             messages: self.messages,
@@ -111,14 +111,14 @@ impl Backlog {
     /// Starts the node, and returns its resident memory once it leads.
     async fn start(&self, nodes: &mut Nodes) -> Result<u64, Failure> {
         nodes.start_all()?;
-        let process = only(nodes).process_id().ok_or("the node has ended")?;
+        let process = sole_member(nodes).process_id().ok_or("the node has ended")?;
         if let Some(size) = self.memory_max {
             let limit = Rlimit { current: Some(size.0), maximum: Some(size.0) };
             let pid = i32::try_from(process).ok().and_then(Pid::from_raw);
             prlimit(pid, Resource::As, limit)
                 .map_err(|error| format!("cannot limit the node's memory: {error}"))?;
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + NODE_TIMEOUT;
         loop {
             match nodes.wait_for_leader().await {
                 Ok((client, _)) => {
@@ -126,7 +126,8 @@ impl Backlog {
                     return memory_bytes(process, "VmRSS:");
                 }
                 // The node is still recovering a long log.
-                Err(_) if only(nodes).process_id().is_some() && Instant::now() < deadline => {}
+                Err(_)
+                    if sole_member(nodes).process_id().is_some() && Instant::now() < deadline => {}
                 Err(failure) => return Err(failure),
             }
         }
@@ -134,7 +135,7 @@ impl Backlog {
 
     /// Sends all messages. Returns the seconds taken, and the resident memory after the first tenth.
     async fn fill(&self, nodes: &mut Nodes) -> Result<(f64, u64), Failure> {
-        let process = only(nodes).process_id().ok_or("the node has ended")?;
+        let process = sole_member(nodes).process_id().ok_or("the node has ended")?;
         let style = "{bar:40} {human_pos}/{human_len} messages, {per_sec}, {eta} left";
         let style = ProgressStyle::with_template(style)?;
         let bar = ProgressBar::new(self.messages).with_style(style);
@@ -204,13 +205,13 @@ impl Backlog {
 }
 
 /// Resident memory once it stops falling: snapshots and the allocator take a while to let go of it.
-async fn at_rest(process: u32) -> Result<u64, Failure> {
+async fn stable_resident_bytes(process: u32) -> Result<u64, Failure> {
     let mut least = memory_bytes(process, "VmRSS:")?;
-    let mut looks_left = LOOKS_AT_REST;
+    let mut looks_left = STABLE_SAMPLES;
     while looks_left > 0 {
         tokio::time::sleep(Duration::from_millis(500)).await;
         let now = memory_bytes(process, "VmRSS:")?;
-        looks_left = if now < least { LOOKS_AT_REST } else { looks_left - 1 };
+        looks_left = if now < least { STABLE_SAMPLES } else { looks_left - 1 };
         least = least.min(now);
     }
     Ok(least)
@@ -218,7 +219,7 @@ async fn at_rest(process: u32) -> Result<u64, Failure> {
 
 /// How long the last recovery took, according to the node's log.
 fn opened_ms(nodes: &mut Nodes) -> Option<u64> {
-    let log = fs::read_to_string(only(nodes).log()).ok()?;
+    let log = fs::read_to_string(sole_member(nodes).log()).ok()?;
     let (_, after) = log.rsplit_once("opened_in_ms=")?;
     after.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }

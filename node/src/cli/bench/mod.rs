@@ -77,7 +77,7 @@ impl Bench {
 }
 
 /// The one node that is measured.
-fn only(nodes: &mut Nodes) -> &mut super::children::Member {
+fn sole_member(nodes: &mut Nodes) -> &mut super::children::Member {
     nodes.member(NodeId(1))
 }
 

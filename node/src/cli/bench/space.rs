@@ -5,7 +5,7 @@
 
 use super::super::children::Nodes;
 use super::super::{Failure, STRONG};
-use super::{QUEUE, Shared, connect, disk_bytes, only};
+use super::{QUEUE, Shared, connect, disk_bytes, sole_member};
 use client::{Client, ReceiveOptions};
 use std::cell::Cell;
 use std::process::ExitCode;
@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// A call timeout long enough that segment cleaning on the node does not trigger it.
-const PATIENCE: Duration = Duration::from_secs(60);
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often disk use is sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Sending pauses while the queue exceeds the backlog by more than this.
@@ -67,9 +67,9 @@ impl Space {
         let (client, _) = nodes.wait_for_leader().await?;
         let counts = Rc::new(Counts::default());
         let end = Instant::now() + Duration::from_secs(self.seconds);
-        let data = only(&mut nodes).data.clone();
+        let data = sole_member(&mut nodes).data.clone();
         let (sender, receiver) =
-            (connect(&nodes, PATIENCE).await?, connect(&nodes, PATIENCE).await?);
+            (connect(&nodes, CALL_TIMEOUT).await?, connect(&nodes, CALL_TIMEOUT).await?);
         let mut report =
             Report { seconds: self.seconds, payload: self.shared.payload, ..Report::default() };
         let sampling = self.sample(&data, &counts, end, &mut report);

@@ -46,13 +46,13 @@ pub(super) struct Demo {
 }
 
 /// Prints progress lines without disturbing the progress bar.
-struct Teller {
+struct ProgressPrinter {
     began: Instant,
     bar: ProgressBar,
     on_stderr: bool,
 }
 
-impl Teller {
+impl ProgressPrinter {
     fn tell(&self, line: std::fmt::Arguments<'_>) {
         self.bar.suspend(|| {
             if self.on_stderr {
@@ -74,7 +74,7 @@ impl Demo {
         let style = ProgressStyle::with_template("          {wide_bar} {pos}/{len} acknowledged")
             .map_err(|error| format!("cannot draw a progress bar: {error}"))?;
         let bar = ProgressBar::new(self.messages).with_style(style);
-        let teller = Teller { began: Instant::now(), bar, on_stderr: self.json };
+        let teller = ProgressPrinter { began: Instant::now(), bar, on_stderr: self.json };
         let mut nodes = Nodes::prepare(None, self.nodes, None)?;
         let runtime = runtime()?;
         // Senders share the tally without locks, all on this thread.
@@ -84,7 +84,7 @@ impl Demo {
             tokio::select! {
                 biased;
                 signal = stop => Err(format!("stopped by {signal} before the end").into()),
-                told = self.tell_story(&teller, &mut nodes) => told,
+                told = self.run_failover_demo(&teller, &mut nodes) => told,
             }
         });
         teller.bar.finish_and_clear();
@@ -101,7 +101,11 @@ impl Demo {
         Ok(self.conclude(&teller, &tally))
     }
 
-    async fn tell_story(&self, teller: &Teller, nodes: &mut Nodes) -> Result<Tally, Failure> {
+    async fn run_failover_demo(
+        &self,
+        teller: &ProgressPrinter,
+        nodes: &mut Nodes,
+    ) -> Result<Tally, Failure> {
         nodes.start_all()?;
         for member in &nodes.members {
             let (node, address) = (member.node, &member.address);
@@ -146,7 +150,7 @@ impl Demo {
         Ok(tally.into_inner())
     }
 
-    fn conclude(&self, teller: &Teller, tally: &Tally) -> ExitCode {
+    fn conclude(&self, teller: &ProgressPrinter, tally: &Tally) -> ExitCode {
         let (sent, acked, received) = (tally.sent, tally.acknowledged(), tally.received());
         let (lost, duplicated, out_of_order) = (tally.lost(), tally.duplicated, tally.out_of_order);
         let failover_ms = tally.fail_over().as_millis();

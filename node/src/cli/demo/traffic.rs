@@ -109,7 +109,7 @@ struct Sender {
 }
 
 /// A send in flight.
-struct Underway {
+struct PendingSend {
     id: MessageId,
     is_repetition: bool,
     answer: Pending<Sent>,
@@ -126,7 +126,10 @@ impl Sender {
         repeat_later
     }
 
-    async fn send_all(&self, underway: mpsc::Sender<Underway>) -> Result<Vec<NewMessage>, Failure> {
+    async fn send_all(
+        &self,
+        underway: mpsc::Sender<PendingSend>,
+    ) -> Result<Vec<NewMessage>, Failure> {
         let (queue, mut repeat_later) = (self.client.queue(QUEUE), Vec::new());
         for sequence in 1..=self.messages {
             let id = self.client.mint_id();
@@ -134,13 +137,13 @@ impl Sender {
                 NewMessage::to(QUEUE).from(self.name.as_str()).id(id).body(sequence.to_string());
             self.tally.borrow_mut().sent += 1;
             let answer = queue.start_push(message.clone()).await?;
-            let first = Underway { id, is_repetition: false, answer };
+            let first = PendingSend { id, is_repetition: false, answer };
             if underway.send(first).await.is_err() {
                 break;
             }
             if sequence % REPEAT_EVERY == 0 {
                 let answer = queue.start_push(message.clone()).await?;
-                let second = Underway { id, is_repetition: true, answer };
+                let second = PendingSend { id, is_repetition: true, answer };
                 if underway.send(second).await.is_err() {
                     break;
                 }
@@ -150,8 +153,8 @@ impl Sender {
         Ok(repeat_later)
     }
 
-    async fn take_answers(&self, mut answers: mpsc::Receiver<Underway>) -> Result<(), Failure> {
-        while let Some(Underway { id, is_repetition, answer }) = answers.recv().await {
+    async fn take_answers(&self, mut answers: mpsc::Receiver<PendingSend>) -> Result<(), Failure> {
+        while let Some(PendingSend { id, is_repetition, answer }) = answers.recv().await {
             let Sent { receipt, duplicate } = answer.await?;
             let mut tally = self.tally.borrow_mut();
             if is_repetition {

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Timeouts for the node to load changed secrets, and to answer one handshake.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -39,19 +39,19 @@ pub(super) fn confirm(
         return Ok(Confirmation::NotRunning);
     }
     runtime()?.block_on(async {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + RELOAD_TIMEOUT;
         loop {
-            match has_taken(data, kept, dropped).await {
+            match has_reloaded(data, kept, dropped).await {
                 Ok(true) => return Ok(Confirmation::Taken),
                 Ok(false) | Err(_) if Instant::now() < until => sleep(PAUSE).await,
-                Ok(false) => return Err(not_taken(data)),
+                Ok(false) => return Err(not_reloaded_error(data)),
                 Err(why) => return Ok(Confirmation::Unknown(why.to_string())),
             }
         }
     })
 }
 
-async fn has_taken(data: &Path, kept: &[Secret], dropped: &[Secret]) -> Result<bool, Failure> {
+async fn has_reloaded(data: &Path, kept: &[Secret], dropped: &[Secret]) -> Result<bool, Failure> {
     // The node writes this pass for the secret that it uses, with its own address first.
     let written = Pass::read(&data.join("admin.pass"))?;
     let address = written.nodes.first().ok_or("admin.pass names no node")?;
@@ -75,12 +75,12 @@ async fn accepts(address: &str, secret: &Secret) -> Result<bool, Failure> {
     }
 }
 
-fn not_taken(data: &Path) -> Failure {
+fn not_reloaded_error(data: &Path) -> Failure {
     format!(
         "{file} was changed, but after {seconds} s the running node still goes by the secrets that it had; its log says \
          why. Let its user read that file, and restart it if it does not notice; only then go on",
         file = data.join("secret").display(),
-        seconds = PATIENCE.as_secs(),
+        seconds = RELOAD_TIMEOUT.as_secs(),
     )
     .into()
 }

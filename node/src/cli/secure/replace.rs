@@ -64,11 +64,11 @@ impl Step {
             }
             Self::Begin | Self::Switch => {}
         }
-        self.tell(&secrets, &confirm(data, &secrets, &dropped)?);
+        self.print_outcome(&secrets, &confirm(data, &secrets, &dropped)?);
         Ok(ExitCode::SUCCESS)
     }
 
-    fn tell(self, secrets: &[Secret], confirmation: &Confirmation) {
+    fn print_outcome(self, secrets: &[Secret], confirmation: &Confirmation) {
         let program = program();
         let say_done = |done: &str| match confirmation {
             Confirmation::Taken => say!("{done}"),

@@ -14,8 +14,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const DAY: u64 = 86_400;
 /// From this many days before a certificate expires there is a daily warning, and later a daily error.
-const DAYS_TO_WARN: u64 = 30;
-const DAYS_TO_COMPLAIN: u64 = 7;
+const EXPIRY_WARNING_DAYS: u64 = 30;
+const EXPIRY_ERROR_DAYS: u64 = 7;
 
 struct Watcher {
     data: PathBuf,
@@ -64,7 +64,7 @@ impl Watcher {
         let now = (std::fs::read(self.data.join("secret")).ok(), contents(&self.files));
         let before = std::mem::replace(&mut self.seen, now);
         if before.0 != self.seen.0 {
-            match self.take_secrets() {
+            match self.reload_secrets() {
                 Ok(()) => tracing::info!(
                     target: "audit",
                     "the secrets of this node have changed; the one that it uses is that of {}",
@@ -76,7 +76,7 @@ impl Watcher {
             }
         }
         if before.1 != self.seen.1 {
-            match self.take_certificates() {
+            match self.reload_certificates() {
                 Ok(()) => {
                     tracing::info!(target: "audit", "this node goes by the certificates that were renewed")
                 }
@@ -88,7 +88,7 @@ impl Watcher {
         self.warn_of_expiry();
     }
 
-    fn take_secrets(&mut self) -> Result<(), Failure> {
+    fn reload_secrets(&mut self) -> Result<(), Failure> {
         let secrets = Secret::all_of(&self.data)?;
         self.security.replace(&secrets, &self.own)?;
         self.secrets = secrets;
@@ -96,7 +96,7 @@ impl Watcher {
         Ok(first.map_or(Ok(()), |first| first.keep_pass(&self.data, self.nodes.clone()))?)
     }
 
-    fn take_certificates(&mut self) -> Result<(), Failure> {
+    fn reload_certificates(&mut self) -> Result<(), Failure> {
         let own = self.files.read_usable()?;
         self.security.replace(&self.secrets, &own)?;
         self.own = own;
@@ -109,13 +109,13 @@ impl Watcher {
         let Some(end) = self.security.certificate_ends_at() else { return };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let days = end.saturating_sub(now) / DAY;
-        if days >= DAYS_TO_WARN || self.told_on == now / DAY {
+        if days >= EXPIRY_WARNING_DAYS || self.told_on == now / DAY {
             return;
         }
         self.told_on = now / DAY;
         let remedy = "put a new one into the files of tls_certificate and tls_key";
         let when = if end <= now { "has ended".to_owned() } else { format!("ends in {days} days") };
         let told = format!("the certificate for browsers and scrapers {when}: {remedy}");
-        if days < DAYS_TO_COMPLAIN { tracing::error!("{told}") } else { tracing::warn!("{told}") }
+        if days < EXPIRY_ERROR_DAYS { tracing::error!("{told}") } else { tracing::warn!("{told}") }
     }
 }

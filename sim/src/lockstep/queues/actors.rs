@@ -2,7 +2,7 @@
 //!
 //! An actor is known by its client number. Next: `client`, `admin` and `users` for what each does.
 
-use super::client::{Client, Surroundings, Wish};
+use super::client::{Client, ClientContext, ClientOutput};
 use super::peers::Payload;
 use super::users::USERS;
 use super::{Own, QueueTest};
@@ -58,9 +58,9 @@ impl World<'_, QueueTest> {
         match actor {
             ADMIN => admin.wake(now_us, self.committed.memberships().newest().1, wishes),
             USERS => users.wake(now_us, history, wishes),
-            client => clients[client as usize].wake(&mut Surroundings { now_us, history, wishes }),
+            client => clients[client as usize].wake(&mut ClientContext { now_us, history, wishes }),
         }
-        self.perform_wishes(actor);
+        self.perform_outputs(actor);
     }
 
     /// An actor gets the response to its request `number`, from `node` in that `life`.
@@ -82,22 +82,22 @@ impl World<'_, QueueTest> {
                 users.answer(now_us, node, number, &response, access, history)?;
             }
             client => {
-                let mut around = Surroundings { now_us, history, wishes };
+                let mut around = ClientContext { now_us, history, wishes };
                 clients[client as usize].answer(number, life, response, &mut around)?;
                 judge.follow(now_us, history, self.committed.log())?;
             }
         }
-        self.perform_wishes(actor);
+        self.perform_outputs(actor);
         Ok(())
     }
 
     /// Sends what an actor has asked to send, and schedules its next wake-up.
-    fn perform_wishes(&mut self, actor: u64) {
+    fn perform_outputs(&mut self, actor: u64) {
         let mut wishes = std::mem::take(&mut self.own.wishes);
         for wish in wishes.drain(..) {
             let (to, payload) = match wish {
-                Wish::Send { to, request, call } => (to, Payload::Call(request, call)),
-                Wish::Disconnect { from } => (from, Payload::Disconnect),
+                ClientOutput::Send { to, request, call } => (to, Payload::Call(request, call)),
+                ClientOutput::Disconnect { from } => (from, Payload::Disconnect),
             };
             self.send(address_of(actor), Address::Node(to), payload);
         }

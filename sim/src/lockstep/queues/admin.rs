@@ -3,7 +3,7 @@
 //! Owns one `Deed` (a membership change or a transfer) at a time. Sans-IO, like `client`. Next: `crate::admin` draws
 //! them.
 
-use super::client::Wish;
+use super::client::ClientOutput;
 use crate::admin::{Deed, Operator};
 use crate::history::{ChangeAnswer, History};
 use crate::lockstep::node::{Call, address};
@@ -24,7 +24,7 @@ const PAUSE_US: u64 = 50_000;
 const TRIES_MAX: u32 = 12;
 
 #[derive(Clone, Debug)]
-struct UnderWay {
+struct PendingChange {
     deed: Deed,
     began_us: u64,
     tries: u32,
@@ -43,7 +43,7 @@ pub(super) struct Admin {
     recorder: Recorder,
     machines: u64,
     target: u64,
-    under_way: Option<UnderWay>,
+    under_way: Option<PendingChange>,
     next_deed_us: u64,
     next_request: u64,
     is_active: bool,
@@ -107,16 +107,21 @@ impl Admin {
     /// When [`wake`](Self::wake) should come next.
     pub(super) fn next_wake_us(&self) -> Option<u64> {
         match &self.under_way {
-            Some(UnderWay { asked: Some((_, asked_us)), .. }) => {
+            Some(PendingChange { asked: Some((_, asked_us)), .. }) => {
                 Some(asked_us + REQUEST_TIMEOUT_US)
             }
-            Some(UnderWay { again_us, .. }) => Some(*again_us),
+            Some(PendingChange { again_us, .. }) => Some(*again_us),
             None => self.is_active.then_some(self.next_deed_us),
         }
     }
 
     /// Starts or retries a request if one is due. `membership` is the newest committed one.
-    pub(super) fn wake(&mut self, now_us: u64, membership: &Membership, wishes: &mut Vec<Wish>) {
+    pub(super) fn wake(
+        &mut self,
+        now_us: u64,
+        membership: &Membership,
+        wishes: &mut Vec<ClientOutput>,
+    ) {
         let is_due = self.under_way.is_none() && self.is_active && self.next_deed_us <= now_us;
         if is_due && let Some(deed) = self.next_deed(now_us, membership) {
             let line = TimedDeed { at_us: now_us, deed: deed.clone() };
@@ -147,10 +152,10 @@ impl Admin {
 
     fn begin(&mut self, now_us: u64, deed: Deed) {
         self.under_way =
-            Some(UnderWay { deed, began_us: now_us, tries: 0, asked: None, again_us: now_us });
+            Some(PendingChange { deed, began_us: now_us, tries: 0, asked: None, again_us: now_us });
     }
 
-    fn ask(&mut self, now_us: u64, wishes: &mut Vec<Wish>) {
+    fn ask(&mut self, now_us: u64, wishes: &mut Vec<ClientOutput>) {
         let Some(under_way) = &mut self.under_way else { return };
         if under_way.asked.is_some() || under_way.again_us > now_us {
             return;
@@ -164,7 +169,7 @@ impl Admin {
         self.next_request += 1;
         under_way.asked = Some((request, now_us));
         let call = Call::Deed(under_way.deed.clone());
-        wishes.push(Wish::Send { to: self.target, request, call });
+        wishes.push(ClientOutput::Send { to: self.target, request, call });
     }
 
     /// An answer has arrived.

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// An action that a client asks the world to perform.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum Wish {
+pub(super) enum ClientOutput {
     /// Send a request to a node, under the client's number for it.
     Send { to: u64, request: u64, call: Call },
     /// Close the connection to a node, abandoning all requests on it.
@@ -60,7 +60,7 @@ const BLOCKS_MAX: usize = 64;
 /// Cap on the growing request timeout, microseconds, unless the initial timeout is longer.
 const REQUEST_TIMEOUT_US_MAX: u64 = 3_000_000;
 /// After this many consecutive redirects the pause doubles each time, up to about 25 ms.
-const REDIRECTIONS_AT_ONCE: u32 = 8;
+const REDIRECTS_BEFORE_BACKOFF: u32 = 8;
 /// The request timeout doubles at most this many times.
 const DOUBLINGS_MAX: u32 = 5;
 
@@ -94,13 +94,13 @@ pub(super) struct Client {
 }
 
 /// The parts of the world that a client's step needs.
-pub(super) struct Surroundings<'a> {
+pub(super) struct ClientContext<'a> {
     /// Simulated time, microseconds.
     pub(super) now_us: u64,
     /// Where operations are noted.
     pub(super) history: &'a mut History,
     /// The client's outputs.
-    pub(super) wishes: &'a mut Vec<Wish>,
+    pub(super) wishes: &'a mut Vec<ClientOutput>,
 }
 
 impl Client {
@@ -184,7 +184,7 @@ impl Client {
     }
 
     /// Handles the timeouts, operations and retries that are due.
-    pub(super) fn wake(&mut self, around: &mut Surroundings<'_>) {
+    pub(super) fn wake(&mut self, around: &mut ClientContext<'_>) {
         self.give_up_late_requests(around);
         if self.is_generating && self.next_operation_us.is_some_and(|at_us| at_us <= around.now_us)
         {
@@ -219,7 +219,7 @@ impl Client {
         Operation { at_us: now_us, client: self.id, ask, place }
     }
 
-    fn begin(&mut self, operation: Operation, around: &mut Surroundings<'_>) {
+    fn begin(&mut self, operation: Operation, around: &mut ClientContext<'_>) {
         if operation.ask == Ask::Leave {
             self.leave_session(around);
         } else if operation.ask == Ask::Resume {
@@ -233,7 +233,7 @@ impl Client {
     }
 
     /// Invokes queued requests and sends blocks, as far as the windows allow.
-    fn send_pending(&mut self, around: &mut Surroundings<'_>) {
+    fn send_pending(&mut self, around: &mut ClientContext<'_>) {
         while let Some((intent, place)) = self.script.pop_front() {
             match intent {
                 Intent::Command(command) => {
@@ -275,7 +275,7 @@ impl Client {
         }
     }
 
-    fn ask(&mut self, query: Query, place: Place, around: &mut Surroundings<'_>) {
+    fn ask(&mut self, query: Query, place: Place, around: &mut ClientContext<'_>) {
         let bytes = Bytes::from(envelope::encode_query(&query));
         let (call, action) = match place {
             Place::Stale(_) => (Call::QueryStale(bytes), Action::StaleQuery(query)),
@@ -289,7 +289,7 @@ impl Client {
         self.target = target;
     }
 
-    fn open_session(&mut self, around: &mut Surroundings<'_>) {
+    fn open_session(&mut self, around: &mut ClientContext<'_>) {
         let is_asked = self.awaited().any(|request| matches!(request.purpose, Purpose::Open));
         if !is_asked && self.retry_at_us.is_none() {
             let block = Bytes::from(BlockBuilder::open_session());
@@ -299,7 +299,7 @@ impl Client {
 
     /// Closes the session, or abandons it as a crashed client would. Unanswered commands stay unknown, and packets of
     /// the old session remain in flight.
-    fn leave_session(&mut self, around: &mut Surroundings<'_>) {
+    fn leave_session(&mut self, around: &mut ClientContext<'_>) {
         let Some(session) = self.session.take() else { return };
         if session.unanswered() == 0 || self.stream.one_in(2) {
             let block = Bytes::from(BlockBuilder::close_session(session.id()));
@@ -309,24 +309,24 @@ impl Client {
 
     /// The client crashes and restarts at once. Its session and unanswered commands survive on its disk; it forgets its
     /// requests in flight and its leases.
-    fn restart(&mut self, around: &mut Surroundings<'_>) {
+    fn restart(&mut self, around: &mut ClientContext<'_>) {
         let asked: BTreeSet<u64> = self.requests.values().map(|request| request.to).collect();
-        around.wishes.extend(asked.into_iter().map(|from| Wish::Disconnect { from }));
+        around.wishes.extend(asked.into_iter().map(|from| ClientOutput::Disconnect { from }));
         self.requests.clear();
         self.generator.forget_leases();
         self.retry_with(None, around.now_us);
     }
 
-    fn request(&mut self, call: Call, purpose: Purpose, around: &mut Surroundings<'_>) {
+    fn request(&mut self, call: Call, purpose: Purpose, around: &mut ClientContext<'_>) {
         let (request, to) = (self.next_request, self.target);
         self.next_request += 1;
         let sent_us = around.now_us;
         self.requests.insert(request, Request { to, sent_us, purpose, is_late: false });
         self.stream = Stream::decision(self.seed, "after a request", [self.id, request]);
-        around.wishes.push(Wish::Send { to, request, call });
+        around.wishes.push(ClientOutput::Send { to, request, call });
     }
 
-    fn give_up_late_requests(&mut self, around: &mut Surroundings<'_>) {
+    fn give_up_late_requests(&mut self, around: &mut ClientContext<'_>) {
         let mut gave_up_on = None;
         let timeout_us = self.timeout_us();
         for request in self.requests.values_mut().filter(|request| !request.is_late) {
@@ -342,7 +342,7 @@ impl Client {
         }
         if let Some(node) = gave_up_on {
             if self.stream.one_in(2) {
-                around.wishes.push(Wish::Disconnect { from: node });
+                around.wishes.push(ClientOutput::Disconnect { from: node });
             }
             // Try nodes in turn: a random choice could hit only dead nodes for the whole run.
             self.retry_with(Some(node % self.machines + 1), around.now_us);
@@ -357,7 +357,7 @@ impl Client {
         };
         if self.retry_at_us.is_none() {
             // During a leadership transfer, two nodes redirect to each other.
-            let turns = self.failures.saturating_sub(REDIRECTIONS_AT_ONCE).min(8);
+            let turns = self.failures.saturating_sub(REDIRECTS_BEFORE_BACKOFF).min(8);
             let pause_us =
                 if leader.is_some() { 100 << turns } else { self.stream.between(1_000, 40_000) };
             self.retry_at_us = Some(now_us + pause_us);
@@ -375,7 +375,7 @@ impl Client {
         number: u64,
         life: u64,
         response: Response<Reply>,
-        around: &mut Surroundings<'_>,
+        around: &mut ClientContext<'_>,
     ) -> Result<(), Violation> {
         let Some(request) = self.requests.remove(&number) else { return Ok(()) };
         let is_refusal = matches!(
@@ -460,7 +460,7 @@ impl Client {
         }
     }
 
-    fn on_opened(&mut self, session: SessionId, around: &mut Surroundings<'_>) {
+    fn on_opened(&mut self, session: SessionId, around: &mut ClientContext<'_>) {
         let (client, at_us) = (self.id, around.now_us);
         around.history.sessions.push(OpenedSession { client, at_us, session });
         // If a session is already open, this answers another attempt; the extra session is left to expire.
@@ -476,7 +476,7 @@ impl Client {
         index: LogIndex,
         results: Vec<Result<Reply, CommandError>>,
         bodies: Vec<Bytes>,
-        around: &mut Surroundings<'_>,
+        around: &mut ClientContext<'_>,
     ) -> Result<(), Violation> {
         let at_us = around.now_us;
         let mut bodies = bodies.into_iter();

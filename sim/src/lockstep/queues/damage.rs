@@ -3,7 +3,7 @@
 use super::QueueTest;
 use crate::damage::{Decay, Harm};
 use crate::damage_budget::{self, Copy, Needs, Place, Promises};
-use crate::lockstep::node::{Node, Standstill, address, slot};
+use crate::lockstep::node::{DownReason, Node, address, slot};
 use crate::lockstep::world::{Checked, Subject, World};
 use engine::engine::{Config, RoleName};
 use engine::ids::NodeId;
@@ -13,14 +13,14 @@ use engine::raft::{LogPosition, Membership};
 const MISDIRECTIONS_TRIED_MAX: u32 = 20;
 
 /// What must be known to decide whether a disk may be damaged.
-struct Survey {
+struct DamageSurvey {
     node: NodeId,
     needs: Needs,
     membership: Membership,
     places: Vec<Place>,
 }
 
-impl Survey {
+impl DamageSurvey {
     /// See [`damage_budget::may_damage`].
     fn may_damage(&self, will_remember: bool) -> Result<(), damage_budget::Refusal> {
         damage_budget::may_damage(
@@ -37,14 +37,14 @@ impl World<'_, QueueTest> {
     /// Damages stored bytes. Losing a whole file also stops the process.
     pub(super) fn rot(&mut self, node: u64, how: Decay) {
         self.node(node).drive.aim.begin(Harm::Decay(how));
-        if !self.strike_softly(node, how) {
+        if !self.allow_partial_damage(node, how) {
             return;
         }
         if how == Decay::File {
-            self.node(node).stop(Standstill::Crashed, false);
+            self.node(node).stop(DownReason::Crashed, false);
         }
         if let Some(what) = self.node(node).drive.decay(how) {
-            self.tell_words(node, format_args!("{what}"));
+            self.trace_text(node, format_args!("{what}"));
         }
     }
 
@@ -58,7 +58,7 @@ impl World<'_, QueueTest> {
     /// The machine loses its disk.
     pub(super) fn vanish(&mut self, node: u64) {
         if self.strike(node) {
-            self.node(node).stop(Standstill::Crashed, false);
+            self.node(node).stop(DownReason::Crashed, false);
             self.node(node).drive.vanish();
         }
     }
@@ -81,11 +81,11 @@ impl World<'_, QueueTest> {
     /// votes.
     pub(super) fn strike(&mut self, node: u64) -> bool {
         let survey = self.survey(node);
-        self.strike_as(node, &survey)
+        self.allow_total_loss(node, &survey)
     }
 
-    fn strike_as(&mut self, node: u64, survey: &Survey) -> bool {
-        let may_strike = self.note_strike(node, &survey.may_damage(false));
+    fn allow_total_loss(&mut self, node: u64, survey: &DamageSurvey) -> bool {
+        let may_strike = self.record_damage_verdict(node, &survey.may_damage(false));
         if may_strike {
             self.own.votes.forgive(NodeId(node));
         }
@@ -93,7 +93,7 @@ impl World<'_, QueueTest> {
     }
 
     /// Like `strike`, for partial damage, after which the node may still know what it is missing.
-    fn strike_softly(&mut self, node: u64, how: Decay) -> bool {
+    fn allow_partial_damage(&mut self, node: u64, how: Decay) -> bool {
         // Losing a whole file also ends the process and its pending writes.
         if how == Decay::File {
             return self.strike(node);
@@ -102,9 +102,9 @@ impl World<'_, QueueTest> {
         let verdict = survey.may_damage(true);
         // Checked last, because it takes several copies of the disk.
         if verdict.is_ok() && !self.will_remember(node, how) {
-            return self.strike_as(node, &survey);
+            return self.allow_total_loss(node, &survey);
         }
-        self.note_strike(node, &verdict)
+        self.record_damage_verdict(node, &verdict)
     }
 
     /// Whether a machine that is about to lose some bytes will still know what it has promised.
@@ -113,18 +113,22 @@ impl World<'_, QueueTest> {
         Promises::outlive(&machine.drive.disk, &machine.drive.decayed(how), &self.config(machine))
     }
 
-    fn note_strike(&mut self, node: u64, verdict: &Result<(), damage_budget::Refusal>) -> bool {
+    fn record_damage_verdict(
+        &mut self,
+        node: u64,
+        verdict: &Result<(), damage_budget::Refusal>,
+    ) -> bool {
         match verdict {
             Ok(()) => {
                 self.own.damaged += 1;
                 self.node(node).drive.is_struck = true;
             }
-            Err(refusal) => self.tell_words(node, format_args!("is not damaged: {refusal}")),
+            Err(refusal) => self.trace_text(node, format_args!("is not damaged: {refusal}")),
         }
         verdict.is_ok()
     }
 
-    fn survey(&self, node: u64) -> Survey {
+    fn survey(&self, node: u64) -> DamageSurvey {
         let (_, membership) = self.committed.memberships().newest();
         let log = self.committed.log();
         let index = log.last_index();
@@ -152,7 +156,7 @@ impl World<'_, QueueTest> {
             }
         };
         let places = self.nodes.iter().map(place).collect();
-        Survey { node: NodeId(node), needs, membership: membership.clone(), places }
+        DamageSurvey { node: NodeId(node), needs, membership: membership.clone(), places }
     }
 
     fn config(&self, machine: &Node) -> Config {
@@ -168,7 +172,7 @@ impl World<'_, QueueTest> {
     /// Stops a process whose disk is damaged, so that recovery finds the damage.
     pub(super) fn find_damage(&mut self, node: u64) {
         if self.is_damaged(&self.nodes[slot(node)]) {
-            self.node(node).stop(Standstill::Crashed, false);
+            self.node(node).stop(DownReason::Crashed, false);
         }
     }
 
@@ -180,7 +184,7 @@ impl World<'_, QueueTest> {
             let machine = &self.nodes[slot(node)];
             // An opened copy of the disk has applied only its snapshot, so entries released since appear to be missing.
             // Once the process itself has reread the disk, trust its status.
-            let has_looked = machine.drive.is_rechecked && machine.finds_itself_whole();
+            let has_looked = machine.drive.is_rechecked && machine.reports_no_damage();
             if machine.replica.is_none() || has_looked || !self.is_damaged(machine) {
                 continue;
             }

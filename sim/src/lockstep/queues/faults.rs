@@ -47,7 +47,7 @@ impl World<'_, QueueTest> {
     }
 
     /// Triggers the next ambush if it waits for this moment of a leader.
-    pub(super) fn spring_ambush(&mut self, leader: u64, moment: Moment) {
+    pub(super) fn trigger_ambush(&mut self, leader: u64, moment: Moment) {
         let (moments, blink) = &mut self.own.ambush;
         let is_caught = moment == Moment::Committed && self.own.ambushed == Some(leader);
         if moments.front() == Some(&moment) && !is_caught {
@@ -63,7 +63,7 @@ impl World<'_, QueueTest> {
         if self.is_healed {
             return Ok(());
         }
-        self.tell_words(leader, format_args!("is cut off, followers lose power: {blink}"));
+        self.trace_text(leader, format_args!("is cut off, followers lose power: {blink}"));
         self.links.heal();
         self.links.partition(&[leader]);
         for node in (1..=self.scenario.machines()).filter(|node| blink && *node != leader) {
@@ -74,7 +74,7 @@ impl World<'_, QueueTest> {
             }
         }
         if blink {
-            self.repeat_lately_sent();
+            self.resend_recent_messages();
         }
         Ok(())
     }

@@ -86,11 +86,11 @@ impl Judge {
         let mut answers = answers.iter();
         let judged = followed
             .and_then(|()| answers.try_for_each(|it| self.replay.check_answer(history, log, it)));
-        judged.map_err(|violation| self.narrowest(now_us, history, violation))
+        judged.map_err(|violation| self.most_specific(now_us, history, violation))
     }
 
     /// Prefers the violation of a specific rule, which explains more than a mismatch with the model.
-    fn narrowest(&self, now_us: u64, history: &History, violation: Violation) -> Violation {
+    fn most_specific(&self, now_us: u64, history: &History, violation: Violation) -> Violation {
         let narrower = oracle::check_told(history, self.dedup_window_millis).err();
         Violation { at_us: now_us, ..narrower.unwrap_or(violation) }
     }
@@ -121,7 +121,7 @@ impl Judge {
         }
         if at == self.replay.last_index() {
             let judged = self.replay.state().check_read(history, read, reply, now_us);
-            return judged.map_err(|violation| self.narrowest(now_us, history, violation));
+            return judged.map_err(|violation| self.most_specific(now_us, history, violation));
         }
         let late = LateRead { read, reply: reply.clone(), at_us: now_us };
         self.late_reads.insert((at, self.late_reads_total), late);
@@ -150,7 +150,7 @@ impl Judge {
         }
         let mut due = self.late_reads.split_off(&(first, 0));
         self.late_reads.append(&mut due.split_off(&(end, 0)));
-        judge_late(&mut self.behind, &self.replay, history, log, &due)
+        check_late_reads(&mut self.behind, &self.replay, history, log, &due)
     }
 
     /// Runs the checks that need the whole run.
@@ -161,7 +161,7 @@ impl Judge {
         oracle::check_promises(history, self.dedup_window_millis)?;
         stale_reads::check(history, log)?;
         let mut again = State::new(self.dedup_window_millis, self.sessions_max);
-        judge_late(&mut again, &self.replay, history, log, &self.late_reads)?;
+        check_late_reads(&mut again, &self.replay, history, log, &self.late_reads)?;
         self.replay.check_told(history)?;
         precedence::check(history, |id| self.replay.index_of(id))?;
         Ok(self.replay.model())
@@ -202,7 +202,7 @@ pub fn judge_again(
 }
 
 /// Advances `behind` to each read and checks it. `behind` must not be past the first.
-fn judge_late(
+fn check_late_reads(
     behind: &mut State,
     replay: &Replay,
     history: &History,

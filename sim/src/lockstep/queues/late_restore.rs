@@ -4,7 +4,7 @@
 //! nodes are left as they are. Next: `oracle::true_spans` for leaps within a run.
 
 use super::QueueTest;
-use crate::coverage::Strain;
+use crate::coverage::SlowEvent;
 use crate::disk::SimDisk;
 use crate::lockstep::node::address;
 use crate::lockstep::world::{Checked, World};
@@ -61,7 +61,7 @@ impl World<'_, QueueTest> {
         }
         let Some(session) = open_session(&mut new) else { return Ok(()) };
         if new.replica.machine().message_count() > 0 {
-            self.own.coverage.add_strain(Strain::LateRestore);
+            self.own.coverage.add_slow_event(SlowEvent::LateRestore);
         }
         let Some(queue) = dropped_for_age(&mut new, session) else { return Ok(()) };
         let explanation =

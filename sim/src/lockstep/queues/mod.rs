@@ -39,7 +39,7 @@ use crate::streams::Stream;
 use crate::trace::Trace;
 use actors::ADMIN;
 use admin::Admin;
-use client::{Client, Wish};
+use client::{Client, ClientOutput};
 use engine::agreement::LEVEL_MAX;
 use engine::api::{Response, Token};
 use engine::ids::NodeId;
@@ -52,9 +52,9 @@ use engine::timekeeping::{PACKET_BYTES, TimeMessage};
 use judge::Judge;
 use peers::Payload;
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use tracing::Told;
+use tracing::LastTraced;
 use users::{USERS, Users};
-use wires::{Connection, Crossing, Wires};
+use wires::{Connection, FrameInTransit, Wires};
 
 /// A node counts as spinning after this many consecutive turns without input or effect. Writing a snapshot in small
 /// slices takes a few thousand.
@@ -69,9 +69,9 @@ enum Own {
     /// A message arrives. It is boxed, because most events are small and all are moved.
     Packet { from: Address, to: Address, connection: Connection, payload: Box<Payload> },
     /// A part of a long frame arrives at the receiver.
-    Part(Crossing),
+    Part(FrameInTransit),
     /// The sender of a long frame learns that a part has arrived.
-    PartHeard(Crossing),
+    PartHeard(FrameInTransit),
     /// A time message from another node arrives.
     Time { from: u64, to: u64, message: TimeMessage },
     /// A time server's reply arrives.
@@ -89,7 +89,7 @@ struct QueueTest {
     users: Users,
     /// When each actor's wake-up is scheduled.
     wakes: HashMap<u64, u64, FixedHash>,
-    wishes: Vec<Wish>,
+    wishes: Vec<ClientOutput>,
     history: History,
     time_servers: TimeServers,
     /// The moments at which the next leaders are cut off, and whether their followers briefly lose power.
@@ -112,7 +112,7 @@ struct QueueTest {
     true_time: TrueTime,
     timeliness: Timeliness,
     coverage: Coverage,
-    told: Told,
+    told: LastTraced,
 }
 
 /// Runs a scenario to its end, and checks the whole run.
@@ -143,7 +143,7 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
         true_time: TrueTime::default(),
         timeliness: Timeliness::new(scenario),
         coverage: Coverage::default(),
-        told: Told::default(),
+        told: LastTraced::default(),
     };
     let mut world = World::new(scenario, own, trace, recorder);
     let result = world.run().and_then(|()| world.verify_all()).and_then(|()| world.restore_late());
@@ -317,6 +317,6 @@ impl Subject for QueueTest {
     }
 
     fn after_event(world: &mut World<Self>) {
-        world.tell_changes();
+        world.trace_changes();
     }
 }

@@ -24,7 +24,7 @@ use engine::wire::{peer, take_frame};
 const HEAD_BYTES: usize = 128;
 
 /// How many recent peer messages are kept, so that the network can repeat them.
-const SENT_LATELY_MAX: usize = 32;
+const RECENT_MESSAGES_MAX: usize = 32;
 
 /// The contents of a packet.
 #[derive(Clone, Debug)]
@@ -57,7 +57,7 @@ impl Payload {
 impl World<'_, QueueTest> {
     pub(super) fn on_packet(&mut self, from: Address, to: Address, payload: Payload) -> Checked {
         if to != Address::Client(USERS) {
-            self.tell_heard(from, to, &payload);
+            self.trace_received(from, to, &payload);
         }
         let [from, to] = [from, to].map(|address| match address {
             Address::Node(number) | Address::Client(number) => number,
@@ -101,7 +101,9 @@ impl World<'_, QueueTest> {
     }
 
     fn ask_server(&mut self, node: u64, server: usize, question: &[u8; PACKET_BYTES]) {
-        let Some([there_us, back_us]) = self.links.server_ways(node, server) else { return };
+        let Some([there_us, back_us]) = self.links.server_latencies_us(node, server) else {
+            return;
+        };
         let answer = self.own.time_servers.answer(server, question, self.now_us + there_us);
         if let Some(packet) = answer.map(Box::new) {
             let life = self.node(node).life;
@@ -148,7 +150,7 @@ impl World<'_, QueueTest> {
                 outcome: AppendOutcome::Matched { match_index },
             } => {
                 self.own.read_leases.promised(sender, term, *round, standing.promise_ms);
-                self.check_vouched(from, term, *match_index)
+                self.check_match_is_durable(from, term, *match_index)
             }
             Body::AppendResponse { .. }
             | Body::PreVoteRequest { .. }
@@ -162,11 +164,11 @@ impl World<'_, QueueTest> {
             | Body::OlderCopy { .. }
             | Body::Vouched { .. } => Ok(()),
             Body::Snapshot { meta, .. } => {
-                self.spring_ambush(from, Moment::SnapshotSent);
+                self.trigger_ambush(from, Moment::SnapshotSent);
                 self.own.snapshots.saw(now_us, sender, meta, &self.committed)
             }
             Body::TimeoutNow => {
-                self.spring_ambush(from, Moment::TransferBegun);
+                self.trigger_ambush(from, Moment::TransferBegun);
                 Ok(())
             }
         }
@@ -212,7 +214,7 @@ impl World<'_, QueueTest> {
     }
 
     /// Resends the most recent peer messages, as far as the links allow.
-    pub(super) fn repeat_lately_sent(&mut self) {
+    pub(super) fn resend_recent_messages(&mut self) {
         for (from, to, payload) in self.own.sent_lately.clone() {
             self.send(from, to, payload);
         }
@@ -222,14 +224,14 @@ impl World<'_, QueueTest> {
         if let (Address::Node(_), Address::Node(_)) = (from, to)
             && !self.own.ambush.0.is_empty()
         {
-            if self.own.sent_lately.len() == SENT_LATELY_MAX {
+            if self.own.sent_lately.len() == RECENT_MESSAGES_MAX {
                 self.own.sent_lately.pop_front();
             }
             self.own.sent_lately.push_back((from, to, payload.clone()));
         }
         let arrivals = self.links.arrivals(self.now_us, from, to, payload.kind());
         let arrivals = self.carry((from, to), Some(&payload), arrivals);
-        self.tell_sent(from, to, &payload, arrivals);
+        self.trace_sent(from, to, &payload, arrivals);
         if let Some(connection) = self.connection(from, to) {
             self.deliver(
                 arrivals,

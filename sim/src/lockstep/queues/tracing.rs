@@ -15,7 +15,7 @@ use crate::trace::{NodeState, Party, Role, Sign, Step, Topic, What, format};
 
 /// The state last reported to the trace.
 #[derive(Default, Debug)]
-pub(super) struct Told {
+pub(super) struct LastTraced {
     nodes: Vec<NodeState>,
     operations: usize,
     unanswered: Vec<OperationId>,
@@ -45,14 +45,14 @@ impl World<'_, QueueTest> {
     }
 
     /// Adds a free-text step of a node.
-    pub(super) fn tell_words(&mut self, node: u64, what: std::fmt::Arguments<'_>) {
+    pub(super) fn trace_text(&mut self, node: u64, what: std::fmt::Arguments<'_>) {
         if self.trace.is_read() {
             self.tell(Party::Node(node), What::Words(what.to_string()));
         }
     }
 
     /// Traces a sent message with its arrival times.
-    pub(super) fn tell_sent(
+    pub(super) fn trace_sent(
         &mut self,
         from: Address,
         to: Address,
@@ -68,7 +68,7 @@ impl World<'_, QueueTest> {
     }
 
     /// A message arrives.
-    pub(super) fn tell_heard(&mut self, from: Address, to: Address, payload: &Payload) {
+    pub(super) fn trace_received(&mut self, from: Address, to: Address, payload: &Payload) {
         if self.trace.is_read() {
             let (topic, what) = self.describe(payload);
             self.tell(to.into(), What::Hears { from: from.into(), topic, what });
@@ -91,17 +91,17 @@ impl World<'_, QueueTest> {
     }
 
     /// Traces, after each event, the nodes whose state changed and the operations that began or ended.
-    pub(super) fn tell_changes(&mut self) {
+    pub(super) fn trace_changes(&mut self) {
         if !self.trace.is_read() {
             return;
         }
         let mut told = std::mem::take(&mut self.own.told);
-        self.tell_nodes(&mut told);
-        self.tell_operations(&mut told);
+        self.trace_nodes(&mut told);
+        self.trace_operations(&mut told);
         self.own.told = told;
     }
 
-    fn tell_nodes(&mut self, told: &mut Told) {
+    fn trace_nodes(&mut self, told: &mut LastTraced) {
         told.nodes.resize(self.nodes.len(), NodeState::default());
         for (node, before) in (1..).zip(&mut told.nodes) {
             let (now_us, deaf_to) = (self.now_us, self.deaf_to(node));
@@ -109,7 +109,7 @@ impl World<'_, QueueTest> {
             if !after.differs_from(before) {
                 continue;
             }
-            for (sign, words) in turns(before, &after) {
+            for (sign, words) in unreported_transitions(before, &after) {
                 self.tell(Party::Node(node), What::Turn(sign, words));
             }
             self.tell(Party::Node(node), What::State(after));
@@ -124,7 +124,7 @@ impl World<'_, QueueTest> {
         cut.map(|other| 1 << (other - 1)).sum()
     }
 
-    fn tell_operations(&mut self, told: &mut Told) {
+    fn trace_operations(&mut self, told: &mut LastTraced) {
         let begun = told.operations..self.own.history.operations.len();
         told.operations = begun.end;
         for operation in begun {
@@ -173,7 +173,7 @@ fn state(machine: &Node, before: NodeState, now_us: u64) -> NodeState {
 }
 
 /// Transitions that a node does not report itself.
-fn turns(before: &NodeState, after: &NodeState) -> Vec<(Sign, String)> {
+fn unreported_transitions(before: &NodeState, after: &NodeState) -> Vec<(Sign, String)> {
     let mut found = Vec::new();
     let (is_up, was_up) = (after.role != Role::Down, before.role != Role::Down);
     if was_up && (!is_up || after.life != before.life) {
@@ -207,7 +207,7 @@ mod tests {
     fn a_node_that_is_back_within_one_event_has_crashed_and_started() {
         let state = |role, life| NodeState { role, life, ..NodeState::default() };
         let signs = |before, after| -> Vec<Sign> {
-            turns(&before, &after).into_iter().map(|(sign, _)| sign).collect()
+            unreported_transitions(&before, &after).into_iter().map(|(sign, _)| sign).collect()
         };
         let follower = |life| state(Role::Follower, life);
         assert_eq!(signs(follower(1), follower(2)), [Sign::Crashes, Sign::Starts]);

@@ -4,7 +4,7 @@
 //! refused while the right is held. Each round has a new user, so that duplicate or late requests cannot affect the
 //! next round. The commands change no queue, so other clients do not notice them. Sans-IO, like `client`.
 
-use super::client::Wish;
+use super::client::ClientOutput;
 use crate::history::{Action, History, OpenedSession};
 use crate::lockstep::node::Call;
 use crate::oracle::{Rule, Violation};
@@ -28,7 +28,7 @@ const QUEUE: &str = "guarded";
 
 /// The state of the current user's access right.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Standing {
+enum RightState {
     /// The user does not exist yet.
     Coming,
     /// The user has the right.
@@ -41,7 +41,7 @@ enum Standing {
 
 /// A request in flight.
 #[derive(Clone, Copy, Debug)]
-struct Asked {
+struct PendingRequest {
     request: u64,
     sent_us: u64,
 }
@@ -54,13 +54,13 @@ pub(super) struct Users {
     is_active: bool,
     /// The number of the current user; each round has a new one.
     number: u64,
-    standing: Standing,
+    standing: RightState,
     next_request: u64,
     /// The administrator's request in flight.
-    change: Option<Asked>,
+    change: Option<PendingRequest>,
     change_us: u64,
     /// The user's request in flight.
-    call: Option<Asked>,
+    call: Option<PendingRequest>,
     call_us: u64,
     session: Option<SessionId>,
     /// The sequence of the session's latest command, and when it was first sent.
@@ -78,7 +78,7 @@ impl Users {
             machines: scenario.machines(),
             is_active: Stream::new(scenario.seed, "users").one_in(3) && !scenario.is_gentle(),
             number: 1,
-            standing: Standing::Coming,
+            standing: RightState::Coming,
             next_request: 1,
             change: None,
             change_us: 1_000,
@@ -98,13 +98,13 @@ impl Users {
 
     /// When [`wake`](Self::wake) should come next.
     pub(super) fn next_wake_us(&self) -> Option<u64> {
-        let due = |asked: Option<Asked>, next_us: u64| match asked {
+        let due = |asked: Option<PendingRequest>, next_us: u64| match asked {
             Some(asked) => asked.sent_us + REQUEST_TIMEOUT_US,
             None => next_us,
         };
         let user = due(self.call, self.call_us);
         let both = match self.standing {
-            Standing::Coming => due(self.change, self.change_us),
+            RightState::Coming => due(self.change, self.change_us),
             _ => due(self.change, self.change_us).min(user),
         };
         self.is_active.then_some(both)
@@ -122,7 +122,7 @@ impl Users {
     fn change(&self) -> AccessChange {
         let name = self.name();
         let mut rights = Rights::default();
-        if self.standing == Standing::Coming {
+        if self.standing == RightState::Coming {
             rights.manage = vec![QUEUE.to_owned()];
             return AccessChange::Add { name, rights, token: TokenHash([1; 32]) };
         }
@@ -133,7 +133,12 @@ impl Users {
     }
 
     /// Sends the requests and retries that are due.
-    pub(super) fn wake(&mut self, now_us: u64, history: &mut History, wishes: &mut Vec<Wish>) {
+    pub(super) fn wake(
+        &mut self,
+        now_us: u64,
+        history: &mut History,
+        wishes: &mut Vec<ClientOutput>,
+    ) {
         if !self.is_active {
             return;
         }
@@ -141,11 +146,11 @@ impl Users {
             (self.change, self.targets[0]) = (None, self.chance().between(1, self.machines));
         }
         if self.change.is_none() && self.change_us <= now_us {
-            if let Standing::May(id) = self.standing {
-                self.standing = Standing::Losing(id);
+            if let RightState::May(id) = self.standing {
+                self.standing = RightState::Losing(id);
             }
-            if let Standing::MayNot(..) = self.standing {
-                (self.standing, self.session, self.call) = (Standing::Coming, None, None);
+            if let RightState::MayNot(..) = self.standing {
+                (self.standing, self.session, self.call) = (RightState::Coming, None, None);
                 self.block = Bytes::new();
                 self.number += 1;
             }
@@ -155,8 +160,9 @@ impl Users {
         self.wake_user(now_us, history, wishes);
     }
 
-    fn wake_user(&mut self, now_us: u64, history: &mut History, wishes: &mut Vec<Wish>) {
-        let (Standing::May(id) | Standing::Losing(id) | Standing::MayNot(id, _)) = self.standing
+    fn wake_user(&mut self, now_us: u64, history: &mut History, wishes: &mut Vec<ClientOutput>) {
+        let (RightState::May(id) | RightState::Losing(id) | RightState::MayNot(id, _)) =
+            self.standing
         else {
             return;
         };
@@ -187,11 +193,17 @@ impl Users {
         block.finish().into()
     }
 
-    fn send(&mut self, now_us: u64, to: u64, call: Call, wishes: &mut Vec<Wish>) -> Asked {
+    fn send(
+        &mut self,
+        now_us: u64,
+        to: u64,
+        call: Call,
+        wishes: &mut Vec<ClientOutput>,
+    ) -> PendingRequest {
         let request = self.next_request;
         self.next_request += 1;
-        wishes.push(Wish::Send { to, request, call });
-        Asked { request, sent_us: now_us }
+        wishes.push(ClientOutput::Send { to, request, call });
+        PendingRequest { request, sent_us: now_us }
     }
 
     /// Handles a response. `access` holds the users known to the responding node, if it still runs.
@@ -252,20 +264,20 @@ impl Users {
 
     fn changed(&mut self, now_us: u64, access: Option<&Access>) {
         self.standing = match self.standing {
-            Standing::Coming => match access.and_then(|access| access.named(&self.name())) {
-                Some(user) => Standing::May(user.id),
+            RightState::Coming => match access.and_then(|access| access.named(&self.name())) {
+                Some(user) => RightState::May(user.id),
                 // The node that confirmed the change has stopped since.
-                None => Standing::Coming,
+                None => RightState::Coming,
             },
-            Standing::May(id) | Standing::Losing(id) | Standing::MayNot(id, _) => {
-                Standing::MayNot(id, now_us)
+            RightState::May(id) | RightState::Losing(id) | RightState::MayNot(id, _) => {
+                RightState::MayNot(id, now_us)
             }
         };
     }
 
     fn check_done(&self, now_us: u64) -> Result<(), Violation> {
         match self.standing {
-            Standing::MayNot(id, since_us) if since_us < self.command.1 => {
+            RightState::MayNot(id, since_us) if since_us < self.command.1 => {
                 let (sequence, asked_us) = self.command;
                 let explanation = format!(
                     "command {sequence} of user {id} took effect; it was asked for at {asked_us} us, and the right to it \
@@ -277,8 +289,13 @@ impl Users {
         }
     }
 
-    fn check_refused(&self, now_us: u64, asked: Asked, why: &str) -> Result<(), Violation> {
-        let Standing::May(id) = self.standing else { return Ok(()) };
+    fn check_refused(
+        &self,
+        now_us: u64,
+        asked: PendingRequest,
+        why: &str,
+    ) -> Result<(), Violation> {
+        let RightState::May(id) = self.standing else { return Ok(()) };
         let explanation = format!(
             "user {id} had its right all along, and was refused what it asked at {} us: {why}",
             asked.sent_us

@@ -41,7 +41,7 @@ impl World<'_, QueueTest> {
                 }
                 if role == RoleName::Leader {
                     self.check_elected(node)?;
-                    self.spring_ambush(node, Turning::Elected);
+                    self.trigger_ambush(node, Turning::Elected);
                 }
             }
             Event::Applied { index, term, hlc } => {
@@ -60,7 +60,7 @@ impl World<'_, QueueTest> {
                 self.hash(kind::OTHER, node, [3, index.0]);
                 self.node(node).seen.memberships[1] = Arc::new((**membership).clone());
                 if membership.is_joint() && self.node(node).role.0 == RoleName::Leader {
-                    self.spring_ambush(node, Turning::JointEntered);
+                    self.trigger_ambush(node, Turning::JointEntered);
                 }
             }
             Event::Removed { index } => {
@@ -137,7 +137,7 @@ impl World<'_, QueueTest> {
         self.check_timeliness(node)?;
         if has_committed && leads {
             self.check_commit(node, commit)?;
-            self.spring_ambush(node, Turning::Committed);
+            self.trigger_ambush(node, Turning::Committed);
         }
         let [before, now] = &mut self.node(node).seen.memberships;
         if !Arc::ptr_eq(before, now) {
@@ -209,7 +209,7 @@ impl World<'_, QueueTest> {
     }
 
     /// Checks that the match index that a follower reports in `term` is durable on its disk.
-    pub(super) fn check_vouched(&self, node: u64, term: Term, index: LogIndex) -> Checked {
+    pub(super) fn check_match_is_durable(&self, node: u64, term: Term, index: LogIndex) -> Checked {
         let machine = &self.nodes[slot(node)];
         let Some(replica) = &machine.replica else { return Ok(()) };
         // A response that waited for the disk may refer to entries that were replaced since.

@@ -31,7 +31,7 @@ pub(super) type Wires = BTreeMap<(Address, Address), (Connection, Wire)>;
 
 /// A long frame on its way between two nodes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Crossing {
+pub(super) struct FrameInTransit {
     from: u64,
     to: u64,
     connection: Connection,
@@ -106,7 +106,7 @@ impl World<'_, QueueTest> {
             if let Some((from, to)) = sender.zip(receiver).filter(|_| has_tail) {
                 self.schedule_part(
                     last_us - busy_us,
-                    Crossing { from, to, connection, ends_us: last_us },
+                    FrameInTransit { from, to, connection, ends_us: last_us },
                 );
             }
             self.own.timeliness.carried(sender.and(receiver).is_some(), busy_us);
@@ -115,28 +115,31 @@ impl World<'_, QueueTest> {
     }
 
     /// Schedules the part that arrives a heartbeat interval after `since_us`, unless the frame is whole by then.
-    fn schedule_part(&mut self, since_us: u64, crossing: Crossing) {
+    fn schedule_part(&mut self, since_us: u64, crossing: FrameInTransit) {
         let at_us = since_us + self.scenario.engine.heartbeat_interval_ms * 1_000;
         if at_us < crossing.ends_us {
             self.after(at_us - self.now_us, Own::Part(crossing));
         }
     }
 
-    pub(super) fn on_part(&mut self, crossing: Crossing) {
-        let Crossing { from, to, connection, .. } = crossing;
-        if self.hear_bytes(from, to, connection) && self.node(to).is_running() {
+    pub(super) fn on_part(&mut self, crossing: FrameInTransit) {
+        let FrameInTransit { from, to, connection, .. } = crossing;
+        if self.report_bytes_moving(from, to, connection) && self.node(to).is_running() {
             let way_us = self.physics.link(to, Some(from)).map_or(0, |link| link.way_us());
             self.after(way_us, Own::PartHeard(crossing));
         }
         self.schedule_part(self.now_us, crossing);
     }
 
-    pub(super) fn on_part_heard(&mut self, Crossing { from, to, connection, .. }: Crossing) {
-        self.hear_bytes(to, from, connection);
+    pub(super) fn on_part_heard(
+        &mut self,
+        FrameInTransit { from, to, connection, .. }: FrameInTransit,
+    ) {
+        self.report_bytes_moving(to, from, connection);
     }
 
     /// Tells `to` that bytes of a long frame are being transferred, if the connection is up. Returns whether it is.
-    fn hear_bytes(&mut self, from: u64, to: u64, connection: Connection) -> bool {
+    fn report_bytes_moving(&mut self, from: u64, to: u64, connection: Connection) -> bool {
         let ends = (Address::Node(from), Address::Node(to));
         let is_up =
             self.links.is_up(ends.0, ends.1) && self.connection(ends.0, ends.1) == Some(connection);

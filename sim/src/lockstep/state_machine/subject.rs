@@ -124,7 +124,7 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
     fn on_event(world: &mut World<Self>, node: u64, event: &replica::Event) -> Checked {
         let now_us = world.now_us;
         let has_led = world.node(node).role.0 == RoleName::Leader;
-        world.tell_plain(Party::Node(node), || format::event(event, has_led));
+        world.trace_step(Party::Node(node), || format::event(event, has_led));
         match *event {
             replica::Event::Role { role, term, .. } => {
                 world.node(node).role = (role, term);
@@ -181,7 +181,7 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
         world.hash(kind::APPLIED, node, [applied.0, digest]);
         let result = world.digests.saw(now_us, NodeId(node), applied, digest);
         result.map_err(|mut violation| {
-            violation.explanation.push_str(&world.circumstances(before, applied));
+            violation.explanation.push_str(&world.divergence_hint(before, applied));
             violation
         })
     }
@@ -221,7 +221,7 @@ impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
     }
 
     /// A hint at why a state diverged, given that it was still correct after entry `before`.
-    fn circumstances(&self, before: LogIndex, applied: LogIndex) -> String {
+    fn divergence_hint(&self, before: LogIndex, applied: LogIndex) -> String {
         let entry = self.committed.log().entry(applied);
         let entry = entry.filter(|entry| entry.kind == EntryKind::Commands);
         let blocks =
@@ -268,7 +268,7 @@ impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
             return Ok(());
         }
         self.hash(kind::RESPONSE, client, [asked, 0]);
-        self.tell_plain(Party::Client(client), || What::Words(format!("is told {response:?}")));
+        self.trace_step(Party::Client(client), || What::Words(format!("is told {response:?}")));
         let it = &mut self.own.clients[client as usize];
         let after_us = match it.hear(now_us, response, &mut self.own.reference)? {
             Next::Ask => 0,

@@ -119,15 +119,15 @@ impl Context {
         });
         Conditions {
             nodes: world.scenario.nodes,
-            calm_until_us: first_other(&world, |fault| {
+            calm_until_us: first_disallowed_fault_us(&world, |fault| {
                 matches!(fault, Fault::Stop { .. } | Fault::Restart { .. })
             }),
-            steady_until_us: first_other(&world, |fault| {
+            steady_until_us: first_disallowed_fault_us(&world, |fault| {
                 matches!(fault, Fault::Mute { .. } | Fault::Deafen { .. } | Fault::OneWay { .. })
             })
             .min(world.scenario.healed_us()),
             slowness_us: self.slowness_us,
-            are_clocks_sound: !world.injected.iter().any(|(_, fault)| fault.is_of_clocks()),
+            are_clocks_sound: !world.injected.iter().any(|(_, fault)| fault.is_clock_fault()),
             has_greedy_caller,
             stops: stops.collect(),
         }
@@ -135,7 +135,7 @@ impl Context {
 }
 
 /// The time of the first fault that is not `allowed`; 0 if the scenario has network, disk or membership faults.
-fn first_other(world: &World, allowed: impl Fn(&Fault) -> bool) -> u64 {
+fn first_disallowed_fault_us(world: &World, allowed: impl Fn(&Fault) -> bool) -> u64 {
     let scenario = &world.scenario;
     let is_sound = scenario.network == Network::default()
         && scenario.disk == DiskSettings::default()

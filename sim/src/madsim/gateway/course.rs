@@ -7,7 +7,7 @@ use super::super::hosts::Subnet;
 use super::super::world::{Shared, World};
 use super::super::{process, time_servers};
 use super::context::{Context, Phase};
-use super::sdk::{Dialect, Habits, Sdk};
+use super::sdk::{ClientBehaviour, Dialect, Sdk};
 use super::workload::Workload;
 use super::{balancer, crowd, greedy, judge};
 use crate::outcome::Outcome;
@@ -64,7 +64,7 @@ fn start_clients(context: &Context, scenario: &Scenario) -> Vec<NodeHandle> {
     let workers = Vec::from_iter((0..).zip(&hosts).map(work));
 
     let (owner, greedy) = (host(count), host(count + 1));
-    let mut sdk = Sdk::new(context, count, Habits::careful(Dialect::Plain));
+    let mut sdk = Sdk::new(context, count, ClientBehaviour::careful(Dialect::Plain));
     owner.spawn(async move {
         workload.set_up(&mut sdk).await;
         for worker in workers {

@@ -14,7 +14,7 @@ const RECEIVERS_UNJUDGED: usize = 12;
 /// The number of single receives that measure the baseline latency.
 const SAMPLES: usize = 4;
 /// All concurrent receives together may take at most this many times the latency of a single one.
-const TURNS_MAX: u64 = 7;
+const SLOWDOWN_MAX: u64 = 7;
 
 /// Runs the test once if the scenario has no fault or lowered bound. If it lowers `ANSWER_BYTES_TARGET`, makes the
 /// receives without checking their latency.
@@ -31,7 +31,10 @@ pub(super) async fn act(context: Context, scenario: Scenario) {
     let receivers = if is_judged { RECEIVERS } else { RECEIVERS_UNJUDGED };
     // A connection that fails only ends the measurement.
     let Ok((alone_us, crowd_us)) = measure(&context, node, receivers).await else { return };
-    if is_judged && context.conditions().calm_until_us == NEVER && crowd_us > TURNS_MAX * alone_us {
+    if is_judged
+        && context.conditions().calm_until_us == NEVER
+        && crowd_us > SLOWDOWN_MAX * alone_us
+    {
         let what = format!(
             "{receivers} receives at node {node} took {crowd_us} us, and one alone {alone_us} us"
         );
@@ -44,7 +47,7 @@ pub(super) async fn act(context: Context, scenario: Scenario) {
 async fn measure(context: &Context, node: u64, receivers: usize) -> io::Result<(u64, u64)> {
     let request = |method, path: &str, body| {
         let request = Request::new(method, format!("/queues/crowd{path}"), body);
-        request.to(node).bearing(context.pass.as_deref())
+        request.to(node).with_bearer_token(context.pass.as_deref())
     };
     let mut connections = Vec::new();
     for _ in 0..receivers {
@@ -57,19 +60,23 @@ async fn measure(context: &Context, node: u64, receivers: usize) -> io::Result<(
     let mut alone = vec![connections.swap_remove(0)];
     let mut alone_us = 0;
     for _ in 0..SAMPLES {
-        alone_us = alone_us.max(at_once(context, &mut alone, &receive).await?);
+        alone_us = alone_us.max(time_concurrent_requests(context, &mut alone, &receive).await?);
     }
     connections.append(&mut alone);
     // A warm-up round, in which the gateway connects the client that it uses for receives.
-    at_once(context, &mut connections, &receive).await?;
-    let crowd_us = at_once(context, &mut connections, &receive).await?;
+    time_concurrent_requests(context, &mut connections, &receive).await?;
+    let crowd_us = time_concurrent_requests(context, &mut connections, &receive).await?;
     connections[0].exchange(&request("DELETE", "", String::new())).await?;
     Ok((alone_us, crowd_us))
 }
 
 /// Sends `request` on all connections, and returns the time until the last answer. Each connection gets its own task,
 /// because every write takes time.
-async fn at_once(context: &Context, all: &mut Vec<Connection>, request: &[u8]) -> io::Result<u64> {
+async fn time_concurrent_requests(
+    context: &Context,
+    all: &mut Vec<Connection>,
+    request: &[u8],
+) -> io::Result<u64> {
     let began_us = context.now_us();
     let exchange = |mut connection: Connection| {
         let request = request.to_vec();

@@ -42,7 +42,9 @@ fn request(
     path: &str,
     body: String,
 ) -> Request {
-    Request::new(method, format!("{QUEUE}{path}"), body).to(node).bearing(context.pass.as_deref())
+    Request::new(method, format!("{QUEUE}{path}"), body)
+        .to(node)
+        .with_bearer_token(context.pass.as_deref())
 }
 
 async fn open(context: &Context, node: u64, count: usize) -> io::Result<Vec<Connection>> {

@@ -37,7 +37,7 @@ impl Request {
     }
 
     /// Adds the bearer token of these credentials, if there are any.
-    pub(super) fn bearing(self, pass: Option<&Pass>) -> Self {
+    pub(super) fn with_bearer_token(self, pass: Option<&Pass>) -> Self {
         match pass {
             Some(pass) => self.header("authorization", format!("Bearer {}", *pass.token())),
             None => self,

@@ -24,7 +24,7 @@ const BACKOFF_US: u64 = 50_000;
 /// Longest delay until a node sees that the client has closed the connection, in microseconds.
 const LINGER_US_MAX: u64 = 4 * SECOND_US;
 /// Longest timeout of an attempt that is directed at one node by [`Sdk::aim`], in microseconds.
-const AIMED_US_MAX: u64 = 300_000;
+const DIRECTED_TIMEOUT_US_MAX: u64 = 300_000;
 /// Longest pause in the middle of a request, in microseconds.
 const UPLOAD_PAUSE_US_MAX: u64 = 700_000;
 /// On a rate-limited link, a request is written in pieces of this many bytes.
@@ -38,7 +38,7 @@ pub(super) enum Dialect {
 
 /// How a client behaves. Probabilities are for each attempt, in parts per million.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Habits {
+pub(super) struct ClientBehaviour {
     pub(super) dialect: Dialect,
     /// Whether the client asks the load balancer for a node, instead of picking one at random.
     pub(super) uses_balancer: bool,
@@ -53,7 +53,7 @@ pub(super) struct Habits {
     pub(super) slow_upload_ppm: u32,
 }
 
-impl Habits {
+impl ClientBehaviour {
     /// A patient client behind the balancer.
     pub(super) const fn careful(dialect: Dialect) -> Self {
         Self {
@@ -72,7 +72,7 @@ impl Habits {
 pub(super) struct Sdk {
     context: Context,
     client: u64,
-    pub(super) habits: Habits,
+    pub(super) habits: ClientBehaviour,
     /// If set, the next attempt goes to this node and has a short timeout.
     pub(super) aim: Option<u64>,
     stream: Stream,
@@ -81,7 +81,7 @@ pub(super) struct Sdk {
 }
 
 impl Sdk {
-    pub(super) fn new(context: &Context, client: u64, habits: Habits) -> Self {
+    pub(super) fn new(context: &Context, client: u64, habits: ClientBehaviour) -> Self {
         let stream = Stream::of(context.seed, "sdk", client);
         Self { context: context.clone(), client, habits, aim: None, stream, pool: BTreeMap::new() }
     }
@@ -125,7 +125,7 @@ impl Sdk {
     }
 
     async fn attempt(&mut self, call: &Call) -> (Attempt, Option<Response>) {
-        let Habits { uses_balancer, keeps_alive, timeout_us, .. } = self.habits;
+        let ClientBehaviour { uses_balancer, keeps_alive, timeout_us, .. } = self.habits;
         let (context, stream) = (&self.context, &mut self.stream);
         let aim = self.aim.take();
         let node = match aim {
@@ -135,7 +135,7 @@ impl Sdk {
         };
         let wait_us = call.wait_us();
         let patience_us = match stream.chance(self.habits.hang_up_ppm) {
-            _ if aim.is_some() => stream.between(10_000, AIMED_US_MAX),
+            _ if aim.is_some() => stream.between(10_000, DIRECTED_TIMEOUT_US_MAX),
             true if wait_us > 0 && stream.one_in(2) => stream.between(0, wait_us),
             true => stream.between(0, 15_000),
             false => timeout_us + wait_us + context.slowness_us,
@@ -216,7 +216,7 @@ impl Sdk {
         let Context { limits, ref pass, .. } = self.context;
         let Dialect::Sqs(protocol) = self.habits.dialect else {
             let request = plain::request(call.queue, &call.action, call.invocation, limits);
-            return request.to(node).bearing(pass.as_deref());
+            return request.to(node).with_bearer_token(pass.as_deref());
         };
         let mut request = sqs::request(protocol, call.queue, &call.action, limits).to(node);
         if let Some(Invocation { id, is_numbered }) = call.invocation {

@@ -151,9 +151,8 @@ pub(super) fn reply(protocol: Protocol, action: &Action, response: &Response) ->
         let has = |codes: &[&str]| codes.iter().any(|code| body.contains(code));
         return match action {
             _ if has(&["QueueDoesNotExist", "NonExistentQueue"]) => Some(Reply::NoQueue),
-            Action::Settle(_, deliveries) => {
-                (deliveries.len() == 1 && has(&LATE_HANDLE)).then(|| Reply::Settled(vec![false]))
-            }
+            Action::Settle(_, deliveries) => (deliveries.len() == 1 && has(&STALE_HANDLE_CODES))
+                .then(|| Reply::Settled(vec![false])),
             Action::Send(_) | Action::Receive { .. } | Action::Describe => None,
             Action::Purge | Action::DeleteQueue | Action::CreateQueue | Action::SetAttribute(_) => {
                 has(&["InvalidParameterValue"]).then_some(Reply::Refused)
@@ -182,7 +181,7 @@ pub(super) fn reply(protocol: Protocol, action: &Action, response: &Response) ->
             let result = |id| match entry("Failed", id) {
                 Some(failed) => {
                     let code = failed["Code"].as_str()?;
-                    LATE_HANDLE.iter().any(|late| code.contains(late)).then_some(false)
+                    STALE_HANDLE_CODES.iter().any(|late| code.contains(late)).then_some(false)
                 }
                 None => entry("Successful", id).map(|_| true),
             };
@@ -204,7 +203,7 @@ pub(super) fn reply(protocol: Protocol, action: &Action, response: &Response) ->
 }
 
 /// The error codes for a receipt handle whose message is gone or no longer in flight.
-const LATE_HANDLE: [&str; 2] = ["InvalidParameterValue", "MessageNotInflight"];
+const STALE_HANDLE_CODES: [&str; 2] = ["InvalidParameterValue", "MessageNotInflight"];
 
 fn delivery(message: &Value) -> Option<Delivery> {
     let customer = message["MessageAttributes"]["customer"]["StringValue"].as_str()?;

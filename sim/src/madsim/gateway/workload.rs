@@ -7,7 +7,7 @@ use super::context::{Context, Phase};
 use super::history::{
     Action, Content, Delivery, Entry, Invocation, Queue, Reply, SECOND_US, Settlement,
 };
-use super::sdk::{Dialect, Habits, Sdk};
+use super::sdk::{ClientBehaviour, Dialect, Sdk};
 use super::sqs::Protocol;
 use crate::real_nodes::lock;
 use crate::real_nodes::pause::pause_us;
@@ -77,7 +77,7 @@ impl Workload {
     }
 
     /// A node that was cut off or paused since the last call.
-    fn newly_struck(&self) -> Option<u64> {
+    fn newly_isolated_node(&self) -> Option<u64> {
         let world = self.context.shared.lock();
         let seen = std::mem::replace(&mut lock(&self.latest).faults_seen, world.injected.len());
         world.injected[seen..].iter().rev().find_map(|(_, fault)| match *fault {
@@ -155,7 +155,7 @@ impl Worker {
         let mut stream = Stream::of(workload.context.seed, "http client", client);
         let (json, query) = (Dialect::Sqs(Protocol::Json), Dialect::Sqs(Protocol::Query));
         let dialect = stream.pick(&[json, json, json, query, Dialect::Plain]);
-        let habits = Habits {
+        let habits = ClientBehaviour {
             dialect: if workload.queues == [Queue::Recreated] { json } else { dialect },
             uses_balancer: stream.one_in(2),
             keeps_alive: !stream.one_in(6),
@@ -176,9 +176,9 @@ impl Worker {
 
     async fn step(&mut self) {
         if !self.is_plain()
-            && let Some(node) = self.workload.newly_struck()
+            && let Some(node) = self.workload.newly_isolated_node()
         {
-            return self.change_at(node).await;
+            return self.change_queue_via(node).await;
         }
         if let Some((invocation, queue, action)) = self.fork() {
             self.sdk.call(queue, action, Some(invocation)).await;
@@ -212,7 +212,7 @@ impl Worker {
 
     /// Changes a queue through a node that has not yet noticed that it is cut off, so that the command may reach the
     /// log late. Random calls seldom hit that moment.
-    async fn change_at(&mut self, node: u64) {
+    async fn change_queue_via(&mut self, node: u64) {
         self.sdk.aim = Some(node);
         let mut queues = self.workload.queues.iter().copied();
         match queues.find(|queue| matches!(queue, Queue::Purged | Queue::Recreated)) {

@@ -52,7 +52,12 @@ impl QueueModel {
     }
 
     /// Call before a message's holder changes. May restart its age, and the age of the next message in its group.
-    pub(super) fn age_with_holder(&mut self, queue: QueueNumber, position: Position, new: Holder) {
+    pub(super) fn update_ages_for_holder(
+        &mut self,
+        queue: QueueNumber,
+        position: Position,
+        new: Holder,
+    ) {
         if !self.has_calls() {
             return;
         }
@@ -66,13 +71,13 @@ impl QueueModel {
             message.age_from = now;
         }
         if new == Holder::Nobody {
-            self.hand_on_age(queue, position);
+            self.restart_age_of_next(queue, position);
         }
     }
 
     /// Call before a message is removed or released. Moves up the start of the age of the next message in its group,
     /// which this one has blocked.
-    pub(super) fn hand_on_age(&mut self, queue: QueueNumber, position: Position) {
+    pub(super) fn restart_age_of_next(&mut self, queue: QueueNumber, position: Position) {
         if !self.has_calls() || !self.queues[queue].settings.grouped {
             return;
         }

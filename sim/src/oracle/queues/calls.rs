@@ -1,7 +1,7 @@
 //! Calls with an id, and calls that apply up to a point in the log, in the reference model.
 
 use super::QueueModel;
-use super::queue::{Holder, QueueNumber, Waiting};
+use super::queue::{Holder, QueueNumber, QueuedMessage};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
 use engine::limits::RECEIVE_REPEAT_MILLIS;
@@ -148,7 +148,7 @@ impl QueueModel {
     }
 
     /// The name of the other queue in which a message of `queue` failed.
-    fn source(&self, queue: QueueNumber, message: &Waiting) -> Option<String> {
+    fn source(&self, queue: QueueNumber, message: &QueuedMessage) -> Option<String> {
         let source = message.source.or(message.name.1.filter(|_| message.attempts_before > 0));
         source.filter(|source| *source != queue).map(|source| self.queues[source].name.clone())
     }

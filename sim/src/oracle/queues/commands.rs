@@ -1,6 +1,6 @@
 //! What each command does to the reference model. Next: `operations`, which shares sends, receives and purges.
 
-use super::queue::{Holder, QueueNumber, Waiting};
+use super::queue::{Holder, QueueNumber, QueuedMessage};
 use super::{KnownId, QueueModel};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
@@ -148,7 +148,7 @@ impl QueueModel {
             KnownId { receipt, queue: room.unwrap_or(queue), is_waiting: true, is_in_window: true };
         self.ids.insert(name, known);
         self.window.push_back((receipt.stamp, name));
-        let waiting = Waiting {
+        let waiting = QueuedMessage {
             name,
             receipt,
             len,
@@ -170,7 +170,7 @@ impl QueueModel {
         self.queues[at].insert(receipt.position, waiting);
         self.note_arrival(at, receipt.position);
         if room.is_some() {
-            self.hold_in_room(at, &receipt, message.sent_at);
+            self.hold_for_reordering(at, &receipt, message.sent_at);
         } else if options.delay_millis > 0 {
             let until = self.now.after_millis(options.delay_millis);
             self.set_holder(at, receipt.position, Holder::Delay { until });
@@ -179,7 +179,7 @@ impl QueueModel {
     }
 
     /// Delays a message for the ordering window, in which messages that were sent earlier may still arrive.
-    fn hold_in_room(&mut self, room: QueueNumber, receipt: &Receipt, sent_at: Hlc) {
+    fn hold_for_reordering(&mut self, room: QueueNumber, receipt: &Receipt, sent_at: Hlc) {
         let window =
             self.queues[room].settings.retention.max_age_millis.expect("rooms have a window");
         let earliest = Hlc::from_millis(receipt.stamp.millis().saturating_sub(window));
@@ -223,7 +223,8 @@ impl QueueModel {
         self.queues[queue].touch(self.now);
         let (mut handouts, mut bytes) = (Vec::new(), 0);
         for message in self.queues[queue].deliverable().take(max as usize) {
-            let Waiting { receipt: Receipt { position, stamp, .. }, len, attempts, .. } = *message;
+            let QueuedMessage { receipt: Receipt { position, stamp, .. }, len, attempts, .. } =
+                *message;
             bytes += len as usize;
             if bytes > DELIVERY_BYTES_TARGET.get() && !handouts.is_empty() {
                 break;

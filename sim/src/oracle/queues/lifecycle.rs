@@ -1,7 +1,7 @@
 //! Whole queues in the reference model: their settings, their deletion and their redrives.
 
 use super::QueueModel;
-use super::queue::{Queue, QueueNumber, ROOM};
+use super::queue::{Queue, QueueNumber, REORDER_PREFIX};
 use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::limits::bounds::{ENDINGS_PER_ENTRY_MAX, MOVES_PER_ENTRY_MAX, REDRIVES_MAX};
@@ -35,7 +35,7 @@ impl QueueModel {
             self.queues[queue].resumed = (self.now, self.place_next);
         }
         self.queues[queue].settings = settings.clone();
-        self.note_timed(queue);
+        self.register_timer(queue);
         self.revise(queue);
         Ok(Outcome::Done)
     }
@@ -46,7 +46,7 @@ impl QueueModel {
         if self.queues[number].settings.retention != Retention::default() {
             self.limited.push(number);
         }
-        self.find_rooms();
+        self.find_reorder_buffers();
         if self.has_operations() {
             self.serial_last += 1;
             let queue = &mut self.queues[number];
@@ -55,7 +55,7 @@ impl QueueModel {
         }
     }
 
-    fn note_timed(&mut self, queue: QueueNumber) {
+    fn register_timer(&mut self, queue: QueueNumber) {
         if !self.timed.contains(&queue) {
             self.timed.push(queue);
         }
@@ -70,7 +70,7 @@ impl QueueModel {
     fn is_needed(&self, queue: QueueNumber) -> bool {
         let (name, queue) = (Some(&self.queues[queue].name), Some(queue));
         let needs_it = |other: &Queue| {
-            let is_its_room = other.name.strip_prefix(ROOM) == name.map(String::as_str);
+            let is_its_room = other.name.strip_prefix(REORDER_PREFIX) == name.map(String::as_str);
             (other.settings.paused && Some(&other.name) == name)
                 || (other.settings.retention.dead_letter.as_ref() == name && !is_its_room)
                 || (other.redrive_at.is_some() && other.redrives[0].to.as_ref() == name)
@@ -89,14 +89,14 @@ impl QueueModel {
     /// Deletes a queue and its reorder buffer. Returns the number of their messages.
     pub(super) fn delete(&mut self, queue: QueueNumber) -> u64 {
         let (name, mut count) = (self.queues[queue].name.clone(), 0);
-        for name in [format!("{ROOM}{name}"), name] {
+        for name in [format!("{REORDER_PREFIX}{name}"), name] {
             count += self.purge(&name);
             if let Some(number) = self.numbers.remove(&name) {
                 self.queues[number] = Queue::named(&name);
                 self.note_deletion(&name);
             }
         }
-        self.find_rooms();
+        self.find_reorder_buffers();
         count
     }
 
@@ -137,7 +137,7 @@ impl QueueModel {
             return Err(Refusal::NoDestination);
         }
         self.serial_last += 1;
-        self.note_timed(from);
+        self.register_timer(from);
         let (queue, id, started) = (&mut self.queues[from], self.serial_last, self.now);
         let (total, state) = (queue.counts.available, RedriveState::Running);
         queue.redrives.insert(0, Redrive { id, to, per_second, started, total, moved: 0, state });

@@ -2,7 +2,7 @@
 
 use super::QueueModel;
 use super::commands::{encoded_len, number, text};
-use super::queue::{Holder, QueueNumber, ROOM};
+use super::queue::{Holder, QueueNumber, REORDER_PREFIX};
 use engine::ids::Position;
 use engine::queue::{
     Accepted, Action, CallOptions, Detail, Invalid, LeaseRef, Message, Operation, Outcome,
@@ -75,7 +75,7 @@ impl QueueModel {
         let Operation { action, queue: name, precondition, options, .. } = operation;
         let as_of = options.as_of.filter(|as_of| *as_of < context.index);
         as_of.map_or(Ok(()), |as_of| self.refuse_outdated(name, action, as_of))?;
-        if name.starts_with(ROOM) {
+        if name.starts_with(REORDER_PREFIX) {
             return Err(Refusal::Reserved.into());
         }
         let queue = self.numbers.get(name).copied().ok_or(Refusal::NoQueue);

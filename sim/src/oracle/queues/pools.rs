@@ -4,7 +4,7 @@
 //! window; the tables here only count the records that are not freed yet.
 
 use super::QueueModel;
-use super::queue::{Queue, QueueNumber, ROOM};
+use super::queue::{Queue, QueueNumber, REORDER_PREFIX};
 use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::limits::bounds::{CALLS_MAX, FORGOTTEN_PER_ENTRY_MAX, KEYS_MAX, REMEMBERED_IDS_MAX};
@@ -141,7 +141,10 @@ impl QueueModel {
     pub(super) fn queue_use(&self, queue: QueueNumber) -> QueueUse {
         let room = self.rooms.get(&queue).map_or(0, |room| self.own_bytes(*room));
         let name = &self.queues[queue].name;
-        QueueUse::new(name.strip_prefix(ROOM).unwrap_or(name), self.own_bytes(queue) + room)
+        QueueUse::new(
+            name.strip_prefix(REORDER_PREFIX).unwrap_or(name),
+            self.own_bytes(queue) + room,
+        )
     }
 
     /// The largest queue. Sizes are compared by their four most significant bits, and the last name wins a tie.

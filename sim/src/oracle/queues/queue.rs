@@ -6,9 +6,9 @@ use engine::queue::{QueueSettings, Receipt, Redrive, Skipped};
 use std::collections::BTreeMap;
 
 /// Name prefix of an ordered queue's reorder buffer. A listing shows reorder buffers only if it starts at or after
-/// `BEFORE_ROOMS`.
-pub(crate) const ROOM: &str = "\0sent at\0";
-pub(super) const BEFORE_ROOMS: &str = "\0sent at";
+/// `BEFORE_REORDER_BUFFERS`.
+pub(crate) const REORDER_PREFIX: &str = "\0sent at\0";
+pub(super) const BEFORE_REORDER_BUFFERS: &str = "\0sent at";
 
 /// Who has a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,7 +31,7 @@ impl Holder {
 pub(super) type Name = (MessageId, Option<QueueNumber>);
 
 #[derive(Clone, Debug)]
-pub(super) struct Waiting {
+pub(super) struct QueuedMessage {
     pub(super) name: Name,
     pub(super) receipt: Receipt,
     pub(super) len: u32,
@@ -73,7 +73,7 @@ pub(super) struct Counts {
 pub(super) struct Queue {
     pub(super) name: String,
     /// By place: a message's position or, for a dead letter, the place assigned when it was moved.
-    pub(super) messages: BTreeMap<Position, Waiting>,
+    pub(super) messages: BTreeMap<Position, QueuedMessage>,
     pub(super) counts: Counts,
     pub(super) sent_total: u64,
     pub(super) dropped_total: u64,
@@ -112,15 +112,15 @@ pub(super) struct Queue {
 
 impl Queue {
     pub(super) fn named(name: &str) -> Self {
-        Self { name: name.to_owned(), is_room: name.starts_with(ROOM), ..Self::default() }
+        Self { name: name.to_owned(), is_room: name.starts_with(REORDER_PREFIX), ..Self::default() }
     }
 
-    pub(super) fn available(&self) -> impl Iterator<Item = &Waiting> {
+    pub(super) fn available(&self) -> impl Iterator<Item = &QueuedMessage> {
         self.messages.values().filter(|message| message.holder == Holder::Nobody)
     }
 
     /// The messages that a receive without limits would get, in order.
-    pub(super) fn deliverable(&self) -> Box<dyn Iterator<Item = &Waiting> + '_> {
+    pub(super) fn deliverable(&self) -> Box<dyn Iterator<Item = &QueuedMessage> + '_> {
         match self.settings {
             QueueSettings { paused: true, .. } => Box::new(core::iter::empty()),
             QueueSettings { grouped: false, .. } => Box::new(self.available()),
@@ -164,14 +164,14 @@ impl Queue {
         *count = count.wrapping_add_signed(change);
     }
 
-    pub(super) fn insert(&mut self, place: Position, message: Waiting) {
+    pub(super) fn insert(&mut self, place: Position, message: QueuedMessage) {
         self.count(message.holder, message.len, 1);
         let group = message.group.clone();
         self.messages.insert(place, message);
         self.regroup(group);
     }
 
-    pub(super) fn remove(&mut self, place: Position) -> Waiting {
+    pub(super) fn remove(&mut self, place: Position) -> QueuedMessage {
         let message = self.messages.remove(&place).expect("the caller found the message");
         self.count(message.holder, message.len, -1);
         self.regroup(message.group.clone());

@@ -1,7 +1,9 @@
 //! What each read of the reference model returns.
 
 use super::QueueModel;
-use super::queue::{BEFORE_ROOMS, Counts, Queue, QueueNumber, ROOM, Waiting};
+use super::queue::{
+    BEFORE_REORDER_BUFFERS, Counts, Queue, QueueNumber, QueuedMessage, REORDER_PREFIX,
+};
 use crate::envelope;
 use engine::ids::Position;
 use engine::limits::bounds::DELIVERY_BYTES_TARGET;
@@ -44,9 +46,11 @@ impl QueueModel {
                 Reply::Browsed(found)
             }
             Query::List { after, max } => {
-                let shows_rooms = after.as_deref().is_some_and(|after| after >= BEFORE_ROOMS);
+                let shows_rooms =
+                    after.as_deref().is_some_and(|after| after >= BEFORE_REORDER_BUFFERS);
                 let later = self.numbers.iter().filter(|(name, _)| Some(*name) > after.as_ref());
-                let later = later.filter(|(name, _)| shows_rooms || !name.starts_with(ROOM));
+                let later =
+                    later.filter(|(name, _)| shows_rooms || !name.starts_with(REORDER_PREFIX));
                 Reply::Queues(later.take(*max as usize).map(|(_, it)| self.info(*it)).collect())
             }
             Query::Available { queue } => Reply::Available(self.ready_count(queue) > 0),
@@ -61,7 +65,8 @@ impl QueueModel {
         if !self.has_operations() || is_detailed && !self.has_calls() {
             return Reply::Invalid(Invalid::Undecodable);
         }
-        let Some(&number) = self.numbers.get(name).filter(|_| !name.starts_with(ROOM)) else {
+        let Some(&number) = self.numbers.get(name).filter(|_| !name.starts_with(REORDER_PREFIX))
+        else {
             return Outcome::Refused(Refusal::NoQueue).to_reply();
         };
         let (queue, mut it) = (&self.queues[number], Description::new(self.info(number)));
@@ -109,7 +114,7 @@ impl QueueModel {
     }
 }
 
-fn browsed(queue: &Queue, place: Position, message: &Waiting) -> Browsed {
+fn browsed(queue: &Queue, place: Position, message: &QueuedMessage) -> Browsed {
     Browsed {
         receipt: message.receipt,
         len: message.len,

@@ -15,7 +15,7 @@ const ENTRY_OVERHEAD_BYTES: u64 = 128;
 
 /// The ideal member with which a running member is compared.
 #[derive(Clone, Copy, Debug)]
-struct Twin {
+struct IdealMember {
     since_us: u64,
     wire: Wire,
     /// The entry that it is getting, and when it will have it.
@@ -29,7 +29,7 @@ pub(super) struct CatchUp {
     /// When each entry was committed, and its bytes on a link.
     entries: Vec<(u64, u64)>,
     applied: Vec<LogIndex>,
-    twins: Vec<Option<Twin>>,
+    twins: Vec<Option<IdealMember>>,
 }
 
 impl CatchUp {
@@ -52,7 +52,7 @@ impl CatchUp {
         let bytes = self.entries.iter().map(|(_, bytes)| bytes).sum();
         let mut wire = Wire::default();
         let next = (self.last_index(), wire.carry(at_us, cost_us(&self.physics, bytes)).end);
-        self.twins[slot(node)] = Some(Twin { since_us: at_us, wire, next });
+        self.twins[slot(node)] = Some(IdealMember { since_us: at_us, wire, next });
     }
 
     /// Restarts the tracking of every running member, because there is a new leader.
@@ -87,7 +87,9 @@ impl CatchUp {
 
     pub(super) fn check(&mut self, at_us: u64) -> Result<(), Violation> {
         for (at, twin) in self.twins.iter_mut().enumerate() {
-            let Some(Twin { since_us, wire, next: (index, due_us) }) = twin else { continue };
+            let Some(IdealMember { since_us, wire, next: (index, due_us) }) = twin else {
+                continue;
+            };
             while *due_us + self.patience_us < at_us {
                 if self.applied[at] < *index {
                     let explanation = format!(

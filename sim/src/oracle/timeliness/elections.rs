@@ -78,7 +78,7 @@ impl Elections {
     pub(super) fn saw(&mut self, at_us: u64, node: NodeId, view: View) -> Result<bool, Violation> {
         self.members[slot(node)].view = view;
         if let Some(settled) = self.settled {
-            return self.check_kept(at_us, node, settled).map(|()| false);
+            return self.check_leader_stays(at_us, node, settled).map(|()| false);
         }
         if !self.is_majority(|_| true) {
             self.since_us = at_us;
@@ -89,10 +89,10 @@ impl Elections {
             (self.settled, self.since_us, self.count) = (Some(view), at_us, self.count + 1);
             return Ok(true);
         }
-        self.check_patience(at_us).map(|()| false)
+        self.check_election_deadline(at_us).map(|()| false)
     }
 
-    fn check_kept(&self, at_us: u64, node: NodeId, settled: View) -> Result<(), Violation> {
+    fn check_leader_stays(&self, at_us: u64, node: NodeId, settled: View) -> Result<(), Violation> {
         let view = self.members[slot(node)].view;
         let what = match settled.leader {
             Some(leader) if view.term > settled.term => {
@@ -111,7 +111,7 @@ impl Elections {
         Err(Violation::new(Rule::NeedlessElection, at_us, explanation))
     }
 
-    fn check_patience(&self, at_us: u64) -> Result<(), Violation> {
+    fn check_election_deadline(&self, at_us: u64) -> Result<(), Violation> {
         if at_us - self.since_us <= self.patience_us {
             return Ok(());
         }

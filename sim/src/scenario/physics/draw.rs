@@ -65,20 +65,20 @@ impl Scenario {
             1 => self.draw_fail_overs(stream),
             2 => self.draw_late_member(stream),
             3 => self.draw_backlogs(stream),
-            _ => self.draw_beside_faults(stream),
+            _ => self.draw_links_keeping_faults(stream),
         }
         if stream.one_in(2) {
             let bytes_per_second = stream.pick(&[4, 20, 200]) * 1_000_000;
             self.add_condition(Fault::DiskReads { bytes_per_second });
         }
         self.healing_ms += HEALING_MS;
-        self.make_room();
+        self.raise_limits_for_workload();
         self
     }
 
     /// Nothing breaks, and the largest messages take longer than any timeout.
     fn draw_large_messages(&mut self, stream: &mut Stream) {
-        self.make_gentle(stream);
+        self.remove_faults(stream);
         let bytes_per_second = stream.pick(&[32, 32, 64, 64, 250, 2_500]) * 1_000;
         let longest_ms = stream.pick(&[400, 1_500, 2_000]);
         let (is_among_peers, is_to_clients) =
@@ -101,7 +101,7 @@ impl Scenario {
 
     /// Leaders die, and their successors are elected over high-latency links.
     fn draw_fail_overs(&mut self, stream: &mut Stream) {
-        self.make_gentle(stream);
+        self.remove_faults(stream);
         let bytes_per_second = stream.pick(&[64, 1_000, 0]) * 1_000;
         self.add_peer_links(stream, bytes_per_second);
         self.workload.pause_us = 30_000 * self.workload.clients;
@@ -117,7 +117,7 @@ impl Scenario {
 
     /// A member restarts behind a low-bandwidth link and needs a snapshot, while a backlog goes on growing.
     fn draw_late_member(&mut self, stream: &mut Stream) {
-        self.make_gentle(stream);
+        self.remove_faults(stream);
         let (node, back_ms) = (stream.between(1, self.nodes), stream.between(4_000, 8_000));
         let (round_trip_ms, bytes_per_second) = (draw_round_trip_ms(stream), BYTES_PER_SECOND_MIN);
         self.add_condition(Fault::PeerLinks { round_trip_ms, bytes_per_second, node: Some(node) });
@@ -135,8 +135,8 @@ impl Scenario {
     /// Slows processing so much that a backlog of hundreds behaves like one of a million. Clients lease and purge it,
     /// and a restarted node may have to catch up.
     fn draw_backlogs(&mut self, stream: &mut Stream) {
-        self.make_gentle(stream);
-        self.add_work_price(stream.pick(&[300, 1_000, 1_000]));
+        self.remove_faults(stream);
+        self.slow_down_processing(stream.pick(&[300, 1_000, 1_000]));
         self.engine.snapshot_log_bytes = self.engine.snapshot_log_bytes.max(64_000);
         let workload = &mut self.workload;
         let percent = workload.mix.operations_percent().min(30);
@@ -154,7 +154,7 @@ impl Scenario {
     }
 
     /// Keeps the seed's faults, and adds rate-limited links that are fast enough for its workload.
-    fn draw_beside_faults(&mut self, stream: &mut Stream) {
+    fn draw_links_keeping_faults(&mut self, stream: &mut Stream) {
         let (engine, usual) = (&mut self.engine, EngineSettings::default());
         // Small windows would spend a round trip on each entry.
         engine.inflight_entries_max = usual.inflight_entries_max;
@@ -175,12 +175,12 @@ impl Scenario {
             self.add_condition(Fault::ClientLinks { round_trip_ms, bytes_per_second });
         }
         if stream.one_in(3) {
-            self.add_work_price(30);
+            self.slow_down_processing(30);
         }
     }
 
     /// Removes all faults, and resets all settings except those that select which code paths a message takes.
-    fn make_gentle(&mut self, stream: &mut Stream) {
+    fn remove_faults(&mut self, stream: &mut Stream) {
         self.nodes = stream.pick(&[3, 3, 3, 5]);
         (self.spares, self.admin, self.faults) = (0, Admin::default(), Vec::new());
         self.faults_ms = stream.between(8_000, 16_000);
@@ -210,7 +210,7 @@ impl Scenario {
     }
 
     /// Makes processing `factor` times slower than on a real processor, and divides the work limits per turn by it.
-    fn add_work_price(&mut self, factor: u64) {
+    fn slow_down_processing(&mut self, factor: u64) {
         self.add_condition(Fault::WorkPrice { unit_ns: factor * REAL_UNIT_NS });
         for name in RATIONS {
             let bound = bounds::named(name).expect("each ration is a bound");

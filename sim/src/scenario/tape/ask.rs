@@ -12,7 +12,7 @@ use engine::ids::MessageId;
 use engine::queue::{Command, ReceiveMode, Retention};
 
 /// The queue number of the reorder buffer of `q0`; the buffer of `qN` has this number plus N.
-pub(crate) const FIRST_ROOM: u64 = 1 << 63;
+pub(crate) const FIRST_REORDER_BUFFER: u64 = 1 << 63;
 
 /// An operation of a client. Queues are numbered: `q0`, `q1`, ...
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -267,8 +267,11 @@ impl fmt::Display for Ask {
             Self::Extend { max, lease_ms } => write!(f, "extend {max} by {lease_ms} ms"),
             Self::Delete { queue, id } => write!(f, "delete q{queue} {id}"),
             Self::Purge { queue } => write!(f, "purge q{queue}"),
-            Self::Limit { queue: room @ FIRST_ROOM.., limit: Limit::Millis(window_ms) } => {
-                write!(f, "order q{} within {window_ms} ms", room - FIRST_ROOM)
+            Self::Limit {
+                queue: room @ FIRST_REORDER_BUFFER..,
+                limit: Limit::Millis(window_ms),
+            } => {
+                write!(f, "order q{} within {window_ms} ms", room - FIRST_REORDER_BUFFER)
             }
             Self::Limit { queue, limit } => write!(f, "limit q{queue} to {limit}"),
             Self::Get { queue, id } => write!(f, "get q{queue} {id}"),
@@ -304,7 +307,7 @@ impl Ask {
     /// the engine, the window is the age limit of the queue's reorder buffer.
     #[must_use]
     pub fn order(queue: u64, window_ms: u64) -> Self {
-        Self::Limit { queue: FIRST_ROOM | queue, limit: Limit::Millis(window_ms) }
+        Self::Limit { queue: FIRST_REORDER_BUFFER | queue, limit: Limit::Millis(window_ms) }
     }
 
     /// Parses one operation, and leaves the remaining words of the line.

@@ -71,14 +71,14 @@ impl LazyTable {
     ) -> Entry<'_, u32> {
         if let Some(from) = self.table.before_insert() {
             self.sweep(from, hash_of);
-            self.table.split(from, swept(hash_of));
+            self.table.split(from, live_hasher(hash_of));
             self.stale.push(0);
         }
         let at = self.table.shard(hash);
         if self.table.shards[at].len() == self.table.shards[at].capacity() {
             self.grow(at, hash_of);
         }
-        self.table.shards[at].entry(hash, is_it, swept(hash_of))
+        self.table.shards[at].entry(hash, is_it, live_hasher(hash_of))
     }
 
     /// Removes a number that was just freed, and whose key had this hash.
@@ -93,7 +93,7 @@ impl LazyTable {
         let (len, stale) = (self.table.shards[at].len(), &mut self.stale[at]);
         // In a shard with stale values the number may occur twice, and only a sweep can tell which copy is stale.
         if *stale == 0 && !IDS_PER_SMALL_SHARD_MAX.is_exceeded_by(len) {
-            let removed = self.table.remove(hash, |other| *other == number, swept(hash_of));
+            let removed = self.table.remove(hash, |other| *other == number, live_hasher(hash_of));
             assert!(removed.is_some(), "the number is in the table");
             return;
         }
@@ -131,9 +131,9 @@ impl LazyTable {
         for (hash, number) in hashed(old, hash_of) {
             let Some(hash) = hash else { continue };
             if stale == 0 {
-                shard.insert_unique(hash, number, swept(hash_of));
+                shard.insert_unique(hash, number, live_hasher(hash_of));
             } else if self.table.shard(hash) == at {
-                shard.entry(hash, |other| *other == number, swept(hash_of)).or_insert(number);
+                shard.entry(hash, |other| *other == number, live_hasher(hash_of)).or_insert(number);
             }
         }
         assert!(shard.len() == live, "each_slot_is_found_by_its_id");
@@ -151,7 +151,7 @@ impl LazyTable {
 }
 
 /// The hasher for a shard without stale values.
-fn swept(hash_of: impl Fn(&u32) -> Option<u64> + Copy) -> impl Fn(&u32) -> u64 {
+fn live_hasher(hash_of: impl Fn(&u32) -> Option<u64> + Copy) -> impl Fn(&u32) -> u64 {
     move |number| hash_of(number).expect("the shard has no stale value")
 }
 

@@ -10,7 +10,7 @@ mod lazy;
 
 pub(crate) use lazy::LazyTable;
 
-use super::garbage::{Garbage, Inert};
+use super::garbage::{Discardable, Garbage};
 use crate::limits::bounds::VALUES_PER_SHARD_MAX;
 use alloc::vec::Vec;
 use hashbrown::HashTable;
@@ -18,7 +18,7 @@ use hashbrown::hash_table::OccupiedEntry;
 
 const SHARDS: usize = 256;
 /// The number of uniform hash values that are mapped to shards.
-const EVEN: usize = 1 << 16;
+const HASH_RANGE: usize = 1 << 16;
 
 /// A table of this size is never shrunk, so that a backlog of thousands that comes and goes allocates nothing.
 const TABLE_BYTES_KEPT: usize = SHARDS * 16 * 1_024;
@@ -32,14 +32,14 @@ pub(crate) fn fold(left: u64, right: u64) -> u64 {
 }
 
 /// The bits of a hash that choose its shard. Buckets use the lowest bits, and tags the highest.
-const SHARD_BITS: u64 = (EVEN as u64 - 1) << 40;
+const SHARD_BITS: u64 = (HASH_RANGE as u64 - 1) << 40;
 
 /// The 16 hash bits from this shift upwards choose among the parts of a split shard.
 const SPLIT_SHIFT: u32 = 24;
 
 /// `hash`, changed so that it falls into the shard of `neighbour`. Values that are used together then share cache lines.
 #[inline]
-pub(crate) fn beside(neighbour: u64, hash: u64) -> u64 {
+pub(crate) fn hash_in_shard_of(neighbour: u64, hash: u64) -> u64 {
     neighbour & SHARD_BITS | hash & !SHARD_BITS
 }
 
@@ -66,8 +66,8 @@ impl<T> Table<T> {
     fn shard(&self, hash: u64) -> usize {
         let even = ((hash & SHARD_BITS) >> SHARD_BITS.trailing_zeros()) as usize;
         // Close to the logarithm of 1 + even / EVEN, so that each shard gets a little more than the one before.
-        let bent = even + even * (EVEN - even) / EVEN * 11 / 32;
-        let first = bent / (EVEN / SHARDS);
+        let bent = even + even * (HASH_RANGE - even) / HASH_RANGE * 11 / 32;
+        let first = bent / (HASH_RANGE / SHARDS);
         let count = self.shards.len();
         if count == SHARDS {
             return first;
@@ -158,7 +158,7 @@ impl<T> Table<T> {
 
     pub(crate) fn discard(self, garbage: &mut Garbage)
     where
-        T: Inert,
+        T: Discardable,
     {
         garbage.add_blocks(self.shards, HashTable::allocation_size);
     }

@@ -1,7 +1,7 @@
 //! Draws the screen: the health summary, the nodes, the queues, and the key bindings.
 
 use super::view::View;
-use super::words::{age, safe, time};
+use super::words::{age, escape_for_terminal, time};
 use super::{nodes, queues};
 use node::cli::console::DatedFinding;
 use node::cli::doctor::Urgency;
@@ -36,7 +36,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, view: &mut View) {
 fn health(View { state, trouble, .. }: &View) -> Vec<Line<'static>> {
     if let Some(trouble) = trouble {
         let old = format!("This is what node {} knew at {}.", state.node, time(state.now_millis));
-        return vec![safe(trouble).red().bold().into(), old.into()];
+        return vec![escape_for_terminal(trouble).red().bold().into(), old.into()];
     }
     let finding = |it: &DatedFinding| {
         let color = match it.urgency {
@@ -47,15 +47,18 @@ fn health(View { state, trouble, .. }: &View) -> Vec<Line<'static>> {
         let least = if it.is_since_exact { "" } else { "at least " };
         let rest =
             format!(", for {least}{}: {}", age(state.now_millis, it.since_millis), it.remedy);
-        Line::from(vec![safe(&it.finding).fg(color).bold(), safe(&rest).into()])
+        Line::from(vec![
+            escape_for_terminal(&it.finding).fg(color).bold(),
+            escape_for_terminal(&rest).into(),
+        ])
     };
     let is_well = state.findings.iter().all(|it| it.urgency == Urgency::Later);
-    let well = is_well.then(|| safe(&state.sentence).green().bold().into());
+    let well = is_well.then(|| escape_for_terminal(&state.sentence).green().bold().into());
     well.into_iter().chain(state.findings.iter().map(finding)).collect()
 }
 
 fn keys(View { wanted, state, is_searching, .. }: &View) -> Line<'static> {
-    let (search, page) = (safe(&wanted.search), &state.queues);
+    let (search, page) = (escape_for_terminal(&wanted.search), &state.queues);
     let keys = match wanted.queue {
         _ if *is_searching => "Enter done  Esc clear",
         Some(_) => "↑↓ scroll  Esc back  q quit",

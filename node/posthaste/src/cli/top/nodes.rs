@@ -1,6 +1,6 @@
 //! The nodes, each with a timeline of its last hour, and the latest events.
 
-use super::words::{age, count, safe, time};
+use super::words::{age, count, escape_for_terminal, time};
 use engine::time::Micros;
 use indicatif::HumanBytes;
 use node::cli::console::{Node, Phase, State};
@@ -27,8 +27,11 @@ pub(super) fn draw(frame: &mut Frame<'_>, state: &State, area: Rect) {
     let (titles, widths): (Vec<_>, Vec<_>) = COLUMNS.into_iter().chain([(&*last, width)]).unzip();
     let rows = state.nodes.iter().map(|node| row(node, state, width));
     frame.render_widget(Table::new(rows, widths).header(Row::new(titles).reversed()), table);
-    let lines =
-        state.events.iter().rev().map(|it| format!("{} {}", time(it.at_millis), safe(&it.text)));
+    let lines = state
+        .events
+        .iter()
+        .rev()
+        .map(|it| format!("{} {}", time(it.at_millis), escape_for_terminal(&it.text)));
     frame.render_widget(Text::from_iter(lines).dim(), events);
 }
 
@@ -42,7 +45,7 @@ fn row(node: &Node, state: &State, strip_width: u16) -> Row<'static> {
             Line::from(format!("leads {least}{}", age(state.now_millis, state.leader_since_millis)))
                 .bold()
         }
-        role => alarm(safe(role).into(), role == "unreachable"),
+        role => alarm(escape_for_terminal(role).into(), role == "unreachable"),
     };
     let free = status.and_then(|it| it.free_bytes).map(|bytes| HumanBytes(bytes).to_string());
     let offset = clock.map(|it| {
@@ -56,7 +59,7 @@ fn row(node: &Node, state: &State, strip_width: u16) -> Row<'static> {
         cell(status.and_then(|it| it.lag).map(count)),
         alarm(cell(free), status.is_some_and(|it| it.is_short)),
         alarm(cell(offset), clock.is_some_and(|it| it.is_wrong)),
-        cell(status.map(|it| safe(&it.version))),
+        cell(status.map(|it| escape_for_terminal(&it.version))),
         strip(node, state, strip_width.into()),
     ])
 }

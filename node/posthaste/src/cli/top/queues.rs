@@ -1,7 +1,7 @@
 //! The table of queues, and the first messages of one.
 
 use super::view::View;
-use super::words::{age, count, curve, peak, rate, safe, time};
+use super::words::{age, count, curve, escape_for_terminal, peak, rate, time};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use node::cli::console::{Figures, SORTS};
@@ -40,7 +40,7 @@ pub(super) fn draw_one(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
     frame.render_widget(table(rows.collect(), view, area), top);
     let mut lines = match &view.messages {
         None => Vec::new(),
-        Some(Err(why)) => vec![safe(why).red().into()],
+        Some(Err(why)) => vec![escape_for_terminal(why).red().into()],
         Some(Ok(page)) => {
             let end = if page["next"].is_null() {
                 "no more messages"
@@ -58,7 +58,7 @@ pub(super) fn draw_one(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
 }
 
 fn name(queue: &Figures) -> String {
-    format!("{}{}", if queue.paused { "(paused) " } else { "" }, safe(&queue.queue))
+    format!("{}{}", if queue.paused { "(paused) " } else { "" }, escape_for_terminal(&queue.queue))
 }
 
 fn curve_width(area: Rect) -> u16 {
@@ -98,10 +98,10 @@ fn items(list: &Value) -> &[Value] {
 }
 
 fn message(it: &Value) -> Vec<Line<'static>> {
-    let text = |value: &Value| safe(value.as_str().unwrap_or_default());
+    let text = |value: &Value| escape_for_terminal(value.as_str().unwrap_or_default());
     let mut state = text(&it["state"]);
     if let Some(holder) = it.get("holder") {
-        let user = safe(holder["user"].as_str().unwrap_or("the client"));
+        let user = escape_for_terminal(holder["user"].as_str().unwrap_or("the client"));
         state += &format!(" by {user} at {}", text(&holder["address"]));
     }
     state.extend(it["until_millis"].as_u64().map(|until| format!(" until {}", time(until))));

@@ -16,16 +16,16 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 const MESSAGES_SHOWN: usize = 20;
 const BODY_BYTES_SHOWN: usize = 1_024;
 
-type Trouble = Box<dyn std::error::Error>;
+type FetchError = Box<dyn std::error::Error>;
 
 /// What to read.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(super) struct Wanted {
+pub(super) struct StateQuery {
     pub(super) search: String,
     /// An index into [`SORTS`].
     pub(super) sort: usize,
@@ -37,7 +37,7 @@ pub(super) struct Wanted {
 }
 
 /// The state, and the first messages of the wanted queue.
-pub(super) type Reading = (State, Option<Result<Value, String>>);
+pub(super) type FetchedState = (State, Option<Result<Value, String>>);
 
 pub(super) struct Source {
     client: Client,
@@ -49,10 +49,10 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn new(client: &Client, pass: Option<Pass>) -> Self {
-        Self { client: client.with_timeout(PATIENCE), pass, link: None, node: 0 }
+        Self { client: client.with_timeout(REQUEST_TIMEOUT), pass, link: None, node: 0 }
     }
 
-    pub(super) async fn read(&mut self, wanted: &Wanted) -> Result<Reading, String> {
+    pub(super) async fn read(&mut self, wanted: &StateQuery) -> Result<FetchedState, String> {
         if let Some(link) = self.link.take()
             && let Ok(reading) = self.read_from(link, wanted).await
         {
@@ -65,7 +65,7 @@ impl Source {
             let read = async {
                 let url =
                     self.client.http_url(node).await?.ok_or("start it with --http HOST:PORT")?;
-                let link = timeout(PATIENCE, Link::open(&url, self.pass.as_ref())).await?;
+                let link = timeout(REQUEST_TIMEOUT, Link::open(&url, self.pass.as_ref())).await?;
                 self.read_from(link.map_err(|why| format!("{url}: {why}"))?, wanted).await
             };
             match read.await {
@@ -76,15 +76,20 @@ impl Source {
         Err(format!("no node serves the console{troubles}"))
     }
 
-    async fn read_from(&mut self, mut link: Link, wanted: &Wanted) -> Result<Reading, Trouble> {
+    async fn read_from(
+        &mut self,
+        mut link: Link,
+        wanted: &StateQuery,
+    ) -> Result<FetchedState, FetchError> {
         let escaped = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
-        let Wanted { search, sort, reverse, offset, max, queue } = wanted;
+        let StateQuery { search, sort, reverse, offset, max, queue } = wanted;
         let (search, sort, max) = (escaped(search), SORTS[*sort], max.unwrap_or(25));
         let name = escaped(queue.as_deref().unwrap_or_default());
         let target = format!(
             "{PATH}?search={search}&sort={sort}&reverse={reverse}&offset={offset}&max={max}&queue={name}"
         );
-        let state: State = serde_json::from_value(timeout(PATIENCE, link.get(&target)).await??)?;
+        let state: State =
+            serde_json::from_value(timeout(REQUEST_TIMEOUT, link.get(&target)).await??)?;
         // A remote node may advertise a loopback address, at which another cluster may listen on this machine.
         if self.client.nodes().cluster.is_some_and(|own| own.to_string() != state.cluster) {
             return Err(format!("{} belongs to another cluster", link.address).into());
@@ -95,8 +100,9 @@ impl Source {
             let target = format!(
                 "/queues/{name}/messages?max={MESSAGES_SHOWN}&body_max={BODY_BYTES_SHOWN}&stale={stale}"
             );
-            messages =
-                Some(timeout(PATIENCE, link.get(&target)).await?.map_err(|why| why.to_string()));
+            messages = Some(
+                timeout(REQUEST_TIMEOUT, link.get(&target)).await?.map_err(|why| why.to_string()),
+            );
         }
         (self.link, self.node) = (Some(link), state.node);
         Ok((state, messages))
@@ -113,7 +119,7 @@ struct Link {
 }
 
 impl Link {
-    async fn open(url: &str, pass: Option<&Pass>) -> Result<Self, Trouble> {
+    async fn open(url: &str, pass: Option<&Pass>) -> Result<Self, FetchError> {
         let url: Uri = url.parse()?;
         let port =
             url.port_u16().unwrap_or(if url.scheme_str() == Some("http") { 80 } else { 443 });
@@ -129,7 +135,7 @@ impl Link {
         Ok(Self { sender, address, base, pass: pass.cloned() })
     }
 
-    async fn get(&mut self, target: &str) -> Result<Value, Trouble> {
+    async fn get(&mut self, target: &str) -> Result<Value, FetchError> {
         let mut request = Request::get([&self.base, target].concat()).header(HOST, &self.address);
         // A pass with a certificate needs no token: it has authenticated in the TLS handshake.
         if let Some(token) = self.pass.as_ref().map(Pass::token).filter(|token| !token.is_empty()) {

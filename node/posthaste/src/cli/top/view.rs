@@ -1,6 +1,6 @@
 //! What is on the screen, and how keys change it.
 
-use super::source::{Reading, Wanted};
+use super::source::{FetchedState, StateQuery};
 use node::cli::console::{SORTS, State};
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use serde_json::Value;
@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 #[derive(Default)]
 pub(super) struct View {
-    pub(super) wanted: Wanted,
+    pub(super) wanted: StateQuery,
     pub(super) state: State,
     pub(super) messages: Option<Result<Value, String>>,
     /// The error of the last refresh, if it failed and `state` is stale.
@@ -21,7 +21,7 @@ pub(super) struct View {
 }
 
 impl View {
-    pub(super) fn show(&mut self, read: Result<Reading, String>) {
+    pub(super) fn show(&mut self, read: Result<FetchedState, String>) {
         self.trouble = read.map(|reading| (self.state, self.messages) = reading).err();
     }
 
@@ -44,13 +44,13 @@ impl View {
             KeyCode::Char('c') if key.modifiers == KeyModifiers::CONTROL => {
                 return ControlFlow::Break(());
             }
-            KeyCode::Char(letter) if self.is_searching => self.relist().search.push(letter),
-            KeyCode::Backspace if self.is_searching => _ = self.relist().search.pop(),
+            KeyCode::Char(letter) if self.is_searching => self.change_query().search.push(letter),
+            KeyCode::Backspace if self.is_searching => _ = self.change_query().search.pop(),
             KeyCode::Enter if self.is_searching => self.is_searching = false,
             KeyCode::Char('q') => return ControlFlow::Break(()),
             KeyCode::Char('/') => (self.is_searching, self.wanted.queue) = (true, None),
-            KeyCode::Char('s') => self.relist().sort = (self.wanted.sort + 1) % SORTS.len(),
-            KeyCode::Char('r') => self.relist().reverse ^= true,
+            KeyCode::Char('s') => self.change_query().sort = (self.wanted.sort + 1) % SORTS.len(),
+            KeyCode::Char('r') => self.change_query().reverse ^= true,
             KeyCode::Up | KeyCode::Char('k') => self.step(-1),
             KeyCode::Down | KeyCode::Char('j') => self.step(1),
             KeyCode::PageUp => self.step(-page),
@@ -65,13 +65,15 @@ impl View {
                 self.wanted.queue = self.state.selected.as_ref().map(|it| it.queue.clone());
                 (self.messages, self.scroll) = (None, 0);
             }
-            KeyCode::Esc => (self.relist().search, self.is_searching) = (String::new(), false),
+            KeyCode::Esc => {
+                (self.change_query().search, self.is_searching) = (String::new(), false)
+            }
             _ => {}
         }
         ControlFlow::Continue(())
     }
 
-    fn relist(&mut self) -> &mut Wanted {
+    fn change_query(&mut self) -> &mut StateQuery {
         self.cursor = 0;
         &mut self.wanted
     }

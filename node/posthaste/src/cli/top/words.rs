@@ -4,7 +4,7 @@ use crate::cli::values::escape;
 use engine::hlc::Hlc;
 
 /// Escapes untrusted text, so that it cannot send control sequences to the terminal.
-pub(super) fn safe(text: &str) -> String {
+pub(super) fn escape_for_terminal(text: &str) -> String {
     escape(text.as_bytes())
 }
 

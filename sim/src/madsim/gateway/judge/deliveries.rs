@@ -10,7 +10,7 @@ pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
             let found = removed(model, message, seen)
                 .or_else(|| miscounted(model, message, seen))
                 .or_else(|| hidden(model, message, seen))
-                .or_else(|| overtaking(model, message, seen));
+                .or_else(|| check_group_order(model, message, seen));
             if let Some((rule, what)) = found {
                 let what = format!("{} gets {}, {what}", seen.receive.call(), seen.delivery);
                 return Err(Violation::new(rule, seen.until_us, what));
@@ -54,7 +54,7 @@ fn miscounted(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>) -> Find
 
 fn hidden(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>) -> Finding {
     let due_us = message.sent_us + message.delay_us;
-    if model.is_surely_before(seen.until_us, due_us) {
+    if model.is_surely_pending(seen.until_us, due_us) {
         return Some((Rule::Visibility, format!("which is delayed until {due_us} us")));
     }
     let is_earlier = |other: &&Seen<'_>| other.delivery.receive_count < seen.delivery.receive_count;
@@ -62,7 +62,7 @@ fn hidden(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>) -> Finding 
         let until_us = hidden_until_us(model, message, earlier, seen.until_us);
         let holder = earlier.receive.call();
         let what = || format!("which is hidden for {holder} until {until_us} us");
-        model.is_surely_before(seen.until_us, until_us).then(|| (Rule::Visibility, what()))
+        model.is_surely_pending(seen.until_us, until_us).then(|| (Rule::Visibility, what()))
     })
 }
 
@@ -71,7 +71,7 @@ fn hidden_until_us(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>, at
     let changes = message.settlements.iter().filter(|it| it.effect.began_us() <= at_us);
     let changes = Vec::from_iter(changes.filter_map(|it| Some((it, it.hides_us?))));
     let earliest_us = |from_us: u64, span_us: u64| {
-        let later = changes.iter().filter(|(it, _)| it.effect.horizon_us() >= from_us);
+        let later = changes.iter().filter(|(it, _)| it.effect.latest_effect_us() >= from_us);
         let ends = later.map(|(it, hides_us)| it.effect.began_us().max(from_us) + hides_us);
         ends.fold(from_us + span_us, u64::min)
     };
@@ -80,7 +80,7 @@ fn hidden_until_us(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>, at
         it.is_sure
             && it.effect.queue == seen.receive.queue
             && seen.until_us <= it.effect.began_us()
-            && model.is_surely_before(it.effect.ended_us(), until_us)
+            && model.is_surely_pending(it.effect.ended_us(), until_us)
     };
     let extensions = changes.iter().filter(|(it, _)| is_in_time(it));
     extensions
@@ -89,7 +89,7 @@ fn hidden_until_us(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>, at
 }
 
 /// Checks FIFO order: each earlier message of the group must be deleted, or come earlier in the same answer.
-fn overtaking(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>) -> Finding {
+fn check_group_order(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>) -> Finding {
     let group = message.key.0.group?;
     let Some(Reply::Received(answer)) = &seen.receive.reply else { return None };
     let ahead = answer.iter().take_while(|it| !std::ptr::eq(*it, seen.delivery));

@@ -49,27 +49,27 @@ impl<'a> Effect<'a> {
     pub(super) fn effects_max(&self) -> usize {
         let written = self.lost().count() + usize::from(self.is_acknowledged());
         match self.invocation {
-            Some(_) => written.min(1 + usize::from(self.hides_first_hang_up())),
+            Some(_) => written.min(1 + usize::from(self.is_first_hang_up_delayed())),
             None => written,
         }
     }
 
     /// Whether deduplication by invocation id ensures that no delayed attempt takes effect after the answer.
-    fn is_sealed(&self) -> bool {
+    fn is_final_once_answered(&self) -> bool {
         self.invocation.is_some()
             && self.is_acknowledged()
-            && !self.hides_first_hang_up()
+            && !self.is_first_hang_up_delayed()
             && !(self.has_twin && matches!(self.action, Action::Send(_)))
     }
 
     /// The last moment at which it can take effect.
-    pub(super) fn horizon_us(&self) -> u64 {
+    pub(super) fn latest_effect_us(&self) -> u64 {
         // A delayed attempt to create or delete a queue was limited to the state while its caller waited, so it has no
         // effect after the answer.
         let is_bounded = matches!(self.action, Action::DeleteQueue | Action::CreateQueue)
             && self.reply.is_some()
             && self.closed_us() <= self.ended_us();
-        if self.lost().next().is_none() || self.is_sealed() || is_bounded {
+        if self.lost().next().is_none() || self.is_final_once_answered() || is_bounded {
             self.ended_us()
         } else {
             NEVER
@@ -77,10 +77,10 @@ impl<'a> Effect<'a> {
     }
 
     /// For a purge or a deletion of the queue: the time after which newly sent messages must survive it.
-    pub(super) fn reach_us(&self) -> u64 {
+    pub(super) fn removal_cutoff_us(&self) -> u64 {
         match self.action {
-            Action::Purge => self.horizon_us().min(self.closed_us()),
-            _ => self.horizon_us(),
+            Action::Purge => self.latest_effect_us().min(self.closed_us()),
+            _ => self.latest_effect_us(),
         }
     }
 }
@@ -138,7 +138,7 @@ impl Call {
         self.attempts.iter().map(|attempt| attempt.closed_us).fold(0, u64::max)
     }
 
-    fn hides_first_hang_up(&self) -> bool {
+    fn is_first_hang_up_delayed(&self) -> bool {
         let first = &self.attempts[0];
         matches!(self.action, Action::Send(_))
             && self.invocation.is_some_and(|it| it.is_numbered)

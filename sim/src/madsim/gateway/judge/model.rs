@@ -23,7 +23,7 @@ pub(super) struct Model<'a> {
     pub(super) conditions: &'a Conditions,
     pub(super) effects: Vec<Effect<'a>>,
     /// The calls that can have stored each content, with the queue and the delay.
-    pub(super) offers: BTreeMap<Content, Offer<'a>>,
+    pub(super) offers: BTreeMap<Content, SendsOfContent<'a>>,
     /// The messages that appeared in the reply to a send or a receive.
     pub(super) messages: BTreeMap<Key<'a>, Message<'a>>,
     lost_receives: Vec<LostReceive>,
@@ -31,7 +31,7 @@ pub(super) struct Model<'a> {
     removals: Vec<Effect<'a>>,
 }
 
-pub(super) struct Offer<'a> {
+pub(super) struct SendsOfContent<'a> {
     pub(super) queue: Queue,
     pub(super) delay_us: u64,
     pub(super) sends: Vec<Effect<'a>>,
@@ -111,7 +111,10 @@ impl<'a> Model<'a> {
         for entry in entries {
             let (queue, delay_us) = (effect.queue, entry.delay_s * SECOND_US);
             let offer = self.offers.entry(entry.content);
-            offer.or_insert(Offer { queue, delay_us, sends: Vec::new() }).sends.push(effect);
+            offer
+                .or_insert(SendsOfContent { queue, delay_us, sends: Vec::new() })
+                .sends
+                .push(effect);
         }
     }
 
@@ -196,13 +199,13 @@ impl<'a> Model<'a> {
     }
 
     /// Whether a timer that was to run until `due_us` must still be running at `at_us`.
-    pub(super) const fn is_surely_before(&self, at_us: u64, due_us: u64) -> bool {
+    pub(super) const fn is_surely_pending(&self, at_us: u64, due_us: u64) -> bool {
         self.conditions.are_clocks_sound && at_us + CLOCK_ERROR_US < due_us
     }
 
     /// Whether a timer that was to run until `due_us` must have fired by `at_us`. Never true once there are faults,
     /// because timers need a leader that commits.
-    const fn is_surely_after(&self, at_us: u64, due_us: u64) -> bool {
+    const fn is_surely_expired(&self, at_us: u64, due_us: u64) -> bool {
         let is_calm = at_us < self.conditions.calm_until_us;
         is_calm && due_us.saturating_add(2 * CLOCK_ERROR_US) < at_us
     }
@@ -225,13 +228,13 @@ impl<'a> Model<'a> {
         let removes = |it: &Effect<'_>| {
             it.queue == message.queue
                 && it.began_us() <= until_us
-                && message.sent_us <= it.reach_us()
-                && seen_us <= it.horizon_us()
+                && message.sent_us <= it.removal_cutoff_us()
+                && seen_us <= it.latest_effect_us()
         };
         let aged_us = message.age_begins_us() + self.limits.age_us;
         message.settlements.iter().any(deletes)
             || self.removals.iter().any(removes)
-            || message.queue == Queue::Aging && !self.is_surely_before(until_us, aged_us)
+            || message.queue == Queue::Aging && !self.is_surely_pending(until_us, aged_us)
     }
 
     /// Whether a message must be in the queue to which it was sent, all the time between two moments.
@@ -244,14 +247,15 @@ impl<'a> Model<'a> {
     /// Whether a message must be available throughout the interval. Never in a FIFO queue, where others may block it.
     pub(super) fn is_available(&self, message: &Message<'_>, from_us: u64, until_us: u64) -> bool {
         let is_clear = |began_us: u64, hides_until_us: u64| {
-            until_us < began_us || self.is_surely_after(from_us, hides_until_us)
+            until_us < began_us || self.is_surely_expired(from_us, hides_until_us)
         };
         let is_due = message.delay_us == 0
-            || self.is_surely_after(from_us, message.stored_us().saturating_add(message.delay_us));
+            || self
+                .is_surely_expired(from_us, message.stored_us().saturating_add(message.delay_us));
         let is_settlement_clear = |it: &Settled<'_>| {
             is_clear(
                 it.effect.began_us(),
-                it.effect.horizon_us().saturating_add(it.hides_us.unwrap_or(0)),
+                it.effect.latest_effect_us().saturating_add(it.hides_us.unwrap_or(0)),
             )
         };
         let mut lost = self.lost_receives.iter().filter(|lost| lost.queue == message.queue);
@@ -282,7 +286,11 @@ impl<'a> Model<'a> {
     /// A purge or deletion that should have spared a message, and has an attempt that may have run late.
     pub(super) fn late_removal(&self, queue: Queue, sent_us: u64) -> Option<Effect<'a>> {
         let is_suspect = |it: &&Effect<'_>| it.queue == queue && it.lost().next().is_some();
-        self.removals.iter().filter(is_suspect).rfind(|it| it.reach_us() < sent_us).copied()
+        self.removals
+            .iter()
+            .filter(is_suspect)
+            .rfind(|it| it.removal_cutoff_us() < sent_us)
+            .copied()
     }
 }
 
@@ -300,7 +308,7 @@ impl<'a> Message<'a> {
             };
             let began_us = nack.effect.began_us();
             let may_shorten = |it: &Settled<'_>| {
-                it.effect.number != nack.effect.number && it.effect.horizon_us() >= began_us
+                it.effect.number != nack.effect.number && it.effect.latest_effect_us() >= began_us
             };
             let holds = nack.is_sure && !self.settlements.iter().any(may_shorten);
             holds.then_some(began_us + nack.hides_us?)

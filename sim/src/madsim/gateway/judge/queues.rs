@@ -70,7 +70,7 @@ fn check_register(
         let sources =
             writes.iter().filter(|(it, its)| its == value && it.began_us() <= read.ended_us());
         let sources = Vec::from_iter(sources.map(|(it, _)| *it));
-        if sources.iter().any(|write| write.horizon_us() >= replaced_us) {
+        if sources.iter().any(|write| write.latest_effect_us() >= replaced_us) {
             continue;
         }
         let what = format!("{} shows that {name} is {value}", read.call());

@@ -25,7 +25,7 @@ pub(super) fn check(history: &History, conditions: &Conditions) -> Result<(), Vi
             check_ready(conditions, &history.probes, call, attempt)?;
         }
     }
-    conditions.stops.iter().try_for_each(|stop| check_announced(history, conditions, stop))
+    conditions.stops.iter().try_for_each(|stop| check_stop_announced(history, conditions, stop))
 }
 
 /// Whether an attempt was refused, lost its connection, or had no answer `limit_us` after it was written.
@@ -108,7 +108,7 @@ fn check_ready(
 }
 
 /// Checks that a stopping node does not report ready, and that its answers have `Connection: close`.
-fn check_announced(
+fn check_stop_announced(
     history: &History,
     conditions: &Conditions,
     stop: &Stop,
