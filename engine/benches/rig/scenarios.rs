@@ -127,6 +127,7 @@ fn backlog(recorder: &mut Recorder, size: u64, kind: Kind) {
     // Purge only up to the current entry, as clients do, while more messages arrive.
     let mut options = CallOptions::default();
     options.as_of = Some(rig.replica().applied_index());
+    rig.begin(name("later sends"));
     rig.send(size..size + BATCH, kind);
     rig.begin(name("purge"));
     rig.remove(&Operation::new(QUEUE, Action::Purge).with(options), size);

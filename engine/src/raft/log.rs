@@ -31,6 +31,9 @@ pub(super) struct Log {
     last_stamp: Hlc,
     /// The newest entries, without gaps up to the last.
     cache: VecDeque<Record>,
+    /// Entries that a purge took from the cache. They are freed in rations, because there may be a million.
+    purged: Vec<Record>,
+    /// The bytes in `cache` and `purged`.
     cache_bytes: usize,
     /// First entry that no persist has carried yet.
     persist_from: LogIndex,
@@ -60,6 +63,7 @@ impl Log {
             last_index: recovered.last_index,
             last_stamp: recovered.last_stamp,
             cache: VecDeque::new(),
+            purged: Vec::new(),
             cache_bytes: 0,
             persist_from: recovered.last_index.next(),
             in_flight: VecDeque::new(),
@@ -180,9 +184,17 @@ impl Log {
         self.base = LogPosition { term, index };
         self.term_runs = self.term_runs_between(index, self.last_index);
         self.memberships.purge(first);
-        while self.cache.front().is_some_and(|record| record.index() < first) {
-            let record = self.cache.pop_front().expect("checked by the loop");
-            self.cache_bytes -= record.bytes().len();
+        let count = first.0.saturating_sub(self.cache_first().0) as usize;
+        self.purged.extend(self.cache.drain(..count));
+        self.free_purged();
+    }
+
+    fn free_purged(&mut self) {
+        let rest = self.purged.len() - bounds::PASSED_PER_TURN_MAX.cap(self.purged.len());
+        let freed: usize = self.purged.drain(rest..).map(|record| record.bytes().len()).sum();
+        self.cache_bytes -= freed;
+        if rest == 0 {
+            self.purged = Vec::new();
         }
     }
 
@@ -198,6 +210,7 @@ impl Log {
         self.last_index = base.index;
         self.last_stamp = self.last_stamp.max(snapshot.stamp);
         self.cache.clear();
+        self.purged = Vec::new();
         self.cache_bytes = 0;
         self.persist_from = base.index.next();
         self.durable_index = LogIndex::ZERO;
@@ -245,12 +258,15 @@ impl Log {
     /// Evicts the oldest durable entries while more than `bytes_max` are cached. An entry evicted before it is applied
     /// is read back when needed.
     pub(super) fn trim_cache(&mut self, bytes_max: usize) {
+        if !self.purged.is_empty() {
+            self.free_purged();
+        }
         // The index is counted, not read: the oldest record has long left the processor's cache.
         while bounds::LOG_CACHE_BYTES_MAX.note_if(self.cache_bytes > bytes_max)
             && self.cache_first() <= self.durable_index
         {
-            let record = self.cache.pop_front().expect("checked by the loop");
-            self.cache_bytes -= record.bytes().len();
+            let record = self.purged.pop().or_else(|| self.cache.pop_front());
+            self.cache_bytes -= record.expect("checked by the loop").bytes().len();
         }
     }
 
@@ -323,5 +339,31 @@ impl Log {
         }
         let durable_index = self.durable_index.max(self.base.index);
         assert!(self.cache_first() <= durable_index.next(), "unpersisted_entries_are_cached");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::{GroupId, NodeId};
+    use crate::record::{ChecksumSeed, RecordBuilder};
+
+    #[test]
+    fn a_purge_frees_cached_entries_in_rations() {
+        let ration = bounds::PASSED_PER_TURN_MAX.get();
+        let last = 3 * ration as u64 + 1;
+        let mut log = Log::new(Membership::new(alloc::vec![NodeId(1)]), &Recovered::default());
+        for index in (1..=last).map(LogIndex) {
+            let (builder, stamp) = (RecordBuilder::with_capacity(0), Hlc::from_millis(index.0));
+            let (seed, group) = (ChecksumSeed(0), GroupId(0));
+            log.append(builder.seal(seed, group, index, Term(1), stamp, EntryKind::Noop));
+        }
+        let entry_bytes = log.cache_bytes / last as usize;
+        log.purge(LogIndex(last));
+        assert_eq!(log.cache_first(), LogIndex(last));
+        for left in [2 * ration, ration, 0, 0] {
+            assert_eq!(log.cache_bytes, (left + 1) * entry_bytes);
+            log.trim_cache(usize::MAX);
+        }
     }
 }
