@@ -15,7 +15,7 @@ use super::protocol::operation_codec::{self, TAG_OPERATION};
 use super::protocol::request::Request;
 
 /// Decodes a command of any release, whether or not its values are within their bounds.
-#[inline]
+#[inline(always)]
 pub(crate) fn decode(command: &[u8], body_bytes_max: u32) -> Option<Request<'_>> {
     match command.first() {
         Some(&TAG_OPERATION) => operation_codec::decode(command),

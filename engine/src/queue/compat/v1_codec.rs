@@ -44,7 +44,7 @@ const TAG_CONFIGURE: u8 = 8;
 const TAG_TRANSIENT: u8 = 10;
 
 /// Decodes a command, whether or not its values are within their bounds.
-#[inline]
+#[inline(always)]
 pub(super) fn decode(bytes: &[u8], body_bytes_max: u32) -> Option<Request<'_>> {
     let (&[tag, COMMAND_VERSION], rest) = bytes.split_first_chunk()? else { return None };
     let mut reader = Reader(rest);
@@ -60,9 +60,15 @@ pub(super) fn decode(bytes: &[u8], body_bytes_max: u32) -> Option<Request<'_>> {
         });
     }
     let (queue, verb) = (reader.string()?, read_verb(tag, &mut reader)?);
-    reader.is_empty().then_some(Request { level: LEVEL_MIN, queue, terms: None, verb })
+    // With `then_some` the request would be built and then copied.
+    if reader.is_empty() {
+        Some(Request { level: LEVEL_MIN, queue, terms: None, verb })
+    } else {
+        None
+    }
 }
 
+#[inline(always)]
 fn read_verb<'a>(tag: u8, reader: &mut Reader<'a>) -> Option<Verb<'a>> {
     let settlement = match tag {
         TAG_ACKNOWLEDGE => Settlement::Acknowledge,

@@ -111,7 +111,7 @@ impl<'a> Outgoing<'a> {
 
 impl Request<'_> {
     /// Whether every name, count, span and size is within its bounds. All but `body_bytes_max` are the same on every node.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn check(&self, body_bytes_max: u32) -> Result<(), Invalid> {
         match &self.verb {
             Verb::Send { messages: Outgoing::Plain(all), .. } => {
@@ -124,6 +124,7 @@ impl Request<'_> {
 }
 
 impl Verb<'_> {
+    #[inline(always)]
     fn check(&self, queue: &str, body_bytes_max: u32) -> Result<(), Invalid> {
         check_queue_name(queue.as_bytes())?;
         let check_messages =
@@ -164,6 +165,7 @@ impl Verb<'_> {
     }
 }
 
+#[inline]
 fn check_settlement(settlement: Settlement) -> Result<(), Invalid> {
     match settlement {
         Settlement::Acknowledge | Settlement::Return | Settlement::Remove => Ok(()),

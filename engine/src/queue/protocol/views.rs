@@ -228,7 +228,7 @@ impl Item for MessageId {
 }
 
 impl Item for LeaseRef {
-    #[inline]
+    #[inline(always)]
     fn read(reader: &mut Reader<'_>) -> Option<Self> {
         let index = LogIndex(reader.number()?);
         let offset = reader.number_u32()?;
@@ -246,6 +246,7 @@ pub(crate) struct Items<'a, T> {
 }
 
 impl<'a, T: Item> Items<'a, T> {
+    #[inline(always)]
     pub(crate) fn read(reader: &mut Reader<'a>) -> Option<Self> {
         let claimed = reader.number()?;
         let items = *reader;
@@ -258,6 +259,9 @@ impl<'a, T: Item> Items<'a, T> {
 
     pub(crate) fn iter(self) -> impl ExactSizeIterator<Item = T> {
         let mut items = self.items;
-        (0..self.count).map(move |_| T::read(&mut items).expect("the list was parsed"))
+        (0..self.count).map(
+            #[inline(always)]
+            move |_| T::read(&mut items).expect("the list was parsed"),
+        )
     }
 }

@@ -135,14 +135,19 @@ impl Catalog {
     }
 
     /// The queue or tombstone of this name.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn find_any(&self, name: &str) -> Option<QueueId> {
         // Receives and acknowledgements usually name the queue of the latest send.
-        let by_key = || self.by_key.find(watch_key(name), |id| *self[*id].name == *name).copied();
-        self.find_last(name.as_bytes()).or_else(by_key)
+        self.find_last(name.as_bytes()).or_else(|| self.find_by_key(name))
+    }
+
+    #[inline(never)]
+    fn find_by_key(&self, name: &str) -> Option<QueueId> {
+        self.by_key.find(watch_key(name), |id| *self[*id].name == *name).copied()
     }
 
     /// The queue of this name, if it exists.
+    #[inline(always)]
     pub(crate) fn find(&self, name: &str) -> Option<QueueId> {
         self.find_any(name).filter(|id| !self[*id].meta.is_deleted)
     }

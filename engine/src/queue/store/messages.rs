@@ -589,21 +589,26 @@ impl Messages {
         let (queued, extras) = (self.queued.chunk_at(at, chunk), self.extras.chunk_at(at, chunk));
         let mut entry_number = known[first].entry;
         let mut entry = self.entry_at(at, entry_number);
-        numbers.zip(first..CHUNK_LEN).map(move |(slot, place)| {
-            let known = &known[place];
-            if known.entry != entry_number {
-                (entry_number, entry) = (known.entry, self.entry_at(at, known.entry));
-            }
-            Row {
-                slot,
-                key: known.key,
-                receipt: self.receipt_of(known, entry),
-                message: queued
-                    .map(|queued| &queued[place])
-                    .filter(|message| message.state() != MessageState::Gone),
-                extras: extras.map(|extras| &extras[place]).filter(|it| **it != Extras::default()),
-            }
-        })
+        numbers.zip(first..CHUNK_LEN).map(
+            #[inline(always)]
+            move |(slot, place)| {
+                let known = &known[place];
+                if known.entry != entry_number {
+                    (entry_number, entry) = (known.entry, self.entry_at(at, known.entry));
+                }
+                Row {
+                    slot,
+                    key: known.key,
+                    receipt: self.receipt_of(known, entry),
+                    message: queued
+                        .map(|queued| &queued[place])
+                        .filter(|message| message.state() != MessageState::Gone),
+                    extras: extras
+                        .map(|extras| &extras[place])
+                        .filter(|it| **it != Extras::default()),
+                }
+            },
+        )
     }
 
     fn entry_at(&self, at: At, entry: u32) -> &Entry {

@@ -46,12 +46,14 @@ impl State {
     }
 
     /// Applies the request at `position`, which is not a send, at most once for its call.
+    #[inline(always)]
     fn execute_other(
         &mut self,
         position: Position,
         request: &Request<'_>,
     ) -> Result<Response, Refused> {
-        let (name, mut options) = (request.queue, request.terms.unwrap_or_default().options);
+        let name = request.queue;
+        let mut options = request.terms.as_ref().map(|terms| terms.options).unwrap_or_default();
         let call = options.once.map(|call| self.queues.scope().hash_scoped(&call.0, name));
         if let Verb::Receive { max, mode, notes_first_delivery } = request.verb {
             self.check_precondition(request)?;
@@ -74,6 +76,7 @@ impl State {
         Ok(response)
     }
 
+    #[inline(always)]
     fn dispatch(
         &mut self,
         request: &Request<'_>,

@@ -15,6 +15,7 @@ use alloc::vec::Vec;
 
 impl State {
     /// `call` is the key of the call, if it has an id, and the position of this request.
+    #[inline(always)]
     pub(super) fn receive(
         &mut self,
         name: &str,

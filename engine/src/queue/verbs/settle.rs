@@ -32,6 +32,7 @@ pub(super) fn place_before(index: LogIndex) -> Position {
 }
 
 impl State {
+    #[inline(always)]
     pub(super) fn settle(
         &mut self,
         queue: Option<QueueId>,
@@ -59,14 +60,18 @@ impl State {
         if count > 1 {
             self.leases.prefetch(all().map(|(lease, _)| lease.position));
         }
-        let each = all().map(|(lease, settlement)| {
+        let mut results = Vec::with_capacity(count as usize);
+        for (lease, settlement) in all() {
             let hold = match counts_late {
                 true => self.end_lease_late(queue, lease, settlement),
                 false => self.end_lease(queue, lease).ok_or(Settled::Expired),
             };
-            hold.map_or_else(|settled| settled, |hold| self.apply_settlement(hold, settlement))
-        });
-        each.collect()
+            results.push(match hold {
+                Ok(hold) => self.apply_settlement(hold, settlement),
+                Err(settled) => settled,
+            });
+        }
+        results
     }
 
     /// Settles a leased message whose hold was just ended.
@@ -89,7 +94,7 @@ impl State {
     }
 
     /// Ends a lease if it is current, unexpired and in `queue`.
-    #[inline]
+    #[inline(always)]
     fn end_lease(&mut self, queue: Option<QueueId>, lease: LeaseRef) -> Option<Hold> {
         if !self.detached.is_empty() && self.is_detached(self.leases.find(lease.position)?.slot) {
             return None;
@@ -98,6 +103,7 @@ impl State {
     }
 
     /// Like [`end_lease`](Self::end_lease), for any lease that still counts for this settlement.
+    #[inline(never)]
     fn end_lease_late(
         &mut self,
         queue: Option<QueueId>,
