@@ -120,10 +120,13 @@ impl QueueModel {
             }
             Action::Update(settings) => {
                 self.admit_update(queue?, settings)?;
-                let kept =
-                    self.queues[queue?].settings.share_bytes.filter(|_| options.resets & 1 == 0);
                 let mut settings = settings.clone();
-                settings.share_bytes = settings.share_bytes.or(kept);
+                let old = &self.queues[queue?].settings;
+                // A tagged setting that the update neither sets nor resets keeps its value.
+                let named = settings.set_tags() | options.resets;
+                let tags = (0..u32::BITS).filter(|tag| old.set_tags() >> tag & 1 == 1);
+                let kept = tags.zip(old.tagged()).filter(|(tag, _)| named >> tag & 1 == 0);
+                kept.for_each(|(_, setting)| settings.set(setting));
                 self.update(queue?, &settings)?
             }
             Action::Delete => Outcome::Removed(self.delete(queue?)),
