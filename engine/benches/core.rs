@@ -1,6 +1,6 @@
-//! The core alone: three engines in one thread, messages by function call, and a disk without latency. This measures
-//! the cost of consensus, sessions, dedup and queues. The store is left out, so the engines are driven directly and not
-//! by `engine::host`.
+//! Benchmarks the engine without I/O: three engines in one thread, messages delivered by function call, and a disk
+//! without latency. This measures the cost of consensus, sessions, dedup and queues. The store is left out, so the
+//! engines are driven directly and not by `engine::host`.
 //!
 //! `cargo bench -p engine --bench core` prints, for 1, 64 and 1,024 commands in flight, how many
 //! 256-byte messages a second are committed and applied on all three, and the time for each.

@@ -27,7 +27,7 @@ const BYTES_PER_MESSAGE_MAX: f64 = 64.0;
 const HOUR_MILLIS: u64 = 60 * 60 * 1_000;
 /// Entries per millisecond of log time.
 const ENTRIES_PER_MILLI: u64 = 8;
-/// The size of a snapshot slice, as in the engine.
+/// Snapshot bytes written per turn of the event loop, as in the engine.
 const SLICE_BYTES: usize = 128 * 1024;
 
 /// A queue machine that applies each command as an entry of its own.
@@ -137,7 +137,8 @@ fn measure_memory(messages: usize, each: usize) {
     assert!(gone < waiting, "an id costs {gone:.1} bytes");
 }
 
-/// Each turn sends 64 messages, receives 64, and writes one slice of the snapshot.
+/// Times an incremental snapshot under load. Each turn sends 64 messages, receives 64, and writes one slice of the
+/// snapshot.
 fn measure_snapshot(messages: usize) {
     let mut load = Load::new();
     (0..messages.div_ceil(64)).for_each(|_| load.send(64));

@@ -17,7 +17,7 @@ fn main() {
     divan::main();
 }
 
-/// Messages in each sample.
+/// Messages processed in each benchmark sample.
 const MESSAGES: usize = 200_000;
 
 /// A queue machine that begins a new entry after every 64 commands.
@@ -142,7 +142,7 @@ fn apply_lease_and_acknowledge(bencher: Bencher<'_, '_>, max: u32) {
     );
 }
 
-/// Lease all 200,000 first, then acknowledge: many leases outstanding.
+/// Leases all 200,000 messages without acknowledging any, so that many leases are outstanding.
 #[divan::bench(sample_count = 10, args = [256])]
 fn apply_lease_with_many_outstanding(bencher: Bencher<'_, '_>, max: u32) {
     let commands = sends(64);

@@ -1,7 +1,7 @@
 //! How long a log takes to open, and the CPU cost of a flush.
 //!
-//! Over a disk in memory, so that only our own work counts: reading, checksums, and the map of
-//! entries. `cargo bench -p engine --bench storage`.
+//! Uses an in-memory disk, so that only the store's CPU work is measured: reading, checksums, and the map of entries.
+//! `cargo bench -p engine --bench storage`.
 
 use bytes::Bytes;
 use divan::counter::BytesCount;
@@ -70,7 +70,7 @@ fn flush(store: &mut Store, disk: &mut impl Disk, io: u64, records: Vec<Record>)
     store.write_done();
 }
 
-/// A log of a million messages, `batch` per entry and one entry per flush: the worst case for headers.
+/// A log of a million messages, `batch` per entry and one entry per flush: the worst case for header overhead.
 fn log_of_a_million(batch: usize) -> MemoryDisk {
     let mut disk = empty();
     let mut store = open(&mut disk);

@@ -1,9 +1,9 @@
-//! The longest turn of a real replica, at a tenth of a size and at that size. It must not grow with the state.
+//! Measures a replica's longest event loop turn with N/10 and with N messages. It must not grow with the state.
 //!
 //! `cargo bench -p engine --bench turns -- [MESSAGES] [SCENARIO]...`; by default 5,000,000 messages and all scenarios.
-//! Times are the thread's CPU time, and the least of `TURNS_REPEATS` runs (default 2) for each turn. `worst` is the longest
-//! turn of any run, which also shows pauses that come by the clock. Fails if that takes over a sixth of the election
-//! timeout, or if the longest turn of a kind of work more than doubles with the size.
+//! Times are the thread's CPU time, and the least of `TURNS_REPEATS` runs (default 2) for each turn. `worst` is the
+//! longest turn of any run, which also shows pauses that depend on wall-clock time. Fails if that takes over a sixth of
+//! the election timeout, or if the longest turn of a kind of work more than doubles with the size.
 
 mod rig;
 
@@ -16,18 +16,19 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 const GOAL: Duration = Duration::from_micros(ELECTION_TIMEOUT_DEFAULT.0 / 6);
-/// The kinds of work, each with words of its phases. A single phase of a millisecond tells more of caches than of code.
+/// Categories of work, each with the keywords that select its phases by name. Results are judged per category, because
+/// cache effects dominate a single millisecond-long phase.
 const KINDS: [(&str, &[&str]); 3] = [
     ("all purges and deletions", &["purge", "deletion"]),
     ("all snapshots", &["snapshots"]),
     ("all catching up", &["follower"]),
 ];
 
-/// As in the server.
+/// The allocator that the server uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// As in the server: see `node::cli::allocator`.
+/// Returns free memory to the system from a background thread, as the server does; see `node::cli::allocator`.
 fn collect_in_background() {
     mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, c_long::MAX);
     mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_immediate_size, c_long::MAX);
@@ -90,7 +91,8 @@ fn longest(phase: &Phase) -> Duration {
     phase.turns.iter().map(|it| it.0).max().unwrap_or_default()
 }
 
-/// Each phase with the least time of each turn, and its longest turn in any run.
+/// Runs a scenario repeatedly. Returns each phase with every turn's minimum time over the runs, and the phase's longest
+/// turn in any run.
 fn measure((_, run): &Scenario, size: u64) -> Vec<(Phase, Duration)> {
     let once = || {
         let mut recorder = Recorder::new(cpu_time);
@@ -103,7 +105,7 @@ fn measure((_, run): &Scenario, size: u64) -> Vec<(Phase, Duration)> {
         (phase, worst)
     };
     let mut phases: Vec<_> = once().into_iter().map(with_worst).collect();
-    // Runs are deterministic, so their turns correspond.
+    // Runs are deterministic, so their turns can be compared by index.
     for _ in 1..repeats.unwrap_or(2) {
         for ((least, worst), again) in phases.iter_mut().zip(once()) {
             *worst = longest(&again).max(*worst);

@@ -1,4 +1,4 @@
-//! What the benchmarks of the queue machine share.
+//! Helpers shared by the benchmarks of the queue state machine.
 
 use engine::agreement::Agreement;
 use engine::host::{self, Feeder};
@@ -7,7 +7,7 @@ use engine::limits::Limits;
 use engine::queue::{Command, Message, Queues, ReceiveMode};
 use engine::state_machine::StateMachine;
 
-/// Empty queues at the newest level.
+/// A test driver for an empty queue state machine at the newest cluster level.
 pub(crate) fn feeder() -> Feeder<Queues> {
     let mut feeder = Feeder::new(Queues::new(&Limits::default()));
     feeder.begin_entry(feeder.context.log_time.next());

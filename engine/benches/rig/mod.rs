@@ -15,7 +15,7 @@ use engine::time::Micros;
 use engine::work::Work;
 use std::time::Duration;
 
-/// A part of a scenario, and what each of its turns took.
+/// A named part of a scenario, with the duration and work of each event loop turn in it.
 pub(crate) struct Phase {
     pub(crate) name: String,
     pub(crate) turns: Vec<(Duration, Work)>,
@@ -42,7 +42,7 @@ struct Rig<'a> {
 }
 
 impl<'a> Rig<'a> {
-    /// A cluster at the newest level, with an open session.
+    /// A cluster at the newest feature level, with an open session.
     fn new(recorder: &'a mut Recorder, members: u64, limits: &Limits) -> Self {
         let mut cluster = Cluster::in_memory(members, limits, || Queues::new(limits));
         for host in cluster.hosts.values_mut() {
@@ -55,7 +55,7 @@ impl<'a> Rig<'a> {
         Self { leader: cluster.elect(), cluster, session, recorder, is_recording: false }
     }
 
-    /// Records the turns from now on.
+    /// Starts a named phase, in which the following event loop turns are recorded.
     fn begin(&mut self, name: String) {
         self.recorder.phases.push(Phase { name, turns: Vec::new() });
         self.is_recording = true;
@@ -65,7 +65,7 @@ impl<'a> Rig<'a> {
         &self.cluster.hosts[&self.leader].replica
     }
 
-    /// Gives each node a turn. Time passes only while nobody has anything to do.
+    /// Runs one event loop turn on each node. Simulated time advances only while all nodes are idle.
     fn round(&mut self) {
         let time_left = |host: &Host<Queues>| {
             host.replica.next_deadline().expect("no node fails").since(host.now.monotonic)
@@ -129,7 +129,7 @@ impl<'a> Rig<'a> {
             Response::Applied { results, .. } => {
                 results.into_iter().map(|result| result.expect("the session is open")).collect()
             }
-            // The commands have taken effect.
+            // The commands were applied; only their replies were too large to return.
             Response::TooLarge { .. } => Vec::new(),
             other => panic!("{other:?}"),
         }

@@ -139,7 +139,7 @@ fn backlog(recorder: &mut Recorder, size: u64, kind: Kind) {
     rig.remove(&Operation::new(QUEUE, Action::Delete), size);
 }
 
-/// Each message has an entry of its own, which the store keeps and later releases.
+/// Scenario with one message per log entry, so that the store must retain, and later release, many entries.
 fn lone_messages(recorder: &mut Recorder, count: u64) {
     let mut rig = Rig::new(recorder, 1, &frequent_snapshot_limits());
     for number in 0..count {
@@ -168,7 +168,7 @@ fn queues(recorder: &mut Recorder, count: u64) {
     for_all("sends", &|queue, number| {
         host::encode(&Command::Send { messages: vec![message(&queue, number)] })
     });
-    // After its purge, each queue still has a drop scheduled for the age limit of the purged message.
+    // After the purge, each queue still has a stale timer for when the purged message would have expired.
     for_all("purges", &|queue, _| host::encode(&Command::Purge { queue }));
     rig.begin("queues: age limits, deletion".into());
     rig.cluster.advance(Micros::from_millis(HOUR_MILLIS / 9));

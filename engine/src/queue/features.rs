@@ -7,9 +7,9 @@ use crate::agreement::{LEVEL_CALLS, LEVEL_LASTING_ROOMS, LEVEL_OPERATIONS, LEVEL
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Features {
     pub(crate) reordering: Reordering,
-    /// Level 7: delays, groups, keys, late settlement, settings, deletion and redrive.
+    /// Level 7: delays, groups, deduplication keys, settling expired leases, settings, deletion and redrive.
     pub(crate) operations: bool,
-    /// Level 8: calls that are safe to repeat, the bound on the state, and restarts of a message's age.
+    /// Level 8: idempotent calls, the limit on the state's size, and resetting a message's age.
     pub(crate) calls: bool,
 }
 

@@ -42,7 +42,7 @@ use xxhash_rust::xxh3::xxh3_64;
 pub struct Queues {
     pub(super) state: State,
     snapshots: Snapshots,
-    /// Only for validation: it may differ between nodes.
+    /// This node's configured limit on body size. Used only for validation, because it may differ between nodes.
     body_bytes_max: u32,
 }
 
@@ -81,7 +81,7 @@ impl Queues {
         self.state.queues.find(queue).map_or(0, |queue| self.state.queues[queue].available)
     }
 
-    /// A queue's bytes of state and its share, if the queue exists.
+    /// The bytes of replicated state that a queue uses, and its quota if it has one. `None` if there is no such queue.
     #[must_use]
     pub fn state_bytes_of(&self, queue: &str) -> Option<(u64, Option<u64>)> {
         let State { queues, accounts, .. } = &self.state;
@@ -90,7 +90,7 @@ impl Queues {
             .map(|queue| (accounts.bytes_of(queues, queue), queues[queue].meta.share_bytes()))
     }
 
-    /// The receipt stamp of the message at `position`, if it is leased or delayed.
+    /// The timestamp in the receipt of the message at `position`, if it is leased or delayed.
     #[must_use]
     pub fn stamp_of_held(&self, position: Position) -> Option<Hlc> {
         let hold =

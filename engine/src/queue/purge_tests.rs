@@ -1,4 +1,5 @@
-//! Detached messages are invisible: a machine that frees them late acts like one that frees them at once.
+//! Tests that purged messages are invisible before they are freed: a state machine that frees them late behaves like
+//! one that frees them at once.
 
 use crate::agreement::{Agreement, LEVEL_MAX, LEVEL_MIN, LEVEL_OPERATIONS};
 use crate::host::{self, Feeder};

@@ -17,14 +17,14 @@ use alloc::vec::Vec;
 
 const WINDOW_MILLIS: u64 = 1_000;
 
-/// A machine fed with one command for each entry.
+/// A queue state machine for tests, which applies each command as its own log entry.
 struct TestMachine {
     machine: Queues,
     context: CommandContext,
 }
 
 impl TestMachine {
-    /// At level 1. For a later level call `agree`, and again after each `restore`.
+    /// Creates a machine at cluster level 1. For a later level call `agree`, and again after each `restore`.
     fn new() -> Self {
         let limits = Limits { dedup_window_millis: WINDOW_MILLIS, ..Limits::default() };
         let log_time = Hlc::from_millis(1);
@@ -249,7 +249,7 @@ fn forgetting_keeps_up_with_any_rate_of_sending() {
         fed.machine.apply(fed.context, &purge);
         fed.context.offset = 0;
     }
-    // The window spans four entries and the present one.
+    // The dedup window covers the current entry and the four before it.
     assert_eq!(fed.machine.state.dedup.len(), 5 * 3 * 4_096);
 }
 

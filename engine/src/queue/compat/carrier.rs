@@ -1,5 +1,5 @@
-//! [`Reply`] cannot get a variant, so [`Reply::Moved`] carries every [`Outcome`], in addition to its own purpose of
-//! giving the positions of relocated bodies.
+//! Adding a variant to [`Reply`] would break released programs, so [`Reply::Moved`] carries every [`Outcome`], in
+//! addition to its own purpose of giving the positions of relocated bodies.
 //!
 //! ```text
 //!  its inner reply   | 255 | the outcome in bincode | its details, if any |
@@ -138,7 +138,8 @@ impl Reply {
         }
     }
 
-    /// Attaches the positions of relocated bodies, each given with its index among this reply's bodies.
+    /// Attaches the new log positions of relocated message bodies. `moved` pairs each with the body's index in this
+    /// reply.
     #[inline]
     pub(in crate::queue) fn with_relocated(self, moved: &[(usize, Position)]) -> Self {
         if moved.is_empty() { self } else { self.wrapped(moved) }
@@ -158,7 +159,7 @@ impl Reply {
     pub(in crate::queue) fn strip_relocated(&mut self) {
         let Self::Moved { bodies, reply } = self else { return };
         if reply.first() == Some(&OUTCOME) {
-            // A client needs only to count the bodies.
+            // Clear the log positions: a client needs only the number of bodies.
             bodies.iter_mut().for_each(|body| body.position = Position::default());
         } else if let Ok(inner) = encoding::decode("an answer", reply) {
             *self = inner;
@@ -178,7 +179,8 @@ impl Reply {
         }
     }
 
-    /// The last delivery, if this answers a receive that leased messages. Decodes no other outcome.
+    /// The lease on the last delivered message, if this is the reply to a leasing receive. Other outcomes are not
+    /// decoded.
     #[must_use]
     pub fn last_lease(&self) -> Option<LeaseRef> {
         /// The first bytes of an encoded [`Outcome::Received`].

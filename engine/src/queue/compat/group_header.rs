@@ -1,5 +1,5 @@
-//! A [`Message`] cannot get a field, so receivers learn its group from a header. The queues never read it, and any
-//! sender can set it.
+//! Adding a field to [`Message`] would break released programs, so receivers learn a message's group from a header. The
+//! queues never read that header, and any sender can set it.
 
 use crate::queue::protocol::message::Message;
 use alloc::string::String;
@@ -14,7 +14,8 @@ impl Message {
         self.headers.iter().find(|(name, _)| name == GROUP_HEADER).map(|(_, group)| &**group)
     }
 
-    /// Names the group for receivers. The order of delivery follows [`SendOptions::group`](crate::queue::SendOptions::group).
+    /// Sets the group header, which only informs receivers. Delivery order depends on
+    /// [`SendOptions::group`](crate::queue::SendOptions::group).
     #[doc(hidden)]
     pub fn set_group(&mut self, group: &str) {
         self.headers.retain(|(name, _)| name != GROUP_HEADER);

@@ -1,8 +1,8 @@
 //! The types and encodings that released programs and existing logs use, and their translation to and from the model in
 //! `protocol`.
 //!
-//! Those types cannot be extended, so some newer values travel inside them. Each such encoding is known in one module
-//! here.
+//! Those types cannot be extended, so some newer values are encoded in their existing fields. Each such encoding is
+//! confined to one submodule.
 
 pub(crate) mod carrier;
 pub(crate) mod group_header;

@@ -1,5 +1,5 @@
 //! The first release has no command that does nothing. A client that must fill a sequence number deletes a message from
-//! the queue `-`, which needs no right. So in a secured cluster nobody may send to that queue.
+//! the queue `-`, which needs no permission. So in a secured cluster nobody may send to that queue.
 
 use super::v1::Command;
 use crate::ids::MessageId;

@@ -62,13 +62,13 @@ pub(crate) fn public_name(name: &str) -> &str {
     queue_of_buffer(name).unwrap_or(name)
 }
 
-/// The window of a buffer with these limits.
+/// A reorder buffer's window, which is stored as its age limit.
 #[inline]
 pub(crate) fn window_millis(buffer: &Retention) -> Option<u64> {
     buffer.max_age_millis
 }
 
-/// Whether a list from this cursor includes the buffers.
+/// Whether a queue listing that starts after this name includes the hidden reorder buffers.
 pub(crate) fn lists_buffers(after: Option<&str>) -> bool {
     after.is_some_and(|after| after >= LIST_CURSOR)
 }

@@ -24,7 +24,7 @@ pub enum Command {
     Receive {
         /// The queue to receive from. An unknown queue counts as empty.
         queue: String,
-        /// At most this many, 1 to 4,096.
+        /// The maximum number of messages to receive, 1 to 4,096.
         max: u32,
         /// Whether the messages are taken or leased.
         mode: ReceiveMode,
@@ -42,7 +42,7 @@ pub enum Command {
         queue: String,
         /// The leases to give up, 1 to 4,096.
         held: Vec<LeaseRef>,
-        /// In log time, at most 12 h; 0 is at once.
+        /// The redelivery delay in log time, at most 12 h; 0 for none.
         delay_millis: u64,
     },
     /// Renew leases, so that they end `lease_millis` after the current log time.
@@ -51,7 +51,7 @@ pub enum Command {
         queue: String,
         /// The leases to renew, 1 to 4,096.
         held: Vec<LeaseRef>,
-        /// From now, 1 ms to 12 h.
+        /// The new lease duration, counted from now: 1 ms to 12 h.
         lease_millis: u64,
     },
     /// Remove messages by id, whether waiting or leased. Dead letters from different queues may share an id; each
@@ -90,16 +90,16 @@ pub enum Query {
     Browse {
         /// The queue's name.
         queue: String,
-        /// Start after this place; `None` starts at the front.
+        /// Start after this position in the queue; `None` starts at the front.
         after: Option<Position>,
-        /// At most this many, 1 to 4,096.
+        /// The maximum number of messages to return, 1 to 4,096.
         max: u32,
     },
     /// Queues in the order of their names.
     List {
         /// Only names greater than this.
         after: Option<String>,
-        /// At most this many, 1 to 4,096.
+        /// The maximum number of queues to return, 1 to 4,096.
         max: u32,
     },
     /// For a watch: is a message available in this queue?
@@ -118,15 +118,15 @@ pub enum Reply {
     SentMany(Vec<Sent>),
     /// Answers a receive; the bodies follow in the same order.
     Received {
-        /// Fences the leases of these deliveries; 0 for [`ReceiveMode::Take`](crate::queue::ReceiveMode::Take).
+        /// The fencing token of these deliveries' leases; 0 for [`ReceiveMode::Take`](crate::queue::ReceiveMode::Take).
         token: LeaseToken,
         /// When the leases end, in log time.
         until: Hlc,
-        /// Oldest first.
+        /// The delivered messages, oldest first.
         deliveries: Vec<Delivered>,
     },
-    /// Answers an acknowledge, nack or extend: for each whether the lease was still held, and so whether anything was
-    /// done.
+    /// Answers an acknowledge, nack or extend: for each lease, whether it was still held, and so whether the command
+    /// affected it.
     Settled(Vec<bool>),
     /// Answers a delete: for each id whether a message was removed.
     Deleted(Vec<bool>),
@@ -147,7 +147,7 @@ pub enum Reply {
     /// Wraps a reply that refers to relocated bodies, and gives the positions of all its bodies. A client gets the
     /// inner reply. Also carries an [`Outcome`](crate::queue::Outcome), and then reaches the client as it is.
     Moved {
-        /// In the order in which the answer names their messages.
+        /// The log locations of the bodies, in the order of their messages in the inner reply.
         bodies: Vec<BodyRef>,
         /// The inner reply. Encoded so that the type is not recursive, which bounds the depth of untrusted input.
         reply: Vec<u8>,

@@ -1,5 +1,5 @@
-//! The bytes of the first release's commands and queries, and its replies to them. Decoding never panics, whatever the
-//! input.
+//! Encodes and decodes the first release's commands and queries, and builds the replies to them. Decoding never panics,
+//! whatever the input.
 //!
 //! ```text
 //!  0     1     2
@@ -40,7 +40,7 @@ const TAG_EXTEND: u8 = 5;
 const TAG_DELETE: u8 = 6;
 const TAG_PURGE: u8 = 7;
 const TAG_CONFIGURE: u8 = 8;
-/// A send whose ids are known only while their messages are queued. Since level 8.
+/// A send whose message ids are deduplicated only while the messages are queued. Since level 8.
 const TAG_TRANSIENT: u8 = 10;
 
 /// Decodes a command, whether or not its values are within their bounds.
@@ -160,7 +160,7 @@ impl Command {
         Some((id, reader.bytes()?))
     }
 
-    /// Appends the encoding of this command: what goes into a block.
+    /// Appends this command's encoding, as it is stored in a block of commands.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
         let tag = match self {
             Self::Send { .. } => TAG_SEND,
@@ -197,7 +197,7 @@ impl Command {
         messages.iter().for_each(|message| append(message, out));
     }
 
-    /// Decodes a command, whether or not its counts and spans are within their bounds.
+    /// Decodes a command, without checking its counts and durations against their limits.
     ///
     /// # Errors
     /// [`Invalid::Undecodable`].
@@ -255,7 +255,7 @@ fn append(message: &Message, out: &mut Vec<u8>) {
 }
 
 impl Query {
-    /// The encoding of this query: what goes into a request.
+    /// Encodes this query as the payload of a request.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = alloc::vec![QUERY_VERSION];

@@ -1,4 +1,4 @@
-//! Why a request is refused whatever the state, and the checks of single values.
+//! Validation errors, which do not depend on the state, and the range checks for individual fields.
 
 use crate::ids::MessageId;
 use crate::limits;

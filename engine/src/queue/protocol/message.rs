@@ -1,4 +1,4 @@
-//! A message, and what clients learn of it as it is sent, delivered and browsed.
+//! The message type, and the metadata that sends, receives and browses return about a message.
 
 use crate::encoding;
 use crate::hlc::Hlc;
@@ -20,9 +20,9 @@ pub struct Message {
     pub to: String,
     /// The sender's estimate of cluster time when it sent the message. Used only by queues ordered by send time.
     pub sent_at: Hlc,
-    /// At most 32, each at most 1 KiB.
+    /// Name and value pairs: at most 32, each at most 1 KiB.
     pub headers: Vec<(String, String)>,
-    /// Up to the configured limit, may be empty.
+    /// The payload, up to the configured size limit; may be empty.
     pub body: Vec<u8>,
 }
 
@@ -48,9 +48,9 @@ impl Message {
 pub struct Receipt {
     /// The message's position in the log, which orders it among the messages of all queues.
     pub position: Position,
-    /// Term of the entry.
+    /// The Raft term of the log entry that holds the message.
     pub term: Term,
-    /// Stamp of the entry; rises with the position.
+    /// The timestamp of the log entry that holds the message; increases along the log.
     pub stamp: Hlc,
 }
 
@@ -70,7 +70,7 @@ pub enum ReceiveMode {
     Take,
     /// The message becomes available again, in its old place, unless it is acknowledged before the lease expires.
     Lease {
-        /// From the receive's own log time, 1 ms to 12 h.
+        /// The lease duration, counted from the log time of the receive: 1 ms to 12 h.
         millis: u64,
     },
 }
@@ -96,7 +96,7 @@ pub struct LeaseRef {
     pub token: LeaseToken,
 }
 
-/// A message seen without taking it.
+/// A message returned by a browse or get, which leaves it in its queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Browsed {
     /// The receipt of the message's send.
@@ -107,6 +107,7 @@ pub struct Browsed {
     pub attempts: u32,
     /// Until when it is leased or delayed, if it is.
     pub unavailable_until: Option<Hlc>,
-    /// Its place in the queue; pass it as `after` to continue browsing. Equals its position, except for a dead letter.
+    /// The message's sort key in the queue; pass it as `after` to continue browsing. Equals its log position, except
+    /// for a dead letter.
     pub place: Position,
 }

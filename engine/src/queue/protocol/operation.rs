@@ -1,7 +1,7 @@
 //! Operations: the commands that [`LEVEL_OPERATIONS`](crate::agreement::LEVEL_OPERATIONS) added, each on one queue.
 //!
-//! Unlike [`Command`](crate::queue::Command) and [`Reply`](crate::queue::Reply), these types can grow. Owns what a client asks for.
-//! Next: `outcome` for what it gets, `operation_codec` for the bytes, `verbs` for what each does.
+//! Unlike [`Command`](crate::queue::Command) and [`Reply`](crate::queue::Reply), these types can grow. This module
+//! defines the requests. Next: `outcome` for the replies, `operation_codec` for the bytes, `verbs` for what each does.
 
 use super::message::{LeaseRef, Message, ReceiveMode};
 use super::settings::QueueSettings;
@@ -22,7 +22,7 @@ pub struct Operation {
     pub action: Action,
     /// The queue's name, 1 to 255 bytes.
     pub queue: String,
-    /// Checked in the log, before anything else about the queue.
+    /// Checked when the operation is applied, before any other check of the queue.
     pub precondition: Precondition,
     /// Options of the call; a send cannot have any.
     #[doc(hidden)]
@@ -39,21 +39,21 @@ pub struct CallId(pub [u8; 16]);
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct CallOptions {
-    /// If an operation with this id has changed the queue within the dedup window, the outcome is
+    /// The idempotency key. If an operation with this id has changed the queue within the dedup window, the outcome is
     /// [`Refusal::Repeated`](crate::queue::Refusal::Repeated); that is checked first.
     ///
     /// The ids of receives are kept separately. Repeating a receive within five minutes returns the same messages,
     /// provided that all are still leased under its token: their leases start anew, and no delivery is counted.
     pub once: Option<CallId>,
-    /// The last entry that the caller knew of. A purge spares the messages and keys that came to the queue later.
-    /// These are refused with [`Refusal::Changed`](crate::queue::Refusal::Changed): a deletion, if the queue was
+    /// The last log entry that the caller knew of. A purge keeps the messages and deduplication keys that were added
+    /// later. These are refused with [`Refusal::Changed`](crate::queue::Refusal::Changed): a deletion, if the queue was
     /// created later; a creation, update or redrive, if the queue may have been created or deleted later; a redrive, if
     /// another began later. Other actions ignore it.
     pub as_of: Option<LogIndex>,
     /// Whether the outcome may be followed by [`Detail`](crate::queue::Detail)s, which older clients cannot read.
     pub is_detailed: bool,
-    /// The tagged settings that an update sets to their defaults, as in [`QueueSettings::set_tags`]. Other tagged
-    /// settings that the update omits keep their values.
+    /// A bit mask of the tagged settings that an update resets to their defaults, with bits as in
+    /// [`QueueSettings::set_tags`]. Other tagged settings that the update omits keep their values.
     pub resets: u32,
 }
 
@@ -102,15 +102,17 @@ pub enum Action {
     /// Like [`Command::Receive`](crate::queue::Command::Receive), and notes the time of each message's first delivery. Gives
     /// [`Outcome::Received`](crate::queue::Outcome::Received).
     Receive {
-        /// At most this many, 1 to 4,096.
+        /// The maximum number of messages to receive, 1 to 4,096.
         max: u32,
         /// Whether the messages are taken or leased.
         mode: ReceiveMode,
     },
-    /// Settles 1 to 4,096 deliveries, in order. A lease that has expired or was released still counts, until its message
-    /// is delivered again or leaves the queue; in a grouped queue it does not. Gives [`Outcome::Settled`](crate::queue::Outcome::Settled).
+    /// Settles 1 to 4,096 deliveries, in order. Except in a grouped queue, an expired or released lease can still be
+    /// settled until its message is delivered again or leaves the queue. Gives
+    /// [`Outcome::Settled`](crate::queue::Outcome::Settled).
     Settle(Vec<(LeaseRef, Settlement)>),
-    /// Removes all messages and ends all deduplication keys. Gives [`Outcome::Removed`](crate::queue::Outcome::Removed).
+    /// Removes all messages and invalidates all deduplication keys. Gives
+    /// [`Outcome::Removed`](crate::queue::Outcome::Removed).
     Purge,
     /// Creates the queue, and its dead-letter queue if that does not exist. Gives [`Outcome::Done`](crate::queue::Outcome::Done).
     Create(Box<QueueSettings>),
@@ -118,23 +120,25 @@ pub enum Action {
     /// Gives [`Outcome::Done`](crate::queue::Outcome::Done).
     Update(Box<QueueSettings>),
     /// Deletes an existing queue with its messages, settings, counters, keys and reorder buffer. Message ids stay known
-    /// for the dedup window. A dead letter for the queue creates it anew, as a send does. Gives [`Outcome::Removed`](crate::queue::Outcome::Removed).
+    /// for the dedup window. A later send or dead letter to the queue recreates it. Gives
+    /// [`Outcome::Removed`](crate::queue::Outcome::Removed).
     Delete,
     /// Starts to move as many messages as are available now out of an existing queue; see [`Redrive`](crate::queue::Redrive). Gives
     /// [`Outcome::Redrive`](crate::queue::Outcome::Redrive).
     StartRedrive {
-        /// Another existing queue. `None` moves each dead letter to the queue in which it failed.
+        /// The destination, which must be another existing queue. `None` moves each dead letter to the queue in which
+        /// it failed.
         to: Option<String>,
         /// At most this many messages a second, 1 to 4,096.
         per_second: Option<u32>,
     },
     /// Stops a running redrive. Gives [`Outcome::Redrive`](crate::queue::Outcome::Redrive).
     CancelRedrive {
-        /// Its [`Redrive::id`](crate::queue::Redrive::id).
+        /// The [`Redrive::id`](crate::queue::Redrive::id) of the redrive to stop.
         id: u64,
     },
-    /// Counts as a use of an existing queue; see [`QueueSettings::unused_millis_max`]. Gives [`Outcome::Done`](crate::queue::Outcome::Done). Since
-    /// level 8.
+    /// Restarts the inactivity timer of an existing queue; see [`QueueSettings::unused_millis_max`]. Gives
+    /// [`Outcome::Done`](crate::queue::Outcome::Done). Since level 8.
     #[doc(hidden)]
     Touch,
 }
@@ -182,27 +186,28 @@ pub enum Settlement {
     Acknowledge,
     /// Gives the message back, as [`Command::Nack`](crate::queue::Command::Nack) does.
     Release {
-        /// At most 12 h; 0 is at once.
+        /// The redelivery delay, at most 12 h; 0 for none.
         delay_millis: u64,
     },
     /// Extends the lease, keeping its token.
     Extend {
-        /// From now, 1 ms to 12 h.
+        /// The new lease duration, counted from now: 1 ms to 12 h.
         lease_millis: u64,
     },
-    /// Gives back a delivery that nobody saw: the message is available at once, the delivery does not count, and the
-    /// previous delivery's handle is valid again. Refused as expired if the receive was repeated. Since level 8, like
-    /// `Remove` and `Hide`.
+    /// Undoes a delivery that never reached the application: the message is available at once, the delivery does not
+    /// count, and the previous delivery's handle is valid again. Refused as expired if the receive was repeated. Since
+    /// level 8, like `Remove` and `Hide`.
     #[doc(hidden)]
     Return,
-    /// Like `Acknowledge`, for any handle that the message has had. In a grouped queue, only for the current one.
+    /// Like `Acknowledge`, but accepts the handle of any delivery of the message. A grouped queue accepts only the
+    /// current handle.
     #[doc(hidden)]
     Remove,
     /// Hides the message for `millis`, like `Extend` under the latest token; 0 acts like `Release`. Accepts the same
     /// handles as `Remove`.
     #[doc(hidden)]
     Hide {
-        /// From now, at most 12 h.
+        /// How long to hide the message, counted from now; at most 12 h.
         millis: u64,
     },
 }
@@ -220,7 +225,7 @@ pub enum Inquiry {
     Leases {
         /// The queue's name.
         queue: String,
-        /// The positions of messages, as in their receipts; only the first 4,096 count.
+        /// The positions of messages, as in their receipts; any beyond the first 4,096 are ignored.
         positions: Vec<Position>,
     },
     /// Like `Describe`, with [`Detail`](crate::queue::Detail)s. Since level 8.

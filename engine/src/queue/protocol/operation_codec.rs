@@ -1,5 +1,5 @@
-//! The bytes of operations and inquiries. The messages of a send are read in place. Decoding never panics, whatever the
-//! input.
+//! Encodes and decodes operations and inquiries. The messages of a send are read in place. Decoding never panics,
+//! whatever the input.
 //!
 //! ```text
 //!  operation   | tag 9 | version 1 | the operation in bincode, its action first |
@@ -119,7 +119,7 @@ impl<Context> Decode<Context> for Operation {
 
 bincode::impl_borrow_decode!(Operation);
 
-// Without the fields that clients of level 7 do not expect.
+// The encoding omits the fields added after cluster level 7, which older clients cannot decode.
 impl Encode for Description {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let Self { info, settings, revision, created, modified, is_ready, redrives, .. } = self;
@@ -149,7 +149,7 @@ impl<Context> Decode<Context> for Description {
 bincode::impl_borrow_decode!(Description);
 
 impl Operation {
-    /// Appends the encoding of this operation: what goes into a block.
+    /// Appends this operation's encoding, as it is stored in a block of commands.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&OPERATION);
         encoding::encode_into(self, out);
@@ -181,7 +181,7 @@ impl Operation {
 }
 
 impl Inquiry {
-    /// The encoding of this inquiry: what goes into a request, in the place of a query.
+    /// Encodes this inquiry as the payload of a request, where it takes the place of a query.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         encoding::encode(&(INQUIRY, self))
@@ -206,7 +206,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
     let (precondition, options) = terms.split(Some(&mut action))?;
     let level = if has_tags { LEVEL_CALLS } else { level_of(&action) };
     let verb = match action {
-        // A send gets here only if its variant tag is not canonically encoded, as in `SEND`.
+        // Sends that begin with `SEND` were handled above, so this one has a non-canonical variant tag.
         Action::Send(_) => return None,
         Action::Receive { max, mode } => Verb::Receive { max, mode, notes_first_delivery: true },
         Action::Settle(all) => Verb::Settle { leases: Settlements::Each(all), counts_late: true },
@@ -241,7 +241,7 @@ fn decode_send<'a>(command: &'a [u8], mut reader: Reader<'a>) -> Option<Request<
     Some(Request { level: LEVEL_OPERATIONS, queue, terms, verb })
 }
 
-/// The first level that can decode an action.
+/// The lowest cluster level that supports an action.
 fn level_of(action: &Action) -> u16 {
     let is_new = |it: Settlement| {
         matches!(it, Settlement::Return | Settlement::Remove | Settlement::Hide { .. })

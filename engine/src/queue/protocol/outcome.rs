@@ -18,18 +18,18 @@ pub enum Outcome {
     Refused(Refusal),
     /// A create, update or touch has taken effect.
     Done,
-    /// One for each message, in order.
+    /// Answers a send: one result for each message, in order.
     Sent(Vec<Accepted>),
-    /// The bodies follow in the same order.
+    /// Answers a receive. The message bodies follow the reply, in delivery order.
     Received {
-        /// Fences the leases; 0 after a take, and without messages.
+        /// The fencing token of the leases; 0 if the messages were taken instead of leased, or if there were none.
         token: LeaseToken,
         /// When the leases end, in log time.
         until: Hlc,
         /// The messages.
         handouts: Vec<DeliveryInfo>,
     },
-    /// One for each delivery, in order.
+    /// Answers a settlement: one result for each delivery, in order.
     Settled(Vec<Settled>),
     /// The number of messages that were removed.
     Removed(u64),
@@ -39,8 +39,8 @@ pub enum Outcome {
     Described(Box<Description>),
     /// For each position, the lease on that message of the queue, if there is one.
     Leases(Vec<Option<Lease>>),
-    /// The operation had no effect, because a pool is at its bound. Also answers a [`Command`](crate::queue::Command).
-    /// Since level 8.
+    /// The operation had no effect, because a resource limit is reached. Also answers a
+    /// [`Command`](crate::queue::Command). Since level 8.
     Full(Box<Full>),
 }
 
@@ -51,33 +51,33 @@ pub enum Outcome {
 pub enum Detail {
     /// An earlier attempt of this receive got the same messages.
     Repeated,
-    /// Some received messages are dead letters. One for each queue, in the order of the names.
+    /// Some received messages are dead letters. There is one such detail per source queue, ordered by queue name.
     Source {
-        /// The queue in which they failed.
+        /// The queue from which these messages were dead-lettered.
         queue: String,
-        /// Their indexes among the received messages.
+        /// The indexes of these dead letters among the received messages.
         handouts: Vec<u32>,
     },
     /// An item of [`Description::redrive_skipped`].
     Skipped(Skipped),
     /// How much of the replicated state a described queue uses.
     Usage {
-        /// Its [`Description::state_bytes`].
+        /// The queue's [`Description::state_bytes`].
         bytes: u64,
     },
     /// One of a described queue's tagged settings.
     Setting(Setting),
 }
 
-/// The messages that a [`Redrive`] has left in their queue, because they had nowhere to go.
+/// The messages that a [`Redrive`] has left in their queue, because they had no existing destination queue.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct Skipped {
     /// The [`Redrive::id`].
     pub redrive: u64,
-    /// How many were left.
+    /// The number of skipped messages.
     pub count: u64,
-    /// The first deleted queue that one of them came from; `None` if none came from another queue.
+    /// The first deleted queue that a skipped message came from; `None` if none came from another queue.
     pub source: Option<String>,
 }
 
@@ -135,7 +135,7 @@ pub enum Refusal {
     #[doc(hidden)]
     #[error("this call has taken effect already; no action needed")]
     Repeated {
-        /// The number of messages that it removed, the id of its redrive, or else 0.
+        /// The earlier attempt's result: the number of messages removed, the id of the redrive, or else 0.
         result: u64,
     },
 }
@@ -143,20 +143,21 @@ pub enum Refusal {
 /// The outcome for one message of a send.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Accepted {
-    /// The id of the stored message: an earlier one's if the key was known.
+    /// The id of the stored message. If the deduplication key was already in use, this is the original message's id.
     pub id: MessageId,
-    /// Its receipt, and whether id or key were known.
+    /// The message's receipt, and whether it was a duplicate by id or deduplication key.
     pub sent: Sent,
 }
 
-/// A message handed to a receiver, with its times.
+/// A delivered message, with the times of its send and its first delivery.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct DeliveryInfo {
-    /// Its position, length and number of deliveries.
+    /// The message's log position, length and number of deliveries.
     pub delivered: Delivered,
-    /// The stamp of its receipt.
+    /// When the message was stored: the timestamp in its receipt.
     pub stamp: Hlc,
-    /// When an [`Action::Receive`](crate::queue::Action::Receive) first delivered it, since it was sent or redriven.
+    /// When an [`Action::Receive`](crate::queue::Action::Receive) first delivered the message since it was sent or
+    /// redriven.
     pub first_delivered: Hlc,
 }
 
@@ -167,7 +168,7 @@ pub enum Settled {
     Done,
     /// This lease is no longer valid, though the message is still in the queue: leased, delayed or available again.
     Expired,
-    /// The message has left the queue since, or its lease ended before operations existed.
+    /// The message has left the queue since, or its lease ended before the cluster reached level 7.
     Gone,
 }
 
@@ -202,9 +203,10 @@ pub struct Description {
     pub info: QueueInfo,
     /// The settings.
     pub settings: QueueSettings,
-    /// Changes whenever the settings do; 0 until then. Drawn from one counter that all queues and redrives share.
+    /// The version of the settings: 0 until they are first set, and new after each change. Drawn from one counter that
+    /// all queues and redrives share.
     pub revision: u64,
-    /// When the queue was created; zero if that was before operations existed.
+    /// When the queue was created; zero if that was before the cluster reached level 7.
     pub created: Hlc,
     /// When its settings last changed, or else when it was created.
     pub modified: Hlc,
@@ -249,13 +251,13 @@ pub struct Redrive {
     pub to: Option<String>,
     /// The most messages to move in a second.
     pub per_second: Option<u32>,
-    /// When it began.
+    /// When the redrive began.
     pub started: Hlc,
-    /// The messages that were available then.
+    /// The number of messages that were available when the redrive began.
     pub total: u64,
     /// The messages moved so far.
     pub moved: u64,
-    /// Whether and how it has ended.
+    /// Whether the redrive is running, or how it ended.
     pub state: RedriveState,
 }
 
@@ -264,9 +266,9 @@ pub struct Redrive {
 pub enum RedriveState {
     /// Messages are being moved.
     Running,
-    /// All were moved, or none is available any more.
+    /// All messages were moved, or none is available any more.
     Completed,
-    /// It was cancelled.
+    /// The redrive was cancelled.
     Cancelled,
     /// The destination was deleted, or some messages had no destination and were skipped; see
     /// [`Description::redrive_skipped`]. Below level 8 the first such message ends the redrive.

@@ -1,7 +1,8 @@
 //! The common representation of the commands of all releases, and the bounds of its values.
 //!
-//! A request borrows the bytes of the log: a message's offset in them is a part of its position. What differs between the
-//! encodings is a field here. Next: `operation_codec` and `compat::v1` decode requests, `verbs` applies them.
+//! A request borrows the bytes of the log: a message's offset in them is a part of its position. Differences in
+//! behaviour between the encodings are represented as fields.
+//! Next: `operation_codec` and `compat::v1` decode requests, `verbs` applies them.
 
 use super::invalid::{
     Invalid, check_at_most, check_count, check_lease, check_millis, check_queue_name, check_span,
@@ -37,7 +38,7 @@ pub(crate) struct Terms {
 
 #[derive(Debug)]
 pub(crate) enum Verb<'a> {
-    /// With `is_transient`, each id is forgotten when its message leaves the queues.
+    /// Stores messages. With `is_transient`, each id is forgotten when its message leaves the queues.
     Send {
         messages: Outgoing<'a>,
         is_transient: bool,
@@ -54,7 +55,7 @@ pub(crate) enum Verb<'a> {
     },
     Remove(Items<'a, MessageId>),
     Purge,
-    /// Sets the limits alone, and creates the queue if needed.
+    /// Sets only the retention limits, and creates the queue if needed.
     Configure(Box<Retention>),
     Create(Box<QueueSettings>),
     Update(Box<QueueSettings>),
@@ -86,7 +87,7 @@ pub(crate) struct MessageWithOptions<'a> {
     pub(crate) options: SendOptions,
 }
 
-/// The leases of a request, each with what is to become of it.
+/// The leases of a request, each with the settlement to apply to it.
 #[derive(Debug)]
 pub(crate) enum Settlements<'a> {
     Alike(Items<'a, LeaseRef>, Settlement),
@@ -110,7 +111,8 @@ impl<'a> Outgoing<'a> {
 }
 
 impl Request<'_> {
-    /// Whether every name, count, span and size is within its bounds. All but `body_bytes_max` are the same on every node.
+    /// Checks every name, count, duration and size against its limit. All limits but `body_bytes_max` are the same on
+    /// every node.
     #[inline(always)]
     pub(crate) fn check(&self, body_bytes_max: u32) -> Result<(), Invalid> {
         match &self.verb {

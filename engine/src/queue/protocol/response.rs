@@ -11,13 +11,13 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// The positions of relocated bodies, each with its index among the messages of an answer.
+/// For each message of a response whose body was relocated: its index in the response, and the body's new log position.
 pub(crate) type Relocated = Vec<(usize, Position)>;
 
-/// What a request has done.
+/// The result of a successful request.
 #[derive(Debug)]
 pub(crate) enum Response {
-    /// The most frequent answer, without an allocation.
+    /// The result of sending one message. It is the most frequent response, so it avoids an allocation.
     SentOne(Accepted),
     Sent(Vec<Accepted>),
     Received(Batch),
@@ -62,11 +62,11 @@ pub(crate) struct Batch {
 /// Extra metadata of a batch's messages. Collected before their delivery, since a taken message is gone after it.
 #[derive(Default, Debug)]
 pub(crate) struct Notes {
-    /// The stamp and the first delivery of each.
+    /// For each message: when it was enqueued and when it was first delivered.
     pub(crate) times: Vec<(Hlc, Hlc)>,
     /// The indexes of the dead letters, by the queue in which they failed.
     pub(crate) sources: BTreeMap<Arc<str>, Vec<u32>>,
-    /// Whether an earlier attempt of the same call got them.
+    /// Whether an earlier attempt of the same receive already got these messages.
     pub(crate) is_repeated: bool,
 }
 

@@ -1,7 +1,8 @@
-//! The settings of a queue: their fields, bounds and bytes.
+//! The settings of a queue: their fields, valid ranges and encoding.
 //!
-//! Those of level 7 are encoded by position. Each later one is a tagged [`Setting`], which requests, descriptions and
-//! snapshots carry beside them. An update keeps the tagged settings that it does not name, so no older client erases one.
+//! The settings that existed at cluster level 7 are encoded by position. Each later one is a tagged [`Setting`],
+//! encoded separately in requests, descriptions and snapshots. An update keeps the tagged settings that it does not
+//! name, so no older client erases one.
 
 use super::invalid::{Invalid, check_at_most, check_millis, check_queue_name};
 use crate::limits;
@@ -21,15 +22,15 @@ use bincode::{Decode, Encode};
 /// moves to the end of the dead-letter queue. It keeps its id and receipt; for that queue's limits, its deliveries and
 /// age count from the move. Without a dead-letter queue it is dropped.
 ///
-/// The fields are final; the [module](crate::queue) says how to add a setting.
+/// No fields can be added; the [module](crate::queue) says how to add a setting.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
 pub struct Retention {
     /// A message is dropped this long after it could first have been received, in log time; 1 ms to 100 years. Below
     /// level 8, the time counts from its arrival in the queue.
     pub max_age_millis: Option<u64>,
-    /// Dropped while the encoded messages together have more bytes than this, at least 1.
+    /// The oldest messages are dropped while the total encoded size exceeds this; at least 1.
     pub max_bytes: Option<u64>,
-    /// Dropped while there are more messages than this, at least 1.
+    /// The oldest messages are dropped while their number exceeds this; at least 1.
     pub max_messages: Option<u64>,
     /// The maximum number of deliveries of a message, at least 1.
     pub max_deliveries: Option<u32>,
@@ -56,7 +57,7 @@ pub(crate) fn check_retention(queue: &str, retention: &Retention) -> Result<(), 
     if millis <= max { Ok(()) } else { Err(Invalid::Span { millis, max }) }
 }
 
-/// All that can be set for a queue.
+/// All settings of a queue.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct QueueSettings {
@@ -65,25 +66,27 @@ pub struct QueueSettings {
     /// Whether messages are delivered by groups: in order within a group, in parallel across groups. Messages without a
     /// group form one group together. Can change only while the queue is empty.
     ///
-    /// A group is *ready* while its first message is available. Whenever a message becomes the available first of its
-    /// group, the group goes to the end of the ready ones. A receive takes the first ready group's messages up to one
-    /// that is leased or delayed, then those of the next group.
+    /// A group is *ready* while its first message is available. Whenever a group becomes ready or gets a new available
+    /// first message, it moves to the end of the ready groups. A receive takes the first ready group's messages up to
+    /// one that is leased or delayed, then those of the next group.
     pub grouped: bool,
     /// Whether delivery is paused: receives return nothing. Sends, settlements, redrives and all limits except the age
     /// limit still apply.
     pub paused: bool,
     /// The queue is deleted this long (1 ms to 100 years) after its last stored send, receive, settlement or change of
-    /// settings. The time starts again, and lasts at least a second, if the queue then has messages, is paused, is named
-    /// as a dead-letter queue or by a running redrive, or has dead letters elsewhere. A watch does not count as activity, so
-    /// a client that waits touches the queue in time. Below level 8 only messages keep it, and neither settlements nor
-    /// waiting count.
+    /// settings. Instead of a deletion, the timer restarts (for at least a second) if the queue then has messages, is
+    /// paused, is named as a dead-letter queue or by a running redrive, or has dead letters elsewhere. A watch does not
+    /// count as activity, so a waiting client touches the queue before the timer ends. Below level 8 only messages
+    /// prevent the deletion, and neither settlements nor waiting count as activity.
     pub unused_millis_max: Option<u64>,
-    /// Kept for gateways, such as the one for SQS, and never interpreted. At most 64 KiB together with the tags.
+    /// Metadata stored for gateways, such as the one for SQS; the engine never interprets it. At most 64 KiB together
+    /// with the tags.
     pub attributes: BTreeMap<String, String>,
-    /// Kept for people, and never interpreted.
+    /// User-defined labels; the engine never interprets them.
     pub tags: BTreeMap<String, String>,
-    /// Sends are refused while the queue's messages, keys and settings count this many [bytes of state](crate::usage), at
-    /// least 1. Unlike the limits it drops nothing, and dead letters still arrive. Since level 8.
+    /// The queue's quota, at least 1: sends are refused while its messages, deduplication keys and settings use this
+    /// many [bytes of state](crate::usage). Unlike the retention limits it drops nothing, and dead letters still
+    /// arrive. Since level 8.
     pub share_bytes: Option<u64>,
 }
 
@@ -123,7 +126,8 @@ macro_rules! tagged_settings {
                 }
             }
 
-            /// Takes over the tagged settings of `old` that are at their defaults here, unless their bit is in `resets`.
+            /// Copies from `old` each tagged setting that is at its default in `self`, unless its bit is set in
+            /// `resets`.
             pub(crate) fn keep_unset_tagged(&mut self, old: &Self, resets: u32) {
                 let named = self.set_tags() | resets;
                 $(if named >> $tag & 1 == 0 {

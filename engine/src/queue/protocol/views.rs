@@ -85,7 +85,7 @@ impl<'a> MessageView<'a> {
 pub struct HeadersView {
     /// The number of headers.
     pub count: usize,
-    /// Bytes of the longest, key and value together.
+    /// The size in bytes of the longest header, key and value together.
     pub longest_bytes: usize,
 }
 
@@ -143,7 +143,7 @@ impl<'a> SentView<'a> {
         core::str::from_utf8(self.to).expect("parsing checked UTF-8")
     }
 
-    /// Like [`read`](Self::read), for bytes that it has accepted: skips the checks, the headers and the body.
+    /// Like [`read`](Self::read), for bytes that are already validated: skips the checks, the headers and the body.
     #[inline]
     fn read_checked(command_len: usize, reader: &mut Reader<'a>) -> Option<Self> {
         let len = u32::from_le_bytes(reader.array()?);

@@ -1,4 +1,4 @@
-//! A checksum of the replicated state, by which members compare it. Slow: it walks everything.
+//! A checksum of the replicated state, with which members compare their replicas. Slow: it walks everything.
 
 use crate::encoding;
 use crate::ids::Position;

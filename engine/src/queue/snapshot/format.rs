@@ -57,26 +57,27 @@ use crate::queue::features::Features;
 
 /// The format version while message ids are unique across all queues.
 pub(crate) const VERSION: u8 = 4;
-/// The format once ids are per queue.
+/// The format version once message ids are unique per queue.
 pub(crate) const VERSION_PER_QUEUE: u8 = 5;
 /// The format version from level 7 on, which adds the state that operations need.
 pub(crate) const VERSION_OPERATIONS: u8 = 6;
 /// The format version from level 8 on, which adds the state of idempotent calls.
 pub(crate) const VERSION_CALLS: u8 = 7;
 
-/// The lowest two bits of the flags are the state, as `MessageState::bits` has it.
+/// The lowest two bits of the flags hold the message's state, encoded by `MessageState::bits`.
 pub(crate) const STATE_MASK: u8 = 0b11;
-/// The id is within the dedup window.
+/// Flag: the message's id is within the dedup window.
 pub(crate) const REMEMBERED: u8 = 1 << 2;
-/// The entry differs from the previous message's; the offset is then absolute.
+/// Flag: the log entry differs from the previous message's; the offset is then absolute.
 pub(crate) const ENTRY: u8 = 1 << 3;
-/// The queue differs from the previous message's.
+/// Flag: the queue differs from the previous message's.
 pub(crate) const QUEUE: u8 = 1 << 4;
-/// The length differs from the previous message's.
+/// Flag: the length differs from the previous message's.
 pub(crate) const LEN: u8 = 1 << 5;
-/// The attempts field is present: the message was delivered before, is a dead letter, or has a moved body or extras.
+/// Flag: the attempts field is present, because the message was delivered before, is a dead letter, or has a moved body
+/// or extras.
 pub(crate) const ATTEMPTS: u8 = 1 << 6;
-/// Deadline or token differ from those of the previous held message.
+/// Flag: the deadline or lease token differs from that of the previous leased or delayed message.
 pub(crate) const HOLD: u8 = 1 << 7;
 
 /// The number of flag bits below the delivery count in the attempts field.

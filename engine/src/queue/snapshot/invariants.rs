@@ -26,7 +26,7 @@ impl State {
             assert!(queue.groups.as_deref() == derived.as_ref(), "groups_have_their_messages");
         }
         assert!(in_queues == self.message_count, "counts_agree");
-        // Each leased or delayed message has its own hold, so equal counts rule out stray holds.
+        // Each leased or delayed message has its own record in `leases`, so equal counts rule out stray records.
         assert!(held == self.leases.len() as u64, "held_is_leased_or_delayed");
         self.check_remembered(unremembered);
         self.check_drops();
@@ -43,7 +43,7 @@ impl State {
         groups
     }
 
-    /// Checks that each leased or delayed message has a matching hold.
+    /// Checks that each leased or delayed message has a matching record in `leases`.
     fn check_holds(&self, queue: &Queue) {
         if queue.leased + queue.delayed == 0 {
             return;
@@ -65,8 +65,8 @@ impl State {
         }
     }
 
-    /// Checks that the id table has exactly the queued and the remembered messages. `unremembered` counts the queued
-    /// messages that are not remembered.
+    /// Checks that the id table has exactly the messages that are queued or within the dedup window. `unremembered`
+    /// counts the queued messages outside that window.
     fn check_remembered(&self, unremembered: u64) {
         let (mut remembered, mut gone) = (0, 0);
         let mut before = Position::default();
@@ -88,7 +88,7 @@ impl State {
         assert!(slots == remembered + unremembered, "slot_is_in_a_queue_or_remembered");
     }
 
-    /// Checks the detached messages. Returns how many of them have a hold.
+    /// Checks the messages that are purged but not yet freed. Returns how many of them are leased or delayed.
     fn check_detached(&self) -> u64 {
         self.detached.check_invariants(&self.messages);
         let (mut counts, mut held) = (vec![0; self.queues.id_count()], 0);
@@ -105,8 +105,8 @@ impl State {
         held
     }
 
-    /// Checks the count of plain keys and the index of dead letters. Returns, for each queue, how many dead letters
-    /// were sent to it or failed in it.
+    /// Checks the count of unscoped message ids and the index of dead letters. Returns, for each queue, how many dead
+    /// letters were sent to it or failed in it.
     fn check_keys(&self) -> Vec<u64> {
         let mut references = vec![0; self.queues.id_count()];
         let (mut plain, mut indexed) = (0, 0);

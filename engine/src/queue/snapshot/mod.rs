@@ -59,7 +59,7 @@ impl Snapshots {
         state.leases.freeze(state.token_last);
     }
 
-    /// Returns whether the snapshot is complete, and its copies are freed.
+    /// Writes the next piece of the snapshot. Returns whether it is complete and its copy-on-write data is freed.
     pub(crate) fn write_piece(
         &mut self,
         state: &mut State,
@@ -113,7 +113,7 @@ impl Snapshots {
     }
 }
 
-/// Frees up to `chunks_max` of the copies that a snapshot has read. Returns whether all are freed.
+/// Frees up to `chunks_max` of the copy-on-write chunks that were kept for a snapshot. Returns whether all are freed.
 fn thaw(state: &mut State, mut chunks_max: usize) -> bool {
     state.dedup.remembered.thaw();
     state.leases.thaw(&mut state.garbage);

@@ -48,7 +48,7 @@ pub(super) struct Counts {
     pub(super) sends_since_forgetting: u64,
 }
 
-/// A queue without its messages.
+/// A queue's header fields as read from a snapshot, without its messages.
 pub(super) struct RestoredQueue<'a> {
     name: &'a str,
     /// The number of messages that have left the queue.
@@ -68,9 +68,9 @@ pub(super) struct Last {
     len: u32,
     hold: (Hlc, LeaseToken),
     is_remembered: bool,
-    /// Dead letters that are not in their queues yet, by queue and place.
+    /// Dead letters that are not linked into their queues yet, by queue and position in it.
     pub(super) letters: BTreeMap<(QueueId, Position), Slot>,
-    /// For each queue, the first and the last of its other messages, which are chained by `next`.
+    /// For each queue, the first and last of its messages that are not dead letters. They are linked through `next`.
     pub(super) chains: Vec<(Slot, Slot)>,
     /// The end offset of the previous queued message in its entry.
     end: u32,
@@ -185,7 +185,7 @@ impl State {
         Ok(())
     }
 
-    /// Derives what depends on all messages of a queue.
+    /// Validates a restored queue and rebuilds its derived state, once all its messages are linked.
     pub(super) fn finish_queue(
         &mut self,
         reader: &SnapshotReader<'_>,
@@ -202,7 +202,7 @@ impl State {
         Ok(())
     }
 
-    /// Reads one key, after all queues.
+    /// Reads one deduplication key. All queues must have been restored.
     pub(super) fn read_key(&mut self, reader: &mut SnapshotReader<'_>) -> Result<(), RestoreError> {
         if let Some(queue) = self.send_keys.restore_key(&self.queues, self.features, reader)? {
             self.accounts.recount(&mut self.queues, &self.send_keys, queue);
@@ -221,7 +221,8 @@ impl State {
         let state = MessageState::from_bits(u32::from(flags & STATE_MASK));
         let is_remembered = flags & REMEMBERED != 0;
         last.read_receipt(reader, flags & ENTRY != 0)?;
-        // Since level 8 the order is not checked, because transient ids are never remembered.
+        // Below level 8, messages within the dedup window must follow those past it. Later levels skip the check,
+        // because transient ids are never in the window.
         reader.check(
             self.features.calls || is_remembered >= last.is_remembered,
             "ids are not forgotten in log order",

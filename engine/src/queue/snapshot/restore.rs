@@ -1,6 +1,6 @@
-//! A restore of the queues that is done in steps: frees the old state, then builds the new one beside an empty machine.
+//! Restores the queues incrementally: frees the old state, then builds the new one while the state machine stays empty.
 //!
-//! Owns the order of the stages. No step takes time in proportion to the state. Next: `read` for what a step reads.
+//! This module sequences the stages. No step takes time in proportion to the state. Next: `read` for what a step reads.
 
 use super::read::{Counts, Last, MESSAGE_BYTES_MAX, NOT_PLACED, read_record};
 use crate::hlc::Hlc;
@@ -22,7 +22,7 @@ const STEPS_PER_QUEUE: usize = 4;
 /// A restore that is under way.
 #[derive(Debug)]
 pub(super) struct Restoring {
-    /// What is left of the old state.
+    /// The containers of the old state that are not freed yet.
     garbage: Garbage,
     old_queues: Vec<QueueList>,
     new: State,
@@ -46,7 +46,7 @@ enum Stage {
     MessageCount,
     /// Reads the next message; this many remain.
     Messages(u64),
-    /// Indexes the ids from this slot on.
+    /// Adds message ids to the dedup table, starting at this slot.
     Ids(Slot),
     Link(Linking),
     Records,
@@ -57,7 +57,7 @@ enum Stage {
 #[derive(Clone, Copy, Default, Debug)]
 struct Linking {
     queue: QueueId,
-    /// The place and arrival of the last message.
+    /// The queue position and arrival time of the last linked message.
     last: Option<(Position, Hlc)>,
     has_fresh: bool,
 }
@@ -79,7 +79,7 @@ impl Restoring {
         Self { garbage, old_queues, new, stage: Stage::Free, position: 0, counts, limits, last }
     }
 
-    /// Takes about `steps_max` steps, and returns how many.
+    /// Continues the restore for about `steps_max` steps. Returns its progress and the number of steps taken.
     pub(super) fn read_piece(
         &mut self,
         bytes: &mut &[u8],
@@ -108,7 +108,8 @@ impl Restoring {
         self.new
     }
 
-    /// Takes a step, or up to `steps_max` of a cheap kind, and returns their count. `None` if that needs more bytes.
+    /// Performs one restore step, or up to `steps_max` cheap ones. Returns the number of steps, or `None` if more input
+    /// is needed.
     fn step(
         &mut self,
         reader: &mut SnapshotReader<'_>,

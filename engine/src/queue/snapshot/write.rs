@@ -70,7 +70,7 @@ struct QueueHeader {
     history: Option<History>,
     first: Slot,
     has_dead_letters: bool,
-    /// Its messages whose ids are not remembered, and which are still to be written.
+    /// The number of the queue's messages outside the dedup window that are still to be written.
     unremembered: u64,
     gone: u64,
     dropped: u64,
@@ -94,7 +94,7 @@ impl QueueHeaders {
         Self { of_entry: None, headers, by_name: state.needed_queues() }
     }
 
-    /// Copies the next headers for a snapshot at the current entry. Requires that no messages are detached. Returns
+    /// Copies the next headers for a snapshot at the current entry. All purged messages must have been freed. Returns
     /// whether all are copied.
     pub(crate) fn copy_some(&mut self, state: &mut State, bytes_max: usize) -> bool {
         if self.of_entry != Some(state.index) {
@@ -154,21 +154,21 @@ impl QueueHeader {
 
 /// The part of the snapshot that is written next.
 enum Stage {
-    /// The counters.
+    /// The snapshot's header: its version and counters.
     Head,
-    /// The queues from this ordinal on.
+    /// The queue headers in name order, starting at this index.
     Names(usize),
     /// Collects the first message of each queue, starting at this id.
     Firsts(usize),
     /// Collects all messages of a queue with dead letters, starting at this slot.
     DeadLetters(usize, Slot),
-    /// Merges the messages whose ids are remembered with the other queued ones, in log order.
+    /// The messages in log order, merging those within the dedup window with the other queued ones.
     Messages,
     /// The deduplication keys, continuing after this expiry.
     Keys(Option<End>),
-    /// The remembered calls, continuing after this expiry.
+    /// The records of idempotent calls, continuing after this expiry.
     Calls(Option<End>),
-    /// The remembered receives, continuing after this expiry.
+    /// The records of idempotent receives, continuing after this expiry.
     Receives(Option<End>),
     /// Everything is written; the frozen copies can be freed.
     Done,
@@ -189,7 +189,7 @@ pub(crate) struct SnapshotWriter {
     counters: Option<[u64; 4]>,
     /// `None` below level 8.
     deletions: Option<Deletions>,
-    /// The keys, calls and receives that are still to be written.
+    /// The numbers of deduplication key, call and receive records that are still to be written.
     records_left: [u64; 3],
     headers: Vec<QueueHeader>,
     /// The ids of the queues in the order of their names.
@@ -358,7 +358,7 @@ impl SnapshotWriter {
         let slots = (*left > 0).then(|| {
             let Range { start, end } =
                 state.dedup.remembered.consecutive(cursor).expect("as many as were counted");
-            // The last run may have grown since the snapshot began.
+            // The last range of slots may have grown since the snapshot began.
             start..start + u32::try_from(*left).unwrap_or(u32::MAX).min(end - start)
         });
         let position = |it: &Range<Slot>| state.messages.position_at(self.at, it.start);
@@ -426,7 +426,8 @@ impl SnapshotWriter {
     #[inline(always)]
     fn write_message(&mut self, state: &State, row: &Row<'_>, out: &mut Vec<u8>) {
         let Row { slot, key, receipt, message, extras } = *row;
-        // No message was detached when the state was frozen, so only a snapshot of the live state must check.
+        // All purged messages were freed before the state was frozen, so only a snapshot of the live state must skip
+        // them.
         let message = message.filter(|_| self.at == At::Freeze || !state.is_detached(slot));
         let message_state = message.map_or(MessageState::Gone, QueuedMessage::state);
         let last = &mut self.last;
@@ -466,7 +467,8 @@ impl SnapshotWriter {
         out[flags_at] = flags;
     }
 
-    /// Writes what follows the attempts of the last message: its part as a dead letter, its moved body, its extras.
+    /// Writes the current message's optional fields: dead-letter metadata, the position of a relocated body, and
+    /// extras.
     fn write_optional(
         &self,
         state: &State,
@@ -493,7 +495,8 @@ impl SnapshotWriter {
         extras.into_iter().for_each(|extras| extras.write(self.features, out));
     }
 
-    /// Writes the hold of the last message, unless it equals the previous hold. Returns the flag that says so.
+    /// Writes the current message's deadline and lease token, unless they equal the last ones written. Returns `HOLD`
+    /// if it wrote them, else 0.
     fn write_hold(&mut self, state: &State, out: &mut Vec<u8>) -> u8 {
         let Receipt { position, stamp, .. } = self.last.receipt;
         let hold = match self.at {
@@ -517,7 +520,8 @@ impl State {
         [self.queues.serial_last, self.turn_last, self.send_keys.scope_last, keys]
     }
 
-    /// The queues in the order of their names, without the tombstones that only detached messages need. Slow.
+    /// The queues in the order of their names, without the tombstones that only purged, not yet freed messages refer
+    /// to. Slow.
     pub(super) fn needed_queues(&self) -> Vec<QueueId> {
         let mut references: Vec<u64> =
             self.queues.iter().map(|(_, queue)| queue.references).collect();

@@ -1,8 +1,8 @@
-//! The bytes of state of each queue and of all, and which queue is the largest.
+//! Accounts for the bytes of replicated state, per queue and in total, and tracks the largest queue.
 //!
-//! Owns only what is derived. Whoever changes a queue's counters, settings or keys marks it in the catalog, and the marked
-//! queues are counted again at the end of the step. Counts what clients can see, not what is still to be freed, so the
-//! figures are the same on every member. Next: `crate::usage` for the weights, `verbs::admit` for the bounds.
+//! All of this is derived state. Code that changes a queue's counters, settings or keys marks the queue in the catalog,
+//! and marked queues are recounted at the end of the step. Counts what clients can see, not what is still to be freed,
+//! so the figures are the same on every member. Next: `crate::usage` for the weights, `verbs::admit` for the bounds.
 
 use super::catalog::Catalog;
 use super::queue::Queue;
@@ -39,7 +39,7 @@ impl Account {
     }
 }
 
-/// The accounts of all queues.
+/// The state usage of all queues.
 #[derive(Default, Debug)]
 pub(crate) struct Accounts {
     by_id: Vec<Account>,
@@ -47,9 +47,9 @@ pub(crate) struct Accounts {
     bytes: u64,
     /// The queues by [`size_class`] and name.
     by_size: BTreeMap<(u64, Arc<str>), QueueId>,
-    /// The queues that are near a bound of their own.
+    /// The queues that are near their byte quota or their limit on deduplication keys.
     nearly_full: BTreeMap<Arc<str>, QueueId>,
-    /// The bytes of the engine's sessions when this entry began.
+    /// The bytes of state that client sessions used at the start of the current log entry.
     pub(crate) sessions_bytes: u64,
 }
 
@@ -76,7 +76,7 @@ fn bytes_without_labels(queue: &Queue) -> u64 {
 }
 
 impl Accounts {
-    /// The bytes of all queues, without their keys.
+    /// The bytes of state of all queues, without their deduplication keys.
     #[inline]
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
@@ -124,7 +124,7 @@ impl Accounts {
         near.take(NEARLY_FULL_LISTED_MAX).collect()
     }
 
-    /// Counts the changed queues again. Called after each step.
+    /// Recomputes the usage of the queues marked as changed. Called after each command and each advance of log time.
     #[inline]
     pub(crate) fn update(&mut self, queues: &mut Catalog, keys: &SendKeys) {
         while let Some(id) = queues.pop_changed() {
@@ -198,7 +198,7 @@ impl Accounts {
         garbage.add(self.nearly_full);
     }
 
-    /// Checks that no change of a queue has gone unmarked.
+    /// Checks that each queue's cached usage equals a fresh count, so that no change was missed.
     pub(crate) fn check_invariants(&self, queues: &Catalog, keys: &SendKeys) {
         let (mut sum, mut ranked) = (0, 0);
         for id in queues.named_after(None) {

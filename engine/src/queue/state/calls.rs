@@ -1,4 +1,5 @@
-//! What makes a repeated or late call harmless: the remembered calls and receives, and the last deletions of queues.
+//! The state that makes retried or delayed calls harmless: records of completed calls and receives, and of when queues
+//! were last deleted.
 //!
 //! Calls are kept under the name of their queue, so they outlive its purge and deletion. Deleted names are unbounded, so
 //! only the last deletion is kept for each of a fixed number of buckets. Next: `verbs::repeats` for the rules.
@@ -14,7 +15,7 @@ use bincode::{Decode, Encode};
 /// Enough buckets that creating a queue is seldom refused because another queue in its bucket was deleted.
 const BUCKETS: usize = 256;
 
-/// The calls of all queues.
+/// The idempotency records of all queues.
 #[derive(Debug)]
 pub(crate) struct Calls {
     pub(crate) done: Expiring<CallRecord>,
@@ -37,7 +38,7 @@ impl Calls {
     }
 }
 
-/// A call that has taken effect. Part of the snapshot format.
+/// The stored result of an idempotent call, returned if the call is retried. Part of the snapshot format.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct CallRecord {
     pub(crate) key: ScopedKey,
@@ -45,7 +46,7 @@ pub(crate) struct CallRecord {
     pub(crate) result: u64,
 }
 
-/// A receive that has leased messages. Part of the snapshot format.
+/// The messages that a receive has leased, stored so that a retry gets the same ones. Part of the snapshot format.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct ReceiveRecord {
     pub(crate) key: ScopedKey,
@@ -86,7 +87,8 @@ impl Record for ReceiveRecord {
     }
 }
 
-/// For each bucket of names, the entry of the last deletion. Part of the snapshot format.
+/// For each hash bucket of queue names, the log index of the last deletion of a queue in it. Part of the snapshot
+/// format.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct Deletions([LogIndex; BUCKETS]);
 

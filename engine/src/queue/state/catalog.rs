@@ -23,7 +23,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::{Bound, Index, IndexMut};
 
-/// When a queue is due, a serial number that orders equal times on every node alike, and the queue.
+/// A queue's timer: its deadline, a serial number that breaks ties identically on every node, and the queue's id.
 pub(crate) type Timer = (Hlc, u64, QueueId);
 
 /// Queues by id. They are boxed, so that growing the list does not copy hundreds of megabytes.
@@ -34,9 +34,9 @@ pub(crate) type QueueList = Vec<Box<Queue>>;
 pub(crate) struct Catalog {
     list: QueueList,
     scope: IdScope,
-    /// Ids by the hash of the name.
+    /// Queue ids by the hash of the queue's name.
     by_key: Table<QueueId>,
-    /// Including tombstones and reorder buffers.
+    /// All queue ids by name, including those of tombstones and reorder buffers.
     by_name: BTreeMap<Arc<str>, QueueId>,
     /// Existing queues only, so that listing need not skip tombstones and reorder buffers; the latter are in `buffers`.
     listed: BTreeMap<Arc<str>, QueueId>,
@@ -52,7 +52,7 @@ pub(crate) struct Catalog {
     woken: Vec<QueueId>,
     /// The named destinations of running redrives, each with the queue that the messages come from.
     destinations: BTreeSet<(String, QueueId)>,
-    /// The number of queues that have a share.
+    /// The number of queues that have a byte quota (`share_bytes`).
     shares: u64,
     /// The last serial number issued, as a settings revision or as a redrive id.
     pub(crate) serial_last: u64,
@@ -96,7 +96,7 @@ impl Catalog {
         self.scope
     }
 
-    /// The number of ids, including those of tombstones and free ones.
+    /// The number of queue ids, including those of tombstones and free ones.
     pub(crate) fn id_count(&self) -> usize {
         self.list.len()
     }
@@ -213,7 +213,7 @@ impl Catalog {
         self.serial_last
     }
 
-    /// Adds a tombstone under a name that is not in the catalog yet.
+    /// Allocates an id for a name that is not in the catalog yet. The new queue starts as a tombstone.
     pub(crate) fn add(&mut self, name: &str) -> QueueId {
         let queue = Queue::tombstone(name.into(), self.scope.mask(name));
         let end = QueueId(u32::try_from(self.list.len()).expect("fewer than 2^32 queues"));
@@ -306,7 +306,7 @@ impl Catalog {
         self.changed = Vec::new();
     }
 
-    /// Notes that one more message is available.
+    /// Counts a newly available message, so that a watcher of the queue is woken for it.
     #[inline]
     pub(crate) fn wake(&mut self, id: QueueId) {
         if self[id].woken == 0 {
@@ -346,7 +346,7 @@ impl Catalog {
         self.redrives.first().filter(|timer| timer.0 <= now).map(|timer| timer.2)
     }
 
-    /// Notes that a queue is in use.
+    /// Restarts a queue's inactivity timer, if it has one.
     #[inline]
     pub(crate) fn touch(&mut self, id: QueueId, now: Hlc) {
         if self[id].meta.ends_at.is_some() {
@@ -374,15 +374,15 @@ impl Catalog {
         self.note_if_unreferenced(id);
     }
 
-    /// Notes a tombstone that has lost its last reference.
+    /// Marks a queue to be freed if it is a tombstone that nothing refers to.
     pub(crate) fn note_if_unreferenced(&mut self, id: QueueId) {
         if self[id].meta.is_deleted && !self[id].is_referenced() {
             self.unreferenced.push(id);
         }
     }
 
-    /// Frees the tombstones that nothing refers to. Called after each step: within one, a dead letter that moves on gives
-    /// its reference up and takes it again.
+    /// Frees the tombstones that nothing refers to. Deferred to the end of each step, because a dead letter that moves
+    /// to another queue briefly releases its references.
     #[inline]
     pub(crate) fn free_tombstones(&mut self, work: &Meter) {
         if !self.unreferenced.is_empty() {
@@ -390,13 +390,13 @@ impl Catalog {
         }
     }
 
-    /// Whether the list ends with a free id.
+    /// Whether the highest queue id is free, so that the list of queues can be shortened.
     #[inline]
     pub(crate) fn can_shrink(&self) -> bool {
         self.free.last().is_some_and(|last| last.index() + 1 == self.list.len())
     }
 
-    /// Frees unreferenced tombstones, and a slice of the free ids at the end of the list.
+    /// Frees unreferenced tombstones, and a bounded number of the free ids at the end of the list.
     #[cold]
     pub(crate) fn shrink(&mut self, work: &Meter) {
         for id in self.unreferenced.drain(..) {
@@ -408,7 +408,7 @@ impl Catalog {
                 *queue = Queue::tombstone(Arc::default(), self.scope.mask(""));
             }
         }
-        // Shrink in slices: freeing the highest id may expose a million free ids at the end of the list.
+        // Shrink incrementally: freeing the highest id may expose a million free ids at the end of the list.
         let mut popped = 0;
         while popped < FREED_PER_STEP_MAX.get() && self.can_shrink() {
             self.free.pop_last();
@@ -421,7 +421,7 @@ impl Catalog {
         }
     }
 
-    /// Hands all that is large over to `garbage`, except the queues, which it returns.
+    /// Moves the large containers to `garbage`, to be freed incrementally. Returns the queues for the caller to free.
     pub(crate) fn discard(self, garbage: &mut Garbage) -> QueueList {
         self.by_key.discard(garbage);
         garbage.add(self.by_name);
@@ -434,7 +434,8 @@ impl Catalog {
         self.list
     }
 
-    /// Checks the names, masks, timers and references of all queues. `references` counts the dead letters that name each.
+    /// Checks the names, masks, timers and references of all queues. `references` counts the dead letters that refer to
+    /// each queue.
     pub(crate) fn check_invariants(&self, mut references: Vec<u64>) {
         assert!(self.list.len() == self.by_name.len() + self.free.len(), "each_queue_has_one_name");
         let has_masks = self.list.iter().all(|queue| queue.mask == self.scope.mask(&queue.name));

@@ -1,7 +1,8 @@
 //! A cursor that moves along a queue's list over the messages of one kind, such as the available ones.
 //!
-//! Owns where each run of such messages begins, so that it jumps over a million others instead of walking. In a queue
-//! without delays and groups there is one run, and the map stays empty. Next: `queue`, which has two cursors.
+//! It records where each run of consecutive matching messages begins, so that it skips any number of other messages in
+//! one step. In a queue without delays and groups there is one run, and the map stays empty.
+//! Next: `queue`, which has two cursors.
 
 use crate::ids::Position;
 use crate::queue::store::garbage::Garbage;
@@ -11,7 +12,7 @@ use alloc::collections::BTreeMap;
 use core::marker::PhantomData;
 use core::ops::Bound;
 
-/// The messages at which a cursor stops.
+/// The predicate that selects the messages at which a cursor stops.
 pub(crate) trait Kind {
     fn has(messages: &Messages, slot: Slot) -> bool;
 }
@@ -19,7 +20,8 @@ pub(crate) trait Kind {
 #[derive(Debug)]
 pub(crate) struct Cursor<K> {
     at: Slot,
-    /// Where the runs after the cursor begin, by place. May also contain other messages of the kind.
+    /// The first message of each run of matching messages after the cursor, by queue position. May also contain other
+    /// matching messages.
     starts: BTreeMap<Position, Slot>,
     kind: PhantomData<K>,
 }
@@ -36,20 +38,20 @@ impl<K: Kind> Cursor<K> {
         (self.at != NO_SLOT).then_some(self.at)
     }
 
-    /// Whether the cursor has yet to come to this place.
+    /// Whether the cursor points to a message before the queue position `place`.
     pub(crate) fn is_before(&self, messages: &Messages, place: Position) -> bool {
         self.at().is_some_and(|at| messages.place(at) < place)
     }
 
-    /// The first run that begins after `place`.
+    /// The start of the first run of matching messages that begins after the queue position `place`.
     pub(crate) fn start_after(&self, messages: &Messages, place: Position) -> Option<Slot> {
         let mut later = self.starts.range((Bound::Excluded(place), Bound::Unbounded));
         let at = self.at().filter(|at| messages.place(*at) > place);
         at.or_else(|| later.next().map(|(_, slot)| *slot))
     }
 
-    /// Notes that a message has become of this kind. It must be after the cursor or, if that is unset, last in the
-    /// list.
+    /// Updates the cursor for a message that now matches `K`. The message must be after the cursor or, if the cursor is
+    /// unset, last in the list.
     #[inline]
     pub(crate) fn on_enter(&mut self, messages: &Messages, slot: Slot) {
         if self.at == NO_SLOT {
@@ -64,7 +66,7 @@ impl<K: Kind> Cursor<K> {
         self.starts.insert(messages.place(slot), slot);
     }
 
-    /// Notes that a message is about to change its kind, or to leave the list.
+    /// Updates the cursor for a message that is about to stop matching `K`, or to leave the list.
     #[inline]
     pub(crate) fn on_leave(&mut self, messages: &Messages, slot: Slot) {
         let next = Some(messages[slot].next).filter(|it| *it != NO_SLOT && K::has(messages, *it));

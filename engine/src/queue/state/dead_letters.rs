@@ -1,7 +1,8 @@
-//! Finds dead letters by id in their current queue, and counts the references that they hold.
+//! Finds dead letters by id in their current queue, and counts their references to the queues that they came from.
 //!
-//! A dead letter keeps its dedup key, so that a retried send is still a duplicate. Several in one queue may share an id.
-//! Those with plain keys are not in this index. Next: `verbs::settle` for how a message becomes one.
+//! A dead letter keeps its dedup key, so that a retried send is still a duplicate. Several in one queue may share an
+//! id. Dead letters sent while ids were global are not in this index.
+//! Next: `verbs::settle` for how a message becomes one.
 
 use super::catalog::Catalog;
 use crate::queue::store::garbage::Garbage;

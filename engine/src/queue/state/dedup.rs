@@ -20,7 +20,7 @@ use crate::queue::store::table::LazyTable;
 use core::ops::Range;
 use hashbrown::hash_table::Entry;
 
-/// The known ids.
+/// The message ids against which sends are deduplicated.
 #[derive(Debug)]
 pub(crate) struct Dedup {
     table: LazyTable,
@@ -31,9 +31,9 @@ pub(crate) struct Dedup {
     gone_max: u64,
     /// Part of the replicated state, because it determines how many ids the next step may forget.
     pub(crate) sends_since_forgetting: u64,
-    /// The number of messages with plain keys; 0 while ids are global.
+    /// The number of known ids that date from before ids were scoped per queue; 0 while ids are still global.
     pub(crate) plain: u64,
-    /// No id expires until this time, so most steps need not look at the oldest.
+    /// No id expires until this time, so most steps need not check the oldest id.
     none_is_over_until: Hlc,
 }
 
@@ -71,7 +71,7 @@ impl Dedup {
         Self::new(self.window_millis, self.gone_max)
     }
 
-    /// The message with this key, in a queue or only remembered.
+    /// The message with this key, whether it is still queued or only its id is remembered.
     pub(crate) fn find(&self, messages: &Messages, key: Key) -> Option<Slot> {
         self.table.candidates(key.hash()).copied().find(|it| messages.find_key(*it) == Some(key))
     }
@@ -171,7 +171,7 @@ impl Dedup {
         Some(slot)
     }
 
-    /// The remembered ids' messages in the order of sending.
+    /// The slots of the messages whose ids are within the dedup window, in send order.
     pub(crate) fn remembered(&self) -> impl Iterator<Item = Slot> {
         let mut cursor = self.remembered.front();
         core::iter::from_fn(move || self.remembered.next(&mut cursor))

@@ -1,21 +1,21 @@
 //! Purged messages that are not freed yet: a queue unlinks millions in one step, and later turns free them.
 //!
-//! *Detached* messages are gone for every reply, snapshot and digest, but still have their slots, holds and places in the
-//! tables. So members may free them at different times, and no level or format knows of them. Whoever finds a slot
-//! through a table asks `State::is_detached`. A detached message keeps the id of its queue, which stays as a tombstone if
-//! need be. Next: `verbs::purge`.
+//! *Detached* messages are gone for every reply, snapshot and digest, but still occupy their slots, lease records and
+//! table entries. So members may free them at different times, and no cluster level or format depends on them. Code
+//! that finds a slot through a table must check `State::is_detached`. A detached message keeps the id of its queue,
+//! which stays as a tombstone if need be. Next: `verbs::purge`.
 
 use crate::queue::store::message::{NO_SLOT, QueuedMessage, Slot};
 use crate::queue::store::messages::Messages;
 
-/// The detached messages of all queues, linked as they were in their queues.
+/// The purged but not yet freed messages of all queues, linked as they were in their queues.
 #[derive(Debug)]
 pub(crate) struct Detached {
     first: Slot,
     last: Slot,
-    /// The number of detached messages whose ids are not remembered.
+    /// The number of detached messages whose ids are outside the dedup window.
     pub(crate) unremembered: u64,
-    /// Whether there may be dead letters among them, which hold references to queues.
+    /// Whether there may be dead letters among the detached messages, which hold references to queues.
     pub(crate) has_dead_letters: bool,
 }
 
@@ -44,7 +44,7 @@ impl Detached {
         }
     }
 
-    /// Unlinks a message, given its last record.
+    /// Unlinks a removed message; `message` is a copy of its record from before the removal.
     pub(crate) fn unlink(&mut self, messages: &mut Messages, message: &QueuedMessage) {
         match message.previous {
             NO_SLOT => self.first = message.next,

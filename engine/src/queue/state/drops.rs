@@ -1,4 +1,4 @@
-//! When each queue has to drop a message for its limits.
+//! Schedules when each queue must next drop a message to enforce its retention limits.
 //!
 //! One ordered set holds the limited queues, each under a lower bound of its due time. Receives do not update the set:
 //! a stale bound is corrected when it is reached. Next: `verbs::retention` for the rule.
@@ -10,14 +10,14 @@ use crate::queue::store::garbage::Garbage;
 use crate::queue::store::message::QueueId;
 use alloc::collections::BTreeSet;
 
-/// When the oldest available message of a queue is to be dropped, and its place.
+/// When the oldest available message of a queue is to be dropped, and its queue position as a tie-breaker.
 pub(crate) type Due = (Hlc, Position);
 
 /// The schedule of drops, with at most one item per queue.
 #[derive(Debug)]
 pub(crate) struct DropSchedule {
     due: BTreeSet<(Due, QueueId)>,
-    /// Messages that this entry may still drop.
+    /// How many more messages may be dropped while the current log entry is applied.
     pub(crate) budget: u32,
 }
 
@@ -50,7 +50,7 @@ impl DropSchedule {
         self.due.extend(due.map(|due| (due, queue)));
     }
 
-    /// The earliest first.
+    /// The scheduled drops, earliest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Due, QueueId)> {
         self.due.iter().copied()
     }

@@ -15,14 +15,14 @@ use crate::queue::store::messages::Messages;
 use alloc::collections::BTreeMap;
 use core::ops::Bound;
 
-/// A message's group and place.
+/// The hash of a message's group, and the message's position in its queue.
 pub(crate) type Member = (u64, Position);
 
 /// The groups of one queue.
 #[derive(PartialEq, Default, Debug)]
 pub(crate) struct Groups {
     members: BTreeMap<Member, Slot>,
-    /// The first message of each ready group, by its turn.
+    /// The first message of each group that can be received from, keyed by the group's rank in delivery order.
     ready: BTreeMap<u64, Slot>,
 }
 
@@ -36,7 +36,7 @@ impl Groups {
     }
 
     /// Adds a queue's next message while rebuilding the groups. Returns whether it is the first of a ready group;
-    /// `None` if its stored turn contradicts that.
+    /// `None` if its stored rank (`turn`) contradicts that.
     pub(crate) fn derive_next(&mut self, messages: &Messages, slot: Slot) -> Option<bool> {
         let extras = messages.extras(slot);
         let is_available = messages[slot].state() == MessageState::Available;
@@ -50,7 +50,8 @@ impl Groups {
         Some(is_ready)
     }
 
-    /// Adds a message with its stored turn, unchecked. Returns whether it is the first of a ready group.
+    /// Adds a message, trusting its stored rank among the ready groups. Returns whether it is the first of a ready
+    /// group.
     pub(crate) fn add_with_turn(&mut self, messages: &Messages, slot: Slot) -> bool {
         let extras = messages.extras(slot);
         self.members.insert((extras.group, messages.place(slot)), slot);
@@ -80,7 +81,7 @@ impl Groups {
         self.after(member(messages, slot))
     }
 
-    /// The place of the message before this one in its group.
+    /// The queue position of the message before this one in its group.
     pub(crate) fn place_before(&self, messages: &Messages, slot: Slot) -> Option<Position> {
         let member = member(messages, slot);
         let (&(group, place), _) = self.members.range(..member).next_back()?;

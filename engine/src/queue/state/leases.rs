@@ -1,4 +1,4 @@
-//! Who holds which message until when: leases, and the delays that a nack asks for.
+//! The leases and delays that hide messages from receives, together called *holds*.
 //!
 //! Owns the deadlines, in log time, and the tokens that fence them. A message is held here exactly
 //! while its slot says leased or delayed.
@@ -21,7 +21,7 @@ pub(crate) struct Leases {
     frozen: Option<Frozen>,
 }
 
-/// Holds that have ended since the open snapshot began.
+/// The leases and delays that have ended since the snapshot in progress began, kept for it to read.
 #[derive(Debug)]
 struct Frozen {
     ended: Holds,
@@ -30,7 +30,7 @@ struct Frozen {
 }
 
 impl Frozen {
-    /// Keeps the first hold to end for each message: only that hold can predate the snapshot.
+    /// Saves an ended lease or delay for the snapshot. Only the first to end on each message can predate the snapshot.
     fn keep(&mut self, hold: Hold) {
         if hold.token <= self.token_last && self.ended.find(hold.position).is_none() {
             self.ended.insert(hold);
@@ -43,23 +43,23 @@ impl Leases {
         Self { holds: Holds::default(), deadlines: Deadlines::new(), frozen: None }
     }
 
-    /// Holds a message that is not held.
+    /// Adds a lease or delay for a message that has none.
     pub(crate) fn insert(&mut self, hold: Hold) {
         self.holds.insert(hold);
         self.deadlines.insert((hold.until, hold.position));
     }
 
-    /// The hold on a message.
+    /// The lease or delay on the message at `position`.
     pub(crate) fn find(&self, position: Position) -> Option<&Hold> {
         self.holds.find(position)
     }
 
-    /// Loads the holds on these messages into the CPU cache, many at a time.
+    /// Loads the leases and delays of these messages into the CPU cache, many at a time.
     pub(crate) fn prefetch(&self, positions: impl Iterator<Item = Position>) {
         self.holds.prefetch(positions);
     }
 
-    /// Removes the hold on a message, whatever its token.
+    /// Removes a message's lease or delay, whatever its token.
     pub(crate) fn remove(&mut self, position: Position) -> Option<Hold> {
         self.remove_if(position, |_| true)
     }
@@ -93,12 +93,12 @@ impl Leases {
         Some(hold)
     }
 
-    /// Preserves the current holds for [`frozen`](Self::frozen).
+    /// Preserves the current leases and delays for [`frozen`](Self::frozen).
     pub(crate) fn freeze(&mut self, token_last: LeaseToken) {
         self.frozen = Some(Frozen { ended: Holds::default(), token_last });
     }
 
-    /// The hold on a message that was held when the holds were frozen.
+    /// A message's lease or delay as of the start of the snapshot. The message must have had one then.
     pub(crate) fn frozen(&self, position: Position) -> Option<&Hold> {
         let ended = self.frozen.as_ref().and_then(|frozen| frozen.ended.find(position));
         ended.or_else(|| self.find(position))
@@ -108,7 +108,7 @@ impl Leases {
         self.frozen.take().into_iter().for_each(|frozen| frozen.ended.discard(garbage));
     }
 
-    /// Removes and returns the earliest expired hold.
+    /// Removes and returns the earliest expired lease or delay.
     pub(crate) fn take_due(&mut self, now: Hlc) -> Option<Hold> {
         let (until, position) = self.deadlines.first()?;
         if until > now {
@@ -117,13 +117,13 @@ impl Leases {
         Some(self.remove(position).expect("each deadline has its hold"))
     }
 
-    /// The expired holds, the earliest first.
+    /// The expired leases and delays, the earliest first.
     pub(crate) fn due(&self, now: Hlc) -> impl Iterator<Item = &Hold> {
         let due = self.deadlines.iter().take_while(move |(until, _)| *until <= now);
         due.map(|(_, position)| self.find(position).expect("each deadline has its hold"))
     }
 
-    /// When the first hold ends.
+    /// When the next lease or delay ends.
     pub(crate) fn next_deadline(&self) -> Option<Hlc> {
         self.deadlines.first().map(|(until, _)| until)
     }
@@ -134,7 +134,7 @@ impl Leases {
         self.frozen.into_iter().for_each(|frozen| frozen.ended.discard(garbage));
     }
 
-    /// Messages held.
+    /// The number of leased or delayed messages.
     pub(crate) fn len(&self) -> usize {
         assert!(self.holds.len() == self.deadlines.len(), "each hold has its deadline");
         self.holds.len()

@@ -1,4 +1,5 @@
-//! What a queue is apart from its messages and limits. Next: `catalog`, which alone changes its timers and settings.
+//! A queue's metadata: everything except its messages and retention limits.
+//! Next: `catalog`, which alone changes its timers and settings.
 
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position};
@@ -16,13 +17,13 @@ pub(crate) struct QueueMeta {
     pub(crate) created: Hlc,
     pub(crate) modified: Hlc,
     pub(crate) revision: u64,
-    /// Without the limits, which are in `Queue`.
+    /// The queue's settings, except the retention limits, which are in `Queue`.
     pub(crate) settings: Option<Arc<QueueSettings>>,
-    /// See `send_keys`; 0 before the first key.
+    /// The namespace of the queue's deduplication keys (see `send_keys`); 0 before the first key.
     pub(crate) key_scope: u64,
     /// When the queue is deleted if it stays unused.
     pub(crate) ends_at: Option<Hlc>,
-    /// The newest first.
+    /// The queue's recent redrives, newest first.
     pub(crate) redrives: Vec<Redrive>,
     /// When the running redrive moves its next messages.
     pub(crate) redrive_at: Option<Hlc>,
@@ -31,7 +32,7 @@ pub(crate) struct QueueMeta {
 /// Past events of a queue, recorded since level 8. Part of the snapshot format.
 #[derive(Clone, PartialEq, Default, Debug, Encode, Decode)]
 pub(crate) struct History {
-    /// The entry that created the queue, or that raised the level.
+    /// The log entry that created the queue; for a queue older than level 8, the entry that enabled that level.
     pub(crate) created: LogIndex,
     /// The entry that started its last redrive.
     pub(crate) redriven: LogIndex,
@@ -41,7 +42,7 @@ pub(crate) struct History {
     pub(crate) resumed: (Hlc, Position),
     /// The messages that its recent redrives skipped, the newest first.
     pub(crate) skipped: Vec<Skipped>,
-    /// The place of the last message that the last redrive left behind.
+    /// The queue position of the last message that the latest redrive skipped.
     pub(crate) skipped_last: Option<Position>,
     /// About how many available messages have come back from a lease or delay; see `accounts`.
     pub(crate) returned: u64,
@@ -57,7 +58,7 @@ impl QueueMeta {
         self.settings.as_ref()?.share_bytes
     }
 
-    /// The settings that the encoding of this struct lacks.
+    /// The settings added after level 7, which this struct's encoding omits.
     pub(crate) fn tagged_settings(&self) -> Vec<Setting> {
         self.settings.as_ref().map(|settings| settings.tagged()).unwrap_or_default()
     }
@@ -78,7 +79,7 @@ impl QueueMeta {
         self.redrives.first().filter(|redrive| redrive.state == RedriveState::Running)
     }
 
-    /// Whether the fields fit together, as those read from a snapshot may not.
+    /// Whether the fields are consistent with each other. Used to validate a snapshot.
     pub(crate) fn is_possible(&self, queue: &str) -> bool {
         let is_valid = |it: &Arc<QueueSettings>| {
             it.retention == Retention::default() && it.check(queue).is_ok()

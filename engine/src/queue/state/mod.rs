@@ -43,13 +43,13 @@ pub(crate) struct State {
     pub(crate) detached: detached::Detached,
     pub(crate) garbage: Garbage,
     pub(crate) features: Features,
-    /// Replicated by the engine, so no part of a snapshot or digest.
+    /// What is known of jumps in log time. The engine replicates it, so it is not in this snapshot or digest.
     pub(crate) timeline: Timeline,
     /// The index of the entry that is being applied.
     pub(crate) index: LogIndex,
-    /// The stamp of that entry.
+    /// The log time of the entry that is being applied.
     pub(crate) now: Hlc,
-    /// The place of the next dead letter. Set before any step that can produce one.
+    /// The queue position to assign to the next dead letter. Set before any step that can produce one.
     pub(crate) place_next: Position,
     pub(crate) pausing: Pausing,
     /// The number of messages that an unfinished purge has removed so far.
@@ -60,7 +60,7 @@ pub(crate) struct State {
     pub(crate) message_count: u64,
 }
 
-/// Whether the command that is being applied may be left unfinished, and whether it is.
+/// Whether the command that is being applied may pause before it is complete, and whether it has paused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Pausing {
     Forbidden,
@@ -97,12 +97,12 @@ impl State {
         }
     }
 
-    /// An empty state with the same limits on ids.
+    /// An empty state with the same dedup window and limit on remembered ids.
     pub(crate) fn emptied(&self, scope: IdScope) -> Self {
         Self::new(self.dedup.emptied(), scope)
     }
 
-    /// Hands all that is large over to `garbage`, except the queues, which it returns.
+    /// Moves the large containers to `garbage`, to be freed incrementally. Returns the queues for the caller to free.
     pub(crate) fn discard(self, garbage: &mut Garbage) -> catalog::QueueList {
         self.messages.discard(garbage);
         self.dedup.discard(garbage);
@@ -136,13 +136,13 @@ impl State {
         self.messages.queued_at(At::Now, slot).filter(|_| !self.is_detached(slot))
     }
 
-    /// Whether a message whose state is not `Gone` is in this queue.
+    /// Whether a message is in `queue` and not purged. Its state must not be `Gone`.
     #[inline]
     pub(crate) fn is_in(&self, slot: Slot, queue: Option<QueueId>) -> bool {
         Some(self.messages[slot].queue) == queue && !self.is_detached(slot)
     }
 
-    /// The queue that a message was originally sent to; `None` if its key is plain.
+    /// The queue that a message was originally sent to; `None` if it was sent while ids were global.
     pub(crate) fn sent_to(&self, slot: Slot) -> Option<QueueId> {
         let message = &self.messages[slot];
         if message.is_dead_letter() {

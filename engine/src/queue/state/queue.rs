@@ -62,7 +62,7 @@ pub(crate) struct Purged {
     pub(crate) place_last: Position,
 }
 
-/// When a message's age began, apart from pauses, and its place.
+/// Sorts messages by age: the time from which the age counts (ignoring queue pauses), then the queue position.
 type AgeKey = (Hlc, Position);
 
 /// A queue.
@@ -76,15 +76,15 @@ pub(crate) struct Queue {
     pub(crate) mask: Mask,
     first: Slot,
     last: Slot,
-    /// The cursor: the oldest available message that is not among the returned.
+    /// The delivery cursor: the oldest available message that is not in `returned`.
     fresh: Cursor<Available>,
-    /// Available messages before the cursor, by their places.
+    /// Messages that became available again after the delivery cursor had passed them, by queue position.
     returned: BTreeMap<Position, Slot>,
-    /// A second cursor, which also skips messages whose age was restarted. From here on, the messages that are not in
-    /// `aging` are ordered by age. Not used in a grouped queue.
+    /// The cursor for the age limit: like `fresh`, but it also skips messages whose age was restarted. From this cursor
+    /// on, the messages that are not in `aging` are ordered by age. Not used in a grouped queue.
     eldest: Cursor<AgedSinceArrival>,
-    /// Available messages that were hidden before, and so may be out of age order. In a grouped queue, the first of
-    /// each ready group instead.
+    /// An index by age of the available messages that were leased or delayed before, and so may be out of age order. In
+    /// a grouped queue, it holds the first message of each ready group instead.
     pub(crate) aging: BTreeMap<AgeKey, Slot>,
     /// A sparse index into the list, so that a browse need not walk from the front. When an indexed message is removed,
     /// its successor replaces it.
@@ -96,7 +96,7 @@ pub(crate) struct Queue {
     pub(crate) bytes: u64,
     pub(crate) leased: u64,
     pub(crate) delayed: u64,
-    /// Messages whose ids are not remembered.
+    /// The number of queued messages whose ids are outside the dedup window.
     pub(crate) unremembered: u64,
     pub(crate) purged: Purged,
     pub(crate) sent_total: u64,
@@ -123,7 +123,7 @@ pub(crate) struct Queue {
     pub(crate) history: History,
 }
 
-/// The key of a queue's watchers.
+/// The hash of a queue's name, on which its watchers wait.
 pub(crate) fn watch_key(name: &str) -> u64 {
     xxh3_64(name.as_bytes())
 }
@@ -150,7 +150,7 @@ impl Queue {
         self.references > 0 || self.purged.count > 0
     }
 
-    /// How many receives of one message each would get one now.
+    /// How many single-message receives would succeed now.
     #[inline]
     pub(crate) fn ready_count(&self) -> u64 {
         let count = self.groups.as_ref().map_or(self.available, |groups| groups.ready_count());
@@ -250,9 +250,9 @@ impl Queue {
         self.bytes += u64::from(len);
     }
 
-    /// Appends a message of a snapshot, whatever its state. To be called for all messages of the
-    /// queue in their order, beginning with a `sent_total` that does not count them, so that the
-    /// browse index is as it would be had the messages before them been sent and gone.
+    /// Appends a message of a snapshot, whatever its state. To be called for all messages of the queue in their order,
+    /// beginning with a `sent_total` that does not count them, so that the browse index is the same as if the earlier
+    /// messages had been sent and removed.
     ///
     /// Returns false if the message's state does not fit its deliveries.
     pub(crate) fn push_restored(&mut self, messages: &mut Messages, slot: Slot) -> bool {
@@ -295,7 +295,8 @@ impl Queue {
         self.sent_total += 1;
     }
 
-    /// Empties the queue, and appends its former last messages `kept` again. The others keep their links.
+    /// Removes all messages except `kept`, which must be the last ones in the queue. The removed messages stay linked
+    /// to each other.
     pub(crate) fn keep_only(
         &mut self,
         messages: &mut Messages,
@@ -342,8 +343,8 @@ impl Queue {
         }
     }
 
-    /// Notes that a message of this grouped queue has entered, changed its state or, unless it `stays`, is about to
-    /// leave. Returns whether its group has become ready.
+    /// Updates the groups after a message has entered this queue or changed state, or (if `stays` is false) before it
+    /// leaves. Returns whether its group has become ready.
     #[inline(never)]
     pub(crate) fn regroup(
         &mut self,
@@ -361,7 +362,8 @@ impl Queue {
         first.is_some()
     }
 
-    /// Whether a message with this queue's id was purged. Places only grow within a queue.
+    /// Whether a message that belongs to this queue was purged. One comparison suffices, because queue positions only
+    /// increase.
     #[inline]
     pub(crate) fn has_purged(&self, messages: &Messages, slot: Slot) -> bool {
         self.purged.count > 0 && messages.place(slot) <= self.purged.place_last
@@ -399,7 +401,7 @@ impl Queue {
         returned.or(self.fresh.at())
     }
 
-    /// The available messages after a place, in order.
+    /// The available messages after the queue position `after`, in order.
     pub(crate) fn available_after<'a>(
         &'a self,
         messages: &'a Messages,
@@ -418,7 +420,7 @@ impl Queue {
         core::iter::successors(first, move |slot| from(messages[*slot].next))
     }
 
-    /// Hides an available message from receives; it keeps its place.
+    /// Hides an available message from receives; it keeps its position in the queue.
     #[inline]
     pub(crate) fn hide(&mut self, messages: &Messages, slot: Slot) {
         assert!(messages[slot].state() == MessageState::Available);
@@ -433,14 +435,15 @@ impl Queue {
         }
     }
 
-    /// Of the messages that may be dropped for their age, the one whose age began first.
+    /// The oldest of the messages to which the age limit applies.
     pub(crate) fn longest_waiting(&self, messages: &Messages) -> Option<(AgeKey, Slot)> {
         let in_order = self.eldest.at().map(|slot| (messages.age_key(slot), slot));
         let aging = self.aging.first_key_value().map(|(age_key, slot)| (*age_key, *slot));
         in_order.into_iter().chain(aging).min()
     }
 
-    /// Checks that [`longest_waiting`](Self::longest_waiting) can rely on what it reads.
+    /// Checks that [`longest_waiting`](Self::longest_waiting) agrees with a full scan, and that the age index is up to
+    /// date.
     pub(crate) fn check_ages(&self, messages: &Messages) {
         let may_be_dropped = |slot: &Slot| match self.groups {
             Some(_) => messages.extras(*slot).turn != 0,
@@ -457,7 +460,7 @@ impl Queue {
         );
     }
 
-    /// Shows a hidden message to receives again.
+    /// Makes a leased or delayed message visible to receives again.
     pub(crate) fn put_back(&mut self, messages: &Messages, slot: Slot) {
         let place = messages.place(slot);
         if self.fresh.is_before(messages, place) {
@@ -471,7 +474,7 @@ impl Queue {
         self.add_to_age_index(messages, slot);
     }
 
-    /// Unlinks a message that has left this queue; `message` is its last record here.
+    /// Unlinks a message that has left this queue; `message` is a copy of its record from before it left.
     // Inlined for speed; see `State::remove_hidden`.
     #[inline(always)]
     pub(crate) fn unlink(&mut self, messages: &mut Messages, slot: Slot, message: &QueuedMessage) {
@@ -516,7 +519,7 @@ impl Queue {
         }
     }
 
-    /// The messages after a place, in order.
+    /// The messages after the queue position `after`, in order.
     pub(crate) fn after<'a>(
         &self,
         messages: &'a Messages,

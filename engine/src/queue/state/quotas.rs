@@ -1,10 +1,11 @@
-//! The bounds of the pools, as they follow from the members' agreement. Next: `verbs::admit` for what is refused.
+//! The limits on state size, remembered ids and idempotent calls, derived from the settings that the members agreed on.
+//! Next: `verbs::admit` for what is refused.
 
 use crate::agreement::Agreement;
 use crate::limits::bounds::{CALLS_MAX, KEYS_MAX, REMEMBERED_IDS_MAX};
 use crate::usage::weight;
 
-/// At least this many calls can be remembered, however low the limit on the state's size.
+/// At least this many results of idempotent calls can be stored, however low the limit on the state's size.
 const CALLS_MIN: u64 = 1_024;
 
 #[derive(Debug)]

@@ -1,9 +1,9 @@
 //! Deduplication keys that senders choose, each with a window of its own.
 //!
-//! Owns the keys, apart from their messages: a key ends on time whether its message waits or is long gone. A key is kept
-//! as a 128-bit hash under the *scope* of its queue. A purge or deletion drops the scope, which ends all its keys at
-//! once, and later entries free their records. Keys from before level 8 do not know their scope, and stay until their
-//! windows end. A key costs about 330 bytes.
+//! Keys are stored separately from their messages: a key expires on time whether or not its message is still queued. A
+//! key is kept as a 128-bit hash under the *scope* of its queue. A purge or deletion drops the scope, which ends all
+//! its keys at once, and later entries free their records. Keys from before level 8 do not know their scope, and stay
+//! until their windows end. A key costs about 330 bytes.
 //! Next: `store::expiring` for the table, `verbs::admit` for the bounds, `dedup` for message ids.
 
 use super::catalog::Catalog;
@@ -21,14 +21,14 @@ use crate::work::Meter;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-/// A key and the message that it stands for. Part of the snapshot format.
+/// A deduplication key and the first message that was sent with it. Part of the snapshot format.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeyRecord {
     key: ScopedKey,
     id: MessageId,
     receipt: Receipt,
     until: Hlc,
-    /// 0 for a key from before level 8.
+    /// The namespace of the key, which identifies its queue; 0 for a key from before level 8.
     scope: u64,
 }
 
@@ -49,27 +49,27 @@ impl Record for KeyRecord {
     }
 }
 
-/// The keys of one scope.
+/// The deduplication keys in one namespace. A queue gets a new namespace after a full purge or deletion.
 #[derive(Default, Debug)]
 struct Scope {
-    /// `None` after the queue's purge or deletion.
+    /// The queue that owns these keys; `None` after its purge or deletion.
     queue: Option<QueueId>,
-    /// The end of each key, by the position of its message.
+    /// The expiry time of each key, by the position of its message.
     keys: BTreeMap<Position, Hlc>,
 }
 
-/// The keys of all queues.
+/// The deduplication keys of all queues.
 #[derive(Debug)]
 pub(crate) struct SendKeys {
     pub(crate) records: Expiring<KeyRecord>,
     pub(crate) scope_last: u64,
     /// The keys by scope. Derived from the records, so not part of a snapshot.
     scopes: BTreeMap<u64, Scope>,
-    /// The scopes that may have keys which a purge or deletion has ended.
+    /// The scopes that may still hold keys invalidated by a purge or deletion.
     purged: BTreeSet<u64>,
 }
 
-/// The entry up to which the keys of a scope have ended.
+/// The log index up to which a purge or deletion has invalidated the keys of `queue`.
 fn purged_up_to(queues: &Catalog, queue: Option<QueueId>) -> LogIndex {
     queue.map_or(LogIndex(u64::MAX), |queue| queues[queue].history.keys_purged)
 }
@@ -102,7 +102,7 @@ impl SendKeys {
         }
     }
 
-    /// Hashes a key under its queue's scope, which begins with the queue's first key.
+    /// Hashes a deduplication key with its queue's scope number, allocating that number for the queue's first key.
     pub(crate) fn hash(&mut self, queues: &mut Catalog, queue: QueueId, key: &str) -> ScopedKey {
         if queues[queue].meta.key_scope == 0 {
             self.scope_last += 1;
@@ -112,7 +112,8 @@ impl SendKeys {
         queues.scope().hash_scoped(&queues[queue].meta.key_scope.to_le_bytes(), key)
     }
 
-    /// The message that a key of this queue stands for, within its window.
+    /// The id and receipt of the message first sent with this deduplication key, unless the key has expired or was
+    /// purged.
     pub(crate) fn find(
         &self,
         queues: &Catalog,
@@ -124,14 +125,14 @@ impl SendKeys {
         (receipt.position.index > queues[queue].history.keys_purged).then_some((id, receipt))
     }
 
-    /// Whether a send with this key would store nothing.
+    /// Whether a send with this deduplication key would be a duplicate.
     pub(crate) fn contains(&self, queues: &Catalog, queue: QueueId, key: &str, now: Hlc) -> bool {
         let scope = queues[queue].meta.key_scope;
         let key = || queues.scope().hash_scoped(&scope.to_le_bytes(), key);
         scope != 0 && self.find(queues, queue, key(), now).is_some()
     }
 
-    /// Begins the window of a key that is new or has ended, with a message that was just stored.
+    /// Records a new or expired deduplication key for a message that was just stored, which starts the key's window.
     pub(crate) fn remember(
         &mut self,
         queues: &mut Catalog,
@@ -155,14 +156,14 @@ impl SendKeys {
         queues.mark_changed(queue);
     }
 
-    /// Returns the queue whose key it is.
+    /// Adds a key to the index of its scope. Returns the queue that owns the key.
     fn index(&mut self, record: &KeyRecord) -> Option<QueueId> {
         let scope = (record.scope != 0).then(|| self.scopes.entry(record.scope).or_default())?;
         scope.keys.insert(record.receipt.position, record.until);
         scope.queue
     }
 
-    /// Ends all keys of a queue.
+    /// Invalidates all deduplication keys of a queue.
     pub(crate) fn end_all(&mut self, queues: &mut Catalog, queue: QueueId) {
         let scope = core::mem::take(&mut queues[queue].meta.key_scope);
         self.note_purged(scope);
@@ -173,7 +174,7 @@ impl SendKeys {
         queues.mark_changed(queue);
     }
 
-    /// Ends the keys that a queue had got by the entry at `index`.
+    /// Invalidates a queue's deduplication keys that were stored at or before the log entry `index`.
     pub(crate) fn end_up_to(&mut self, queues: &mut Catalog, queue: QueueId, index: LogIndex) {
         let history = &mut queues[queue].history;
         history.keys_purged = history.keys_purged.max(index);
@@ -186,7 +187,7 @@ impl SendKeys {
         }
     }
 
-    /// Frees some keys whose windows have ended, and as many that a purge or deletion has ended.
+    /// Frees a bounded number of expired keys, and of keys invalidated by a purge or deletion.
     #[inline]
     pub(crate) fn forget_ended(&mut self, queues: &mut Catalog, now: Hlc, work: &Meter) {
         self.records.forget_ended(now, work, |record| unindex(&mut self.scopes, queues, &record));
@@ -211,7 +212,7 @@ impl SendKeys {
         }
     }
 
-    /// The oldest key of a scope, if a purge or deletion has ended it.
+    /// The oldest key of a scope, if a purge or deletion has invalidated it.
     fn first_purged(&self, queues: &Catalog, scope: u64) -> Option<End> {
         let scope = self.scopes.get(&scope)?;
         let (position, until) = scope.keys.first_key_value()?;
@@ -225,7 +226,8 @@ impl SendKeys {
         Some(if self.purged.is_empty() { ended } else { Hlc::ZERO })
     }
 
-    /// Notes the scope of a restored queue. Returns false if it cannot be that queue's.
+    /// Assigns a key scope to a restored queue. Returns false if the scope was never issued or belongs to another
+    /// queue.
     pub(crate) fn restore_scope(&mut self, scope: u64, queue: QueueId) -> bool {
         let is_own = scope <= self.scope_last && !self.scopes.contains_key(&scope);
         if is_own && scope != 0 {
@@ -234,7 +236,7 @@ impl SendKeys {
         is_own
     }
 
-    /// Reads one key of a snapshot, after all queues. Returns the queue whose key it is.
+    /// Reads one deduplication key from a snapshot, after all queues are restored. Returns the queue that owns the key.
     pub(crate) fn restore_key(
         &mut self,
         queues: &Catalog,

@@ -12,12 +12,12 @@ use crate::limits::bounds;
 use alloc::collections::{BTreeMap, VecDeque};
 use core::ops::Bound;
 
-/// When the hold on a message ends. The position makes each deadline unique.
+/// When a message's lease or delay ends. The position makes each deadline unique.
 pub(crate) type Deadline = (Hlc, Position);
 
 type Part = VecDeque<Deadline>;
 
-/// The deadlines of all holds, sorted within and across parts.
+/// The deadlines of all leases and delays: a sorted sequence, split into short deques (parts).
 #[derive(Debug)]
 pub(crate) struct Deadlines {
     /// Non-empty parts, each keyed by an upper bound on its deadlines. The deadlines of later parts exceed that bound.

@@ -27,11 +27,11 @@ pub(crate) const ENTRY_BYTES_MAX: u32 = RUN;
 /// An entry that contains messages or relocated bodies, or a run of single-message entries.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Entry {
-    /// For a run, the index of its first entry.
+    /// The entry's log index; for a run of entries, that of the first.
     pub(crate) index: LogIndex,
-    /// For a run, the millisecond of its first entry.
+    /// The entry's timestamp; for a run of entries, that of the first, rounded down to the millisecond.
     stamp: Hlc,
-    /// Messages that refer to it.
+    /// The reference count: the number of messages and relocated bodies that refer to this record.
     pub(crate) known: u32,
     /// Bytes of the entry's live bodies, i.e. of messages still in a queue; no encoded message is empty. For a run,
     /// [`RUN`] and the offset that its messages share.
@@ -55,7 +55,8 @@ impl Entry {
         self.live_bytes & RUN != 0
     }
 
-    /// The packed distance of `context`'s entry, whose message is at `offset`; `None` if it cannot join this run.
+    /// Packs the index and timestamp of `context`'s entry as deltas from the start of this run. `None` if they do not
+    /// fit, or if `offset` differs from the run's message offset.
     #[inline]
     pub(crate) fn packed_delta(&self, context: CommandContext, offset: u32) -> Option<u32> {
         let ahead = u8::try_from(context.index.0.checked_sub(self.index.0)?).ok()?;

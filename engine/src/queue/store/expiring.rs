@@ -13,18 +13,18 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
-/// Ended records wait this long for a command, before an entry is appended for them alone.
+/// How long expired records wait for a command's log entry to free them, before an entry is appended just for that.
 pub(crate) const LINGER_MILLIS: u64 = 1_000;
 
-/// A keyed 128-bit hash of what a client chose, and of its scope.
+/// A keyed 128-bit hash of a client-chosen deduplication key or call id, together with its namespace.
 pub(crate) type ScopedKey = [u64; 2];
-/// When a record ends, and the position in the log that made it. Later records have greater positions.
+/// When a record expires, and the log position of the request that created it. Later records have greater positions.
 pub(crate) type End = (Hlc, Position);
 
 pub(crate) trait Record: Clone {
     fn key(&self) -> ScopedKey;
     fn end(&self) -> End;
-    /// Appends the fields that the level has, for snapshots and digests.
+    /// Appends the fields that exist at the current cluster level, for snapshots and digests.
     fn write(&self, features: Features, out: &mut Vec<u8>);
     /// How much the record counts against the table's size limit.
     fn weight(&self) -> u64 {
@@ -35,7 +35,7 @@ pub(crate) trait Record: Clone {
 #[derive(Debug)]
 pub(crate) struct Expiring<R> {
     records: BTreeMap<End, R>,
-    /// Allocated for the first record.
+    /// The expiry of each record by its key. Allocated when the first record is inserted.
     ends: Option<Table<(ScopedKey, End)>>,
     weight: u64,
     /// The greatest position of any record.
@@ -50,7 +50,7 @@ impl<R: Record> Expiring<R> {
         Self { records: BTreeMap::new(), ends: None, weight: 0, newest, frozen: None }
     }
 
-    /// The weight of all records, ended or not.
+    /// The total weight of all records, including expired ones that are not freed yet.
     #[inline]
     pub(crate) fn weight(&self) -> u64 {
         self.weight
@@ -60,7 +60,7 @@ impl<R: Record> Expiring<R> {
         self.ends.as_ref()?.find(key[0], |(other, _)| *other == key).map(|(_, end)| *end)
     }
 
-    /// The record with this key, unless it has ended.
+    /// The record with this key, unless it has expired.
     pub(crate) fn find(&self, key: ScopedKey, now: Hlc) -> Option<&R> {
         self.records.get(&self.end_of(key).filter(|(until, _)| *until > now)?)
     }
@@ -72,7 +72,7 @@ impl<R: Record> Expiring<R> {
         Some(self.remove(end))
     }
 
-    /// Removes the record that would end first.
+    /// Removes the record that expires first.
     pub(crate) fn take_first(&mut self) -> Option<R> {
         Some(self.remove(self.first_end()?))
     }
@@ -81,7 +81,7 @@ impl<R: Record> Expiring<R> {
         self.records.first_key_value().map(|(end, _)| *end)
     }
 
-    /// Adds a record, unless its key or its end is taken. Returns whether it did.
+    /// Adds a record, unless another has the same key or the same expiry and position. Returns whether it was added.
     pub(crate) fn insert(&mut self, record: R) -> bool {
         let (key, end) = (record.key(), record.end());
         if self.end_of(key).is_some() || self.records.contains_key(&end) {
@@ -109,7 +109,7 @@ impl<R: Record> Expiring<R> {
         record
     }
 
-    /// Frees some records whose windows have ended, and passes each to `then`.
+    /// Frees a bounded number of expired records, and passes each to `then`.
     #[inline]
     pub(crate) fn forget_ended(&mut self, now: Hlc, work: &Meter, mut then: impl FnMut(R)) {
         let mut forgotten = 0;
@@ -139,7 +139,7 @@ impl<R: Record> Expiring<R> {
         self.frozen.into_iter().for_each(|(_, ended)| garbage.add(ended));
     }
 
-    /// The records in the order of their ends.
+    /// The records in order of expiry.
     pub(crate) fn records(&self) -> impl ExactSizeIterator<Item = &R> {
         self.records.values()
     }

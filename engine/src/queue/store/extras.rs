@@ -1,4 +1,4 @@
-//! Reads and changes the [`Extras`] of messages, and keeps the index of lapsed leases in step.
+//! Reads and changes the [`Extras`] of messages, and maintains the index of ended leases that can still be settled.
 
 use super::message::{Extras, MessageState, Slot};
 use super::messages::Messages;
@@ -34,7 +34,7 @@ impl Messages {
         }
     }
 
-    /// Sets the token under which a message may be settled late; zero for none.
+    /// Sets the token of an ended lease with which the message can still be settled; zero for none.
     #[inline]
     pub(crate) fn set_lapsed(&mut self, slot: Slot, token: LeaseToken) {
         if token != self.extras.find(slot).map_or(LeaseToken::ZERO, |extras| extras.lapsed) {
@@ -50,7 +50,7 @@ impl Messages {
         };
     }
 
-    /// The message at this position, if its last lease has ended and may be settled late.
+    /// The message at this position, if its last lease has ended but can still be settled.
     pub(crate) fn find_lapsed(&self, position: Position) -> Option<Slot> {
         self.lapsed.get(&position).copied()
     }
@@ -69,7 +69,8 @@ impl Messages {
         }
     }
 
-    /// When a message's age began, apart from pauses, and its place. Orders messages from the oldest.
+    /// The key that sorts messages oldest first: the time from which the age counts (ignoring queue pauses), then the
+    /// queue position.
     pub(crate) fn age_key(&self, slot: Slot) -> (Hlc, Position) {
         (self.arrival(slot).max(self.extras(slot).age_restart), self.place(slot))
     }

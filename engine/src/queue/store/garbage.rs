@@ -1,4 +1,5 @@
-//! Containers that are no longer needed, and are dropped a slice at a time: dropping millions of items stalls the node.
+//! Containers that are no longer needed, and are dropped incrementally: dropping millions of items at once stalls the
+//! node.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -43,7 +44,7 @@ impl Garbage {
         }
     }
 
-    /// Adds a container of large blocks, each of which counts by its size.
+    /// Adds a container of large blocks, each of which is charged to the freeing budget by its size.
     pub(crate) fn add_blocks<T: 'static>(
         &mut self,
         blocks: impl IntoIterator<Item = T, IntoIter: Discardable>,

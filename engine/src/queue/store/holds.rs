@@ -30,10 +30,11 @@ impl Hold {
     }
 }
 
-/// At most one hold for each position.
+/// A map from a message's log position to its lease or delay.
 #[derive(Default, Debug)]
 pub(crate) struct Holds {
-    /// Sorted by position. A removed hold stays until it is the first or the last.
+    /// The latest leases and delays, sorted by position. A removed one stays as a tombstone until it reaches either
+    /// end.
     recent: VecDeque<Hold>,
     table: Table<Hold>,
     table_len: usize,
@@ -45,7 +46,7 @@ fn hash(Position { index, offset }: Position) -> u64 {
 }
 
 impl Holds {
-    /// Adds the hold on a message that has none.
+    /// Adds a lease or delay for a message that has none.
     #[inline]
     pub(crate) fn insert(&mut self, hold: Hold) {
         if self.recent.back().is_some_and(|last| last.position >= hold.position) {
@@ -89,7 +90,7 @@ impl Holds {
         recent.or_else(|| self.table.find(hash(position), |hold| hold.position == position))
     }
 
-    /// Removes the hold on a message, if there is one and it satisfies `is_wanted`.
+    /// Removes a message's lease or delay, if there is one and it satisfies `is_wanted`.
     #[inline]
     pub(crate) fn remove_if(
         &mut self,
@@ -108,7 +109,7 @@ impl Holds {
         Some(hold)
     }
 
-    /// Loads the holds on these messages into the CPU cache, many at a time.
+    /// Loads the leases and delays of these messages into the CPU cache, many at a time.
     pub(crate) fn prefetch(&self, positions: impl Iterator<Item = Position>) {
         if self.table_len == 0 {
             return;
@@ -127,7 +128,7 @@ impl Holds {
         self.table.discard(garbage);
     }
 
-    /// Counts the holds. Slow.
+    /// Counts the leases and delays. Slow.
     pub(crate) fn len(&self) -> usize {
         assert!(self.table.len() == self.table_len, "counts_agree");
         self.table_len + self.recent.iter().filter(|hold| !hold.is_removed()).count()

@@ -1,4 +1,4 @@
-//! The order in which ids are forgotten.
+//! The order in which message ids expire from the dedup window.
 //!
 //! Owns a run-length encoded FIFO of slot numbers. Consecutive messages usually have consecutive numbers, so a thousand
 //! of them take eight bytes. While frozen, it keeps popped numbers for the snapshot that is reading them.
@@ -8,7 +8,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-/// Runs per part. Memory is allocated and freed by parts, so runs are never moved.
+/// Runs of consecutive slot numbers per allocation (a part). Parts have a fixed capacity, so runs are never moved.
 const PART_RUNS: usize = 1_024;
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -25,7 +25,7 @@ pub(crate) struct Cursor {
 }
 
 impl Cursor {
-    /// Moves past numbers that were found at this cursor.
+    /// Advances the cursor by `count` slot numbers within its current run.
     pub(crate) fn skip(&mut self, count: u32) {
         self.offset += count;
     }
@@ -34,7 +34,7 @@ impl Cursor {
 /// Slot numbers in arrival order.
 #[derive(Default, Debug)]
 pub(crate) struct IdExpiry {
-    /// Runs that have ended; all parts but the last are full.
+    /// The completed runs of slot numbers, in fixed-size parts; all parts but the last are full.
     parts: VecDeque<Vec<Run>>,
     /// The absolute index of the first of `parts`.
     part_first: u64,
@@ -78,7 +78,7 @@ impl IdExpiry {
         self.ended += 1;
     }
 
-    /// The number at the front.
+    /// The oldest slot number.
     pub(crate) fn first(&self) -> Option<u32> {
         self.number_at(&mut { self.front })
     }
@@ -92,7 +92,7 @@ impl IdExpiry {
         Some(number)
     }
 
-    /// Keeps what is popped until [`thaw`](Self::thaw).
+    /// Keeps popped slot numbers readable for a snapshot until [`thaw`](Self::thaw).
     pub(crate) fn freeze(&mut self) {
         self.is_frozen = true;
     }

@@ -66,7 +66,7 @@ impl Mask {
 /// The parameters of per-queue ids.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct PerQueue {
-    /// Known to the members alone.
+    /// The seed of the per-queue masks. Only cluster members know it.
     pub(crate) secret: u64,
     /// The entry in which the members agreed on per-queue ids.
     pub(crate) since: LogIndex,
@@ -86,7 +86,7 @@ impl IdScope {
         self.0.map_or(Mask::NONE, |it| Mask(xxh3_128_with_seed(name.as_bytes(), it.secret)))
     }
 
-    /// Whether the messages of this entry have plain keys.
+    /// Whether the log entry at `index` predates per-queue ids, so that its messages' keys are their bare ids.
     pub(crate) fn is_plain(self, index: LogIndex) -> bool {
         self.0.is_none_or(|per_queue| index <= per_queue.since)
     }

@@ -8,7 +8,7 @@ use crate::queue::features::Features;
 use crate::state_machine::{RestoreError, SnapshotReader};
 use alloc::vec::Vec;
 
-/// The number of a message in the columns of `messages`. Differs between members.
+/// A message's index in the columns of `messages`. Local to a node: it may differ between members.
 pub(crate) type Slot = u32;
 /// No message.
 pub(crate) const NO_SLOT: Slot = NONE;
@@ -79,12 +79,12 @@ pub(crate) struct QueuedMessage {
 /// The extra metadata of a dead letter: how it reached its current queue.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct DeadLetter {
-    /// Its place in the queue; see `dead_letters`.
+    /// With `place_offset`, the dead letter's position in its current queue; see `verbs::settle`.
     place_index: LogIndex,
     place_offset: u32,
     /// Deliveries by its previous queues.
     pub(crate) deliveries: u32,
-    /// The queue that it was sent to, or [`QueueId::NONE`] if its key is plain.
+    /// The queue that it was sent to, or [`QueueId::NONE`] if it was sent while ids were global.
     sent_to: QueueId,
     /// The queue in which it last failed, or [`QueueId::NONE`]; noted since level 8.
     source: QueueId,
@@ -133,7 +133,7 @@ const REMEMBERED: u32 = 0b100;
 const STATE_MASK: u32 = 0b11;
 
 impl QueuedMessage {
-    /// The record of a message that was just sent: available, remembered and fresh.
+    /// The record of a message that was just sent: available, within the dedup window, and never delivered.
     pub(crate) fn sent(queue: QueueId, len: u32, previous: Slot) -> Self {
         let packed = REMEMBERED | MessageState::Available.bits();
         Self { len, queue, previous, next: NO_SLOT, packed }
@@ -214,7 +214,7 @@ impl QueuedMessage {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Extras {
     pub(crate) group: u64,
-    /// For the first message of a ready group: its place among the ready groups.
+    /// For the first message of a group that can be received from: the group's rank in delivery order.
     pub(crate) turn: u64,
     pub(crate) first_delivered: Hlc,
     /// The token of its last lease, once that has ended. Changed only by `Messages::set_lapsed`.
@@ -229,7 +229,7 @@ pub(crate) struct Extras {
 }
 
 impl Extras {
-    /// Appends the fields that the level has, for snapshots and digests.
+    /// Appends the fields that exist at the current cluster level, for snapshots and digests.
     pub(crate) fn write(&self, features: Features, out: &mut Vec<u8>) {
         let Self { group, turn, first_delivered, lapsed, previous, is_seen, age_restart } = self;
         encoding::encode_into(&(group, turn, first_delivered, lapsed), out);

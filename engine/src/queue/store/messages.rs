@@ -34,18 +34,18 @@ use core::ops::{Index, IndexMut, Range};
 /// A message's key and log position, kept for as long as its id is known.
 #[derive(Clone, Default, Debug)]
 struct KeyAndPosition {
-    /// Its id, under the mask of its queue; see `key`.
+    /// The message's id, XORed with the mask of its queue; see `key`.
     key: Key,
-    /// The number of its entry or run.
+    /// The index in `entries` of the record for the message's log entry, or run of entries.
     entry: u32,
-    /// Its offset; in a run, the result of [`Entry::packed_delta`].
+    /// The message's offset in its log entry; in a run of entries, the result of [`Entry::packed_delta`].
     offset: u32,
 }
 
 /// The position of a relocated body.
 #[derive(Clone, Default, Debug)]
 struct Moved {
-    /// Number of its entry.
+    /// The index in `entries` of the log entry that now holds the body.
     entry: u32,
     offset: u32,
 }
@@ -55,13 +55,13 @@ const _: () = assert!(size_of::<KeyAndPosition>() == 24 && size_of::<Moved>() ==
 /// Where the entry metadata of the latest message is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum LatestEntry {
-    /// The entry with this number.
+    /// In the record at this index of `entries`.
     Entry(u32),
-    /// A run: the message in this slot is so far the only one in its entry.
+    /// In a record shared by single-message entries: the message in this slot is so far the only one in its log entry.
     Alone(Slot),
 }
 
-/// All messages that are in a queue or remembered.
+/// The metadata of all messages that are queued, or whose ids are still within the dedup window.
 #[derive(Default, Debug)]
 pub(crate) struct Messages {
     numbers: SlotAllocator,
@@ -80,14 +80,14 @@ pub(crate) struct Messages {
     /// The positions of relocated bodies.
     moved: Column<Moved>,
     pub(crate) extras: Column<Extras>,
-    /// The messages that may be settled late.
+    /// The messages whose last lease has ended but can still be settled, by log position.
     pub(crate) lapsed: BTreeMap<Position, Slot>,
-    /// The entry that brought the latest message or body, while it is in use.
+    /// The log entry that holds the latest message or relocated body; `None` once its record is freed.
     latest: Option<(LogIndex, LatestEntry)>,
     /// The shared record of consecutive one-message entries, which the next such entry may join.
     run_latest: Option<u32>,
-    /// The first entry of each term that brought messages; 16 bytes for each such term, until no message
-    /// and no id is left.
+    /// For each Raft term with messages, the first log entry that has any. Costs 16 bytes per term, and is cleared only
+    /// when no message or id is left.
     terms: Vec<(LogIndex, Term)>,
     is_frozen: bool,
     /// Changes to the set of live entries that have not been collected yet.
@@ -177,13 +177,13 @@ impl Messages {
         self.known[slot].key
     }
 
-    /// Like [`key`](Self::key), for a number that may be free.
+    /// Like [`key`](Self::key), but returns `None` for a free slot.
     #[inline]
     pub(crate) fn find_key(&self, slot: Slot) -> Option<Key> {
         self.numbers.is_used(slot).then(|| self.key(slot))
     }
 
-    /// The queue that a dead letter was sent to; `None` if its key is plain.
+    /// The queue that a dead letter was sent to; `None` if it was sent while ids were global.
     pub(crate) fn letter_sent_to(&self, slot: Slot) -> Option<QueueId> {
         self.dead_letters[slot].sent_to()
     }
@@ -197,7 +197,8 @@ impl Messages {
         self.queued.find(slot).map_or(MessageState::Gone, QueuedMessage::state)
     }
 
-    /// Adds the first message of `context`'s entry to the latest run or a new one, if it fits the packed form.
+    /// Adds the first message of `context`'s entry to the latest run of single-message entries, or to a new run. `None`
+    /// if it does not fit the packed encoding.
     fn join_run(&mut self, context: CommandContext, offset: u32) -> Option<(u32, u32)> {
         self.note_term(context);
         let latest =
@@ -217,7 +218,8 @@ impl Messages {
         Some((run, step))
     }
 
-    /// Takes a message's entry out of its run, because the entry gets a second message or body.
+    /// Gives a message's log entry its own record instead of the one shared by a run, because the entry gets a second
+    /// message or body.
     fn leave_run(&mut self, slot: Slot) -> u32 {
         let KeyAndPosition { entry: run, offset: step, .. } = self.known[slot];
         let (position, stamp) = (self.entries[run].position(step), self.entries[run].stamp(step));
@@ -402,7 +404,7 @@ impl Messages {
         Some(shared.filter(|(_, live_bytes)| *live_bytes > 0).chain(alone))
     }
 
-    /// Frees the number of a message that is gone.
+    /// Frees the slot of a message that has left the queues.
     pub(crate) fn remove(&mut self, slot: Slot) {
         self.release_entry(self.known[slot].entry);
         self.latest.take_if(|(_, latest)| *latest == LatestEntry::Alone(slot));
@@ -470,13 +472,14 @@ impl Messages {
         self.entries[entry].stamp(offset)
     }
 
-    /// Where a message stands in its queue: later ones have greater places. It is where the message is in
-    /// the log, unless it is a dead letter.
+    /// A message's sort key in its queue; later arrivals have greater keys. Equals its log position, unless it is a
+    /// dead letter.
     pub(crate) fn place(&self, slot: Slot) -> Position {
         self.place_of(slot, &self[slot])
     }
 
-    /// Like [`place`](Self::place), for a message that may be gone; `message` is its last record.
+    /// Like [`place`](Self::place), for a message that may be gone; `message` is a copy of its record from before the
+    /// removal.
     pub(crate) fn place_of(&self, slot: Slot, message: &QueuedMessage) -> Position {
         match message.is_dead_letter() {
             true => self.dead_letters[slot].place(),
@@ -580,7 +583,7 @@ impl Messages {
         Some(self.entry_at(at, moved.entry).position(moved.offset))
     }
 
-    /// The messages with these numbers, as far as they share the first one's chunk. Chunks are looked up once, and
+    /// The messages in these slots, stopping at the end of the first slot's chunk. Chunks are looked up once, and
     /// entries once for all their neighbouring messages.
     #[inline]
     pub(crate) fn rows(&self, at: At, numbers: Range<Slot>) -> impl Iterator<Item = Row<'_>> {

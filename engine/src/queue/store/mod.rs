@@ -1,4 +1,4 @@
-//! The containers of message metadata. They know nothing of queues beyond a number, and apply no rule.
+//! The containers of message metadata. They refer to queues only by id, and contain no queueing logic.
 
 pub(crate) mod deadlines;
 pub(crate) mod entries;

@@ -51,7 +51,7 @@ pub(crate) struct Column<T> {
 }
 
 impl<T: Clone + Default> Column<T> {
-    /// Sets the value of a number, allocating its chunk if needed.
+    /// Sets the value at index `number`, allocating its chunk if needed.
     #[inline]
     pub(crate) fn put(&mut self, number: u32, value: T) {
         let chunk = chunk_of(number);
@@ -75,7 +75,7 @@ impl<T: Clone + Default> Column<T> {
         self.chunks[chunk] = Some(values.try_into().ok().expect("the length is CHUNK_LEN"));
     }
 
-    /// The value of a number whose chunk may be gone.
+    /// The value at index `number`; `None` if its chunk is not allocated.
     #[inline]
     pub(crate) fn find(&self, number: u32) -> Option<&T> {
         let chunk = self.chunks.get(chunk_of(number))?.as_ref()?;
@@ -109,13 +109,13 @@ impl<T: Clone + Default> Column<T> {
         self.is_frozen = true;
     }
 
-    /// The value of a number, now or when the column was frozen, if its chunk was there.
+    /// The value at index `number`, now or when the column was frozen; `None` if its chunk was not allocated.
     #[inline]
     pub(crate) fn at(&self, at: At, number: u32) -> Option<&T> {
         Some(&self.chunk_at(at, chunk_of(number))?[number as usize % CHUNK_LEN])
     }
 
-    /// A chunk, now or when the column was frozen, if it was there.
+    /// A chunk, now or when the column was frozen; `None` if it was not allocated.
     #[inline]
     pub(crate) fn chunk_at(&self, at: At, chunk: usize) -> Option<&[T; CHUNK_LEN]> {
         if at == At::Freeze {
@@ -187,12 +187,12 @@ impl<T: Clone + Default> IndexMut<u32> for Column<T> {
 
 const WORDS: usize = CHUNK_LEN / 64;
 
-/// Which numbers of a chunk are in use.
+/// A bitmap of the slots of one chunk that are in use.
 #[derive(Clone, Debug)]
 struct Used {
     bits: [u64; WORDS],
     count: u32,
-    /// No word before this one has a free number.
+    /// Where the search for a free slot starts: all earlier words of `bits` are full.
     word_first: u32,
     /// Whether the chunk is in [`SlotAllocator::partial`].
     is_listed: bool,
@@ -203,7 +203,7 @@ struct Used {
 #[derive(Default, Debug)]
 pub(crate) struct SlotAllocator {
     chunks: Vec<Used>,
-    /// Chunks that had free numbers when they were put here; the last is looked at first.
+    /// A stack of the chunks that had free slots when they were pushed.
     partial: Vec<u32>,
     /// Chunks of which no number is in use.
     empty: Vec<u32>,

@@ -57,7 +57,8 @@ impl State {
         usage.crowded = self.accounts.nearly_full(&self.queues, &self.send_keys);
     }
 
-    /// Admits a send unless one of its messages is new and meets a full pool.
+    /// Admission check for a send: refuses it if a message that is not a duplicate needs a resource that is at its
+    /// limit.
     #[inline]
     pub(super) fn admit_send(&self, messages: &Outgoing<'_>, is_transient: bool) -> Admitted {
         let is_full =
@@ -95,8 +96,8 @@ impl State {
         Ok(())
     }
 
-    /// Admits settings unless the state is full and they add a queue, tags or attributes. Limits and shares can always
-    /// be set.
+    /// Admission check for new settings: refuses them if the state is at its size limit and they add a queue, tags or
+    /// attributes. Retention limits and quotas can always be set.
     pub(super) fn admit_settings(&self, name: &str, settings: &QueueSettings) -> Admitted {
         let is_missing = |name: &String| self.queues.find(name).is_none();
         let grows = self.queues.find(name).is_none_or(|queue| {
@@ -108,13 +109,13 @@ impl State {
         if grows { self.admit_growth() } else { Ok(()) }
     }
 
-    /// Admits something new unless the state is full.
+    /// Refuses a request that would enlarge the state, if the state is at its size limit.
     pub(super) fn admit_growth(&self) -> Admitted {
         self.admit_to(self.state_pool(self.accounts.sessions_bytes))
     }
 
-    /// Admits a call that has to be remembered. The last eighth of the pool is reserved for purges and deletions, which
-    /// free state.
+    /// Admission check for a call whose result is stored for retries. The last eighth of the pool is reserved for
+    /// purges and deletions, which free state.
     pub(super) fn admit_call(&self, verb: &Verb<'_>) -> Admitted {
         let max = match verb {
             Verb::Purge | Verb::Delete => self.quotas.calls,
@@ -123,7 +124,7 @@ impl State {
         self.admit_to(PoolUse::new(Pool::Calls, self.calls.done.weight(), max))
     }
 
-    /// Admits a receive that has to be remembered.
+    /// Admission check for a receive whose result is stored so that a retry gets the same messages.
     pub(super) fn admit_receive(&self) -> Admitted {
         self.admit_to(self.receive_pool())
     }

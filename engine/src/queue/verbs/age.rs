@@ -24,7 +24,8 @@ impl State {
         }
     }
 
-    /// Notes that a message is about to become available after a lease or delay.
+    /// Before a leased or delayed message becomes available: restarts its age if it was delayed or its first lease
+    /// outlasted the age limit, and restarts the age of the next message in its group.
     pub(super) fn age_after_hold(&mut self, slot: Slot) {
         let message = &self.messages[slot];
         let max_age = self.queues[message.queue].retention().max_age_millis;
@@ -37,8 +38,8 @@ impl State {
         self.pass_age_to_next(slot);
     }
 
-    /// Passes the start of a message's age on to the next of its group. Called before the message leaves its queue or
-    /// its hold ends.
+    /// Restarts the age of the next message in the group, so that time spent blocked behind this one does not count.
+    /// Called before this message leaves its queue, or its lease or delay ends.
     pub(super) fn pass_age_to_next(&mut self, slot: Slot) {
         if let Some(next) = self.next_in_group(slot) {
             let is_held = self.messages[slot].state() != MessageState::Available;

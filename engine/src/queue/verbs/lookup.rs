@@ -1,8 +1,9 @@
 //! Finds messages by their ids.
 //!
-//! A send duplicates a message with a plain key if that message is in the target queue, and also if it is gone or a dead
-//! letter, because its original queue is then unknown. If several messages of a queue share an id, a lookup returns the
-//! one with the lowest place. Next: `store::key` for plain keys.
+//! Messages stored while ids were global have a *plain* key, the bare id. A send duplicates such a message if that
+//! message is in the target queue, and also if it is gone or a dead letter, because its original queue is then unknown.
+//! If several messages of a queue share an id, a lookup returns the one nearest the front.
+//! Next: `store::key` for plain keys.
 
 use crate::ids::{MessageId, Position};
 use crate::queue::protocol::views::{MessageView, SentView};
@@ -36,12 +37,12 @@ impl State {
         self.dedup.find(&self.messages, key).is_some_and(|slot| !self.is_forgotten(slot))
     }
 
-    /// Whether a send would store nothing, because of its id. Ids must be per queue.
+    /// Whether a sent message is a duplicate by its id. Ids must be per queue.
     pub(super) fn is_duplicate(&self, sent: &SentView<'_>) -> bool {
         self.has_scoped_id(sent) || self.find_plain_duplicate(sent).is_some()
     }
 
-    /// Whether a slot only waits to be freed: its message is detached and its id is not remembered.
+    /// Whether a slot only waits to be freed: its message was purged and its id is outside the dedup window.
     pub(super) fn is_forgotten(&self, slot: Slot) -> bool {
         let message = self.messages.queued_at(At::Now, slot);
         message.is_some_and(|message| !message.is_remembered() && self.is_detached(slot))

@@ -1,4 +1,4 @@
-//! Queues are created, changed and deleted. Next: `state::catalog` for tombstones, `redrive` for their other timer.
+//! Creates, updates and deletes queues. Next: `state::catalog` for tombstones, `redrive` for the redrive timer.
 
 use crate::agreement::{Agreement, LEVEL_SETTINGS};
 use crate::hlc::Hlc;
@@ -88,7 +88,7 @@ impl State {
         }
         let (was_paused, available) = (queue.meta.is_paused(), queue.available);
         let retention = core::mem::take(&mut settings.retention);
-        // A deleted dead-letter queue does not come back because some other setting changes.
+        // Changing an unrelated setting must not recreate a deleted dead-letter queue.
         let dead_letter = match retention.dead_letter == queue.retention().dead_letter {
             true => queue.dead_letter,
             false => retention.dead_letter.as_deref().map(|name| self.find_or_create(name)),
@@ -112,7 +112,8 @@ impl State {
         Ok(Response::Done)
     }
 
-    /// Notes that a queue's settings have changed.
+    /// After a change of settings: gives the queue a new revision and modification time, and restarts its inactivity
+    /// timer.
     fn revise(&mut self, queue: QueueId) {
         if self.features.operations {
             let (revision, now) = (self.queues.next_serial(), self.now);
@@ -158,8 +159,8 @@ impl State {
         }
     }
 
-    /// Whether a queue is paused, or messages may come to it from another: as dead letters, or by a redrive. Without
-    /// it they would have nowhere to go, or would bring it back without its settings.
+    /// Whether an unused queue must be kept: it is paused, or may get dead letters or redriven messages. If it were
+    /// deleted, those would have no destination, or would recreate it without its settings.
     fn is_needed(&self, id: QueueId) -> bool {
         let buffer = self.queues.find_buffer(id);
         let by_its_buffer =

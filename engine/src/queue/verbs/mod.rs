@@ -1,7 +1,7 @@
 //! How requests and advancing log time change the state.
 //!
 //! Reads no time but the stamps of log entries, and no limit that may differ between nodes. The rules that span several
-//! parts of the state are all here. Next: `transition` for the moves of a message, which all verbs are made of.
+//! parts of the state are all here. Next: `transition` for the state transitions of a message, which all requests use.
 
 mod admit;
 mod age;
@@ -45,7 +45,7 @@ impl State {
         self.send(context, request.queue, messages, *is_transient)
     }
 
-    /// Applies the request at `position`, which is not a send, at most once for its call.
+    /// Applies the request at `position`, which is not a send, at most once per idempotency key.
     #[inline(always)]
     fn execute_other(
         &mut self,
@@ -63,7 +63,7 @@ impl State {
                 .map(Response::Received);
         }
         call.map_or(Ok(()), |call| self.refuse_repeated(call))?;
-        // A bound at or after this entry covers the whole state, and so is the same as none.
+        // An `as_of` index at or after this entry excludes nothing, so treat it as absent.
         options.as_of = options.as_of.filter(|as_of| *as_of < position.index);
         options.as_of.map_or(Ok(()), |as_of| self.refuse_outdated(request, as_of))?;
         self.check_precondition(request)?;

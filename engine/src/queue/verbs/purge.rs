@@ -1,4 +1,5 @@
-//! Purges: a queue's messages are detached in one step, and freed over later ones. Next: `state::detached`.
+//! Purges: a queue's messages are unlinked (detached) at once, and their memory is freed incrementally.
+//! Next: `state::detached`.
 
 use super::settle::place_before;
 use crate::hlc::Hlc;
@@ -13,11 +14,12 @@ use crate::queue::store::key::Mask;
 use crate::queue::store::message::{MessageState, QueueId, Slot};
 use alloc::vec::Vec;
 
-/// Dropping this many garbage items counts as freeing one message, which is in at most this many indexes of its queue.
+/// The number of discarded index entries to drop per freed message: a message is in at most this many indexes of its
+/// queue.
 const GARBAGE_PER_MESSAGE: usize = 4;
 
 impl State {
-    /// Removes the messages of a queue and ends its keys: all, or those that it had got by the earlier entry at `as_of`.
+    /// Removes a queue's messages and deduplication keys: all of them, or those added up to the log entry `as_of`.
     /// Returns the number of messages, unless the purge is [`Pausing::Paused`].
     pub(super) fn purge(&mut self, queue: QueueId, as_of: Option<LogIndex>) -> u64 {
         let Some(as_of) = as_of else {
@@ -32,8 +34,8 @@ impl State {
         if self.pausing == Pausing::Paused { 0 } else { core::mem::take(&mut self.purged_so_far) }
     }
 
-    /// Purges the messages before the place `end`. A message that thereby becomes the first of its group has its age
-    /// restarted, and such groups become ready in the order of their last purged messages.
+    /// Purges the messages before the queue position `end`. A message that thereby becomes the first of its group has
+    /// its age restarted, and such groups become ready in the order of their last purged messages.
     fn purge_before(&mut self, queue: QueueId, end: Position) -> u64 {
         let is_early = |slot: &Slot| self.messages.place(*slot) < end;
         if !self.queues[queue].first().is_some_and(|first| is_early(&first)) {
@@ -81,7 +83,7 @@ impl State {
         count as u64
     }
 
-    /// Detaches the messages of a queue except for its last ones, `kept`. Returns how many.
+    /// Unlinks a queue's messages, to be freed later, except for its last ones, `kept`. Returns the number unlinked.
     pub(super) fn detach(&mut self, id: QueueId, kept: &[Slot]) -> u64 {
         let Self { messages, queues, detached, garbage, .. } = self;
         let queue = &mut queues[id];
@@ -106,7 +108,7 @@ impl State {
         self.detached.is_empty() && self.garbage.is_empty() && !self.queues.can_shrink()
     }
 
-    /// Frees up to `max` detached messages, and a proportional amount of garbage.
+    /// Frees up to `max` purged messages, and a proportional number of items of discarded containers.
     pub(crate) fn free_detached(&mut self, max: usize) {
         let mut freed = 0;
         while let Some(first) = self.detached.first().filter(|_| freed < max) {
@@ -119,7 +121,7 @@ impl State {
         self.messages.work.allow(freed.max(dropped).min(FREED_PER_STEP_MAX.get()) as u64);
     }
 
-    /// Frees a detached message.
+    /// Frees a message that a purge has unlinked from its queue.
     fn free_message(&mut self, slot: Slot) {
         if self.messages[slot].state() != MessageState::Available {
             self.end_hold(slot);
@@ -131,8 +133,8 @@ impl State {
         self.queues.note_if_unreferenced(message.queue);
     }
 
-    /// Frees any detached message whose forgotten id a send reuses. Also frees one more detached message, so that sends
-    /// do not grow memory while any remain.
+    /// Before a send: frees any purged message with the same id, if that id is outside the dedup window. Also frees one
+    /// more purged message, so that sends do not grow memory while any remain.
     #[cold]
     pub(super) fn free_for_send(&mut self, sent: &SentView<'_>) {
         for mask in [self.queues.scope().mask(sent.queue_name()), Mask::NONE] {
@@ -144,9 +146,9 @@ impl State {
         self.free_detached(1);
     }
 
-    /// Frees a slice of the detached messages that would affect the entry at `log_time`: those whose expired holds
-    /// would use up its expiry budget, and dead letters that would prevent the deletion of an unused queue. Returns
-    /// whether none is left.
+    /// Frees a bounded number of the purged messages that would affect the entry at `log_time`: those whose expired
+    /// leases or delays would use up its expiry budget, and dead letters that would prevent the deletion of an unused
+    /// queue. Returns whether none is left.
     pub(super) fn free_before_advance(&mut self, log_time: Hlc) -> bool {
         if self.detached.is_empty() {
             return true;

@@ -11,7 +11,7 @@ use crate::queue::state::State;
 use crate::queue::store::message::{MessageState, QueueId, Slot};
 use alloc::vec::Vec;
 
-/// A queue at a glance, without an allocation; see [`Queues::summaries`](crate::queue::Queues::summaries).
+/// A borrowed summary of a queue's counters and settings; see [`Queues::summaries`](crate::queue::Queues::summaries).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "the same as in `QueueInfo` and `QueueSettings`, field by field")]
@@ -147,7 +147,7 @@ impl State {
 
     fn add_to_page(&self, slot: Slot, page: &mut Page) {
         let (message, receipt) = (&self.messages[slot], self.messages.receipt(slot));
-        // The stay in a reorder buffer does not count as a delivery.
+        // A message in a reorder buffer has an internal attempt count of 1, which is not a real delivery.
         let is_buffered = self.queues[message.queue].is_reorder_buffer();
         page.relocated
             .extend(self.messages.moved_to(slot).map(|place| (page.messages.len(), place)));

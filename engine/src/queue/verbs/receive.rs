@@ -14,7 +14,8 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 impl State {
-    /// `call` is the key of the call, if it has an id, and the position of this request.
+    /// Takes or leases up to `max` messages. For an idempotent receive, `call` is its hashed call id and the log
+    /// position of this request.
     #[inline(always)]
     pub(super) fn receive(
         &mut self,
@@ -115,7 +116,7 @@ impl State {
         delivered
     }
 
-    /// Hands out leased messages again, to be held until `until`.
+    /// Delivers the same leased messages to a retried receive, and renews their leases until `until`.
     fn deliver_again(&mut self, holds: &[Hold], until: Hlc, batch: &mut Batch) {
         self.messages.work.charge_rationed(holds.len() as u64, holds.len() as u64);
         for (at, &Hold { position, token, slot, .. }) in holds.iter().enumerate() {

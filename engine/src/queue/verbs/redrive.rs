@@ -1,7 +1,7 @@
 //! Redrives: dead letters move back to their queues, or on to another.
 //!
 //! Owns the rate at which messages move. Each entry continues at most one redrive, the one that has been due longest,
-//! before the entry's commands run. Next: `settle` for the move and its places.
+//! before the entry's commands run. Next: `settle` for how a moved message gets its position in the new queue.
 
 use crate::hlc::Hlc;
 use crate::limits::bounds::{MOVES_PER_ENTRY_MAX, REDRIVES_MAX};
@@ -88,7 +88,8 @@ impl State {
         self.note_redrive(queue, redrive, next_at);
     }
 
-    /// `to`, if messages of `from` can move there.
+    /// Returns `to` if it is a valid redrive destination: an existing queue other than `from`, and not a reorder
+    /// buffer.
     fn destination(&self, from: QueueId, to: Option<QueueId>) -> Option<QueueId> {
         let queue = &self.queues[to?];
         to.filter(|to| *to != from && !queue.meta.is_deleted && !queue.is_reorder_buffer())
@@ -103,7 +104,7 @@ impl State {
         self.move_hidden(slot, to, letter);
     }
 
-    /// Notes that a redrive leaves a message where it is, because the queue `source` is gone or there is none.
+    /// Records that a redrive skips a message, because its `source` queue was deleted or it has none.
     fn skip(&mut self, queue: QueueId, redrive: u64, slot: Slot, source: Option<QueueId>) {
         let source = source.map(|source| &self.queues[source]);
         let gone = source.filter(|it| it.meta.is_deleted).map(|it| it.name.clone());

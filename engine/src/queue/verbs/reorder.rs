@@ -17,7 +17,7 @@ use crate::queue::store::message::{QueueId, Slot};
 use alloc::vec::Vec;
 
 impl State {
-    /// Links all buffers anew, by the rules of the agreed level.
+    /// Recomputes the link from each queue to its reorder buffer, by the rules of the agreed cluster level.
     pub(super) fn relink_buffers(&mut self, before: Reordering) {
         match (before, self.features.reordering) {
             (Reordering::Always, Reordering::Always) => return,
@@ -50,7 +50,7 @@ impl State {
         }
     }
 
-    /// The buffer through which sends to a queue pass, if any.
+    /// The reorder buffer through which sends to a queue pass, if any.
     #[inline]
     pub(super) fn active_reorder_buffer(&self, queue: QueueId) -> Option<QueueId> {
         let buffer = self.queues[queue].buffer?;
@@ -70,7 +70,8 @@ impl State {
             sent.len,
             sent_at.clamp(earliest, self.now).after_millis(window),
         );
-        // The buffer allows one delivery, so the message moves on when its delay ends.
+        // Use up the one delivery that the buffer allows, so that the message moves to the real queue when its delay
+        // ends.
         self.messages[slot].count_attempt();
     }
 }
@@ -92,7 +93,7 @@ mod tests {
 
     const WINDOW: u64 = 100;
 
-    /// An ordered queue `q`, fed with one command an entry.
+    /// A test machine with a queue `q` that is ordered by send time. Each command is its own log entry.
     struct Ordered {
         machine: Queues,
         context: CommandContext,
@@ -220,7 +221,7 @@ mod tests {
         assert_eq!(queue.take_all(), [waits]);
     }
 
-    /// Logs written at the level before must replay as they were applied.
+    /// Also checks the previous cluster level, whose logs must replay with the old behaviour.
     #[test]
     fn a_purge_reaches_the_reorder_buffer_of_a_queue_that_is_back_in_log_order() {
         for (level, purged) in [(LEVEL_LASTING_ROOMS - 1, 0), (LEVEL_LASTING_ROOMS, 1)] {

@@ -1,5 +1,6 @@
-//! Calls that take effect once however often they are repeated, and calls that apply up to a point in the log, so that a
-//! copy that arrives late harms nothing newer. Next: `state::calls` for what is remembered.
+//! Idempotent calls, which take effect once however often they are retried, and `as_of` calls, which apply only to the
+//! state up to a log index, so that a delayed duplicate cannot affect newer data.
+//! Next: `state::calls` for what is remembered.
 
 use crate::ids::{LeaseToken, LogIndex, Position};
 use crate::limits;
@@ -44,7 +45,7 @@ impl State {
         if changed > as_of { Err(Refusal::Changed) } else { Ok(()) }
     }
 
-    /// Remembers the call at `position` in the log, if it has taken effect.
+    /// Stores the result of the call at the log position `position` for retries, if the call has taken effect.
     pub(super) fn remember_call(
         &mut self,
         key: ScopedKey,
@@ -68,7 +69,7 @@ impl State {
         self.calls.done.insert(CallRecord { key, end, result });
     }
 
-    /// Remembers the receive at `position` in the log, if it has leased messages.
+    /// Stores the messages that the receive at the log position `position` has leased, if any, for retries.
     pub(super) fn remember_receive(&mut self, key: ScopedKey, position: Position, batch: &Batch) {
         if batch.token != LeaseToken::ZERO {
             let end = (self.now.after_millis(limits::RECEIVE_REPEAT_MILLIS), position);
@@ -79,7 +80,7 @@ impl State {
         }
     }
 
-    /// The holds of a remembered receive, if it still has all its messages and the queue is not paused.
+    /// The leases of an earlier attempt of this receive, if all are still valid and the queue is not paused.
     pub(super) fn holds_of_receive(&self, key: ScopedKey, queue: QueueId) -> Option<Vec<Hold>> {
         let record = self.calls.receives.find(key, self.now)?;
         let is_paused = self.queues[queue].meta.is_paused();

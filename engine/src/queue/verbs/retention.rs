@@ -30,7 +30,7 @@ impl State {
         self.drops.reschedule(queue, &mut self.queues[queue].due, due);
     }
 
-    /// When the oldest available message of a queue is due.
+    /// When a queue's retention limits next require it to drop a message.
     fn due(&self, queue: QueueId) -> Option<Due> {
         let queue = &self.queues[queue];
         let first = queue.first_available()?;
@@ -49,8 +49,8 @@ impl State {
         Some((since.after_millis(max_age_millis), place))
     }
 
-    /// The message that a queue loses when it is due. A grouped queue that is too full loses them in order, since it
-    /// may have no ready group.
+    /// The next message to drop under a queue's retention limits. A grouped queue over its size limit drops in queue
+    /// order, since it may have no ready group.
     fn next_to_drop(&self, queue: QueueId) -> Option<Slot> {
         let queue = &self.queues[queue];
         match !self.features.calls || queue.groups.is_some() && queue.is_over_limit() {
@@ -75,8 +75,8 @@ impl State {
         }
     }
 
-    /// Recomputes a slice of the outdated drop times that an entry at `now` would find due. Returns whether none is
-    /// left.
+    /// Recomputes a bounded number of the outdated drop times that an entry at `now` would find due. Returns whether
+    /// none is left.
     #[inline]
     pub(super) fn correct_stale(&mut self, now: Hlc) -> bool {
         self.drops.next_deadline().is_none_or(|at| at > now) || self.recompute_due_times(now)
@@ -100,7 +100,7 @@ impl State {
         !CORRECTED_PER_STEP_MAX.is_reached_by(stale.len())
     }
 
-    /// Drops due messages, within this entry's budget.
+    /// Drops messages that exceed their queue's retention limits, up to the maximum per log entry.
     #[inline]
     pub(super) fn drop_excess(&mut self) {
         if self.drops.next_deadline().is_some_and(|at| at <= self.now) {

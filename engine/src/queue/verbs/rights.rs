@@ -35,7 +35,7 @@ pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
         }
         Verb::StartRedrive { to, .. } => to.as_deref(),
     };
-    // Whoever lets messages move to another queue has to manage that one too.
+    // A request that routes messages to another queue needs the manage right on that queue too.
     [request.queue]
         .into_iter()
         .chain(destination)
@@ -230,7 +230,7 @@ mod tests {
             },
         };
         assert!(may(Right::Manage, &configure("a2")) && !may(Right::Manage, &configure("b")));
-        // A reorder buffer counts as the queue behind it.
+        // A reorder buffer needs the same rights as the queue that it feeds.
         assert!(may(Right::Manage, &order_by_sent_at("a1", Some(100))));
         assert!(!may(Right::Manage, &order_by_sent_at("b", Some(100))));
     }

@@ -1,4 +1,4 @@
-//! Sends: a message is stored unless its id or its key is known. Next: `lookup` for the rule on ids.
+//! Sends: a message is stored unless it is a duplicate by id or deduplication key. Next: `lookup` for the rule on ids.
 
 use crate::ids::{MessageId, Position};
 use crate::limits::PREFETCH_MAX;
@@ -16,7 +16,8 @@ use alloc::vec::Vec;
 use hashbrown::hash_table::Entry;
 
 impl State {
-    /// Stores all messages or none. `name` is the queue of messages with options.
+    /// Stores all messages or none. `name` is the target queue if the messages have options; otherwise each message
+    /// names its own.
     #[inline(always)]
     pub(super) fn send(
         &mut self,
@@ -110,7 +111,7 @@ impl State {
         Accepted { id, sent }
     }
 
-    /// Stores a message unless its id is known.
+    /// Stores a message unless it is a duplicate by id.
     fn store(
         &mut self,
         context: CommandContext,

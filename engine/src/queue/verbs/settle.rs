@@ -1,4 +1,4 @@
-//! The end of a delivery: which leases count for a [`Settlement`], and what becomes of the message.
+//! Ends deliveries: decides which leases a [`Settlement`] accepts, and what happens to the message.
 //!
 //! After its last allowed delivery a message moves to the end of the dead-letter queue, or is dropped if there is none.
 //! It keeps its id, receipt, body, dedup key and the position that names its leases. Only its place is new, and the new
@@ -26,7 +26,8 @@ const OFFSET_PAST_PAYLOAD: u32 = 1 << 31;
 
 const _: () = assert!(limits::RECORD_PAYLOAD_BYTES_MAX < OFFSET_PAST_PAYLOAD as usize);
 
-/// The first place for messages whose lease has ended when the entry at `index` begins.
+/// A queue position after all messages of earlier log entries, and before those of the entry at `index`. Dead letters
+/// created at the start of that entry are numbered from it.
 pub(super) fn place_before(index: LogIndex) -> Position {
     Position { index: LogIndex(index.0.saturating_sub(1)), offset: OFFSET_PAST_PAYLOAD }
 }
@@ -74,7 +75,7 @@ impl State {
         results
     }
 
-    /// Settles a leased message whose hold was just ended.
+    /// Settles a leased message whose lease record was just removed.
     #[inline(always)]
     fn apply_settlement(&mut self, hold: Hold, settlement: Settlement) -> Settled {
         if self.features.calls {
@@ -102,7 +103,8 @@ impl State {
         self.leases.settle(lease, self.now, |hold| Some(self.messages[hold.slot].queue) == queue)
     }
 
-    /// Like [`end_lease`](Self::end_lease), for any lease that still counts for this settlement.
+    /// Like [`end_lease`](Self::end_lease), but also accepts an ended or earlier lease where this kind of settlement
+    /// allows it.
     #[inline(never)]
     fn end_lease_late(
         &mut self,
@@ -134,7 +136,8 @@ impl State {
         Ok(Hold { position, until: self.now, token, slot })
     }
 
-    /// A message of `queue` that is held or back from a lease, and the token of its last lease there, or else zero.
+    /// Finds the message at `position` in `queue`, if it is leased, delayed or back from a lease. Returns its slot and
+    /// the token of its last lease in that queue, or zero if it had none.
     fn last_lease(
         &self,
         queue: Option<QueueId>,
@@ -143,12 +146,12 @@ impl State {
         let hold = self.leases.find(position);
         let slot = hold.map(|hold| hold.slot).or_else(|| self.messages.find_lapsed(position));
         let slot = slot.filter(|slot| self.is_in(*slot, queue)).ok_or(Settled::Gone)?;
-        // A lease may be over and still have its hold, if more expired at once than one entry handles.
+        // An expired lease may still have its record, if more leases expired at once than one log entry processes.
         let held = hold.map_or(LeaseToken::ZERO, |hold| hold.token);
         Ok((slot, held.max(self.messages.extras(slot).lapsed)))
     }
 
-    /// Restores a leased message, whose hold was just removed, to its state before the delivery.
+    /// Restores a leased message, whose lease record was just removed, to its state before the delivery.
     fn undo_delivery(&mut self, slot: Slot) {
         let attempts = self.messages[slot].attempts();
         self.messages[slot].set_attempts(attempts - 1);
@@ -178,7 +181,8 @@ impl State {
         });
     }
 
-    /// Ends a lease or delay whose time is over. A lease that a leap of time has ended does not drop its message.
+    /// Ends a lease or delay whose time is over. If a forward jump of log time ended the lease, the message is not
+    /// dropped even if it has no deliveries left.
     pub(super) fn expire(&mut self, hold: Hold) {
         self.note_lapsed(hold);
         let is_leapt = self.timeline.leap().is_some_and(|leap| hold.until <= leap.to);
@@ -190,7 +194,8 @@ impl State {
         }
     }
 
-    /// Notes that a hold has ended without an acknowledgement: if it was a lease, it may still be settled.
+    /// Records the token of a lease that ended unacknowledged, so that it can still be settled. Does nothing for a
+    /// delay.
     fn note_lapsed(&mut self, hold: Hold) {
         if self.features.operations && hold.token != LeaseToken::ZERO {
             self.messages.set_lapsed(hold.slot, hold.token);

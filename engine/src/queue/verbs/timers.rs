@@ -1,6 +1,6 @@
 //! What happens as log time passes, before an entry's commands run.
 //!
-//! After a large leap of log time, the queues avoid losing data:
+//! After a large forward jump (leap) of log time, the queues avoid losing data:
 //!
 //! | | |
 //! |---|---|
@@ -22,18 +22,19 @@ use crate::queue::state::queue::Queue;
 use crate::queue::store::message::MessageState;
 
 impl State {
-    /// Does a slice of the work that would make the entry at `log_time` take long. Returns whether none is left.
+    /// Does a bounded part of the cleanup that would otherwise make applying the entry at `log_time` slow. Returns
+    /// whether none is left.
     pub(crate) fn prepare_advance(&mut self, log_time: Hlc) -> bool {
         self.free_before_advance(log_time) && self.correct_stale(log_time)
     }
 
-    /// Begins the entry at `index`.
+    /// Advances log time to the entry at `index`, and processes everything that is due by then.
     pub(crate) fn advance(&mut self, index: LogIndex, log_time: Hlc) {
         (self.index, self.now) = (index, log_time);
         self.place_next = place_before(index);
         if !self.is_tidy() {
             while !self.free_before_advance(log_time) {}
-            // Free a few here too, for callers that never call `tidy`.
+            // Free a few purged messages here too, for callers that never call `tidy`.
             self.free_detached(FREED_PER_STEP_MAX.get().div_ceil(16));
         }
         let mut expiries = 0;
@@ -78,8 +79,9 @@ impl State {
         FORGET_PER_ADVANCE_MIN.note_if(true);
     }
 
-    /// The next expiry of a hold or a queue, drop, or move. In the past if more was due than one entry handles: the
-    /// next entry continues. Ids, keys and calls get entries of their own only if there are many.
+    /// The earliest time at which a lease or delay ends, an unused queue is deleted, a message is dropped or a redrive
+    /// continues. It is in the past if more was due than one log entry handles. The expiry of ids, deduplication keys
+    /// and call records counts only if there are many of them.
     pub(crate) fn next_deadline(&self) -> Option<Hlc> {
         let (hold, excess) = (self.leases.next_deadline(), self.drops.next_deadline());
         let excess = excess.filter(|at| !self.timeline.holds_back(*at));
@@ -93,7 +95,8 @@ impl State {
             .min()
     }
 
-    /// The time against which ids of messages and calls expire: log time, held back after a leap.
+    /// The time against which ids of messages and calls expire: log time, except that it pauses for one dedup window
+    /// after a forward jump.
     #[inline]
     pub(super) fn retry_time(&self) -> Hlc {
         self.timeline.retry_time(self.now, self.dedup.window_millis())
@@ -118,7 +121,8 @@ impl State {
         self.queues.iter().filter(|(_, queue)| self.has_aged_before(queue, Hlc(u64::MAX))).count()
     }
 
-    /// Whether a message's age, or the time for which its queue is unused, began before `stamp` and has a limit.
+    /// Whether the queue has an age limit and a message that arrived before `stamp`, or an inactivity timer that
+    /// started before `stamp`.
     fn has_aged_before(&self, queue: &Queue, stamp: Hlc) -> bool {
         let first = queue.first().filter(|_| queue.retention().max_age_millis.is_some());
         let unused = queue.meta.ends_at.zip(queue.meta.unused_millis_max());

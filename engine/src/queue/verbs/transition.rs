@@ -1,4 +1,4 @@
-//! The moves of a message between states and queues.
+//! The transitions of a message between states and between queues.
 //!
 //! Only these functions change a message's state. Each keeps the counters, the groups, the wake-ups of watchers and the
 //! schedule of drops in step. A message is first [hidden](State::hide), and then given its next state or removed.
@@ -30,7 +30,8 @@ impl State {
         });
     }
 
-    /// Hides an available message from receives, or ends the hold of any other. The caller changes its state next.
+    /// Hides an available message from receives, or removes the lease or delay of an unavailable one. The caller
+    /// changes its state next.
     #[inline]
     pub(super) fn hide(&mut self, slot: Slot) {
         match self.messages[slot].state() {
@@ -48,7 +49,7 @@ impl State {
         assert!(hold.is_some(), "a leased or delayed message is held");
     }
 
-    /// Leases a hidden message, or delays it if the hold has no token.
+    /// Leases a message that is already hidden from receives, or delays it if `hold.token` is zero.
     #[inline(always)]
     pub(super) fn hold(&mut self, hold: Hold) {
         let is_delay = hold.token == LeaseToken::ZERO;
@@ -59,7 +60,7 @@ impl State {
         self.leases.insert(hold);
     }
 
-    /// Makes a message whose lease has ended count as leased again, without a hold.
+    /// Marks a message whose lease has ended as leased again, so that it can be settled. Adds no lease record.
     pub(super) fn resume_lease(&mut self, slot: Slot) {
         self.hide(slot);
         if self.messages[slot].state() == MessageState::Delayed {
@@ -69,7 +70,7 @@ impl State {
         self.set_state(slot, MessageState::Leased);
     }
 
-    /// Returns a message whose hold has ended to its old place.
+    /// Makes a message whose lease or delay has ended available again, at its old position in the queue.
     pub(super) fn make_available(&mut self, slot: Slot) {
         let queue = self.messages[slot].queue;
         if self.features.calls {
@@ -81,7 +82,7 @@ impl State {
         self.announce(queue);
     }
 
-    /// Moves a hidden message to the end of the queue `to`. `letter` must carry the next free place.
+    /// Moves a hidden message to the end of the queue `to`. `letter` must have `place_next` as its queue position.
     pub(super) fn move_hidden(&mut self, slot: Slot, to: QueueId, letter: DeadLetter) {
         self.leave_group(slot);
         self.messages.reset_for_move(slot);
@@ -106,7 +107,7 @@ impl State {
         self.remove_hidden(slot);
     }
 
-    /// Removes a hidden message. Returns its last record and its position.
+    /// Removes a message that is already hidden from receives. Returns a copy of its record, and its log position.
     // Inlined, like `on_gone` and `unlink`: three calls per message make taking 256 messages a sixth slower.
     #[inline(always)]
     pub(super) fn remove_hidden(&mut self, slot: Slot) -> (QueuedMessage, Position) {
@@ -119,7 +120,7 @@ impl State {
         (message, position)
     }
 
-    /// Finishes the removal of a message, given its last record.
+    /// Removes a deleted message from the dead-letter index, and frees its slot if its id is outside the dedup window.
     #[inline]
     pub(super) fn release_slot(&mut self, slot: Slot, message: &QueuedMessage) {
         if message.is_dead_letter() {
@@ -140,14 +141,14 @@ impl State {
         self.update_group(queue, slot);
     }
 
-    /// Notes that one more message of a queue is available.
+    /// For a newly available message: wakes a watcher of the queue, and reschedules its retention drops.
     #[inline]
     fn announce(&mut self, queue: QueueId) {
         self.queues.wake(queue);
         self.schedule_drop(queue);
     }
 
-    /// Notes that a message has entered `queue`, or changed its state there.
+    /// If `queue` is grouped, updates its groups after a message has entered it or changed state.
     #[inline]
     pub(super) fn update_group(&mut self, queue: QueueId, slot: Slot) {
         if self.queues[queue].groups.is_some() {
@@ -155,7 +156,7 @@ impl State {
         }
     }
 
-    /// Notes that a message is about to leave its queue.
+    /// If the message's queue is grouped, removes the message from its group before it leaves the queue.
     #[inline]
     fn leave_group(&mut self, slot: Slot) {
         let queue = self.messages[slot].queue;

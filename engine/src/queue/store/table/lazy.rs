@@ -15,7 +15,8 @@ use hashbrown::hash_table::Entry;
 
 /// The number of hash tags (control bytes) that a lookup reads at once.
 const GROUP_LEN: usize = 16;
-/// How many adjacent shards, which are of similar size, are considered for a sweep along with a full one.
+/// When a full shard is rebuilt, this many adjacent shards (which have similar sizes) are considered for rebuilding
+/// too.
 const NEIGHBOURS: usize = 32;
 
 /// Slot numbers by the hash of their key. Each `hash_of` gives the hash of a number's current key; `None` if it is free.
@@ -47,7 +48,8 @@ impl LazyTable {
             let shard = &self.table.shards[self.table.shard(*hash)];
             *bucket = (shard, *hash as usize & (shard.num_buckets() - 1));
         }
-        // Tags first, then values. The misses overlap only in loops that are short and do not branch on what they load.
+        // Load the hash tags first, then the values. The cache misses overlap only in loops that are short and do not
+        // branch on what they load.
         let is_full = |shard: &HashTable<u32>, at| usize::from(shard.get_bucket(at).is_some());
         let tags = buckets
             .iter()
@@ -98,15 +100,15 @@ impl LazyTable {
             return;
         }
         *stale += 1;
-        // The stale share that triggers a sweep varies from 26/32 to 31/32, so that the shards of a draining table are
-        // not all swept at once.
+        // The fraction of stale values that triggers a sweep varies from 26/32 to 31/32, so that the shards of a
+        // draining table are not all swept at once.
         if *stale as usize * 32 > len * (26 + at % 6) {
             self.sweep(at, hash_of);
         }
     }
 
-    /// Sweeps a full shard, and its neighbours that are nearly full. The keys of all shards lie in the same pages, so
-    /// they share the TLB misses, which are most of the cost.
+    /// Rebuilds a full shard, and its neighbours that are nearly full. The keys of all shards lie in the same pages, so
+    /// rebuilding them together amortises the TLB misses, which are most of the cost.
     #[cold]
     fn grow(&mut self, full: usize, hash_of: impl Fn(&u32) -> Option<u64> + Copy) {
         let (first, mut values) =
@@ -144,7 +146,7 @@ impl LazyTable {
         self.table.discard(garbage);
     }
 
-    /// The values that are not stale.
+    /// The number of values, excluding those that are deleted but not yet swept.
     pub(crate) fn len(&self) -> usize {
         self.table.len() - self.stale.iter().map(|stale| *stale as usize).sum::<usize>()
     }

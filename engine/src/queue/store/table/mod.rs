@@ -1,10 +1,9 @@
-//! A hash table that grows a part at a time.
+//! A hash table that grows one shard at a time.
 //!
 //! Owns the split into shards: rehashing millions of values at once stalls the node, while a shard has only a few
 //! thousand. Shards differ in size, the last being twice the first. So they double at different times, and the total
-//! share of free space stays about constant. Beyond millions of values, shards are split one at a time.
-//! Nothing depends on table order; hashes are the same on
-//! every node. Next: `dedup`, `keys` and `leases`, which use it.
+//! share of free space stays about constant. Beyond millions of values, shards are split one at a time. Nothing depends
+//! on table order; hashes are the same on every node. Next: `dedup`, `expiring` and `holds`, which use it.
 
 mod lazy;
 
@@ -43,11 +42,11 @@ pub(crate) fn hash_in_shard_of(neighbour: u64, hash: u64) -> u64 {
     neighbour & SHARD_BITS | hash & !SHARD_BITS
 }
 
-/// Values found by the hash of their key, which they contain or lead to.
+/// A sharded hash table that stores only values; the caller derives each value's key and hash.
 #[derive(Debug)]
 pub(crate) struct Table<T> {
     shards: Vec<HashTable<T>>,
-    /// Inserts since the size was last looked at.
+    /// Inserts since the last check of whether a shard must be split.
     inserts: usize,
 }
 
@@ -65,7 +64,8 @@ impl<T> Table<T> {
     #[inline]
     fn shard(&self, hash: u64) -> usize {
         let even = ((hash & SHARD_BITS) >> SHARD_BITS.trailing_zeros()) as usize;
-        // Close to the logarithm of 1 + even / EVEN, so that each shard gets a little more than the one before.
+        // Close to the logarithm of 1 + even / HASH_RANGE, so that each shard gets slightly more hashes than the one
+        // before.
         let bent = even + even * (HASH_RANGE - even) / HASH_RANGE * 11 / 32;
         let first = bent / (HASH_RANGE / SHARDS);
         let count = self.shards.len();
