@@ -3,8 +3,8 @@
 //! Users are stored in the log, so every member knows them. Rights are checked before a command enters the log, never
 //! when it is applied: members of different builds must reach the same state.
 //!
-//! Owns users and their rights. Next: `change` for how they change, `engine::access` for when rights are checked,
-//! `queue::verbs::rights` for what a command needs, and `node::security` for authentication.
+//! Defines users and their rights. Next: `change` for how they change, `engine::access` for when rights are
+//! checked, `queue::verbs::rights` for what a command needs, and `node::security` for authentication.
 
 mod change;
 
@@ -28,7 +28,7 @@ pub const ADMINISTRATOR: &str = "admin";
 /// The identity of a caller, for checking rights.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Who {
-    /// Any caller of an open cluster; has all rights.
+    /// Any caller of a cluster without authentication; has all rights.
     Anybody,
     /// A holder of the cluster's secret; has all rights, under the name [`ADMINISTRATOR`].
     Administrator,
@@ -37,7 +37,7 @@ pub enum Who {
 }
 
 impl Who {
-    /// The owner of the sessions that this caller opens.
+    /// The user id that is recorded as the owner of this caller's sessions.
     #[must_use]
     pub fn id(self) -> UserId {
         match self {
@@ -73,11 +73,13 @@ pub struct Rights {
     pub browse: Vec<String>,
     /// Patterns for [`Right::Manage`].
     pub manage: Vec<String>,
-    /// The right to see the names and counters of queues and the status of nodes and members, but no messages.
+    /// The right to see the names and counters of queues and the status of nodes and members. It does not cover reading
+    /// messages.
     pub observe: bool,
     /// All other rights, plus changing users, members and settings, and making backups.
     pub administer: bool,
-    /// Host names. A certificate for one of them, from an authority that operators configured, authenticates this user.
+    /// Host names. A client certificate for one of these hosts authenticates this user, if its issuer is a certificate
+    /// authority that operators configured.
     pub certificates: Vec<String>,
 }
 
@@ -105,7 +107,7 @@ fn matches(pattern: &str, queue: &str) -> bool {
     }
 }
 
-/// The SHA-256 of a token that only its user has.
+/// The SHA-256 hash of a user's secret token.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct TokenHash(pub [u8; 32]);
 
@@ -180,7 +182,8 @@ impl User {
         self.rights.administer.then_some(()).ok_or_else(|| self.denied("do what administrators do"))
     }
 
-    /// Checks that the user may send as `from`: its own name, or a name below it such as `shop/till-3`.
+    /// Checks that the user may send as `from`: its own name, or its name followed by `/` and a suffix, such as
+    /// `shop/till-3`.
     ///
     /// # Errors
     /// `from` is any other name.
@@ -217,7 +220,7 @@ impl User {
 pub struct Denied {
     /// The index of the denied command in its block, if a command was denied.
     pub command: Option<u32>,
-    /// Who may not do what, and who can change that.
+    /// The error message: which user was denied which action, and how to get the right.
     pub reason: String,
 }
 
@@ -229,8 +232,8 @@ impl Denied {
     }
 }
 
-/// The range of entries whose senders are verified. It begins where the cluster stopped admitting callers without
-/// credentials.
+/// The range of log entries in which the sender of each message was authenticated. It begins where the cluster stopped
+/// admitting callers without credentials.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct VerifiedSenders {

@@ -32,14 +32,14 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use core::ops::RangeInclusive;
 
-/// The level that every build speaks, and every cluster begins with.
+/// The cluster level (protocol and format version) that every build supports, and every cluster starts at.
 pub const LEVEL_MIN: u16 = 1;
-/// The highest level that this build speaks.
+/// The highest cluster level (protocol and format version) that this build supports.
 pub const LEVEL_MAX: u16 = 8;
 
 /// The first level with replicated settings and per-queue ids.
 pub const LEVEL_SETTINGS: u16 = 2;
-/// The first level at which members exchange time claims.
+/// The first cluster level at which members exchange their estimates of the current time.
 pub const LEVEL_TIME: u16 = 3;
 /// The first level with users; see [`access`](crate::access).
 pub const LEVEL_ACCESS: u16 = 4;
@@ -48,20 +48,21 @@ pub const LEVEL_SENDERS: u16 = 5;
 /// From this level on, purge, delete, get and list reach the messages in a queue's reorder buffer even after the queue
 /// has returned to log order; see [`order_by_sent_at`](crate::queue::order_by_sent_at).
 pub const LEVEL_LASTING_ROOMS: u16 = 6;
-/// The first level with [`Operation`](crate::queue::Operation).
+/// The first cluster level that supports [`Operation`](crate::queue::Operation) commands.
 pub const LEVEL_OPERATIONS: u16 = 7;
-/// The first level at which an operation can carry the id of its call, and the point in the log up to which it applies.
+/// The first cluster level at which an operation is safe to repeat or to arrive late: it can carry a call id, and the
+/// last log position that it may affect.
 pub const LEVEL_CALLS: u16 = 8;
 /// The first level with a [`Timeline`](crate::timekeeping::Timeline).
 pub const LEVEL_TIMELINE: u16 = 8;
 /// The first level at which long records have a checksum for each page; see [`record`](crate::record).
 pub const LEVEL_PAGES: u16 = 8;
 
-/// Settings that decide what the replicated state does, and so are the same on every member.
+/// Settings that affect the behaviour of the replicated state machine, and so must be equal on every member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct ReplicatedSettings {
-    /// Window in log time within which message ids and retries are recognised.
+    /// The deduplication window: for how long, in log time, repeated message ids and retried commands are recognised.
     pub dedup_window_millis: u64,
     /// The maximum number of sessions; beyond it the least recently active one expires.
     pub sessions_max: u64,
@@ -70,7 +71,7 @@ pub struct ReplicatedSettings {
 }
 
 impl ReplicatedSettings {
-    /// The settings in a node's configured limits.
+    /// Extracts the replicated settings from a node's configured limits.
     #[must_use]
     pub fn of(limits: &Limits) -> Self {
         Self {
@@ -140,7 +141,7 @@ pub struct OutOfRange {
     pub max: u64,
 }
 
-/// The bound on the bytes of state; see [`usage`](crate::usage).
+/// The limit on the size of the replicated state; see [`usage`](crate::usage).
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
@@ -156,24 +157,25 @@ impl StateBound {
     const NONE: Self = Self { bytes_max: u64::MAX, is_set: false };
 }
 
-/// What the members agree on, as of an entry of the log.
+/// The cluster level and the replicated settings, as of one log entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub struct Agreement {
-    /// The level that all members speak.
+    /// The cluster level: the protocol and format version that all members support.
     pub level: u16,
     /// The entry that raised the cluster to this level; 0 at level 1.
     pub since: LogIndex,
-    /// The settings. At level 1 they are only this node's own.
+    /// The replicated settings. At level 1 they come from this node's local configuration instead.
     pub settings: ReplicatedSettings,
-    /// A random secret of the members, from which the queues derive the masks of their ids.
+    /// A random secret shared by the members, from which each queue derives the mask for its message ids.
     pub(crate) id_secret: u64,
-    /// Not part of an [`AgreementStatus`]; clients ask for the [`Usage`](crate::usage::Usage).
+    /// The limit on the size of the state. It is not sent in an [`AgreementStatus`]; clients read it from the
+    /// [`Usage`](crate::usage::Usage) report.
     #[doc(hidden)]
     pub state: StateBound,
 }
 
-/// The fields that every level encodes. Clients receive only these.
+/// The fields of an [`Agreement`] that are encoded at every cluster level. Clients receive only these.
 type BaseFields = (u16, LogIndex, ReplicatedSettings, u64);
 
 impl Agreement {
@@ -197,7 +199,8 @@ impl Encode for Agreement {
 impl<Context> Decode<Context> for Agreement {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let mut agreement = Self::from_base_fields(Decode::decode(decoder)?);
-        // The rest of a newer build's agreement is unknown; its level is enough to refuse it.
+        // Above `LEVEL_MAX` the remaining fields have an unknown format. Skip them: the caller rejects such a level
+        // anyway.
         if (LEVEL_CALLS..=LEVEL_MAX).contains(&agreement.level) {
             agreement.state = Decode::decode(decoder)?;
         }
@@ -223,10 +226,10 @@ impl Agreement {
         encoding::encode_into(self, payload);
     }
 
-    /// The agreement that an entry holds, if any.
+    /// Decodes the agreement in a log entry; `None` if the entry is of another type.
     ///
     /// # Errors
-    /// The payload is damaged, or of a newer build.
+    /// The payload is damaged, or was written by a newer build.
     pub fn read(kind: EntryKind, payload: &[u8]) -> Result<Option<Self>, WireError> {
         Control::Agreement.read(kind, "an agreement", payload)
     }
@@ -237,7 +240,7 @@ impl Agreement {
     }
 }
 
-/// A member, and the highest level that it speaks.
+/// A member, and the highest cluster level that its build supports.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct MemberLevel {
@@ -249,13 +252,14 @@ pub struct MemberLevel {
     pub is_there: bool,
 }
 
-/// A member's view of the agreement, for operators.
+/// The cluster level, the replicated settings and each member's supported level, as one member reports them to
+/// operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct AgreementStatus {
     /// The agreement in force.
     pub agreement: Agreement,
-    /// The highest level that the answering member speaks.
+    /// The highest cluster level that the responding member supports.
     pub level_max: u16,
     /// The level of each member. Only the leader knows which are reachable.
     pub members: Vec<MemberLevel>,
@@ -277,7 +281,8 @@ impl<Context> Decode<Context> for AgreementStatus {
 bincode::impl_borrow_decode!(AgreementStatus);
 
 impl AgreementStatus {
-    /// The members that block the next level, because they are unreachable or too old.
+    /// The members that prevent an upgrade to the next cluster level, because they are unreachable or run too old a
+    /// build.
     pub fn holding_back(&self) -> impl Iterator<Item = &MemberLevel> {
         let next = self.agreement.level + 1;
         let may_rise = self.level_max >= next;

@@ -1,7 +1,7 @@
 //! The engine's requests and responses.
 //!
-//! Every token that comes in with a request resolves exactly once with a [`Response`].
-//! Next: `engine` for how requests are served, `wire::client` for how they travel.
+//! Each request is identified by a token, and gets exactly one [`Response`]. Next: `engine` for how requests are
+//! served, `wire::client` for how they travel.
 
 mod compat;
 
@@ -31,7 +31,8 @@ pub enum Request {
     Query(Bytes),
     /// A linearizable read on any member: a follower gets a read index from the leader, then answers itself.
     QueryHere(Bytes),
-    /// Answer at once from what this member has applied, however old; the answer says how old.
+    /// A stale read: answer at once from this member's applied state, however old. The response says how old that state
+    /// is.
     QueryStale(Bytes),
     /// Change the membership.
     Change(ChangeRequest),
@@ -40,8 +41,8 @@ pub enum Request {
         /// The new leader; `None` picks the best candidate.
         to: Option<NodeId>,
     },
-    /// Answer as soon as the query can be satisfied, at the latest at `until` on the monotonic clock. A hint and not a
-    /// promise: another client may be faster.
+    /// Long poll: respond as soon as the query can be satisfied, at the latest at `until` on the monotonic clock. The
+    /// response is only a hint, as another client may take the item first.
     Watch {
         /// The query to watch, in the state machine's own encoding.
         query: Bytes,
@@ -56,9 +57,9 @@ pub enum Request {
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum Ask {
-    /// Change settings that decide what the replicated state does. Ends with [`Response::Changed`].
+    /// Change the replicated settings. Answered with [`Response::Changed`].
     Settings(SettingsChange),
-    /// Change a member's address. Works at any level, and also during another membership change. Ends with
+    /// Change a member's address. Works at any level, and also during another membership change. Answered with
     /// [`Response::Changed`].
     Move {
         /// The member whose address changes.
@@ -66,24 +67,24 @@ pub enum Ask {
         /// The new address for peers and clients, `host:port`.
         address: String,
     },
-    /// Change users, or what they may do. Ends with [`Response::Changed`].
+    /// Change users or their rights. Answered with [`Response::Changed`].
     Access(AccessChange),
-    /// Set the bound on the bytes of state, from 64 KiB to 128 GiB; with `None` it follows the members' memory. Since
-    /// level 8. Ends with [`Response::Changed`].
+    /// Set the limit on the size of the replicated state, from 64 KiB to 128 GiB; with `None` it is derived from the
+    /// members' memory. Since level 8. Answered with [`Response::Changed`].
     StateBytesMax(Option<u64>),
-    /// End the hold on age-based drops that follows a leap of log time, or set log time. Ends with
-    /// [`Response::Changed`].
+    /// Resume age-based message expiry, which is paused after a large jump of log time, or correct log time. Answered
+    /// with [`Response::Changed`].
     Time(TimeRequest),
 }
 
-/// Why an [`Ask`] was refused, possibly only for now. Nothing has changed.
+/// Why an administrative request ([`Ask`]) was refused. The refusal may be temporary. Nothing has changed.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode, thiserror::Error)]
 #[non_exhaustive]
 pub enum AskError {
     /// A rejection that any request can get.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// Not all members run a build that can do this.
+    /// The request needs a higher cluster level, which not all members support yet.
     #[error("{}", level_error_text(*level, *needed, held_back_by))]
     Level {
         /// The cluster's current level.
@@ -108,7 +109,7 @@ pub enum AskError {
     /// The caller lacks the right.
     #[error("{0}")]
     Denied(String),
-    /// The voters do not agree on a time that log time could be set to.
+    /// Log time cannot be corrected, because the voters do not agree on the current time.
     #[error("the nodes do not agree on the time; `posthaste time` shows who says what")]
     TimeUnknown,
 }
@@ -137,7 +138,7 @@ pub enum BackupRequest {
         /// The last entry that the snapshot must include.
         at_least: LogIndex,
     },
-    /// A piece of the snapshot's state.
+    /// Read a chunk of the snapshot's serialised state.
     State {
         /// The id given in `Begin`.
         backup: u64,
@@ -146,7 +147,7 @@ pub enum BackupRequest {
         /// Bytes wanted, at most 1 MiB.
         len: u32,
     },
-    /// Records, at most 4,096, in the order of their indices.
+    /// Read up to 4,096 log records, in index order.
     Records {
         /// The id given in `Begin`.
         backup: u64,
@@ -160,7 +161,7 @@ pub enum BackupRequest {
     },
 }
 
-/// How a step of a backup ended.
+/// The response to one [`BackupRequest`].
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum BackupAnswer {
     /// Not ready: the member is still applying entries, or is saving the snapshot.
@@ -175,18 +176,18 @@ pub enum BackupAnswer {
         /// The snapshot's metadata.
         meta: Box<SnapshotMeta>,
     },
-    /// The piece of the state, as the one body; empty at the state's end.
+    /// The requested chunk of the state, sent as the response's only body; empty at the end of the state.
     State,
     /// A prefix of the requested records, one per body: as many as fit in 4 MiB, but at least one.
     Records,
-    /// The member does not have this record now; another may.
+    /// This member does not currently have the requested record; another member may have it.
     Absent {
         /// The index of the missing record.
         index: LogIndex,
     },
     /// The backup is ended.
     Ended,
-    /// The backup is unknown to the member or has expired: begin another, here or elsewhere.
+    /// The backup is unknown to the member or has expired. Begin a new backup, on this member or another.
     Gone,
     /// Another backup is being pulled from this member.
     Busy {
@@ -195,7 +196,7 @@ pub enum BackupAnswer {
     },
 }
 
-/// How a request ended.
+/// The outcome of a client request.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Response<R> {
     /// The block was committed and applied; one result for each command, in order.
@@ -204,7 +205,7 @@ pub enum Response<R> {
         index: LogIndex,
         /// One result for each command.
         results: Vec<Result<R, CommandError>>,
-        /// The payload parts that the replies refer to, in the order of the replies.
+        /// The message bodies (slices of log entries) that the replies refer to, in the order of the replies.
         bodies: Vec<Bytes>,
     },
     /// The session is open.
@@ -213,22 +214,22 @@ pub enum Response<R> {
     SessionClosed,
     /// A query's answer.
     Answer {
-        /// The entry after which the answer was true.
+        /// The log index of the state that the query was answered from.
         at: LogIndex,
         /// The state machine's reply.
         reply: R,
-        /// The payload parts that the reply refers to, in order.
+        /// The message bodies (slices of log entries) that the reply refers to, in order.
         bodies: Vec<Bytes>,
     },
     /// A stale read's answer.
     Stale {
-        /// The entry after which the answer was true.
+        /// The log index of the state that the query was answered from.
         at: LogIndex,
-        /// That entry's stamp.
+        /// The timestamp of the entry at index `at`.
         log_time: Hlc,
         /// The state machine's reply.
         reply: R,
-        /// The payload parts that the reply refers to, in order.
+        /// The message bodies (slices of log entries) that the reply refers to, in order.
         bodies: Vec<Bytes>,
     },
     /// The change is complete, and committed by the voters of the resulting membership.
@@ -243,14 +244,14 @@ pub enum Response<R> {
         /// The new leader.
         leader: NodeId,
     },
-    /// A command of the block, the `command`th, is invalid. Nothing of the block took effect.
+    /// One command of the block is invalid, so none of the block's commands took effect.
     Invalid {
         /// The index of the invalid command within the block.
         command: u32,
         /// The state machine's reason for refusing the command.
         reply: R,
     },
-    /// The block took effect (or the query was answered), but the answer has more bytes than a frame may. Ask again in
+    /// The block took effect (or the query was answered), but the response exceeds the maximum frame size. Retry in
     /// smaller parts: split a block into smaller ones, and keep the commands' sequence numbers.
     TooLarge {
         /// Bytes of the answer.
@@ -258,11 +259,11 @@ pub enum Response<R> {
         /// The maximum size of an answer, in bytes.
         max: u64,
     },
-    /// A step of a backup.
+    /// The response to a backup request.
     Backup {
         /// The outcome of the step.
         answer: BackupAnswer,
-        /// The bytes that were asked for.
+        /// The requested records, or the requested chunk of the state.
         bodies: Vec<Bytes>,
     },
     /// The request took effect, as with [`TooLarge`](Self::TooLarge), but a body of the answer cannot be read: its
@@ -300,8 +301,8 @@ impl<R> Response<R> {
     }
 }
 
-/// Why a single command of an applied block has no reply. Decided in the log, so it is final and the
-/// same on every node.
+/// Why a single command of an applied block has no reply. The error arises when the entry is applied, so it is final
+/// and the same on every node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode, thiserror::Error)]
 pub enum CommandError {
     /// The session is not known: it was never opened, was closed, or was idle for too long.
@@ -329,7 +330,7 @@ pub enum Rejection {
         /// The leader, as far as this node knows.
         leader: Option<NodeId>,
     },
-    /// A bound is reached. Retry later.
+    /// A resource limit is reached. Retry later.
     #[error("the leader has {used} of {max} {what} in use; retry after a pause")]
     Full {
         /// The exhausted resource.
@@ -339,7 +340,7 @@ pub enum Rejection {
         /// The limit, in the same unit.
         max: u64,
     },
-    /// The request is malformed. Also carries a [denial](Self::denied).
+    /// The request is malformed. This variant is also used for a missing right; see [`denied`](Self::denied).
     #[error("malformed request: {reason}")]
     Malformed {
         /// A description of the fault.
@@ -365,11 +366,11 @@ pub enum Rejection {
     ShuttingDown,
 }
 
-// Its name in earlier releases.
+// The name of [`DiskSpace`] in earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub use DiskSpace as Room;
 
-/// Disk space as a node knows it: its own, and whether the cluster is short.
+/// A node's free disk space, and whether the cluster as a whole is low on space.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 pub struct DiskSpace {
     /// Bytes that this node may still write; `None` if it does not know.
@@ -378,11 +379,11 @@ pub struct DiskSpace {
     pub reserve_bytes: u64,
     /// Set when free space falls below the reserve, cleared when it reaches twice the reserve.
     pub is_short: bool,
-    /// The shortage for which the cluster refuses new data, if any, as of this node's last applied entry.
+    /// The lack of disk space that makes the cluster refuse new data, if any, as of this node's last applied entry.
     pub shortage: Option<Shortage>,
 }
 
-// Its name in earlier releases.
+// The name of [`DamageStats`] in earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub use DamageStats as Wear;
 
@@ -406,7 +407,7 @@ pub enum Bounded {
     UncommittedBytes,
     /// Requests that wait for their answer.
     WaitingRequests,
-    /// Bytes of queries, and of answers that wait for the disk.
+    /// Bytes of pending queries, and of responses that wait for disk reads.
     WaitingBytes,
 }
 

@@ -1,5 +1,5 @@
-//! A block: what one client call proposes. Its bytes are made by the client and copied unchanged
-//! into the payload of a record, so an offset within the payload never changes.
+//! A block: the batch of commands that a client proposes in one call. Its bytes are encoded by the client and copied
+//! unchanged into the payload of a record, so an offset within the payload never changes.
 //!
 //! ```text
 //!  0     1     2       4          12               20            28
@@ -24,7 +24,7 @@ pub const LENGTH_BYTES: usize = 4;
 /// The version of the layout in the module's diagram.
 pub const BLOCK_VERSION: u8 = 1;
 
-/// What a block asks for.
+/// The type of a block: it carries commands, opens a session or closes one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BlockKind {
     /// Commands of a session.
@@ -36,7 +36,7 @@ pub enum BlockKind {
     CloseSession = 3,
 }
 
-/// Why bytes are not a block.
+/// Why a block cannot be parsed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BlockError {
     /// Fewer bytes than the layout needs.
@@ -82,9 +82,10 @@ pub struct Block<'a> {
     pub kind: BlockKind,
     /// The session that the block belongs to; for [`BlockKind::OpenSession`] see [`owner`](Self::owner).
     pub session: SessionId,
-    /// The sequence of the first command.
+    /// The sequence number of the first command.
     pub first_sequence: Sequence,
-    /// The client has the replies of all lower sequences.
+    /// The client has received the replies to all sequence numbers below this one, so they need not be cached any
+    /// longer.
     pub acked_below: Sequence,
     count: usize,
     commands: &'a [u8],
@@ -197,12 +198,13 @@ pub fn in_payload(payload: &[u8]) -> impl Iterator<Item = Result<(usize, Block<'
     })
 }
 
-/// The commands of all blocks of a payload. Checks nothing, and skips what is cut short.
+/// Iterates over the commands of all blocks in a payload, without validation. Truncated blocks and commands are
+/// skipped.
 pub(crate) fn commands_in_payload(payload: &[u8]) -> impl Iterator<Item = &[u8]> {
     parts(payload).flat_map(|block| parts(block.get(BLOCK_HEADER_BYTES..).unwrap_or_default()))
 }
 
-/// The blocks or commands that follow each other in `bytes`.
+/// Iterates over the length-prefixed items (blocks or commands) in `bytes`.
 fn parts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     core::iter::from_fn(move || {
         let part = part_at(bytes, 0)?;
@@ -286,7 +288,7 @@ impl BlockBuilder {
         self.push_with(|bytes| bytes.extend_from_slice(command));
     }
 
-    /// Commands so far.
+    /// The number of commands added so far.
     #[must_use]
     pub fn len(&self) -> usize {
         usize::from(self.count)
@@ -298,7 +300,7 @@ impl BlockBuilder {
         self.count == 0
     }
 
-    /// Bytes so far.
+    /// The current size of the block, in bytes.
     #[must_use]
     pub fn bytes_len(&self) -> usize {
         self.bytes.len()

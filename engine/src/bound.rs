@@ -1,14 +1,14 @@
-//! Bounds that the simulator can lower, so that the code behind them runs in small simulations.
+//! Limits that the simulator can lower, so that even small simulations exercise the code that handles reaching them.
 //!
 //! In a real build a [`Bound`] is its constant and costs nothing. With the feature `lowered-bounds`, a simulated run
 //! may lower some for its thread, and learns which ones were reached. All nodes of a run see the same values.
 //!
-//! Next: `limits::bounds` for the engine's table, `sim::bounds` for how a seed draws values.
+//! Next: `limits::bounds` for the engine's table, `sim::bounds` for how values are chosen from a seed.
 
 #[cfg(feature = "lowered-bounds")]
 pub mod lowered;
 
-/// A bound or ration, declared with [`bounds!`](crate::bounds).
+/// A size limit or per-turn work budget that simulations can lower, declared with [`bounds!`](crate::bounds).
 #[derive(Clone, Copy, Debug)]
 pub struct Bound<T> {
     #[cfg_attr(not(feature = "lowered-bounds"), expect(dead_code))]
@@ -16,7 +16,7 @@ pub struct Bound<T> {
     default: T,
 }
 
-/// One row of a table of bounds.
+/// The name, default and lowest value of one bound declared with [`bounds!`](crate::bounds).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Declared {
     /// The name of the constant.
@@ -45,7 +45,7 @@ impl<T: Copy + Ord + TryFrom<u64>> Bound<T> {
         self.default
     }
 
-    /// Tells a simulated run if `amount` has reached the bound.
+    /// If `amount` has reached the bound, records that for the simulator's coverage report.
     #[inline]
     pub fn note(self, amount: T) {
         self.is_reached_by(amount);
@@ -63,13 +63,13 @@ impl<T: Copy + Ord + TryFrom<u64>> Bound<T> {
         self.note_if(amount > self.get())
     }
 
-    /// As much of `amount` as the bound allows.
+    /// Returns `amount`, clamped to the bound.
     #[inline]
     pub fn cap(self, amount: T) -> T {
         if self.is_exceeded_by(amount) { self.get() } else { amount }
     }
 
-    /// Returns `is_reached`, and tells a simulated run if it is true.
+    /// Returns `is_reached`. If it is true, records for the simulator's coverage report that the bound was reached.
     #[inline]
     pub fn note_if(self, is_reached: bool) -> bool {
         #[cfg(feature = "lowered-bounds")]
@@ -81,7 +81,8 @@ impl<T: Copy + Ord + TryFrom<u64>> Bound<T> {
 }
 
 /// Declares a crate's bounds as `NAME: type = default, lowest value;`, and `DECLARED`, which lists them. A bound
-/// without `lowest` is a setting: scenarios lower it as operators do, and the code reports through `note_if` alone.
+/// without `lowest` is a configurable setting: scenarios lower it through the configuration, and the code uses the
+/// bound only to report, with `note_if`, that it was reached.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! bounds {
@@ -92,7 +93,7 @@ macro_rules! bounds {
                 $crate::bound::Bound::new(stringify!($name), $default);
         )*
 
-        /// All bounds of this table.
+        /// All bounds that this macro invocation declares.
         pub const DECLARED: &[$crate::bound::Declared] = &[$(
             $crate::bound::Declared {
                 name: stringify!($name),

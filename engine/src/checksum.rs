@@ -1,11 +1,11 @@
-//! The checksum of bytes that come in pieces.
+//! An incremental checksum, for data that arrives in chunks.
 
 use alloc::boxed::Box;
 use core::fmt;
 use core::hash::{Hash, Hasher};
 use xxhash_rust::xxh3::Xxh3;
 
-/// XXH3-64 of the pieces so far.
+/// The XXH3-64 hash of all chunks added so far.
 #[derive(Clone, Default)]
 pub(crate) struct RunningChecksum(Box<Xxh3>);
 

@@ -1,7 +1,7 @@
 //! Reports of damage in a data directory: in which file, where, and of what kind.
 //!
-//! Owns the types and their messages; `storage` detects the damage. The types are not in `storage`, because Raft's
-//! `Recovered` carries them.
+//! Defines the types and their error messages; `storage` detects the damage. The types are not in `storage`, because
+//! Raft's `Recovered` carries them.
 
 use crate::file_name::FileName;
 use crate::ids::LogIndex;
@@ -53,9 +53,9 @@ pub enum Damage {
         "the segment continues at entry {index} and flush {sequence}, but the log before it ends earlier or later"
     )]
     Chain {
-        /// The header's first index.
+        /// The first log index, according to the segment's header.
         index: LogIndex,
-        /// The header's first flush.
+        /// The sequence number of the first flush, according to the segment's header.
         sequence: u64,
     },
     /// A flush's header is damaged.
@@ -72,7 +72,7 @@ pub enum Damage {
         /// The sequence that should come next.
         expected: u64,
     },
-    /// A flush is longer than what is left of the file.
+    /// A flush (one batch of written records) extends beyond the end of the file.
     #[error("flush {sequence} is cut short")]
     FlushShort {
         /// The flush's sequence number.
@@ -81,7 +81,7 @@ pub enum Damage {
     /// A record is damaged.
     #[error("a record of flush {sequence} is broken: {error}")]
     Record {
-        /// The flush it is in.
+        /// The sequence number of the flush that contains the record.
         sequence: u64,
         /// What is wrong with it.
         error: RecordError,
@@ -98,12 +98,12 @@ pub enum Damage {
         /// The flush's sequence number.
         sequence: u64,
     },
-    /// A valid record does not continue the log.
+    /// A record is intact, but its index or term does not follow from the previous record's.
     #[error("entry {index} follows entry {last}, or its term is lower")]
     Order {
         /// The record's index.
         index: LogIndex,
-        /// The last index before it.
+        /// The index of the previous record.
         last: LogIndex,
     },
 }
@@ -117,16 +117,16 @@ pub enum SnapshotDamage {
     /// The file's name does not match the last entry in its header.
     #[error("it holds the entries up to {found}: somebody renamed it")]
     Name {
-        /// The last entry in it.
+        /// The last log index according to the snapshot's header.
         found: LogIndex,
     },
-    /// The description is damaged.
+    /// The snapshot's metadata section is damaged.
     #[error("its description is broken")]
     Description,
     /// The state has the wrong length.
     #[error("its state has {found} bytes instead of {expected}")]
     Length {
-        /// The length in the description, bytes.
+        /// The length according to the snapshot's metadata, in bytes.
         expected: u64,
         /// The length in the file, bytes.
         found: u64,

@@ -6,11 +6,11 @@ use core::fmt;
 /// A file of a data directory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum FileName {
-    /// `identity`: whose directory this is. Written once.
+    /// `identity`: the cluster and the node that this directory belongs to. Written once.
     Identity,
     /// `identity.tmp`: the identity before it is renamed into place.
     IdentityTemporary,
-    /// `vote`: the latest term and the vote in it, which the log has too.
+    /// `vote`: the latest term and the vote cast in it. The log holds a second copy of both.
     Vote,
     /// `NNNNNNNNNNNNNNNN.seg` in hexadecimal: a segment of the log, numbered from 1.
     Segment(u64),

@@ -1,9 +1,9 @@
 //! Hybrid logical clock: 48 bits of milliseconds and a 16-bit counter in one `u64` (Kulkarni et al.,
 //! "Logical Physical Clocks", 2014).
 //!
-//! Owns the rule that stamps only rise. Never decides order by itself: order is the log's, and the
-//! leader stamps each entry with `max(clock, last + 1)`, so stamps merely agree with it.
-//! Next: `engine` stamps entries, `queue` measures leases and windows in stamps.
+//! Guarantees that timestamps (*stamps*) strictly increase. The order of entries is decided by the log, not by this
+//! clock: the leader stamps each entry with `max(clock, last + 1)`, so stamps merely agree with that order. Next:
+//! `engine` stamps entries, `queue` measures leases and windows in stamps.
 
 use crate::time::{Micros, Now};
 use crate::time_claim::Claim;
@@ -12,7 +12,7 @@ use alloc::string::String;
 use bincode::{Decode, Encode};
 use core::fmt;
 
-/// A stamp. Compares as a number: milliseconds first, then the counter.
+/// A hybrid logical clock timestamp. Ordered by milliseconds first, then by the counter.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Encode, Decode)]
 pub struct Hlc(pub u64);
 
@@ -23,7 +23,7 @@ const MILLIS_MAX: u64 = (1 << 48) - 1;
 const WALL_MILLIS_MAX: u64 = MILLIS_MAX / 2;
 
 impl Hlc {
-    /// Before every stamp.
+    /// The lowest timestamp, earlier than that of any entry.
     pub const ZERO: Self = Self(0);
 
     /// The stamp of a millisecond with counter 0; the time saturates at 48 bits (year 10889).
@@ -33,7 +33,7 @@ impl Hlc {
         Self(millis << COUNTER_BITS)
     }
 
-    /// Milliseconds since 1970-01-01 UTC, as the stamping clock believed.
+    /// Milliseconds since 1970-01-01 UTC, according to the clock that issued the timestamp.
     #[must_use]
     pub const fn millis(self) -> u64 {
         self.0 >> COUNTER_BITS
@@ -45,7 +45,7 @@ impl Hlc {
         (self.0 & COUNTER_MASK) as u16
     }
 
-    /// Its wall-clock time, UTC to the millisecond, as in RFC 3339.
+    /// Formats the timestamp's wall-clock time as in RFC 3339, in UTC with milliseconds.
     #[must_use]
     pub fn to_rfc3339(self) -> String {
         let millis = self.millis();
@@ -97,54 +97,58 @@ pub(crate) fn month_end(time: Micros) -> Micros {
     Micros(next.unwrap_or(today + 31) * DAY)
 }
 
-/// The slew rate while log time is certainly wrong: one part in eight. An error of 8 s is corrected in about a minute,
-/// and a clock that jumps by a day does not end every lease and dedup window at once.
+/// The rate at which log time is corrected while it is outside the time source's error interval: by one eighth of the
+/// elapsed time. An error of 8 s is corrected in about a minute, and a clock that jumps by a day does not end every
+/// lease and dedup window at once.
 const FAST_SLEW_DIVISOR: u64 = 8;
-/// The slew rate while log time may be right: 500 parts per million.
+/// The rate at which log time is corrected while it is within the time source's error interval: 500 parts per million.
 const SLOW_SLEW_DIVISOR: u64 = 2_000;
-/// How long a reference instant is kept. Consecutive stamps are often too close for the slew to reach a whole
-/// microsecond.
+/// How long the clock keeps its `Reference` before renewing it. Renewing it for every timestamp would round the gradual
+/// correction to zero, as timestamps are often only microseconds apart.
 const REFERENCE_AGE_MAX: Micros = Micros::from_millis(10);
 
-/// The time source towards which log time is slewed.
+/// The time source towards which log time is gradually corrected (slewed).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Guide {
-    /// A wall clock, which is followed forward and never back.
+    /// A wall clock. Log time speeds up to catch up with it, but never slows down for it.
     Wall(Micros),
-    /// The cluster's time, which is followed either way.
+    /// The interval that the voters agree contains the true time. Log time speeds up or slows down to match it.
     Time(Claim),
-    /// No source: log time follows the measuring clock. The wall time given is used only if no stamp was ever seen.
+    /// No time source: log time advances with the monotonic clock. The wall time given is used only if no timestamp was
+    /// ever seen.
     Pace(Micros),
 }
 
-/// Mints stamps that rise, whatever the wall clock does.
+/// Issues strictly increasing timestamps, even if the wall clock jumps.
 ///
-/// Between two stamps, log time advances as measured by a monotonic clock, slewed towards its [`Guide`]. It jumps to
-/// the guide only in a process that has seen no stamp yet, or only stamps from its disk.
+/// Between two timestamps, log time advances as measured by a monotonic clock, and is slewed towards its time source, a
+/// [`Guide`]. It jumps to that source only in a process that has seen no timestamp yet, or only those from its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Clock {
     last: Hlc,
     reference: Option<Reference>,
 }
 
-/// An instant of the clock that measures log time, and the log time at it, in microseconds.
+/// A reading of the monotonic clock and the log time at that moment, in microseconds. Later log times are extrapolated
+/// from it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Reference {
     clock: Micros,
     log: Micros,
-    /// The log time came from disk and its age is unknown, so the first claim may still step it forward.
+    /// Whether `log` is based on a timestamp of unknown age from the disk, so that it may still jump forward to the
+    /// first cluster time.
     is_guess: bool,
 }
 
 impl Clock {
-    /// A clock that has found `last` on its disk, written an unknown time ago.
+    /// Creates a clock after a restart. `last` is the newest timestamp on the disk, written an unknown time ago.
     #[must_use]
     pub const fn recovered(last: Hlc) -> Self {
         Self { last, reference: None }
     }
 
-    /// The greatest stamp minted or seen.
+    /// The greatest timestamp that this clock has issued or observed.
     #[must_use]
     pub const fn last(&self) -> Hlc {
         self.last
@@ -156,13 +160,14 @@ impl Clock {
         self.log_time(now.monotonic, &Guide::Wall(now.wall)).as_millis()
     }
 
-    /// Whether a guide or an observed stamp has set log time since the process started, so that it is only slewed.
+    /// Whether log time has been initialised since the process started, from a time source or from another member's
+    /// timestamp. From then on it is only corrected gradually.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.reference.is_some_and(|reference| !reference.is_guess)
     }
 
-    /// The log time at instant `clock` of the measuring clock.
+    /// The log time at the monotonic clock reading `clock`, slewed towards the time source `guide`.
     #[must_use]
     pub fn log_time(&self, clock: Micros, guide: &Guide) -> Micros {
         let last = Micros::from_millis(self.last.millis());
@@ -193,16 +198,17 @@ impl Clock {
         }
     }
 
-    /// Mints a stamp above all earlier ones.
+    /// Issues a timestamp greater than all earlier ones.
     pub fn stamp(&mut self, now: Now) -> Hlc {
         self.stamp_led(now.monotonic, &Guide::Wall(now.wall))
     }
 
-    /// Like [`stamp`](Self::stamp), with any guide. `clock` must never step back.
+    /// Like [`stamp`](Self::stamp), but follows the time source `guide`. The monotonic reading `clock` must never
+    /// decrease.
     pub fn stamp_led(&mut self, clock: Micros, guide: &Guide) -> Hlc {
         let log = self.log_time(clock, guide);
         self.last = self.last.next().max(Hlc::from_millis(log.as_millis()));
-        // A full counter carries into the milliseconds, and log time must not fall behind that.
+        // A counter overflow carries into the timestamp's milliseconds, and log time must not fall behind those.
         let carried = Micros::from_millis(self.last.millis());
         let is_guess = match (guide, self.reference) {
             (Guide::Pace(_), None) => true,
@@ -218,18 +224,18 @@ impl Clock {
         self.last
     }
 
-    /// Learns of a stamp from elsewhere, so that later ones exceed it.
+    /// Records a timestamp issued by another clock, so that later timestamps of this clock exceed it.
     pub fn observe(&mut self, stamp: Hlc, now: Now) {
         self.observe_at(stamp, now.monotonic);
     }
 
-    /// Like [`observe`](Self::observe), at an instant of the measuring clock.
+    /// Like [`observe`](Self::observe), but takes only the monotonic clock's reading.
     pub fn observe_at(&mut self, stamp: Hlc, clock: Micros) {
         if stamp <= self.last {
             return;
         }
-        // Within one millisecond the earlier instant stays the reference: renewing it each time
-        // would lose the fractions.
+        // Keep the reference point while timestamps stay within one millisecond: renewing it each time would lose the
+        // elapsed fraction of a millisecond.
         if stamp.millis() != self.last.millis() || self.reference.is_none() {
             let log = Micros::from_millis(stamp.millis());
             self.reference = Some(Reference { clock, log, is_guess: false });
@@ -237,7 +243,7 @@ impl Clock {
         self.last = stamp;
     }
 
-    /// Like [`observe_at`](Self::observe_at), but a stamp that comes late does not set log time back.
+    /// Like [`observe_at`](Self::observe_at), but a timestamp that was delayed in transit does not set log time back.
     pub(crate) fn follow(&mut self, stamp: Hlc, clock: Micros, guide: &Guide) {
         let (before, own) = (self.reference, self.log_time(clock, guide));
         self.observe_at(stamp, clock);
@@ -339,7 +345,7 @@ mod tests {
         clock.observe(Hlc::from_millis(5_000), at(0, 1));
         assert!(clock.stamp(at(0, 1)) > Hlc::from_millis(5_000));
     }
-    /// Stamps every 3 ms for `minutes` on an exact clock. Returns the final log time and true time.
+    /// Issues a timestamp every 3 ms for `minutes`, on a clock without drift. Returns the final log time and true time.
     fn led(clock: &mut Clock, minutes: u64, off: i64) -> (u64, u64) {
         let (mut last, start) = (Hlc::ZERO, 1_000_000_000);
         let mut truth = start;

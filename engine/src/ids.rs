@@ -1,7 +1,7 @@
 //! Identifiers, each with its own type so that they cannot be mixed up.
 //!
-//! Owns only how they are stepped, looked up and printed. Next: `time` for instants, `record` for what
-//! these numbers look like on disk.
+//! Defines only how they are incremented, looked up and printed. Next: `time` for instants, `record` for what these
+//! numbers look like on disk.
 
 use bincode::{Decode, Encode};
 use core::fmt;
@@ -15,7 +15,7 @@ macro_rules! number {
         pub struct $name(pub $inner);
 
         impl $name {
-            /// The number below every real one.
+            /// Zero, which is below every value that is assigned.
             pub const ZERO: Self = Self(0);
 
             /// The number after this one. These counters are 64 bits wide (32 for groups) and
@@ -41,11 +41,11 @@ macro_rules! number {
 }
 
 number! {
-    /// A member of a cluster, 1 or more; unique within its cluster for ever.
+    /// The id of a cluster member: 1 or more, and never reused within its cluster.
     NodeId(u64)
 }
 number! {
-    /// A Raft term (§5.1): at most one leader each; 0 before the first election.
+    /// A Raft term (§5.1). Each term has at most one leader; the term is 0 before the first election.
     Term(u64)
 }
 number! {
@@ -57,11 +57,12 @@ number! {
     GroupId(u32)
 }
 number! {
-    /// A client session, minted by the log; 0 is no session.
+    /// The id of a client session, assigned when the entry that opens it is applied; 0 means no session.
     SessionId(u64)
 }
 number! {
-    /// A user of a secured cluster, minted by the log; 0 is the administrator or an anonymous caller.
+    /// The id of a user of a secured cluster, assigned when the user is added; 0 is the administrator or an anonymous
+    /// caller.
     UserId(u64)
 }
 number! {
@@ -73,7 +74,7 @@ number! {
     LeaseToken(u64)
 }
 
-/// The unique id of a cluster, minted when the cluster is created.
+/// The unique id of a cluster, generated when the cluster is created.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode)]
 pub struct ClusterId(pub [u8; 16]);
 
@@ -89,7 +90,7 @@ impl fmt::Debug for ClusterId {
     }
 }
 
-/// The id of a message: a UUID of the sender's choice, or one that the client mints.
+/// The id of a message: a UUID of the sender's choice, or one that the client generates.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode)]
 pub struct MessageId(pub [u8; 16]);
 
@@ -125,7 +126,7 @@ impl fmt::Display for Position {
 /// Term and index of an entry; both 0 before the first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Encode, Decode)]
 pub struct LogPosition {
-    /// The entry's term. Declared first, so that positions compare as §5.4.1 compares logs.
+    /// The entry's term. Declared first, so that the derived ordering matches Raft's "more up to date" rule (§5.4.1).
     pub term: Term,
     /// The entry's index.
     pub index: LogIndex,
@@ -135,7 +136,8 @@ pub struct LogPosition {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Token(pub u64);
 
-/// The term of entry `index`, given the first index and the term of each run of entries; 0 before the first run.
+/// Looks up the term of entry `index`. `runs` holds the first index of each term, ascending. Returns 0 for an index
+/// before the first of them.
 #[inline]
 pub(crate) fn term_in_runs(runs: &[(LogIndex, Term)], index: LogIndex) -> Term {
     let after = runs.partition_point(|(first, _)| *first <= index);

@@ -1,7 +1,7 @@
 //! Posthaste's engine: replication, the log store and the queues as one deterministic state machine.
 //!
-//! Sans-IO: no clock, no entropy, no socket, no thread and no file. Time and seed are passed in, and
-//! whatever has to happen in the world comes out as an effect. Start with [`manual`].
+//! Sans-IO: no clock, no entropy, no socket, no thread and no file. Time and seed are passed in, and all I/O is
+//! returned as effects for the caller to perform. Start with [`manual`].
 #![no_std]
 #![doc(test(attr(deny(warnings))))]
 

@@ -1,4 +1,4 @@
-//! Every bound of the system, decided once, with the relations between them checked at compile time.
+//! All limits of the system in one place, with the relations between them checked at compile time.
 //!
 //! Each constant documents what happens when it is reached. The limits that a deployment may lower are fields of
 //! [`Limits`], with the constant as their default.
@@ -10,7 +10,7 @@ use crate::time::Micros;
 
 /// Largest body that can ever be configured, bytes. A larger body is refused as invalid.
 pub const BODY_BYTES_MAX: u32 = 16 * 1024 * 1024;
-/// Default bound of a body, bytes.
+/// The default size limit of a message body, in bytes.
 pub const BODY_BYTES_DEFAULT: u32 = 1024 * 1024;
 /// Longest queue name and longest sender name, bytes of UTF-8; at least 1 for a queue.
 pub const NAME_BYTES_MAX: usize = 255;
@@ -18,24 +18,26 @@ pub const NAME_BYTES_MAX: usize = 255;
 pub const HEADERS_MAX: usize = 32;
 /// Longest header, key and value together, bytes.
 pub const HEADER_BYTES_MAX: usize = 1024;
-/// Most headers on a message that an operation sends.
+/// The maximum number of headers on a message that is sent with an `Operation` command.
 pub const OPERATION_HEADERS_MAX: usize = 64;
-/// Most bytes beside the body in a message that an operation sends: enough for 1 MiB of binary values encoded as text.
+/// The size limit of everything but the body in a message that is sent with an `Operation` command: enough for 1 MiB of
+/// binary values encoded as text.
 pub const OPERATION_HEADERS_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Longest name of a group, and longest deduplication key, bytes.
+/// The maximum length of a message group's name, and of a deduplication key, in bytes.
 pub const KEY_BYTES_MAX: usize = 512;
 /// Most deduplication keys in all queues; beyond it, sends with new keys are refused. Below level 8 the key that would
 /// expire first is forgotten instead.
 pub const KEYS_MAX: usize = 10_000_000;
-/// Most remembered calls in all queues, and separately most messages of remembered receives; beyond it, calls with an
-/// id are refused. A small bound on the state lowers this limit.
+/// The maximum number of calls that all queues remember in order to recognise retries. The same limit applies
+/// separately to the messages of remembered receives. Beyond it, calls with an id are refused. A low limit on the
+/// state's size lowers this limit.
 pub const CALLS_MAX: usize = 1_000_000;
-/// The lowest bound on the bytes of state that an operator can set.
+/// The lowest limit on the size of the replicated state that an operator can set, in bytes.
 pub(crate) const STATE_BYTES_SET_MIN: u64 = 64 * 1024;
-/// The highest bound on the bytes of state, and the default if memory allows. Even a state of only ids then has fewer
-/// than 2^32 of them.
+/// The highest limit on the size of the replicated state, and the default if memory allows. At this size even a state
+/// that holds only message ids has fewer than 2^32 of them.
 pub(crate) const STATE_BYTES_SET_MAX: u64 = 128 << 30;
-/// For how long a receive can be repeated under the id of its call, in log time.
+/// For how long, in log time, a receive that is retried with the same call id returns the same messages.
 pub const RECEIVE_REPEAT_MILLIS: u64 = 5 * 60 * 1_000;
 /// Most bytes in the names and values of a queue's attributes and tags.
 pub const QUEUE_LABELS_BYTES_MAX: usize = 64 * 1024;
@@ -43,7 +45,8 @@ pub const QUEUE_LABELS_BYTES_MAX: usize = 64 * 1024;
 pub const MESSAGES_PER_SEND_MAX: usize = 4_096;
 /// Most messages in one receive, browse or acknowledgement command.
 pub const MESSAGES_PER_RECEIVE_MAX: usize = 4_096;
-/// The maximum number of messages that retention drops per entry: a millisecond's work. Later entries drop the rest.
+/// The maximum number of messages that retention drops while one log entry is applied: about a millisecond of work. The
+/// rest are dropped with later entries.
 pub const DROPS_PER_ENTRY_MAX: u32 = 4_096;
 /// Most commands in one block, and so in one client's call.
 pub const COMMANDS_PER_BLOCK_MAX: usize = 4_096;
@@ -74,26 +77,27 @@ pub const INFLIGHT_ENTRIES_MAX: u64 = 256;
 pub const INFLIGHT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Uncommitted bytes at which a leader refuses further commands as full.
 pub const UNCOMMITTED_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Once this many records are neither durable on the leader nor committed, small batches wait and grow.
+/// Once this many records are neither durable on the leader nor committed, the leader delays appending a batch that is
+/// not full.
 pub const UNSETTLED_RECORDS_MAX: u64 = 2;
-/// Commands or messages whose memory is prefetched together: about as many reads as a processor keeps in flight.
+/// How many commands or messages are prefetched together: about as many memory reads as a processor keeps in flight.
 pub(crate) const PREFETCH_MAX: usize = 32;
 /// Recent records kept in memory for replication and delivery, bytes.
 pub const LOG_CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Voters of a cluster. A change that would make more is refused.
+/// The maximum number of voters in a cluster. A membership change that would exceed it is refused.
 pub const VOTERS_MAX: usize = 7;
-/// Members of a cluster: voters, outgoing voters during a change, and learners.
+/// The maximum number of members of a cluster: voters, outgoing voters during a change, and learners.
 pub const MEMBERS_MAX: usize = 2 * VOTERS_MAX;
-/// Sessions; when one more opens, the one that was idle longest (in log time) is expired.
+/// The maximum number of sessions. When one more opens, the one that was idle longest (in log time) expires.
 pub const SESSIONS_MAX: usize = 100_000;
-/// Commands of one session that may be unanswered; also the replies remembered for it.
+/// The maximum number of unanswered commands of one session, and of the replies that it caches for retries.
 pub const SESSION_WINDOW: usize = 4_096;
-/// Client requests that wait on a leader for their answer, with a separate limit of the same size for watches; further
-/// ones are refused as full.
+/// The maximum number of pending client requests on a leader; further ones are refused as full. Watches have a separate
+/// limit of the same size.
 pub const WAITING_REQUESTS_MAX: usize = 65_536;
 /// Bytes that wait to be written to one connection before it is closed as a slow reader.
 pub const CONNECTION_OUTBOUND_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Connections of clients to one node; further ones are refused.
+/// The maximum number of client connections to one node; further ones are refused.
 pub const CLIENT_CONNECTIONS_MAX: usize = 10_000;
 /// Bytes of new entries that trigger the next snapshot. If the last snapshot is larger, its size applies instead, so
 /// that snapshots never cost more than the log itself.
@@ -103,21 +107,21 @@ pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 1024 * 1024;
 /// Largest snapshot that Raft or an engine collects in memory, bytes; a larger one is refused. A replica, and so a
 /// node, streams snapshots to files and has no such bound.
 pub const SNAPSHOT_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
-/// Bytes of queries, and of answers whose bodies are read from the disk, that wait on a member. Further
-/// requests are refused as full, and no further entry is applied meanwhile.
+/// The limit on the total size of a member's pending queries, and of its responses that wait for disk reads. At the
+/// limit, requests are refused as full and no further entry is applied.
 pub const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// How often a node checks its free disk space, and retries operations that failed for lack of space.
 pub const SPACE_CHECK_INTERVAL: Micros = Micros::from_millis(200);
 /// A node is short of space if it has less free than this plus twice its newest snapshot. The reserve must hold the
 /// writes that continue while a quorum is short: the tail segment, one segment being cleaned or begun, and twice the
-/// log between two snapshots. The snapshot's share covers a third snapshot while it is written, and the longer log
-/// between large snapshots.
+/// log between two snapshots. The allowance of twice the snapshot's size covers a third snapshot while it is written,
+/// and the longer log between large snapshots.
 pub const RESERVE_BYTES_DEFAULT: u64 = 2 * SEGMENT_BYTES_MAX + 2 * SNAPSHOT_LOG_BYTES;
 /// Largest segment file, bytes; a record that does not fit opens the next segment.
 pub const SEGMENT_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Bytes that segments may hold beyond the log plus twice the archive. Above this, live records are copied out of the
-/// oldest segment and its file is deleted. Once dead bodies in old entries reach an eighth of this, the live bodies of
-/// those entries are relocated to new entries.
+/// How many bytes of garbage the segment files may hold, beyond the size of the log plus twice that of the archived
+/// entries. Above this, live records are copied out of the oldest segment and its file is deleted. Once unreferenced
+/// bodies in old entries reach an eighth of this, the live bodies of those entries are relocated to new entries.
 pub const SLACK_BYTES: u64 = 4 * SEGMENT_BYTES_MAX;
 
 /// How often a leader broadcasts how far each member has acknowledged the log. If a node restarts from an older copy of
@@ -147,11 +151,12 @@ pub const RETENTION_MILLIS_MAX: u64 = 100 * 366 * 24 * 60 * 60 * 1_000;
 /// Default window, in log time, within which a message id or a retried command is recognised.
 pub const DEDUP_WINDOW_MILLIS_DEFAULT: u64 = 10 * 60 * 1_000;
 
-/// Default limit on the remembered ids of messages that have left their queues. At the limit sends are refused; below
-/// level 8 the oldest are forgotten early instead. Each id takes about 36 bytes, plus 24 per entry.
+/// The default limit on the ids that are kept for deduplication after their messages have left their queues. At the
+/// limit sends are refused; below level 8 the oldest ids are forgotten early instead. Each id takes about 36 bytes,
+/// plus 24 per log entry.
 pub const REMEMBERED_IDS_DEFAULT: u64 = 50_000_000;
 
-/// Default shortest election timeout; each is drawn from this to twice this.
+/// The default minimum election timeout. Actual timeouts are random, between this and twice this.
 pub const ELECTION_TIMEOUT_DEFAULT: Micros = Micros::from_millis(150);
 /// The longest round trip that timeouts adapt to; longer ones are clamped to it.
 pub const ROUND_TRIP_MAX: Micros = Micros::from_secs(1);
@@ -162,7 +167,7 @@ pub const HEARTBEAT_INTERVAL_DEFAULT: Micros = Micros::from_millis(30);
 pub const WAKE_UP_TERM: Micros = Micros::from_millis(200);
 /// A member keeps a backup's data for this long after the client's last request.
 pub const BACKUP_PATIENCE: Micros = Micros::from_secs(60);
-/// Records that a backup asks for at once.
+/// The maximum number of records in one backup request.
 pub const BACKUP_RECORDS_MAX: usize = 4_096;
 
 const _: () = {
@@ -195,19 +200,19 @@ pub struct Limits {
     pub uncommitted_bytes_max: usize,
     /// Recent records kept in memory, bytes.
     pub log_cache_bytes_max: usize,
-    /// Sessions before the idlest is expired.
+    /// The maximum number of sessions; beyond it the least recently active one expires.
     pub sessions_max: usize,
-    /// Requests waiting on a leader.
+    /// The maximum number of pending requests on a leader.
     pub waiting_requests_max: usize,
-    /// Window in log time within which ids and retries are recognised. Every node of a cluster must
-    /// have the same: it is replicated behaviour.
+    /// The window, in log time, within which repeated message ids and retries are recognised. It affects the replicated
+    /// state, so it must be equal on all nodes of a cluster.
     pub dedup_window_millis: u64,
-    /// Most remembered ids of messages that have left their queues; see [`REMEMBERED_IDS_DEFAULT`].
-    /// Every node of a cluster must have the same: it is replicated behaviour.
+    /// The maximum number of ids kept for deduplication after their messages have left their queues; see
+    /// [`REMEMBERED_IDS_DEFAULT`]. It affects the replicated state, so it must be equal on all nodes of a cluster.
     pub remembered_ids_max: u64,
     /// Largest segment file, bytes.
     pub segment_bytes_max: u64,
-    /// Bytes that segments may hold beyond the log plus twice the archive.
+    /// How many bytes of garbage the segment files may hold before they are compacted; see [`SLACK_BYTES`].
     pub slack_bytes: u64,
     /// Highest scrub rate, bytes per second; 0 turns scrubbing off.
     pub scrub_bytes_per_second: u64,
@@ -215,9 +220,10 @@ pub struct Limits {
     pub snapshot_log_bytes: u64,
     /// Most bytes of a snapshot in one message.
     pub snapshot_chunk_bytes_max: usize,
-    /// Bytes of queries, and of answers that wait for the disk.
+    /// The limit on the total size of pending queries, and of responses that wait for disk reads.
     pub waiting_bytes_max: usize,
-    /// A node is short of space if it has less free than this plus its snapshots' share; 0 turns the check off.
+    /// A node is short of space if it has less free than this plus twice the size of its newest snapshot; 0 turns the
+    /// check off.
     pub reserve_bytes: u64,
     /// Quota for a node's files, bytes: at this size it has no space left, whatever its disk reports.
     pub data_bytes_max: u64,

@@ -35,7 +35,7 @@ pub const RECORD_HEADER_BYTES: usize = 48;
 /// The version of a record without a page table.
 pub const RECORD_VERSION: u8 = 1;
 
-/// Binds checksums to a cluster and group.
+/// A hash seed derived from the cluster and group ids, so that another cluster's records fail their checksums.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChecksumSeed(pub u64);
 
@@ -56,21 +56,21 @@ impl ChecksumSeed {
     }
 }
 
-/// What an entry means.
+/// The type of a log entry, which determines the format of its payload.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum EntryKind {
     /// The first entry of a leader's term (§5.4.2): commits what came before; no payload.
     Noop = 1,
     /// Blocks of commands, one after another; see `block`.
     Commands = 2,
-    /// Moves log time on, so that leases and windows expire without traffic; no payload.
+    /// Advances log time, so that leases and deduplication windows expire without traffic; no payload.
     Tick = 3,
     /// A complete new membership; see `raft::Membership`.
     Membership = 4,
-    /// Cluster-wide state: whether space is short, so that nothing may be added, or the members' agreement; see
-    /// `engine::space` and `engine::agreement`.
+    /// A change of cluster-wide state, such as the start or end of a disk space shortage, or a new cluster level or
+    /// settings; see `engine::space` and `engine::agreement`.
     Space = 5,
-    /// Live bodies moved out of mostly dead entries; see `engine::relocation`.
+    /// Live message bodies, copied out of old entries that are mostly unreferenced; see `engine::relocation`.
     Relocation = 6,
 }
 
@@ -88,10 +88,10 @@ impl EntryKind {
     }
 }
 
-/// Why bytes are not a record.
+/// Why a record cannot be decoded or verified.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 pub enum RecordError {
-    /// Fewer bytes than a header, or than the header promises.
+    /// The input is shorter than a header, or than the length in its header.
     #[error("record cut short: {have} bytes of {need}")]
     Short {
         /// The number of bytes available.
@@ -149,9 +149,9 @@ pub struct RecordHead {
     pub checksum: u64,
     /// The entry's index in the log.
     pub index: LogIndex,
-    /// The term of the leader that made it.
+    /// The term of the leader that created the entry.
     pub term: Term,
-    /// The leader's stamp.
+    /// The timestamp that the leader gave the entry.
     pub hlc: Hlc,
     /// The kind of entry, which determines the payload's format.
     pub kind: EntryKind,
@@ -167,7 +167,7 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }
 
-/// The length of the page table, according to this header.
+/// The size in bytes of the record's table of page checksums, according to its header; 0 if it has none.
 fn table_bytes(header: &[u8]) -> usize {
     if header[12] == pages::VERSION { u32_at(header, pages::TABLE_BYTES_AT) as usize } else { 0 }
 }
@@ -250,13 +250,13 @@ impl Record {
         LogIndex(u64_at(&self.bytes, 16))
     }
 
-    /// The term of the leader that made it.
+    /// The term of the leader that created the entry.
     #[must_use]
     pub fn term(&self) -> Term {
         Term(u64_at(&self.bytes, 24))
     }
 
-    /// The leader's stamp; rises with the index.
+    /// The timestamp that the leader gave the entry; increases with the index.
     #[must_use]
     pub fn hlc(&self) -> Hlc {
         Hlc(u64_at(&self.bytes, 32))
@@ -268,7 +268,7 @@ impl Record {
         EntryKind::of(self.bytes[13]).expect("it was verified")
     }
 
-    /// Whether the record has a page table.
+    /// Whether the record has a table of per-page checksums.
     #[doc(hidden)]
     #[must_use]
     pub fn is_paged(&self) -> bool {
@@ -302,7 +302,7 @@ impl Record {
     }
 }
 
-/// Collects a payload, leaving room for the header, so that sealing copies nothing.
+/// Builds a record. The buffer starts with room for the header, so that finishing the record does not copy the payload.
 #[derive(Debug)]
 pub struct RecordBuilder {
     bytes: Vec<u8>,

@@ -68,8 +68,8 @@ pub enum Input {
     },
     /// A disk job is done.
     Disk(JobDone),
-    /// The driver has passed in all waiting inputs: seals the batch and checks deadlines. Must follow the other inputs
-    /// of a turn, and must come when a deadline has passed.
+    /// Signals that the driver has passed in all pending inputs: the replica appends the batched proposals and checks
+    /// deadlines. Must follow the other inputs of a turn, and must be sent when a deadline has passed.
     Turn,
 }
 
@@ -82,7 +82,7 @@ impl Input {
                     records.iter().map(|record| record.bytes().len()).sum()
                 }
                 Body::Snapshot { chunk, .. } => chunk.len(),
-                // The other inputs are small and of fixed size.
+                // The other peer messages are small and of fixed size.
                 _ => 0,
             },
             Self::Client { request, .. } => request_bytes(request),
@@ -92,13 +92,13 @@ impl Input {
     }
 }
 
-/// An action for the driver. Each is safe to perform at once, and different kinds in any order; jobs of the write lane
-/// must keep their order.
+/// An action for the driver. Each is safe to perform at once, and different kinds in any order; only disk writes must
+/// keep their order.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Effect<R> {
     /// Perform this job, and report it with [`Input::Disk`].
     Disk(Job),
-    /// Send this; it may be lost.
+    /// Send a message to another member. Delivery need not be reliable.
     Send {
         /// The receiving member.
         to: NodeId,
@@ -112,7 +112,7 @@ pub enum Effect<R> {
         /// The outcome of the request.
         response: Response<R>,
     },
-    /// A notification for operators and oracles. Only [`Event::Fatal`] requires action.
+    /// A notification for operators and for the simulator's correctness checks. Only [`Event::Fatal`] requires action.
     Event(Event),
 }
 
@@ -169,12 +169,13 @@ pub struct Replica<S: StateMachine> {
     damaged_since: u64,
     room: SpaceMonitor,
     data_bytes_max: u64,
-    /// When to seal the last flush, unless another flush comes first.
+    /// When to append an empty flush, which lets recovery tell damage in the last flush from a torn write. Any other
+    /// write cancels it.
     seal_at: Option<Micros>,
     /// When the next scrub read is due.
     scrub_at: Option<Micros>,
     scrub_bytes_per_second: u64,
-    /// The engine's effects, until they are performed.
+    /// A reusable buffer for the engine's effects, until they are routed.
     scratch: Vec<engine::Effect<S::Reply>>,
     /// Whether no input has come since the last turn.
     is_turn_over: bool,
@@ -283,36 +284,36 @@ impl<S: StateMachine> Replica<S> {
         self.engine.charge_bounded(1 + (bytes / BYTES_PER_UNIT) as u64);
     }
 
-    /// The work of the last turn, with the inputs before it.
+    /// The work done in the last turn, including the inputs that preceded its [`Input::Turn`].
     #[doc(hidden)]
     #[must_use]
     pub fn turn_work(&self) -> Work {
         self.turn_work
     }
 
-    /// Takes the [`turn_work`](Self::turn_work).
+    /// Returns the [`turn_work`](Self::turn_work) and resets it to zero.
     #[doc(hidden)]
     pub fn take_work(&mut self) -> Work {
         core::mem::take(&mut self.turn_work)
     }
 
-    /// Whether the [`machine`](Self::machine) has also taken in a part of the entry after the applied index. An
-    /// expensive entry is applied over several turns.
+    /// Whether the entry after the applied index is partly applied to the [`machine`](Self::machine). An expensive
+    /// entry is applied over several turns.
     #[doc(hidden)]
     #[must_use]
     pub fn is_within_entry(&self) -> bool {
         self.engine.is_within_entry()
     }
 
-    /// Whether the [`machine`](Self::machine) is exactly as of the applied index: neither within an entry, nor being
-    /// replaced by a snapshot.
+    /// Whether the [`machine`](Self::machine) is exactly as of the applied index: no entry is partly applied, and no
+    /// snapshot is being installed.
     #[doc(hidden)]
     #[must_use]
     pub fn is_between_entries(&self) -> bool {
         self.engine.is_between_entries()
     }
 
-    /// Records the highest level that a member speaks (see [`agreement`](crate::agreement)). Call it for this member
+    /// Records the highest level that a member supports (see [`agreement`](crate::agreement)). Call it for this member
     /// before its first turn, and for a peer on every reconnection, as it may run another build by then. The level
     /// rises once all members support it. A driver that never calls this stays at level 1.
     pub fn note_level(&mut self, node: NodeId, level: u16) {
@@ -320,8 +321,8 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Records the bytes of memory that a member may use. Call it for this member before its first turn, and for a peer
-    /// whenever it reports its memory. From level 8 on a leader bounds the state by the smallest, unless an operator
-    /// has set a bound.
+    /// whenever it reports its memory. From level 8 on a leader derives the limit on the state's size from the smallest
+    /// value, unless an operator has set a limit.
     pub fn note_memory(&mut self, node: NodeId, bytes: u64) {
         self.engine.note_memory(node, bytes);
     }
@@ -338,22 +339,23 @@ impl<S: StateMachine> Replica<S> {
         self.engine.note_disconnected(now, node);
     }
 
-    /// Chooses whether the election timeout grows with the round trip to the farthest voter. Without this call it does
-    /// if the configured one is [the default](crate::limits::ELECTION_TIMEOUT_DEFAULT).
-    /// [`Raft::timeout_status`] tells the timeout in force.
+    /// Sets whether the election timeout grows with the round trip to the farthest voter. Without this call, it grows
+    /// only if the configured timeout is [the default](crate::limits::ELECTION_TIMEOUT_DEFAULT).
+    /// [`Raft::timeout_status`] returns the current timeout.
     pub fn set_adaptive_timeout(&mut self, is_adaptive: bool) {
         self.engine.set_adaptive_timeout(is_adaptive);
     }
 
-    /// Reports a round trip to a member, such as that of a handshake. Timekeeping measures further ones, but only once
-    /// the cluster has had a leader: far members need this call for their first election.
+    /// Reports a round-trip time to a member, such as that of a handshake. Clock synchronisation measures further ones,
+    /// but only once the cluster has had a leader, so distant members need this call for their first election.
     pub fn note_round_trip(&mut self, now: Now, node: NodeId, round_trip: Micros) {
         self.engine.note_round_trip(now, node, round_trip);
     }
 
-    /// Reports that a part of a message with records or a snapshot chunk has come from a member, or has reached it. That
-    /// stands in for the heartbeats behind the message. A driver calls this about once a heartbeat interval while the
-    /// bytes move, and never otherwise. Without it, a message that takes an election timeout deposes the leader.
+    /// Reports progress in transferring a long message (records or a snapshot chunk) to or from a member. This
+    /// substitutes for the heartbeats that are queued behind the message. A driver calls this about once per heartbeat
+    /// interval while the transfer progresses, and never otherwise. Without it, a message whose transfer takes an
+    /// election timeout deposes the leader.
     pub fn note_bytes_moving(&mut self, now: Now, node: NodeId) {
         self.engine.note_bytes_moving(now, node);
     }
@@ -365,20 +367,20 @@ impl<S: StateMachine> Replica<S> {
         self.engine.bytes_moved_at()
     }
 
-    /// What the members agree on, as of the last applied entry.
+    /// The cluster level and the replicated settings, as of the last applied entry.
     #[must_use]
     pub fn agreement(&self) -> &Agreement {
         self.engine.agreement()
     }
 
-    /// The agreement, and which members keep the cluster from the next level.
+    /// The cluster level and settings, and which members prevent an upgrade to the next level.
     #[must_use]
     pub fn agreement_status(&self, now: Now) -> AgreementStatus {
         self.engine.agreement_status(now.monotonic)
     }
 
-    /// Handles a request that has no variant in [`Request`], like a step with an [`Input::Client`]. The token gets its
-    /// response as usual.
+    /// Handles an administrative request that has no variant in [`Request`], in the same way as an [`Input::Client`].
+    /// The token gets its response as usual.
     ///
     /// # Errors
     /// The request is refused, perhaps only for now. The token gets no other response.
@@ -407,7 +409,7 @@ impl<S: StateMachine> Replica<S> {
         self.drain_engine_inputs(now, effects);
     }
 
-    /// Users, as of the last applied entry.
+    /// The users and their rights, as of the last applied entry.
     #[must_use]
     pub fn access(&self) -> &Access {
         self.engine.access()
@@ -437,8 +439,9 @@ impl<S: StateMachine> Replica<S> {
         self.engine.check(who, check)
     }
 
-    /// Reports addresses that differ from those in the membership. A leader corrects them at its next turn, unless a
-    /// change is in progress. The report may be dropped, so a driver repeats it while the addresses differ.
+    /// Reports members' actual addresses where they differ from those in the membership. A leader corrects them at its
+    /// next turn, unless a change is in progress. The report may be dropped, so a driver repeats it while the addresses
+    /// differ.
     pub fn note_places(&mut self, places: Vec<(NodeId, String)>) {
         self.engine.note_places(places);
     }
@@ -476,13 +479,14 @@ impl<S: StateMachine> Replica<S> {
         self.engine.time_status(now)
     }
 
-    /// Leaps of log time, the hold and the offset from UTC, as of the last applied entry.
+    /// The record of log time jumps, any resulting pause of expiry, and the offset from UTC, as of the last applied
+    /// entry.
     #[must_use]
     pub fn timeline(&self) -> &Timeline {
         self.engine.timeline()
     }
 
-    /// The timeline, and what is wrong with log time or with this member's time servers.
+    /// The record of log time jumps, with any current error of log time and any faults of this member's time servers.
     #[must_use]
     pub fn timeline_status(&self, now: Now) -> TimelineStatus {
         self.engine.timeline_status(now)
@@ -500,8 +504,9 @@ impl<S: StateMachine> Replica<S> {
         self.engine.time_report(now)
     }
 
-    /// Whether log time has been set since this process started. Until then the voters' time may step it forward, and a
-    /// leader refuses commands, for two seconds at most if there is no such time.
+    /// Whether log time has been synchronised since this process started. Until then it may jump forward to the time
+    /// that the voters agree on, and a leader refuses commands: for two seconds at most, if the voters agree on no
+    /// time.
     #[must_use]
     pub fn is_log_time_settled(&self) -> bool {
         self.engine.is_log_time_settled()
@@ -519,7 +524,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Performs the engine's effects on the store, and passes the others on.
+    /// Performs those of the engine's effects that concern the store, and passes the rest to the driver.
     fn route_effects(&mut self, effects: &mut Effects<S>) {
         let mut scratch = core::mem::take(&mut self.scratch);
         for effect in scratch.drain(..) {
@@ -628,7 +633,7 @@ impl<S: StateMachine> Replica<S> {
         self.engine.raft()
     }
 
-    /// Loads the positions that were saved from [`Raft::vouched_by`] when this member stopped.
+    /// Loads how far each member had acknowledged the log, as saved from [`Raft::vouched_by`] when this member stopped.
     pub fn remember_vouched(&mut self, by: BTreeMap<NodeId, LogPosition>) {
         self.engine.remember_vouched(by);
     }
@@ -695,8 +700,8 @@ impl<S: StateMachine> Replica<S> {
         self.store.check_invariants();
     }
 
-    /// Checks all invariants except the sums over all files and sessions, for callers that check millions of turns. A
-    /// wrong sum stays wrong, so it is enough to check those occasionally and when the process ends.
+    /// Checks all invariants except the totals over all files and sessions, for callers that check millions of turns. A
+    /// wrong total stays wrong, so it is enough to check totals occasionally and when the process ends.
     ///
     /// # Panics
     /// As [`check_invariants`](Self::check_invariants).

@@ -1,8 +1,8 @@
 //! Restores the state in a snapshot from pieces of its file, a few steps at a time.
 //!
-//! Owns the order of the sections, the buffer and the checksum. Holds about two pieces, unless the state machine can
-//! only be restored at once. Reads nothing itself: it says which bytes it wants.
-//! Next: `snapshot_state` for the layout, `engine::install` for the caller.
+//! Parses the sections in order and verifies the checksum. Buffers about two pieces, unless the state machine cannot be
+//! restored incrementally. Reads nothing itself: it says which bytes it wants. Next: `snapshot_state` for the layout,
+//! `engine::install` for the caller.
 
 use crate::api::Shortage;
 use crate::checksum::RunningChecksum;
@@ -16,7 +16,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// A restore that is under way.
+/// Restores a snapshot incrementally from the chunks of its file.
 #[derive(Debug)]
 pub(crate) struct Restorer<R> {
     bytes: u64,
@@ -39,7 +39,7 @@ pub(crate) struct Restorer<R> {
     replied: BTreeSet<LogIndex>,
 }
 
-/// What is read next.
+/// The section of the snapshot that is read next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
     Shortage,
@@ -47,7 +47,7 @@ enum Stage {
     Agreed,
     Sessions,
     Length,
-    /// The rest of the file, for its checksum. The checksum tells whether a decoding error is due to disk damage.
+    /// Reading the rest of the file to verify its checksum, which shows whether a decoding error is due to disk damage.
     Verifying(Option<RestoreError>),
     Damaged,
 }
@@ -65,7 +65,7 @@ pub(crate) struct Restored<R> {
 /// Why a restore has failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Unrestorable {
-    /// The file is not what was written.
+    /// The file's length or checksum is wrong.
     Damaged,
     /// The file is intact, but this build cannot read it.
     Invalid(RestoreError),
@@ -97,7 +97,8 @@ impl<R: Clone> Restorer<R> {
         }
     }
 
-    /// Offset and length of the bytes to [`feed`](Self::feed) next, if there is room for them.
+    /// The offset and length of the chunk to [`feed`](Self::feed) next; `None` if the buffer is full or nothing is left
+    /// to read.
     pub(crate) fn wanted(&self) -> Option<(u64, usize)> {
         let piece_bytes = self.limits.snapshot_chunk_bytes_max.max(1);
         let has_room = self.is_starved || self.buffer.len() - self.start < piece_bytes;
@@ -133,22 +134,23 @@ impl<R: Clone> Restorer<R> {
         }
     }
 
-    /// Whether nothing can be done before the wanted bytes have come.
+    /// Whether the restore is blocked until the next chunk is fed.
     pub(crate) fn is_starved(&self) -> bool {
         self.is_starved && self.wanted().is_some()
     }
 
-    /// Bytes that are restored.
+    /// The number of snapshot bytes consumed so far.
     pub(crate) fn position(&self) -> u64 {
         self.fed - (self.buffer.len() - self.start) as u64
     }
 
-    /// The sessions restored so far, for a caller that gives up.
+    /// Returns the sessions restored so far, so that a caller that aborts the restore can free them incrementally.
     pub(crate) fn into_sessions(self) -> Option<Sessions<R>> {
         self.sessions.map(RestoringSessions::into_sessions)
     }
 
-    /// Takes up to `steps_max` steps in each section. `tell` gets the progress of a machine that is restored at once.
+    /// Continues the restore, for up to `steps_max` steps in each section. `tell` is the progress callback for a state
+    /// machine that is restored in a single call.
     pub(crate) fn advance<S: StateMachine<Reply = R>>(
         &mut self,
         machine: &mut S,
@@ -257,7 +259,7 @@ impl<R: Clone> Restorer<R> {
     }
 }
 
-/// Reads a section that is small enough to be read again from its start when more bytes have come.
+/// Decodes a small section in one go. If its bytes are incomplete, nothing is consumed, and the next call starts over.
 fn read_small<T>(
     bytes: &mut &[u8],
     is_end: bool,

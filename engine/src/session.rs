@@ -1,10 +1,9 @@
 //! Client sessions: what makes a retried command take effect once (Ongaro's thesis, §6.3).
 //!
-//! Owns which sessions are open, the sequence that each must use next, and the replies that a client
-//! may still ask for again. Opening, closing and expiring are decided by the log alone: a session
-//! idle for longer than the dedup window in log time is gone, and so is the idlest one when there
-//! are too many. Never looks into a reply. Every operation is O(1), amortised.
-//! Next: `engine::apply` for the caller, `block` for what a client sends.
+//! Owns which sessions are open, the sequence that each must use next, and the replies that a client may still ask for
+//! again. Opening, closing and expiring are decided by the log alone: a session idle for longer than the dedup window
+//! in log time is gone, and so is the idlest one when there are too many. Replies are opaque to this module. Every
+//! operation is O(1), amortised. Next: `engine::apply` for the caller, `block` for what a client sends.
 
 mod restore;
 
@@ -24,7 +23,7 @@ use core::ops::Range;
 use hashbrown::HashTable;
 use xxhash_rust::xxh3::Xxh3;
 
-/// What is to be done with a command.
+/// The result of deduplicating a command against its session: apply it, replay its reply, or refuse it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict<R> {
     /// The command is next in sequence: apply it and [`record`](Session::record) its reply.
@@ -42,7 +41,8 @@ pub struct Session<R> {
     owner: UserId,
     active_at: Hlc,
     expected: Sequence,
-    /// The replies to the sequences just below `expected`, without gaps.
+    /// The cached replies to the most recent commands: those with the consecutive sequence numbers just below
+    /// `expected`.
     replies: VecDeque<R>,
     /// How many of `replies` are counted in [`Sessions::replies_len`].
     counted: usize,
@@ -50,7 +50,7 @@ pub struct Session<R> {
     older: Number,
     /// The next more recently active session; in a free slot, the next free slot.
     newer: Number,
-    /// Higher for a more recently active session. The values differ between members.
+    /// The position in the LRU order: higher for a more recently active session. The values differ between members.
     rank: u64,
 }
 
@@ -94,7 +94,7 @@ impl<R: Clone> Session<R> {
         self.replies.len()
     }
 
-    /// Decides what to do with the command of this sequence.
+    /// Decides whether the command with this sequence number is new, a retry or out of order.
     pub fn check(&self, sequence: Sequence) -> Verdict<R> {
         let expected = self.expected;
         if sequence == expected {
@@ -135,7 +135,7 @@ impl<R: Clone> Session<R> {
             1 => drop(self.replies.pop_front()),
             _ => drop(self.replies.drain(..acked)),
         }
-        // Release the memory of a past backlog. Halving amortises the cost of moving the remaining replies.
+        // Shrink the buffer after a backlog has drained. Halving it amortises the cost of moving the remaining replies.
         if bounds::REPLY_CAPACITY_KEPT.is_exceeded_by(self.replies.capacity())
             && self.replies.len() < self.replies.capacity() / 4
         {
@@ -145,13 +145,14 @@ impl<R: Clone> Session<R> {
 }
 
 const SNAPSHOT_VERSION: u8 = 1;
-/// Adds each session's owner. Written only if a session has one, because builds without users read only version 1.
+/// The snapshot format version that adds each session's owner. Written only if a session has one, because builds
+/// without users read only version 1.
 const SNAPSHOT_VERSION_OWNED: u8 = 2;
 
 /// No counter reaches this in a cluster's lifetime; a greater value means a damaged snapshot.
 const COUNTER_MAX: u64 = 1 << 62;
 
-/// The index of a slot, or [`NONE`].
+/// An index into the session table's slots, or [`NONE`].
 type Number = u32;
 const NONE: Number = u32::MAX;
 
@@ -160,7 +161,7 @@ const NONE: Number = u32::MAX;
 pub struct Sessions<R> {
     slots: Vec<Session<R>>,
     free: Number,
-    /// Slots by session id. Never iterated.
+    /// Maps session ids to slot indices. Never iterated, so its order cannot affect determinism.
     table: HashTable<Number>,
     least_recent: Number,
     most_recent: Number,
@@ -170,24 +171,24 @@ pub struct Sessions<R> {
     id_last: SessionId,
     idle_millis_max: u64,
     sessions_max: usize,
-    /// The replies of all sessions, as last counted.
+    /// The total number of cached replies in all sessions, as of the last `count_latest_replies`.
     replies_len: usize,
     snapshot: Option<Writing<R>>,
 }
 
-/// A snapshot that is being written.
+/// The progress of an incremental snapshot of the sessions.
 #[derive(Debug)]
 struct Writing<R> {
     version: u8,
-    /// The last id and the number of sessions, until they are written.
+    /// The last session id and the number of sessions, until they are written as the snapshot's header.
     header: Option<(SessionId, u64)>,
-    /// The ranks of the sessions that were open when the snapshot began, and are not written yet.
+    /// The LRU ranks of the sessions that were open when the snapshot began, and are not written yet.
     unwritten: Range<u64>,
     /// The slot of the first unwritten session that has not moved in the activity order since, or [`NONE`].
     next: Number,
-    /// The activity time of the last session written: the base for the next delta.
+    /// The last-activity time of the previously written session. The next session's time is encoded as a delta from it.
     active_at: Hlc,
-    /// The original state of unwritten sessions that have changed since, by rank.
+    /// Copy-on-write store: the original state of sessions that changed before the snapshot wrote them, by LRU rank.
     saved: BTreeMap<u64, Saved>,
     write_reply: fn(&R, &mut Vec<u8>),
 }
@@ -239,7 +240,7 @@ impl Saved {
     }
 }
 
-/// Spreads ids, which are minted one after the other, over all 64 bits.
+/// Hashes a session id. Ids are consecutive, so this mixes them over all 64 bits.
 fn hash(id: SessionId) -> u64 {
     let product = id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     product ^ (product >> 32)
@@ -313,7 +314,8 @@ impl<R: Clone> Sessions<R> {
         self.count_latest_replies();
     }
 
-    /// Counts the replies of the session that was last touched, once its block is applied.
+    /// Updates the total of cached replies for the most recently active session. Call it once that session's block is
+    /// applied.
     pub(crate) fn count_latest_replies(&mut self) {
         if let Some(session) = self.slots.get_mut(self.most_recent as usize) {
             self.replies_len = self.replies_len - session.counted + session.replies.len();
@@ -321,7 +323,7 @@ impl<R: Clone> Sessions<R> {
         }
     }
 
-    /// What the sessions and their replies count in the bytes of state.
+    /// The accounted size of the sessions and their cached replies, which counts towards the limit on the state's size.
     pub(crate) fn state_bytes(&self) -> u64 {
         self.len() as u64 * weight::SESSION + self.replies_len as u64 * weight::REPLY
     }
@@ -338,7 +340,8 @@ impl<R: Clone> Sessions<R> {
         while self.expire_one(now).is_some() {}
     }
 
-    /// Expires the idlest session if it is due. Returns the number of its replies.
+    /// Expires the least recently active session if it has been idle for too long. Returns how many replies it had
+    /// cached.
     #[inline]
     pub(crate) fn expire_one(&mut self, now: Hlc) -> Option<usize> {
         let session = self.slots.get(self.least_recent as usize)?;
@@ -348,8 +351,8 @@ impl<R: Clone> Sessions<R> {
         Some(replies)
     }
 
-    /// A block of this session arrived: it is active now, and the client has the replies of all
-    /// sequences below `acked_below`. Looks the session up once for the whole block.
+    /// Marks the session as active now, and drops its cached replies below `acked_below`. Called once per block, so
+    /// that the block's commands share one lookup.
     pub fn touch(
         &mut self,
         id: SessionId,
@@ -374,7 +377,7 @@ impl<R: Clone> Sessions<R> {
         self.find(id).map(|number| &self.slots[number as usize])
     }
 
-    /// An open session, to record replies in.
+    /// Looks up an open session for modification, such as recording a reply.
     pub fn session_mut(&mut self, id: SessionId) -> Option<&mut Session<R>> {
         let number = self.find(id)?;
         self.save_before_change(number);
@@ -415,7 +418,8 @@ impl<R: Clone> Sessions<R> {
         self.least_recent_first().flat_map(|session| &session.replies)
     }
 
-    /// The cached replies in slot `at`, where they stay for as long as they are kept. `None` past the last slot.
+    /// The cached replies of the session in slot `at`; `None` past the last slot. A session never changes slots, so a
+    /// scan can span several turns.
     pub(crate) fn replies_in_slot(&self, at: usize) -> Option<impl Iterator<Item = &R>> {
         Some(self.slots.get(at)?.replies.iter())
     }

@@ -27,22 +27,23 @@ use alloc::vec::Vec;
 
 /// The size of the trailing length field.
 pub(crate) const LENGTH_BYTES: usize = 8;
-/// Names the trailing length field in the error for an invalid length.
+/// The description of the trailing length field in the `RestoreError::Damaged` for an invalid length.
 pub(crate) const LENGTH_DAMAGED: &str = "the length of its sessions";
-/// The version byte before the agreement, where builds of level 1 expect the version of the sessions.
+/// The snapshot format version that adds the agreement. This byte is where level 1 builds expect the sessions' version,
+/// so they reject the snapshot.
 const AGREEMENT_VERSION: u8 = 2;
-/// The version that adds the stamp bounds.
+/// The snapshot format version that adds the error bounds of timestamps.
 const TIME_VERSION: u8 = 3;
-/// The version that adds the users.
+/// The snapshot format version that adds the users.
 const ACCESS_VERSION: u8 = 4;
-/// The version that adds the entry since which senders are verified.
+/// The snapshot format version that adds the index from which senders are verified.
 const SENDERS_VERSION: u8 = 5;
-/// The version that adds the timeline.
+/// The snapshot format version that adds the record of log time jumps.
 const TIMELINE_VERSION: u8 = 6;
 
 /// The sections of a snapshot.
 pub(crate) struct Parts<'a> {
-    /// Whether space is short.
+    /// The cluster's shortage of disk space, if any.
     pub(crate) shortage: Option<Shortage>,
     /// The serialised state machine.
     pub(crate) machine: &'a [u8],
@@ -54,11 +55,11 @@ pub(crate) struct Parts<'a> {
 /// The section of a snapshot between the state machine and the sessions.
 #[derive(Default, Debug)]
 pub(crate) struct Agreed {
-    /// What the members agree on; `None` at level 1.
+    /// The cluster level and the replicated settings; `None` at level 1.
     pub(crate) agreement: Option<Agreement>,
-    /// Bounds on the distance of stamps from true time.
+    /// The logged error bounds of entry timestamps.
     pub(crate) stamp_bounds: StampBounds,
-    /// Leaps of log time, and what follows from them.
+    /// The record of log time jumps, with any resulting pause of expiry and the offset from UTC.
     pub(crate) timeline: Timeline,
     /// The users and their rights.
     pub(crate) access: Access,
@@ -67,7 +68,7 @@ pub(crate) struct Agreed {
 }
 
 impl Agreed {
-    /// The agreement; at level 1 that of a node with these limits.
+    /// The snapshot's agreement. A level 1 snapshot has none, so one is then derived from this node's limits, `own`.
     pub(crate) fn agreement_or_own(&self, own: &Limits) -> Agreement {
         self.agreement.unwrap_or_else(|| Agreement::of_release(own))
     }
@@ -80,7 +81,7 @@ impl Agreed {
     }
 }
 
-/// Takes the bytes of a snapshot apart.
+/// Splits the bytes of a snapshot into its sections.
 pub(crate) fn split(mut bytes: &[u8]) -> Result<Parts<'_>, RestoreError> {
     let shortage = read_shortage(&mut bytes)?;
     let damaged = RestoreError::Damaged { what: LENGTH_DAMAGED, at: bytes.len() };
@@ -92,7 +93,7 @@ pub(crate) fn split(mut bytes: &[u8]) -> Result<Parts<'_>, RestoreError> {
     Ok(Parts { shortage, machine, agreed, sessions })
 }
 
-/// Reads the first section off the front of `bytes`.
+/// Decodes the snapshot's first section, the disk space shortage, and advances `bytes` past it.
 pub(crate) fn read_shortage(bytes: &mut &[u8]) -> Result<Option<Shortage>, RestoreError> {
     read_value(bytes, "whether space is short")
 }

@@ -119,7 +119,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// node. It may read nothing but its arguments: no clock, no entropy, no iteration order of hashes.
 ///
 /// The first seven methods are all that a machine needs. The others have defaults, and follow in sections.
-// The sections are not traits of their own: that would break every program that overrides one of their methods.
+// The optional methods are not split into separate traits: that would break every program that overrides one of them.
 #[allow(unused_variables, reason = "the defaults ignore their arguments")]
 pub trait StateMachine {
     /// The reply to a command or a query. Sessions remember replies, so it should be small and refer to bodies instead
@@ -132,11 +132,11 @@ pub trait StateMachine {
     /// The reply that tells the caller what is wrong.
     fn validate(&self, command: &[u8]) -> Result<(), Self::Reply>;
 
-    /// Applies a command. Total: a command that [`validate`](Self::validate) would refuse (another
-    /// version of this code may have let it in) is answered with a reply that says so.
+    /// Applies a command. Must not panic: a command that [`validate`](Self::validate) would refuse (another version of
+    /// this code may have accepted it) gets an error reply.
     fn apply(&mut self, context: CommandContext, command: &[u8]) -> Self::Reply;
 
-    /// Answers a read without changing anything. Total.
+    /// Answers a read without changing anything. Must not panic, whatever the query.
     fn query(&self, query: &[u8]) -> Self::Reply;
 
     /// Appends the whole state, starting with a version byte. Called between
@@ -145,7 +145,7 @@ pub trait StateMachine {
     fn snapshot(&self, out: &mut Vec<u8>);
 
     /// Replaces the whole state, so that this machine behaves like the one that wrote the snapshot. Wakes no watchers.
-    /// Total: any input gives a state or an error, and lengths must be checked against the remaining bytes.
+    /// Must not panic: any input gives a state or an error, and lengths must be checked against the remaining bytes.
     /// [`SnapshotReader`] helps with that.
     ///
     /// # Errors
@@ -156,7 +156,7 @@ pub trait StateMachine {
     /// [`snapshot`](Self::snapshot) writes.
     fn write_reply(reply: &Self::Reply, out: &mut Vec<u8>);
 
-    /// Reads a reply off the front of `bytes`. Total.
+    /// Reads a reply off the front of `bytes`. Must not panic, whatever the input.
     ///
     /// # Errors
     /// The bytes are invalid; the error's offset is relative to `bytes`.
@@ -174,14 +174,15 @@ pub trait StateMachine {
         None
     }
 
-    /// Log time is about to leap far, or a hold or offset has changed. Called before that entry's
-    /// [`advance`](Self::advance), and after a [`restore`](Self::restore), so a snapshot need not keep it. A machine
-    /// should put off what cannot be undone while [`Timeline::holds_back`] says so.
+    /// Reports that log time is about to make a large jump, or that the pause of expiry or the offset from UTC has
+    /// changed. Called before that entry's [`advance`](Self::advance), and after a [`restore`](Self::restore), so a
+    /// snapshot need not keep the timeline. A machine should postpone irreversible expiry while
+    /// [`Timeline::holds_back`] returns true.
     fn note_timeline(&mut self, timeline: &Timeline) {}
 
-    /// Whether part number `part` of the state has an item from before the last leap of log time that the hold protects
-    /// from expiring; `None` past the last part. Checking a part should take microseconds. The leader ends a hold that
-    /// protects nothing.
+    /// While expiry is paused after a jump of log time: whether part number `part` of the state has an item from before
+    /// the jump that would otherwise expire; `None` past the last part. Checking a part should take microseconds. The
+    /// leader resumes expiry once no part has such an item.
     fn is_holding_back(&self, part: usize) -> Option<bool> {
         None
     }
@@ -190,7 +191,7 @@ pub trait StateMachine {
     /// first entry, and after a [`restore`](Self::restore) with the snapshot's last index.
     fn agree(&mut self, index: LogIndex, agreement: &Agreement) {}
 
-    /// Whether a command needs lasting space, in the state or in retained log entries. Such commands are refused while
+    /// Whether a command adds stored data, in the state or in retained log entries. Such commands are refused while
     /// disks are short of space, so this must be false for commands that free space. Depends only on the command.
     fn grows(&self, command: &[u8]) -> bool {
         false
@@ -200,8 +201,8 @@ pub trait StateMachine {
     #[doc(hidden)]
     fn note_sessions(&mut self, bytes: u64) {}
 
-    /// Adds the machine's resource pools to a usage report. `sessions_bytes` is the sessions' part of the bytes of
-    /// state.
+    /// Adds the machine's resource pools to a usage report. `sessions_bytes` is what the sessions add to the accounted
+    /// size of the state.
     #[doc(hidden)]
     fn usage(&self, sessions_bytes: u64, usage: &mut Usage) {}
 
@@ -302,15 +303,16 @@ pub trait StateMachine {
     /// nothing.
     fn foresee(&self, command: &[u8]) {}
 
-    /// [`foresee`](Self::foresee) for each of the next commands. More misses overlap if a machine first finds all
-    /// addresses, and then touches them in one tight loop.
+    /// Calls [`foresee`](Self::foresee) for each of the next commands. An override can overlap more cache misses by
+    /// first computing all addresses, and then touching them in one tight loop.
     fn foresee_all(&self, commands: &[&[u8]]) {
         commands.iter().for_each(|command| self.foresee(command));
     }
 
     // ---- Optional, for steps that would take too long for one turn.
 
-    /// Takes the work done since the last call. The engine uses it to limit the length of a turn.
+    /// Returns the work metered since the last call, and resets the meter. The engine uses it to limit the length of a
+    /// turn.
     #[doc(hidden)]
     fn take_work(&mut self) -> Work {
         Work::default()
@@ -331,19 +333,20 @@ pub trait StateMachine {
         Some(self.apply(context, command))
     }
 
-    /// Does a slice of what [`begin_snapshot`](Self::begin_snapshot) would otherwise do, as much work as writing
-    /// `bytes_max` bytes, and returns whether nothing is left. The work is void once another entry is applied.
+    /// Does part of the preparation for [`begin_snapshot`](Self::begin_snapshot) in advance, about as much work as
+    /// writing `bytes_max` bytes, and returns whether it is complete. Applying another entry invalidates the
+    /// preparation.
     #[doc(hidden)]
     fn prepare_snapshot(&mut self, bytes_max: usize) -> bool {
         true
     }
 
-    /// Frees a slice of the memory that earlier commands have left behind. Changes nothing that a reply, a snapshot or
-    /// a digest shows. Called in every turn until the machine [`is_tidy`](Self::is_tidy).
+    /// Frees some of the memory whose release earlier commands deferred. Changes nothing that a reply, a snapshot or a
+    /// digest shows. Called in every turn until the machine [`is_tidy`](Self::is_tidy).
     #[doc(hidden)]
     fn tidy(&mut self) {}
 
-    /// Whether nothing waits for [`tidy`](Self::tidy). Only then does the engine begin a snapshot.
+    /// Whether [`tidy`](Self::tidy) has no memory left to free. Only then does the engine begin a snapshot.
     #[doc(hidden)]
     fn is_tidy(&self) -> bool {
         true
@@ -351,8 +354,8 @@ pub trait StateMachine {
 
     // ---- Only for machines that leave bodies in the log, as the queues do.
 
-    /// The payload parts that must be sent along with `reply`, in order. Goes with
-    /// [`live_entries`](Self::live_entries) and [`take_body_changes`](Self::take_body_changes).
+    /// Appends the message bodies (slices of log entries) that must be sent along with `reply`, in order. Implement it
+    /// together with [`live_entries`](Self::live_entries) and [`take_body_changes`](Self::take_body_changes).
     fn bodies(reply: &Self::Reply, bodies: &mut Vec<BodyRef>) {}
 
     /// Appends the entries that joined or left the [`live_entries`](Self::live_entries) since the last call; an entry

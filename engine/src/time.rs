@@ -1,17 +1,17 @@
-//! Instants and spans, passed in and never fetched.
+//! Types for instants and durations.
 //!
-//! The engine reads no clock: the time is an argument of every step. Next: `hlc` turns it into stamps.
+//! The engine reads no clock: the time is an argument of every step. Next: `hlc`, which turns it into timestamps.
 
 use bincode::{Decode, Encode};
 use core::fmt;
 use core::ops::{Add, Sub};
 
-/// Microseconds: a span, or an instant on a node's monotonic clock.
+/// Microseconds: a duration, or an instant on a node's monotonic clock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Encode, Decode)]
 pub struct Micros(pub u64);
 
 impl Micros {
-    /// No time at all.
+    /// A duration of zero.
     pub const ZERO: Self = Self(0);
     /// Later than any real instant.
     pub const MAX: Self = Self(u64::MAX);

@@ -9,7 +9,7 @@ use bincode::{Decode, Encode};
 
 const BILLION: i128 = 1_000_000_000;
 
-/// True time lies between these instants, which are microseconds since 1970-01-01 UTC.
+/// An interval that is asserted to contain the true time. Its bounds are microseconds since 1970-01-01 UTC.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct Claim {
@@ -20,13 +20,13 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// The claim that true time is between `earliest` and `latest`.
+    /// The time interval from `earliest` to `latest`.
     #[must_use]
     pub const fn between(earliest: Micros, latest: Micros) -> Self {
         Self { earliest, latest }
     }
 
-    /// The claim of a clock that reads `time` and is off by at most `error`.
+    /// The time interval for a clock that reads `time` and is off by at most `error`.
     #[must_use]
     pub fn around(time: Micros, error: Micros) -> Self {
         Self { earliest: time - error, latest: time + error }
@@ -50,7 +50,7 @@ impl Claim {
         (self.earliest..=self.latest).contains(&time)
     }
 
-    /// The intersection of two claims; `None` if they contradict each other.
+    /// The intersection of two time intervals; `None` if they do not overlap.
     #[must_use]
     pub fn meet(&self, other: &Self) -> Option<Self> {
         let both = Self {
@@ -60,7 +60,8 @@ impl Claim {
         (both.earliest <= both.latest).then_some(both)
     }
 
-    /// The claim after `span` has elapsed on a clock of this rate.
+    /// The interval that contains true time after `span` has elapsed on a clock of this rate. The rate's error widens
+    /// it.
     #[must_use]
     pub fn aged(&self, span: Micros, rate: &Rate) -> Self {
         let [least, most] = rate.true_span(span);
@@ -106,7 +107,7 @@ impl Rate {
 pub fn agree(claims: &[Claim], sources: usize) -> Option<Claim> {
     let wrong_max = sources.saturating_sub(1) / 2;
     let needed = claims.len().checked_sub(wrong_max).filter(|needed| *needed > 0)?;
-    // At the same instant, starts sort before ends, so claims that touch overlap.
+    // At the same instant, starts sort before ends, so intervals that only touch count as overlapping.
     let begins = claims.iter().map(|claim| (claim.earliest, false));
     let ends = claims.iter().map(|claim| (claim.latest, true));
     let mut edges: Vec<(Micros, bool)> = begins.chain(ends).collect();

@@ -1,8 +1,9 @@
-//! How much of each bounded pool is in use, and the refusal at a bound.
+//! The usage of each limited resource (*pool*), and the error for reaching a limit.
 //!
-//! Owns the values and the weights. The *bytes of state* are counts times fixed weights, never a measurement, so they are
-//! equal on every member and a refusal can be decided in the log. Next: `queue::state::accounts` for the counts, `queue::verbs::admit`
-//! for what is refused, `engine::agreement` for the bound.
+//! Defines the report types and the accounting weights. The *bytes of state* are counts times fixed weights, never a
+//! measurement, so they are equal on every member and a refusal can be decided in the log. Next:
+//! `queue::state::accounts` for the counts, `queue::verbs::admit` for what is refused, `engine::agreement` for the
+//! bound.
 
 use crate::ids::NodeId;
 use alloc::string::String;
@@ -10,21 +11,22 @@ use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use core::fmt;
 
-/// What each thing counts in the bytes of state: about its resident size, with its copy while a snapshot is written.
-/// Changing one changes replicated behaviour, and needs a level.
+/// The accounted size of each kind of item in the state, in bytes: about its size in memory, including its copy during
+/// a snapshot. Changing a value changes replicated behaviour, and needs a new cluster level.
 #[doc(hidden)]
 pub mod weight {
-    /// A message in a queue, with its id.
+    /// The accounted size of a queued message, including its id.
     pub const MESSAGE: u64 = 96;
     /// The extra weight of a message that is, or has been, leased or delayed.
     pub const HOLD: u64 = 160;
     /// The extra weight of a message in a grouped queue.
     pub const GROUPED: u64 = 160;
-    /// The id of a message that has left its queue.
+    /// The accounted size of an id that is kept for deduplication after its message has left the queue.
     pub const ID: u64 = 40;
     /// A deduplication key.
     pub const KEY: u64 = 352;
-    /// A remembered call, and each message of a remembered receive.
+    /// The accounted size of a call that is remembered to recognise retries, and of each message of a remembered
+    /// receive.
     pub const CALL: u64 = 288;
     /// A queue, not counting the bytes of its name.
     pub const QUEUE: u64 = 2_048;
@@ -32,7 +34,7 @@ pub mod weight {
     pub const LABEL: u64 = 160;
     /// A session.
     pub const SESSION: u64 = 256;
-    /// A reply that a session remembers.
+    /// The accounted size of a reply that a session caches for retries.
     pub const REPLY: u64 = 96;
 }
 
@@ -40,13 +42,13 @@ pub mod weight {
 /// leases: receives are not refused, and a leased message weighs nearly three times as much as a waiting one.
 pub(crate) const MEMORY_PER_STATE_BYTE: u64 = 4;
 
-/// Something of which a cluster holds a bounded amount.
+/// A resource of which a cluster holds a limited amount.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum Pool {
-    /// The bytes of state.
+    /// The accounted size of the whole replicated state, in bytes.
     State,
-    /// The bytes of state of one queue, against its [share](crate::queue::QueueSettings::share_bytes).
+    /// The accounted size of one queue, which is limited by its [quota](crate::queue::QueueSettings::share_bytes).
     Share,
     /// Remembered ids of messages that have left their queues.
     Ids,
@@ -54,15 +56,15 @@ pub enum Pool {
     Keys,
     /// The deduplication keys of one queue, which has a lower limit than the cluster.
     QueueKeys,
-    /// Remembered calls.
+    /// Calls that are remembered so that their retries are recognised.
     Calls,
-    /// The messages of remembered receives.
+    /// The messages of receives whose results are stored so that a retry gets the same messages.
     Receives,
-    /// Sessions. At the bound the idlest expires, and its client is told.
+    /// Sessions. At the limit the least recently active one expires, and its client gets an error.
     Sessions,
     /// Receivers that wait on a node.
     Watches,
-    /// Other requests that wait on a node.
+    /// Pending requests on a node, other than watches.
     Requests,
 }
 
@@ -130,15 +132,15 @@ impl Pool {
 pub struct PoolUse {
     /// Which pool.
     pub pool: Pool,
-    /// The amount in use. It can exceed `max` through the last admitted command, through leases, or after the bound is
-    /// lowered.
+    /// The amount in use. It can exceed `max`: the last admitted command may overshoot, leases are never refused, and
+    /// the limit may have been lowered.
     pub used: u64,
     /// The bound, in the same unit.
     pub max: u64,
 }
 
 impl PoolUse {
-    /// `used` of `max` in `pool`.
+    /// Creates a usage report: `used` out of `max` in `pool`.
     #[must_use]
     pub fn new(pool: Pool, used: u64, max: u64) -> Self {
         Self { pool, used, max }
@@ -150,7 +152,7 @@ impl PoolUse {
         self.used >= self.max
     }
 
-    /// Whether four fifths are in use.
+    /// Whether at least 80% of the limit is in use.
     #[must_use]
     pub fn is_nearly_full(&self) -> bool {
         self.used >= self.max - self.max / 5
@@ -163,13 +165,13 @@ impl fmt::Display for PoolUse {
     }
 }
 
-/// The bytes of state that one queue uses.
+/// The accounted size of one queue in the replicated state.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct QueueUse {
     /// The queue's name.
     pub name: String,
-    /// Its bytes of state: its messages, keys and settings.
+    /// The accounted size of the queue's messages, keys and settings, in bytes.
     pub bytes: u64,
 }
 
@@ -185,7 +187,7 @@ impl QueueUse {
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct Full {
-    /// The pool.
+    /// The pool that is full, with its usage and limit.
     pub usage: PoolUse,
     /// The queue concerned: for a per-queue pool, its queue; for the cluster's state or keys, the largest queue (sizes
     /// are compared to within an eighth).
@@ -193,14 +195,14 @@ pub struct Full {
 }
 
 impl Full {
-    /// A refusal for this pool, which names this queue.
+    /// Creates the error for a full pool, optionally naming the queue concerned.
     #[must_use]
     pub fn new(usage: PoolUse, queue: Option<QueueUse>) -> Self {
         Self { usage, queue }
     }
 }
 
-/// Says what is full, or for a warning nearly full; [`Pool::remedy`] says what to do about it.
+/// Says which pool is full, or nearly full when used as a warning. [`Pool::remedy`] says what to do about it.
 impl fmt::Display for Full {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let usage = self.usage;
@@ -228,7 +230,7 @@ pub struct Usage {
     pub pools: Vec<PoolUse>,
     /// The largest queue; sizes are compared only to within an eighth.
     pub largest: Option<QueueUse>,
-    /// Queues that have used four fifths of their share or of the keys that one queue may have; at most 16.
+    /// Up to 16 queues that have used 80% of their size quota or of the per-queue limit on deduplication keys.
     pub crowded: Vec<(QueueUse, PoolUse)>,
     /// Whether an operator has set the bound on the state. Otherwise it follows the members' memory.
     pub is_bound_set: bool,
@@ -237,13 +239,14 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// One pool, if this member has it.
+    /// The usage of `pool`, if this report includes it.
     #[must_use]
     pub fn pool(&self, pool: Pool) -> Option<PoolUse> {
         self.pools.iter().find(|it| it.pool == pool).copied()
     }
 
-    /// The members whose memory is too small for the bound on the state, each with that memory.
+    /// The members whose memory is less than twice an operator's limit on the state's size, each with its memory in
+    /// bytes.
     pub fn too_small(&self) -> impl Iterator<Item = (NodeId, u64)> {
         let max = self.pool(Pool::State).filter(|_| self.is_bound_set).map_or(0, |it| it.max);
         self.memory.iter().copied().filter(move |(_, bytes)| bytes / 2 < max)

@@ -1,18 +1,18 @@
 //! The work meter: what a turn has done, in units that do not depend on the processor.
 //!
 //! One unit is roughly the cost of handling one message in the state. Loops *charge* the work that they do. Separately,
-//! code that knows a loop's bound (the size of a request, the ration of an entry) *allows* the work that this bound
-//! permits. So an unbounded loop shows up as work that was charged but not allowed. Next: `engine::turn` for the
-//! rations of a turn.
+//! code that knows a loop's bound (the size of a request, the work budget of an entry) *allows* the work that this
+//! bound permits. So an unbounded loop shows up as work that was charged but not allowed. Next: `engine::turn` for the
+//! work budgets of a turn.
 
 use crate::limits::bounds::APPLY_WORK_PER_TURN;
 use core::ops::AddAssign;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Bytes whose copying or hashing counts as one unit.
+/// Copying or hashing this many bytes counts as one unit of work.
 pub const BYTES_PER_UNIT: usize = 256;
 
-/// The most units that one message costs in one step, including all the work that it triggers.
+/// The most work units that handling one message may cost in one step, including all the work that it triggers.
 const UNITS_PER_ITEM_MAX: u64 = 8;
 
 /// An amount of work.
@@ -21,18 +21,18 @@ const UNITS_PER_ITEM_MAX: u64 = 8;
 pub struct Work {
     /// All work that was charged, in units.
     pub units: u64,
-    /// The part of `units` that a known bound covers, such as the size of a request.
+    /// The part of `units` that is justified by a known limit, such as the size of a request.
     pub allowed: u64,
 }
 
 impl Work {
-    /// Work that a known bound covers entirely.
+    /// Creates an amount of work that is entirely justified by a known limit.
     #[must_use]
     pub fn bounded(units: u64) -> Self {
         Self { units, allowed: units }
     }
 
-    /// For the work of one turn: the most units that it may have, under the bounds in force.
+    /// The most units that a turn with this work's allowance may take: `allowed` plus the per-turn budget.
     #[must_use]
     pub fn max(self) -> u64 {
         self.allowed + turn_ration()
@@ -46,14 +46,15 @@ impl AddAssign for Work {
     }
 }
 
-/// The units that a turn may take beyond what was allowed: two rations for entries, and one for queries.
+/// The work units that a turn may take beyond its allowance: two budgets for applying entries, and one for queries.
 #[must_use]
 pub fn turn_ration() -> u64 {
     3 * APPLY_WORK_PER_TURN.get()
 }
 
-/// Counts work, also that of methods that take `&self`.
-// Atomics keep the owner `Sync`. One thread charges, so a plain load and store do.
+/// A work counter with interior mutability, so that methods that take `&self` can add to it.
+// The fields are atomic only to keep the owning type `Sync`. One thread updates them, so a plain load and store
+// suffice.
 #[derive(Default, Debug)]
 pub(crate) struct Meter {
     units: AtomicU64,
@@ -66,14 +67,14 @@ impl Meter {
         self.units.store(self.units.load(Relaxed).wrapping_add(units), Relaxed);
     }
 
-    /// Adds the allowance for `items` messages or records, a count that a known bound limits.
+    /// Raises the permitted work by the maximum cost of `items` messages or records. `items` must have a known limit.
     #[inline]
     pub(crate) fn allow(&self, items: u64) {
         let units = items.saturating_mul(UNITS_PER_ITEM_MAX);
         self.allowed.store(self.allowed.load(Relaxed).saturating_add(units), Relaxed);
     }
 
-    /// Charges the work of a loop over `items` items, and adds the allowance for at most `ration` of them.
+    /// Counts the work of a loop over `items` items, and raises the permitted work for at most `ration` of them.
     #[inline]
     pub(crate) fn charge_rationed(&self, items: u64, ration: u64) {
         self.charge(items);

@@ -85,7 +85,7 @@ pub enum AccessError {
     /// The limit on users or patterns is exceeded.
     #[error("too many {what}: there may be {max}")]
     TooMany {
-        /// `users` or `patterns`.
+        /// The kind of item that is over its limit: `users` or `patterns`.
         what: String,
         /// The greatest number allowed.
         max: u64,
@@ -107,7 +107,7 @@ pub enum AccessError {
     },
 }
 
-/// The outcome of a change, as stored in the log.
+/// The outcome of a change to the users, as stored in the log.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum Decided {
@@ -125,10 +125,10 @@ impl Decided {
         encoding::encode_into(self, payload);
     }
 
-    /// The change to users that an entry holds, if any.
+    /// Decodes the change to the users in a log entry; `None` if the entry is of another type.
     ///
     /// # Errors
-    /// The payload is damaged, or of a newer build.
+    /// The payload is damaged, or was written by a newer build.
     pub fn read(kind: EntryKind, payload: &[u8]) -> Result<Option<Self>, WireError> {
         Control::Users.read(kind, "a change of users", payload)
     }
@@ -195,7 +195,7 @@ impl Access {
         }
         rights.check()?;
         match self.named(&name) {
-            // A retry of the same request.
+            // The user already exists with this token and these rights, so this is a retry of the same request.
             Some(user) if user.tokens == [token] && user.rights == *rights => Ok(user.clone()),
             Some(_) => Err(AccessError::Exists { name }),
             None if self.users.len() >= USERS_MAX => {
@@ -261,7 +261,7 @@ mod tests {
         add(&mut access, "shop", 1).unwrap();
         let mut renew = |token, is_at_once| {
             let (name, token) = ("shop".into(), TokenHash([token; 32]));
-            // Twice, like a retry after a dropped response.
+            // Apply the renewal twice, as a client would after a dropped response.
             for _ in 0..2 {
                 let renew = AccessChange::Renew { name: String::clone(&name), token, is_at_once };
                 change(&mut access, renew).unwrap();

@@ -1,4 +1,5 @@
-//! Released error types cannot get a variant, so a denial travels as the text of their `Malformed`.
+//! Adding a variant to a released error type would break compatibility, so an authorisation failure is encoded in the
+//! text of the existing `Malformed` variant.
 
 use super::Rejection;
 use crate::access::Denied;

@@ -1,6 +1,6 @@
 //! What must be in a backup: a state that this build can restore, and the records that it refers to.
 //!
-//! Owns the check of a whole file. Never keeps a record: records are streamed and matched, in order, against the
+//! Verifies a whole backup file. Records are not kept in memory: they are streamed and matched, in order, against the
 //! indices that the state refers to. Next: `state_machine` for `live_entries`.
 
 use super::format::{FormatError, Header, ReadError, Reader, Section};
@@ -21,7 +21,7 @@ use bytes::Bytes;
 /// Page size for listing the queues.
 const QUEUES_PAGE: u32 = 1_024;
 
-/// The state in a backup, restored.
+/// The replicated state, deserialised from a backup.
 #[derive(Debug)]
 pub struct State {
     queues: Queues,
@@ -41,7 +41,7 @@ impl State {
         reader.finish()
     }
 
-    /// The timeline of the backed-up cluster, which converts its stamps to UTC.
+    /// The backed-up cluster's record of log time jumps, which is needed to convert its timestamps to UTC.
     #[must_use]
     pub fn timeline(&self) -> &Timeline {
         &self.timeline
@@ -109,7 +109,7 @@ impl StateReader {
         Self { queues, restorer, outcome: None }
     }
 
-    /// Takes the next piece. An error is reported by [`finish`](Self::finish).
+    /// Feeds the next chunk of the snapshot. Any error is reported later, by [`finish`](Self::finish).
     pub fn push(&mut self, piece: &[u8]) {
         if self.outcome.is_some() && !piece.is_empty() {
             self.outcome = Some(Err(Unrestorable::Damaged));
@@ -121,7 +121,7 @@ impl StateReader {
         }
     }
 
-    /// The state, after the last piece.
+    /// Returns the restored state. Call it after the last chunk was pushed.
     ///
     /// # Errors
     /// Those of [`State::restore`].

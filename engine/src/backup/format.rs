@@ -36,9 +36,9 @@ const VERSION: u8 = 1;
 const FILE_HEAD_BYTES: usize = 16;
 const SECTION_HEAD_BYTES: usize = 24;
 const CHECKSUM_BYTES: usize = 8;
-/// A generous limit: only the header's lists of members and of term runs vary in size.
+/// The size limit of the file header. It is generous: only the lists of members and of term ranges vary in size.
 const HEADER_BYTES_MAX: usize = 1024 * 1024;
-/// A section of records may exceed the target size of one pull by one record.
+/// The size limit of a section. A batch of records may exceed the target size of a response by one record.
 const SECTION_BYTES_MAX: usize =
     limits::DELIVERY_BYTES_TARGET + limits::RECORD_PAYLOAD_BYTES_MAX + RECORD_HEADER_BYTES;
 
@@ -49,9 +49,10 @@ pub struct Header {
     pub cluster: ClusterId,
     /// The Raft group within that cluster.
     pub group: GroupId,
-    /// The member that it was pulled from.
+    /// The member that the backup was downloaded from.
     pub node: NodeId,
-    /// The last entry with its term and stamp, the members at that entry, and the length and checksum of the state.
+    /// The snapshot's metadata: its last entry with term and timestamp, the membership at that entry, and the length
+    /// and checksum of the state.
     pub meta: SnapshotMeta,
 }
 
@@ -66,11 +67,11 @@ impl Header {
 /// What a section holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SectionKind {
-    /// The next piece of the state.
+    /// The next chunk of the snapshot's state.
     State = 1,
     /// Whole records.
     Records = 2,
-    /// The counts; the last section.
+    /// The last section, with the totals of bytes and records in the file.
     Trailer = 3,
 }
 
@@ -155,14 +156,14 @@ impl Encoder {
         (Self { seed, number: 0, counts: Counts::default() }, bytes)
     }
 
-    /// The head of the section that holds the next piece of the state; the piece follows it.
+    /// Returns the section header for the next chunk of the state. The caller writes the chunk after it.
     #[must_use]
     pub fn state(&mut self, piece: &Bytes) -> [u8; SECTION_HEAD_BYTES] {
         self.counts.state_bytes += piece.len() as u64;
         self.section(SectionKind::State, core::slice::from_ref(piece))
     }
 
-    /// The head of a section of records; the records follow it.
+    /// Returns the section header for these records. The caller writes the records after it.
     #[must_use]
     pub fn records(&mut self, records: &[Bytes]) -> [u8; SECTION_HEAD_BYTES] {
         self.counts.records += records.len() as u64;
@@ -202,7 +203,7 @@ fn section_checksum(seed: u64, head: &[u8; SECTION_HEAD_BYTES], parts: &[Bytes])
 /// A section that was read and verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Section {
-    /// The next piece of the state.
+    /// The next chunk of the snapshot's state.
     State(Bytes),
     /// The next records.
     Records(Vec<Record>),

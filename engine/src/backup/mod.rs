@@ -5,7 +5,7 @@
 //! disk at the client slows the pull, and nothing piles up at the member. The client restores the state to learn which
 //! records to pull.
 //!
-//! Owns the format and the check of a whole file. Opens no file: bytes come from a function that the caller gives.
+//! Defines the file format and verifies whole files. Opens no file: bytes come from a function that the caller gives.
 //! Next: `format` for the layout, `contents` for what must be in a file, `engine::backups` for the member's side,
 //! `restore` for making a cluster from a backup.
 

@@ -1,9 +1,9 @@
 //! Restore: makes a new one-node cluster from a backup.
 //!
-//! Owns the copying: the new log begins after the backup's snapshot, and the backup's records are archived. The
-//! sessions in the snapshot stay open, and session ids are never reused. If an old client retries a command from before
-//! the backup, it gets the original reply; a later command is refused or applied for the first time. Next: `format` for
-//! the file, `storage::offline::new_cluster` for the writing.
+//! The new log begins after the backup's snapshot, and the backup's records go into the archive (the retained entries
+//! before the log's start). The sessions in the snapshot stay open, and session ids are never reused. If an old client
+//! retries a command from before the backup, it gets the original reply; a later command is refused or applied for the
+//! first time. Next: `format` for the file, `storage::offline::new_cluster` for the writing.
 
 use super::format::{FormatError, Header, ReadError, Reader, Section};
 use crate::checksum::RunningChecksum;
@@ -51,7 +51,7 @@ pub fn restore<E: core::error::Error + 'static>(
     let SnapshotMeta { last, stamp, .. } = header.meta;
     let hard_state = HardState { term: last.term, commit: last.index, ..HardState::default() };
     let mut copy = LogWriter::begin(target, identity, hard_state)?;
-    // Nothing of the old log comes after the snapshot.
+    // The new log starts right after the snapshot, so only the term of the snapshot's last entry is needed.
     let term_runs = vec![(last.index, last.term)];
     let meta = SnapshotMeta { base: last, term_runs, ..header.meta.clone() };
     copy.write_snapshot_step(SnapshotWrite::Begin(meta.into()))?;

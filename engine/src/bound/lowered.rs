@@ -13,8 +13,8 @@ struct Run {
     reached: BTreeSet<&'static str>,
 }
 
-/// Whether this process has begun any run. A build of the whole workspace links this module into the real programs too,
-/// and this spares them the thread-local.
+/// Whether this process has started any simulated run. A workspace build links this module into the production binaries
+/// too, and this flag lets them skip the thread-local lookup.
 static IS_SIMULATOR: AtomicBool = AtomicBool::new(false);
 
 std::thread_local! {

@@ -1,7 +1,7 @@
 //! The encoding of small structures, in frames, entries and snapshots alike. `wire` re-exports it.
 //!
-//! The one place that configures bincode. Decoding is total: any bytes give a value or a typed error, and lengths are
-//! checked before anything is allocated. Next: `reader` for the hot paths, `wire` for frames.
+//! The one place that configures bincode. Decoding never panics: any input gives a value or a typed error, and lengths
+//! are checked before anything is allocated. Next: `reader` for the hot paths, `wire` for frames.
 
 pub(crate) mod reader;
 
@@ -16,7 +16,7 @@ use bytes::BytesMut;
 /// Why a frame or value cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum WireError {
-    /// A frame is longer than any that we send.
+    /// A frame exceeds the maximum frame size.
     #[error("frame of {head} + {tail} bytes exceeds {} bytes", limits::FRAME_BYTES_MAX)]
     TooLong {
         /// The declared length of the head, in bytes.
@@ -24,7 +24,7 @@ pub enum WireError {
         /// The declared length of the tail, in bytes.
         tail: usize,
     },
-    /// Damaged on the way, or not our protocol.
+    /// The frame's checksum is wrong: it was damaged in transit, or the peer uses another protocol.
     #[error(
         "frame checksum does not match its bytes; the peer does not speak this protocol or the bytes were damaged"
     )]
@@ -32,7 +32,7 @@ pub enum WireError {
     /// The structure does not decode.
     #[error("cannot decode {what}: {reason}")]
     Decode {
-        /// What was expected.
+        /// The name of the structure being decoded.
         what: &'static str,
         /// The decoder's error message.
         reason: alloc::string::String,
@@ -40,12 +40,12 @@ pub enum WireError {
     /// Bytes are left after the structure.
     #[error("{extra} bytes are left after {what}")]
     Trailing {
-        /// What was expected.
+        /// The name of the structure being decoded.
         what: &'static str,
         /// The number of trailing bytes.
         extra: usize,
     },
-    /// The tail is inconsistent with the head.
+    /// The frame's tail (raw bytes) does not match what its head describes.
     #[error("tail of {bytes} bytes does not fit its head: {reason}")]
     Tail {
         /// The length of the tail.
@@ -59,7 +59,8 @@ type Config = Configuration<LittleEndian, Varint, Limit<{ limits::FRAME_BYTES_MA
 
 const CONFIG: Config = bincode::config::standard().with_limit::<{ limits::FRAME_BYTES_MAX }>();
 
-/// Lets bincode append to a buffer. All of bincode is compiled once for each type of writer, so there are only two.
+/// Lets bincode append to a buffer. Bincode's encoders are monomorphised for each writer type, so only two buffer types
+/// are supported.
 struct Appender<'a, B>(&'a mut B);
 
 impl Writer for Appender<'_, Vec<u8>> {

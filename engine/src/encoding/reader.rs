@@ -1,12 +1,12 @@
 //! Reads the few value types that commands and snapshots are made of, without copying.
 //!
-//! The format is bincode's (little-endian, varint), which `encoding` writes; reading it by hand is what
-//! makes a send cheap enough, several times faster than the general decoder. Total: whatever the
-//! bytes, a method gives a value or `None`. Next: `queue::protocol` and `state_machine`.
+//! The format is bincode's (little-endian, varint), which `encoding` writes; reading it by hand is what makes a send
+//! cheap enough, several times faster than the general decoder. No method panics: any input gives a value or `None`.
+//! Next: `queue::protocol` and `state_machine`.
 
 use crate::hlc::Hlc;
 
-/// Bytes that are left to read.
+/// A decoding cursor; holds the unread bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
@@ -74,7 +74,7 @@ impl<'a> Reader<'a> {
         self.slice(len)
     }
 
-    /// The bytes of a string.
+    /// Reads a length-prefixed string and returns its bytes, after checking that they are valid UTF-8.
     #[inline(always)]
     pub(crate) fn text(&mut self) -> Option<&'a [u8]> {
         let bytes = self.bytes()?;

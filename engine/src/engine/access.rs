@@ -22,7 +22,7 @@ use crate::time::Now;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Users, as of the last applied entry.
+/// The users and their rights, as of the last applied entry.
 #[derive(Debug)]
 pub(super) struct AccessState {
     access: Access,
@@ -41,7 +41,7 @@ impl Default for AccessState {
 /// The result of authorising a request.
 enum AccessDecision<R> {
     Allowed,
-    /// Allowed, but this block, which names the session's owner, is proposed instead.
+    /// Allowed, but propose this rewritten block instead: it opens the session with the caller as its owner.
     Owned(Bytes),
     /// Cannot be decided yet; the client should retry.
     NotYet,
@@ -50,7 +50,7 @@ enum AccessDecision<R> {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Users, as of the last applied entry.
+    /// The users and their rights, as of the last applied entry.
     #[must_use]
     pub fn access(&self) -> &Access {
         &self.accessing.access
@@ -77,7 +77,7 @@ impl<S: StateMachine> Engine<S> {
                 return self.on_request(now, who, token, Request::Propose(block), effects);
             }
             AccessDecision::NotYet => self.busy(),
-            // A newer leader may have granted the right.
+            // Do not deny until leadership is confirmed: a newer leader may have granted the right.
             AccessDecision::Refused(_) => match self.check_capacity() {
                 Ok(()) => {
                     self.await_read_round(who, token, request);
@@ -181,14 +181,15 @@ impl<S: StateMachine> Engine<S> {
         match who {
             Who::Administrator => true,
             Who::User(_) => self.has_applied_earlier_terms(),
-            // An entry that refuses strangers may be pending, or applied while this connection is still open.
+            // An anonymous caller must wait while an entry that makes credentials mandatory may be pending. Such an
+            // entry may also have been applied while the caller's connection is still open.
             Who::Anybody => {
                 self.may_append_agreement() && self.accessing.access.admits_strangers != Some(false)
             }
         }
     }
 
-    /// Whether `who` owns the session. A user never owns an unknown session.
+    /// Whether `who` owns the session. An unknown session counts as owned by user id 0, never by a stored user.
     fn may_use(&self, who: Who, session: SessionId) -> bool {
         match self.sessions.session(session) {
             Some(session) => session.owner() == who.id(),
@@ -218,7 +219,7 @@ impl<S: StateMachine> Engine<S> {
         Ok(())
     }
 
-    /// An entry with a change to the users is committed.
+    /// Applies a committed change to the users.
     pub(super) fn apply_access(&mut self, index: LogIndex, decided: Decided) {
         self.accessing.access.apply(index, decided);
         self.update_verified_since(index);

@@ -1,7 +1,7 @@
-//! Admission: whether this member can serve a request now, and which module does.
+//! Admission control: decides whether this member can serve a request now, and dispatches it.
 //!
-//! Owns the bounds on waiting requests. Watches wait for long, so they have bounds of their own.
-//! Next: `propose` for commands, `read` for queries.
+//! Enforces the limits on pending requests. Watches are long-lived, so they have separate limits. Next: `propose`
+//! for commands, `read` for queries.
 
 use super::{Effect, Effects, Engine};
 use crate::access::Who;
@@ -44,7 +44,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Handles a request of a kind that was introduced after level 1.
+    /// Handles an administrative request. These request types were introduced after cluster level 1.
     ///
     /// # Errors
     /// The reason why the request is refused.
@@ -83,7 +83,8 @@ impl<S: StateMachine> Engine<S> {
 
     fn check_may_append(&self) -> Result<(), Rejection> {
         self.check_is_leader()?;
-        // A new entry would delay a transfer: it must reach the target first.
+        // Refuse during a leadership transfer: the target would have to replicate each new entry first, which delays
+        // it.
         self.raft.transferring_to().map_or(Ok(()), |to| Err(Rejection::Transferring { to }))
     }
 
@@ -91,7 +92,7 @@ impl<S: StateMachine> Engine<S> {
         if REQUESTS_MAX.note_if(self.requests().is_full()) {
             return Err(self.busy());
         }
-        // Answers that wait for the disk count as well.
+        // The byte limit covers both pending queries and responses that wait for disk reads.
         self.check_bytes(self.reads.waiting_bytes() as u64 + self.bodies.waiting_bytes())
     }
 

@@ -19,13 +19,13 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 
-/// The current agreement, and a leader's state for changing it.
+/// The current cluster level and replicated settings, and a leader's state for changing them.
 #[derive(Debug)]
 pub(super) struct AgreementState {
     /// The agreement as of the last applied entry.
     agreed: Agreement,
-    /// The highest level that this member speaks. While unset, it never raises the level, and accepts any that the
-    /// build knows.
+    /// The highest cluster level that this member supports. While this is unset, the member never raises the level, and
+    /// accepts any level that the build knows.
     own_level: Option<u16>,
     /// The level that each other member last reported.
     levels: BTreeMap<NodeId, u16>,
@@ -33,7 +33,7 @@ pub(super) struct AgreementState {
     appended: Option<LogIndex>,
     /// The request that waits for the `appended` entry to be applied.
     waiting: Option<Token>,
-    /// Since when this member leads, if it does.
+    /// When this member became leader; `None` if it is not the leader.
     pub(super) leads_since: Option<Micros>,
 }
 
@@ -55,7 +55,7 @@ impl AgreementState {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Records the highest level that a member speaks; see
+    /// Records the highest level that a member supports; see
     /// [`Replica::note_level`](crate::replica::Replica::note_level).
     pub fn note_level(&mut self, node: NodeId, level: u16) {
         if node == self.raft.node() {
@@ -65,7 +65,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// What the members agree on, as of the last applied entry.
+    /// The cluster level and the replicated settings, as of the last applied entry.
     #[must_use]
     pub fn agreement(&self) -> &Agreement {
         &self.agreeing.agreed
@@ -76,7 +76,7 @@ impl<S: StateMachine> Engine<S> {
     pub fn agreement_status(&self, now: Micros) -> AgreementStatus {
         let members = self.raft.membership().members().iter();
         AgreementStatus {
-            // Only members may know the secret.
+            // Redact `id_secret`: only members may know it.
             agreement: Agreement { id_secret: 0, ..self.agreeing.agreed },
             level_max: self.agreeing.own_level.unwrap_or(LEVEL_MIN),
             members: members.map(|member| self.member_level(member.node, now)).collect(),
@@ -92,8 +92,8 @@ impl<S: StateMachine> Engine<S> {
         MemberLevel { node, level, is_there: is_own || self.raft.is_near(node, now) }
     }
 
-    /// Raises the level as soon as every member speaks a higher one. An unreachable member prevents this, because it
-    /// may return with an older build.
+    /// Raises the cluster level as soon as every member supports a higher one, and updates the limit on the state's
+    /// size. An unreachable member prevents a raise, because it may return with an older build.
     #[inline]
     pub(super) fn append_agreement(&mut self, now: Now) {
         if self.agreeing.own_level > Some(self.agreeing.agreed.level) {
@@ -125,7 +125,8 @@ impl<S: StateMachine> Engine<S> {
         self.append_control_entry(now, None, |payload| next.write(payload));
     }
 
-    /// Whether all earlier agreement entries, of any leader, are applied, so that a new one undoes none of them.
+    /// Whether a new agreement entry may be appended. All earlier ones, from any leader, must be applied first, so that
+    /// the new one does not overwrite their changes.
     pub(super) fn may_append_agreement(&self) -> bool {
         let is_under_way = self.agreeing.appended.is_some_and(|index| index > self.applied_index);
         self.has_applied_earlier_terms() && !is_under_way && self.raft.transferring_to().is_none()
@@ -136,7 +137,8 @@ impl<S: StateMachine> Engine<S> {
         self.raft.term_at(self.applied_index) == Some(self.raft.term())
     }
 
-    /// Appends an agreement or a change to the users; `token` is answered when it is applied.
+    /// Appends a control entry, such as a settings change or a user change. The request `token` is answered when the
+    /// entry is applied.
     pub(super) fn append_control_entry(
         &mut self,
         now: Now,
@@ -162,7 +164,7 @@ impl<S: StateMachine> Engine<S> {
         Ok(())
     }
 
-    /// Whether the members have agreed on this level.
+    /// Checks that the cluster level is at least `needed`.
     pub(super) fn check_level(&self, now: Now, needed: u16) -> Result<(), AskError> {
         let level = self.agreeing.agreed.level;
         if level >= needed {
@@ -184,7 +186,7 @@ impl<S: StateMachine> Engine<S> {
         may.then_some(()).ok_or(AskError::Pending)
     }
 
-    /// Checks that this member speaks a level that the members have agreed on.
+    /// Checks that this member supports `level`, the cluster level in a committed entry.
     pub(super) fn check_level_supported(&self, level: u16) -> Result<(), Unappliable> {
         let spoken = self.agreeing.own_level.unwrap_or(LEVEL_MAX);
         if level > spoken {
@@ -209,7 +211,7 @@ impl<S: StateMachine> Engine<S> {
         self.update_verified_since(index);
     }
 
-    /// Leadership is lost: the outcome of a pending change is unknown.
+    /// On loss of leadership: tells the client of a pending settings change that its outcome is unknown.
     pub(super) fn abandon_settings(&mut self, leader: Option<NodeId>, effects: &mut Effects<S>) {
         (self.agreeing.appended, self.agreeing.leads_since) = (None, None);
         respond_all(self.agreeing.waiting.take(), &Response::Unknown { leader }, effects);

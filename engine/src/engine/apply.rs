@@ -1,9 +1,10 @@
-//! Runs committed entries through sessions and state machine, in order, each once.
+//! Applies committed entries to the sessions and the state machine, in order and exactly once.
 //!
-//! An expensive entry is paused between two steps and goes on in the next turn. No query and no snapshot sees the state
-//! meanwhile.
+//! An expensive entry is paused between two steps and resumed in the next turn of the event loop. No query and no
+//! snapshot sees the state meanwhile.
 //!
-//! Next: `turn` has the rations, `session` decides whether a command takes effect, `fetches` sends what replies refer to.
+//! Next: `turn` has the work budgets, `session` decides whether a command takes effect, `fetches` sends what replies
+//! refer to.
 
 use super::lookahead::Lookahead;
 use super::{Effect, Effects, Engine, Event};
@@ -24,22 +25,22 @@ use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::vec::Vec;
 
-/// Why an entry cannot be applied. A leader appends only valid entries, so a newer build wrote it.
+/// Why an entry cannot be applied. A leader appends only valid entries, so such an entry must come from a newer build.
 pub(super) type Unappliable = Box<dyn core::error::Error>;
 
 /// The progress of applying entries, kept from one turn to the next.
 #[derive(Debug)]
 pub(super) struct Applying<R> {
-    /// Entries that were read from the disk, and wait for a turn with work budget left.
+    /// Entries that were read from the disk but not applied yet, because the turn's work budget ran out.
     pub(super) fetched: VecDeque<Record>,
-    /// The entry that was too expensive for one turn.
+    /// A partly applied entry and its progress, if it was too expensive to finish in one turn.
     paused: Option<(Record, Progress<R>)>,
     /// The responses to the blocks of one entry, without their bodies. They are sent once the entry is fully applied,
     /// and before the next entry begins.
     responses: VecDeque<Response<R>>,
 }
 
-/// How far an entry is applied.
+/// The position within a partly applied entry.
 #[derive(Debug)]
 struct Progress<R> {
     is_advanced: bool,
@@ -72,10 +73,10 @@ impl<R> Applying<R> {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Applies committed entries within this turn's rations, and fetches the next entry if it is not in memory.
+    /// Applies committed entries within this turn's work budget, and fetches the next entry if it is not in memory.
     #[inline]
     pub(super) fn apply_committed(&mut self, effects: &mut Effects<S>) {
-        // Most inputs commit nothing.
+        // Fast path: after most inputs there is nothing to apply or to answer.
         if self.has_unapplied()
             || self.has_applied
             || self.applying.has_responses()
@@ -95,7 +96,8 @@ impl<S: StateMachine> Engine<S> {
             self.send_responses(effects);
             self.turn.has_resumed = true;
         }
-        // Unsent responses remain only if the turn's work budget is spent.
+        // The loop never starts an entry while responses are unsent: they remain only if the turn's work budget is
+        // spent.
         while self.may_apply() && self.turn.may_begin_entry() && self.is_between_entries() {
             let Some(record) = self.next_record().cloned() else {
                 self.applying.fetched.clear();
@@ -145,7 +147,7 @@ impl<S: StateMachine> Engine<S> {
         self.has_unapplied() && has_room && !self.is_installing() && !self.snapshots.is_preparing
     }
 
-    /// Whether another turn could go on applying at once.
+    /// Whether more can be applied right away, so that the next turn should not wait for an input.
     pub(super) fn can_apply_more(&self) -> bool {
         // If the next entry is not in memory, a turn with work budget left can start reading it from the disk.
         let next = self.applied_index.next();
@@ -159,7 +161,7 @@ impl<S: StateMachine> Engine<S> {
         self.raft.cached(next).or_else(|| {
             let fetched = &self.applying.fetched;
             let at = next.0.checked_sub(fetched.front()?.index().0)?;
-            // The store may return an entry whose replacement is not yet on disk.
+            // Check the term: the store may return a truncated entry whose replacement is not yet on disk.
             let is_it =
                 |it: &&Record| it.index() == next && self.raft.term_at(next) == Some(it.term());
             fetched.get(usize::try_from(at).ok()?).filter(is_it)
@@ -167,7 +169,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Expires the sessions, and the items of the state machine, that are due at this entry's stamp. Returns false if
-    /// the turn's ration of work ran out.
+    /// the turn's work budget ran out.
     fn advance_to(&mut self, record: &Record) -> bool {
         let (index, hlc) = (record.index(), record.hlc());
         let window_millis = self.agreement().settings.dedup_window_millis;
@@ -227,7 +229,7 @@ impl<S: StateMachine> Engine<S> {
         effects.push(Effect::Event(Event::Applied { index, term, hlc }));
     }
 
-    /// Applies a control entry.
+    /// Applies a control entry: one that changes cluster-wide state, such as settings, users or the timeline.
     #[cold]
     fn apply_control(
         &mut self,
@@ -261,7 +263,7 @@ impl<S: StateMachine> Engine<S> {
         Ok(())
     }
 
-    /// Applies the entry's remaining blocks. Returns false if the turn's ration of work ran out.
+    /// Applies the entry's remaining blocks. Returns false if the turn's work budget ran out.
     fn apply_blocks(
         &mut self,
         record: &Record,
@@ -300,8 +302,8 @@ impl<S: StateMachine> Engine<S> {
         Ok(true)
     }
 
-    /// Applies the commands of the block at `start`; `None` if the ration ran out. The results are collected only if
-    /// somebody waits for them.
+    /// Applies the commands of the block at `start`; `None` if the turn's work budget ran out. The results are
+    /// collected only if a client waits for them.
     fn apply_commands<'a>(
         &mut self,
         start: CommandContext,
@@ -357,7 +359,7 @@ impl<S: StateMachine> Engine<S> {
         Some(results)
     }
 
-    /// Answers the blocks of the last applied entry, until the turn's ration of work is spent.
+    /// Answers the blocks of the last applied entry, until the turn's work budget is spent.
     fn send_responses(&mut self, effects: &mut Effects<S>) {
         while !self.turn.applying.is_double_ration_spent()
             && let Some(mut response) = self.applying.responses.pop_front()

@@ -1,9 +1,9 @@
-//! Serving a backup: the member's side of the pull.
+//! Serves the requests of a client that downloads a backup.
 //!
 //! Owns the pin, which protects the snapshot and the records of a backup: while it is set, no further snapshot is taken
 //! and nothing is purged or released. The pin ends on the client's request, after [`limits::BACKUP_PATIENCE`] without a
-//! request, or when a leader's snapshot is installed. Never trusts a client: a pull is bounded in count and bytes, and
-//! a record that is not here is just reported as absent.
+//! request, or when a leader's snapshot is installed. Never trusts a client: a read request is bounded in count and
+//! bytes, and a record that is not here is just reported as absent.
 //!
 //! Next: `crate::backup` for the client's side, `fetches` for the reads.
 
@@ -25,7 +25,7 @@ use bytes::Bytes;
 /// connections may still be pending.
 const PULLS_MAX: usize = 4;
 
-/// The backup that is being pulled, if there is one.
+/// The state of the backup that a client is downloading, if any.
 #[derive(Debug, Default)]
 pub(super) struct Backups {
     pin: Option<Pin>,
@@ -90,7 +90,8 @@ impl Backups {
         self.pin.take_if(|pin| pin.until <= now);
     }
 
-    /// Extends the pin if it belongs to `backup`, and then returns the entry that its snapshot must cover.
+    /// If the backup in progress has the id `backup`, extends its timeout and returns the entry that its snapshot must
+    /// cover.
     fn touch(&mut self, backup: u64, now: Micros) -> Option<LogIndex> {
         let pin = self.pin.as_mut().filter(|pin| pin.backup == backup)?;
         pin.until = now + limits::BACKUP_PATIENCE;
@@ -144,7 +145,8 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Sets the pin once `at_least` is applied. The backup is ready when a snapshot covers the pinned entry.
+    /// Once `at_least` is applied, pins the snapshot and the records so that they are not deleted. The backup is ready
+    /// when a snapshot covers the pinned entry.
     fn begin_backup(&mut self, now: Micros, backup: u64, at_least: LogIndex) -> BackupAnswer {
         if let Some(pin) = self.backups.pin.as_ref().filter(|pin| pin.backup != backup) {
             return BackupAnswer::Busy { left: pin.until.since(now) };
@@ -179,7 +181,7 @@ impl<S: StateMachine> Engine<S> {
         Ok(self.backups.last_pull)
     }
 
-    /// Reads the next run of records, or answers with the records found so far.
+    /// Reads the next range of consecutive records for a backup request, or responds with the records found so far.
     fn continue_pull(&mut self, number: u64, effects: &mut Effects<S>) {
         let Some(pull) = self.backups.pulls.get_mut(&number) else { return };
         let mut is_full = false;

@@ -15,21 +15,21 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// Pending change requests, and which events were already emitted.
+/// Pending membership changes and leadership transfers, and which membership events were already emitted.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     /// The request for the membership change in progress; there is one at a time.
     waiting: Option<Token>,
     /// Address change requests, each with the entry that it waits for.
     moves: Vec<(LogIndex, Token)>,
-    /// Addresses that the driver found to differ from those in the membership.
+    /// Members' actual addresses, where the driver found that they differ from those in the membership.
     places: Vec<(NodeId, String)>,
     /// Leadership transfer requests.
     transfers: Vec<Token>,
     /// The deadline for `transfers`, set when this member steps down.
     transfers_until: Option<Micros>,
     told_version: u64,
-    /// Whether the newest membership has this member.
+    /// Whether the newest membership includes this node.
     is_member: bool,
     has_told_removed: bool,
 }
@@ -44,7 +44,8 @@ impl Changes {
         usize::from(self.waiting.is_some()) + self.moves.len() + self.transfers.len()
     }
 
-    /// Whether no request waits, and this member belongs to the membership that it last reported.
+    /// Whether there is nothing to report: no request is pending, the newest membership was already reported, and this
+    /// node is still a member.
     #[inline]
     pub(super) fn is_settled(&self, raft: &Raft) -> bool {
         let is_idle =
@@ -70,7 +71,8 @@ impl<S: StateMachine> Engine<S> {
         match self.raft.plan_change(request, now.monotonic).map_err(refused)? {
             Planned::Done(index) => Err(self.changed(index)),
             Planned::Append(membership) => {
-                // If another request is still waiting, this one cancels it: Raft accepts no other change meanwhile.
+                // Raft accepts only a cancellation while a change is in progress. So if an earlier request is still
+                // waiting, tell it that it was cancelled.
                 let cancelled = self.changes.waiting.replace(token);
                 respond_all(cancelled, &refused(ChangeError::Cancelled), effects);
                 self.append_membership(now, &membership);
@@ -140,7 +142,8 @@ impl<S: StateMachine> Engine<S> {
                     self.append_membership(now, &membership);
                     return;
                 }
-                // The address belongs to a member that is down. If that one has moved too, it will report so.
+                // Skip this correction: the address is recorded for a member that is down. If that member has moved
+                // too, it will report its new address later.
                 Err(ChangeError::AddressTaken { address, .. }) => {
                     places.retain(|(_, place)| *place != address);
                 }
@@ -189,7 +192,8 @@ impl<S: StateMachine> Engine<S> {
         match begun.map_err(refused)? {
             None => Err(Response::Transferred { leader: self.raft.node() }),
             Some(_) => {
-                // Refuse the requests of a replaced transfer before this request joins the list.
+                // If this transfer replaces an earlier one, reject the earlier requests first, so that this request is
+                // not rejected with them.
                 if !self.outputs.is_empty() {
                     self.after_raft(now, effects);
                 }
@@ -199,14 +203,14 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// The transfer failed; this member remains leader.
+    /// Rejects the pending requests of a failed leadership transfer. This member remains leader.
     #[cold]
     pub(super) fn end_transfer(&mut self, error: TransferError, effects: &mut Effects<S>) {
         let response = Response::Rejected(Rejection::Transfer(error));
         respond_all(self.changes.transfers.drain(..), &response, effects);
     }
 
-    /// Leadership is lost: the outcome of pending changes is unknown.
+    /// On loss of leadership: tells the clients of pending membership changes that the outcome is unknown.
     pub(super) fn abandon_changes(
         &mut self,
         now: Now,

@@ -16,14 +16,15 @@ pub struct Config {
     pub group: GroupId,
     /// This node.
     pub node: NodeId,
-    /// The founding members, including this one; empty on a node that joined later.
+    /// The members that the cluster was bootstrapped with, including this node; empty on a node that joined later.
     pub founding: Membership,
-    /// Shortest election timeout; each is drawn from this to twice this. Several heartbeat intervals. The default
-    /// grows with the round trip; see [`Replica::set_adaptive_timeout`](crate::replica::Replica::set_adaptive_timeout).
+    /// The minimum election timeout; actual timeouts are random, between this and twice this. It should span several
+    /// heartbeat intervals. The default grows with the round trip; see
+    /// [`Replica::set_adaptive_timeout`](crate::replica::Replica::set_adaptive_timeout).
     pub election_timeout: Micros,
     /// Heartbeat interval.
     pub heartbeat_interval: Micros,
-    /// Leadership goes to the member with the highest priority that is fit and has caught up.
+    /// Election priority: leadership goes to the healthy, up-to-date member with the highest value.
     pub priority: u8,
     /// Enables read leases: the maximum drift between any two members' monotonic clocks, in parts per million. With
     /// `None` a quorum confirms each read, and no clock is trusted.
@@ -34,7 +35,7 @@ pub struct Config {
     pub seed: u64,
 }
 
-/// An engine's status, for operators and oracles.
+/// An engine's status, for operators and for the simulator's correctness checks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
     /// This node.
@@ -43,7 +44,7 @@ pub struct Status {
     pub role: RoleName,
     /// Its term.
     pub term: Term,
-    /// Whom it voted for in this term.
+    /// The candidate that this node voted for in the current term.
     pub voted_for: Option<NodeId>,
     /// The leader of this term, if known.
     pub leader: Option<NodeId>,
@@ -59,21 +60,22 @@ pub struct Status {
     pub applied_index: LogIndex,
     /// The newest membership in the log.
     pub membership: Membership,
-    /// The index of that membership's entry; 0 for the founding one.
+    /// The index of the entry that holds `membership`; 0 for the initial membership.
     pub membership_index: LogIndex,
     /// Whether this node was removed from the cluster.
     pub is_removed: bool,
-    /// Whether it may lead: its disk, clock and state machine keep up, and no record is missing.
+    /// Whether this node is healthy enough to lead: its disk, clock and state machine keep up, and no record is
+    /// missing.
     pub is_fit: bool,
-    /// The number of entries that it must fetch from other members.
+    /// The number of entries that this node lacks and must fetch from other members.
     pub missing: u64,
-    /// The number of entries that its state refers to and no member has.
+    /// The number of lost entries: the state refers to them, but no member has them.
     pub lost: u64,
     /// The last entry in the newest snapshot; 0 if there is none.
     pub snapshot_index: LogIndex,
     /// On a leader: the status of each follower.
     pub followers: Vec<FollowerStatus>,
-    /// On a leader: the target of the transfer in progress.
+    /// On a leader: the target of the leadership transfer in progress.
     pub transfer: Option<NodeId>,
     /// Open sessions.
     pub sessions: usize,

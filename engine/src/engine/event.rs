@@ -1,4 +1,4 @@
-//! What an engine reports to operators and oracles. Owns the type only.
+//! The events that an engine reports to operators and to the simulator's correctness checks.
 
 use crate::api::Shortage;
 use crate::damage::Damaged;
@@ -8,7 +8,7 @@ use crate::raft::{Membership, RoleName};
 use alloc::boxed::Box;
 use alloc::string::String;
 
-/// A notification for operators and oracles.
+/// A notification for operators and for the simulator's correctness checks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
     /// The role, the term or the known leader changed.
@@ -24,9 +24,9 @@ pub enum Event {
     Applied {
         /// The entry's index.
         index: LogIndex,
-        /// Its term.
+        /// The entry's term.
         term: Term,
-        /// Its stamp.
+        /// The entry's timestamp.
         hlc: Hlc,
     },
     /// Entries were truncated because they conflict with those of a later leader.
@@ -36,7 +36,7 @@ pub enum Event {
     },
     /// The newest membership in the log changed, with immediate effect.
     Membership {
-        /// The index of its entry; 0 for the founding membership.
+        /// The index of the entry that holds the membership; 0 for the initial membership.
         index: LogIndex,
         /// The membership now in effect.
         membership: Box<Membership>,
@@ -50,9 +50,9 @@ pub enum Event {
     Installed {
         /// The last entry in the snapshot.
         index: LogIndex,
-        /// That entry's term.
+        /// The term of the snapshot's last entry.
         term: Term,
-        /// That entry's stamp.
+        /// The timestamp of the snapshot's last entry.
         hlc: Hlc,
     },
     /// The leader's snapshot is larger than [`SNAPSHOT_BYTES_MAX`](crate::limits::SNAPSHOT_BYTES_MAX), and
@@ -66,7 +66,7 @@ pub enum Event {
     /// A read or a scrub found a damaged record or snapshot. A record is fetched from another member; a snapshot is
     /// replaced after the next applied entry.
     Damaged {
-        /// The entry, or the last one in the snapshot.
+        /// The index of the damaged record, or of the damaged snapshot's last entry.
         index: LogIndex,
         /// True for a snapshot, false for a record.
         is_snapshot: bool,
@@ -74,7 +74,7 @@ pub enum Event {
     /// Something other than a record or a snapshot is damaged. No data is missing now; see
     /// [`Damage`](crate::storage::Damage) for the effect on the next start.
     FileDamaged(Damaged),
-    /// All damaged or missing data is repaired, except what is lost.
+    /// All damaged or missing data is repaired, except entries that no member has.
     Repaired {
         /// The number of entries repaired since the previous such event.
         entries: u64,
@@ -87,7 +87,7 @@ pub enum Event {
     /// The cluster starts or stops refusing commands that grow the store. It refuses them while too many disks are
     /// nearly full.
     Space {
-        /// Why they are refused; `None` if they are accepted again.
+        /// Why commands that add data are refused; `None` if they are accepted again.
         shortage: Option<Shortage>,
     },
     /// The disk failed, or an entry cannot be applied. Nothing more is done or answered; the process

@@ -1,10 +1,10 @@
-//! Decides whether the bodies of waiting answers are read with their whole entries, or only with their pages.
+//! Decides whether to read whole entries, or only the needed pages, for the message bodies of pending responses.
 //!
-//! Whole entries are cached, so a receiver that works off a queue in the order of the log needs one read for many
-//! receives. But if the messages of many queues lie side by side, nearly all of an entry would be read in vain. So
-//! delivering earns *credit*, and an entry is read whole only if the credit pays for the bytes that nobody has asked
-//! for. A receiver that uses what was read ahead keeps earning it; whatever the order of receives, read-ahead never
-//! exceeds the credit earned. Next: `storage::excerpts` for the reads, `fetches` for the answers.
+//! Whole entries are cached, so a receiver that consumes a queue in log order needs one read for many receives. But if
+//! the messages of many queues are interleaved, nearly all of such a read would be wasted. So each delivery earns
+//! read-ahead *credit*, and an entry is read whole only if the credit covers the bytes that were not requested. A
+//! receiver that uses the data read ahead keeps earning credit; whatever the order of receives, read-ahead never
+//! exceeds the credit earned. Next: `storage::excerpts` for the reads, `fetches` for the responses.
 
 use super::Engine;
 use super::io::Fetch;
@@ -19,7 +19,7 @@ use core::ops::Range;
 /// half of their bytes.
 const CREDIT_PER_BYTE: usize = 2;
 
-/// Bytes that may be read beyond those that answers wait for.
+/// The read-ahead budget: bytes that may be read in addition to those that pending responses need.
 #[derive(Debug, Default)]
 pub(super) struct ReadCredit(usize);
 
@@ -30,15 +30,15 @@ impl ReadCredit {
     }
 }
 
-/// How to read the first entries of a fetch. The engine asks for the others again.
+/// How to read the first entries of a fetch. The engine requests the remaining entries in a later fetch.
 #[derive(Debug)]
 pub(crate) enum Reading {
-    /// Whole entries, up to this one, exclusive.
+    /// Read whole entries, up to but excluding this index.
     Whole(LogIndex),
     Excerpts(ExcerptPlan),
 }
 
-/// The parts of an entry's payload that answers wait for.
+/// The byte ranges of an entry's payload that pending responses need.
 type Parts<'a> = &'a mut dyn Iterator<Item = Range<usize>>;
 
 /// Whether the entry was appended after the cluster reached [`LEVEL_PAGES`], and so may have a page table.
@@ -47,7 +47,8 @@ fn may_be_paged(agreement: &Agreement, index: LogIndex) -> bool {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Decides how to read for a fetch. `locate` gives the length of an entry's record, and the pages of these parts.
+    /// Decides whether a fetch reads whole entries or only some pages. `locate` returns the length of an entry's
+    /// record, and the pages that cover the given byte ranges.
     pub(crate) fn plan_reading(
         &mut self,
         fetch: Fetch,

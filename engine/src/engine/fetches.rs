@@ -18,10 +18,10 @@ use bytes::Bytes;
 use core::iter::Peekable;
 use core::ops::Range;
 
-/// How long an answer waits for the repair of a missing entry.
+/// How long a response waits for a missing entry to be fetched from another member.
 const REPAIR_TIMEOUT: Micros = Micros::from_secs(5);
 
-/// Fetches under way.
+/// The reads from the store that are in flight, each with its purpose.
 #[derive(Debug, Default)]
 pub(super) struct Fetches {
     last_id: FetchId,
@@ -33,7 +33,7 @@ pub(super) struct Fetches {
 pub(super) enum Purpose {
     Apply(LogIndex),
     Follower(NodeId),
-    /// For a member that lacks records.
+    /// Records for another member's repair request.
     Member(NodeId),
     /// A snapshot chunk: follower, snapshot index and byte offset.
     Snapshot(NodeId, LogIndex, u64),
@@ -43,9 +43,9 @@ pub(super) enum Purpose {
     Backup(u64),
     /// A snapshot chunk that a backup client has requested.
     BackupState(u64),
-    /// For an entry whose live bodies are being relocated.
+    /// An entry whose live bodies are being relocated.
     Relocation,
-    /// For waiting answers. Holds the range, so that a short read can be continued.
+    /// Message bodies for pending responses. Holds the index range, so that a short read can be continued.
     Bodies(Range<LogIndex>),
 }
 
@@ -93,7 +93,7 @@ impl Fetches {
     }
 }
 
-/// Takes the first run of consecutive entries off ascending `indices`.
+/// Removes the first range of consecutive indices from the ascending `indices`, and returns it.
 pub(super) fn take_run<'a>(
     indices: &mut Peekable<impl Iterator<Item = &'a LogIndex>>,
 ) -> Option<Range<LogIndex>> {
@@ -105,21 +105,22 @@ pub(super) fn take_run<'a>(
     Some(first..end)
 }
 
-/// Answers that wait for bodies, and recently fetched entries.
+/// Responses that wait for message bodies to be read, and a cache of recently fetched entries.
 #[derive(Debug)]
 pub(super) struct Bodies<R> {
     last_answer: u64,
     waiting: BTreeMap<u64, Waiting<R>>,
-    /// Total size of the bodies of waiting answers.
+    /// The total size of the message bodies of pending responses.
     bytes: u64,
-    /// For each entry being fetched, the answers that wait for it and the slot of the body in each.
+    /// For each entry being fetched: the ids of the responses that need it, each with the body's index in that
+    /// response.
     asked: BTreeMap<LogIndex, Vec<(u64, usize)>>,
-    /// Answers that wait for a repair, with their deadlines; oldest first.
+    /// The ids of responses that wait for a missing entry to be repaired, with their deadlines; oldest first.
     stuck: VecDeque<(Micros, u64)>,
     recent: Recent,
 }
 
-/// An answer that lacks some of its bodies.
+/// A response that cannot be sent until the rest of its message bodies are read.
 #[derive(Debug)]
 struct Waiting<R> {
     token: Token,
@@ -148,17 +149,17 @@ impl<R> Bodies<R> {
         self.waiting.len()
     }
 
-    /// Total size of the bodies of waiting answers.
+    /// The total size of the message bodies of pending responses.
     pub(super) fn waiting_bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The entries that answers wait for, ascending.
+    /// The indices of the entries that pending responses need, ascending.
     pub(super) fn awaited(&self) -> impl Iterator<Item = LogIndex> + '_ {
         self.asked.keys().copied()
     }
 
-    /// The parts of an entry's payload that answers wait for.
+    /// The byte ranges of an entry's payload that pending responses need.
     pub(super) fn awaited_parts(&self, index: LogIndex) -> impl Iterator<Item = Range<usize>> {
         let waiters = self.asked.get(&index).into_iter().flatten();
         waiters.map(|(answer, slot)| part_of(self.waiting[answer].wanted[*slot]))
@@ -169,13 +170,13 @@ impl<R> Bodies<R> {
         self.recent.entries.get(&index)
     }
 
-    /// Serves and caches an entry that arrived from the disk or from another member.
+    /// Fills pending responses from an entry that arrived from the disk or from another member, and caches the entry.
     pub(super) fn take(&mut self, record: &Record, effects: &mut Vec<Effect<R>>) {
         self.fill_waiting_answers(record.index(), |body| Some(body_of(record, body)), effects);
         self.recent.keep(record.clone());
     }
 
-    /// Makes the answers that need this entry wait for its repair, with the deadline `until`.
+    /// Makes the responses that need this entry wait for its repair, until the deadline `until`.
     fn await_repair(&mut self, index: LogIndex, until: Micros) {
         let answers = self.asked.get(&index).into_iter().flatten();
         self.stuck.extend(answers.map(|(answer, _)| (until, *answer)));
@@ -186,7 +187,7 @@ impl<R> Bodies<R> {
         self.stuck.front().map(|(until, _)| *until)
     }
 
-    /// Removes a waiting answer. Its fetches may still complete.
+    /// Removes a pending response. The reads started for it may still complete.
     fn end(&mut self, answer: u64) -> Option<Waiting<R>> {
         let waiting = self.waiting.remove(&answer)?;
         self.bytes -= waiting.bytes;
@@ -202,7 +203,8 @@ impl<R> Bodies<R> {
         Some(waiting)
     }
 
-    /// Fills in the bodies of an entry that waiting answers need and `find` has, and sends the completed answers.
+    /// Uses `find` to fill in the bodies that pending responses need from entry `index`, and sends the responses that
+    /// are now complete.
     fn fill_waiting_answers(
         &mut self,
         index: LogIndex,
@@ -256,7 +258,7 @@ pub(super) fn body_of(record: &Record, body: BodyRef) -> Bytes {
     detached(slice, record.bytes().len())
 }
 
-/// A body from the ascending excerpts of its entry, if one of them holds it.
+/// Looks for `body` in the excerpts (verified byte ranges, sorted by offset) that were read from its entry.
 fn body_from_excerpts(excerpts: &[Excerpt], body: BodyRef) -> Option<Bytes> {
     let part = part_of(body);
     let before = excerpts.partition_point(|excerpt| excerpt.offset <= part.start);
@@ -283,7 +285,7 @@ fn with_bodies<R>(mut response: Response<R>, found: Vec<Bytes>) -> Response<R> {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Answers with the bodies that are wanted, now or when they are read.
+    /// Sends `response` with the `wanted` message bodies: at once if they are in memory, otherwise once they are read.
     pub(super) fn respond_with_bodies(
         &mut self,
         token: Token,
@@ -365,8 +367,8 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Fails the answers that wait for an entry that will not be repaired. It is lost if the state or a remembered
-    /// reply still needs it; otherwise the clients may retry.
+    /// Fails the responses that wait for an entry that will not be repaired. `is_lost` is true if the state or a cached
+    /// reply still needs the entry; otherwise the clients may retry.
     pub(super) fn refuse_bodies(
         &mut self,
         entry: LogIndex,
@@ -374,7 +376,7 @@ impl<S: StateMachine> Engine<S> {
         effects: &mut Effects<S>,
     ) {
         for (answer, _) in self.bodies.asked.get(&entry).cloned().unwrap_or_default() {
-            // An answer is listed twice if it waits for two bodies of the entry.
+            // A response is listed twice if it needs two bodies of the entry, so it may be removed already.
             let Some(Waiting { token, .. }) = self.bodies.end(answer) else { continue };
             let response = Response::BodyMissing { entry, is_lost };
             effects.push(Effect::Respond { token, response });
@@ -389,7 +391,7 @@ impl<S: StateMachine> Engine<S> {
         effects: &mut Effects<S>,
     ) {
         if self.repair.is_missing(first) {
-            // Raft retries at the next turn.
+            // The entry is missing here, so return no records. Raft retries at the next turn.
             return self.raft.on_fetched(follower, Vec::new(), &mut self.outputs);
         }
         let last = LogIndex(first.0 + bounds::APPEND_RECORDS_MAX.get() as u64 - 1);
@@ -479,14 +481,15 @@ impl<S: StateMachine> Engine<S> {
         self.fetches.under_way.retain(|_, purpose| !matches!(purpose, Purpose::Bodies(_)));
     }
 
-    /// Fetches an entry if answers wait for it.
+    /// Starts a read of entry `index` if a pending response needs it.
     pub(super) fn fetch_if_awaited(&mut self, index: LogIndex, effects: &mut Effects<S>) {
         if self.bodies.asked.contains_key(&index) {
             effects.push(self.fetches.bodies(index..index.next()));
         }
     }
 
-    /// Completes a fetch of bodies with excerpts of its first entries, in order; at least one.
+    /// Completes a body fetch that read only some pages. `excerpts` is not empty, and covers the fetch's first entries
+    /// in order.
     pub(crate) fn on_excerpts(
         &mut self,
         now: Now,
@@ -502,7 +505,7 @@ impl<S: StateMachine> Engine<S> {
                 |body| body_from_excerpts(of_entry, body),
                 effects,
             );
-            // Answers that came during the read may need other pages.
+            // Responses that were queued during the read may need other pages of the entry.
             self.fetch_if_awaited(index, effects);
             run.start = index.next();
         }

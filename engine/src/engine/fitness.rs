@@ -1,4 +1,5 @@
-//! Checks outside Raft of whether this member is fit to lead: its clocks, and its progress in applying entries.
+//! Health checks, in addition to Raft's own, that decide whether this member may lead: its clocks, and its progress in
+//! applying entries.
 //!
 //! A frozen or racing monotonic clock breaks leases and timeouts, and is detected against cluster time. Without cluster
 //! time the only reference is the wall clock, whose faults are harmless. Either clock may be the wrong one, so a single
@@ -10,15 +11,15 @@ use crate::raft::HealthFlags;
 use crate::time::{Micros, Now};
 use crate::timekeeping::Claim;
 
-/// The length of one comparison of the clocks, measured on whichever runs faster.
+/// The duration over which two clocks' rates are compared, measured on the faster of the two.
 const WINDOW: Micros = Micros::from_secs(1);
-/// A bad clock must keep pace with cluster time for this long to be trusted again.
+/// How long a faulty monotonic clock must keep pace with cluster time before it is trusted again.
 const CLOCK_RECOVERY_WINDOW: Micros = Micros::from_secs(10);
 
 /// The interval between checks.
 const CHECK_INTERVAL: Micros = Micros::from_millis(10);
 
-/// The state kept between checks.
+/// The state kept between health checks of this member's clocks and apply progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Fitness {
     /// Monotonic and wall time at the start of the current window.
@@ -27,9 +28,9 @@ pub(super) struct Fitness {
     compared: Option<(Micros, Claim)>,
     /// Consecutive windows in which the clocks diverged.
     bad_windows: u32,
-    /// Whether the monotonic clock was behind cluster time in the last such window.
+    /// Whether the monotonic clock ran slower than cluster time in the last window in which they diverged.
     was_slow: bool,
-    /// The applied index, and when it last advanced or had nothing to wait for.
+    /// The applied index, and when it last advanced or was last equal to the commit index.
     applied: (LogIndex, Micros),
     look_at: Micros,
     is_incomplete: bool,
@@ -41,7 +42,8 @@ impl Fitness {
         now.monotonic >= self.look_at || is_incomplete != self.is_incomplete
     }
 
-    /// Checks the clocks and the applied index. Applying is stalled after `stall` without progress.
+    /// Runs the health checks on the clocks and the applied index. Applying counts as stalled after `stall` without
+    /// progress.
     pub(super) fn watch(
         &mut self,
         now: Now,

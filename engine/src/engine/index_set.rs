@@ -5,7 +5,7 @@ use alloc::collections::BTreeMap;
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct IndexSet {
-    /// Maps the start of each run to its exclusive end.
+    /// Maps the start of each range of consecutive indices to its exclusive end.
     runs: BTreeMap<LogIndex, LogIndex>,
     len: u64,
 }
@@ -19,7 +19,7 @@ impl IndexSet {
         self.len == 0
     }
 
-    /// The half-open run that contains `index`.
+    /// The stored range that contains `index`, as its start and exclusive end.
     fn run_of(&self, index: LogIndex) -> Option<(LogIndex, LogIndex)> {
         let (first, end) = self.runs.range(..=index).next_back()?;
         (index < *end).then_some((*first, *end))

@@ -1,8 +1,8 @@
 //! Replaces the state with that of a snapshot: the leader's (§7), or the newest at a start.
 //!
-//! A replica installs in slices, and goes on answering heartbeats and taking entries. It frees the old state, reads the
-//! new one back from its file, lists the entries that hold live bodies, and has the store compare them with its own.
-//! Until then it applies nothing, answers no query and does not campaign.
+//! A replica installs incrementally, and keeps answering heartbeats and accepting entries. It frees the old state,
+//! reads the new one back from its file, lists the entries that hold live bodies, and has the store check which of them
+//! it lacks. Until then it applies nothing, answers no query and does not campaign.
 //!
 //! Next: `restorer` for the reading, `raft::install` for how the snapshot came, `repair` for the bodies.
 
@@ -24,15 +24,15 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
 
-/// Marks that the store has compared its entries with the needed ones over the whole index range.
+/// A sentinel index: the store has been checked for needed entries over the whole index range.
 const ALL_SETTLED: LogIndex = LogIndex(u64::MAX);
 
-/// The leader's snapshot, until its state is in use.
+/// The progress of installing the leader's snapshot, until its state is in use.
 #[derive(Debug)]
 pub(super) struct Install<R> {
     meta: SnapshotMeta,
     stage: Stage<R>,
-    /// Sessions that are yet to be freed.
+    /// Replaced session tables whose memory is still being freed, a little in each turn.
     discarded: Vec<Sessions<R>>,
 }
 
@@ -42,11 +42,13 @@ enum Stage<R> {
     Saving(Box<Restorer<R>>),
     /// Reads the state from the file. Holds the id and length of the read in flight, if any.
     Restoring(Box<Restorer<R>>, Option<(FetchId, usize)>),
-    /// Collects the live entries before the log, from this part of the state machine on.
+    /// Collects the indices of the live entries that precede the log. Holds the next part of the state machine to scan,
+    /// and the indices found so far.
     Listing(usize, IndexSet),
-    /// Reports the needed entries to the store, which compares them with its own; continues at this index.
+    /// Checks which of the needed entries the store lacks. Holds the next index to check, and the entries still to
+    /// check.
     Settling(LogIndex, IndexSet),
-    /// The file is damaged: waits for another snapshot.
+    /// The snapshot file is damaged; the install waits for another snapshot.
     Failed,
 }
 
@@ -61,7 +63,7 @@ impl<R: Clone> Install<R> {
         }
     }
 
-    /// The snapshot up to `index` is durable.
+    /// Called when the snapshot whose last entry is `index` has become durable.
     pub(super) fn on_saved(&mut self, index: LogIndex) {
         self.stage = match core::mem::replace(&mut self.stage, Stage::Failed) {
             Stage::Saving(restorer) if index == self.meta.last.index => {
@@ -71,7 +73,7 @@ impl<R: Clone> Install<R> {
         };
     }
 
-    /// A read of the file is done.
+    /// Called when a read of the snapshot file has completed.
     pub(super) fn on_read(&mut self, id: FetchId, bytes: &[u8]) {
         if let Stage::Restoring(restorer, read) = &mut self.stage
             && let Some((_, len)) = read.take_if(|(awaited, _)| *awaited == id)
@@ -95,12 +97,12 @@ impl<S: StateMachine> Engine<S> {
         self.install.is_some()
     }
 
-    /// Whether the store is comparing the needed entries of an installed state with its own.
+    /// Whether an install is in its last stage, which checks that the store has the entries that the new state needs.
     pub(super) fn is_settling(&self) -> bool {
         self.install.as_ref().is_some_and(|install| matches!(install.stage, Stage::Settling(..)))
     }
 
-    /// The leader's snapshot has arrived, and is on its way to the disk.
+    /// Starts installing the leader's snapshot, which is fully received but may not be durable yet.
     #[cold]
     pub(super) fn begin_install(&mut self, effects: &mut Effects<S>) {
         let meta = self.raft.snapshot().expect("a snapshot has arrived").clone();
@@ -114,7 +116,7 @@ impl<S: StateMachine> Engine<S> {
         self.install = Some(Box::new(Install { meta, stage: Stage::Saving(restorer), discarded }));
     }
 
-    /// Ends all that depends on the state or the log before the snapshot.
+    /// Aborts all work in progress that depends on the state or the log that the snapshot replaces.
     fn abandon_state(&mut self, meta: &SnapshotMeta, effects: &mut Effects<S>) {
         self.snapshots.on_installed(meta);
         self.applying.abandon();
@@ -124,7 +126,7 @@ impl<S: StateMachine> Engine<S> {
         self.repair.restart_search();
     }
 
-    /// Does this turn's slice of an install.
+    /// Advances a snapshot install by one turn's worth of work.
     pub(super) fn continue_install(&mut self, effects: &mut Effects<S>) {
         let Some(mut install) = self.install.take() else { return };
         let steps = RESTORE_STEPS_PER_TURN.get();
@@ -197,14 +199,15 @@ impl<S: StateMachine> Engine<S> {
         is_done
     }
 
-    /// During an install: the first index for which the store has not yet been told which entries are needed.
+    /// During an install: the next index from which to check the store for needed entries; `None` in other stages.
     pub(crate) fn unsettled_from(&self) -> Option<LogIndex> {
         let Stage::Settling(from, _) = self.install.as_ref()?.stage else { return None };
         (from != ALL_SETTLED).then_some(from)
     }
 
-    /// Has the store compare the next range of indices, up to `end` at most, with the needed entries, like an
-    /// [`Effect::Settle`]. `settle` gets the range and its needed entries, and returns the missing ones.
+    /// Checks the store for needed entries in the next range of indices, up to `end` at most, like an
+    /// [`Effect::Settle`]. The callback `settle` gets the range and its needed entries, and returns those that the
+    /// store lacks.
     pub(crate) fn settle_range(
         &mut self,
         end: Option<LogIndex>,
@@ -229,7 +232,7 @@ impl<S: StateMachine> Engine<S> {
     fn end_install(&mut self, meta: &SnapshotMeta, effects: &mut Effects<S>) {
         let SnapshotMeta { last, stamp, .. } = *meta;
         (self.applied_index, self.applied_stamp) = (last.index, stamp);
-        // Queries may wait for this state.
+        // Treat the install like an applied entry, so that waiting queries are answered from the new state.
         self.has_applied = true;
         effects.push(Effect::Event(Event::Installed {
             index: last.index,
@@ -261,8 +264,8 @@ impl<S: StateMachine> Engine<S> {
         self.restore_access(agreed.access, agreed.verified_since);
     }
 
-    /// At a start: restores the state of the newest snapshot, whose pieces `read` returns by offset and length. Calls
-    /// `tell` with the number of bytes restored so far.
+    /// At startup: restores the state from the newest snapshot. `read(offset, len)` returns a chunk of it. Calls `tell`
+    /// with the number of bytes restored so far.
     pub(crate) fn load<E>(
         &mut self,
         meta: &SnapshotMeta,
@@ -290,7 +293,7 @@ impl<S: StateMachine> Engine<S> {
     }
 }
 
-/// For a caller that drives the engine without a replica, and hands over whole snapshots.
+/// Snapshot installation for callers that use the engine without a `Replica`, and pass whole snapshots in memory.
 impl<S: StateMachine> Engine<S> {
     /// Saves the leader's complete snapshot, and restores the state from it.
     #[cold]
@@ -303,15 +306,15 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Calls `tell` with the number of bytes restored so far.
+    /// Restores the state from a snapshot in memory. Calls `tell` with the number of bytes restored so far.
     pub(super) fn restore_whole(
         &mut self,
         snapshot: &Snapshot,
         tell: &mut dyn FnMut(usize),
     ) -> Result<(), RestoreError> {
         let Parts { shortage, agreed, machine, sessions } = split(&snapshot.bytes)?;
-        // Restore the state machine first: it tells a newer version from damage, and the sessions' replies share its
-        // version.
+        // Restore the state machine first: it can distinguish a newer version from damage, and its version also covers
+        // the replies cached in the sessions.
         self.machine.restore_telling(machine, tell)?;
         let sessions = Sessions::restore(&agreed.limits(&self.limits), sessions, S::read_reply)?;
         self.adopt_state(snapshot.meta.last.index, shortage, agreed, sessions);

@@ -1,5 +1,4 @@
-//! What goes into an engine and what comes out. Next: `replica`, which handles the inputs and effects that concern the
-//! store.
+//! The inputs and effects of an engine. Next: `replica`, which handles the inputs and effects that concern the store.
 
 use super::Event;
 use crate::api::{Rejection, Request, Response, Token};
@@ -33,7 +32,7 @@ pub enum Input {
         /// The token of the request.
         token: Token,
     },
-    /// Everything up to this persist is durable.
+    /// The [`Effect::Persist`] with this id, and all earlier ones, are durable.
     Persisted(IoId),
     /// Completes an [`Effect::Fetch`].
     Fetched {
@@ -42,7 +41,7 @@ pub enum Input {
         /// The requested entries in order, as far as they could be read.
         records: Vec<Record>,
     },
-    /// The snapshot up to this entry is durable, and the newest.
+    /// The snapshot whose last entry has this index is durable, and is now the newest snapshot.
     SnapshotSaved(LogIndex),
     /// Completes an [`Effect::ReadSnapshot`].
     SnapshotRead {
@@ -57,21 +56,22 @@ pub enum Input {
     SnapshotDamaged(LogIndex),
     /// Records that were handed over with [`Effect::Archive`] are durable: the store has these entries again.
     Archived(Vec<LogIndex>),
-    /// Answers [`Effect::Weigh`]: the entries that are mostly dead, each with its dead bytes.
+    /// The result of [`Effect::Weigh`]: the entries that are mostly garbage, each with its number of unreferenced
+    /// bytes.
     Sparse(Vec<(LogIndex, u64)>),
-    /// Ends a turn of the driver's loop: seals the batch and checks deadlines.
+    /// Ends one iteration of the driver's event loop: appends the batched proposals and checks deadlines.
     Turn,
 }
 
 /// An action that the engine requests. Each is safe to perform at once.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Effect<R> {
-    /// Make this durable, after all earlier ones, and report it.
+    /// Write this to the store durably, after all earlier writes, and report it with [`Input::Persisted`].
     Persist(Persist),
     /// Read entries from the store.
     Fetch(Fetch),
-    /// Write this snapshot in the background, make it durable, and report it with
-    /// [`Input::SnapshotSaved`]. A [`Persist`] with a reset that names it waits for it.
+    /// Write this snapshot in the background, make it durable, and report it with [`Input::SnapshotSaved`]. A
+    /// [`Persist`] that resets the log to this snapshot must wait until the snapshot is durable.
     SaveSnapshot(Box<Snapshot>),
     /// Read a chunk of a saved snapshot.
     ReadSnapshot(SnapshotRead),
@@ -84,8 +84,8 @@ pub enum Effect<R> {
         /// Archived entries that are no longer needed, ascending.
         release: Vec<LogIndex>,
     },
-    /// After recovery or a log reset: keep exactly these entries from before the log. Answer with [`Input::Missing`],
-    /// listing those that the store lacks and any that are missing from the log.
+    /// After recovery or a log reset: of the entries that precede the log, keep exactly those in `live`. Answer with
+    /// [`Input::Missing`], listing those that the store lacks and any that are missing from the log.
     Settle {
         /// The needed entries, ascending.
         live: Vec<LogIndex>,
@@ -96,15 +96,15 @@ pub enum Effect<R> {
         /// The records, by ascending index.
         records: Vec<Record>,
     },
-    /// Find the archived entries among these in which less than 1/`parts` of the bytes is live.
-    /// Answered with [`Input::Sparse`].
+    /// Find which of these archived entries have less than 1/`parts` of their bytes still referenced. Answer with
+    /// [`Input::Sparse`].
     Weigh {
         /// The entries in any order, each with its live bytes.
         entries: Vec<(LogIndex, u32)>,
-        /// The divisor of the threshold; at least 2.
+        /// An entry counts as sparse if less than 1/`parts` of it is live; at least 2.
         parts: u64,
     },
-    /// Send this; it may be lost.
+    /// Send a message to another member. Delivery need not be reliable.
     Send {
         /// The receiving member.
         to: NodeId,
@@ -155,7 +155,8 @@ pub struct SnapshotRead {
 /// The effects of a step, in order.
 pub(super) type Effects<S> = Vec<Effect<<S as StateMachine>::Reply>>;
 
-/// `Err` ends a request at once, with that response. After `Ok` the response comes as an effect.
+/// The result of accepting a request. `Err` holds a response to send at once; after `Ok` the response is emitted later,
+/// as an effect.
 pub(super) type Served<S, T = ()> = Result<T, Response<<S as StateMachine>::Reply>>;
 
 /// Gives each of these requests the same response.

@@ -1,8 +1,8 @@
 //! Keeps the log, and the snapshot's file, for a follower that is getting a snapshot or the entries after it.
 //!
-//! Otherwise each new snapshot of the leader would start the transfer over. Owns the bound: a follower that falls too
-//! far behind gets a newer snapshot instead, and nothing is kept while the disk is short of space.
-//! Next: `raft::compact` for who is such a follower, `snapshots` for the purge.
+//! Otherwise each new snapshot of the leader would start the transfer over. Retention is limited: a follower that falls
+//! too far behind gets a newer snapshot instead, and nothing is kept while the disk is short of space. Next:
+//! `raft::compact` for which followers qualify, `snapshots` for the purge.
 
 use super::Engine;
 use crate::ids::LogIndex;
@@ -11,15 +11,16 @@ use crate::raft::Joiner;
 use crate::state_machine::StateMachine;
 use alloc::collections::VecDeque;
 
-/// How many snapshot intervals of log a follower may lag, in addition to [`KEPT_LOG_BYTES_MAX`]. It is two behind when
-/// its transfer begins; one more is written during the transfer, if the link is as fast as the writes; one covers
-/// rounding.
+/// How many snapshot intervals of log a follower may lag, in addition to [`KEPT_LOG_BYTES_MAX`]. The follower is two
+/// intervals behind when its snapshot transfer begins. A third is written during the transfer, if the link is as fast
+/// as the writes. The fourth covers rounding.
 const INTERVALS_MAX: u64 = 4;
 
 /// The size of the log, counted per interval between two snapshots.
 #[derive(Debug, Default)]
 pub(super) struct LogSizes {
-    /// The last entry of each snapshot within the log, and the bytes of entries since the snapshot before it.
+    /// For each snapshot whose last entry is still in the log: that entry's index, and the bytes logged since the
+    /// previous snapshot.
     intervals: VecDeque<(LogIndex, u64)>,
 }
 
@@ -31,7 +32,7 @@ impl LogSizes {
         self.intervals.push_back((last, bytes));
     }
 
-    /// Bytes of the intervals that have entries after `index`.
+    /// The total size of the snapshot intervals that contain entries after `index`.
     fn after(&self, index: LogIndex) -> u64 {
         self.intervals.iter().filter(|(last, _)| *last > index).map(|(_, bytes)| bytes).sum()
     }
@@ -50,12 +51,12 @@ impl<S: StateMachine> Engine<S> {
         })
     }
 
-    /// The entry after which the log is kept for followers, if any needs that.
+    /// The index after which the log must be retained for followers that are catching up; `None` if there are none.
     pub(super) fn log_kept_after(&self) -> Option<LogIndex> {
         self.followers_holding_log().map(|joiner| joiner.needs_after).min()
     }
 
-    /// The snapshots whose files must stay, because followers are getting them.
+    /// The snapshots whose files must not be deleted, because they are being sent to followers.
     pub(crate) fn snapshots_in_transfer(&self) -> impl Iterator<Item = LogIndex> {
         self.followers_holding_log().filter_map(|joiner| joiner.snapshot)
     }

@@ -1,10 +1,10 @@
-//! When log time leaps: after a restart, and at an operator's request.
+//! Forward jumps (*leaps*) of log time: after a restart, and at an operator's request.
 //!
 //! A stamp from the disk, or from another member, is only a lower bound on the current time. So each process steps its
 //! log time once, to cluster time. As a leader it accepts no commands before that, because a later leap would expire
-//! the leases that they grant. Owns that step, the [`Timeline`] as of the last applied entry, and the end of a hold
-//! (the pause of age-based drops after a large leap). Next: `stamping` for how log time advances, `timekeeping::trust`
-//! for how far it may leap.
+//! the leases that they grant. This module handles that step, the [`Timeline`] as of the last applied entry, and the
+//! end of a hold (the pause of age-based drops after a large leap). Next: `stamping` for how log time advances,
+//! `timekeeping::trust` for how far it may leap.
 
 use super::Engine;
 use crate::agreement::LEVEL_TIMELINE;
@@ -22,29 +22,31 @@ use crate::timekeeping::{
 /// How long a leader refuses commands while it waits for cluster time, counted from when there is a leader and the log
 /// is applied. The voters may never agree on a time.
 const TIME_TIMEOUT: Micros = Micros::from_secs(2);
-/// The pause before a leader checks again whether the hold after a leap still protects something from expiring.
+/// The interval at which a leader rechecks whether message expiry must stay paused after a jump of log time.
 const HOLD_RECHECK_INTERVAL: Micros = Micros::from_secs(1);
 /// An idle leader appends this many ticks per `LEAP_MILLIS_MAX`, so that an idle period is not mistaken for an outage.
 const TICKS_PER_LEAP: u64 = 3;
 
-/// A member's state for stepping log time forward.
+/// A member's state for making log time (the clock behind entry timestamps) jump forward, as after a restart.
 #[derive(Debug, Default)]
 pub(super) struct Leaps {
     pub(super) timeline: Timeline,
-    /// Whether this process has set its log time.
+    /// Whether this process has initialised its log time since it started.
     is_settled: bool,
-    /// Whether log time must be set again once the cluster reaches the level with timekeeping. True if it was set, or
-    /// taken from a peer's stamps, below that level, and no commands were stamped.
+    /// Whether log time must be initialised again once the cluster reaches `LEVEL_TIME`. True if, below that level, it
+    /// was initialised or taken from a peer's timestamps, and this process has timestamped no commands.
     is_provisional: bool,
-    /// Whether this process has seen a stamp of another member.
+    /// Whether this process has seen a timestamp issued by another member.
     has_observed: bool,
-    /// Whether this process has stamped commands.
+    /// Whether this process has, as leader, timestamped an entry with client commands.
     has_served: bool,
-    /// Whether the log comes from a restore or a rescue, and no time change or commands were applied since.
+    /// Whether the log was restored from a backup or rescued after quorum loss, and no time change or commands were
+    /// applied since.
     is_restored: bool,
     /// Until when a leader refuses commands while it waits for cluster time.
     waits_until: Option<Micros>,
-    /// On a leader: the next part of the state to check for items that the hold protects, and the time of that check.
+    /// On a leader, while expiry is paused after a jump of log time: the next part of the state to scan for items that
+    /// would otherwise expire, and when to scan it.
     search: (usize, Micros),
 }
 
@@ -68,7 +70,8 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// How far log time, less its offset, is ahead of the cluster's time: 0 if it may be right, `None` if nobody knows.
+    /// How many microseconds log time, minus its offset from UTC, is ahead of cluster time. 0 if the difference is
+    /// within the error bound; `None` if cluster time is unknown.
     fn log_time_error(&self, now: Now) -> Option<i64> {
         let claim = self.expected_log_time(now).filter(|claim| is_exact(claim, now))?;
         let error = self.log_time(now).0.cast_signed() - claim.middle().0.cast_signed();
@@ -79,14 +82,14 @@ impl<S: StateMachine> Engine<S> {
         self.agreement().level >= LEVEL_TIMELINE
     }
 
-    /// Whether this process has set its log time. A provisional log time counts as unset once the cluster reaches the
-    /// level with timekeeping.
+    /// Whether this process has initialised its log time. A provisional value stops counting once the cluster reaches
+    /// `LEVEL_TIME`.
     #[inline]
     pub(super) fn is_settled(&self) -> bool {
         self.leaps.is_settled && !(self.leaps.is_provisional && self.has_timekeeping_level())
     }
 
-    /// Whether log time is set, and will not be set again by itself.
+    /// Whether log time is initialised, and will not jump again without an operator's request.
     pub(super) fn is_log_time_final(&self) -> bool {
         self.leaps.is_settled && !self.leaps.is_provisional
     }
@@ -97,18 +100,18 @@ impl<S: StateMachine> Engine<S> {
         self.leaps.is_provisional |= !self.has_timekeeping_level() && !self.leaps.has_served;
     }
 
-    /// Commands are about to be stamped.
+    /// Records that this leader is about to timestamp an entry with client commands.
     pub(super) fn note_stamping_commands(&mut self) {
         self.leaps.has_served = true;
         self.leaps.is_provisional &= self.has_timekeeping_level();
     }
 
-    /// Whether log time is still a guess, which no leader should stamp commands with.
+    /// Whether log time is not yet synchronised since startup, so that a leader should not timestamp commands with it.
     fn is_unsettled(&self) -> bool {
         !self.is_settled() && self.time.is_kept() && self.clock.last() != Hlc::ZERO
     }
 
-    /// Whether a leader refuses commands, because its log time is about to be set.
+    /// Whether a leader must refuse commands for now, because its log time is about to jump to cluster time.
     #[inline]
     pub(super) fn awaits_time(&self, now: Now) -> bool {
         self.is_unsettled()
@@ -116,7 +119,7 @@ impl<S: StateMachine> Engine<S> {
                 || self.leap_target(now).is_some())
     }
 
-    /// The log time that this member should step to, if it knows.
+    /// The value that this member's log time should jump to; `None` without a trusted time source.
     fn leap_target(&self, now: Now) -> Option<Micros> {
         let (log, offset) = (self.log_time(now), self.offset());
         Some(log.max(self.time.leap_target(now, log - offset)? + offset))
@@ -133,7 +136,8 @@ impl<S: StateMachine> Engine<S> {
         self.leaps.waits_until = None;
     }
 
-    /// Sets log time before this member becomes leader, if the step is small, so that a failover need not wait for it.
+    /// Synchronises log time before this member becomes leader, if the jump is small, so that a failover need not wait
+    /// for it.
     pub(super) fn set_log_time_early(&mut self, now: Now) {
         if !self.is_unsettled() {
             // A new cluster's first stamp comes from the wall clock, so there is nothing to step.
@@ -157,8 +161,9 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// On a leader: sets log time once the whole log is applied, and ends a hold that no longer protects anything. Runs
-    /// after the level is raised, so that a cluster restored from an older release's backup gets a hold too.
+    /// On a leader: synchronises log time once the whole log is applied, and resumes expiry that was paused after a
+    /// jump once no item depends on the pause. Runs after the level is raised, so that a cluster restored from an older
+    /// release's backup gets that pause too.
     #[inline]
     pub(super) fn append_time_change(&mut self, now: Now) {
         if self.is_unsettled() {
@@ -182,7 +187,7 @@ impl<S: StateMachine> Engine<S> {
             false => Some(if self.leaps.has_observed { log } else { log.max(now.wall) }),
         };
         let Some(target) = target else { return };
-        // If commands were already stamped, slew instead of making a small step, which would cut their leases short.
+        // If commands were already timestamped, correct a small error gradually: a jump would cut their leases short.
         let is_late = self.leaps.has_served && !self.is_large(now, target);
         self.set_log_time(now, if is_late { log } else { target });
         if self.has_timeline() {
@@ -205,13 +210,13 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// When an idle leader appends a tick, to record that the cluster was up.
+    /// The log time at which an idle leader must append a tick entry, to record that the cluster was up.
     pub(super) fn idle_tick_due(&self) -> Option<Hlc> {
         let every = LEAP_MILLIS_MAX.get() / TICKS_PER_LEAP;
         self.has_timeline().then(|| self.applied_stamp.after_millis(every))
     }
 
-    /// Proposes an operator's request. Answered when it is applied.
+    /// Proposes an operator's request to correct log time or to resume paused expiry. Answered when it is applied.
     pub(super) fn change_time(
         &mut self,
         now: Now,
@@ -241,20 +246,21 @@ impl<S: StateMachine> Engine<S> {
         Ok(TimeChange::Step { ahead_millis: Micros(ahead.max(0).unsigned_abs()).as_millis() })
     }
 
-    /// Applies what an entry means for the timeline, before log time advances to its stamp.
+    /// Updates the timeline (the record of log time jumps) from an entry, before log time advances to the entry's
+    /// timestamp.
     #[inline]
     pub(super) fn apply_to_timeline(&mut self, record: &Record) {
         let (from, to, mut timeline) = (self.applied_stamp, record.hlc(), self.leaps.timeline);
         match record.kind() {
             EntryKind::Commands => self.leaps.is_restored = false,
-            // A term that begins with a membership entry comes from a restore or a rescue: an elected leader begins
-            // with a no-op.
+            // A term that begins with a membership entry comes from a backup restore or a rescue after quorum loss: an
+            // elected leader begins with a no-op.
             EntryKind::Membership => {
                 let before = self.raft.term_at(self.applied_index);
                 self.leaps.is_restored |= before.is_some_and(|term| term != record.term());
             }
-            // An earlier leader's time change entry may be lost although later stamps include its leap, so detect the
-            // leap here.
+            // An earlier leader's `TimeChange` entry may have been truncated although later timestamps include its
+            // jump, so detect the jump here.
             EntryKind::Noop if self.has_timeline() => {
                 timeline.note_step(from, to);
                 self.adopt_timeline(timeline);

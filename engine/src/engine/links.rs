@@ -1,6 +1,6 @@
-//! What a driver knows of the links to the other members: their round trips, and whether bytes move on them.
+//! The driver's reports on connections to other members: round-trip times, and progress in transferring long messages.
 //!
-//! Next: `raft::timeout` and `raft::liveness` for what follows from it.
+//! Next: `raft::timeout` and `raft::liveness` for how the reports are used.
 
 use super::Engine;
 use crate::ids::NodeId;
@@ -24,7 +24,7 @@ impl<S: StateMachine> Engine<S> {
         self.moved_at.insert(node, now.monotonic);
         self.moved_at.retain(|node, _| membership.contains(*node));
         self.repair.wait_for(node, now.monotonic + self.patience());
-        // The turn that follows handles the outputs.
+        // Raft's outputs stay queued until the next `Input::Turn` handles them.
         self.raft.on_bytes_moving(node, now.monotonic, &mut self.outputs);
     }
 
@@ -32,7 +32,8 @@ impl<S: StateMachine> Engine<S> {
         self.moved_at.values().copied().max()
     }
 
-    /// Timekeeping has measured a round trip. One that may have waited behind a long message is only an upper bound.
+    /// Handles a round-trip time measured by clock synchronisation. A probe that may have been queued behind a long
+    /// message gives only an upper bound.
     pub(super) fn on_time_round_trip(&mut self, now: Now, node: NodeId, round_trip: Micros) {
         let asked_at = now.monotonic.since(round_trip);
         let has_waited = self.moved_at.get(&node).is_some_and(|at| *at >= asked_at);
@@ -41,8 +42,8 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// How long applying may stall before this member is unfit to lead. Also the timeout of other waits for peers, such
-    /// as a transfer request's wait for the new leader.
+    /// Twice the election timeout: how long applying may stall before this member is unfit to lead. Also the timeout of
+    /// other waits for peers, such as a transfer request's wait for the new leader.
     pub(super) fn patience(&self) -> Micros {
         self.raft.election_timeout() + self.raft.election_timeout()
     }

@@ -6,7 +6,7 @@
 use crate::limits::PREFETCH_MAX;
 use crate::state_machine::StateMachine;
 
-/// A cursor ahead of the command that is being applied.
+/// An iterator that runs ahead of the command being applied, so that upcoming commands can be prefetched.
 pub(super) struct Lookahead<I> {
     upcoming: I,
     /// The number of commands that were prefetched and are not applied yet.
@@ -18,7 +18,7 @@ impl<'a, I: Iterator<Item = &'a [u8]>> Lookahead<I> {
         Self { upcoming: commands, shown: 0 }
     }
 
-    /// To be called for each command in turn, whether it takes effect or not.
+    /// Prefetches further commands if none is left prefetched. Call it before each command, even one that is skipped.
     #[inline]
     pub(super) fn before_command(&mut self, machine: &impl StateMachine) {
         if self.shown == 0 {
@@ -28,7 +28,7 @@ impl<'a, I: Iterator<Item = &'a [u8]>> Lookahead<I> {
     }
 
     fn prefetch_more(&mut self, machine: &impl StateMachine) {
-        // A lone command has no other to overlap its cache misses with.
+        // Skip prefetching for a single command: the gain comes only from overlapping the cache misses of several.
         let (Some(first), Some(second)) = (self.upcoming.next(), self.upcoming.next()) else {
             return;
         };
@@ -54,7 +54,7 @@ mod tests {
     use alloc::vec::Vec;
     use core::cell::RefCell;
 
-    /// Records, for each applied command, whether it was in the last prefetched group.
+    /// A test state machine that records, for each applied command, whether it was in the last prefetched group.
     #[derive(Default)]
     struct Watcher {
         foreseen: RefCell<Vec<u8>>,

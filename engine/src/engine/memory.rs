@@ -1,4 +1,4 @@
-//! The members' memory, the bound on the state that follows from it, and the report of all pools.
+//! Derives the limit on the state's size from the members' memory, and reports resource usage.
 //!
 //! Owns the memory size that each member has reported. The bound itself is part of the agreement, so it changes at one
 //! entry on all members. Next: `crate::usage` for the values, `queue::verbs::admit` for what happens at the bound.
@@ -35,8 +35,8 @@ impl<S: StateMachine> Engine<S> {
         usage
     }
 
-    /// The bound on the state that the members' memory allows. It rises only once all members have reported their
-    /// memory: a new leader may not have heard from the one with the least.
+    /// The limit on the state's size that is derived from the members' memory. It rises only once all members have
+    /// reported their memory: a new leader may not have heard yet from the member with the least memory.
     fn default_state_bound(&self) -> StateBound {
         let members = self.raft.membership().members().iter();
         let before = self.agreement().state.bytes_max;
@@ -46,13 +46,13 @@ impl<S: StateMachine> Engine<S> {
         StateBound { bytes_max: each.fold(STATE_BYTES_MAX.get(), u64::min), is_set: false }
     }
 
-    /// The bound on the state that an agreement on `level` has to carry.
+    /// The limit on the state's size to put into an agreement entry of cluster level `level`.
     pub(super) fn state_bound(&self, level: u16) -> StateBound {
         let agreed = self.agreement().state;
         if level < LEVEL_CALLS || agreed.is_set { agreed } else { self.default_state_bound() }
     }
 
-    /// On a leader: logs a new bound if the members or their memory have changed.
+    /// On a leader: logs a new limit on the state's size if the members or their memory have changed.
     pub(super) fn append_state_bound(&mut self, now: Now) {
         let agreed = *self.agreement();
         let state = self.state_bound(agreed.level);
@@ -63,7 +63,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Proposes an operator's bound, or the return to the default. Answered when it is applied.
+    /// Proposes an operator's limit on the state's size; `None` restores the default. Answered when it is applied.
     pub(super) fn set_state_bound(
         &mut self,
         now: Now,

@@ -93,7 +93,7 @@ use space::SpaceWatch;
 use stamping::Stamping;
 use turn::Turn;
 
-/// Raft, sessions and a state machine.
+/// The sans-IO core of a node: combines Raft, client sessions and a state machine.
 #[derive(Debug)]
 pub struct Engine<S: StateMachine> {
     raft: Raft,
@@ -117,7 +117,7 @@ pub struct Engine<S: StateMachine> {
     space: SpaceWatch,
     agreeing: AgreementState,
     accessing: AccessState,
-    /// When a long message to or from each member last moved.
+    /// For each member: when the transfer of a long message to or from it last made progress.
     moved_at: BTreeMap<NodeId, Micros>,
     /// The bytes of memory that each member last reported.
     memory: BTreeMap<NodeId, u64>,
@@ -137,9 +137,9 @@ pub struct Engine<S: StateMachine> {
     serving: RepairServer,
     /// The time of the last `Input::Turn`.
     turned_at: Micros,
-    /// On a leader: when the next tick is due, on the monotonic clock.
+    /// On a leader: when to append the next tick (an empty entry that advances log time), on the monotonic clock.
     tick_at: Option<Micros>,
-    /// The content of the last `Event::Role`.
+    /// The role, term and leader that were last reported in an `Event::Role`.
     told: (RoleName, Term, Option<NodeId>),
     group: GroupId,
     seed: ChecksumSeed,
@@ -151,7 +151,7 @@ pub struct Engine<S: StateMachine> {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// An engine over what its store recovered. `machine` must be empty: it gets its state from the
+    /// Creates an engine from the data that the store recovered. `machine` must be empty: it gets its state from the
     /// newest snapshot, if there is one, and from the log.
     ///
     /// # Errors
@@ -183,7 +183,8 @@ impl<S: StateMachine> Engine<S> {
         Ok(engine)
     }
 
-    /// An engine into which the state of the recovered snapshot is [loaded](Self::load) next.
+    /// Creates an engine with an empty state. The caller then [loads](Self::load) the recovered snapshot, if there is
+    /// one.
     pub(crate) fn without_state(
         config: Config,
         machine: S,
@@ -254,7 +255,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Handles one input and appends its effects to `effects`. Never panics on external input.
-    // Most callers know which input it is; inlined, the dispatch goes away.
+    // Most callers pass a fixed `Input` variant, so inlining removes the `match`.
     #[inline]
     pub fn step(&mut self, now: Now, input: Input, effects: &mut Vec<Effect<S::Reply>>) {
         if self.failure.is_some() {
@@ -265,7 +266,7 @@ impl<S: StateMachine> Engine<S> {
             Input::Client { token, request } => {
                 self.on_request(now, Who::Anybody, token, request, effects);
             }
-            // A query still gets its response.
+            // Only watches are cancelled; a pending query still gets its response.
             Input::Forget { token } => self.reads.remove_watch(token),
             Input::Persisted(io) => {
                 self.raft.on_persisted(io, now.monotonic, &mut self.outputs);
@@ -289,7 +290,7 @@ impl<S: StateMachine> Engine<S> {
             Body::Records { records, absent, applied } => {
                 self.on_records(now.monotonic, from, records, &absent, applied, effects);
             }
-            // All messages except those of repair go to Raft, whose own match is exhaustive.
+            // All messages other than repair messages go to Raft, which matches on them exhaustively.
             _ => {
                 self.raft.on_message(from, message, now.monotonic, &mut self.outputs);
                 self.take_received(effects);
@@ -412,8 +413,8 @@ impl<S: StateMachine> Engine<S> {
         self.apply_committed(effects);
     }
 
-    /// Runs before entries are applied: what this member proposed as a leader may just have been replaced, and must not
-    /// be answered with somebody else's entry.
+    /// Reports role and membership changes. Must run before entries are applied: a deposed leader's proposals may just
+    /// have been overwritten, and their clients must not get the results of another leader's entry.
     #[cold]
     fn report_changes(&mut self, now: Now, effects: &mut Effects<S>) {
         self.answer_change(effects);
@@ -488,7 +489,8 @@ impl<S: StateMachine> Engine<S> {
         effects.push(Effect::Event(Event::Role { role, term, leader }));
     }
 
-    /// §5.4.2 and §8: a leader begins its term with an entry of its own, and so commits what is older.
+    /// Appends the no-op with which a leader begins its term, to commit the entries of earlier terms (Raft §5.4.2 and
+    /// §8).
     fn append_first_entry(&mut self, now: Now) {
         if self.raft.wants_first_entry() {
             self.append(now, RecordBuilder::default(), EntryKind::Noop);
@@ -503,18 +505,19 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// When the state machine's next deadline passes in log time, on the monotonic clock.
+    /// On a leader: when the next tick entry is due. This is the next log time deadline, converted to the monotonic
+    /// clock.
     fn tick_deadline(&self, now: Now) -> Option<Micros> {
         // Pending entries advance log time anyway; the deadline is recomputed after they are applied.
         if !self.raft.is_leader() || self.raft.last_index() != self.applied_index {
             return None;
         }
-        // Leave the tick to the next leader, or append it if the transfer fails.
+        // During a leadership transfer no tick is due: the next leader appends it, or this one if the transfer fails.
         if self.raft.transferring_to().is_some() {
             return None;
         }
         let due = self.machine.next_deadline().into_iter().chain(self.idle_tick_due()).min()?;
-        // One millisecond more, as a deadline may carry a counter.
+        // Add one millisecond, because the deadline's logical counter may be above zero.
         let wait = (due.millis() + 1).saturating_sub(self.log_time(now).as_millis());
         Some(now.monotonic + Micros::from_millis(wait))
     }
@@ -620,7 +623,7 @@ impl<S: StateMachine> Engine<S> {
         self.check_latest();
     }
 
-    /// Checks the invariants whose cost does not grow with the number of clients.
+    /// Checks only the invariants whose cost does not grow with the number of clients.
     ///
     /// # Panics
     /// With the name of the invariant that does not hold.

@@ -20,7 +20,7 @@ pub(super) struct Proposals {
     batch: RecordBuilder,
     /// The token of each pending block, oldest first: blocks in the log, then those of the open batch.
     tokens: VecDeque<Token>,
-    /// Blocks of the open batch.
+    /// The number of blocks in the batch that is not yet appended to the log.
     batch_blocks: usize,
     /// Entries that are not applied yet, oldest first.
     appended: VecDeque<Appended>,
@@ -39,7 +39,7 @@ impl Proposals {
         self.tokens.len()
     }
 
-    /// Whether clients wait for the blocks of entry `index`: if this member proposed it in its current term.
+    /// Whether clients wait for the results of entry `index`. True only if this member proposed it in its current term.
     pub(super) fn is_awaited(&self, index: LogIndex) -> bool {
         self.appended.front().is_some_and(|appended| appended.index == index)
     }
@@ -84,7 +84,7 @@ impl<S: StateMachine> Engine<S> {
         }
         let len = u32::try_from(bytes.len()).expect("a checked block fits a record");
         let payload = self.proposals.batch.payload_mut();
-        // Also reserve capacity for the page table, or sealing would reallocate the whole batch.
+        // Also reserve capacity for the page checksums, or appending them would reallocate the whole batch.
         payload.reserve(LENGTH_BYTES + bytes.len() + would_be / 64);
         payload.extend_from_slice(&len.to_le_bytes());
         payload.extend_from_slice(bytes);
@@ -102,8 +102,8 @@ impl<S: StateMachine> Engine<S> {
         let block = Block::parse(bytes).map_err(|error| {
             Response::Rejected(Rejection::Malformed { reason: error.to_string() })
         })?;
-        // This also keeps sessions with an owner out of the log while older builds, which cannot apply them, are
-        // members.
+        // Refuse a session for an unknown user. As users exist only from `LEVEL_ACCESS` on, this also keeps owned
+        // sessions out of the log while older builds, which cannot apply them, are members.
         if block.kind == BlockKind::OpenSession
             && block.owner() != UserId::ZERO
             && self.access().user(block.owner()).is_none()
@@ -121,11 +121,11 @@ impl<S: StateMachine> Engine<S> {
         self.check_space(now, &block).map_err(Response::Rejected)
     }
 
-    /// Seals the batch at the end of a turn, unless the disk is busy: then it grows, and the next flush carries more.
-    /// If the leader's own disk has stalled, the followers' disks set the pace.
+    /// At the end of a turn, appends the open batch as an entry, unless the disk is busy: the batch then keeps growing,
+    /// and the next flush carries more. If the leader's own disk has stalled, the followers' disks set the pace.
     pub(super) fn seal_batch(&mut self, now: Now) {
         let settled_index = self.raft.durable_index().max(self.raft.commit_index());
-        // Until the log reaches an installed snapshot, it ends before the commit index.
+        // Saturate: just after a snapshot is installed, the log's last index can be below the commit index.
         let unsettled = self.raft.last_index().0.saturating_sub(settled_index.0);
         let is_disk_busy = bounds::UNSETTLED_RECORDS_MAX.is_reached_by(unsettled);
         if !is_disk_busy {
@@ -133,7 +133,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Seals the open batch, if any, so that further blocks go into a later entry.
+    /// Appends the open batch to the log, if it is not empty, so that further blocks go into a later entry.
     pub(super) fn seal_open_batch(&mut self, now: Now) {
         if self.proposals.batch_blocks > 0 {
             self.seal(now);
@@ -141,7 +141,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     fn seal(&mut self, now: Now) {
-        // A batch may fill up in the very turn in which this member was elected.
+        // The term's no-op must come first, and a batch may fill up in the same turn in which this member was elected.
         self.append_first_entry(now);
         self.append_stamp_bound(now);
         let expected_bytes = self.proposals.batch.payload_len();
@@ -155,7 +155,8 @@ impl<S: StateMachine> Engine<S> {
         self.proposals.appended.push_back(Appended { index, bytes: expected_bytes, blocks });
     }
 
-    /// Leadership is gone: blocks in the log may or may not survive, the open batch does not.
+    /// On loss of leadership: answers all pending proposals. Those already in the log have an unknown outcome; those in
+    /// the open batch are rejected.
     #[cold]
     pub(super) fn abandon_proposals(&mut self, leader: Option<NodeId>, effects: &mut Effects<S>) {
         let mut abandoned = core::mem::take(&mut self.proposals);

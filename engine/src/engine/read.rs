@@ -25,24 +25,24 @@ struct Watch {
     query: Bytes,
 }
 
-/// A wake-up to follow up on, because other watchers are still waiting.
+/// A record that a watcher was woken, kept so that other watchers can be woken if it does not take the item.
 #[derive(Clone, Copy, Debug)]
 struct WakeUp {
     /// When to check whether the item was taken.
     look_at: Micros,
     /// The first available item, if the state machine identifies it.
     first: Option<u64>,
-    /// The last index at the wake-up. The watcher's command cannot be applied before this entry.
+    /// The log's last index when the watcher was woken. The watcher's command cannot be applied before this entry.
     log_end: LogIndex,
     /// How many watchers to wake if the item was not taken.
     wake: usize,
 }
 
-/// The queries and watches that wait.
+/// The pending queries and watches.
 #[derive(Debug, Default)]
 pub(super) struct ReadQueue {
-    /// Unanswered queries with their callers. Also denied requests, until this member's state is confirmed to be
-    /// current.
+    /// Unanswered queries with their callers. Also holds requests that failed authorisation, until this member's state
+    /// is confirmed to be current and they can be denied.
     queries: BTreeMap<Token, (Who, Request)>,
     /// Total size of the queries.
     bytes: usize,
@@ -56,7 +56,7 @@ pub(super) struct ReadQueue {
     watchers: BTreeMap<u64, VecDeque<Token>>,
     deadlines: BTreeSet<(Micros, Token)>,
     watches: BTreeMap<Token, Watch>,
-    /// The wake-up to follow up on, by key; only for keys that have watchers.
+    /// For each key that still has watchers: its last wake-up, to check later whether the item was taken.
     announced: BTreeMap<u64, WakeUp>,
     /// The keys of `announced`, ordered by when they are checked.
     looks: BTreeSet<(Micros, u64)>,
@@ -122,7 +122,7 @@ impl ReadQueue {
         self.watches_bytes -= query.len();
         self.deadlines.remove(&(until, token));
         if let Some(tokens) = self.watchers.get_mut(&key) {
-            // Usually a short search: the woken or oldest watcher is at the front.
+            // The linear search is usually short: the watcher to remove is typically the oldest, at the front.
             if let Some(at) = tokens.iter().position(|watcher| *watcher == token) {
                 tokens.remove(at);
             }
@@ -147,7 +147,7 @@ impl ReadQueue {
         }
     }
 
-    /// Schedules a check of `key`, if it still has watchers.
+    /// Schedules a check of whether the woken watcher of `key` took its item, if other watchers are still waiting.
     fn schedule_wake_up_check(&mut self, key: u64, announced: WakeUp) {
         if !self.watchers.contains_key(&key) {
             return;
@@ -250,8 +250,8 @@ impl<S: StateMachine> Engine<S> {
         self.applied_index <= self.raft.last_index() && !self.is_installing()
     }
 
-    /// Holds a linearizable query, or a denied request, until a read round confirms that this member's state
-    /// is current.
+    /// Queues a linearizable query, or a request that failed authorisation, until a quorum confirms that this member's
+    /// state is current.
     pub(super) fn await_read_round(&mut self, who: Who, token: Token, request: Request) {
         self.raft.read_here(token, &mut self.outputs);
         self.reads.bytes += request_bytes(&request);
@@ -265,7 +265,8 @@ impl<S: StateMachine> Engine<S> {
         query: &[u8],
         effects: &mut Effects<S>,
     ) -> Served<S> {
-        // An install may take long, so the caller is sent to another member.
+        // During a snapshot install, which may take long, `answer_stale` redirects the caller instead of deferring the
+        // query.
         if self.is_installing() || self.is_between_entries() && !self.turn.querying.is_spent() {
             return self.answer_stale(token, query, effects);
         }
@@ -318,7 +319,7 @@ impl<S: StateMachine> Engine<S> {
         let known = woken.len();
         self.machine.take_woken(&mut woken);
         woken[known..].iter().for_each(|key| self.reads.wake(*key, effects));
-        // Usually no watcher is left, and no check is needed.
+        // Only keys that still have watchers need a later check, and usually there are none.
         woken.retain(|key| self.reads.watchers.contains_key(key));
         woken.dedup();
         self.reads.woken = woken;
@@ -333,11 +334,13 @@ impl<S: StateMachine> Engine<S> {
             let next = if is_fetched {
                 WakeUp { look_at, first, log_end: self.raft.last_index(), wake: 1 }
             } else if self.applied_index < announced.log_end {
-                // The log is the bottleneck; waking more watchers would only slow it down.
+                // The woken watcher's command may still be queued in the log. Waking more watchers would only add to
+                // that backlog.
                 WakeUp { look_at, ..announced }
             } else {
                 (0..announced.wake).for_each(|_| self.reads.wake(key, effects));
-                // Without `first_ready`, items may be coming and going unnoticed, so do not double.
+                // If the state machine cannot identify the first item, items may be taken without this check noticing,
+                // so do not double the number of watchers to wake.
                 let wake = if first.is_some() { 2 * announced.wake } else { 1 };
                 WakeUp { look_at, first, log_end: self.raft.last_index(), wake }
             };

@@ -1,4 +1,5 @@
-//! Tests of which waiting requests are answered, watches above all, on a single-member engine with simulated clients.
+//! Tests of when pending requests, mainly watches, are answered. They use a single-member engine with simulated
+//! clients.
 
 use super::{Effect, Engine};
 use crate::api::{Rejection, Request, Response, Token, TransferError};
@@ -50,7 +51,7 @@ impl SingleNode {
         alone
     }
 
-    /// One message was sent while the clients 1 to `watchers` were waiting.
+    /// Creates a node on which the clients 1 to `watchers` watch a queue, and then sends one message to that queue.
     fn with_message_for(watchers: u64) -> Self {
         let mut alone = Self::new();
         (1..=watchers).for_each(|token| alone.watch(token));

@@ -1,10 +1,10 @@
-//! Extra snapshots that give disk space back.
+//! Extra snapshots that are taken to free disk space.
 //!
-//! The store drops dead entries only after a snapshot, and snapshots usually follow the growth of the log. But a purge
-//! adds almost nothing to the log, and neither does a cluster that refuses sends because its disks are full.
+//! The store drops dead entries only after a snapshot, and snapshots usually follow the growth of the log. But purging
+//! a queue adds almost nothing to the log, and neither does a cluster that refuses sends because its disks are full.
 //!
-//! Owns the two rules for those cases. Never deletes anything. Next: `snapshots` for the usual schedule, `referenced`
-//! for which entries are dead.
+//! This module decides when to request a snapshot in those two cases; it deletes nothing itself. Next: `snapshots` for
+//! the usual schedule, `referenced` for which entries are dead.
 
 use super::Engine;
 use crate::ids::LogIndex;
@@ -12,17 +12,17 @@ use crate::record::{EntryKind, RecordBuilder};
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
 
-/// During a shortage snapshots are this far apart, plus the time that one takes at `SHORTAGE_BYTES_PER_US`.
+/// The pause between snapshots while disk space is short. The time to write one at `SHORTAGE_BYTES_PER_US` is added.
 const SHORTAGE_PAUSE: Micros = Micros::from_secs(1);
 /// The assumed speed of writing a snapshot: 16 MB a second.
 const SHORTAGE_BYTES_PER_US: u64 = 16;
 
-/// The pace of reclaiming during a shortage.
+/// Rate limiting for the extra snapshots that free disk space while the cluster is short of it.
 #[derive(Debug, Default)]
 pub(super) struct Reclaim {
     /// The earliest time for the next snapshot.
     next_at: Micros,
-    /// The last tick that this member appended for the sake of a snapshot.
+    /// The index of the last tick entry that this member appended so that a new snapshot could be taken.
     tick: LogIndex,
 }
 
@@ -31,15 +31,15 @@ impl<S: StateMachine> Engine<S> {
     /// the size of an archived entry.
     pub(crate) fn reclaim_space(&mut self, now: Micros, archived_bytes: impl Fn(LogIndex) -> u64) {
         let snapshot_bytes = self.snapshots.newest_bytes();
-        // A snapshot that does not fit would hold up all other writes.
+        // Request no snapshot unless the disk has room for it: a failed write would block all other writes.
         let is_possible =
             self.snapshots.is_idle() && self.space.fits(snapshot_bytes) && !self.backups.is_any();
         if !is_possible || self.applied_index <= self.snapshot_index() {
             return;
         }
         self.note_body_changes();
-        // Snapshot once an interval's worth of archived bytes is dead. A logged byte counts as dead only once, so this
-        // at most doubles the cost of snapshots.
+        // Take a snapshot once the unreferenced archived bytes reach the size of one snapshot interval. Each logged
+        // byte becomes unreferenced only once, so this rule at most doubles the cost of snapshots.
         let is_worth_it =
             self.live.dead_bytes(archived_bytes) >= self.snapshots.interval_bytes(&self.limits);
         if is_worth_it || self.is_reclaim_urgent(now) {
@@ -49,8 +49,8 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// On a leader during a shortage: appends one tick when the log ends with the snapshot. Entries leave the log only
-    /// with the second snapshot after them, and that snapshot needs a new entry.
+    /// On a leader, while disk space is short: appends one tick entry if no entry follows the newest snapshot. An entry
+    /// is purged only once two snapshots cover it, and the second snapshot needs a new entry.
     pub(super) fn append_reclaim_tick(&mut self, now: Now) {
         if self.is_reclaim_urgent(now.monotonic)
             && self.raft.last_index() == self.snapshot_index()

@@ -16,7 +16,8 @@ use alloc::vec::Vec;
 
 const WORD_BITS: u64 = u64::BITS as u64;
 
-/// The state machine's body changes are collected after this many applied entries, or units of work in a turn.
+/// Changes to the set of referenced entries are collected from the state machine after this many applied entries, or
+/// this many units of work in a turn.
 const BODY_CHANGES_INTERVAL: u64 = 64;
 
 /// The set of referenced entries.
@@ -30,33 +31,34 @@ pub(super) struct Referenced {
     words: VecDeque<u64>,
     /// Archived entries that the state machine no longer refers to.
     ended: BTreeSet<LogIndex>,
-    /// The total size of the archived entries that became unreferenced since the last purge, except those still in
-    /// `unweighed`.
+    /// The total size of the archived entries that became unreferenced since the last purge. Entries in `unweighed` are
+    /// not counted yet.
     dead_bytes: u64,
     unweighed: Vec<LogIndex>,
-    /// Up to date as of this entry. Later changes are collected on demand, or once there are many.
+    /// The applied index at which changes were last collected from the state machine. Later changes are collected on
+    /// demand, or once there are many.
     noted_index: LogIndex,
-    /// A reused buffer.
+    /// A reusable buffer for collecting the state machine's changes.
     changes: BodyChanges,
     pass: Option<Pass>,
 }
 
-/// A purge of the log that goes on over several turns. It searches the remembered replies, and then releases
-/// archived entries and moves the base.
+/// The progress of an incremental log purge. It first scans the sessions' cached replies for references, then releases
+/// archived entries and advances the log's start.
 #[derive(Debug)]
 struct Pass {
-    /// Where the log is to begin.
+    /// The log's first index once the purge is complete.
     first: LogIndex,
-    /// The next slot of the sessions to search.
+    /// The next slot of the session table to scan for cached replies.
     slot: Option<usize>,
-    /// The next archived entry to look at.
+    /// The next archived entry to consider for release.
     release_from: Option<LogIndex>,
     /// The entries that the purge must keep for replies. Includes those that became unreferenced during the purge,
     /// because a reply in an already searched slot may refer to them.
     pinned: IndexSet,
 }
 
-/// How a slice of a purge changes the archive.
+/// The changes to the archive (the retained entries before the log's start) from one step of a log purge.
 #[derive(PartialEq, Eq, Default, Debug)]
 pub(super) struct ArchiveChanges {
     /// Purged entries that are still needed, ascending.
@@ -131,15 +133,15 @@ impl Referenced {
         }
     }
 
-    /// The bytes of the archived entries that died since the last purge. Weighs each entry only once: one that
-    /// is still pinned at the next purge waits for a later snapshot without being counted again.
+    /// The total size of the archived entries that became unreferenced since the last purge. Each entry is counted only
+    /// once, even if a cached reply keeps it beyond the next purge.
     pub(super) fn dead_bytes(&mut self, weigh: impl Fn(LogIndex) -> u64) -> u64 {
         let rest = self.unweighed.len() - WEIGHED_AT_ONCE_MAX.cap(self.unweighed.len());
         self.dead_bytes += self.unweighed.drain(rest..).map(weigh).sum::<u64>();
         self.dead_bytes
     }
 
-    /// The log's base as the store knows it.
+    /// The last index before the log's first entry, as last reported to the store.
     pub(super) fn base(&self) -> LogIndex {
         self.base
     }
@@ -149,7 +151,7 @@ impl Referenced {
         if index > self.base { self.is_set(index) } else { !self.ended.contains(&index) }
     }
 
-    /// The purge that makes `first` the log's first entry; starts it unless it is in progress.
+    /// Returns the state of the purge that makes `first` the log's first entry, starting it if it is not in progress.
     fn begin_or_resume_purge(&mut self, first: LogIndex) -> &mut Pass {
         if self.pass.as_ref().is_none_or(|pass| pass.first != first) {
             (self.dead_bytes, self.unweighed, self.pass) = (0, Vec::new(), None);
@@ -168,12 +170,13 @@ impl Referenced {
         self.pass.is_some()
     }
 
-    /// Abandons the purge in progress, without undoing its finished slices.
+    /// Abandons the purge in progress, without undoing the steps that it has completed.
     pub(super) fn abandon_purge(&mut self) {
         self.pass = None;
     }
 
-    /// Does one slice of the purge, once the pinned entries are known. The last slice ends the purge.
+    /// Does one turn's worth of the purge, once the entries that replies refer to are known. The last call ends the
+    /// purge.
     fn purge_slice(&mut self, work: &Meter) -> ArchiveChanges {
         let mut changes = ArchiveChanges::default();
         let Some(mut pass) = self.pass.take() else { return changes };
@@ -210,7 +213,7 @@ impl Referenced {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Collects the state machine's body changes before too many accumulate.
+    /// Collects the state machine's changes to the set of referenced entries, if many may have accumulated.
     pub(super) fn note_many_body_changes(&mut self) {
         let is_busy =
             !self.machine.is_tidy() || self.turn.applying.units() >= BODY_CHANGES_INTERVAL;
@@ -219,7 +222,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Collects the state machine's body changes since the last call.
+    /// Updates the set of referenced entries with the state machine's changes since the last call.
     pub(super) fn note_body_changes(&mut self) {
         self.live.noted_index = self.applied_index;
         self.machine.take_body_changes(&mut self.live.changes);
@@ -245,7 +248,8 @@ impl<S: StateMachine> Engine<S> {
         entries
     }
 
-    /// Does a slice of the purge that lets the log begin with `first`. `None` while it searches the replies.
+    /// Does one turn's worth of purging the log before `first`. Returns `None` while it is still scanning the cached
+    /// replies.
     pub(super) fn continue_purge(&mut self, first: LogIndex) -> Option<ArchiveChanges> {
         self.note_body_changes();
         let pass = self.live.begin_or_resume_purge(first);
@@ -273,7 +277,7 @@ impl<S: StateMachine> Engine<S> {
         Some(self.live.purge_slice(&self.work))
     }
 
-    /// The entries up to `last` that remembered replies, and answers under way, refer to.
+    /// The entries up to `last` that cached replies or pending responses refer to.
     pub(super) fn pinned_until(&self, last: LogIndex) -> BTreeSet<LogIndex> {
         let mut pinned = self.reply_entries_until(last);
         pinned.extend(self.bodies.awaited().take_while(|index| *index <= last));

@@ -1,4 +1,4 @@
-//! Relocation: collects the last live bodies of old entries in new entries.
+//! Relocation: compacts old entries by copying their few remaining live message bodies into new entries.
 //!
 //! An entry is a batch, and a single live body keeps its whole record. So the leader looks for archived entries that
 //! are mostly dead, reads their live bodies, and appends them in a relocation entry. Every member applies it alike: the
@@ -6,12 +6,12 @@
 //! referenced and is released as usual. Bodies that have moved or died meanwhile are skipped, so a crash or a leader
 //! change is harmless.
 //!
-//! Owns one pass at a time, started by a purge. It first weighs all live entries, one part per turn, and then reads the
-//! sparse ones, oldest first. A pass reads at most twice as many bytes as are logged between two snapshots, and so
-//! writes no more than the log does anyway; only one small entry is in flight at a time. An idle log takes no
-//! snapshots, and so runs no passes. Never touches an entry that is mostly live or has a single message, since nothing
-//! would be gained. A remembered reply from before the move still pins the old entry, because a retry must get the same
-//! bytes.
+//! One pass runs at a time, started by a log purge. It first measures the live bytes of all entries, one part per turn,
+//! and then reads the sparse ones, oldest first. A pass reads at most twice as many bytes as are logged between two
+//! snapshots, and so writes no more than the log does anyway; only one small entry is in flight at a time. An idle log
+//! takes no snapshots, and so runs no passes. Never touches an entry that is mostly live or has a single message, since
+//! nothing would be gained. A remembered reply from before the move still pins the old entry, because a retry must get
+//! the same bytes.
 //!
 //! ```text
 //!  payload
@@ -43,7 +43,8 @@ const ITEM_HEADER_BYTES: usize = 16;
 
 /// An entry is sparse if less than 1/`SPARSE` of its bytes is live.
 const SPARSE: u64 = 2;
-/// Replaces `SPARSE` while this node is short of space, when little may be written before space is freed.
+/// Replaces `SPARSE` while this node is short of space: only much emptier entries are relocated, since copying uses
+/// space before it frees any.
 const SPARSE_WHEN_SHORT: u64 = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -53,25 +54,25 @@ enum Stage {
     Resting,
     /// Measuring the live bytes of each entry; holds the next part of the state to measure.
     Weighing(usize),
-    /// Bodies are read and appended again.
+    /// Reading the live bodies of sparse entries and appending them in new entries.
     Moving,
 }
 
-/// The pass under way.
+/// The state of the current relocation pass, which copies live bodies out of mostly unreferenced entries.
 #[derive(Debug, Default)]
 pub(super) struct Relocation {
     stage: Stage,
-    /// Entries that are mostly dead.
+    /// The entries to relocate: those in which most bytes are no longer referenced.
     sparse: BTreeSet<LogIndex>,
     /// The total dead bytes in the `sparse` entries.
     dead_bytes: u64,
-    /// Bytes of records that may still be read.
+    /// The remaining read budget of this pass, in bytes.
     budget_bytes: u64,
     is_reading: bool,
     /// Bodies read but not yet appended, with their old positions.
     bodies: VecDeque<(Position, Bytes)>,
     bodies_bytes: usize,
-    /// The last entry that was appended.
+    /// The index of the last relocation entry that this pass appended.
     appended: LogIndex,
 }
 
@@ -94,7 +95,7 @@ impl Relocation {
         self.bodies.push_back((from, body));
     }
 
-    /// The payload of the next entry.
+    /// Moves collected bodies into `payload`, up to the target size of a relocation entry.
     fn fill(&mut self, payload: &mut Vec<u8>) {
         payload.push(PAYLOAD_VERSION);
         while !bounds::RELOCATION_BYTES_TARGET.is_reached_by(payload.len())
@@ -110,7 +111,7 @@ impl Relocation {
     }
 }
 
-/// A body in a payload.
+/// One relocated body, as parsed from the payload of a relocation entry.
 struct Moved<'a> {
     from: Position,
     /// Bytes from the start of the payload.
@@ -135,7 +136,7 @@ fn moved(payload: &[u8]) -> Option<Vec<Moved<'_>>> {
     Some(all)
 }
 
-/// The parts of a record that may be bodies.
+/// The byte ranges in a record's payload that may be message bodies.
 fn bodies_in<S: StateMachine>(record: &Record) -> Vec<BodyRef> {
     let mut bodies = Vec::new();
     let mut push = |offset: usize, len: usize| {
@@ -164,7 +165,7 @@ fn bodies_in<S: StateMachine>(record: &Record) -> Vec<BodyRef> {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Continues the pass on a leader; aborts it on any other member.
+    /// Continues the relocation pass on a leader; aborts it on any other member.
     pub(super) fn relocate(&mut self, now: Now, effects: &mut Effects<S>) {
         if self.relocation.stage == Stage::Resting {
             return;
@@ -207,7 +208,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Whether the next turn can do anything for a pass.
+    /// Whether the relocation pass can make progress in the next turn.
     pub(super) fn is_relocation_ready(&self) -> bool {
         let Relocation { stage, is_reading, appended, .. } = self.relocation;
         match stage {
@@ -258,7 +259,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// An entry of moved bodies is committed.
+    /// Applies a committed relocation entry: tells the state machine the new position of each body.
     #[cold]
     pub(super) fn apply_relocation(&mut self, record: &Record) -> Result<(), Unappliable> {
         let index = record.index();
@@ -270,7 +271,7 @@ impl<S: StateMachine> Engine<S> {
         Ok(())
     }
 
-    /// When the pass needs its next turn.
+    /// When the relocation pass needs its next turn: at once if it can make progress, otherwise `None`.
     pub(super) fn relocation_deadline(&self) -> Option<Micros> {
         self.is_relocation_ready().then_some(Micros::ZERO)
     }

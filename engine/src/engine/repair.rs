@@ -44,26 +44,27 @@ pub(super) struct Repair {
     asked: Option<Asked>,
     /// The member to ask next, as an index into `Engine::sources`.
     turn: usize,
-    /// Which members lack which entries, in this round.
+    /// For each missing entry: the members that reported lacking it in the current round of requests.
     absent: BTreeMap<LogIndex, Absence>,
     /// No request is sent before this time.
     rests_until: Micros,
     pub(super) count: RepairCount,
 }
 
-/// A request under way.
+/// The repair request in flight: the member that was asked, and the timeout.
 #[derive(Debug)]
 struct Asked {
     to: NodeId,
     until: Micros,
 }
 
-/// What is known of a missing entry.
+/// The negative responses received so far for one missing entry.
 #[derive(Debug, Default)]
 struct Absence {
     /// The members that lack the entry.
     nodes: BTreeSet<NodeId>,
-    /// The highest applied index among them; by then they may have released the entry.
+    /// The highest applied index among those members. They may lack the entry only because their state no longer needs
+    /// it.
     applied: LogIndex,
 }
 
@@ -88,7 +89,7 @@ impl Repair {
         }
     }
 
-    /// The store has compared all needed entries with its own.
+    /// Records that the store has been checked for all needed entries.
     pub(super) fn on_settled(&mut self) {
         self.wants_settling = false;
     }
@@ -110,12 +111,12 @@ impl Repair {
         !self.wants_settling && self.missing() == 0
     }
 
-    /// Entries that are missing here and may be elsewhere.
+    /// The number of entries that are missing here and that another member may still have.
     pub(super) fn missing(&self) -> u64 {
         self.missing.len() - self.lost()
     }
 
-    /// Entries that no member has.
+    /// The number of missing entries that no member has.
     pub(super) fn lost(&self) -> u64 {
         self.lost.len() as u64
     }
@@ -161,7 +162,8 @@ impl Repair {
         !bounds::REPAIR_WAITING_BYTES_MAX.is_reached_by(self.archiving_bytes)
     }
 
-    /// The entries to ask `node` for, at most one request's worth; `urgent` ones first.
+    /// Selects the missing entries to request from `node`, as many as fit into one request. Those in `urgent` take
+    /// priority.
     fn wanted_of(&self, node: NodeId, urgent: &[LogIndex], last: LogIndex) -> Vec<LogIndex> {
         let is_wanted = |index: &LogIndex| {
             let is_absent = self.absent.get(index).is_some_and(|it| it.nodes.contains(&node));
@@ -180,10 +182,12 @@ impl Repair {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Tells the store which archived entries are needed, once it knows the current log.
+    /// After a recovery or a log reset: tells the store which archived entries are needed, so that it reports the
+    /// missing ones.
     pub(super) fn settle(&mut self, effects: &mut Effects<S>) {
         let base = self.raft.base().index;
-        // The log can be reset without a restore, when a snapshot only bridges the gap between log and state.
+        // The log's start can also move without a state restore: a received snapshot may only reset a log that lags the
+        // state.
         let has_jumped = base != self.live.base() && !self.is_purge_due();
         if core::mem::take(&mut self.repair.wants_settling) || has_jumped {
             let live = self.rebuild_referenced(base);
@@ -193,7 +197,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Records that these entries are missing from the store.
     pub(super) fn on_missing(&mut self, indices: &[LogIndex]) {
-        // An install ends with a search for all that is missing.
+        // Ignore reports in the early stages of a snapshot install, whose last stage finds all missing entries anyway.
         if !self.is_installing() || self.is_settling() {
             self.repair.note_missing(indices);
         }
@@ -206,7 +210,7 @@ impl<S: StateMachine> Engine<S> {
                 self.repair.archiving_bytes -= bytes;
                 self.repair.forget(*index);
                 self.repair.count.add_entry();
-                // An answer may have come after the record had left the cache.
+                // A response may have started waiting for this entry after the record was evicted from the cache.
                 self.fetch_if_awaited(*index, effects);
             }
         }
@@ -228,7 +232,8 @@ impl<S: StateMachine> Engine<S> {
         unneeded.into_iter().for_each(|index| self.repair.forget(index));
     }
 
-    /// Whom to ask: the leader, which is likely to be up to date, and then the others.
+    /// The members to request missing entries from: first the leader, which is likely to be up to date, then the
+    /// others.
     fn sources(&self) -> Vec<NodeId> {
         let (me, leader) = (self.raft.node(), self.raft.leader());
         let members = self.raft.membership().members().iter().map(|member| member.node);
@@ -262,8 +267,8 @@ impl<S: StateMachine> Engine<S> {
             let indices = self.repair.wanted_of(to, &urgent, self.raft.commit_index());
             if !indices.is_empty() {
                 if silent.is_some_and(|silent| turn <= silent) {
-                    // Only unresponsive members are left. The others may have obtained the entries since, so ask them
-                    // again.
+                    // Only members that did not respond are left to ask. Those that lacked the entries may have
+                    // obtained them since, so forget their answers and ask them again.
                     self.repair.absent.clear();
                 }
                 self.repair.turn = turn;
@@ -297,7 +302,8 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Ends a round in which no member had the remaining entries. Those that the state refers to are lost.
+    /// Ends a round of requests in which no member had the remaining entries. Those that the state still refers to are
+    /// reported as lost.
     fn end_search_round(&mut self, now: Micros, sources: &[NodeId], effects: &mut Effects<S>) {
         self.forget_unreferenced(effects);
         let is_everybodys = |absence: &Absence| sources.iter().all(|n| absence.nodes.contains(n));
@@ -307,8 +313,8 @@ impl<S: StateMachine> Engine<S> {
         for index in self.repair.missing.iter_from(LogIndex::ZERO) {
             let absence = self.repair.absent.get(&index).unwrap_or(&alone);
             let is_known = !self.repair.archiving.contains_key(&index) && index <= commit_index;
-            // Members that applied the entry may have released it, and this member cannot catch up with them without
-            // it.
+            // A follower that lacks an unapplied entry cannot wait until it has caught up: it needs that entry to do
+            // so, and the members that applied it may have released it.
             let is_in_the_way = index > self.applied_index && !self.raft.is_leader();
             let is_certain = is_in_the_way || self.has_caught_up_to(absence.applied);
             if is_known && is_everybodys(absence) && is_certain {
@@ -320,7 +326,7 @@ impl<S: StateMachine> Engine<S> {
         for index in gone {
             let is_unapplied = index > self.applied_index;
             if is_unapplied && !self.raft.is_leader() {
-                // Every other member's snapshot covers the entry by now.
+                // No other member has the entry, so their snapshots must cover it. Catch up from a snapshot instead.
                 self.raft.request_snapshot();
                 continue;
             }
@@ -339,8 +345,8 @@ impl<S: StateMachine> Engine<S> {
         self.repair.rests_until = now + if is_open { PAUSE } else { LOST_PAUSE };
     }
 
-    /// Whether this member's state is at least as new as `applied`. With no other member to compare with, it must have
-    /// applied every committed entry.
+    /// Whether this member's state is at least as new as `applied`, another member's applied index. If that is 0
+    /// because there is no other member, this one must have applied every committed entry.
     fn has_caught_up_to(&self, applied: LogIndex) -> bool {
         self.raft.leader().is_some()
             && self.applied_index >= applied
@@ -393,8 +399,9 @@ impl<S: StateMachine> Engine<S> {
         self.raft.term_at(index).or_else(in_snapshot)
     }
 
-    /// Whether an intact record from the disk should have been replaced by the durable entry at its index, which means
-    /// that the disk dropped a synced write. For an entry that is not durable yet, an older record is normal.
+    /// Whether a record read from the disk is intact but stale: its term differs from that of the durable entry at its
+    /// index. This means that the disk dropped a synced write. For an entry that is not durable yet, a stale record is
+    /// normal.
     pub(crate) fn is_outdated(&self, record: &Record) -> bool {
         self.is_outdated_term(record.index(), record.term())
     }

@@ -1,8 +1,9 @@
 //! Reports when a repair is complete.
 //!
-//! Owns the count of repaired entries and the conditions for reporting it. Also distinguishes damage that only other
-//! members could notice from an older copy of the directory, which is not repaired. Never repairs: `repair` fetches
-//! records, Raft replicates the log's end again, `snapshots` replaces a damaged snapshot. Next: `repair`.
+//! Counts the repaired entries and decides when to report them. When a peer shows that the log lacks an acknowledged
+//! entry, this module also decides whether the log's end was damaged, which is repaired, or the directory was replaced
+//! by an older copy, which is fatal. Never repairs: `repair` fetches records, Raft replicates the log's end again,
+//! `snapshots` replaces a damaged snapshot. Next: `repair`.
 
 use super::{Effect, Effects, Engine, Event};
 use crate::damage::Damaged;
@@ -13,7 +14,7 @@ use crate::state_machine::StateMachine;
 use alloc::format;
 use alloc::string::String;
 
-/// Repairs since the engine started.
+/// Counts the repairs since the engine started, and tracks whether one is still in progress.
 #[derive(Debug, Default)]
 pub(super) struct RepairCount {
     /// The number of repaired entries.
@@ -22,11 +23,11 @@ pub(super) struct RepairCount {
     told: u64,
     /// Whether anything was found damaged or missing since the last report.
     is_awaited: bool,
-    /// If the log's end was damaged: its last index after the damage, and its last index before.
+    /// If damage truncated the log: its last index after the truncation, and its last index before.
     shortened: Option<(LogIndex, LogIndex)>,
     /// Whether recovery may have shortened the log: it cut off a torn write, or found damage.
     was_cut: bool,
-    /// A snapshot is damaged; the repair needs a snapshot newer than this index.
+    /// If a snapshot is damaged: the repair is complete only once there is a snapshot newer than this index.
     outdated: Option<LogIndex>,
 }
 
@@ -58,15 +59,16 @@ impl RepairCount {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// The disk has damaged a snapshot: the next one is made at once.
+    /// Handles a damaged snapshot file by requesting a new snapshot at once.
     pub(super) fn on_snapshot_damaged(&mut self, index: LogIndex) {
         self.snapshots.want(index);
         self.repair.count.outdated = self.raft.snapshot().map(|meta| meta.last.index);
         self.repair.count.mark_pending();
     }
 
-    /// The log lacks an entry that this node once acknowledged. If recovery cut off the log's end, that end was damaged
-    /// rather than torn, and the other members have the missing entries.
+    /// Handles the discovery that the log lacks an entry that this node once acknowledged. If recovery truncated the
+    /// log, the cause was disk damage rather than a torn write, and the entries are fetched again. Otherwise the node
+    /// stops.
     #[cold]
     pub(super) fn on_acknowledged_entry_missing(
         &mut self,
@@ -96,7 +98,8 @@ impl<S: StateMachine> Engine<S> {
             return;
         }
         if let Some((from, to)) = count.shortened.take() {
-            // Entries that no other member had were never committed, and did not come back.
+            // Count only up to the current last index: truncated entries that no other member had were uncommitted, and
+            // stay gone.
             count.entries += to.min(last_index).0.saturating_sub(from.0);
         }
         let entries = count.entries - count.told;

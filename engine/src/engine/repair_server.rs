@@ -43,7 +43,7 @@ impl Serving {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// A member asks for records.
+    /// Handles another member's request for records that it lacks.
     pub(super) fn on_records_request(
         &mut self,
         from: NodeId,

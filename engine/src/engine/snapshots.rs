@@ -27,7 +27,7 @@ use bytes::Bytes;
 /// The state that schedules snapshots.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
-    /// Bytes of entries applied since the newest snapshot.
+    /// The total size of the entries applied since the newest snapshot.
     applied_bytes: u64,
     /// The size of the newest snapshot.
     newest_bytes: u64,
@@ -37,31 +37,31 @@ pub(super) struct Snapshots {
     writing: Option<Writing>,
     /// The snapshot being saved to disk.
     saving: Option<SnapshotMeta>,
-    /// A snapshot that covers this entry was requested.
+    /// If a snapshot was explicitly requested: the entry that it must cover.
     wanted: Option<LogIndex>,
-    /// The log's new first index, until the store is told to purge.
+    /// The log's new first index, while a purge up to it is pending.
     purge: Option<LogIndex>,
     pub(super) log_sizes: LogSizes,
     sink: Sink,
-    /// Whether too many bytes wait for the disk.
+    /// Whether too many snapshot bytes are queued for writing, so that serialising must pause.
     is_disk_behind: bool,
 }
 
 /// A partly serialised snapshot.
 #[derive(Debug)]
 struct Writing {
-    /// The snapshot's metadata; `bytes` counts only the pieces already passed to the sink.
+    /// The snapshot's metadata. Its `bytes` field counts only the chunks that were already output.
     meta: SnapshotMeta,
-    /// Serialised bytes that are not yet passed to the sink.
+    /// Serialised bytes that are not output yet.
     piece: Vec<u8>,
-    /// The encoded agreement, which follows the state machine.
+    /// The encoded cluster-wide state (agreement, users, timeline), written after the state machine's section.
     agreed: Vec<u8>,
-    /// The offset of the agreement and the sessions; set once the state machine is complete.
+    /// The offset at which the agreement and session sections begin; set once the state machine is fully serialised.
     sessions_start: Option<u64>,
     checksum: RunningChecksum,
     has_begun: bool,
-    /// Whether the pieces are discarded. Serialising still runs to the end, because the state machine frees its
-    /// snapshot data only with the last piece.
+    /// Whether the output is discarded. Serialising still runs to the end, because the state machine frees its snapshot
+    /// data only with the last chunk.
     is_abandoned: bool,
 }
 
@@ -70,7 +70,7 @@ impl Writing {
         self.meta.bytes + self.piece.len() as u64
     }
 
-    /// Adds about `slice_bytes`, and returns whether the snapshot is complete.
+    /// Serialises about `slice_bytes` more bytes, and returns whether the snapshot is complete.
     fn serialise<S: StateMachine>(
         &mut self,
         machine: &mut S,
@@ -94,7 +94,8 @@ impl Writing {
     }
 }
 
-/// Where the bytes of snapshots go: to the store of a replica as they come, or whole into an effect.
+/// The destination of snapshot bytes: either streamed to a replica's store in chunks, or buffered for one
+/// `Effect::SaveSnapshot`.
 #[derive(Debug, Default)]
 struct Sink {
     is_streaming: bool,
@@ -112,7 +113,7 @@ impl Sink {
         }
     }
 
-    /// Returns the snapshot if it was collected.
+    /// Ends the snapshot. Returns it if it was buffered in memory, and `None` if it was streamed.
     fn finish(&mut self, meta: &SnapshotMeta) -> Option<Box<Snapshot>> {
         self.push(SnapshotWrite::Finish { checksum: meta.checksum });
         let bytes = Bytes::from(core::mem::take(&mut self.whole));
@@ -121,8 +122,8 @@ impl Sink {
 }
 
 impl Snapshots {
-    /// Whether a slice is to be written with the next turn. The first slice does not wait for a slow disk, because it
-    /// must be written before another entry is applied.
+    /// Whether the next turn should serialise more of the snapshot. The first slice does not wait for a slow disk,
+    /// because it must be serialised before another entry is applied.
     pub(super) fn is_writing(&self) -> bool {
         self.writing.as_ref().is_some_and(|it| !self.is_disk_behind || !it.has_begun)
     }
@@ -131,8 +132,8 @@ impl Snapshots {
         self.is_disk_behind
     }
 
-    /// Abandons this member's own snapshot, because the leader's needs the only temporary file. The own snapshot is
-    /// retaken if the leader's is not installed.
+    /// Abandons the snapshot that this member is writing, because a snapshot from the leader needs the single temporary
+    /// file. The local snapshot is retaken if the leader's is not installed.
     fn yield_temp_file(&mut self) {
         if let Some(writing) = self.writing.as_mut().filter(|writing| !writing.is_abandoned) {
             writing.is_abandoned = true;
@@ -142,7 +143,7 @@ impl Snapshots {
         }
     }
 
-    /// The leader's snapshot replaces the state.
+    /// Resets the snapshot schedule, because the leader's snapshot replaces the state.
     pub(super) fn on_installed(&mut self, meta: &SnapshotMeta) {
         let (wanted, sink) = (self.wanted, core::mem::take(&mut self.sink));
         *self = Self { wanted, sink, newest_bytes: meta.bytes, ..Self::default() };
@@ -188,7 +189,8 @@ impl<S: StateMachine> Engine<S> {
     pub(super) fn maintain_snapshots(&mut self, effects: &mut Effects<S>) {
         let newest = self.snapshot_index();
         let is_new = self.applied_index > newest;
-        // Applied entries that are not durable here would be missing from the log after a crash.
+        // Snapshot only durable entries: applied entries that are not durable here would be missing from the log after
+        // a crash.
         let is_durable = self.applied_index <= self.raft.durable_index();
         self.snapshots.is_preparing = false;
         if is_new
@@ -214,12 +216,12 @@ impl<S: StateMachine> Engine<S> {
         self.purge_log(effects);
     }
 
-    /// Does a slice of the purge that is due, unless a backup needs the log as it is.
+    /// Does one turn's worth of the pending log purge, unless a backup in progress needs the entries.
     fn purge_log(&mut self, effects: &mut Effects<S>) {
         let Some(goal) = self.snapshots.purge.filter(|_| !self.backups.is_any()) else {
             return self.live.abandon_purge();
         };
-        // Unsent responses may refer to bodies that no session remembers any more.
+        // Postpone the purge: unsent responses may refer to bodies that no cached reply keeps alive any more.
         if self.applying.has_responses() {
             return;
         }
@@ -241,7 +243,7 @@ impl<S: StateMachine> Engine<S> {
         self.raft.snapshot().map_or(LogIndex::ZERO, |meta| meta.last.index)
     }
 
-    /// Whether the store has yet to be told of a purge.
+    /// Whether a log purge is scheduled and not yet fully passed to the store.
     pub(super) fn is_purge_due(&self) -> bool {
         self.snapshots.purge.is_some()
     }
@@ -276,7 +278,8 @@ impl<S: StateMachine> Engine<S> {
         });
     }
 
-    /// Serialises the next slice, and hands on a piece if that is full or the last.
+    /// Serialises the next slice of the snapshot, and outputs the buffered chunk if it is full or the snapshot is
+    /// complete.
     fn write_snapshot(&mut self, effects: &mut Effects<S>) {
         let is_due = self.snapshots.is_writing();
         let Some(writing) = self.snapshots.writing.as_mut().filter(|_| is_due) else { return };
@@ -302,8 +305,9 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// A snapshot is durable: schedules a purge up to the previous one, which keeps entries with live bodies. A leader's
-    /// snapshot has already reset the log, and can now be read back.
+    /// Handles a snapshot becoming durable. For a local snapshot, schedules a purge of the log up to the previous
+    /// snapshot; entries with live bodies are kept. For a snapshot from the leader, which has already reset the log,
+    /// starts reading it back.
     pub(super) fn on_snapshot_saved(&mut self, index: LogIndex) {
         if let Some(meta) = self.snapshots.saving.take_if(|meta| meta.last.index == index) {
             self.raft.adopt_snapshot(meta);
@@ -313,7 +317,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Passes on what Raft has received of the leader's snapshot.
+    /// Forwards the received chunks of the leader's snapshot to the store, and begins the install after the last one.
     #[inline]
     pub(super) fn take_received(&mut self, effects: &mut Effects<S>) {
         for write in self.raft.take_received().into_iter().flatten() {
@@ -326,8 +330,8 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// From now on snapshots go out through [`take_snapshot_writes`](Self::take_snapshot_writes), and are installed
-    /// in slices.
+    /// Switches to streaming: snapshots are output in chunks through
+    /// [`take_snapshot_writes`](Self::take_snapshot_writes), and are installed incrementally.
     pub(crate) fn stream_snapshots(&mut self) {
         self.snapshots.sink.is_streaming = true;
         self.raft.stream_snapshots();

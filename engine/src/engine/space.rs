@@ -32,17 +32,17 @@ pub struct Space {
     pub is_refusing: bool,
 }
 
-/// What is known of space, here and in the cluster.
+/// Tracks free disk space on this node, and whether the cluster is short of space.
 #[derive(Debug, Default)]
 pub(super) struct SpaceWatch {
     /// This node's space; `None` until it is first reported.
     own: Option<Space>,
     is_short: bool,
-    /// The replicated shortage, as of the last applied entry.
+    /// The cluster's lack of disk space as recorded in the log, if any, as of the last applied entry.
     pub(super) shortage: Option<Shortage>,
-    /// On a leader: whether the quorum is short, and when that last changed.
+    /// On a leader: whether every quorum includes a node that is low on disk space, and when that last changed.
     opinion: Option<(bool, Micros)>,
-    /// On a leader: the last shortage entry that it appended.
+    /// On a leader: the index of its last entry that logs the start or the end of a disk space shortage.
     appended: Option<LogIndex>,
 }
 
@@ -56,7 +56,7 @@ impl SpaceWatch {
         self.is_short
     }
 
-    /// Updates whether this node is short, with hysteresis.
+    /// Updates whether this node is low on disk space. With hysteresis: the flag is cleared only at twice the reserve.
     fn judge(&mut self, reserve_bytes: u64) {
         let Some(Space { free_bytes, is_refusing }) = self.own else { return };
         let enough = if self.is_short { reserve_bytes.saturating_mul(2) } else { reserve_bytes };
@@ -71,8 +71,8 @@ impl SpaceWatch {
         }
     }
 
-    /// Whether the quorum is short, once that has been stable for `patience`: a new leader hears from its followers one
-    /// by one.
+    /// Whether the quorum is short of space; `None` until that value has been stable for the given time. The delay is
+    /// needed because a new leader gets its followers' reports one by one.
     fn stable_quorum_shortage(&self, patience: Micros, now: Micros) -> Option<bool> {
         let (is_short, since) = self.opinion?;
         (now.since(since) >= patience).then_some(is_short)
@@ -85,12 +85,13 @@ impl<S: StateMachine> Engine<S> {
         self.space.own = Some(space);
     }
 
-    /// Whether the disk refuses to write.
+    /// Whether the disk is rejecting writes because it is full.
     pub(super) fn is_disk_refusing(&self) -> bool {
         self.space.own.is_some_and(|space| space.is_refusing)
     }
 
-    /// The free space below which this node is short: the configured reserve plus twice its newest snapshot.
+    /// The free space below which this node counts as low on space: the configured reserve plus twice the size of its
+    /// newest snapshot.
     fn reserve_bytes(&self) -> u64 {
         match self.limits.reserve_bytes {
             0 => 0,
@@ -116,7 +117,7 @@ impl<S: StateMachine> Engine<S> {
         self.space.note(is_quorum_short, now.monotonic);
     }
 
-    /// On a leader: logs the start or the end of a shortage.
+    /// On a leader: logs the start or the end of a cluster-wide shortage of disk space.
     pub(super) fn append_space(&mut self, now: Now) {
         let Some(is_short) = self.space.stable_quorum_shortage(self.patience(), now.monotonic)
         else {
@@ -132,7 +133,7 @@ impl<S: StateMachine> Engine<S> {
         self.space.appended = Some(self.append_with(now, CONTROL, write));
     }
 
-    /// An entry with the start or the end of a shortage is committed.
+    /// Applies a committed entry that starts or ends a shortage of disk space.
     pub(super) fn apply_shortage(&mut self, payload: &[u8]) -> Result<Event, Unappliable> {
         self.space.shortage = match payload {
             [tag, rest @ ..] if *tag == Control::Shortage.tag() => {
@@ -144,11 +145,12 @@ impl<S: StateMachine> Engine<S> {
         Ok(Event::Space { shortage: self.space.shortage.clone() })
     }
 
-    /// Refuses a block that would grow the store during a shortage. Retries of applied commands pass: they grow
-    /// nothing, and the client needs their outcome.
+    /// Refuses a block that would add stored data while disk space is short. Retries of applied commands are allowed:
+    /// they add nothing, and the client needs their outcome.
     pub(super) fn check_space(&self, now: Now, block: &Block<'_>) -> Result<(), Rejection> {
         let opinion = self.space.stable_quorum_shortage(self.patience(), now.monotonic);
-        // Full disks cannot store the shortage entry either, so the leader's own view is enough.
+        // Full disks may be unable to commit the entry that declares the shortage, so also refuse on the leader's own
+        // assessment.
         if self.space.shortage.is_none() && opinion != Some(true) {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Stamps: which clock log time follows on this member, and the logged bounds on their distance from true time.
+//! Entry timestamps (*stamps*): which time source they follow on this member, and their logged error bounds.
 //!
 //! Owns those bounds and, on a leader, the last one that it logged. Next: `timekeeping` for cluster time, `hlc` for the
 //! stamps.
@@ -15,26 +15,29 @@ use crate::timekeeping::{
 };
 use alloc::vec::Vec;
 
-/// A narrower bound is logged once it has been sufficient for this long.
+/// A tighter error bound for timestamps is logged only after it has held for this long.
 const NARROWER_AFTER: Micros = Micros::from_secs(60);
 
-/// The error bounds of stamps.
+/// Tracks the logged error bounds of entry timestamps, and decides when a leader logs a new one.
 #[derive(Debug, Default)]
 pub(super) struct Stamping {
     /// The logged bounds, as of the last applied entry.
     pub(super) bounds: StampBounds,
     /// On a leader: the last bound that it logged in this term.
     said: Option<StampBound>,
-    /// On a leader: since when a narrower bound has been sufficient, and that bound.
+    /// On a leader: since when a tighter error bound than the logged one has held, and that bound.
     narrower: Option<(Micros, StampBound)>,
-    /// On a leader: whether it has logged any bound in this term, and whether one from time servers.
+    /// On a leader: whether it has logged a finite error bound in this term, and whether it has logged one that is
+    /// based on time servers.
     best_source: (bool, bool),
 }
 
 impl Stamping {
-    /// The bound to log, if any, before an entry that needs `needed`.
+    /// Decides whether a new error bound must be logged before an entry whose timestamp has the error `needed`, and
+    /// returns it.
     fn bound_to_log(&mut self, needed: StampBound, now: Micros) -> Option<StampBound> {
-        // A new cluster or leader may stamp before it knows the time. The first bound from a better source need not wait.
+        // A new cluster or leader may issue timestamps before it knows the time. So the first bound from a better time
+        // source is logged at once, without the `NARROWER_AFTER` delay.
         let source = (needed.within_millis.is_some(), needed.is_known);
         let is_first = source > self.best_source;
         self.best_source = self.best_source.max(source);
@@ -122,7 +125,7 @@ impl<S: StateMachine> Engine<S> {
         self.set_log_time_early(now);
     }
 
-    /// The reference that log time follows. Without timekeeping it is the leader's wall clock.
+    /// The time source that log time follows. Without clock synchronisation it is the leader's wall clock.
     fn guide(&self, now: Now) -> Guide {
         match (self.time.is_kept(), self.is_settled()) {
             (true, false) => Guide::Pace(now.wall),
@@ -146,7 +149,7 @@ impl<S: StateMachine> Engine<S> {
         Some(Claim::between(earliest + offset, latest + offset))
     }
 
-    /// Takes note of the stamps of other members.
+    /// Advances this member's clock past the newest timestamp received from other members.
     #[inline]
     pub(super) fn follow_stamps(&mut self, now: Now) {
         let newest = self.newest_stamp();
@@ -166,7 +169,8 @@ impl<S: StateMachine> Engine<S> {
         self.clock.stamp_led(self.time.steady(now), &guide)
     }
 
-    /// Before an entry with messages: logs a new stamp bound if the last one no longer fits.
+    /// Called before appending client commands: logs a new error bound for timestamps if the last one is too tight, or
+    /// has long been too loose.
     pub(super) fn append_stamp_bound(&mut self, now: Now) {
         self.note_stamping_commands();
         if !self.has_timekeeping_level() {
@@ -180,7 +184,8 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Leadership is lost: another leader may log other bounds, so the next term must log its own.
+    /// On loss of leadership: forgets the last logged error bound. Other leaders may log different ones meanwhile, so
+    /// this member must log it again in its next term.
     pub(super) fn forget_stamp_bound(&mut self) {
         (self.stamping.said, self.stamping.narrower) = (None, None);
         self.stamping.best_source = (false, false);

@@ -9,17 +9,17 @@ use crate::limits::bounds::{APPLY_BYTES_PER_TURN, APPLY_WORK_PER_TURN};
 use crate::state_machine::StateMachine;
 use crate::work::Work;
 
-/// The steps of one kind in this turn.
+/// The work done in this turn for one activity: applying entries, or answering queries.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Steps {
     units: u64,
-    /// The largest work allowance of any one step. Only the last step can exceed the turn's ration, so allowances are
-    /// not summed.
+    /// The largest allowance (work justified by a known limit) of any single step. Only the last step can exceed the
+    /// turn's budget, so allowances are not summed.
     allowed_max: u64,
 }
 
 impl Steps {
-    /// Adds a step in which `work` was done.
+    /// Counts one step, such as a command or a query, and the `work` that it took.
     #[inline]
     pub(super) fn add(&mut self, work: Work) {
         self.units += work.units + 1;
@@ -35,15 +35,15 @@ impl Steps {
         APPLY_WORK_PER_TURN.is_reached_by(self.units)
     }
 
-    /// Whether twice the ration is spent. An entry in progress may go on until then, so that only expensive entries are
-    /// split across turns.
+    /// Whether twice the turn's work budget is spent. An entry in progress may go on until then, so that only expensive
+    /// entries are split across turns.
     #[inline]
     pub(super) fn is_double_ration_spent(&self) -> bool {
         APPLY_WORK_PER_TURN.is_reached_by(self.units / 2)
     }
 }
 
-/// What this turn has spent.
+/// The work done so far in the current turn of the event loop.
 #[derive(Default, Debug)]
 pub(super) struct Turn {
     pub(super) applied_bytes: usize,
@@ -64,12 +64,12 @@ impl Turn {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Adds what the state machine has done outside the steps of a turn.
+    /// Adds to this turn's total the work that the state machine did outside of commands and queries.
     pub(super) fn collect_work(&mut self) {
         self.turn.other += self.machine.take_work();
     }
 
-    /// Charges work that has a bound of its own, such as an input.
+    /// Adds work to this turn's total that is limited by other means, such as by the size of an input.
     #[inline]
     pub(crate) fn charge_bounded(&mut self, units: u64) {
         self.turn.other += Work::bounded(units);
@@ -81,8 +81,8 @@ impl<S: StateMachine> Engine<S> {
         self.work.take();
     }
 
-    /// Totals this turn's work and resets the rations. Inputs before the next `Input::Turn` count towards that next
-    /// turn.
+    /// Totals this turn's work and resets the work budgets. Inputs before the next `Input::Turn` count towards that
+    /// next turn.
     pub(super) fn end_turn(&mut self) {
         self.collect_work();
         let Turn { applying, querying, mut other, .. } = core::mem::take(&mut self.turn);
@@ -93,7 +93,7 @@ impl<S: StateMachine> Engine<S> {
         self.turn_work = other;
     }
 
-    /// The work of the last turn, with the inputs before it.
+    /// The work done in the last turn, including the inputs that preceded its `Input::Turn`.
     pub(crate) fn turn_work(&self) -> Work {
         self.turn_work
     }

@@ -1,4 +1,5 @@
-//! Several hosts. Owns the messages in flight, the responses to clients, and the passing of time.
+//! An in-process cluster of hosts. Holds the messages in flight and the responses to clients, and advances simulated
+//! time.
 
 use super::defaults::{clocks, config, founder};
 use super::disk::{MemoryDisk, formatted};
@@ -13,7 +14,7 @@ use crate::time::Micros;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-/// A cluster that needs more rounds than this to reach a goal is stuck.
+/// The most simulation rounds that `run_until` runs before it treats the cluster as stuck and panics.
 const ROUNDS_MAX: usize = 20_000;
 
 /// Hosts, and the network between them.
@@ -37,7 +38,8 @@ pub struct Cluster<S: StateMachine, D = MemoryDisk> {
 }
 
 impl<S: StateMachine> Cluster<S> {
-    /// New members 1 to `founders`, with the default [`config`]. `machine` makes an empty state machine for each.
+    /// Creates a new cluster of the nodes 1 to `founders`, with the default [`config`]. `machine` makes an empty state
+    /// machine for each node.
     pub fn in_memory(founders: u64, limits: &Limits, mut machine: impl FnMut() -> S) -> Self {
         Self::new((1..=founders).map(|node| {
             let identity = founder(node, founders);
@@ -64,7 +66,7 @@ impl<S: StateMachine, D: Disk> Cluster<S, D> {
     /// The host of `node`.
     ///
     /// # Panics
-    /// If there is none, like every method that takes a node.
+    /// If `node` is not running. The other methods that take a node panic in that case too.
     pub fn host(&mut self, node: NodeId) -> &mut Host<S, D> {
         self.hosts.get_mut(&node).unwrap_or_else(|| panic!("node {node} is not running"))
     }
@@ -109,7 +111,7 @@ impl<S: StateMachine, D: Disk> Cluster<S, D> {
         self.take_response(token).expect("it is answered")
     }
 
-    /// Puts a request into the inbox of `node`. Returns its token; they count from 1.
+    /// Puts a request into the inbox of `node`, and returns its token. Tokens are numbered from 1.
     pub fn submit(&mut self, node: NodeId, request: Request) -> Token {
         self.tokens += 1;
         let token = Token(self.tokens);

@@ -8,11 +8,11 @@ use crate::storage::Identity;
 use crate::time::{Micros, Now};
 use alloc::format;
 
-/// The cluster of every [`founder`].
+/// The cluster id in every identity that [`founder`] returns.
 pub const CLUSTER: ClusterId = ClusterId([7; 16]);
 /// The only group of [`CLUSTER`].
 pub const GROUP: GroupId = GroupId(0);
-/// What a healthy follower reports of itself, for tests that play a replica's peers.
+/// The status that a healthy follower reports to its leader, for tests that mock a replica's peers.
 pub const STANDING: Standing =
     Standing { priority: 0, is_fit: true, is_complete: true, is_short: false, promise_ms: 0 };
 

@@ -1,10 +1,10 @@
-//! A state machine without a replica around it.
+//! Drives a state machine directly, without Raft or a log.
 
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Term};
 use crate::state_machine::{CommandContext, StateMachine};
 
-/// Where an entry's first command begins. The value is arbitrary.
+/// The payload offset given to the first command of each entry. The value is arbitrary.
 const FIRST_OFFSET: u32 = 40;
 /// The size of the length that precedes each command of a block.
 const LENGTH_BYTES: u32 = 4;
@@ -15,7 +15,7 @@ const LENGTH_BYTES: u32 = 4;
 pub struct Feeder<S> {
     /// The state machine.
     pub machine: S,
-    /// The place and log time of the next command.
+    /// The log position and log time that the next command gets.
     pub context: CommandContext,
 }
 

@@ -1,4 +1,4 @@
-//! What a client sends: the requests of a session, and numbered messages for the queues.
+//! Client-side helpers: they build a session's requests, and numbered test messages for the queues.
 
 use crate::api::{Request, Response};
 use crate::block::BlockBuilder;
@@ -17,7 +17,7 @@ use core::ops::Range;
 pub struct Session {
     /// The id that the cluster gave the session.
     pub id: SessionId,
-    /// The number of the last command.
+    /// The sequence number of the last command.
     pub last: Sequence,
 }
 
@@ -28,7 +28,7 @@ impl Session {
         Request::Propose(BlockBuilder::open_session().into())
     }
 
-    /// The session that the response to [`open_request`](Self::open_request) names.
+    /// Creates the session from the response to [`open_request`](Self::open_request).
     ///
     /// # Panics
     /// If no session was opened.
@@ -66,14 +66,14 @@ pub fn message(queue: &str, number: u64, body: Vec<u8>) -> Message {
     Message { id, from: String::new(), to, sent_at: Hlc::ZERO, headers: Vec::new(), body }
 }
 
-/// A command that sends one [`message`] for each number. A body repeats the lowest byte of its number.
+/// A command that sends one [`message`] for each number. Each body is filled with the lowest byte of its number.
 #[must_use]
 pub fn send(queue: &str, numbers: Range<u64>, body_bytes: usize) -> Command {
     let messages = numbers.map(|number| message(queue, number, vec![number as u8; body_bytes]));
     Command::Send { messages: messages.collect() }
 }
 
-/// The bytes of a command to the queues.
+/// Encodes a queue command.
 #[must_use]
 pub fn encode(command: &Command) -> Vec<u8> {
     let mut bytes = Vec::new();

@@ -1,4 +1,5 @@
-//! One replica with its disk and clocks. Owns the effects until the caller has them performed. Next: `cluster`.
+//! One replica with its disk and clocks. Buffers the replica's effects until the caller performs them. Next:
+//! `cluster`.
 
 use super::disk::MemoryDisk;
 use crate::api::{Request, Response, Token};
@@ -38,7 +39,7 @@ pub struct Host<S: StateMachine, D = MemoryDisk> {
     pub disk: D,
     /// The clock readings for the next step.
     pub now: Now,
-    /// Whether the replica's invariants are checked after each step or turn. On at first; slow with a large state.
+    /// Whether the replica's invariants are checked after each step or turn. True by default; slow with a large state.
     pub checks_invariants: bool,
     /// Inputs that wait for the next turn.
     pub inbox: VecDeque<Input>,

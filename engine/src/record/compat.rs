@@ -8,7 +8,8 @@ use bincode::BorrowDecode;
 /// The kind of every control entry.
 pub(crate) const CONTROL: EntryKind = EntryKind::Space;
 
-/// What a control entry holds. A build stops at one that it does not know.
+/// The type of a control entry, which changes cluster-wide state. A node stops if it meets a type that its build does
+/// not know.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Control {
     Shortage = 1,
@@ -19,12 +20,12 @@ pub(crate) enum Control {
 }
 
 impl Control {
-    /// The first byte of the payload.
+    /// The tag that identifies this type of control entry: the first byte of its payload.
     pub(crate) const fn tag(self) -> u8 {
         self as u8
     }
 
-    /// What the payload of a control entry holds.
+    /// The type of a control entry, from the first byte of its payload; `None` if it is unknown.
     pub(crate) fn of(payload: &[u8]) -> Option<Self> {
         let all =
             [Self::Shortage, Self::Agreement, Self::StampBound, Self::Users, Self::TimeChange];

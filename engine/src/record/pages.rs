@@ -22,28 +22,30 @@ use bytes::Bytes;
 use core::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The version of a record with a page table.
+/// The format version of a record that has a table of page checksums.
 pub(super) const VERSION: u8 = 2;
 /// The offset of the table's length in the header.
 pub(super) const TABLE_BYTES_AT: usize = 44;
 const SUM_BYTES: usize = 8;
-/// A payload of at most this many pages gets no table: reading all of it costs less than three reads of parts.
+/// A payload of at most this many pages gets no page checksums: one read of all of it is cheaper than separate reads of
+/// header, pages and checksums.
 const UNPAGED_PAGES_MAX: usize = 3;
 
-/// The length of the table for a payload; 0 if the payload is too short to gain from one, or too long to leave room.
+/// The size of the page checksum table for a payload. 0 if the payload is too short to benefit, or so long that the
+/// table would exceed the record size limit.
 pub(super) fn table_bytes(payload_bytes: usize) -> usize {
     let pages = payload_bytes.div_ceil(RECORD_PAGE_BYTES.get());
     let is_paged = pages > UNPAGED_PAGES_MAX && payload_bytes <= payload_bytes_max();
     if RECORD_PAGE_BYTES.note_if(is_paged) { pages * SUM_BYTES } else { 0 }
 }
 
-/// The longest payload that leaves room for its table.
+/// The longest payload that, together with its page checksum table, fits the record size limit.
 pub(crate) fn payload_bytes_max() -> usize {
     let page_bytes = RECORD_PAGE_BYTES.get();
     RECORD_PAYLOAD_BYTES_MAX / (page_bytes + SUM_BYTES) * page_bytes
 }
 
-/// Appends the table to a record whose header is complete but for its checksum.
+/// Appends the page checksum table to a record. All header fields except the record's checksum must be filled in.
 pub(super) fn append_table(seed: ChecksumSeed, record: &mut Vec<u8>) {
     let end = record.len();
     record.resize(end + table_bytes(end - RECORD_HEADER_BYTES), 0);
@@ -54,7 +56,7 @@ pub(super) fn append_table(seed: ChecksumSeed, record: &mut Vec<u8>) {
     }
 }
 
-/// The sums of consecutive pages, of which the first has the number `first`.
+/// Computes the checksums of consecutive pages, starting at page number `first`.
 fn sums(
     seed: ChecksumSeed,
     header: &[u8],
@@ -70,7 +72,7 @@ fn sums(
     })
 }
 
-/// Where the pages of a record and their sums lie, if it has a table.
+/// The layout of a record with page checksums: locates its pages and their checksums.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct PageLayout {
     payload_bytes: usize,
@@ -88,7 +90,7 @@ pub(crate) struct Excerpt {
 }
 
 impl PageLayout {
-    /// The layout of a record of this length; `None` if no such record has a table.
+    /// Derives the layout from a record's length; `None` if a record of that length cannot have page checksums.
     pub(crate) fn of(record_bytes: usize) -> Option<Self> {
         let (page_bytes, rest) = (RECORD_PAGE_BYTES.get(), record_bytes - RECORD_HEADER_BYTES);
         let table = rest.div_ceil(page_bytes + SUM_BYTES) * SUM_BYTES;
@@ -97,8 +99,8 @@ impl PageLayout {
             .then_some(Self { payload_bytes, page_bytes })
     }
 
-    /// The numbers of the pages that hold these parts of the payload, as ascending runs that do not touch. `None` if a
-    /// part lies outside.
+    /// The page numbers that cover these byte ranges of the payload, as sorted, merged ranges. `None` if a byte range
+    /// lies outside the payload.
     pub(crate) fn runs(
         self,
         parts: impl Iterator<Item = Range<usize>>,
@@ -120,7 +122,7 @@ impl PageLayout {
         Some(runs)
     }
 
-    /// The bytes of the record that hold a run of pages, and those that hold their sums.
+    /// Two byte ranges within the record: that of the pages in `run`, and that of their checksums.
     pub(crate) fn places(self, run: &Range<usize>) -> [Range<usize>; 2] {
         let page = |number: usize| (number * self.page_bytes).min(self.payload_bytes);
         let sum = |number: usize| self.payload_bytes + number * SUM_BYTES;
@@ -128,7 +130,8 @@ impl PageLayout {
             .map(|it| RECORD_HEADER_BYTES + it.start..RECORD_HEADER_BYTES + it.end)
     }
 
-    /// Verifies what was read at the record's header and at the [`places`](Self::places) of a run.
+    /// Verifies a range of pages against their checksums and the record's header. `pages` and `table` are the bytes
+    /// read at the two ranges from [`places`](Self::places).
     pub(crate) fn verify(
         self,
         seed: ChecksumSeed,

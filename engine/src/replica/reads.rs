@@ -1,4 +1,4 @@
-//! Read jobs: for the engine, for cleaning and for the scrub.
+//! Read jobs: for the engine, for segment compaction (*cleaning*) and for the scrub.
 //!
 //! Owns the jobs under way and the pace of the scrub. A read of a file that was deleted meanwhile is not a failure.
 //! Data that the disk cannot return is damaged. Next: `engine::repair`, which fetches it from other members.
@@ -62,7 +62,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Reads the entries of a fetch before `end`; the engine requests the rest again.
+    /// Reads the entries of a fetch that precede `end`. The engine requests the remaining entries in a later fetch.
     fn begin_read_until(&mut self, fetch: Fetch, end: LogIndex, effects: &mut Effects<S>) {
         let id = self.next_job();
         match self.store.plan_read(fetch.first, end, fetch.bytes_max, id) {
@@ -174,8 +174,8 @@ impl<S: StateMachine> Replica<S> {
         self.drain_engine_inputs(now, effects);
     }
 
-    /// Handles a failed read. A record that cannot be read on its own either counts as damaged, and is fetched from
-    /// another member.
+    /// Handles a read that failed with a media error. A read of several records is retried in smaller parts; a single
+    /// unreadable record counts as damaged, and is fetched from another member.
     fn on_unreadable(&mut self, now: Now, read: Read, effects: &mut Effects<S>) {
         match read {
             Read::Entries(fetch, plan) => match plan.half() {
@@ -222,8 +222,9 @@ impl<S: StateMachine> Replica<S> {
         self.engine_inputs.push_back(engine::Input::Fetched { id: fetch.id, records });
     }
 
-    /// Passes the excerpts of a read to the engine, up to the first entry that fails. If that is the first, it is read
-    /// whole: it may lack a page table, and damage is then handled as in any other read.
+    /// Passes the verified pages of a partial read to the engine, up to the first entry that fails verification. If the
+    /// very first entry fails, it is reread whole: it may lack page checksums, and any damage is then handled as in
+    /// other reads.
     fn on_excerpts(
         &mut self,
         now: Now,

@@ -39,7 +39,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// At the end of an install: has the store compare a turn's share of the needed entries with its own.
+    /// In the last stage of a snapshot install: checks one turn's worth of the needed entries against the store.
     #[inline]
     pub(super) fn continue_settling(&mut self) {
         if let Some(from) = self.engine.unsettled_from() {

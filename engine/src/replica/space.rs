@@ -16,7 +16,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// The known free space, and the write that waits for more.
+/// The last polled free disk space, and any write job that failed on a full disk and waits for a retry.
 #[derive(Debug, Default)]
 pub(super) struct SpaceMonitor {
     /// When to poll next.
@@ -27,7 +27,7 @@ pub(super) struct SpaceMonitor {
     refused: Option<Refused>,
 }
 
-/// The remaining operations of a refused write job.
+/// The remaining operations of a write job that failed because the disk was full.
 #[derive(Debug)]
 struct Refused {
     ops: Vec<DiskOp>,
@@ -37,12 +37,12 @@ struct Refused {
 }
 
 impl SpaceMonitor {
-    /// Whether the write lane is held up.
+    /// Whether writes are blocked, because a job failed on a full disk and has not been retried successfully.
     pub(super) fn is_refused(&self) -> bool {
         self.refused.is_some()
     }
 
-    /// When a turn must come at the latest.
+    /// When the next free-space poll or write retry is due.
     pub(super) fn next_deadline(&self) -> Option<Micros> {
         let waiting = self.refused.as_ref().filter(|refused| !refused.is_under_way);
         let ask_at = self.asked.is_none().then_some(self.ask_at);
@@ -68,7 +68,8 @@ impl<S: StateMachine> Replica<S> {
         let id = self.next_job();
         let refused = self.room.refused.as_mut().expect("checked above");
         refused.is_under_way = true;
-        // Delete obsolete files first to make room. Segments must be deleted in order, or a gap could remain.
+        // Delete obsolete files first to make room, unless the job itself still has segments to delete: segments must
+        // be deleted in order, or a gap could remain.
         let is_deletion = |op: &DiskOp| matches!(op, DiskOp::Delete { file: FileName::Segment(_) });
         let mut ops = Vec::new();
         if !refused.ops.iter().any(is_deletion) {
@@ -79,7 +80,7 @@ impl<S: StateMachine> Replica<S> {
         effects.push(Effect::Disk(Job { id, lane: Lane::Write, ops }));
     }
 
-    /// Handles `done` if it completes the poll, and returns whether it did.
+    /// If `done` is the result of the free-space poll, records it and returns true.
     pub(super) fn on_free_space(&mut self, done: &JobDone) -> bool {
         if self.room.asked != Some(done.id) {
             return false;
@@ -101,7 +102,7 @@ impl<S: StateMachine> Replica<S> {
         self.report_space();
     }
 
-    /// A job of the write lane is done.
+    /// Called when a write job succeeds: clears the disk-full state, if it was set.
     pub(super) fn on_accepted(&mut self) {
         if self.room.refused.take().is_some() {
             self.report_space();

@@ -14,7 +14,7 @@ pub(crate) struct RestoringSessions<R> {
     position: usize,
     is_owned: bool,
     sessions_left: u64,
-    /// The number of replies still to read for the last session.
+    /// The number of replies still to read for the session that is being restored.
     replies_left: u64,
     active_at: Hlc,
 }
@@ -36,7 +36,8 @@ impl<R: Clone> RestoringSessions<R> {
         self.sessions
     }
 
-    /// Works like [`restore_piece`](crate::state_machine::StateMachine::restore_piece). `note` sees each reply.
+    /// Works like [`restore_piece`](crate::state_machine::StateMachine::restore_piece). `note` is called with each
+    /// restored reply.
     pub(crate) fn read(
         &mut self,
         bytes: &mut &[u8],
@@ -106,7 +107,7 @@ impl<R: Clone> RestoringSessions<R> {
 }
 
 impl<R> Sessions<R> {
-    /// Frees about `steps_max` sessions and replies of a table that is not used any more. Returns whether all are freed.
+    /// Frees about `steps_max` sessions and replies of a discarded session table. Returns whether all are freed.
     pub(crate) fn free_some(&mut self, steps_max: usize) -> bool {
         let mut steps = 0;
         while steps < steps_max

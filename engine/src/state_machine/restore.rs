@@ -16,9 +16,9 @@ const BYTES_PER_STEP: usize = 64;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum RestoreProgress {
-    /// The steps are used up.
+    /// The step budget is used up; call again to continue.
     Paused,
-    /// The bytes that are left are too few for the next step.
+    /// More input is needed for the next step.
     NeedsBytes,
     /// The state is restored.
     Done,
@@ -58,8 +58,8 @@ pub fn read_value<'a, T: BorrowDecode<'a, ()>>(
     Ok(value)
 }
 
-/// Reads a snapshot sequentially, in the encoding of [`encode_into`](crate::wire::encode_into). Total; each error names
-/// the field and its offset.
+/// Reads a snapshot sequentially, in the encoding of [`encode_into`](crate::wire::encode_into). Never panics; each
+/// error names the field and its offset.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotReader<'a> {
     rest: Reader<'a>,
@@ -159,9 +159,9 @@ impl<'a> SnapshotReader<'a> {
     }
 }
 
-/// For a snapshot that comes in pieces.
+/// Methods for reading a snapshot that arrives in chunks.
 impl<'a> SnapshotReader<'a> {
-    /// Goes on with `bytes`, which begin at `position`.
+    /// Creates a reader for the chunk `bytes`, which begins at offset `position` of the snapshot.
     pub(crate) fn resumed(bytes: &'a [u8], position: usize) -> Self {
         Self { rest: Reader(bytes), len: position + bytes.len() }
     }
@@ -176,8 +176,8 @@ impl<'a> SnapshotReader<'a> {
         1 + (self.position() - position) / BYTES_PER_STEP
     }
 
-    /// Runs `read`, which can be repeated if it fails. `None` if further bytes may make it succeed; nothing is consumed
-    /// then.
+    /// Runs `read`, which must be safe to repeat after a failure. Returns `None`, and consumes nothing, if it failed
+    /// but may succeed with more input.
     pub(crate) fn attempt<T>(
         &mut self,
         is_end: bool,
@@ -195,7 +195,7 @@ impl<'a> SnapshotReader<'a> {
         }
     }
 
-    /// Like [`finish`](Self::finish); unless `is_end`, further bytes are to come.
+    /// Like [`finish`](Self::finish), but also fails if `is_end` is false, which means that more chunks follow.
     pub(crate) fn finish_at(self, is_end: bool) -> Result<(), RestoreError> {
         self.check(is_end && self.rest.is_empty(), "bytes are left at its end")
     }

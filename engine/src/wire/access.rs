@@ -46,7 +46,8 @@ impl fmt::Debug for Credentials {
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode, thiserror::Error)]
 #[non_exhaustive]
 pub enum Denial {
-    /// A client without a pass, or a node without the cluster's secret.
+    /// The caller presented no credentials: a client without a credentials file, or a node without the cluster's
+    /// secret.
     #[error(
         "this cluster serves only whom it knows, and the caller has shown nothing: clients need a pass (`--pass FILE` or \
          POSTHASTE_PASS; an administrator makes one with `posthaste user add NAME`), nodes the cluster's secret"
@@ -60,10 +61,10 @@ pub enum Denial {
         /// The name that the caller gave.
         user: String,
     },
-    /// The pass is valid except for its token.
+    /// The credentials are valid except for the token.
     #[error("the token in this pass is not that of `{user}`; take the pass as it was made")]
     WrongToken {
-        /// The user named in the pass.
+        /// The user named in the credentials.
         user: String,
     },
     /// A node presented another node's certificate.
@@ -84,12 +85,13 @@ pub enum Denial {
          {user}`"
     )]
     OldToken {
-        /// The user named in the pass.
+        /// The user named in the credentials.
         user: String,
     },
 }
 
-/// Appends a refusal with the denial in its tail. Older builds see a protocol mismatch.
+/// Appends a handshake refusal frame with the reason for the failed authentication in its tail. Older builds read it as
+/// a protocol mismatch.
 pub fn write_denial(out: &mut BytesMut, denial: &Denial) {
     let refusal = Refusal::Protocol { min: PROTOCOL_CREDENTIALS, max: PROTOCOL_MAX };
     let why: Vec<u8> = encode(denial);

@@ -22,7 +22,7 @@ pub use super::handshake::{
 };
 pub use super::status::{ClusterView, Health, NodeStatus, NodeView};
 
-// Its name in earlier releases.
+// The name of [`DirectoryIds`] in earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub use DirectoryIds as Acquaintance;
 
@@ -43,18 +43,18 @@ pub enum ClientFrame {
 /// What a client asks for.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Call {
-    /// Tail: a block.
+    /// Propose a block of commands, which is in the frame's tail.
     Propose,
-    /// Tail: a query.
+    /// A linearizable read on the leader; the query is in the frame's tail.
     Query,
-    /// Tail: a query; answered when it can be satisfied or after the timeout.
+    /// Wait until the query in the frame's tail can be satisfied, or until the timeout.
     Watch {
         /// The longest time to wait.
         timeout: Micros,
     },
-    /// Tail: a query; any node answers, with the same freshness as the leader.
+    /// A linearizable read that any node can serve; the query is in the frame's tail.
     QueryHere,
-    /// Tail: a query; any node answers at once, and reports how old its state is.
+    /// A stale read: any node answers at once, and reports how old its state is. The query is in the frame's tail.
     QueryStale,
     /// Change the membership. No tail.
     Change(ChangeRequest),
@@ -74,7 +74,7 @@ pub enum Call {
 pub enum ServerFrame {
     /// The answer to a call. The tail is its bodies, one after another.
     Response {
-        /// The call's number.
+        /// The request number from the client's call.
         request: u64,
         /// The response without its bodies.
         answer: Answer,
@@ -83,15 +83,16 @@ pub enum ServerFrame {
     },
     /// The answer to [`Call::Status`].
     Status {
-        /// The call's number.
+        /// The request number from the client's call.
         request: u64,
         /// The status of the answering node.
         status: Box<NodeStatus>,
     },
-    /// The nodes, pushed whenever something about them changes.
+    /// The list of nodes and their reachability, pushed whenever it changes.
     View(ClusterView),
-    /// The answer to a ping. From protocol [`PROTOCOL_RECEIVING`](super::PROTOCOL_RECEIVING) on it also comes unasked,
-    /// with the number 0, while a long frame arrives, because a ping would be queued behind that frame.
+    /// The answer to a ping. From protocol [`PROTOCOL_RECEIVING`](super::PROTOCOL_RECEIVING) on, the node also sends
+    /// unsolicited pongs with the number 0 while it receives a long frame, because the client's ping would be queued
+    /// behind that frame.
     Pong(u64),
 }
 
@@ -124,7 +125,7 @@ pub fn split_response(mut response: Response<Reply>) -> (Answer, Vec<Bytes>) {
 }
 
 /// Converts a response to a frame's head, dropping its bodies. `one` converts a single reply. `all` converts the
-/// replies of a block, so that the queues can return their list unchanged.
+/// replies of a block; it is separate so that the queue state machine can reuse its list without copying.
 pub(super) fn head_of<R, F: FnMut(R) -> Reply>(
     response: Response<R>,
     mut one: F,
@@ -153,7 +154,7 @@ pub(super) fn head_of<R, F: FnMut(R) -> Reply>(
     }
 }
 
-/// Joins a head and its bodies again.
+/// Rebuilds a response from a frame's head and its message bodies; the inverse of [`split_response`].
 #[must_use]
 pub fn join_response(answer: Answer, bodies: Vec<Bytes>) -> Response<Reply> {
     match answer {

@@ -12,7 +12,7 @@ use bincode::{Decode, Encode};
 /// The first frame on every connection, sent by the caller.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Hello {
-    /// [`MAGIC`].
+    /// Must be [`MAGIC`], which identifies the protocol.
     pub magic: u32,
     /// Oldest protocol that the caller speaks.
     pub protocol_min: u16,
@@ -23,7 +23,7 @@ pub struct Hello {
 }
 
 impl Hello {
-    /// The hello of this build.
+    /// Creates a handshake message with the protocol range that this build supports.
     #[must_use]
     pub fn new(caller: Caller) -> Self {
         Self { magic: MAGIC, protocol_min: PROTOCOL_MIN, protocol_max: PROTOCOL_MAX, caller }
@@ -37,7 +37,7 @@ impl Hello {
     }
 }
 
-/// Longest address in a hello, bytes: a host name has at most 253, a port five and a colon.
+/// The maximum length of an address in a handshake, in bytes: enough for a host name of 253 bytes, a colon and a port.
 pub const PEER_ADDRESS_BYTES_MAX: usize = 300;
 
 /// Who opens a connection.
@@ -93,7 +93,7 @@ pub struct Welcome {
     pub cluster: ClusterId,
     /// The answering node.
     pub node: NodeId,
-    /// The nodes as this one sees them.
+    /// The cluster's nodes and their reachability, as the answering node sees them.
     pub view: ClusterView,
 }
 
@@ -124,7 +124,7 @@ pub enum Refusal {
         /// The node that the caller expected.
         wanted: NodeId,
     },
-    /// A peer of another group, with this node's own number or without a proper address.
+    /// The calling node is of another Raft group, has this node's own id, or gave an invalid address.
     #[error(
         "node {caller} cannot be a member of cluster {cluster} beside this node; check its data directory"
     )]
@@ -134,13 +134,14 @@ pub enum Refusal {
         /// The cluster of the answering node.
         cluster: ClusterId,
     },
-    /// Too many connections. A limit of 0 means that the node is still waiting for its cluster's founders.
+    /// Too many connections. A limit of 0 means that the node is still waiting for the other initial members of its
+    /// cluster.
     #[error("{}", full_error_text(*max))]
     Full {
         /// The node's connection limit.
         max: u64,
     },
-    /// The caller, or the node that it calls, had another data directory before.
+    /// The data directory of the caller or of the callee was replaced since the two nodes last connected.
     #[error(
         "node {node} had another data directory before, and has forgotten what it promised; it can only come \
          back as a new node"

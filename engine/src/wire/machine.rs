@@ -85,7 +85,7 @@ pub fn read_reply<M: StateMachine>(
     Ok((reply, bodies.take(count).collect()))
 }
 
-/// The bodies of a frame.
+/// Builds a response frame's tail by interleaving encoded replies with their message bodies.
 struct Tail {
     /// The bodies that the replies refer to, in the order of the replies.
     given: vec::IntoIter<Bytes>,
@@ -121,7 +121,7 @@ mod tests {
     use crate::ids::{LogIndex, Position};
     use crate::state_machine::{BodyRef, CommandContext, RestoreError, read_value};
 
-    /// Replies with a number of bodies.
+    /// A test state machine whose reply is a body count and some bytes.
     struct Parts;
 
     impl StateMachine for Parts {

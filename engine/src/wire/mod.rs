@@ -1,8 +1,8 @@
-//! Bytes between processes: frames, and the structures in their heads.
+//! The wire format: frames, and the structures in their heads.
 //!
-//! Owns the frame. Everything decodes totally: any bytes give a value or a typed
-//! error, lengths are checked before anything is allocated, and what is left over is an error.
-//! Next: `client` and `peer` for the two protocols, `operator` for extensions of the client protocol.
+//! Defines the framing. Decoding never panics: any input gives a value or a typed error, lengths are checked before
+//! anything is allocated, and trailing bytes are an error. Next: `client` and `peer` for the two protocols, `operator`
+//! for extensions of the client protocol.
 //!
 //! ```text
 //!  0          4          8               16              24
@@ -50,7 +50,7 @@ pub const PROTOCOL_RECEIVING: u16 = 8;
 pub struct Frame {
     /// A bincode structure.
     pub head: Bytes,
-    /// Bytes that the head describes.
+    /// Raw bytes, such as a block or message bodies, whose layout the head describes.
     pub tail: Bytes,
 }
 
@@ -112,7 +112,8 @@ pub fn take_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, WireError> {
     let Some(head_bytes) = buffer.get(FRAME_HEADER_BYTES..FRAME_HEADER_BYTES + head) else {
         return Ok(None);
     };
-    // Before the tail is awaited: under a damaged length, all later frames would pass for its parts.
+    // Verify the lengths before waiting for the tail: with a corrupt length, later frames would be mistaken for part of
+    // this one.
     if head_found != head_checksum(head_len, tail_len, head_bytes) {
         return Err(WireError::Checksum);
     }
@@ -136,7 +137,7 @@ pub fn has_head(buffer: &[u8]) -> bool {
     head_len.is_some_and(|head_len| buffer.len() >= FRAME_HEADER_BYTES.saturating_add(head_len))
 }
 
-/// Whether `buffer` begins with a frame of which only a part of the tail is missing.
+/// Whether `buffer` begins with a frame whose head is complete but whose tail is not.
 #[must_use]
 pub fn is_tail_pending(buffer: &[u8]) -> bool {
     has_head(buffer) && missing_bytes(buffer) > 0

@@ -29,7 +29,7 @@ pub const PROTOCOL_TIME: u16 = 3;
 pub const PROTOCOL_ACCESS: u16 = 4;
 /// The first protocol with requests about verified senders.
 pub const PROTOCOL_SENDERS: u16 = 5;
-/// The first protocol with the requests of the console.
+/// The first protocol version with the requests that the web console needs.
 pub const PROTOCOL_CONSOLE: u16 = 7;
 /// The first protocol with keys for AWS clients.
 pub const PROTOCOL_KEYS: u16 = 7;
@@ -37,7 +37,7 @@ pub const PROTOCOL_KEYS: u16 = 7;
 pub const PROTOCOL_UNWATCH: u16 = 8;
 /// The first protocol with the request for a node's election timeout.
 pub const PROTOCOL_TIMEOUT: u16 = 8;
-/// The first protocol with requests about pools and the bound on the state.
+/// The first protocol version with requests about resource usage and the limit on the state's size.
 pub const PROTOCOL_USAGE: u16 = 8;
 /// The first protocol with requests about leaps of log time.
 pub const PROTOCOL_TIMELINE: u16 = 8;
@@ -45,7 +45,7 @@ pub const PROTOCOL_TIMELINE: u16 = 8;
 const QUESTION: u8 = 2;
 const ANSWER: u8 = 4;
 
-// Its name in earlier releases.
+// The name of [`AdminRequest`] in earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub use AdminRequest as Question;
 
@@ -53,16 +53,18 @@ pub use AdminRequest as Question;
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum AdminRequest {
-    /// The agreement, and the members that block the next level. For the leader, which alone knows who is reachable.
+    /// The cluster level and settings, and the members that prevent the next level. Sent to the leader, which alone
+    /// knows who is reachable.
     Agreement,
-    /// A change; for the leader. Success is reported in an ordinary response.
+    /// An administrative change; sent to the leader. Success is reported in an ordinary response.
     Ask(Ask),
     /// The cluster time. For any node. Since protocol [`PROTOCOL_TIME`].
     Now,
     /// The cluster time, the members' clocks and the error bounds of stamps. For the leader, which has the latest
     /// bounds. Since protocol [`PROTOCOL_TIME`].
     Time,
-    /// The list of users. For the leader. Since protocol [`PROTOCOL_ACCESS`], like the next three.
+    /// The list of users; sent to the leader. This request, `Me`, `Security` and `Authority` exist since protocol
+    /// [`PROTOCOL_ACCESS`].
     Users,
     /// The caller's own user and rights. For the leader.
     Me,
@@ -72,13 +74,16 @@ pub enum AdminRequest {
     Authority,
     /// The range of entries whose senders are verified. For any node. Since protocol [`PROTOCOL_SENDERS`].
     Senders,
-    /// The stamps of these leased messages. For the leader. Since protocol [`PROTOCOL_SENDERS`].
+    /// The timestamps of the leased messages at these positions; sent to the leader. Since protocol
+    /// [`PROTOCOL_SENDERS`].
     Stamps(Vec<Position>),
-    /// Who received these leases. For the leader. Since protocol [`PROTOCOL_CONSOLE`], like the next.
+    /// The clients that hold these leases; sent to the leader. This request and `Http` exist since protocol
+    /// [`PROTOCOL_CONSOLE`].
     Holders(Vec<LeaseToken>),
-    /// Where the node serves HTTP.
+    /// The URL of the node's HTTP listener.
     Http,
-    /// The secret key that belongs to the caller's token. For any node. Since protocol [`PROTOCOL_KEYS`].
+    /// The secret access key for AWS clients that belongs to the caller's token. For any node. Since protocol
+    /// [`PROTOCOL_KEYS`].
     SecretKey,
     /// Cancels a watch of this connection. Since protocol [`PROTOCOL_UNWATCH`].
     Unwatch {
@@ -89,7 +94,8 @@ pub enum AdminRequest {
     Timeout,
     /// The usage and the limit of each resource pool. For the leader. Since protocol [`PROTOCOL_USAGE`].
     Usage,
-    /// Leaps of log time, and the node's time servers. For any node. Since protocol [`PROTOCOL_TIMELINE`].
+    /// The record of log time jumps, and the state of the node's time servers. For any node. Since protocol
+    /// [`PROTOCOL_TIMELINE`].
     Timeline,
 }
 
@@ -116,7 +122,7 @@ impl AdminRequest {
     }
 }
 
-// Its name in earlier releases.
+// The name of [`AdminResponse`] in earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub use AdminResponse as Told;
 
@@ -124,7 +130,7 @@ pub use AdminResponse as Told;
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum AdminResponse {
-    /// The agreement, and the members that block the next level.
+    /// The cluster level and settings, and the members that prevent the next level.
     Agreement(Box<AgreementStatus>),
     /// The request was refused, possibly only for now.
     Refused(AskError),
@@ -138,13 +144,14 @@ pub enum AdminResponse {
     Me(Option<Box<User>>),
     /// The node's security settings and unauthenticated connections.
     Security(SecurityStatus),
-    /// The certificate of the authority, in PEM; `None`: the cluster is open.
+    /// The certificate of the cluster's certificate authority, in PEM; `None` if the cluster has no authentication.
     Authority(Option<String>),
     /// The range of entries whose senders are verified.
     Senders(VerifiedSenders),
     /// The stamp of each requested message; `None` if the message is no longer held.
     Stamps(Vec<Option<Hlc>>),
-    /// The holder of each lease; `None` if this node did not answer its receive, or has forgotten it.
+    /// The holder of each lease; `None` if this node did not serve the receive that granted it, or no longer has a
+    /// record of it.
     Holders(Vec<Option<Holder>>),
     /// The URL of the node's HTTP listener, if it has one.
     Http(Option<String>),
@@ -158,12 +165,13 @@ pub enum AdminResponse {
     Timeline(Box<TimelineStatus>),
 }
 
-/// The client that a receive was answered to.
+/// The client that holds a lease: the one whose receive was granted it.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Holder {
     /// The user's name; `None` for a client without credentials, or if the user was removed since.
     pub user: Option<String>,
-    /// The other end of its connection. For SQS and HTTP that is the node that relayed the receive.
+    /// The remote address of the client's connection. For SQS and HTTP clients it is that of the node that relayed the
+    /// receive.
     pub address: String,
 }
 

@@ -18,12 +18,13 @@ use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use bytes::{Bytes, BytesMut};
 
-/// The acknowledgement byte that a node sends back on an incoming connection, after the greeting: data has arrived
-/// since the previous one. A sender that gets none for too long treats the connection as dead, whatever TCP reports.
+/// The acknowledgement byte that a node sends back on an incoming connection, after the handshake. It means that data
+/// has arrived since the previous acknowledgement. A sender that gets none for too long treats the connection as dead,
+/// whatever TCP reports.
 pub const HEARD: u8 = 0;
-/// Like [`HEARD`], and the data was a part of a long message that is still arriving. Sent once a heartbeat interval,
-/// from protocol [`PROTOCOL_RECEIVING`](super::PROTOCOL_RECEIVING) on. It is sent in the opposite direction to the
-/// messages, so it is never queued behind one.
+/// An acknowledgement byte like [`HEARD`], which also says that a long message is still arriving. Sent once a heartbeat
+/// interval, from protocol [`PROTOCOL_RECEIVING`](super::PROTOCOL_RECEIVING) on. It is sent in the opposite direction
+/// to the messages, so it is never queued behind one.
 pub const RECEIVING: u8 = 1;
 
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
@@ -33,9 +34,9 @@ struct PeerHead {
     body: PeerBody,
 }
 
-/// A [`Body`] without its records or snapshot chunk, which travel in the tail. A type of its own, because its order of
-/// variants and fields is the protocol. `Time` exists since level 3, and `Memory` since level 8; both
-/// ignore the head's term.
+/// A [`Body`] without its records or snapshot chunk, which travel in the frame's tail. It is a separate type because
+/// the order of its variants and fields defines the wire format. `Time` exists since level 3, and `Memory` since level
+/// 8; both ignore the head's term.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 enum PeerBody {
     PreVoteRequest { last: LogPosition },
@@ -58,7 +59,7 @@ enum PeerBody {
     Memory { bytes: u64 },
 }
 
-// Its name in earlier releases.
+// The name of [`PeerMessage`] in earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub use PeerMessage as Said;
 

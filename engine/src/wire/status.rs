@@ -1,4 +1,5 @@
-//! What a node reports of itself and of the others. Owns the types only. Next: `client` for their frames.
+//! The types in which a node reports its own status and the reachability of other nodes. Next: `client` for their
+//! frames.
 
 use crate::api::{DamageStats, DiskSpace};
 use crate::ids::{ClusterId, LogIndex, NodeId, Term};
@@ -15,7 +16,8 @@ pub struct ClusterView {
     pub leader: Option<NodeId>,
     /// The node's term: of two views the one with the higher term is newer.
     pub term: Term,
-    /// The entry that made the list of members: within a term, the higher one is newer.
+    /// The index of the entry that set this membership. Of two views with the same term, the one with the higher index
+    /// is newer.
     pub membership_index: LogIndex,
     /// Every member.
     pub nodes: Vec<NodeView>,
@@ -66,7 +68,7 @@ pub struct NodeStatus {
     pub commit_index: LogIndex,
     /// Last entry applied.
     pub applied_index: LogIndex,
-    /// Stamp of the last applied entry.
+    /// The timestamp of the last applied entry.
     pub log_time: u64,
     /// Messages waiting or leased, over all queues.
     pub messages: u64,
@@ -94,7 +96,7 @@ pub struct NodeStatus {
     pub snapshot_index: LogIndex,
     /// On a leader: the status of each other member.
     pub followers: Vec<FollowerStatus>,
-    /// On a leader: the target of a transfer in progress.
+    /// On a leader: the target of a leadership transfer in progress.
     pub transfer: Option<NodeId>,
     /// The node's priority for leadership.
     pub priority: u8,
