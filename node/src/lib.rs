@@ -1,8 +1,8 @@
 //! Posthaste's server: [`engine::replica::Replica`] driven by tokio.
 //!
-//! Owns sockets, the disk thread, timers and the configuration; decides nothing about messages, terms
-//! or order, which is all the engine's. The same [`run`] serves real clients and, with feature `sim`,
-//! runs inside the simulator: whatever touches the world comes in through [`Ports`].
+//! Owns sockets, the disk thread, timers and the configuration; decides nothing about messages, terms or order, which
+//! is all the engine's. The same [`run`] serves real clients and, with feature `sim`, runs inside the simulator: all
+//! access to the environment goes through [`Ports`].
 //!
 //! Programs embed a node to replicate a state machine of their own, with [`run_machine`]:
 //!
@@ -54,6 +54,6 @@ pub use server::{
     run_machine, run_machine_with, run_with, security,
 };
 
-// Its name in earlier releases.
+// `Credit` was called `Room` in earlier releases.
 #[doc(hidden)]
 pub use Credit as Room;

@@ -1,8 +1,8 @@
 //! The members' addresses, as far as this node knows them.
 //!
 //! There are four sources: the membership, the address that a member advertises when it connects, the operator's flags,
-//! and the address at which a member last answered. Owns the order in which they are tried, and which of them belongs
-//! in the membership. Never connects or changes the membership. Next: `peers` and `dialer`, which use them.
+//! and the address at which a member last answered. Owns the order in which they are tried, and which of them the
+//! membership should list. Never connects or changes the membership. Next: `peers` and `dialer`, which use them.
 
 use engine::ids::NodeId;
 use engine::raft::Membership;
@@ -21,7 +21,7 @@ pub fn host_of(address: &str) -> &str {
 /// The addresses that the operator gave at start-up.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct GivenAddresses {
-    /// Whether this node's own address was given.
+    /// Whether the operator gave this node's own address.
     pub(crate) is_own: bool,
     /// Addresses to try for other members.
     pub(crate) others: BTreeMap<NodeId, String>,
@@ -60,15 +60,15 @@ pub(crate) struct AddressBook {
 /// The known addresses of one member.
 #[derive(Debug, Default)]
 struct MemberAddresses {
-    /// Its address in the newest membership.
+    /// The member's address in the newest membership.
     registered: String,
     /// When `registered` last changed, or the member last answered.
     since: Micros,
-    /// The address that it advertises when it connects.
+    /// The address that the member advertises when it connects.
     advertised: Option<String>,
-    /// Where it answered last.
+    /// The address at which the member last answered a dial.
     answered: Option<String>,
-    /// Whether it advertises the address in `answered`.
+    /// Whether the member advertises the address in `answered`.
     is_advertised: bool,
 }
 
@@ -82,8 +82,8 @@ impl AddressBook {
         &self.own
     }
 
-    /// Takes the newest membership, and returns whether this node adopts a new address from it. Only an address given
-    /// at this start takes precedence, since the operator knows best.
+    /// Takes the newest membership, and returns whether this node adopts a new address from it. It does not if the
+    /// operator gave its address at this start.
     pub(crate) fn on_membership(&mut self, now: Micros, membership: &Membership) -> bool {
         self.members.retain(|node, _| membership.contains(*node));
         let mut is_own_new = false;
@@ -115,7 +115,7 @@ impl AddressBook {
         self.members.contains_key(&node)
     }
 
-    /// Every member, this one too.
+    /// All members, including this node.
     pub(crate) fn members(&self) -> impl Iterator<Item = NodeId> {
         self.members.keys().copied()
     }

@@ -17,7 +17,7 @@ fn reached(at: &str, own: Option<&str>, caller: &str) -> Reached {
     Reached { at: address(at), own: own.map(address), caller: Some(address(caller)) }
 }
 
-/// Node 1, started with these addresses.
+/// The address book of node 1, started with these addresses.
 fn begin(own: &str, given: GivenAddresses) -> AddressBook {
     let mut address_book = AddressBook::new(NodeId(1), address(own), given);
     assert!(!address_book.on_membership(START, &membership(["a", "b", "c"])));

@@ -1,10 +1,10 @@
 //! Identifies data directories, so that a node that lost its directory cannot return under the same number with its
 //! votes and entries forgotten.
 //!
-//! Every data directory has a random claim, which is lost with it. A node presents its claim whenever it dials a peer.
-//! The peer persists the claim before it first admits the caller, and then admits no other claim under that number:
-//! votes and acknowledgements from a directory that has forgotten earlier ones never count. A caller also sends the
-//! claim that it expects of the callee, so a node learns of its loss even if it dials nobody.
+//! Every data directory has a random id, its *claim*, which is lost with it. A node presents its claim whenever it
+//! dials a peer. The peer persists the claim before it first admits the caller, and then admits no other claim under
+//! that number: votes and acknowledgements from a directory that has forgotten earlier ones never count. A caller also
+//! sends the claim that it expects of the callee, so a node learns of its loss even if it dials nobody.
 //!
 //! A directory may also be an older copy of itself. The members remember how far each one's log has reached
 //! (`raft::promises`), and a node persists this at shutdown, since all nodes may be stopped together. Owns the files
@@ -38,10 +38,11 @@ use std::sync::Mutex;
 
 pub use files::ClaimError;
 
-/// How many claims are remembered. Beyond this the lowest node numbers, the likeliest to be gone, are dropped.
+/// How many peers' directory ids (claims) are remembered. Beyond this the lowest node numbers, the likeliest to be
+/// gone, are dropped.
 const KNOWN_MAX: usize = 1_024;
 
-/// The claim with which a directory without an identity asks to join. It is durable before it is returned.
+/// Reads or creates the directory id (claim) with which a new node asks to join. It is durable before it is returned.
 ///
 /// # Errors
 /// It cannot be read or written, or belongs to a node at another address.
@@ -53,7 +54,7 @@ pub fn read_or_make_claim(data: &Path, address: &str) -> Result<Claim, ClaimErro
 #[must_use]
 pub fn inspect(data: &Path, identity: &Identity) -> Vec<ClaimError> {
     let home = NodeDirectory::of(data, identity);
-    // The node may not have run since it got its number.
+    // If the node has not run since it joined, its claim file is not yet bound to its node id.
     let claim = home.read_claim(&identity.address).or_else(|error| {
         NodeDirectory::unnamed(data).read_claim(&identity.address).map_err(|_| error)
     });
@@ -73,15 +74,15 @@ pub fn address_of(data: &Path, identity: &Identity) -> String {
     moved.unwrap_or_else(|| identity.address.clone())
 }
 
-/// The content of a file that the node can do without; an error is only logged.
+/// The content of an optional file, or the default if it could not be read; the error is only logged.
 fn or_empty<T: Default>(read: Result<T, ClaimError>) -> T {
     read.inspect_err(|error| log::warn!("{error}")).unwrap_or_default()
 }
 
-/// This node's claim, and the first claim that each peer presented.
+/// The id (claim) of this node's data directory, and the first directory id that each peer presented.
 #[derive(Debug, Default)]
 pub struct Claims {
-    /// `None` in a simulation, where no directory is made twice.
+    /// This node's directory and its id; `None` in a simulation, where no directory is ever recreated.
     own: Option<(Claim, NodeDirectory)>,
     known: Mutex<BTreeMap<NodeId, Claim>>,
     given: GivenAddresses,
@@ -96,14 +97,15 @@ pub enum DirectoryMismatch {
 }
 
 impl Claims {
-    /// Reads the claims in a data directory. Creates its own claim if the directory is new or predates claims.
+    /// Reads the directory ids (claims) stored in a data directory. Creates the directory's own if the directory is new
+    /// or predates claims.
     ///
     /// # Errors
     /// See [`read_or_make_claim`].
     pub fn open(data: &Path, identity: &Identity) -> Result<Self, ClaimError> {
         let (home, address) = (NodeDirectory::of(data, identity), &identity.address);
         if let Ok(Some(claim)) = NodeDirectory::unnamed(data).read_claim(address) {
-            // The node has just got its number with this claim: bind the claim to that number.
+            // The node has just joined with this claim: rewrite the file, so that it is bound to the new node id.
             home.write_claim(claim, address)?;
         }
         let claim = home.read_or_make_claim(address)?;
@@ -194,15 +196,15 @@ impl Claims {
         File::open(data)?.sync_all()
     }
 
-    /// The claims that this node sends when it dials `callee`.
+    /// The directory ids for a handshake with `callee`: this node's own, and the one that it expects `callee` to have.
     pub(crate) fn introduce(&self, callee: NodeId) -> Option<DirectoryIds> {
         let (caller, _) = self.own.as_ref()?;
         let known = self.known.lock().expect("nothing panics while it holds this lock");
         Some(DirectoryIds { caller: *caller, callee: known.get(&callee).copied() })
     }
 
-    /// Checks a calling peer's claims. On first contact this blocks on the disk: the caller's messages may count only
-    /// once no other directory can ever use its number.
+    /// Verifies the directory ids that a connecting peer sent. On first contact this blocks on the disk: the caller's
+    /// messages may count only once its directory id is durable, so that no other directory can ever use its node id.
     #[doc(hidden)]
     pub fn meet(
         &self,

@@ -1,7 +1,7 @@
 //! The clients of a node: their connections, and which answer belongs to which call.
 //!
-//! Owns the engine's request tokens and the identity of each client. Never looks into a request.
-//! Next: `driver` for who calls this.
+//! Owns the engine's request tokens and the identity of each client. Never looks into a request. Next: `driver`, which
+//! calls this module.
 
 use crate::connection::ConnectionId;
 use crate::escape::Escaped;
@@ -42,9 +42,9 @@ pub(crate) struct Clients {
     /// The earliest time at which a client can reach [`SILENCE_MAX_WHEN_FULL`].
     silent_when_full_at: Micros,
     log_limit: LogLimit,
-    /// A separate limit, so that audit lines cannot suppress refusals in the log.
+    /// A separate rate limit for audit lines, so that they cannot crowd out the log lines about refusals.
     audit_limit: LogLimit,
-    /// A separate limit for logins, so that they cannot suppress the audit lines of changes.
+    /// A separate rate limit for login lines, so that they cannot crowd out the audit lines about changes.
     login_limit: LogLimit,
     calls: Vec<Slot>,
     /// Slots of `calls` without a call.
@@ -81,7 +81,7 @@ impl ClientIdentity {
     }
 }
 
-/// A client that is not greeted yet.
+/// A client that has sent its hello, and awaits the greeting that completes the handshake.
 #[derive(Debug)]
 pub(crate) struct PendingClient {
     pub(crate) connection: ConnectionId,
@@ -106,7 +106,7 @@ struct Client {
 struct Slot {
     generation: u32,
     call: Option<Call>,
-    /// The proposal budget that the call's block holds, if it has one.
+    /// The call's reservation from the proposal budget, if the call carries commands.
     share: ProposalShare,
 }
 
@@ -141,7 +141,7 @@ impl Clients {
         }
     }
 
-    /// Greets a new client, or sends it away if there are too many.
+    /// Sends a new client its greeting, or refuses it at the connection limit.
     pub(crate) fn on_opened(
         &mut self,
         now: Micros,
@@ -183,7 +183,7 @@ impl Clients {
         self.connections.get(&connection).map_or(Who::Anybody, |client| client.standing.who())
     }
 
-    /// Who waits for the answer to `token`, and at which address.
+    /// The identity and address of the client that waits for the answer to `token`.
     pub(crate) fn caller(&self, token: Token) -> Option<(Who, SocketAddr)> {
         self.client_of(token).map(|client| (client.standing.who(), client.address))
     }
@@ -200,7 +200,7 @@ impl Clients {
         self.connections.get(&call.connection)
     }
 
-    /// The token that a user's client has shown.
+    /// The access token with which this client authenticated as a user, if any.
     pub(crate) fn token_shown(&self, connection: ConnectionId) -> Option<[u8; 32]> {
         let standing = self.connections.get(&connection)?.standing;
         if let ClientIdentity::User(_, Proof::Token(token)) = standing { Some(token) } else { None }
@@ -258,7 +258,7 @@ impl Clients {
         }
     }
 
-    /// A long frame of a client is still arriving. Its pings wait behind that, so it gets an unsolicited pong.
+    /// Sends an unsolicited pong to a client whose long frame is still arriving, since its pings wait behind the frame.
     pub(crate) fn on_uploading(&mut self, now: Micros, connection: ConnectionId) {
         let Some(client) = self.connections.get_mut(&connection) else { return };
         client.heard_at = now;
@@ -337,7 +337,7 @@ impl Clients {
         self.end_call(token).map(|_| token)
     }
 
-    /// A token for a call; `None` if the connection is gone already.
+    /// Allocates the request token for a new call; `None` if the connection is gone already.
     pub(crate) fn on_call(&mut self, connection: ConnectionId, request: u64) -> Option<Token> {
         self.connections.get_mut(&connection)?.unanswered += 1;
         let slot = self.vacant.pop().map_or(self.calls.len(), |slot| slot as usize);
@@ -350,7 +350,7 @@ impl Clients {
         Some(join(place.generation, slot))
     }
 
-    /// Keeps `share` until the call that has just got `token` ends.
+    /// Holds the budget reservation `share` until the call with this new `token` ends.
     pub(crate) fn hold(&mut self, token: Token, share: ProposalShare) {
         self.calls[split(token).1].share = share;
     }
@@ -380,14 +380,14 @@ impl Clients {
         }
     }
 
-    /// Answers a question that needed no token.
+    /// Answers an admin request that was handled at once, without a request token.
     pub(crate) fn tell(&self, connection: ConnectionId, request: u64, told: &AdminResponse) {
         if let Some(client) = self.connections.get(&connection) {
             client.append(|out| write_told(out, request, told));
         }
     }
 
-    /// Sends a frame that belongs to no token.
+    /// Sends a client a frame that is not the answer to a pending call.
     pub(crate) fn send(&self, connection: ConnectionId, frame: &ServerFrame) {
         if let Some(client) = self.connections.get(&connection) {
             client.append(|out| write(out, frame));
@@ -417,7 +417,7 @@ impl Clients {
 impl Client {
     fn append(&self, write: impl FnOnce(&mut BytesMut)) {
         if let Err(overflow) = self.outbound.append(write) {
-            // Its calls are forgotten when the connection's task reports the end.
+            // The client's pending calls are dropped when the connection's task reports the end.
             let (address, waiting) = (self.address, overflow.waiting);
             log::warn!(
                 "cut off the client at {address}: it does not read, and {waiting} bytes wait for it"

@@ -16,7 +16,8 @@ pub struct SystemClock;
 
 impl ClockPort for SystemClock {
     fn wall(&mut self) -> Wall {
-        // A clock set before 1970 reads as 1970: stamps still rise, because they come from the hybrid logical clock.
+        // A clock set before 1970 reads as 1970: timestamps still rise, because they come from the hybrid logical
+        // clock.
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let micros = u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX);
         Wall { time: Micros(micros), error: ASSUMED_ERROR }
@@ -28,8 +29,8 @@ impl ClockPort for SystemClock {
         read(ClockId::Boottime)
     }
 
-    /// No daemon adjusts the raw clock, but it stops during suspend. The time that it misses is the difference between
-    /// the other two clocks.
+    /// No daemon adjusts the raw clock, but it stops during suspend. So this adds the time spent suspended:
+    /// `CLOCK_BOOTTIME` minus `CLOCK_MONOTONIC`.
     #[cfg(all(target_os = "linux", not(feature = "sim")))]
     fn steady(&mut self) -> Option<std::time::Duration> {
         // In this order, a pause between the two readings cannot by itself make the result step back.

@@ -1,4 +1,4 @@
-//! Filters and log collectors know this crate as `node`, so its log targets begin with that name.
+//! Makes this crate's log targets begin with `node` instead of `server`, as log filters and collectors expect.
 
 /// The length of the log target for a module's path.
 pub(crate) const fn target_len(module: &str) -> usize {

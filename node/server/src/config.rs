@@ -9,32 +9,32 @@ use engine::time::Micros;
 /// The configuration of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeConfig {
-    /// Cluster, group, node, where everybody reaches it, and the members that the cluster began with.
+    /// The ids of cluster, group and node, the node's advertised address, and the founding members.
     pub identity: Identity,
-    /// Where to listen, `host:port`. Often the address at which everybody reaches the node; differs
-    /// behind address translation, or when listening on all interfaces.
+    /// Where to listen, `host:port`. Often the node's advertised address; differs behind address translation, or when
+    /// listening on all interfaces.
     pub listen: String,
-    /// Shortest election timeout; each is drawn from this to twice this. The default grows with the round trip; see
-    /// [`RunOptions::is_timeout_adaptive`](crate::RunOptions::is_timeout_adaptive).
+    /// Shortest election timeout; each timeout is random, between this and twice this. The default grows with the round
+    /// trip; see [`RunOptions::is_timeout_adaptive`](crate::RunOptions::is_timeout_adaptive).
     pub election_timeout: Micros,
     /// How often a leader sends heartbeats. At most a quarter of the election timeout.
     pub heartbeat_interval: Micros,
-    /// Leadership goes to the highest priority among those that are fit and have caught up.
+    /// Leadership goes to the node with the highest priority among those that are healthy and have caught up.
     pub priority: u8,
     /// Enables read leases: the maximum drift between clocks, in parts per million. `None`: the leader confirms every
     /// read with a quorum, and trusts no clock.
     pub lease_drift_ppm: Option<u32>,
-    /// The engine's bounds.
+    /// The engine's resource limits.
     pub limits: Limits,
-    /// Clients connected at a time; further ones are refused.
+    /// The maximum number of connected clients; further ones are refused.
     pub client_connections_max: usize,
-    /// Bytes that may wait to be written to one connection. A client that lets more pile up is cut
-    /// off; to a peer, further messages are dropped.
+    /// Bytes that may wait to be written to one connection. A client that lets more pile up is disconnected; for a
+    /// peer, further messages are dropped.
     pub connection_outbound_bytes_max: usize,
 }
 
 impl NodeConfig {
-    /// The defaults for `identity`, listening where everybody reaches the node.
+    /// The default configuration for `identity`, listening on the node's advertised address.
     #[must_use]
     pub fn new(identity: Identity) -> Self {
         Self {

@@ -1,8 +1,8 @@
 //! Reads frames from a connection, and defines the events that connections send to the driver.
 //!
-//! Reads as much as there is with one call, hands over all whole frames of it at once, and waits
-//! while the driver is behind: a full inbox holds back the socket. Never interprets a request.
-//! Next: `driver` for what becomes of the events.
+//! Reads all available bytes with one call, hands over all complete frames at once, and waits while the driver is
+//! behind: a full inbox applies back-pressure to the socket. Never interprets a request. Next: `driver` for what
+//! becomes of the events.
 
 use crate::address_book::Reached;
 use crate::outbound::Outbound;
@@ -23,22 +23,22 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A caller that has not said hello by then is dropped.
+/// A connection that has not sent its hello within this time is closed.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const SILENT: ConnectionError =
     ConnectionError::Silent { millis: HANDSHAKE_TIMEOUT.as_millis() };
-/// Longest hello or greeting, bytes. A greeting names every member.
+/// The maximum size of a handshake frame (hello or greeting), in bytes. A greeting lists every member.
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 16 * 1024;
 /// The initial read size, kept until a read fills the buffer.
 const READ_BYTES_MIN: usize = 8 * 1024;
-/// Bytes asked of the socket on a busy connection. A longer frame grows its buffer as it comes in, so
-/// that memory follows bytes received and never a length that somebody merely claims.
+/// The read size on a busy connection. A longer frame grows its buffer as it comes in, so that memory follows bytes
+/// received and never a length that somebody merely claims.
 const READ_BYTES_MAX: usize = 64 * 1024;
 /// A new buffer is allocated once less than this is free. Frames share the buffer's memory, so allocating earlier would
 /// let a small record keep a large buffer alive.
 const READ_CAPACITY_MIN: usize = 2 * 1024;
 
-/// A connection, numbered as it was accepted.
+/// Identifies a connection; ids are assigned in the order of acceptance.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct ConnectionId(pub(crate) u64);
 
@@ -47,7 +47,7 @@ pub(crate) struct ConnectionId(pub(crate) u64);
 pub(crate) enum Inbound {
     /// A caller sent a valid hello; the driver sends the greeting.
     Opened { connection: ConnectionId, caller: Admitted, outbound: Arc<Outbound> },
-    /// Frames of a client, with the budget that its blocks hold until they are answered.
+    /// Frames from a client, with the proposal budget that their commands reserve until they are answered.
     Calls {
         connection: ConnectionId,
         calls: Vec<DecodedFrame>,
@@ -56,7 +56,7 @@ pub(crate) enum Inbound {
     },
     /// A long frame of a client is still arriving.
     Uploading { connection: ConnectionId },
-    /// A client's blocks wait for the proposal budget, and its connection is not read.
+    /// A client's commands wait for proposal budget, and its connection is not read meanwhile.
     HeldBack { connection: ConnectionId },
     /// The client is gone.
     Closed { connection: ConnectionId },
@@ -70,7 +70,7 @@ pub(crate) enum Inbound {
     PeerClosed { from: NodeId },
     /// An outgoing connection was established, or has ended (`reached` is `None`).
     Dialled { dialer: DialerId, to: NodeId, reached: Option<Reached> },
-    /// A peer announced its level in the handshake.
+    /// A peer announced its protocol level in the handshake.
     Speaks { node: NodeId, level: u16 },
     /// A packet from the time server with this index.
     ServerTime { server: usize, packet: Vec<u8> },
@@ -81,7 +81,7 @@ pub(crate) enum Inbound {
 /// A decoded frame of a client.
 #[derive(Debug)]
 pub(crate) enum DecodedFrame {
-    /// An ordinary frame and its tail.
+    /// An ordinary frame, and the raw bytes that follow its encoded part.
     Frame(ClientFrame, Bytes),
     /// An operator request.
     Question { request: u64, question: AdminRequest },
@@ -131,7 +131,7 @@ impl InboxBudget {
 /// An admitted caller.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Admitted {
-    /// A client, with its address, protocol version and claimed identity.
+    /// A client, with its address, protocol version and the identity that it presents.
     Client { address: SocketAddr, protocol: u16, claimed: Claimed },
     /// A peer, with its advertised address.
     Peer { from: NodeId, address: String, protocol: u16 },
@@ -150,13 +150,14 @@ pub(crate) enum ConnectionError {
     Silent { millis: u128 },
 }
 
-/// Takes frames off a stream.
+/// Reads frames from a byte stream.
 #[derive(Debug)]
 pub(crate) struct FrameReader<S> {
     stream: S,
     buffer: BytesMut,
     read_bytes: usize,
-    /// A decaying maximum of the bytes taken at once. A frame of up to twice as many gets its whole buffer at once.
+    /// A decaying maximum of the bytes consumed in one batch of frames. For a frame of up to twice this size, the whole
+    /// buffer is allocated at once.
     taken_bytes: usize,
     /// Whether the last read brought only a part of a long TLS record; see [`Watched`](client::tls::Watched).
     is_within_record: bool,
@@ -188,7 +189,7 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
         let missing = wire::missing_bytes(&self.buffer);
         let room = self.buffer.capacity() - self.buffer.len();
         if room < READ_CAPACITY_MIN.max(missing) {
-            // Doubling: a long frame is copied once on average, whatever its length.
+            // The buffer grows by doubling, so a long frame is copied once on average, whatever its length.
             let wanted =
                 missing.min(self.buffer.len().max(2 * self.taken_bytes)).max(self.read_bytes);
             self.buffer.reserve(wanted);
@@ -265,7 +266,7 @@ mod tests {
     use std::task::{Context, Poll};
     use tokio::io::ReadBuf;
 
-    /// Gives its bytes in pieces of at most `piece`.
+    /// A test stream that returns at most `piece` bytes per read.
     struct Pieces {
         bytes: Bytes,
         piece: usize,

@@ -1,16 +1,16 @@
 //! The budget of file descriptors: every connection and every open file takes one.
 //!
-//! Owns their division, so that no number of clients keeps a node from its disk or from the other nodes.
-//! Next: `clients` and `listener` for the bounds, and `disk` (`worker`) for what happens without any left.
+//! Divides the descriptors, so that clients can never use up those that a node needs for its files and its peers. Next:
+//! `clients` and `listener` for the bounds, and `disk` (`worker`) for what happens when descriptors run out.
 
 use crate::log;
 #[cfg(not(feature = "sim"))]
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Reserved for open files, a connection to and from each peer, metrics, the log and the runtime.
+/// File descriptors reserved for open files, a connection to and from each peer, metrics, the log and the runtime.
 const RESERVED_DESCRIPTORS: usize = 128;
-/// Connections that have not sent their hello yet; a further one evicts the oldest.
+/// The maximum number of connections that have not sent their hello yet; a further one evicts the oldest.
 const HANDSHAKES_MAX: usize = 256;
 
 /// The descriptors reserved for other listeners of this process.
@@ -19,9 +19,9 @@ static SET_ASIDE: AtomicUsize = AtomicUsize::new(0);
 /// How many connections may be open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Shares {
-    /// Admitted clients.
+    /// The limit on admitted clients.
     pub(crate) clients: usize,
-    /// Connections that are still in their handshake.
+    /// The limit on connections that are still in their handshake.
     pub(crate) handshakes: usize,
 }
 
@@ -33,14 +33,14 @@ fn limit_and_use() -> (usize, usize) {
     (limit, std::fs::read_dir("/dev/fd").map_or(0, Iterator::count))
 }
 
-/// Simulated machines have no bound.
+/// Simulated machines have no limit on file descriptors.
 #[cfg(feature = "sim")]
 fn limit_and_use() -> (usize, usize) {
     (usize::MAX, 0)
 }
 
-/// Raises the soft limit to the hard limit. Most systems default to 1,024 for the sake of old programs, and expect
-/// others to raise it (systemd.exec(5)).
+/// Raises the soft limit on file descriptors to the hard limit. Most systems default to 1,024 for the sake of old
+/// programs, and expect other programs to raise it (systemd.exec(5)).
 #[cfg(not(feature = "sim"))]
 pub(crate) fn raise_limit() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);

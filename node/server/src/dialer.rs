@@ -1,8 +1,8 @@
 //! The outgoing connection to one peer: connect, handshake, write, reconnect.
 //!
-//! A node sends on the connections that it dials and receives on those that it accepts, so whoever
-//! dials learns of the end of a connection by reading it. Messages for a node that is not
-//! connected are dropped; Raft repeats what matters. Next: `listener` for the other end.
+//! A node sends on the connections that it dials and receives on those that it accepts, so the dialer reads its
+//! connection only to detect that it has ended. Messages for a node that is not connected are dropped; Raft repeats
+//! what matters. Next: `listener` for the other end.
 
 use crate::address_book::Reached;
 use crate::claims::Claims;
@@ -35,15 +35,16 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// From this level on a greeting has the node's actual address; below it, only the membership's.
+/// From this protocol level on, a node's greeting carries its actual address; below it, only the address listed in the
+/// membership.
 const LEVEL_ADVERTISED_ADDRESSES: u16 = 2;
 /// First and longest timeout per address, if a peer has several candidates; doubles each round.
 const ADDRESS_TIMEOUTS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
 /// The connect timeout per socket address. A name may resolve to several, and the first may never answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A live peer confirms received data well within this time, plus [`SILENT_ROUND_TRIPS`].
+/// A live peer acknowledges received data well within this time, plus [`SILENT_ROUND_TRIPS`].
 const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// Time for TCP to resend a lost segment on a far link.
+/// Round trips added to the silence timeout, so that TCP can resend a lost segment on a high-latency link.
 const SILENT_ROUND_TRIPS: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
@@ -118,7 +119,7 @@ struct Connected {
     stream: Wire,
     window: Window,
     reached: Reached,
-    /// How long what was sent may stay unconfirmed.
+    /// How long sent data may stay unacknowledged before the connection counts as dead.
     silence_max: Duration,
 }
 
@@ -190,7 +191,7 @@ impl Dialer {
         fallback.ok_or_else(|| DialError::Nowhere(troubles.join("; ")))
     }
 
-    /// Tries the addresses of the node's name until somebody answers at one.
+    /// Tries each socket address that the peer's host name resolves to, until one answers.
     async fn connect(&self, resolver: &mut Resolver) -> Result<Connected, DialError> {
         let mut trouble = DialError::Timeout(CONNECT_TIMEOUT);
         for address in resolver.addresses().await? {
@@ -219,7 +220,7 @@ impl Dialer {
         let window = Window::new(self.shared.window.clone(), stream.local_addr()?);
         let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, async {
             let mut stream = match self.encrypt(stream).await {
-                // The peer does not have the secret yet.
+                // The peer does not use TLS, because it does not have the cluster's secret yet.
                 Err(DialError::NotEncrypted(NotEncrypted::NoTls { .. })) if self.is_gradual() => {
                     let stream = TcpStream::connect(address).await?;
                     stream.set_nodelay(true)?;
@@ -236,9 +237,11 @@ impl Dialer {
         // If the node is stopping, `serve` notices it.
         let node = self.callee.node;
         let _ = self.shared.inbox.send(Inbound::Speaks { node, level }).await;
-        // Use the greeting's round trip, not the connect's: a proxy accepts sooner than the node behind it could.
+        // Report the round trip of the handshake, not of the TCP connect: a proxy accepts sooner than the node behind
+        // it could.
         let _ = self.shared.inbox.send(Inbound::RoundTrip { node, round_trip }).await;
-        // This timeout is never corrected, so use the shorter time: a node that greets slowly need not be distant.
+        // This timeout is fixed for the life of the connection, so use the shorter of the two round trips: a slow
+        // handshake may mean a busy peer rather than a distant one.
         let silence_max = SILENCE_MAX + round_trip.min(connected_in) * SILENT_ROUND_TRIPS;
         let place_of = |node| {
             let found = view.nodes.iter().find(|member| member.node == node);
@@ -280,7 +283,7 @@ impl Dialer {
         }
     }
 
-    /// Sends what the driver appends until the connection is gone; `false` when the node stops.
+    /// Writes the messages that the driver queues, until the connection is gone; `false` when the node stops.
     async fn serve(&self, connected: Connected) -> bool {
         let Connected { stream, window, reached, silence_max } = connected;
         let Callee { dialer, node: to, ref outbound, .. } = self.callee;
@@ -301,9 +304,9 @@ impl Dialer {
         self.shared.inbox.send(dialled(None)).await.is_ok()
     }
 
-    /// Waits until the connection has ended, or is half open: what was sent has not been answered by a sign of
-    /// life ([`HEARD`](engine::wire::peer::HEARD)) for `silence_max`. TCP itself would go on for a quarter of an
-    /// hour, and a few such connections can cost a cluster its majority.
+    /// Waits until the connection has ended, or is half open: sent data has not been answered by a keepalive
+    /// ([`HEARD`](engine::wire::peer::HEARD)) for `silence_max`. TCP itself would go on for a quarter of an hour, and a
+    /// few such connections can cost a cluster its majority.
     async fn wait_for_end(&self, reader: &mut (impl AsyncRead + Unpin), silence_max: Duration) {
         let Callee { node, ref outbound, .. } = self.callee;
         let mut signs = [0; 16];
@@ -374,7 +377,7 @@ impl Backoff {
     }
 }
 
-/// The seed of the dialer of `to`, so that each dialer has different jitter.
+/// The random seed for the dialer that connects to `to`, so that each dialer has different jitter.
 fn seed_for(seed: u64, group: GroupId, to: NodeId) -> u64 {
     seed ^ (to.0.wrapping_add(1)).wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ u64::from(group.0)
 }

@@ -1,8 +1,8 @@
 //! The data directory of a node that is embedded in another program.
 //!
-//! Assembles what [`run_machine`](crate::run_machine) needs: the files, the claims and the clocks of a real node. Never
-//! creates a missing directory unasked: only an operator knows whether it was lost. Next: `disk` for the files,
-//! `claims` for how peers recognise them, `engine::raft::membership` for how a node is added.
+//! Assembles what [`run_machine`](crate::run_machine) needs: the files, the directory ids (claims) and the clocks of a
+//! real node. Never creates a missing directory unasked: only an operator knows whether it was lost. Next: `disk` for
+//! the files, `claims` for how peers recognise them, `engine::raft::membership` for how a node is added.
 
 use crate::claims::{ClaimError, Claims, address_of, read_or_make_claim};
 use crate::clock::SystemClock;
@@ -17,7 +17,7 @@ use engine::storage::{FoundersError, Identity, StorageError, Store};
 use std::path::Path;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The one Raft group that there is today.
+/// The id of a cluster's only Raft group.
 pub const GROUP: GroupId = GroupId(0);
 
 /// Why a node's data directory cannot be made or used.
@@ -77,7 +77,7 @@ pub enum SetupError {
     /// The request to add the node failed, perhaps only temporarily.
     #[error("no place at {address}: {error}; {}", error.remedy())]
     NoPlace {
-        /// Where the node is to be reached.
+        /// The node's advertised address.
         address: String,
         /// Why the request failed.
         error: CallError,
@@ -85,7 +85,7 @@ pub enum SetupError {
     /// The node was added, and removed again at once.
     #[error("the place at {address} was taken away again; join once more")]
     PlaceLost {
-        /// Where the node is to be reached.
+        /// The node's advertised address.
         address: String,
     },
     /// The system has no entropy.
@@ -122,7 +122,8 @@ impl DataDirectory {
         founders.sort_unstable();
         check_founders(node, &founders)?;
         let random = match founders.len() {
-            // No other founder has to derive this id, so it is random: clusters with the same name and founder differ.
+            // With a single founder no other node has to derive the cluster id, so it is random: two clusters with the
+            // same name and founder get different ids.
             1 => entropy()?,
             _ => xxh3_64(cluster.as_bytes()),
         };
@@ -130,7 +131,7 @@ impl DataDirectory {
         let identity = Identity::founder(cluster, GROUP, node, founders);
         let mut disk = FileDisk::create(path).map_err(SetupError::Directory)?;
         Store::format(disk.recovery(), &identity).map_err(|error| unusable(path, error))?;
-        // Leftover claims would make this directory pass for the previous node's.
+        // With leftover directory id files, peers would mistake this directory for the previous node's.
         Claims::clear(path).map_err(|error| {
             let file = path.display().to_string();
             SetupError::Claims(ClaimError::Io { file, error })
@@ -168,7 +169,7 @@ impl DataDirectory {
                 own => Err(ClaimError::OtherAddress { own }.into()),
             };
         }
-        // Persist the claim before sending it: it identifies the new member.
+        // Persist the directory id (claim) before sending it: it identifies the new member.
         let claim = read_or_make_claim(path, address)?;
         let request = JoinRequest { address: address.to_owned(), claim, is_learner: false };
         let identity = match request.ask(client).await {
@@ -190,7 +191,7 @@ impl DataDirectory {
     /// addresses; one is enough.
     ///
     /// # Errors
-    /// The address cannot be written down.
+    /// The address cannot be persisted.
     pub fn at(
         self,
         address: &str,
@@ -222,18 +223,18 @@ impl DataDirectory {
     }
 }
 
-/// A request to become a member. Safe to repeat: the claim identifies the new member.
+/// A request to become a member. Safe to repeat: the directory id in `claim` identifies the new member.
 pub struct JoinRequest {
-    /// Where the others reach the new member.
+    /// The new member's advertised address.
     pub address: String,
-    /// The claim of its data directory.
+    /// The random id of the new member's data directory.
     pub claim: Claim,
-    /// Whether it stays without a vote.
+    /// Whether the new member stays a non-voting learner.
     pub is_learner: bool,
 }
 
 impl JoinRequest {
-    /// The new member's identity; `None` if it was removed again at once.
+    /// Sends the request, and returns the new member's identity; `None` if the member was removed again at once.
     pub async fn ask(&self, client: &Client) -> Result<Option<Identity>, CallError> {
         let (address, claim) = (self.address.clone(), Some(self.claim));
         let step = Step::Add { address: address.clone(), claim, is_joining: !self.is_learner };

@@ -2,7 +2,7 @@
 //!
 //! Owns the files, and knows nothing of their contents. Keeps only a few open: an open file holds its space even when
 //! deleted, and descriptors are limited. A failed sync is reported and never retried: the kernel may have dropped the
-//! dirty pages, and a second sync that succeeds would vouch for bytes that are gone ("Can Applications Recover from
+//! dirty pages, and a second sync that succeeds would report lost bytes as durable ("Can Applications Recover from
 //! fsync Failures?", Rebello et al., 2020). Next: `lock` for who may use a directory, `worker` for the threads, and
 //! `engine::storage`, which issues the operations.
 
@@ -29,7 +29,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
 use worker::{DiskThreads, OPEN_FILES_MAX};
 
-/// Parts of one vectored write; Linux takes at most 1,024.
+/// The maximum number of buffers in one vectored write; Linux takes at most 1,024.
 const WRITE_PARTS_MAX: usize = 1_024;
 /// Free inodes needed for a segment, its index, a snapshot and related files.
 const NEW_FILES_MIN: u64 = 16;
@@ -96,7 +96,7 @@ impl FileDisk {
     /// # Errors
     /// It is in use by another process, or an I/O operation fails.
     pub fn create(path: &Path) -> Result<Self, DirectoryError> {
-        // Each new directory is an entry of its parent, which must survive a crash as well as what will be in it.
+        // Sync the parent of each new directory: the directory's entry must survive a crash, like the files in it.
         create_all(path, |parent| fs::File::open(parent)?.sync_all())
             .map_err(|error| refused(path, &error))?;
         Self::open(path)
@@ -146,7 +146,7 @@ impl DiskPort for FileDisk {
     }
 }
 
-/// The blocking side: files by name in one directory.
+/// Blocking access to the files of one data directory, by name.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
@@ -192,7 +192,7 @@ impl Directory {
         })
     }
 
-    /// The same directory under the same lock, with no file open.
+    /// Another handle to this directory, which shares its lock and has no file open yet.
     fn fresh(&self, open_files_max: usize) -> Self {
         Self {
             path: self.path.clone(),
@@ -393,7 +393,7 @@ fn prefetch(file: &OwnedFd, next: &Range<u64>) {
     }
 }
 
-/// Cuts a range into pieces that the system reads whole.
+/// Splits a range into chunks small enough that the kernel does not truncate their read-ahead.
 fn pieces(range: &Range<u64>) -> impl Iterator<Item = Range<u64>> {
     let end = range.end;
     let starts = (range.start..end).step_by(READ_AHEAD_BYTES as usize);
@@ -404,8 +404,7 @@ fn write_at(file: &OwnedFd, mut offset: u64, parts: &[Bytes]) -> Result<(), Errn
     for parts in parts.chunks(WRITE_PARTS_MAX) {
         let mut slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
         let mut slices = slices.as_mut_slice();
-        // Skips empty slices too: a vectored write of nothing returns 0, which would look like a
-        // disk that takes no more.
+        // Skips empty slices too: a vectored write of nothing returns 0, which would look like a full disk.
         IoSlice::advance_slices(&mut slices, 0);
         while !slices.is_empty() {
             match rustix::io::pwritev(file, slices, offset) {

@@ -3,7 +3,7 @@
 //! Owns the replica and all state that only the loop touches. Every turn feeds in all pending input, from sockets and
 //! disk alike, before the engine seals its batch; so a batch is whatever arrived while the last one was in flight, and
 //! no timer delays anything. Never waits for a socket or the log; only small files are written on its thread, and
-//! seldom: a new peer's claim, a new address, whether unauthenticated callers are admitted.
+//! seldom: a new peer's directory id, a new address, whether unauthenticated callers are admitted.
 //!
 //! Next: `opener` for start-up, `place` for the listening address, `clock` for time, `calls` for client requests,
 //! `admission` for authentication, `damage` for reports of disk damage, `stop` for shutdown, `engine::replica` for what
@@ -204,8 +204,8 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
             if deadline < timer.deadline() || timer.is_elapsed() {
                 timer.as_mut().reset(deadline);
             }
-            // A replica with much to apply needs back-to-back turns. Yield, so that the connection tasks on this thread
-            // can still deliver heartbeats.
+            // A replica with much to apply needs back-to-back loop iterations. Yield, so that the connection tasks on
+            // this thread can still deliver heartbeats.
             if deadline <= Instant::now() {
                 tokio::task::yield_now().await;
             }
@@ -251,7 +251,7 @@ struct Driver<D, C, S: Service> {
     effects: Vec<Effect<ReplyOf<S>>>,
     disk: D,
     clock: Clock<C>,
-    /// Read once a turn.
+    /// The current time, read once per iteration of the event loop.
     now: Now,
     node: NodeId,
     cluster: ClusterId,
@@ -262,9 +262,9 @@ struct Driver<D, C, S: Service> {
     view: ClusterView,
     view_check_at: Micros,
     view_check_interval: Micros,
-    /// Stamp of the last applied entry.
+    /// The timestamp of the last applied entry.
     log_time: Hlc,
-    /// The node is no longer a member: it serves no client and disturbs no peer.
+    /// The node is no longer a member: it serves no client, and does not disrupt the remaining members.
     is_removed: bool,
     /// The peer that remembers a different data directory for this node.
     disowned_by: Option<NodeId>,
@@ -388,7 +388,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.replica.step(self.now, input, &mut self.effects);
     }
 
-    /// Runs the engine on the inputs of this turn, and performs its effects.
+    /// Runs the engine on the inputs of this loop iteration, and performs its effects.
     fn turn(&mut self) -> Result<(), NodeError> {
         if let Some(by) = self.disowned_by {
             let Identity { node, address, .. } = self.dialling.identity.clone();
@@ -531,7 +531,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 self.clients.on_uploading(self.now.monotonic, connection)
             }
             Inbound::HeldBack { connection } => {
-                // A held-back client's pings are not read. Clients of all releases take any pong as a sign of life.
+                // While a client is under back-pressure its pings are not read, so it gets an unsolicited pong. Clients
+                // of all releases accept any pong as a keepalive.
                 self.clients.on_heard(self.now.monotonic, connection);
                 self.clients.send(connection, &ServerFrame::Pong(0));
             }

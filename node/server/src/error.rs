@@ -11,7 +11,7 @@ pub enum NodeError {
     /// The data directory cannot be used.
     #[error("cannot open the data directory: {0}")]
     Open(#[from] OpenError),
-    /// The address is taken.
+    /// The listening address is already in use.
     #[error(
         "cannot listen on {address}: another process has this port; stop it, or choose another \
          address with --listen"

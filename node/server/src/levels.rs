@@ -1,4 +1,4 @@
-//! Level negotiation: the handshake's side of [`engine::agreement`].
+//! Negotiation of the protocol level (version): the handshake's side of [`engine::agreement`].
 //!
 //! Owns the connections' copy of the cluster's level. The driver sets it; `listener` and `dialer` read it.
 
@@ -6,12 +6,12 @@ use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
 use engine::wire::client::{Hello, Refusal};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// The levels of a node and of its cluster.
+/// The protocol levels (versions) of a node and of its cluster.
 #[derive(Debug)]
 pub(crate) struct Levels {
-    /// The highest level that this node speaks.
+    /// The highest protocol level that this node supports.
     pub(crate) max: u16,
-    /// The level that the cluster has agreed on.
+    /// The protocol level that the cluster has agreed on.
     agreed: AtomicU16,
 }
 
@@ -34,13 +34,13 @@ impl Levels {
         self.agreed.store(level, Ordering::Relaxed);
     }
 
-    /// The level to speak with a client.
+    /// The protocol level to use with a client.
     pub(crate) fn with_client(&self, hello: &Hello) -> Result<u16, Refusal> {
         self.common(hello, LEVEL_MIN)
     }
 
-    /// The highest level common to this node and the caller. It must be at least the cluster's: an older node cannot
-    /// decode what the members send and store.
+    /// The highest protocol level common to this node and the caller. It must be at least the cluster's: an older node
+    /// cannot decode what the members send and store.
     pub(crate) fn with_node(&self, hello: &Hello) -> Result<u16, Refusal> {
         self.common(hello, self.agreed())
     }

@@ -1,7 +1,7 @@
 //! A running node: sockets, the disk thread, timers and TLS around [`engine::replica::Replica`].
 //!
 //! Programs use this through the crate `node`, which adds the command line and the settings. The two are separate so
-//! that only what messages pass through needs an optimising build. Items that `node` does not offer may change.
+//! that only the code on the message path needs an optimising build. Items that `node` does not offer may change.
 //!
 //! Read `driver` first: one loop that fits a screen. Then `listener` and `dialer` for incoming and outgoing
 //! connections, [`claims`] for how peers recognise each other, `connection` and `outbound` for reading and writing,
@@ -58,7 +58,7 @@ pub mod time_findings;
 pub mod time_servers;
 mod window;
 
-// The modules that a simulated node does not have.
+// These modules are left out of simulator builds.
 #[cfg(not(feature = "sim"))]
 pub mod roll_call;
 #[cfg(not(feature = "sim"))]

@@ -1,9 +1,9 @@
 //! The node's single port, for both clients and peers.
 //!
 //! Owns the accepting side of the handshake: who is admitted and who is refused. Each connection is one task, which
-//! reads and writes. The driver sends the greeting, since it knows the leader; refusals that need none of its state are
-//! sent here.
-//! Next: `engine::wire::client` for the conversation, `dialer` for the other end of a peer's.
+//! reads and writes. The driver sends the greeting, since it knows the leader; refusals that do not depend on the
+//! driver's state are sent here. Next: `engine::wire::client` for the protocol, `dialer` for the other end of a peer
+//! connection.
 
 use crate::claims::{Claims, DirectoryMismatch};
 use crate::config::NodeConfig;
@@ -43,13 +43,13 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// The shortest interval between signs of life to a sending peer or client.
+/// The shortest interval between keepalives to a peer or client that is sending.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(250);
-/// Pause after the system refused a connection, which it does when it is out of descriptors.
+/// The pause after `accept` fails, as it does when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// The listen backlog, capped by `somaxconn`. All clients of a failed node reconnect at once, and peers share their
-/// queue. A caller that finds it full retries only after a second.
+/// The listen backlog, capped by `somaxconn`. All clients of a failed node reconnect at once, and peers wait in the
+/// same backlog. A caller that finds it full retries only after a second.
 #[cfg(not(feature = "sim"))]
 const BACKLOG_MAX: u32 = 4_096;
 
@@ -94,7 +94,7 @@ struct Shared {
     heartbeat_interval: Duration,
     client_room: InboxBudget,
     proposal_room: ProposalBudget,
-    /// A separate budget, so that a flood of clients cannot block peer traffic.
+    /// A separate inbox budget for peers, so that a flood of clients cannot block peer traffic.
     peer_room: InboxBudget,
     started: Instant,
     log_limit: Mutex<LogLimit>,
@@ -296,8 +296,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Waits for proposal budget for a client's blocks. Its pings are not read meanwhile, so both ends need other signs
-    /// of life.
+    /// Waits for proposal budget for a client's commands. The client's pings are not read meanwhile, so both ends need
+    /// other keepalives.
     async fn wait_for_share(
         &self,
         connection: ConnectionId,
@@ -330,7 +330,7 @@ impl Shared {
             let is_more = tokio::select! {
                 biased;
                 () = &mut due, if is_owed => {
-                    // Ignore overflow: a peer that does not read its signs of life times out by itself.
+                    // Ignore overflow: a peer that does not read its keepalives times out by itself.
                     let _ = outbound.append(|bytes| bytes.put_u8(HEARD));
                     is_owed = false;
                     due.as_mut().reset(Instant::now() + KEEPALIVE_INTERVAL);
@@ -365,7 +365,7 @@ impl Shared {
     }
 }
 
-/// Admits something at most once an interval.
+/// A rate limiter that allows at most one event per interval.
 struct Throttle {
     interval: Duration,
     next_at: Instant,

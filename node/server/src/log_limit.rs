@@ -5,7 +5,7 @@ use engine::time::Micros;
 const WINDOW: Micros = Micros::from_secs(1);
 const LINES_PER_WINDOW_MAX: u32 = 10;
 
-/// Lets ten lines a second through and counts the rest.
+/// Allows ten log lines per second, and counts the suppressed ones.
 #[derive(Debug, Default)]
 pub struct LogLimit {
     window_start: Micros,

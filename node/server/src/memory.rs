@@ -1,7 +1,7 @@
-//! How much memory this process may use, and buffers that fit it.
+//! How much memory this process may use, and the sizing of buffers to fit that limit.
 //!
 //! Owns the reading of the limits: the machine's memory, control groups of both versions, and resource limits. Next:
-//! `driver::memory` tells the leader, and `engine::usage` has what follows for the state.
+//! `driver::memory` tells the leader, and `engine::usage` has the resulting limits on the replicated state.
 
 use crate::NodeConfig;
 use engine::limits::{FRAME_BYTES_MAX, RECORD_PAYLOAD_BYTES_MAX};
@@ -33,20 +33,20 @@ impl MemoryPort for SystemMemory {
     }
 }
 
-/// The bytes that this process may use, and what limits it to them. `None` if the system does not say.
+/// The bytes that this process may use, and the name of the limit that applies. `None` if the system does not say.
 pub fn limit(port: &impl MemoryPort) -> Option<(u64, &'static str)> {
     let [data, address_space] = port.resource_limits();
     let all = [
         (kibibytes(port, "/proc/meminfo", "MemTotal:"), "the machine"),
         (of_control_groups(port), "its control group"),
         (data, "RLIMIT_DATA"),
-        // The allocator reserves 64 MiB of addresses for each thread, and the program needs some.
+        // The allocator reserves 64 MiB of address space for each thread, and the program itself needs some too.
         (address_space.map(|bytes| bytes / 2), "half of RLIMIT_AS"),
     ];
     all.into_iter().filter_map(|(bytes, source)| Some((bytes?, source))).min()
 }
 
-/// The bytes of this process that are in memory now.
+/// The resident memory of this process, in bytes.
 pub fn resident(port: &impl MemoryPort) -> Option<u64> {
     kibibytes(port, "/proc/self/status", "VmRSS:")
 }
@@ -59,7 +59,7 @@ fn kibibytes(port: &impl MemoryPort, path: &str, name: &str) -> Option<u64> {
 }
 
 /// The lowest limit of the process's control groups and their ancestors; see cgroups(7). In a container the mount may
-/// begin at the container's own group, which the walk then finds at the root.
+/// be rooted at the container's own group; the search through the ancestors then finds its limit at the root.
 fn of_control_groups(port: &impl MemoryPort) -> Option<u64> {
     let groups = port.read(Path::new("/proc/self/cgroup"))?;
     let of_group = |line: &str| {

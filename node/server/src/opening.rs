@@ -20,7 +20,7 @@ use std::time::Duration;
 /// The interval between progress lines; a shorter recovery logs none.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The current phase, with its finished and total bytes.
+/// The current phase of opening the log, with its finished and total bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Stage {
     Reading(u64, u64),
@@ -99,12 +99,13 @@ struct CountingDisk<'a, D, C, T> {
     disk: &'a mut D,
     pace: &'a RefCell<ProgressThrottle<C, T>>,
     segments: Vec<Segment>,
-    /// The newest snapshot and the index files with their bytes that are still unread.
+    /// The newest snapshot and the index files, each with its number of unread bytes.
     whole: Vec<(FileName, u64)>,
-    /// The snapshot covers the segments before this one; if they have an index, only the index is read.
+    /// The first segment that is read in full. The snapshot covers the earlier ones; if they have an index, only the
+    /// index is read.
     first_read: u64,
     read_bytes: u64,
-    /// Whether the snapshot is being read again, for its state.
+    /// Whether the snapshot is being read a second time, to restore the state machine.
     is_restoring: &'a Cell<bool>,
     /// The current segment, and the offset reached in it.
     place: (u64, u64),

@@ -35,7 +35,7 @@ fn disk() -> SimDisk {
     node.disk
 }
 
-/// The progress reports of an opening whose clock advances by `step` at every reading.
+/// Opens the log and returns its progress reports, with a clock that advances by `step` at every reading.
 fn told(disk: &mut SimDisk, step: Duration) -> Vec<Stage> {
     let (elapsed, mut stages) = (Cell::new(Duration::ZERO), Vec::new());
     let clock = || {

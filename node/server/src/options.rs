@@ -8,19 +8,22 @@ use engine::time::Micros;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct RunOptions {
-    /// The highest level that the node speaks; upgrade tests use it to imitate older builds. See [`engine::agreement`].
+    /// The highest protocol level that the node supports; upgrade tests use it to imitate older builds. See
+    /// [`engine::agreement`].
     pub level_max: u16,
     /// Time servers, `host` or `host:port`, in any order. Without any, the members' wall clocks vote on the time.
     pub time_servers: Vec<String>,
     /// The assumed maximum error of the wall clock; `None`: the clock port's value.
     pub clock_error: Option<Micros>,
-    /// The keys of a secured cluster; `None`: the node is open to everybody.
+    /// The keys of a secured cluster; `None`: the node uses no TLS and no authentication.
     pub security: Option<Security>,
     /// The URL of an HTTP listener beside the node, which clients may ask for.
     pub http_url: Option<String>,
-    /// Whether the election timeout grows with the round trip to the other voters; `None`: if it is the default one.
+    /// Whether the election timeout grows with the round trip to the other voters; `None`: it does if the timeout has
+    /// its default value.
     pub is_timeout_adaptive: Option<bool>,
-    /// The bytes of memory that the node may use, by which the cluster bounds its state; `None`: not known.
+    /// The bytes of memory that the node may use, from which the cluster derives the limit on its replicated state;
+    /// `None`: not known.
     pub memory_bytes: Option<u64>,
 }
 

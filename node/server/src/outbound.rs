@@ -1,4 +1,4 @@
-//! The send queue of one connection: all bytes of a turn go out in one write.
+//! The send queue of one connection: all bytes queued in one iteration of the event loop go out in one write.
 //!
 //! Shared between the driver, which appends and never waits, and the connection's task, which writes.
 //! Bounded: an append to a full queue fails, and the caller decides what to do. Next: `connection` for reading.
@@ -43,7 +43,7 @@ enum State {
     Finishing,
 }
 
-/// The bound is reached; nothing was appended.
+/// The send queue is full; nothing was appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Overflow {
     /// Bytes already queued.
@@ -171,7 +171,7 @@ impl Outbound {
         }
     }
 
-    /// Writes what is appended, as it is appended, until the connection is to end.
+    /// Writes queued bytes to the stream as they arrive, until the connection is to end.
     pub(crate) async fn write_to(
         &self,
         mut stream: impl AsyncWrite + Unpin,

@@ -2,8 +2,8 @@
 //!
 //! Follows the newest membership: a dialer for every other member, kept for a while after its removal. Non-members may
 //! connect too, since either side's log may lag; a limited number of them are dialled back, for a while, when there is
-//! a message for them. Owns the view that clients get. Leadership and membership are the engine's decisions. Next:
-//! `address_book` for the peers' addresses, `dialer` for the connections.
+//! a message for them. Owns the view of the cluster that clients get. Leadership and membership are the engine's
+//! decisions. Next: `address_book` for the peers' addresses, `dialer` for the connections.
 
 use crate::address_book::{AddressBook, GivenAddresses, Reached};
 use crate::config::NodeConfig;
@@ -21,8 +21,8 @@ use engine::wire::peer::{write_memory, write_message, write_time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Reconnect after sending for this long, plus the allowance for distance, without receiving anything:
-/// after a long partition TCP itself would wait for many seconds before it tries again.
+/// Reconnect after sending for this long, plus the allowance for network latency, without receiving anything: after a
+/// long partition TCP itself would wait for many seconds before it tries again.
 const SILENCE_MAX: Micros = Micros::from_secs(2);
 /// A non-member is dialled for this long after the last message to it.
 const NON_MEMBER_GRACE: Micros = Micros::from_secs(5);
@@ -44,14 +44,14 @@ pub(crate) struct Peers {
     /// The last known addresses of non-members.
     strangers: BTreeMap<NodeId, Stranger>,
     dialers: u64,
-    /// A peer counts as reachable if it was heard within this time, plus the allowance.
+    /// A peer counts as reachable if it was heard within this time, plus `allowance`.
     heard_within: Micros,
-    /// What the distance to the other voters adds to timeouts.
+    /// The time added to timeouts for the network latency to the other voters.
     allowance: Micros,
     begun_at: Micros,
     /// Whether a member has connected to this node, or the wait for that has ended.
     is_call_settled: bool,
-    /// When another member is asked next whether it reaches this node, and how long to wait after that.
+    /// When to next ask a member to confirm this node's address, and the interval until the attempt after that.
     ask_at: Micros,
     ask_interval: Micros,
 }
@@ -121,7 +121,7 @@ impl Peers {
         self.address_book.own()
     }
 
-    /// Follows what the distance to the other voters adds to the election timeout.
+    /// Sets the time that the network latency to the other voters adds to the election timeout.
     pub(crate) fn set_allowance(&mut self, allowance: Micros) {
         self.allowance = allowance;
     }
@@ -226,13 +226,13 @@ impl Peers {
         self.peers.retain(|_, peer| peer.until.is_none_or(|until| until > now));
     }
 
-    /// When [`expire`](Self::expire) has something to do.
+    /// The next time at which [`expire`](Self::expire) has a dialer to stop.
     pub(crate) fn next_expiry(&self) -> Option<Micros> {
         self.peers.values().filter_map(|peer| peer.until).min()
     }
 
     /// Queues a message, or drops it if the node is disconnected, too far behind, or unknown. Starts dialling a known
-    /// node that has no dialer. Answers too leave on the connection that this node dialled.
+    /// node that has no dialer. Responses also go out on the connection that this node dialled.
     pub(crate) fn send(&mut self, now: Micros, to: NodeId, message: &Message) {
         let (group, silence_max) = (self.group, SILENCE_MAX + self.allowance);
         let Some(peer) = self.peers.get_mut(&to) else { return self.call_back(now, to) };
@@ -293,7 +293,7 @@ impl Peers {
         self.peers.get(&node).is_some_and(|peer| peer.is_connected)
     }
 
-    /// A message came from another node, or a long one is moving.
+    /// Records that a peer is alive: a message came from it, or the transfer of a long message made progress.
     pub(crate) fn on_heard(&mut self, now: Micros, from: NodeId) {
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.heard_at = Some(now);

@@ -1,4 +1,4 @@
-//! Whom a node calls, and for how long.
+//! Tests of which peers a node dials, and for how long.
 
 use super::*;
 use engine::engine::RoleName;
@@ -20,7 +20,7 @@ fn membership() -> Membership {
     Membership::founding(founders())
 }
 
-/// Node 1 of three.
+/// The peers of node 1 in a cluster of three.
 fn peers() -> Peers {
     let identity = Identity::founder(ClusterId([1; 16]), GroupId(0), NodeId(1), founders());
     let mut peers = Peers::new(&NodeConfig::new(identity), &GivenAddresses::default(), START);
@@ -138,7 +138,7 @@ fn a_new_member_is_called_and_a_departed_one_for_a_while_longer() {
     let nodes = peers.view(START, &status(None)).nodes;
     assert_eq!(nodes.iter().map(|node| node.node.0).collect::<Vec<_>>(), [1, 2, 4]);
 
-    // Another message to it restarts the grace period.
+    // Another message to the removed node restarts the grace period.
     let later = START + Micros::from_secs(4);
     peers.send(later, NodeId(3), &vote());
     peers.expire(START + NON_MEMBER_GRACE);
@@ -180,7 +180,7 @@ fn a_stranger_is_called_back_only_when_there_is_something_to_tell_it() {
     connect(&mut peers, 4);
     peers.expire(START + NON_MEMBER_GRACE);
     assert_eq!(called(&peers), [2, 3]);
-    // Once it is a member, the same connection is kept without expiry.
+    // Once the node is a member, the same connection is kept without expiry.
     peers.send(START, NodeId(4), &vote());
     connect(&mut peers, 4);
     let add = Step::Add { address: address(4), claim: None, is_joining: true };

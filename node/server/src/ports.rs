@@ -18,12 +18,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 
-/// A data directory: first a blocking one for recovery, then a queue of jobs.
+/// Access to a data directory: blocking calls during recovery, then a queue of asynchronous jobs.
 pub trait DiskPort: Send + 'static {
-    /// The blocking side.
+    /// The blocking interface, which recovery uses.
     type Recovery: Disk;
 
-    /// The blocking side, used only before [`start`](Self::start).
+    /// The blocking interface, used only before [`start`](Self::start).
     fn recovery(&mut self) -> &mut Self::Recovery;
 
     /// Recovery is over: jobs follow, and each is reported on `done` exactly once.
@@ -56,7 +56,7 @@ pub trait ClockPort: Send + 'static {
         None
     }
 
-    /// Time since any moment, on a monotonic clock that is never adjusted and keeps running during suspend. It
+    /// Time since an arbitrary origin, on a monotonic clock that is never adjusted and keeps running during suspend. It
     /// extrapolates true time between samples from peers and time servers. `None`, the default, falls back to
     /// [`since_boot`](Self::since_boot).
     fn steady(&mut self) -> Option<Duration> {
@@ -76,7 +76,7 @@ pub trait Observer: Send + 'static {
         let _ = (now, effect);
     }
 
-    /// The driver has checked who leads and whom it reaches: at every change, and once an election timeout.
+    /// Called with the current leader and the reachable members: at every change, and once per election timeout.
     fn on_view(&mut self, view: &ClusterView) {
         let _ = view;
     }
@@ -87,7 +87,7 @@ pub trait Observer: Send + 'static {
         let _ = is_up;
     }
 
-    /// A turn of the driver is over and its effects are performed; the replica may be inspected.
+    /// Called after each iteration of the driver's loop, once its effects are performed; the replica may be inspected.
     fn on_turn(&mut self, now: Now, replica: &Replica<Queues>) {
         let _ = (now, replica);
     }
@@ -105,7 +105,7 @@ pub trait WindowPort: Send + Sync + fmt::Debug + 'static {
     fn room(&self, caller: SocketAddr, wanted: usize) -> Credit;
 }
 
-/// How many bytes may be written.
+/// A future that resolves to the number of bytes that may be written.
 pub type Credit = Pin<Box<dyn Future<Output = usize> + Send>>;
 
 /// Completes when the node shall stop.
@@ -113,11 +113,11 @@ pub type Shutdown = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// A node's interfaces to the outside world.
 pub struct Ports<D, C> {
-    /// Its data directory.
+    /// The node's data directory.
     pub disk: D,
-    /// The claims by which nodes recognise each other's directories.
+    /// The ids by which nodes recognise each other's data directories.
     pub claims: Claims,
-    /// Its wall clock.
+    /// The node's wall clock.
     pub clock: C,
     /// The seed of all the node's randomness. Give a real node a fresh one at every start.
     pub seed: u64,
@@ -138,11 +138,11 @@ impl<D, C> fmt::Debug for Ports<D, C> {
 /// The ports of a node that serves a custom state machine; see [`run_machine`](crate::run_machine).
 #[non_exhaustive]
 pub struct MachinePorts<D, C> {
-    /// Its data directory.
+    /// The node's data directory.
     pub disk: D,
-    /// The claims by which nodes recognise each other's directories.
+    /// The ids by which nodes recognise each other's data directories.
     pub claims: Claims,
-    /// Its wall clock.
+    /// The node's wall clock.
     pub clock: C,
     /// The seed of all the node's randomness. Give a real node a fresh one at every start.
     pub seed: u64,

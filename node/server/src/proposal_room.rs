@@ -1,4 +1,5 @@
-//! Back-pressure for proposals: a connection is not read further while too many bytes of blocks await their answers.
+//! Back-pressure for proposals: a connection is not read further while too many bytes of blocks await their answers. A
+//! block holds the commands of one client call.
 //!
 //! The engine refuses blocks beyond its limit on uncommitted bytes, and a refused block has to be sent again. So the
 //! blocks of all connections share a budget below that limit, and those that do not fit wait in arrival order. Small
@@ -8,17 +9,18 @@
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The minimum budget for small blocks, and for large ones, so that a few slow answers do not block all clients.
+/// The minimum byte budget of each size class of proposals, small and large, so that a few slow answers do not block
+/// all clients.
 const BUDGET_BYTES_MIN: usize = 64 * 1024;
-/// A block is large if it exceeds the budget divided by this: 64 KiB by default.
+/// A block of commands counts as large if it exceeds the budget divided by this: 64 KiB by default.
 const LARGE_BLOCK_DIVISOR: usize = 256;
 
-/// The byte budget for the unanswered blocks of all clients.
+/// The byte budget for the unanswered command blocks of all clients.
 #[derive(Debug)]
 pub(crate) struct ProposalBudget {
     small: Arc<Semaphore>,
     large: Arc<Semaphore>,
-    /// The capacity of `small`, and of `large`.
+    /// The capacity in bytes of each of the semaphores `small` and `large`.
     bytes_max: usize,
 }
 
@@ -27,7 +29,8 @@ pub(crate) struct ProposalBudget {
 pub(crate) struct ProposalShare(Option<OwnedSemaphorePermit>);
 
 impl ProposalBudget {
-    /// Small and large blocks each get a quarter of the engine's limit: by default, what a follower may have in flight.
+    /// Small and large blocks each get a quarter of the engine's limit on uncommitted bytes. By default this equals the
+    /// bytes that may be in flight to one follower.
     pub(crate) fn new(uncommitted_bytes_max: usize) -> Self {
         let bytes_max = (uncommitted_bytes_max / 4).clamp(BUDGET_BYTES_MIN, 1 << 28);
         let room = || Arc::new(Semaphore::new(bytes_max));
@@ -40,7 +43,7 @@ impl ProposalBudget {
         room.try_acquire_many_owned(permits).ok().map(|permit| ProposalShare(Some(permit)))
     }
 
-    /// Waits for a share for `bytes`.
+    /// Waits until `bytes` can be reserved from the budget.
     pub(crate) async fn take(&self, bytes: usize) -> ProposalShare {
         let (room, permits) = self.claim(bytes);
         ProposalShare(room.acquire_many_owned(permits).await.ok())
@@ -56,7 +59,7 @@ impl ProposalBudget {
 }
 
 impl ProposalShare {
-    /// Splits off the part for a block of `bytes`.
+    /// Splits off the part of this reservation that covers one block of `bytes`.
     pub(crate) fn split(&mut self, bytes: usize) -> Self {
         Self(self.0.as_mut().and_then(|all| all.split(bytes.min(all.num_permits()))))
     }

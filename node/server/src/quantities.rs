@@ -14,7 +14,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span(pub Micros);
 
-/// Formatting uses the first name of each unit.
+/// The unit suffixes and their multipliers. Formatting uses the first suffix listed for each unit.
 const SPAN_UNITS: [(&str, u64); 9] = [
     ("us", 1),
     ("µs", 1),
@@ -38,7 +38,7 @@ const HOURS_MAX: u64 = 72 * HOUR;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size(pub u64);
 
-/// Formatting uses the first name of each unit.
+/// The unit suffixes and their multipliers. Formatting uses the first suffix listed for each unit.
 const SIZE_UNITS: [(&str, u64); 13] = [
     ("B", 1),
     ("kB", 1_000),

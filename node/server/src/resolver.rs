@@ -42,7 +42,7 @@ impl Resolver {
         Self { address, look_up, patience, underway: None, last: Vec::new(), reached: None }
     }
 
-    /// What is looked up, `host:port`.
+    /// The `host:port` that is resolved.
     pub(crate) fn address(&self) -> &str {
         &self.address
     }

@@ -1,4 +1,4 @@
-//! Founders without a data directory find out whether all of them are new.
+//! The check before a cluster's first start: founding nodes without a data directory verify that all of them are new.
 //!
 //! Each founder dials every other with the normal peer handshake. A founder that has its directory answers as usual: it
 //! admits the caller, or objects that it remembers a different directory. A founder without one answers that it is
@@ -28,12 +28,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The log target by which existing filters know this module.
 const LOG_TARGET: &str = "node::cli::roll_call";
-/// The reply of a founder that is waiting too. A running node allows at least one connection, so it never sends this.
-/// Clients and running members that get it retry later.
+/// The reply of a founding node that is still waiting for the other founders. A running node allows at least one
+/// connection, so it never sends a limit of 0. Clients and running members that get it retry later.
 const WAITING: Refusal = Refusal::Full { max: 0 };
-/// How often the others are called.
+/// How often the other founding nodes are dialled.
 const CALL_INTERVAL: Duration = Duration::from_millis(200);
-/// How often the missing founders are logged.
+/// How often the founding nodes that have not yet agreed are logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A founder that remembers a different directory for this node.
@@ -45,7 +45,7 @@ pub struct Objection {
     pub address: String,
 }
 
-/// A founder that asks all others, and is asked by them.
+/// A founding node's check before its first start: it dials all other founders, and answers their handshakes.
 pub struct RollCall {
     identity: Identity,
     claim: Claim,
@@ -53,7 +53,8 @@ pub struct RollCall {
     /// In a secured cluster, only founders with the secret count.
     security: Option<Security>,
     others: RefCell<BTreeMap<NodeId, Other>>,
-    /// A running founder has called and knows this directory's claim, so all founders have agreed before.
+    /// A running founder has connected and knows this directory's id, which proves that all founders agreed in an
+    /// earlier run.
     is_recognised: Cell<bool>,
 }
 
@@ -61,13 +62,13 @@ pub struct RollCall {
 #[derive(Debug)]
 struct Other {
     address: String,
-    /// The claim that it presented when it called.
+    /// The directory id that this founder presented when it connected.
     claim: Option<Claim>,
     /// Why this founder is still waited for; `None` once it has agreed.
     missing: Option<String>,
 }
 
-/// The outcome of one call.
+/// The outcome of one handshake with another founder.
 enum Answer {
     Agrees,
     Objects,
@@ -96,7 +97,8 @@ impl RollCall {
         Ok(Self { identity, claim, listener, security, others, is_recognised })
     }
 
-    /// Returns the other founders' claims once all have agreed and called, or the first objection.
+    /// Returns the other founders' directory ids once all of them have accepted this node and connected to it, or the
+    /// first objection.
     pub async fn wait_for_all(self) -> Result<Vec<(NodeId, Claim)>, Objection> {
         tokio::select! {
             biased;
@@ -130,7 +132,7 @@ impl RollCall {
         }
     }
 
-    /// The claims of the founders that agree, once the roll call is complete.
+    /// The directory id reported by each founding node that has accepted this one; `None` while any is still awaited.
     fn claims_if_complete(&self) -> Option<Vec<(NodeId, Claim)>> {
         let others = self.others.borrow();
         let agreed = others.iter().filter(|(_, other)| other.missing.is_none());
@@ -218,13 +220,13 @@ impl RollCall {
             }
             _ => None,
         };
-        // A caller that misses the reply calls again.
+        // Ignore errors: a peer that misses the reply connects again.
         let _ = listener::refuse(&mut stream, refusal).await;
         let _ = stream.shutdown().await;
         objection
     }
 
-    /// Records a caller's claim, and chooses the reply.
+    /// Records a connecting founder's directory id, and chooses the reply.
     fn judge(&self, hello: &Hello, said: Option<DirectoryIds>) -> Refusal {
         let Identity { cluster: here, node, .. } = self.identity;
         if hello.common_protocol().is_none() {
@@ -247,7 +249,8 @@ impl RollCall {
                     None => {}
                 }
                 if let (Some(other), Some(said)) = (self.others.borrow_mut().get_mut(from), said) {
-                    // The latest claim wins: a founder that has promised nothing yet may start over.
+                    // The latest directory id wins: a founder that has not voted or stored entries yet may start over
+                    // with a new directory.
                     other.claim = Some(said.caller);
                 }
                 WAITING

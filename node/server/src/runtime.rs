@@ -4,7 +4,7 @@ use crate::Failure;
 use crate::descriptors::raise_limit;
 use std::ops::Deref;
 
-/// A runtime for one thread: the engine is one task, and its connections are seldom worth a core.
+/// A single-threaded runtime: the engine is one task, and its connections seldom need a core of their own.
 pub fn runtime() -> Result<Runtime, Failure> {
     raise_limit();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -53,7 +53,7 @@ mod tests {
         });
         begins.recv().unwrap();
         drop(runtime);
-        // A drop that waited for the task would never get here.
+        // If dropping the runtime waited for the blocking task, this line would never be reached.
         end.send(()).unwrap();
     }
 }

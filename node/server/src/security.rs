@@ -1,9 +1,9 @@
 //! TLS and authentication of clients and peers.
 //!
-//! A cluster is either open, or all its nodes share a secret. From it each node derives the common certificate
-//! authority and issues its own certificate, so operators never copy, sign or renew one. Owns both sides' TLS
-//! configuration and the decision who is admitted. Next: `secret` for the file, `keys` for what is derived from it, and
-//! `engine::wire::access` for denials.
+//! A cluster is either open (unsecured), or all its nodes share a secret. From it each node derives the common
+//! certificate authority and issues its own certificate, so operators never copy, sign or renew one. Owns both sides'
+//! TLS configuration and the decision who is admitted. Next: `secret` for the file, `keys` for what is derived from it,
+//! and `engine::wire::access` for denials.
 
 mod access_keys;
 mod authority;
@@ -50,7 +50,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake, TlsStream};
 use zeroize::Zeroizing;
 
-/// The administrator's pass in a data directory.
+/// The name of the administrator's credentials file in a data directory.
 const PASS_FILE: &str = "admin.pass";
 /// The first bytes of TLS: the handshake record type and the major version. Our own hello would have to be 790 bytes
 /// long to begin this way.
@@ -102,7 +102,7 @@ impl PartialEq for Security {
 
 impl Eq for Security {}
 
-/// The identity that a client claims.
+/// The identity that a client presents, before users are checked against the replicated state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Claimed {
     /// No credentials, and none are required.
@@ -179,7 +179,7 @@ impl Security {
         self.rekey(|old| Keys::new(secrets, &self.0.identity, own.clone(), old.http_names.clone()))
     }
 
-    /// Adds host names or IP addresses to the certificates that HTTP callers are shown, also after a
+    /// Adds host names or IP addresses to the certificates that are presented to HTTP clients, also after a
     /// [`replace`](Self::replace).
     ///
     /// # Errors
@@ -190,7 +190,8 @@ impl Security {
         Ok(self)
     }
 
-    /// Makes the new keys outside the lock, which handshakes take, and again if another change came between.
+    /// Replaces the keys. Builds them without holding the lock, which handshakes need, and retries if the keys changed
+    /// meanwhile.
     fn rekey(&self, make: impl Fn(&Keys) -> Result<Keys, SecretError>) -> Result<(), SecretError> {
         loop {
             let old = self.keys();
@@ -215,7 +216,7 @@ impl Security {
     /// Persists changes of [`is_gradual`](Self::is_gradual) in this data directory.
     #[must_use]
     pub fn kept_in(self, data: &Path) -> Self {
-        // The first directory that is set stays.
+        // If a directory is set already, it is kept.
         let _ = self.0.data.set(data.to_owned());
         self
     }
@@ -232,8 +233,8 @@ impl Security {
         self.keys().authority.clone()
     }
 
-    /// The answer to `AdminRequest::Authority`: the authority's certificate, and then the root of each secret, for HTTP
-    /// callers.
+    /// The answer to `AdminRequest::Authority`: the authority's certificate, and then the root certificate derived from
+    /// each secret, for HTTP clients.
     pub(crate) fn authority_and_roots(&self) -> String {
         let keys = self.keys();
         format!("{}{}", keys.authority, keys.https.roots)
@@ -390,7 +391,7 @@ pub(crate) enum NotEncrypted {
 }
 
 impl Secret {
-    /// The administrator's pass, for a client that begins with these nodes.
+    /// The administrator's credentials, with `nodes` as the client's seed addresses.
     ///
     /// # Errors
     /// No keys can be made.
@@ -400,8 +401,8 @@ impl Secret {
         Pass::new(nodes, ADMINISTRATOR.to_owned(), token, authority.to_pem()).map_err(broken)
     }
 
-    /// Issues a pass with a certificate instead of a token. It is valid while the user exists and this secret is in
-    /// use.
+    /// Issues credentials with a client certificate instead of a token. They are valid while the user exists and this
+    /// secret is in use.
     ///
     /// # Errors
     /// No keys can be made.
@@ -414,7 +415,7 @@ impl Secret {
         pass.and_then(|pass| pass.with_certificate(certificate, key)).map_err(broken)
     }
 
-    /// Writes the administrator's pass to a data directory, unless it is up to date.
+    /// Writes the administrator's credentials file to a data directory, unless it is up to date.
     ///
     /// # Errors
     /// The file cannot be written.

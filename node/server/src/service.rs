@@ -20,7 +20,7 @@ use std::marker::PhantomData;
 /// The reply type of a service's state machine.
 pub(crate) type ReplyOf<S> = <<S as Service>::Machine as StateMachine>::Reply;
 
-/// An empty state machine with its service, as a node starts with them.
+/// The empty state machine with which a node starts, and the `Service` that serves it.
 pub(crate) struct Served<S: Service> {
     pub(crate) machine: S::Machine,
     pub(crate) service: S,
@@ -39,7 +39,7 @@ pub(crate) trait Service: Send + 'static {
         (0, 0)
     }
 
-    /// The stamp of the log entry of a leased or delayed message.
+    /// The timestamp of the log entry of a leased or delayed message.
     fn stamp_of_held(_machine: &Self::Machine, _position: Position) -> Option<Hlc> {
         None
     }
@@ -73,7 +73,7 @@ pub(crate) trait Service: Send + 'static {
     fn on_turn(&mut self, _now: Now, _replica: &Replica<Self::Machine>) {}
 }
 
-/// The queues, with an optional observer.
+/// The service for the built-in queues, with an optional observer.
 pub(crate) struct QueueService(pub(crate) Option<Box<dyn Observer>>);
 
 impl Service for QueueService {
@@ -151,7 +151,7 @@ impl Service for QueueService {
     }
 }
 
-/// Any state machine. [`wire::machine`] encodes its responses.
+/// The service for a custom state machine. [`wire::machine`] encodes its responses.
 pub(crate) struct MachineService<M>(PhantomData<fn(M)>);
 
 impl<M> MachineService<M> {

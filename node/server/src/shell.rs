@@ -1,4 +1,4 @@
-//! The operator's shell: its variables, and quoting for printed commands.
+//! Reads environment variables, and shell-quotes the words of printed commands.
 
 use std::ffi::OsStr;
 

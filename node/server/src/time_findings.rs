@@ -1,12 +1,12 @@
-//! What is wrong with log time or a time server, in the words that the log, `posthaste time` and `doctor` share.
+//! Diagnostic messages about log timestamps and time servers, shared by the log, `posthaste time` and `doctor`.
 
 use engine::timekeeping::{ServerFault, TimelineStatus};
 use std::fmt;
 
-/// A smaller error of log time is slewed away within minutes.
+/// The threshold for reporting wrong log timestamps; a smaller error is slewed away within minutes.
 const LOG_TIME_ERROR_MICROS_MAX: u64 = 60_000_000;
 
-/// How an operator ends the hold on expiry that follows a time leap.
+/// Advice on how to resume message expiry, which is suspended after a jump in time.
 pub const END_OF_HOLD: &str = "`posthaste time release` drops what is too old, if the time is right; \
                                `posthaste time keep` lets all ages begin anew";
 
@@ -25,7 +25,7 @@ impl fmt::Display for Trouble {
     }
 }
 
-/// The finding that expiry is on hold after a time leap, while that lasts.
+/// A warning if message expiry is suspended after a jump in time.
 #[must_use]
 pub fn hold(status: &TimelineStatus) -> Option<Trouble> {
     let (timeline, leap) = (&status.timeline, status.timeline.hold()?);
@@ -37,7 +37,7 @@ pub fn hold(status: &TimelineStatus) -> Option<Trouble> {
     Some(Trouble { what, remedy: END_OF_HOLD })
 }
 
-/// The finding that all wall clocks contradict the only time server, if they do.
+/// A warning if all members' wall clocks contradict the only time server.
 #[must_use]
 pub fn dispute(status: &TimelineStatus) -> Option<Trouble> {
     let what = format!(
@@ -50,7 +50,7 @@ pub fn dispute(status: &TimelineStatus) -> Option<Trouble> {
     })
 }
 
-/// The finding that log time is far from the cluster's time, if it is.
+/// A warning if the log's timestamps are far from the cluster's time.
 #[must_use]
 pub fn wrong_log_time(status: &TimelineStatus) -> Option<Trouble> {
     let ahead =
@@ -65,7 +65,7 @@ pub fn wrong_log_time(status: &TimelineStatus) -> Option<Trouble> {
     })
 }
 
-/// The finding for an unusable time server.
+/// The warning for an unusable time server.
 #[must_use]
 pub fn server(name: &str, fault: ServerFault) -> Trouble {
     let what = format!("the time server {name} {fault}");

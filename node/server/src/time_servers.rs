@@ -24,15 +24,16 @@ const ANSWER_BYTES_MAX: usize = 512;
 
 /// The poll interval that public servers tolerate.
 const USUAL_INTERVAL: Micros = Micros::from_secs(64);
-/// The interval for a server on this machine. Polls must be 15 seconds apart, and an interval may be a tenth shorter.
+/// The poll interval for a server on this machine. Polls must be 15 seconds apart, and jitter may shorten an interval
+/// by a tenth.
 const NEAR_INTERVAL: Micros = Micros::from_secs(17);
-/// Volunteers run the servers in this domain, and ask simple clients to poll this rarely.
+/// The domain of the NTP Pool. Volunteers run its servers, and ask simple clients to poll as rarely as `POOL_INTERVAL`.
 const POOL: &str = "pool.ntp.org";
 const POOL_INTERVAL: Micros = Micros::from_secs(30 * 60);
 
 type Packet = [u8; PACKET_BYTES];
 
-/// All servers of a node.
+/// The tasks that poll a node's time servers.
 #[derive(Debug, Default)]
 pub(crate) struct TimeServers {
     tasks: Vec<(mpsc::Sender<Packet>, AbortOnDrop)>,
@@ -57,7 +58,7 @@ impl TimeServers {
     }
 }
 
-/// How often a server may be asked.
+/// The poll interval for the time server with this name.
 pub(crate) fn interval(name: &str) -> Micros {
     let (host, _) = split(name);
     let is_near = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());

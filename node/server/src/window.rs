@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
-/// The window of one connection.
+/// The simulated flow-control window of one connection.
 #[derive(Debug)]
 pub(crate) struct Window {
     port: Option<Arc<dyn WindowPort>>,
@@ -22,7 +22,7 @@ impl Window {
         Self { port, caller }
     }
 
-    /// Writes all of `bytes`, as fast as there is room for them.
+    /// Writes all of `bytes`, as fast as the flow-control window allows.
     pub(crate) async fn write(
         &self,
         stream: &mut (impl AsyncWrite + Unpin),

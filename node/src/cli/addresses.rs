@@ -7,7 +7,7 @@ use engine::wire::client::PEER_ADDRESS_BYTES_MAX;
 use server::address_book::host_of;
 use std::net::{IpAddr, TcpListener};
 
-/// Checks the address of a member: that it has a host and a port, and that others can call it.
+/// Checks the address of a member: that it has a host and a port, and that other machines can connect to it.
 ///
 /// # Errors
 /// The address is malformed or names no single host; the message gives the remedy.
@@ -85,7 +85,7 @@ pub(super) fn has_host_name(address: &str, name: &str) -> bool {
 /// Refuses a loopback address if there are remote members, which would connect to themselves.
 ///
 /// # Errors
-/// There are both kinds; the message names one address of each.
+/// Loopback and remote addresses are mixed; the message names one address of each.
 pub fn check_reach<'a>(addresses: impl Iterator<Item = &'a str> + Clone) -> Result<(), String> {
     let Some(loopback) = addresses.clone().find(|address| is_loopback(address)) else {
         return Ok(());

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 const COLLECT_EVERY: Duration = Duration::from_secs(2);
 
-/// Switches mimalloc's own timing off, and returns free memory from a blocking thread instead.
+/// Disables mimalloc's timed release of memory, and returns free memory from a blocking thread instead.
 pub(super) async fn keep_collecting() {
     mimalloc::option_set(mi_option_purge_delay, c_long::MAX);
     mimalloc::option_set(mi_option_arena_purge_immediate_size, c_long::MAX);
     loop {
         tokio::time::sleep(COLLECT_EVERY).await;
-        // Hands this thread's empty pages to the process, without a system call.
+        // Returns this thread's empty pages to the allocator's process-wide pool, without a system call.
         mimalloc::collect(false);
         // A failure means that the runtime is stopping.
         let _ = tokio::task::spawn_blocking(|| mimalloc::collect(true)).await;

@@ -29,9 +29,9 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Where the data directories are.
 pub(super) enum DataRoot {
-    /// Removed at the end.
+    /// A temporary directory, removed on exit.
     Temporary(TempDir),
-    /// Kept at the end.
+    /// A directory that the user named, kept on exit.
     Given(PathBuf),
 }
 
@@ -62,7 +62,8 @@ impl DataRoot {
     }
 }
 
-/// The processes of a cluster. `members` comes before `home`, so that they die before it is removed.
+/// The processes of a cluster. `members` comes before `home`, so that on drop the processes are killed before their
+/// directory is removed.
 pub(super) struct Nodes {
     pub(super) members: Vec<Member>,
     pub(super) cluster: ClusterId,
@@ -158,7 +159,7 @@ impl Nodes {
         self.ended().map_or(Ok(()), |words| Err(words.into()))
     }
 
-    /// Connects, and waits until there is a leader; fails if a node does.
+    /// Connects, and waits until there is a leader; fails if a node's process exits.
     pub(super) async fn wait_for_leader(&mut self) -> Result<(Client, NodeId), Failure> {
         let options = Options {
             timeout: Duration::from_secs(30),
@@ -193,7 +194,7 @@ impl Nodes {
     pub(super) fn stop_all(&mut self) {
         for member in &self.members {
             if let Some(process) = &member.process {
-                // An error means that it is gone already.
+                // An error means that the process has exited already.
                 let _ = kill_process(Pid::from_child(process), Signal::TERM);
             }
         }
@@ -245,7 +246,7 @@ impl Member {
     /// `kill -9`, and waits until the process is gone.
     pub(super) fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            // Errors mean that it is gone already.
+            // Errors mean that the process has exited already.
             let _ = process.kill();
             let _ = process.wait();
         }
@@ -259,7 +260,7 @@ impl Member {
         self.process.is_some() && self.exit_status().is_none()
     }
 
-    /// If the process ended by itself: how, and the last lines of its log.
+    /// If the process exited unexpectedly, returns its exit status and the last lines of its log.
     fn ended(&mut self) -> Option<String> {
         let status = self.exit_status()?;
         self.process = None;

@@ -1,4 +1,4 @@
-//! `node cluster`: a cluster to play with, in the foreground.
+//! `node cluster`: runs a local cluster for experiments, in the foreground.
 
 use super::children::{CHECK_INTERVAL, DataRoot, Nodes};
 use super::signals::stop_signal;
@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// How long to wait for the cluster time before leaving out its line.
+/// How long to wait for the cluster time before the start-up output omits it.
 const CLUSTER_TIME_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Run a whole cluster on this machine, to try things out.

@@ -1,10 +1,10 @@
-//! The cluster's time in a sentence.
+//! Formats the cluster's time status as a sentence.
 
 use engine::hlc::Hlc;
 use engine::time::Micros;
 use engine::timekeeping::TimeStatus;
 
-/// Describes the cluster time, its error bound, and the accuracy of stamps.
+/// Describes the cluster time, its error bound, and the accuracy of log timestamps.
 #[must_use]
 pub fn describe_time(status: &TimeStatus) -> String {
     let Some(time) = &status.cluster else {
@@ -19,7 +19,7 @@ pub fn describe_time(status: &TimeStatus) -> String {
     let assumed = if time.is_known { "" } else { ", if their wall clocks are as good as assumed" };
     let stamps = match status.stamps.within_millis {
         Some(millis) => format!("; stamps are within {millis} ms"),
-        // There are no stamps yet, or they predate the known cluster time.
+        // The log has no timestamps yet, or they were assigned before the cluster time was known.
         None => String::new(),
     };
     let (claims, voters) = (time.claims, time.voters);

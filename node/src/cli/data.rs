@@ -1,4 +1,5 @@
-//! What several commands do with a data directory. Next: `directory`, which does the same for embedded nodes.
+//! Operations on a data directory that several commands share. Next: `directory`, which does the same for embedded
+//! nodes.
 
 use super::Failure;
 use crate::DiskPort;

@@ -1,8 +1,8 @@
 //! The member flags of `start`: they found the cluster at the first start, and give current addresses at later ones.
 //!
 //! Owns the decision whether a data directory may be created. An empty directory may be new or wiped, and looks the
-//! same either way. So every founder has to agree: see `roll_call`. Founders record each other's claims before the
-//! first vote, so a lost directory is recreated only if all founders have lost theirs at once.
+//! same either way. So every founder has to agree: see `roll_call`. Founders record each other's directory ids (claims)
+//! before the first vote, so a lost directory is recreated only if all founders have lost theirs at once.
 
 use super::addresses::{check_reach, has_host_name, is_local_host, parse_address};
 use super::init::{Member, check_members};
@@ -24,7 +24,7 @@ use std::path::Path;
 use std::str::FromStr;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Longest name of a cluster, bytes.
+/// The maximum length of a cluster's name, in bytes.
 const NAME_BYTES_MAX: usize = 100;
 
 /// Environment variables for these flags. The one for `--node` has a longer name, since `POSTHASTE_NODES` is the
@@ -343,8 +343,8 @@ impl Founders {
     }
 }
 
-/// The claim of a directory that has no identity yet. It is kept across restarts, since the other founders may know it
-/// already.
+/// The random id (claim) of a directory that has no node identity yet. It is kept across restarts, since the other
+/// founders may know it already.
 fn own_claim(data: &Path, identity: &Identity) -> Result<Claim, Failure> {
     let claim = match read_or_make_claim(data, &identity.address) {
         // An earlier, unfinished first start used a different address.
@@ -355,7 +355,8 @@ fn own_claim(data: &Path, identity: &Identity) -> Result<Claim, Failure> {
         claim => claim,
     };
     claim.map_err(|error| match error {
-        // A claim is bound to a node only after its identity is written, so a bound claim here means a lost identity.
+        // The claim file is bound to a node id only after the identity file is written. So a bound claim here means
+        // that the identity file was lost.
         ClaimError::Damaged { file, .. } => format!(
             "{file} is that of a node, or damaged, and the node's identity is missing beside it. Put the whole \
              directory back; if it is lost, empty it and start again, to be told how the node comes back"
@@ -369,8 +370,9 @@ fn clear_claims(data: &Path) -> Result<(), Failure> {
     Claims::clear(data).map_err(|error| format!("cannot clear {}: {error}", data.display()).into())
 }
 
-/// Initialises the directory, and records the other founders' claims. The identity comes first, since a bound claim
-/// without one means that it was lost. After a crash in between, the node learns the claims when its peers connect.
+/// Initialises the directory, and records the other founders' directory ids (claims). The identity file is written
+/// first, since a claim bound to a node id without that file is taken to mean that the file was lost. After a crash in
+/// between, the node learns the claims when its peers connect.
 fn initialise(
     data: &Path,
     disk: &mut FileDisk,

@@ -82,9 +82,10 @@ impl FromStr for Member {
     }
 }
 
-/// A single founder's cluster id is created together with its directory. So an operator who already has the id has lost
-/// that directory, or wants to add a node. A recreated founder would elect itself at once, and lose what it
-/// acknowledged when it hears from the nodes that had joined.
+/// The error for `init` with an existing cluster id and only one founder. Such a cluster's id is created together with
+/// the founder's directory. So an operator who already has the id has lost that directory, or wants to add a node. A
+/// recreated founder would elect itself at once, and lose what it acknowledged when it hears from the nodes that had
+/// joined.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "cluster {cluster} has begun, and no founder can be missing from a list of one member. To add a node \
@@ -117,7 +118,7 @@ impl Init {
         let mut disk = data::create(&self.data, secret.as_ref())?;
         data::format(&mut disk, &self.data, &identity)?;
         let data = self.data.display();
-        // Leftover claims would make this directory pass for the previous node's.
+        // With leftover directory id files, peers would mistake this directory for the previous node's.
         Claims::clear(&self.data)
             .map_err(|error| format!("cannot clear the claims in {data}: {error}"))?;
 
@@ -162,7 +163,7 @@ pub(super) fn mint_cluster(members: &[(NodeId, String)]) -> Result<ClusterId, Fa
         getrandom::fill(&mut random)
             .map_err(|error| format!("the system gives no entropy for a cluster id: {error}"))?;
         let id = ClusterId::mint(random, GROUP, members);
-        // One id in 64 is a valid version 4 UUID (RFC 9562), and some programs accept no other.
+        // Retry until the id is a valid version 4 UUID (RFC 9562), as one in 64 is: some programs accept no other.
         if uuid::Uuid::from_bytes(id.0).get_version() == Some(uuid::Version::Random)
             && uuid::Uuid::from_bytes(id.0).get_variant() == uuid::Variant::RFC4122
         {

@@ -42,7 +42,7 @@ pub(super) struct Inspect {
 }
 
 impl Inspect {
-    /// The directory, whichever way it was given.
+    /// The data directory, given as an argument or as a flag.
     fn data(&self) -> &Path {
         self.data.as_ref().or(self.directory.as_ref()).expect("clap requires a directory")
     }

@@ -1,8 +1,8 @@
 //! `node join`: adds a node to a running cluster.
 //!
-//! Persists its claim before it asks to join. The claim identifies the new member, so a second run resumes the first,
-//! and a wiped directory cannot be mistaken for the one that joined. Next: `start` for how the node runs, and
-//! `engine::raft::membership` for how the leader uses the claim.
+//! Persists the directory's random id (claim) before it asks to join. The claim identifies the new member, so a second
+//! run resumes the first, and a wiped directory cannot be mistaken for the one that joined. Next: `start` for how the
+//! node runs, and `engine::raft::membership` for how the leader uses the claim.
 
 use super::addresses::{check_reach, parse_address, parse_dial_address};
 use super::signals::stop_signal;
@@ -25,7 +25,7 @@ use tokio::time::sleep;
 
 /// How long to try to reach the cluster.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// After this a request is retried, and the reason is logged.
+/// The timeout after which a join request is retried, and the reason is logged.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a joining node polls its progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

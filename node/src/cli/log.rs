@@ -47,7 +47,7 @@ pub(super) fn start_log(format: LogFormat) {
     end_on_panic();
 }
 
-/// Keeps each event on one line, whatever the names in it hold.
+/// Keeps each event on one line, by escaping control characters in its fields.
 struct OneLine;
 
 impl<'writer> FormatFields<'writer> for OneLine {

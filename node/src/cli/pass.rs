@@ -1,4 +1,4 @@
-//! `node pass`: issues a pass with a client certificate.
+//! `node pass`: issues a credentials file (pass) with a client certificate.
 //!
 //! Next: `posthaste user add` for passes with a token.
 

@@ -8,7 +8,7 @@ use std::fmt;
 use std::io::{ErrorKind, Write};
 use std::sync::OnceLock;
 
-/// The first failure.
+/// The first error in writing to standard output.
 static FAILURE: OnceLock<String> = OnceLock::new();
 
 /// Prints a line. `println!` and `anstream::println!` panic where nothing can be written.
@@ -27,7 +27,7 @@ pub(crate) fn print(line: fmt::Arguments<'_>) {
     }
 }
 
-/// Whether everything could be printed.
+/// Fails if any write to standard output has failed.
 pub(super) fn check() -> Result<(), Failure> {
     match FAILURE.get() {
         Some(reason) => Err(format!(

@@ -98,7 +98,8 @@ impl Recover {
         say!();
     }
 
-    /// Leaves dead entries out of the copy, and warns of live ones that no other member will repair.
+    /// Omits from the copy the old entries that the snapshot no longer refers to. Warns if referenced entries are
+    /// missing, since no other member will repair them.
     fn keep_live_entries(&self, rescue: &mut Rescue<'_, Directory>) {
         let state = rescue.snapshot().map(|it| State::restore(&it.meta, &it.bytes));
         // With an application's own state machine the live entries are unknown, so everything is copied.
@@ -155,7 +156,7 @@ impl Recover {
         let members = vec![(node, address.clone())];
         let identity = Identity::founder(mint_cluster(&members)?, group, node, members);
         let data = self.data.display();
-        // A secured cluster stays secured, and existing passes stay valid.
+        // A secured cluster stays secured, and existing credentials files stay valid.
         let mut target = data::create(&self.data, Secret::of(&self.from)?.as_ref())?;
         let last = rescue.findings().last.index;
         let bar = indicatif::ProgressBar::new(last.0);
@@ -183,7 +184,7 @@ impl Recover {
 /// ext4 creates this in every new file system, and a data directory is often a mount point.
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// Refuses a directory with anything in it, ours or not.
+/// Refuses a directory that contains any file, even one that is not a node's.
 pub(super) fn check_is_empty(path: &Path) -> Result<(), Failure> {
     let shown = path.display();
     let is_empty = |mut entries: fs::ReadDir| {

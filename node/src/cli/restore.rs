@@ -1,7 +1,6 @@
 //! `node restore`: creates a new single-node cluster from a backup.
 //!
-//! Owns the order: the whole file is checked before anything is written. Next: `engine::storage::restore`,
-//! which writes.
+//! The whole file is checked before anything is written. Next: `engine::storage::restore`, which writes.
 
 use super::addresses::parse_address;
 use super::init::mint_cluster;
@@ -52,7 +51,7 @@ impl Restore {
         let members = vec![(node, self.address.clone())];
         let identity = Identity::founder(mint_cluster(&members)?, header.group, node, members);
         let given = self.secret.read()?;
-        // A backup with users must not become an open cluster.
+        // A backup with users must not be restored as an unsecured cluster.
         let is_new = given.is_none() && state.has_users();
         let secret = if is_new { Some(Secret::mint()?) } else { given };
         let mut target = data::create(&self.data, secret.as_ref())?;

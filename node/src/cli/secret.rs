@@ -1,4 +1,5 @@
-//! `node secret`: a secret for a cluster that `start` will found. Next: `secure` for a cluster that exists.
+//! `node secret`: generates the secret for a new cluster that `start` will create. Next: `secure` for a cluster that
+//! exists.
 
 use super::Failure;
 use crate::security::Secret;

@@ -100,7 +100,7 @@ impl Secure {
     }
 }
 
-/// Derives a node's keys from the secrets in its directory, and writes the administrator's pass there.
+/// Derives a node's keys from the secrets in its directory, and writes the administrator's credentials file there.
 pub(super) fn secure(data: &Path, identity: &Identity) -> Result<Security, Failure> {
     let secrets = Secret::all_of(data)?;
     let active = secrets.first().ok_or_else(|| format!("{} has no secret", data.display()))?;
@@ -108,14 +108,14 @@ pub(super) fn secure(data: &Path, identity: &Identity) -> Result<Security, Failu
     Ok(Security::of_all(&secrets, identity, Secret::is_gradual(data))?.kept_in(data))
 }
 
-/// The addresses for a pass: this node first, then the other founders.
+/// The node addresses for a credentials file: this node first, then the other founders.
 fn nodes(identity: &Identity) -> Vec<String> {
     let members = identity.members.iter().map(|(_, address)| address);
     let others = members.filter(|address| **address != identity.address);
     [&identity.address].into_iter().chain(others).cloned().collect()
 }
 
-/// Prints how to use the administrator's pass.
+/// Prints how to use the administrator's credentials file.
 pub(super) fn print_pass_hint(data: &Path) {
     let pass = quoted(data.join("admin.pass"));
     say!(

@@ -4,7 +4,7 @@ use super::Failure;
 use std::io::IsTerminal;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Completes at the first SIGINT or SIGTERM, or when the node's terminal is closed, and says which.
+/// Completes at the first SIGINT or SIGTERM, or when the node's terminal is closed, and returns the cause.
 pub(super) fn stop_signal() -> Result<impl Future<Output = &'static str> + Send, Failure> {
     let failed = |error| Failure::from(format!("cannot watch for signals: {error}"));
     let watch = |kind| signal(kind).map_err(failed);

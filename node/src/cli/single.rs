@@ -47,8 +47,8 @@ impl Single {
         let mut gathered = self.run_args.gather();
         let secret = self.run_args.secret.read()?;
         let data = gathered.settings.data.as_deref();
-        // A member that joined later has no founding variables. If its volume is missing, a secret or an HTTP address
-        // is the only sign that it is a member.
+        // A member that joined later has none of the environment variables that found a cluster. If its volume is
+        // missing, a secret or an HTTP address is the only sign that it is a member.
         let may_be_lost =
             !data.is_some_and(has_node) && (secret.is_some() || gathered.http.sqs.is_some());
         match sign_of_a_member(data) {
@@ -82,7 +82,7 @@ impl Single {
         })
     }
 
-    /// Fills in what is not set, and returns the address at which clients call the node.
+    /// Fills in defaults for unset settings, and returns the address to which clients connect.
     fn add_defaults(&self, gathered: &mut Gathered) -> String {
         // Stop without delay: there is no load balancer to notify.
         gathered.http.http_stop_delay.get_or_insert(Span(Micros::from_secs(0)));
@@ -94,7 +94,8 @@ impl Single {
         }
         let address = listen.replacen(host, "127.0.0.1", 1);
         if self.or_start {
-            // If this is a member that has lost its volume, its clients must not find another cluster in its place.
+            // Listen on loopback only: if this is a member that has lost its volume, its clients must not reach a new,
+            // empty cluster at its address.
             listen.clone_from(&address);
         }
         address
@@ -127,7 +128,7 @@ fn create(
     std::fs::write(&marker, "This node was made by `single`, for tests.\n")
         .map_err(|error| format!("cannot write {}: {error}", marker.display()))?;
     if let Err(failure) = data::format(&mut disk, data, &identity) {
-        // The directory holds the files of another node, whose identity may yet be put back.
+        // Remove the marker: the directory holds the files of another node, whose identity file may yet be restored.
         let _ = std::fs::remove_file(marker);
         return Err(failure);
     }

@@ -1,6 +1,6 @@
 //! `node start`: one node, until a signal or a failure.
 //!
-//! Owns where its settings come from. Next: `founding` for the first start, `server` for what runs.
+//! Collects the node's settings from their sources. Next: `founding` for the first start, `server` for what runs.
 
 use super::founding::{self, Founders, Founding, MemberAddresses};
 use super::log::start_log;
@@ -86,11 +86,11 @@ pub(super) struct Setup {
     security: SecuritySettings,
     pub(super) secret: GivenSecret,
     stop_with_parent: bool,
-    /// Feeds the HTTP endpoint, which is already up while the cluster is being founded.
+    /// Supplies data to the metrics and health endpoint, which is already up while the cluster is being founded.
     observer: Option<Box<dyn Observer>>,
     /// The node's keys; set once its identity is known.
     secured: Arc<OnceLock<Security>>,
-    /// Tells the endpoint whether the gateway is ready.
+    /// Tells the health endpoint whether the gateway is ready.
     lifecycle: Lifecycle,
     pub(super) places: MemberAddresses,
 }
@@ -160,7 +160,7 @@ impl RunArgs {
         errors.extend(misspelt());
         let (data, files) = (gathered.settings.data.as_deref(), gathered.security.own_files());
         errors.extend(secure::check(data, &self.secret, &files));
-        // After a parse error, `data` may be in the part that could not be read.
+        // After a parse error, `data` may be set in the part of the settings that could not be read.
         if gathered.errors.is_empty() && gathered.settings.data.is_none() {
             let ways = "give --data DIR, POSTHASTE_DATA, or `data` in the file of --config";
             errors.push(format!("no data directory: {ways}"));
@@ -224,7 +224,7 @@ pub(super) fn variables() -> impl Iterator<Item = String> {
     Gathered::keys().map(Gathered::variable).chain(others)
 }
 
-/// Variables that were probably meant as settings.
+/// Warnings about environment variables that look like misspelt settings.
 fn misspelt() -> impl Iterator<Item = String> {
     let is_other = |name: &OsString| !variables().any(|known| *name == *known);
     let names = env::vars_os().map(|(name, _)| name).filter(is_other);
@@ -233,7 +233,7 @@ fn misspelt() -> impl Iterator<Item = String> {
     })
 }
 
-/// One failure out of several errors, each on a line.
+/// Combines several errors into one, each on its own line.
 fn combine_errors(errors: Vec<String>) -> Failure {
     match &errors[..] {
         [error] => error.as_str().into(),
@@ -323,7 +323,8 @@ impl Setup {
         let input = self.stop_with_parent.then(end_of_input);
         let parent_is_gone = async { Some(input?.await) };
         let _collecting = AbortOnDrop(tokio::spawn(super::allocator::keep_collecting()));
-        // Wait in a separate task, so that the node's loop does not poll the signals and standard input in every turn.
+        // Wait in a separate task, so that the node's loop does not poll the signals and standard input in every
+        // iteration.
         let watching = tokio::spawn(async move {
             let reason = tokio::select! {
                 biased;
@@ -346,7 +347,7 @@ impl Setup {
             self.http.apply(&mut http);
             http.memory_bytes = memory_bytes;
             http.lifecycle = self.lifecycle;
-            // A fail-over may take two rounds, each of up to twice the timeout.
+            // A fail-over may take two election rounds, each of up to twice the election timeout.
             http.failover_hold += 4 * Duration::from_micros(config.election_timeout.0);
             ports = gateway::spawn(address, http)?.attach(ports);
         }
@@ -362,7 +363,7 @@ impl Setup {
     }
 }
 
-/// Warns if other machines can reach a node of an open cluster.
+/// Warns if other machines can reach a node of an unsecured cluster.
 fn warn_if_open(listen: &str, data: &Path) {
     let Ok(mut addresses) = listen.to_socket_addrs() else { return };
     if addresses.any(|address| !address.ip().is_loopback()) {

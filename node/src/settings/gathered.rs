@@ -143,7 +143,7 @@ impl Gathered {
                 continue;
             }
             if key == "data" {
-                // A path need not be text.
+                // A path need not be valid UTF-8.
                 gathered.settings.data = Some(value.into());
                 gathered.places.insert(key, name);
                 continue;
@@ -253,7 +253,7 @@ fn line_of(before: &[u8]) -> usize {
 
 /// The text of a file, which may begin with a byte order mark; or the line that is not UTF-8, and what to do.
 fn decode(bytes: &[u8]) -> Result<&str, (usize, String)> {
-    // Latin letters in UTF-16 have a zero byte each, and TOML has none.
+    // Detect UTF-16: each Latin letter in it has a zero byte, which valid TOML never contains.
     if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) || bytes.contains(&0) {
         return Err((1, "this is UTF-16, or no text at all; save it as UTF-8".to_owned()));
     }
@@ -270,7 +270,7 @@ fn decode(bytes: &[u8]) -> Result<&str, (usize, String)> {
 fn nearest(key: &str) -> Option<&'static str> {
     let distance = |candidate: &&str| strsim::damerau_levenshtein(key, candidate);
     let best = Gathered::keys().min_by_key(distance)?;
-    // With more than half of the letters wrong, it is not a typo.
+    // A key with more than half of its letters wrong is not a typo of the known one.
     (distance(&best) * 2 <= key.len().max(2)).then_some(best)
 }
 

@@ -99,7 +99,8 @@ impl HttpSettings {
     }
 
     /// The URL that the node at `address` advertises to `posthaste top` and the other nodes' consoles. With TLS it is
-    /// never the public URL: `top` trusts only the cluster's authority, and a proxy may have another.
+    /// never the public URL: `top` trusts only the cluster's authority, and a proxy's certificate may come from a
+    /// different one.
     #[cfg(not(feature = "sim"))]
     pub(crate) fn advertised_url(&self, address: &str, is_secured: bool) -> Option<String> {
         let own = gateway::url(self.sqs.as_ref()?, address, is_secured);

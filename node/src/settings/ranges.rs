@@ -6,7 +6,7 @@ use engine::limits;
 use engine::time::Micros;
 
 const MIB: u64 = 1024 * 1024;
-/// Clocks that drift more than a tenth are broken.
+/// The largest clock drift that can be configured for read leases: a clock that drifts more than 10% is broken.
 const READ_LEASES_MAX: Drift = Drift(100_000);
 
 /// Applies the settings that have a value to `config`, and returns all range errors.
@@ -49,7 +49,8 @@ impl Ranges {
         if let Some(span) = settings.heartbeat_interval {
             config.heartbeat_interval = span.0;
         } else if let Some(span) = settings.election_timeout {
-            // Keep the default ratio, so that setting the election timeout is enough.
+            // Keep the default ratio of heartbeat interval to election timeout, so that setting the timeout alone is
+            // enough.
             config.heartbeat_interval = Micros(span.0.0 / 5);
         }
         if is_known {
@@ -130,7 +131,7 @@ impl Ranges {
             limits.reserve_bytes = size.0;
         }
         if let Some(size) = settings.data_bytes_max {
-            // With less than twice the reserve, the node would be short of space from the start.
+            // With a size limit below twice the reserve, the node would be short of space from the start.
             let smallest = limits.reserve_bytes.saturating_mul(2);
             self.check_size("data_bytes_max", size, smallest, u64::MAX);
             limits.data_bytes_max = size.0;

@@ -46,7 +46,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-/// Describes one of the files.
+/// The name, magic bytes and repair advice of one of a node's metadata files.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Kind {
     pub(super) name: &'static str,
@@ -55,32 +55,32 @@ pub(super) struct Kind {
     remedy: &'static str,
 }
 
-/// The directory's own claim.
+/// The file with the directory's own id (claim).
 pub(super) const CLAIM: Kind = Kind {
     name: "claim",
     magic: *b"PHC",
     remedy: "put it back from a copy, or join with an empty directory",
 };
-/// The claims of other nodes.
+/// The file with the directory ids (claims) of other nodes.
 pub(super) const KNOWN: Kind =
     Kind { name: "known", magic: *b"PHK", remedy: "it is learnt anew from the other nodes" };
-/// How far each member's log has reached.
+/// The file that records how far each member's log has reached.
 pub(super) const VOUCHED: Kind = Kind { name: "vouched", magic: *b"PHP", remedy: KNOWN.remedy };
-/// The settings in force before the cluster agreed on any.
+/// The file with the replicated settings that applied before the cluster first agreed on settings.
 pub(super) const SETTINGS: Kind =
     Kind { name: "settings", magic: *b"PHS", remedy: "the node's own settings are taken instead" };
-/// Where a node that has moved is reached.
+/// The file with the new address of a node that has moved.
 pub(super) const ADDRESS: Kind = Kind {
     name: "address",
     magic: *b"PHA",
     remedy: "the node says that it is where it was made, until it is started with --address HOST:PORT",
 };
-/// The version of all layouts.
+/// The format version of all the metadata files.
 pub(super) const VERSION: u8 = 1;
-/// Checksum, magic and version.
+/// The length of a file's header: checksum, magic and version.
 const PREFIX_BYTES: usize = 12;
 
-/// Why a directory's claims cannot be used.
+/// Why the files that identify a data directory and its peers cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ClaimError {
     /// An I/O operation failed.
@@ -123,7 +123,7 @@ pub enum ClaimError {
     },
 }
 
-/// A data directory and its owner.
+/// A data directory, and the node to which it belongs.
 #[derive(Debug)]
 pub(super) struct NodeDirectory {
     data: PathBuf,
@@ -136,7 +136,7 @@ impl NodeDirectory {
         Self { data: data.to_owned(), owner }
     }
 
-    /// The directory of a node that has no number yet.
+    /// The directory of a joining node that has no node id yet.
     pub(super) fn unnamed(data: &Path) -> Self {
         let owner = Owner::new(ClusterId::default(), GroupId(0), NodeId::ZERO);
         Self { data: data.to_owned(), owner }
@@ -146,7 +146,7 @@ impl NodeDirectory {
         self.data.join(kind.name).display().to_string()
     }
 
-    /// What a file holds, if there is one.
+    /// Reads a file's content; `None` if the file does not exist.
     fn read(&self, kind: Kind) -> Result<Option<Vec<u8>>, ClaimError> {
         let mut bytes = match fs::read(self.data.join(kind.name)) {
             Ok(bytes) => bytes,

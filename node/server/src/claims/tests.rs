@@ -1,4 +1,4 @@
-//! Claims in real directories, whole and damaged.
+//! Tests of the directory id (claim) files on a real file system, intact and damaged.
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
 use super::files::VERSION;
@@ -29,7 +29,7 @@ fn said(caller: u8, callee: Option<Claim>) -> Option<DirectoryIds> {
     Some(DirectoryIds { caller: Claim([caller; 16]), callee })
 }
 
-/// A directory that has met another node.
+/// A data directory that has recorded one peer's directory id.
 fn some_home() -> tempfile::TempDir {
     let home = tempfile::tempdir().unwrap();
     assert_eq!(open(home.path()).unwrap().meet(CALLER, said(7, None)), Ok(()));

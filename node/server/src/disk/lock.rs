@@ -19,13 +19,13 @@ const LOCK_FILE: &str = "lock";
 /// What a directory is opened for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Purpose {
-    /// To run a node in it, or to make one.
+    /// To run a node in the directory, or to initialise one.
     Write,
-    /// To inspect it. Nothing is written, so a read-only mount works.
+    /// To inspect the directory. Nothing is written, so a read-only mount works.
     Look,
 }
 
-/// Locks a directory for as long as its handle and the returned one are open.
+/// Locks a directory for as long as the directory's handle and the returned lock file's handle are open.
 pub(super) fn lock(
     path: &Path,
     directory: &OwnedFd,
@@ -42,7 +42,7 @@ pub(super) fn lock(
     let mode = Mode::RUSR | Mode::WUSR | Mode::RGRP;
     let file = match rustix::fs::openat(directory, LOCK_FILE, flags, mode) {
         Ok(file) => file,
-        // No node has ever run here, or somebody copied the files without it.
+        // No node has ever run here, or somebody copied the directory without the lock file.
         Err(Errno::NOENT) if purpose == Purpose::Look => return Ok(None),
         Err(errno) => return Err(refused(path, &errno)),
     };
@@ -53,7 +53,7 @@ pub(super) fn lock(
     }
     if purpose == Purpose::Write {
         give_to_owner(&path.join(LOCK_FILE));
-        // A full disk must not keep a node from starting.
+        // Recording the lock's holder may fail: a full disk must not keep a node from starting.
         let holder = format!("{}\n", this_process());
         if rustix::fs::ftruncate(&file, 0).is_ok() {
             let _ = rustix::io::pwrite(&file, holder.as_bytes(), 0);

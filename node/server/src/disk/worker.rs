@@ -15,7 +15,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 
-/// Open files kept by the writer. It appends to one segment and seldom touches another.
+/// The maximum number of files that the writer thread keeps open. It appends to one segment and seldom touches another.
 pub(super) const OPEN_FILES_MAX: usize = 32;
 /// The retry interval while no file descriptor is free.
 const DESCRIPTOR_PAUSE: Duration = Duration::from_millis(50);
@@ -88,7 +88,7 @@ impl Drop for Worker {
         self.is_ending.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             thread.thread().unpark();
-            // A panic there was printed by its own thread.
+            // If the worker panicked, its own thread has printed the panic already.
             let _ = thread.join();
         }
     }
@@ -130,15 +130,15 @@ impl Disk for RetryingDisk {
     }
 }
 
-/// Logs when the disk becomes full, and when it takes writes again.
+/// Logs when the disk becomes full, and when it accepts writes again.
 #[derive(Debug, Default)]
 struct FullDiskLog {
     is_logged: bool,
 }
 
 impl FullDiskLog {
-    /// Notes the result of a write job. The cluster also reports a lack of space, but only while a majority can still
-    /// write.
+    /// Logs if a write job's result shows that the disk has filled up or recovered. The cluster also reports a lack of
+    /// space, but only while a majority can still write.
     fn note(&mut self, error: Option<&DiskError>) {
         match error {
             Some(error) if error.may_be_repeated() && !self.is_logged => {

@@ -1,7 +1,7 @@
 //! Authenticates users: admits them, denies them, and disconnects them when their access is revoked.
 //!
 //! Denies only on up-to-date state: a node that does not know a user or its credentials first catches up with the
-//! leader. So a new pass works on every node at once. Next: `security` for the earlier checks.
+//! leader. So new credentials work on every node at once. Next: `security` for the earlier checks.
 
 use super::Driver;
 use crate::clients::{ClientIdentity, PendingClient, Proof};
@@ -20,16 +20,16 @@ use engine::wire::operator::{AdminRequest, AdminResponse};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The low half of the tokens of the node's own requests; `clients` never allocates such a high slot.
+/// The slot number (low 32 bits) in the tokens of the node's own requests; `clients` never allocates such a high slot.
 const SLOT: u64 = u32::MAX as u64 - 1;
 
 /// The state of authentication.
 #[derive(Debug, Default)]
 pub(super) struct Admission {
-    /// Clients that wait for a decision, by the number of the read issued for each.
+    /// Clients whose authentication waits for a linearizable read, keyed by the number of that read.
     unknown: BTreeMap<u64, (PendingClient, Claimed)>,
     last: u64,
-    /// The last change of users against which connections were checked.
+    /// The log index of the last change to users against which open connections were checked.
     seen: LogIndex,
 }
 
@@ -46,7 +46,7 @@ impl Admission {
 }
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
-    /// Handles a new client and its claimed identity.
+    /// Authenticates a new client by the identity that it presents.
     pub(super) fn on_claimed(&mut self, newcomer: PendingClient, claimed: Claimed) {
         match claimed {
             Claimed::Nobody => self.let_in(newcomer, ClientIdentity::Anybody),
@@ -127,8 +127,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 
     /// If the cluster was secured before its first start, records in the log that authentication is required. Backups
-    /// then carry this, and receivers know that senders are verified. Only founders do so: a node that joined cannot
-    /// know whether the others are still being secured.
+    /// then carry the requirement, and consumers know that the senders of messages are authenticated. Only founders do
+    /// so: a node that joined cannot know whether the others are still being secured.
     fn require_authentication(&mut self) {
         let Some(security) = &self.dialling.security else { return };
         if self.replica.access().admits_strangers.is_none()
@@ -138,7 +138,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             && self.replica.agreement().level >= LEVEL_SENDERS
         {
             let ask = Ask::Access(AccessChange::AdmitStrangers(false));
-            // If the request fails, it is retried in the next turn.
+            // If the request fails, it is retried in the next loop iteration.
             let _asked = self.replica.ask(self.now, Token(SLOT), &ask);
         }
     }
@@ -180,8 +180,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         status
     }
 
-    /// The secret key of a client that authenticated with a token. A client that showed a key gets none: it could keep
-    /// exchanging its key for the next secret's, and so keep access after a rotation.
+    /// The secret key of a client that authenticated with a token. A client that authenticated with a secret key gets
+    /// none: otherwise it could trade its key for one derived from the next cluster secret, and keep access after a
+    /// rotation.
     pub(super) fn secret_key(&self, connection: ConnectionId) -> AdminResponse {
         match self.dialling.security.as_ref().zip(self.clients.token_shown(connection)) {
             Some((security, token)) => AdminResponse::SecretKey(SecretKey(*security.secret_key(&hash(&token)))),
@@ -193,7 +194,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         }
     }
 
-    /// Whether a client may ask this.
+    /// Checks that a client is authorised to make this admin request.
     pub(super) fn authorize_admin_request(
         &self,
         connection: ConnectionId,

@@ -1,4 +1,4 @@
-//! Passes the cluster's agreement on to handshakes and the log, and answers operator requests.
+//! Applies and logs the protocol level and settings that the cluster has agreed on, and answers admin requests.
 
 use super::Driver;
 use super::audit::AuditEvent;
@@ -16,7 +16,7 @@ use engine::replica::Input;
 use engine::time::Micros;
 use engine::wire::operator::{AdminRequest, AdminResponse};
 
-/// The agreement as this node last logged it.
+/// The cluster's agreed protocol level and settings, as this node last logged them.
 #[derive(Debug)]
 pub(super) struct LoggedAgreement {
     /// The settings that this node was started with.
@@ -31,7 +31,8 @@ impl LoggedAgreement {
 }
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
-    /// When the agreement changes, updates the level for handshakes and logs the change.
+    /// When the cluster's agreed protocol level or settings change, updates the level for handshakes and logs the
+    /// change.
     pub(super) fn watch_agreement(&mut self) {
         let agreement = *self.replica.agreement();
         if self.logged_agreement.last == Some(agreement) {
@@ -83,7 +84,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             }
             AdminRequest::Stamps(positions) => {
                 let machine = self.replica.machine();
-                // Limit it to the size of one receive, so that no client can stall the loop.
+                // Look up no more positions than one receive can return, so that no client can stall the loop.
                 let positions = positions.iter().take(limits::MESSAGES_PER_RECEIVE_MAX);
                 let stamps = positions.map(|position| S::stamp_of_held(machine, *position));
                 AdminResponse::Stamps(stamps.collect())
@@ -133,7 +134,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 }
 
-/// A line for each local setting that the agreement overrides, unless it was left at its default.
+/// A log line for each local setting that the cluster's agreed settings override, unless it was left at its default.
 fn differences(
     own: &ReplicatedSettings,
     agreed: &ReplicatedSettings,

@@ -24,7 +24,7 @@ impl AuditEvent<'_> {
     fn is_audited(&self) -> bool {
         match self {
             Self::Ask(_) => true,
-            // The first piece of a backup.
+            // Only the request for the first chunk of a backup is audited.
             Self::Request(Request::Backup(BackupRequest::State { offset, .. })) => *offset == 0,
             Self::Request(request) => {
                 matches!(request, Request::Change(_) | Request::Transfer { .. })
@@ -58,7 +58,7 @@ impl fmt::Display for AuditEvent<'_> {
 }
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
-    /// Logs a client's action, if it is of an audited kind. An open cluster has no identities, and logs nothing.
+    /// Logs a client's action, if it is of an audited kind. An unsecured cluster has no identities, and logs nothing.
     pub(super) fn audit(&mut self, connection: ConnectionId, deed: &AuditEvent<'_>) {
         if self.dialling.security.is_none() {
             return;

@@ -5,18 +5,18 @@ use engine::time::{Micros, Now};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Tracks three clocks. The timers' clock stops during suspend. The port's clock keeps running, so it measures leases
-/// and timeouts: the peers were awake meanwhile. The steady clock is never adjusted.
+/// Tracks three clocks. Tokio's timer clock stops during suspend. The boot clock of the `ClockPort` keeps running, as
+/// the peers do, so it measures leases and timeouts. The steady clock is never adjusted.
 pub(super) struct Clock<C> {
-    /// When the node started, on the clock of the timers.
+    /// When the node started, on tokio's timer clock.
     origin: Instant,
-    /// The same moment on the port's clock, if it has one.
+    /// When the node started, on the boot clock of the `ClockPort`, if it has one.
     port_origin: Option<Duration>,
-    /// How far the timers' clock has fallen behind.
+    /// How far tokio's timer clock, which stops during suspend, lags behind the boot clock.
     lag: Micros,
     /// The last reading of the steady clock.
     steady: Micros,
-    /// Overrides the port's bound on the error of the wall clock.
+    /// Overrides the `ClockPort`'s bound on the error of the wall clock.
     wall_error: Option<Micros>,
     port: C,
 }
@@ -44,7 +44,7 @@ impl<C: ClockPort> Clock<C> {
         self.steady
     }
 
-    /// Converts an engine deadline to the timers' clock.
+    /// Converts an engine deadline to an instant on tokio's timer clock.
     pub(super) fn timer_at(&self, moment: Micros) -> Instant {
         self.origin + Duration::from_micros(moment.since(self.lag).0)
     }
@@ -60,7 +60,7 @@ mod tests {
     use crate::clock::SystemClock;
     use crate::ports::Wall;
 
-    /// A machine that has been suspended for this long.
+    /// The test clock of a machine that has been suspended for this long.
     struct Suspended(Duration);
 
     impl ClockPort for Suspended {

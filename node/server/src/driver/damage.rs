@@ -8,7 +8,7 @@ use engine::api::DamageStats;
 use engine::ids::LogIndex;
 use engine::storage::{Damage, Damaged};
 
-/// Damaged places that are logged one by one at start-up; further ones are only counted.
+/// The maximum number of damaged regions that are logged individually at start-up; further ones are only counted.
 const DAMAGE_LINES_MAX: usize = 20;
 
 /// Logs the torn and damaged bytes that recovery found.
@@ -40,7 +40,7 @@ pub(super) fn log_damaged(index: LogIndex, is_snapshot: bool) {
     log::error!(%index, "the disk has damaged {what} {index}, or cannot read it; it is made good: check the disk");
 }
 
-/// Logs damage that leaves no entry missing.
+/// Logs file damage that has not cost any log entry.
 pub(super) fn log_file_damaged(damaged: &Damaged) {
     let file = damaged.file;
     let remedy = if damaged.damage == Damage::Identity {

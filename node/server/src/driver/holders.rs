@@ -1,7 +1,7 @@
-//! Who received each lease, for people who look for a stuck receiver.
+//! Records which client holds each lease, so that operators can find a stuck consumer.
 //!
-//! The replicated state knows a lease's token and end. Only the leader that answered the receive knows to whom, and only
-//! in memory: one entry a receive, however many messages it had.
+//! The replicated state knows a lease's token and expiry. Only the leader that answered the receive knows the client,
+//! and only in memory: one entry per receive, however many messages it had.
 
 use super::Driver;
 use crate::ports::{ClockPort, DiskPort};
@@ -38,7 +38,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 }
 
 struct Receive {
-    /// The last message of the receive, which a stuck receiver is the least likely to have settled.
+    /// The lease of the last message in the received batch, which a stuck consumer is the least likely to have
+    /// acknowledged.
     last: LeaseRef,
     who: Who,
     address: SocketAddr,
@@ -48,7 +49,8 @@ struct Receive {
 #[derive(Default)]
 pub(super) struct Holders {
     recent: VecDeque<Receive>,
-    /// Receives that were still held when they left `recent`, so that quick receivers do not displace a stuck one.
+    /// Receives whose lease was still held when they were evicted from `recent`, so that fast consumers do not displace
+    /// the record of a stuck one.
     lasting: VecDeque<Receive>,
 }
 

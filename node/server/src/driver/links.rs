@@ -1,4 +1,4 @@
-//! Passes on to the engine what connections learn of their links, and logs what becomes of the election timeout.
+//! Reports the round trips and transfer progress of peer links to the engine, and logs changes of the election timeout.
 
 use super::Driver;
 use crate::log;
@@ -9,7 +9,8 @@ use engine::ids::NodeId;
 use engine::time::Micros;
 use std::time::Duration;
 
-/// A timeout is logged once it has held for this long: a first sample may come from a node that was merely busy.
+/// A new election timeout is logged once it has lasted this long: a first round-trip sample may come from a node that
+/// was merely busy.
 const SETTLED_AFTER: Micros = Micros::from_secs(3);
 
 /// The state of the election timeout that was logged last.

@@ -1,4 +1,4 @@
-//! Tells the leader how much memory this node has, and logs when the cluster fills and empties.
+//! Tells the leader how much memory this node has, and logs when the cluster's memory pools fill up and drain.
 
 use super::Driver;
 use crate::escape::Escaped;
@@ -8,7 +8,7 @@ use crate::service::Service;
 use engine::agreement::LEVEL_CALLS;
 use engine::usage::{Full, Pool};
 
-/// This node's memory, and what it has logged.
+/// This node's memory limit, and which memory pools it has logged as full.
 #[derive(Default, Debug)]
 pub(super) struct MemoryWatch {
     bytes: Option<u64>,
@@ -31,8 +31,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             self.peers.send_memory(leader, bytes);
         }
         let usage = self.replica.usage();
-        // Two pools are not logged: the limit on sessions refuses nothing, and waiting requests fill theirs only
-        // briefly.
+        // Two pools are not logged: a full session pool refuses no request, and the pool of waiting requests is full
+        // only briefly.
         let is_lasting = |pool| !matches!(pool, Pool::Sessions | Pool::Requests);
         for pool in usage.pools.into_iter().filter(|it| is_lasting(it.pool)) {
             let was_full = self.memory.full.contains(&pool.pool);

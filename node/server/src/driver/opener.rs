@@ -9,7 +9,7 @@ use engine::storage::disk::{Disk, DiskError, DiskOp, FileName};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Whether the node is to stop before it has opened its log.
+/// A shared flag that is set if shutdown is requested while the node is still opening its log.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cancellation(Arc<AtomicBool>);
 

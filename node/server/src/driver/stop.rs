@@ -9,16 +9,16 @@ use engine::engine::RoleName;
 use engine::replica::Input;
 use engine::time::Micros;
 
-/// A leader stops after this time even if the transfer has not finished, plus what the distance adds to the election
-/// timeout.
+/// A leader stops after this time even if the transfer has not finished, plus the time that network latency adds to the
+/// election timeout.
 const HANDOVER_TIMEOUT: Micros = Micros::from_secs(1);
 /// The token of the transfer request; `clients` never allocates such a high slot.
 const HANDOVER: Token = Token(u64::MAX);
 
-/// A node that was asked to stop.
+/// The state of a graceful shutdown in progress.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stopping {
-    /// When it stops at the latest.
+    /// The deadline by which the node stops.
     until: Micros,
 }
 
@@ -62,7 +62,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         is_led || is_alone || self.now.monotonic >= stopping.until
     }
 
-    /// When [`is_stopped`](Self::is_stopped) is true at the latest.
+    /// The deadline at which [`is_stopped`](Self::is_stopped) becomes true in any case.
     pub(super) fn stop_deadline(&self) -> Option<Micros> {
         self.stopping.map(|stopping| stopping.until)
     }

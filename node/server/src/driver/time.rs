@@ -9,18 +9,19 @@ use crate::time_servers::{self, TimeServers};
 use engine::time::Micros;
 use engine::timekeeping::{ServerFault, TimeEffect, TimelineStatus};
 
-/// A hold on expiry after a time leap is logged once it has lasted this long; one that protects no data ends sooner.
+/// After a jump in time, message expiry is suspended. This is logged once it has lasted this long; a suspension that
+/// protects no data ends sooner.
 const HOLD_ANNOUNCED_AFTER: Micros = Micros::from_secs(1);
-/// The interval at which a lasting hold is logged again.
+/// The interval at which a continuing suspension of message expiry is logged again.
 const HOLD_ANNOUNCED_EVERY: Micros = Micros::from_secs(3_600);
 
-/// What this node has logged about time.
+/// Which clock and time server problems this node has already logged.
 #[derive(Debug, Default)]
 pub(super) struct LoggedTime {
     is_wall_wrong: bool,
     is_disputed: bool,
     is_log_time_wrong: bool,
-    /// When the hold on expiry is logged next, and whether it has been logged yet.
+    /// When the suspension of message expiry is logged next, and whether it has been logged yet.
     hold: Option<(Micros, bool)>,
     /// The name and the fault of each time server.
     servers: Vec<(String, Option<ServerFault>)>,

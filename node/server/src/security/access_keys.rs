@@ -1,9 +1,9 @@
 //! The secret keys with which AWS clients sign.
 //!
 //! Checking a signature takes the key itself, and the log must hold nothing that grants access. So a key is derived
-//! from the cluster's secret and the hash of a user's token, and becomes invalid when either is revoked. It also counts
-//! as that token, which lets the HTTP listener connect as the user. The administrator's token is derived already, and
-//! is its own key.
+//! from the cluster's secret and the hash of a user's token, and becomes invalid when either is revoked. The key is
+//! also accepted in place of that token, which lets the HTTP listener connect as the user. The administrator's token is
+//! derived already, and is its own key.
 
 use super::{Secret, Security};
 use engine::access::{TokenHash, User};
@@ -17,12 +17,12 @@ fn derive(secret: &Secret, token: &TokenHash) -> Key {
 }
 
 impl Security {
-    /// The key of a token, from the active secret.
+    /// Derives the signing key for a token from the active cluster secret.
     pub(crate) fn secret_key(&self, token: &TokenHash) -> Key {
         derive(&self.keys().secrets[0], token)
     }
 
-    /// All valid keys of a user, or with `None` of the administrator.
+    /// All valid signing keys of a user, or of the administrator if `user` is `None`.
     #[doc(hidden)]
     pub fn secret_keys(&self, user: Option<&User>) -> Vec<Key> {
         let of = |secret: &Secret| match user {

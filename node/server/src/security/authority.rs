@@ -49,7 +49,7 @@ pub(super) struct Authority<Key = KeyPair> {
     issuer: Issuer<'static, Key>,
 }
 
-/// The authority that HTTP callers are told to trust.
+/// The root certificate authority that HTTP clients should trust.
 pub(super) type Root = Authority<RootKey>;
 
 impl Authority {
@@ -57,7 +57,7 @@ impl Authority {
         Self::self_signed(Self::params(), derived_key(secret, "key of the authority")?)
     }
 
-    /// Passes hold the self-signed certificate, so its name and its path length of 0 can never change.
+    /// Credentials files contain the self-signed certificate, so its name and its path length of 0 can never change.
     fn params() -> CertificateParams {
         authority_params("Posthaste authority", 0)
     }
@@ -73,7 +73,7 @@ impl Root {
         Self::self_signed(authority_params(&name, 1), RootKey::derive(secret))
     }
 
-    /// The authority as an intermediate of this root.
+    /// Issues a certificate that makes `authority` an intermediate CA under this root.
     pub(super) fn cross_sign(&self, authority: &Authority) -> Result<Certificate, Error> {
         let mut params = Authority::params();
         params.use_authority_key_identifier_extension = true;

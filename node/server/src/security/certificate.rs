@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Certificate {
     bytes: CertificateDer<'static>,
-    /// Whether the cluster's authority has issued it.
+    /// Whether the cluster's own certificate authority issued the certificate.
     is_ours: bool,
 }
 
@@ -48,7 +48,7 @@ impl Security {
         Certificate { is_ours: self.keys().has_issued(&bytes), bytes }
     }
 
-    /// The certificate that an HTTP caller has shown, if any.
+    /// The certificate that an HTTP client has presented, if any.
     #[doc(hidden)]
     pub fn http_certificate(&self, shown: Shown) -> Option<HttpCertificate> {
         let Shown::Certificate(bytes) = shown else { return None };

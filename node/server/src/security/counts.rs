@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The values of the label `reason`.
 const REASONS: [&str; 4] = ["no_pass", "no_such_user", "wrong_token", "wrong_certificate"];
 
-/// Counts since the process started.
+/// Counters of refused connections and denied calls since the process started, and of unauthenticated clients.
 #[derive(Debug, Default)]
 pub struct Counts {
     refused: [AtomicU64; REASONS.len()],
@@ -14,7 +14,7 @@ pub struct Counts {
     strangers: AtomicU64,
 }
 
-/// A reading of the counts.
+/// A snapshot of the security counters.
 #[derive(Debug)]
 pub struct Counted {
     /// Connections that were refused, by reason.
@@ -26,7 +26,7 @@ pub struct Counted {
 }
 
 impl Counts {
-    /// Counts a caller that was turned away.
+    /// Counts a refused connection.
     pub fn refused(&self, denial: &Denial) {
         let reason = match denial {
             Denial::NoSuchUser { .. } => 1,

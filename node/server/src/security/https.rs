@@ -1,6 +1,6 @@
-//! TLS for HTTP callers, which unlike nodes and native clients are other people's software.
+//! TLS for HTTP clients, which unlike nodes and native clients are third-party software.
 //!
-//! Owns their versions and algorithms, and which certificate each is shown. Next: `authority` for the chains,
+//! Owns their versions and algorithms, and which certificate each client gets. Next: `authority` for the chains,
 //! `resumption` for sessions.
 
 use super::authority::{Authority, Holder, Root, fresh_key};
@@ -20,18 +20,18 @@ use std::sync::{Arc, Once};
 
 /// The configurations of a node's HTTP listeners.
 pub(super) struct Https {
-    /// One for each secret; the active one comes first.
+    /// The TLS configurations for each cluster secret; the active secret comes first.
     issued: Vec<Issued>,
     /// The configuration with the operator-supplied certificate.
     own: Option<Arc<ServerConfig>>,
-    /// The root of each secret, in PEM.
+    /// The root certificate derived from each cluster secret, in PEM.
     pub(super) roots: String,
     pub(super) sessions: Sessions,
     logged: Once,
 }
 
 struct Issued {
-    /// The server name that a holder of a pass asks for.
+    /// The server name (SNI) that a client with a credentials file requests.
     name: String,
     /// The configuration whose chain is valid both for callers that trust the root and for those that trust only the
     /// authority in their credentials file.
@@ -57,7 +57,7 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
 }
 
 impl Https {
-    /// Issues certificates for `hosts`. `clients` verifies the callers that show a certificate.
+    /// Issues certificates for `hosts`. `clients` verifies client certificates.
     pub(super) fn new<'a>(
         authorities: impl Iterator<Item = (&'a Secret, &'a Authority)>,
         hosts: &[String],
@@ -77,7 +77,8 @@ impl Https {
             sessions.attach(&mut config);
             Ok::<_, SecretError>(Arc::new(config))
         };
-        // A caller without Ed25519 cannot use a certificate of the cluster, and some browsers prompt when asked for one.
+        // Request no client certificate: a client without Ed25519 cannot use one that the cluster issued, and some
+        // browsers prompt the user when asked for one.
         let nobody = WebPkiClientVerifier::no_client_auth();
         let operators = if own.clients.is_empty() { &nobody } else { clients };
         let (mut issued, mut roots) = (Vec::new(), String::new());
@@ -105,7 +106,8 @@ impl Https {
         Ok(Self { issued, own: own.transpose()?, roots, sessions, logged: Once::new() })
     }
 
-    /// A holder of a pass gets a certificate of its authority. Others get the operator's, or one of the active secret.
+    /// Selects the server certificate. A client with a credentials file gets one from the authority named there. Other
+    /// clients get the operator-supplied certificate, or else one derived from the active secret.
     pub(super) fn for_caller(&self, hello: &ClientHello<'_>) -> &Arc<ServerConfig> {
         let asked = self.issued.iter().find(|it| Some(it.name.as_str()) == hello.server_name());
         let issued = match (asked, &self.own) {

@@ -28,7 +28,7 @@ pub(super) struct Keys {
     pub(super) secrets: Vec<Secret>,
     /// The fingerprint of the active secret.
     pub(super) fingerprint: String,
-    /// The certificate of its authority, in PEM.
+    /// The certificate of the authority derived from the active secret, in PEM.
     pub(super) authority: String,
     /// The administrator's token hash for each secret.
     pub(super) tokens: Vec<TokenHash>,
@@ -47,7 +47,7 @@ pub(super) struct Keys {
     own_verifier: Arc<dyn ClientCertVerifier>,
 }
 
-/// This node's certificate from one authority.
+/// This node's certificate, issued by the authority of one cluster secret.
 struct Issued {
     fingerprint: String,
     certificate: CertificateDer<'static>,

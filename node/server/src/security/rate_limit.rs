@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// A caller that would wait longer is refused at once, and retries.
+/// The longest wait for a TLS handshake. A caller that would wait longer is refused at once, and retries.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Spaces handshakes at even intervals.

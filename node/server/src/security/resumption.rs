@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 /// The most sessions cached for TLS 1.2 callers without tickets; a new one evicts the oldest.
 const CACHED_MAX: usize = 4096;
-/// The headers of the record and of the message, the version and the random (RFC 8446, sections 5.1 and 4.1.2).
+/// The offset of the session id in a ClientHello: after the record header, message header, version and random (RFC
+/// 8446, sections 5.1 and 4.1.2).
 const BYTES_BEFORE_SESSION_ID: usize = 5 + 4 + 2 + 32;
 /// The types of the extensions `session_ticket` (RFC 5077) and `pre_shared_key` (RFC 8446).
 const SESSION_TICKET: [u8; 2] = [0, 35];
@@ -17,7 +18,7 @@ const PRE_SHARED_KEY: [u8; 2] = [0, 41];
 
 /// The sessions that callers can resume.
 pub(super) struct Sessions {
-    /// `None` in a simulation: tickets hold entropy and the time.
+    /// `None` in a simulation: tickets contain random bytes and the time, which are not deterministic.
     tickets: Option<Arc<dyn ProducesTickets>>,
     cache: Arc<ServerSessionMemoryCache>,
 }
@@ -38,8 +39,9 @@ impl Sessions {
         }
     }
 
-    /// Whether a connection's first bytes are a ClientHello that offers one of these sessions. `rustls` tells only once
-    /// it has answered. A hello that arrives in pieces counts as a full handshake, and resumes all the same.
+    /// Whether a connection's first bytes are a ClientHello that offers one of these sessions. `rustls` reports a
+    /// resumption only after it has answered. A fragmented hello is rate-limited as a full handshake, but still resumes
+    /// its session.
     pub(super) fn is_resumed_by(&self, first: &[u8]) -> bool {
         let Some((id, ticket)) = offered(first) else { return false };
         let opens = |(ticket, keys): (_, &Arc<dyn ProducesTickets>)| keys.decrypt(ticket).is_some();
@@ -86,7 +88,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
 
-    /// Whether the node serves this caller, who asks for a host that the operator has added.
+    /// Whether a TLS connection with this client configuration works, for a host name that the operator has added.
     async fn serves(security: &Security, caller: &Arc<ClientConfig>) -> bool {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

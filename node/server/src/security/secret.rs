@@ -13,7 +13,7 @@ use std::str::FromStr;
 use xxhash_rust::xxh3::xxh3_64;
 use zeroize::Zeroizing;
 
-/// The file in the data directory.
+/// The name of the secret's file in the data directory.
 const FILE: &str = "secret";
 /// While this file exists, unauthenticated callers are admitted too.
 const ALLOW_UNAUTHENTICATED_FILE: &str = "plain";
@@ -114,7 +114,7 @@ impl Secret {
         Ok(Self(bytes))
     }
 
-    /// The active secret of a data directory; `None` if its cluster is open.
+    /// The active secret of a data directory; `None` if its cluster is unsecured.
     ///
     /// # Errors
     /// It cannot be read, or others can read it too.
@@ -254,11 +254,11 @@ impl Secret {
     }
 }
 
-/// Whether users other than its owner have access to a file. A group that its whole directory is shared with does not
-/// count: Kubernetes gives a volume to the pod's `fsGroup` at every mount.
+/// Whether users other than its owner have access to a file. Group access does not count if the whole directory is
+/// shared with that group: Kubernetes assigns a volume to the pod's `fsGroup` at every mount.
 fn is_exposed(file: &Path) -> io::Result<bool> {
     const SETGID_OR_GROUP_WRITES: u32 = 0o2020;
-    // The file may be a link into a mounted Secret.
+    // The file may be a symlink into a mounted Kubernetes Secret.
     let file = file.canonicalize()?;
     let (its, directory) = (file.metadata()?, file.parent().unwrap_or(&file).metadata()?);
     let is_shared = directory.gid() == its.gid() && directory.mode() & SETGID_OR_GROUP_WRITES != 0;
@@ -268,7 +268,7 @@ fn is_exposed(file: &Path) -> io::Result<bool> {
 /// Atomically writes a file that only its owner can read.
 pub(super) fn write_private(data: &Path, name: &str, text: &str) -> Result<(), SecretError> {
     let failed = |error| SecretError::Io { file: data.join(name).display().to_string(), error };
-    // It is made with mode 0600.
+    // The temporary file is created with mode 0600.
     let mut file = tempfile::NamedTempFile::new_in(data).map_err(failed)?;
     give_to_owner(file.path());
     file.write_all(text.as_bytes()).map_err(failed)?;

@@ -32,7 +32,7 @@ pub(in crate::cli) struct Backlog {
     memory_max: Option<Size>,
 }
 
-/// Memory is at rest after this many samples without a decrease, half a second apart.
+/// Memory use counts as stable after this many samples without a decrease, half a second apart.
 const STABLE_SAMPLES: u32 = 6;
 
 /// What was measured, in the order in which it is printed.
@@ -41,13 +41,13 @@ struct Report {
     messages: u64,
     payload: u32,
     send_s: f64,
-    /// Resident memory after the last send and snapshot; then its peak, and its share per message.
+    /// Resident memory after the last send and snapshot. The next two fields are its peak, and the memory per message.
     resident_bytes: u64,
     resident_bytes_max: u64,
     bytes_per_message: f64,
     disk_bytes: u64,
     disk_bytes_per_message: f64,
-    /// From the start of the process until its log was open, and until it answered a client.
+    /// Milliseconds from the start of the process until its log was open; `serving_ms` is until it answered a client.
     opened_ms: Option<u64>,
     serving_ms: u64,
     /// Resident memory after the restart.

@@ -17,11 +17,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Queue of these benchmarks.
+/// The name of the queue that the benchmarks use.
 const QUEUE: &str = "bench";
 /// Messages that are sent with one call.
 const BATCH: usize = 256;
-/// Clients that send.
+/// The number of sending clients.
 const SENDERS: u64 = 4;
 
 /// Measures a node process that it starts itself.

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often disk use is sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
-/// Sending pauses while the queue exceeds the backlog by more than this.
+/// Sending pauses while the queue exceeds the target backlog by more than this many messages.
 const AHEAD_MAX: u64 = 4_096;
 
 /// Keeps a backlog while messages are sent, received and acknowledged at full speed, and compares disk use with the
@@ -46,13 +46,13 @@ struct Report {
     live_bytes: u64,
     disk_bytes: u64,
     disk_bytes_max: u64,
-    /// The peak of disk use beyond twice the live bytes.
+    /// The most by which disk use exceeded twice the size of the waiting messages' bodies.
     beyond_twice_bytes_max: u64,
-    /// The greatest ratio in the second half of the run.
+    /// The greatest ratio of disk use to live bytes in the second half of the run.
     ratio_max: f64,
 }
 
-/// Messages, counted as they come and go.
+/// Running counts of the waiting, acknowledged and kept messages.
 #[derive(Default)]
 struct Counts {
     waiting: Cell<u64>,

@@ -1,7 +1,7 @@
 //! `node bench sqs`: the throughput of the SQS listener, on three nodes of its own.
 //!
 //! The load generator shares the machine with them, so it writes HTTP by hand and signs nothing. Its requests carry the
-//! headers of an SDK, and go to all nodes alike.
+//! headers of an SDK, and are spread evenly over the nodes.
 
 use crate::cli::Failure;
 use crate::cli::children::Nodes;
@@ -55,7 +55,7 @@ const PHASES: [Phase; 4] = [
     Phase { name: "send, receive and delete", sends: true, receives: true, deletes: true },
 ];
 
-/// The requests that delete what was received, oldest first.
+/// The pending delete requests for received messages, oldest first.
 type Deletions = Rc<RefCell<VecDeque<String>>>;
 
 impl Sqs {

@@ -1,6 +1,6 @@
 //! The counts behind the demo's summary line.
 //!
-//! Knows only what senders were promised and what the receiver got; asks the cluster nothing.
+//! Uses only the senders' acknowledgements and the receiver's deliveries; never queries the cluster.
 
 use engine::ids::{MessageId, Position};
 use std::collections::{HashMap, HashSet};
@@ -15,13 +15,13 @@ pub(super) struct Tally {
     received: HashSet<MessageId>,
     /// Deliveries of a message that had been delivered before.
     pub(super) duplicated: u64,
-    /// Deliveries whose position, or number within their sender, does not exceed the one before.
+    /// Deliveries whose queue position or per-sender sequence number is not greater than the previous delivery's.
     pub(super) out_of_order: u64,
     last_position: Option<Position>,
     last_sequences: HashMap<String, u64>,
-    /// Repeated sends that were answered with the first one's receipt.
+    /// Repeated sends that were deduplicated: they got the receipt of the original send.
     pub(super) recognised: u64,
-    /// Repeated sends that were answered with another receipt, or as new.
+    /// Repeated sends that were not deduplicated: they got a different receipt, or were reported as new.
     pub(super) unrecognised: u64,
     gap: Gap,
 }
@@ -44,7 +44,7 @@ impl Tally {
         self.gap.last_acknowledged = Some(now);
     }
 
-    /// A message was sent once more, and answered.
+    /// Records the response to a repeated send of a message.
     pub(super) fn on_repeated(&mut self, id: MessageId, position: Position, duplicate: bool) {
         if duplicate && self.acknowledged.get(&id) == Some(&position) {
             self.recognised += 1;
@@ -53,7 +53,7 @@ impl Tally {
         }
     }
 
-    /// The leader was killed: gaps count from here.
+    /// Records that the leader was killed; gaps between acknowledgements are measured from now on.
     pub(super) fn on_kill(&mut self) {
         self.gap.is_open = true;
     }
@@ -93,7 +93,7 @@ impl Tally {
         self.gap.longest
     }
 
-    /// Whether every promise was kept.
+    /// Whether every send was acknowledged, and no message was lost, duplicated or reordered.
     pub(super) fn is_flawless(&self) -> bool {
         let faults = self.lost() + self.duplicated + self.out_of_order + self.unrecognised;
         faults == 0 && self.acknowledged() == self.sent

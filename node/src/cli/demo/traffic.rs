@@ -24,7 +24,7 @@ const WINDOW: usize = 128;
 const REPEAT_EVERY: u64 = 20;
 const RECEIVE_MAX: usize = 1_024;
 const LEASE_MILLIS: u64 = 30_000;
-/// Much longer than any fail-over.
+/// The timeout of a send; much longer than any fail-over.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The running sender tasks.
@@ -70,7 +70,7 @@ impl Traffic {
         while self.tally.borrow().acknowledged() < count {
             nodes.check()?;
             if self.senders.iter().all(JoinHandle::is_finished) {
-                // `finish` reports their errors.
+                // `finish` reports the sender tasks' errors.
                 break;
             }
             let _ = tokio::time::timeout(CHECK_INTERVAL, self.progress.notified()).await;
@@ -187,7 +187,7 @@ pub(super) async fn receive_all(
         let handles: Vec<_> = deliveries.iter().map(|delivery| delivery.handle).collect();
         for delivery in deliveries {
             let message = delivery.message;
-            // No sender sent a non-numeric body; it counts as out of order.
+            // All senders send numeric bodies, so any other body counts as out of order.
             let sequence = String::from_utf8_lossy(&message.body).parse().unwrap_or(0);
             let position = delivery.handle.0.position;
             tally.borrow_mut().on_received(message.id, position, &message.from, sequence);

@@ -33,7 +33,7 @@ fn check_secret(data: Option<&Path>, given: &GivenSecret, files: &OwnFiles) -> R
     let given = given.read()?;
     let Some(data) = data.filter(|data| data.join("identity").exists()) else { return Ok(()) };
     let kept = match Secret::all_of(data) {
-        // The check may run as another user than the node, who cannot read the secret.
+        // The check may run as a different user from the node's, without permission to read the secret.
         Err(SecretError::Io { .. }) => return Ok(()),
         kept => kept?,
     };

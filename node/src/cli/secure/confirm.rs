@@ -18,7 +18,7 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What is known of the node after a change.
+/// Whether the directory's node has loaded the changed secrets, as far as is known.
 pub(super) enum Confirmation {
     Taken,
     NotRunning,
@@ -52,7 +52,7 @@ pub(super) fn confirm(
 }
 
 async fn has_reloaded(data: &Path, kept: &[Secret], dropped: &[Secret]) -> Result<bool, Failure> {
-    // The node writes this pass for the secret that it uses, with its own address first.
+    // The node writes this credentials file for its active secret, with its own address first.
     let written = Pass::read(&data.join("admin.pass"))?;
     let address = written.nodes.first().ok_or("admin.pass names no node")?;
     let mut is_so = kept[0].administrator(Vec::new())?.authority() == written.authority();

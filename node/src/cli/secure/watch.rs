@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// How often the files are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const DAY: u64 = 86_400;
-/// From this many days before a certificate expires there is a daily warning, and later a daily error.
+/// A warning is logged daily from this many days before a certificate expires; closer to expiry it becomes an error.
 const EXPIRY_WARNING_DAYS: u64 = 30;
 const EXPIRY_ERROR_DAYS: u64 = 7;
 
