@@ -183,7 +183,7 @@ impl AddressBook {
     }
 
     /// Members whose confirmed address differs from the membership. Peers count only while connected.
-    pub(crate) fn misplaced(
+    pub(crate) fn moved_members(
         &self,
         now: Micros,
         is_connected: impl Fn(NodeId) -> bool,

@@ -48,22 +48,22 @@ fn only_who_says_itself_that_it_is_where_it_answers_belongs_into_the_membership(
         address_book.on_reached(START, NodeId(2), &reached("b2", own, "a"));
         address_book
     };
-    let misplaced = |address_book: &AddressBook| address_book.misplaced(LATER, |_| true);
+    let misplaced = |address_book: &AddressBook| address_book.moved_members(LATER, |_| true);
     assert_eq!(misplaced(&found(None)), [], "an older build repeats the membership");
     assert_eq!(misplaced(&found(Some("b3"))), []);
     let mut address_book = found(Some("b2"));
     let expected = [(NodeId(2), address("b2"))];
     assert_eq!(misplaced(&address_book), expected);
-    assert_eq!(address_book.misplaced(LATER, |_| false), [], "it is gone again");
+    assert_eq!(address_book.moved_members(LATER, |_| false), [], "it is gone again");
     assert_eq!(address_book.shown(NodeId(2)), address("b2"));
 
     // An operator changes the address, and the member adopts it once it learns of the change.
     address_book.on_membership(LATER, &membership(["a", "b4", "c"]));
     assert_eq!(misplaced(&address_book), [], "it may not have heard");
     let much_later = LATER + LATER;
-    assert_eq!(address_book.misplaced(much_later, |_| true), expected, "it insists");
+    assert_eq!(address_book.moved_members(much_later, |_| true), expected, "it insists");
     address_book.on_called(NodeId(2), address("b4"));
-    assert_eq!(address_book.misplaced(much_later, |_| true), []);
+    assert_eq!(address_book.moved_members(much_later, |_| true), []);
 }
 
 #[test]
@@ -87,8 +87,8 @@ fn a_leader_puts_itself_elsewhere_only_once_another_member_reaches_it_there() {
         begin("a2", GivenAddresses { is_own: true, ..GivenAddresses::default() });
     assert!(address_book.has_own_address_changed() && address_book.is_own_address_unconfirmed());
     address_book.on_reached(START, NodeId(2), &reached("b", Some("b"), "a"));
-    assert_eq!(address_book.misplaced(LATER, |_| true), []);
+    assert_eq!(address_book.moved_members(LATER, |_| true), []);
     address_book.on_reached(START, NodeId(3), &reached("c", Some("c"), "a2"));
     assert!(!address_book.is_own_address_unconfirmed());
-    assert_eq!(address_book.misplaced(LATER, |_| true), [(NodeId(1), address("a2"))]);
+    assert_eq!(address_book.moved_members(LATER, |_| true), [(NodeId(1), address("a2"))]);
 }

@@ -151,14 +151,14 @@ impl Claims {
         }
     }
 
-    /// How far each member's log has reached, as saved by [`note_vouched`](Self::note_vouched).
-    pub(crate) fn vouched(&self) -> BTreeMap<NodeId, LogPosition> {
+    /// How far each member's log has reached, as saved by [`save_log_positions`](Self::save_log_positions).
+    pub(crate) fn saved_log_positions(&self) -> BTreeMap<NodeId, LogPosition> {
         let Some((_, home)) = &self.own else { return BTreeMap::new() };
         or_empty(home.read_vouched())
     }
 
     /// Saves how far each member's log has reached, for the next start.
-    pub(crate) fn note_vouched(&self, by: &BTreeMap<NodeId, LogPosition>) {
+    pub(crate) fn save_log_positions(&self, by: &BTreeMap<NodeId, LogPosition>) {
         let Some((_, home)) = &self.own else { return };
         if let Err(error) = home.write(VOUCHED, &encode(by)) {
             log::warn!("cannot write down what the members have had: {error}");

@@ -295,7 +295,7 @@ impl Dialer {
         let (mut reader, writer) = tokio::io::split(stream);
         tokio::select! {
             biased;
-            () = outbound.is_cut() => {}
+            () = outbound.wait_until_cut() => {}
             () = self.shared.inbox.closed() => {}
             () = self.wait_for_end(&mut reader, silence_max) => {}
             _ = outbound.write_to(writer, &window) => {}

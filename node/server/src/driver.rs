@@ -186,7 +186,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     driver.set_memory(options.memory_bytes);
     driver.ask_for_time(&options.time_servers);
     if let Ok(local) = listener.local_addr() {
-        place::tell(driver.node, local, &driver.replica.status().membership);
+        place::log_listen_address(driver.node, local, &driver.replica.status().membership);
     }
     let _listening = driver.start_listening(listener, &config, handshakes);
 
@@ -237,7 +237,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
         }
         driver.turn()?;
     }
-    driver.dialling.claims.note_vouched(driver.replica.raft().vouched_by());
+    driver.dialling.claims.save_log_positions(driver.replica.raft().vouched_by());
     for _ in 0..YIELDS_AFTER_STOP {
         tokio::task::yield_now().await;
     }
@@ -295,8 +295,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let begun_at = Instant::now();
         let elapsed = || begun_at.elapsed();
         let mut recovery = cancellation.watch(disk.recovery());
-        let mut replica = opening::open(engine, machine, now, &mut recovery, elapsed, Stage::tell)?;
-        replica.remember_vouched(dialling.claims.vouched());
+        let mut replica = opening::open(engine, machine, now, &mut recovery, elapsed, Stage::log_progress)?;
+        replica.remember_vouched(dialling.claims.saved_log_positions());
         replica.note_level(config.identity.node, dialling.levels.max);
         replica.note_steady(now, clock.steady());
         let opened_in_ms = elapsed().as_millis();

@@ -171,7 +171,7 @@ impl Shared {
         stream.set_nodelay(true)?;
         let met = tokio::select! {
             biased;
-            met = self.meet(stream) => met?,
+            met = self.accept_hello(stream) => met?,
             () = slot.is_evicted() => return Ok(()),
         };
         let Some((wire, shown, introduction)) = met else { return Ok(()) };
@@ -222,7 +222,7 @@ impl Shared {
         let window = Window::new(self.node.window.clone(), address);
         let ended = tokio::select! {
             biased;
-            () = outbound.is_cut() => Ok(()),
+            () = outbound.wait_until_cut() => Ok(()),
             () = self.node.inbox.closed() => Ok(()),
             ended = read => ended,
             ended = outbound.write_to(&mut writer, &window) => ended.map_err(ConnectionError::from),
@@ -235,7 +235,7 @@ impl Shared {
     }
 
     /// Negotiates TLS and reads the hello; `None` if the caller has disconnected.
-    async fn meet(
+    async fn accept_hello(
         &self,
         stream: TcpStream,
     ) -> Result<Option<(Wire, Shown, DecodedHello)>, ConnectionError> {

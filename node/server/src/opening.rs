@@ -29,7 +29,7 @@ pub(crate) enum Stage {
 
 impl Stage {
     /// Logs a progress line.
-    pub(crate) fn tell(self, elapsed: Duration) {
+    pub(crate) fn log_progress(self, elapsed: Duration) {
         let seconds = elapsed.as_secs();
         let (what, done, total) = match self {
             Self::Reading(done, total) => ("opening the log", done, total),

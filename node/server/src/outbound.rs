@@ -135,14 +135,14 @@ impl Outbound {
         self.ready.notify_one();
     }
 
-    /// Ends the connection now; see [`is_cut`](Self::is_cut).
+    /// Ends the connection now; see [`wait_until_cut`](Self::wait_until_cut).
     pub(crate) fn cut(&self) {
         self.close();
         self.cut.notify_one();
     }
 
     /// Completes when the connection is to be dropped.
-    pub(crate) async fn is_cut(&self) {
+    pub(crate) async fn wait_until_cut(&self) {
         self.cut.notified().await;
         // A wake-up may be left over from an earlier connection.
         while self.lock().state != State::Closed {
@@ -253,9 +253,9 @@ mod tests {
         let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
         outbound.cut();
         outbound.reopen();
-        let mut is_cut = std::pin::pin!(outbound.is_cut());
-        assert!(is_cut.as_mut().poll(&mut cx).is_pending());
+        let mut wait_until_cut = std::pin::pin!(outbound.wait_until_cut());
+        assert!(wait_until_cut.as_mut().poll(&mut cx).is_pending());
         outbound.cut();
-        assert!(is_cut.poll(&mut cx).is_ready());
+        assert!(wait_until_cut.poll(&mut cx).is_ready());
     }
 }

@@ -354,7 +354,7 @@ impl Peers {
             self.confirm_own_address(now);
         }
         let is_connected = |node| self.is_connected(node);
-        self.address_book.misplaced(now, is_connected)
+        self.address_book.moved_members(now, is_connected)
     }
 
     /// Reconnects to a member, a different one each time: its greeting has the address at which it reaches this node.

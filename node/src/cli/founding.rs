@@ -271,7 +271,7 @@ impl Founders {
     }
 
     /// The addresses that the flags give for this node and for the others.
-    pub(super) fn places(&self, identity: &Identity) -> Result<MemberAddresses, Failure> {
+    pub(super) fn member_addresses(&self, identity: &Identity) -> Result<MemberAddresses, Failure> {
         let node = identity.node;
         let (own, others): (Vec<_>, Vec<_>) =
             self.members.iter().cloned().partition(|(member, _)| *member == node);
@@ -516,7 +516,7 @@ mod tests {
         let identity = Identity::founder(ClusterId([1; 16]), GROUP, NodeId(2), old);
         let places = |variables: &[(&str, &str)]| {
             let founders = read(variables).unwrap().unwrap();
-            founders.places(&identity).map_err(|error| error.to_string())
+            founders.member_addresses(&identity).map_err(|error| error.to_string())
         };
         let MemberAddresses { own, others } = places(&[("POSTHASTE_MEMBERS", LIST)]).unwrap();
         assert_eq!(own.unwrap(), "127.0.0.2:7400");

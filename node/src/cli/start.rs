@@ -250,7 +250,7 @@ impl Setup {
     ) -> Result<Option<(FileDisk, Identity)>, Failure> {
         self.offer_metrics()?;
         if let Some((disk, identity)) = founders.open_existing(&self.data)? {
-            self.places = founders.places(&identity)?;
+            self.places = founders.member_addresses(&identity)?;
             return Ok(Some((disk, identity)));
         }
         founders.found(&self.data, &self.secret, self.settings.listen.as_deref(), stop).await

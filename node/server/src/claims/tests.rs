@@ -99,13 +99,13 @@ fn damaged_memories_of_others_are_made_anew() {
     assert_eq!(fs::read(&path).unwrap(), whole);
 
     let by = BTreeMap::from([(CALLER, LogPosition { term: Term(3), index: LogIndex(70) })]);
-    open(home.path()).unwrap().note_vouched(&by);
-    assert_eq!(open(home.path()).unwrap().vouched(), by);
+    open(home.path()).unwrap().save_log_positions(&by);
+    assert_eq!(open(home.path()).unwrap().saved_log_positions(), by);
     let path = home.path().join(VOUCHED.name);
     for damaged in damages(&fs::read(&path).unwrap()) {
         fs::write(&path, &damaged).unwrap();
         assert_eq!(inspect(home.path(), &identity(1, 1)).len(), 1, "{damaged:x?}");
-        assert_eq!(open(home.path()).unwrap().vouched(), BTreeMap::new(), "{damaged:x?}");
+        assert_eq!(open(home.path()).unwrap().saved_log_positions(), BTreeMap::new(), "{damaged:x?}");
     }
 }
 

@@ -10,7 +10,7 @@ use engine::raft::Membership;
 use std::net::{IpAddr, SocketAddr};
 
 /// Logs the listening address, and warns if other members cannot reach it.
-pub(super) fn tell(node: NodeId, local: SocketAddr, membership: &Membership) {
+pub(super) fn log_listen_address(node: NodeId, local: SocketAddr, membership: &Membership) {
     log::info!("listening on {local}");
     let members = membership.members().iter();
     let members = members.map(|member| (member.node, member.address.as_str()));

@@ -84,7 +84,7 @@ impl Issued {
         let (chain, key) = self.chain();
         let config = serving().with_client_cert_verifier(verifier.clone());
         let config = config.with_single_cert(chain, key);
-        Ok(finished(config.map_err(broken)?))
+        Ok(without_session_tickets(config.map_err(broken)?))
     }
 }
 
@@ -98,7 +98,7 @@ fn serving() -> rustls::ConfigBuilder<ServerConfig, rustls::WantsVerifier> {
     builder.with_protocol_versions(&[&version::TLS13]).expect("the provider supports TLS 1.3")
 }
 
-fn finished(mut config: ServerConfig) -> Arc<ServerConfig> {
+fn without_session_tickets(mut config: ServerConfig) -> Arc<ServerConfig> {
     // Connections are long-lived, so session resumption gains little.
     config.send_tls13_tickets = 0;
     Arc::new(config)
@@ -141,7 +141,7 @@ impl Keys {
             issued.iter().map(|it| Ok((it.fingerprint.clone(), it.for_clients(&believed)?)));
         let for_others = own.shown.as_ref().map(|(chain, key)| {
             let config = serving().with_client_cert_verifier(believed.clone());
-            config.with_single_cert(chain.clone(), key.clone_key()).map(finished).map_err(broken)
+            config.with_single_cert(chain.clone(), key.clone_key()).map(without_session_tickets).map_err(broken)
         });
         let for_others = for_others.transpose()?;
         let hosts = ["localhost", host_of(&identity.address)].into_iter();
@@ -152,7 +152,7 @@ impl Keys {
             fingerprint: issued[0].fingerprint.clone(),
             authority: first.to_pem(),
             tokens: secrets.iter().map(|it| hash(&it.derive(ADMINISTRATOR_TOKEN))).collect(),
-            for_nodes: finished(for_nodes.map_err(broken)?),
+            for_nodes: without_session_tickets(for_nodes.map_err(broken)?),
             for_clients: for_clients.collect::<Result<_, SecretError>>()?,
             calling: tls::finished(calling.with_client_auth_cert(chain, key).map_err(broken)?),
             for_others,
