@@ -1,6 +1,6 @@
-//! One user's connections to the cluster, and what the listener remembers of queues for that user.
+//! One user's connections to the cluster, and the queue descriptions that are cached for that user.
 //!
-//! The cluster sees an ordinary client, so rights, verified senders and the audit log apply unchanged.
+//! To the cluster an account is an ordinary client, so rights, verified senders and the audit log apply unchanged.
 
 use crate::budget::SMALL_BODY_BYTES;
 use crate::ports::Environment;
@@ -18,8 +18,8 @@ use tokio::time::Instant;
 
 /// How long a call may take. Below 30 s, the shortest timeout of the SDKs.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(25);
-/// The most clients of one account. A client runs its calls in order, so concurrent receives get a client of their own,
-/// and so do large requests. Each connects on first use.
+/// The maximum number of cluster clients per account. A client runs its calls in order, so concurrent receives get a
+/// client of their own, and so do large requests. Each connects on first use.
 pub(crate) const CLIENTS_MAX: usize = 3;
 /// The estimated memory of a cached queue description without attributes and tags.
 const DESCRIPTION_BYTES: usize = 1 << 10;
@@ -29,7 +29,7 @@ pub(crate) struct Dial {
     pub(crate) cluster: ClusterId,
     pub(crate) addresses: Vec<String>,
     pub(crate) pass: Option<Pass>,
-    /// Whether to connect to every member, with several clients; otherwise one client keeps to the leader.
+    /// Whether to connect to every member, with several clients; otherwise a single client connects only to the leader.
     pub(crate) is_full: bool,
     pub(crate) environment: Rc<Environment>,
 }
@@ -49,16 +49,16 @@ impl Dial {
 /// What all requests of one user share.
 pub(crate) struct Account {
     pub(crate) client: Client,
-    /// `None` for callers without a pass and for the administrator, whom no rights limit.
+    /// `None` for unauthenticated callers and for the administrator; no per-user rights are checked for either.
     pub(crate) user: Option<User>,
-    /// Empty without a pass.
+    /// The user's name; empty for unauthenticated callers.
     pub(crate) name: String,
     dial: Dial,
-    /// The client for receives that overlap.
+    /// A separate client for receives, used while the main client has too many in flight.
     receiver: OnceCell<Client>,
     /// The client for large requests.
     uploader: OnceCell<Client>,
-    /// Each receive in flight on `client` holds a reference.
+    /// Counts the receives in flight on `client`: each holds a clone of this `Rc`.
     shared_receives: Rc<()>,
     cache: RefCell<BTreeMap<String, Rc<CachedQueue>>>,
     cache_bytes: Cell<usize>,
@@ -66,7 +66,7 @@ pub(crate) struct Account {
     traffic_max: Cell<usize>,
 }
 
-/// A queue as it was last described. Act on it only with its revision as the precondition.
+/// A cached queue description. It may be stale, so operations based on it must pass its revision as a precondition.
 pub(crate) struct CachedQueue {
     pub(crate) description: Description,
     /// When a receive last got as many messages as it asked for; `None` if a later one got fewer.
@@ -116,7 +116,7 @@ impl Account {
         }
     }
 
-    /// The client in `further`, connected on first use; the main client if it cannot connect.
+    /// Returns the extra client in `further`, connecting it on first use. Falls back to the main client if that fails.
     async fn connected<'a>(&'a self, further: &'a OnceCell<Client>) -> &'a Client {
         further.get_or_try_init(|| Box::pin(self.dial.connect())).await.unwrap_or(&self.client)
     }
@@ -138,7 +138,7 @@ impl Account {
         all.entry(queue.to_owned()).or_default().clone()
     }
 
-    /// Caches the result of a linearizable read.
+    /// Caches a queue description from a linearizable read. An error removes the cached one.
     pub(crate) fn remember(
         &self,
         queue: &str,

@@ -1,4 +1,4 @@
-//! The bounds on the bytes of all requests and answers in memory, and the reading of a body within them.
+//! Memory limits for all requests and responses, and the reading of request bodies within those limits.
 //!
 //! Small and large transfers have separate pools, so large ones never delay small ones. A stalled transfer keeps its
 //! reservation only while no other request needs the memory. Next: `pool`, and `caller` for what is read from the
@@ -17,29 +17,31 @@ use tokio::time::{sleep, timeout};
 const MIB: usize = 1 << 20;
 /// The largest request body. It fits a message of 1 MiB however that is escaped.
 pub(crate) const BODY_BYTES_MAX: usize = 8 * MIB;
-/// The largest body that counts as small. No more is read from a caller whose request headers do not authenticate it.
+/// The largest body that counts as small. A larger one is read only after the credentials in the request headers are
+/// checked.
 pub(crate) const SMALL_BODY_BYTES: usize = 64 << 10;
-/// What a read of messages reserves at least, unless it is a small receive.
+/// The minimum memory reservation for fetching messages; receives that are expected to be small reserve less.
 pub(crate) const FETCH_BYTES_MIN: usize = MIB;
-/// The memory for all parsed batches of plain HTTP in flight, beyond twice their bodies. A batch that does not fit
-/// waits unparsed.
+/// The memory limit for all parsed REST send batches in flight, not counting twice the size of their request bodies. A
+/// batch that does not fit waits unparsed.
 pub(crate) const PARSED_BYTES_MAX: usize = 32 * MIB;
 /// How long a request waits for memory before it is refused.
 pub(crate) const ROOM_TIMEOUT: Duration = Duration::from_secs(20);
-/// A transfer has stalled if it takes this long for [`SMALL_BODY_BYTES`].
+/// A transfer has stalled if it takes this long to move [`SMALL_BODY_BYTES`].
 pub(crate) const STALL: Duration = Duration::from_secs(1);
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The pools of a gateway. A request is copied about four times on its way into the log, and a fetch twice.
+/// The memory pools of a gateway. A request is copied about four times on its way into the log, and fetched messages
+/// twice.
 pub(crate) struct Budget {
-    /// Bodies of requests, until they are answered.
+    /// Memory for request bodies, held until the request is answered.
     pub(crate) requests: Pools,
-    /// Messages on their way from the cluster.
+    /// Memory for messages that are being fetched from the cluster.
     pub(crate) fetches: Pools,
-    /// Messages on their way from the cluster, for receives that are expected to be small. Such a receive returns its
+    /// Memory for messages that are being fetched by receives that are expected to be small. Such a receive returns its
     /// messages to the queue if they do not fit.
     pub(crate) small_receives: Pool,
-    /// Responses, until they are written to the socket.
+    /// Memory for responses, held until they are written to the socket.
     pub(crate) answers: Pools,
 }
 

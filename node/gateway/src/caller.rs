@@ -1,6 +1,7 @@
 //! The caller of one request: the account under which the request runs, and the memory that it has reserved.
 //!
-//! Next: `account` for what the requests of a user share, `receive` and `fence` for calls that need more care.
+//! Next: `account` for what the requests of a user share, `receive` and `fence` for calls that may be applied after
+//! their caller has disconnected.
 
 use crate::account::{Account, CachedQueue};
 use crate::budget::{Budget, ROOM_TIMEOUT, SMALL_BODY_BYTES, STALL};
@@ -19,14 +20,14 @@ use std::rc::Rc;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// An answer's bytes for one message, beside its body and headers.
+/// The response bytes per message, in addition to its body and headers.
 const MESSAGE_OVERHEAD_BYTES: usize = 1 << 10;
 
 /// What all requests of a gateway share.
 pub(crate) struct Resources {
     pub(crate) budget: Budget,
     pub(crate) lifecycle: Lifecycle,
-    /// The cluster's level, as far as the node has applied it.
+    /// The cluster's agreed protocol level, as last applied on this node.
     pub(crate) level: watch::Receiver<u16>,
     pub(crate) timeline: watch::Receiver<Timeline>,
     /// Each background task holds a receiver of this channel; shutdown waits until all are dropped.
@@ -34,7 +35,7 @@ pub(crate) struct Resources {
 }
 
 pub(crate) struct Caller {
-    /// Its calls are withdrawn when the request ends without their answers.
+    /// The client for this request. Its pending calls are cancelled if the request ends first.
     pub(crate) client: Client,
     pub(crate) account: Rc<Account>,
     pub(crate) resources: Rc<Resources>,
@@ -64,12 +65,12 @@ impl Caller {
         Self { client, account, resources, withdrawal, request_bytes, room }
     }
 
-    /// Whether the cluster's level lets it detect late and repeated calls. False until all members are upgraded.
+    /// Whether the cluster's protocol level can detect late and retried calls. False until all members are upgraded.
     pub(crate) fn supports_call_ids(&self) -> bool {
         *self.resources.level.borrow() >= LEVEL_CALLS
     }
 
-    /// A stamp or deadline in milliseconds since 1970, UTC.
+    /// Converts a log timestamp or deadline to Unix time in milliseconds.
     pub(crate) fn utc_millis(&self, stamp: Hlc) -> u64 {
         self.resources.timeline.borrow().utc(stamp).millis()
     }
@@ -104,8 +105,8 @@ impl Caller {
         Ok(fetched)
     }
 
-    /// Like [`fetch`](Self::fetch), for a small receive that is expected to bring at most `guess` bytes. Many of these
-    /// run at once, so one that brings more must not hold its messages while it waits for memory: unless its response
+    /// Like [`fetch`](Self::fetch), for a small receive that is expected to return at most `guess` bytes. Many of these
+    /// run at once, so one that returns more must not hold its messages while it waits for memory: unless its response
     /// can be reserved at once, its result is dropped and this returns `None`.
     pub(crate) async fn fetch_small<T, E: From<CallError>>(
         &self,
@@ -153,7 +154,7 @@ impl Caller {
     }
 }
 
-/// The bytes of these messages, and the most that they take in an answer.
+/// Returns the raw size of these messages, and an upper bound on their encoded size in a response.
 fn measure(messages: &[&Message]) -> (usize, usize) {
     let (mut bytes, mut written) = (0, 0);
     for message in messages {
@@ -167,7 +168,7 @@ fn measure(messages: &[&Message]) -> (usize, usize) {
     (bytes, written)
 }
 
-/// What these bytes take at most in JSON or XML, as text or in base64.
+/// An upper bound on the size of these bytes in JSON or XML, whether as escaped text or in base64.
 fn escaped_bytes_max(bytes: &[u8]) -> usize {
     let is_escaped = |byte: &&u8| matches!(byte, ..b' ' | b'"' | b'\\' | b'&' | b'<' | b'>');
     bytes.len() + bytes.len() / 3 + 5 * bytes.iter().filter(is_escaped).count()

@@ -20,19 +20,19 @@ pub struct Config {
     pub host_names: Vec<String>,
     /// The URL under which callers reach the gateway; if `None`, it is derived from each request.
     pub public_url: Option<PublicUrl>,
-    /// The proxies whose `Forwarded` and `X-Forwarded-*` headers count.
+    /// The proxies whose `Forwarded` and `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<Network>,
     /// The most sockets that the gateway may have open. A third of them is for its connections to the cluster.
     pub descriptors_max: usize,
-    /// How long a connection may wait for its next request. Above the 600 s for which load balancers keep idle ones.
+    /// How long a connection may wait for its next request. Longer than load balancers' idle timeout of 600 s.
     pub idle_timeout: Duration,
-    /// How long a stopping node says "not ready" and still accepts, so that balancers notice.
+    /// How long a stopping node reports "not ready" but still accepts connections, so that load balancers notice.
     pub stop_delay: Duration,
     /// How long requests are held while no leader answers. After that they are refused, so that callers go elsewhere.
     pub failover_hold: Duration,
     /// The gateway's state, shared with the node's listener for metrics and probes.
     pub lifecycle: Lifecycle,
-    /// The memory of its process, if that is known. Its buffers are smaller below 1 GiB.
+    /// The memory available to the process, if known. The gateway's buffers are smaller below 1 GiB.
     pub memory_bytes: Option<u64>,
 }
 
@@ -61,7 +61,7 @@ impl Config {
     }
 }
 
-/// The URL of a listener. One that is bound to all interfaces gets the host of the address `node`.
+/// The URL of a listener. If it is bound to all interfaces, the host is taken from the address `node`.
 #[must_use]
 pub fn url(listen: &str, node: &str, is_secured: bool) -> String {
     let scheme = if is_secured { "https" } else { "http" };

@@ -1,7 +1,7 @@
 //! Serves one connection of the HTTP port until it ends, stalls, or is evicted.
 //!
 //! Owns its deadlines, and a response's memory and leases until it is written. When a client hangs up, its request's
-//! future is dropped and its calls are withdrawn. Next: `routes` for the answers, `budget` for the bytes.
+//! future is dropped and its calls are cancelled. Next: `routes` for the responses, `budget` for the memory limits.
 
 use crate::budget::STALL;
 use crate::exchange::{Arrival, Response};
@@ -36,9 +36,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the rest of a refused body is read and dropped. Closing at once would reset the connection, and the client
 /// could lose the refusal (RFC 9112 §9.6).
 const LINGER: Duration = Duration::from_secs(2);
-/// How often a closing gateway looks whether a connection has become idle.
+/// How often a gateway that is shutting down checks whether a connection has become idle.
 const IDLE_CHECK_PAUSE: Duration = Duration::from_millis(50);
-/// The read buffer of a connection, which bounds the head of a request.
+/// The size of a connection's read buffer, which also limits the size of the request line and headers.
 pub(crate) const HEAD_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) struct Connection {
@@ -46,7 +46,7 @@ pub(crate) struct Connection {
     place: ConnectionSlot,
     idle_timeout: Duration,
     deadline: Cell<Instant>,
-    /// Whether a part of a request has come and is not answered.
+    /// Whether any bytes of an unanswered request have arrived.
     has_input: Cell<bool>,
     is_body_unread: Cell<bool>,
     /// The memory and the leases of responses that are not fully written to the socket yet.
@@ -153,7 +153,8 @@ impl Connection {
     }
 }
 
-/// Tells its connection when answers are written: hyper flushes only once its own buffer is empty.
+/// A socket wrapper that tells the connection when responses are written, which a flush shows: hyper flushes only once
+/// its own buffer is empty.
 struct Socket<'a> {
     wire: &'a mut Wire,
     connection: &'a Connection,
@@ -169,7 +170,8 @@ impl<'a> Socket<'a> {
         Self { wire, connection, stall: None, is_reading: false, read_ahead: BytesMut::new() }
     }
 
-    /// Fails if the client has hung up on a request that runs. hyper does not look while it holds a pipelined request.
+    /// Fails if the client has disconnected during a request. hyper does not notice that while it buffers a pipelined
+    /// request.
     fn check_hang_up(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let Connection { place, unwritten, .. } = self.connection;
         if self.is_reading || place.is_idle() || !unwritten.borrow().is_empty() {
@@ -185,7 +187,8 @@ impl<'a> Socket<'a> {
         Ok(())
     }
 
-    /// Passes on the result of a write, or fails one that has stalled while other answers wait for its memory.
+    /// Returns the result of a write, or a timeout error if the write has stalled while other responses wait for its
+    /// memory.
     fn watch<T>(
         &mut self,
         cx: &mut Context<'_>,

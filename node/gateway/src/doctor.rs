@@ -20,13 +20,13 @@ use std::fmt::Display;
 use std::time::Duration;
 use tokio::net::lookup_host;
 
-/// A healthy node on a near link answers within this time.
+/// A healthy node on a low-latency link answers within this time.
 pub const PATIENCE: Duration = Duration::from_secs(1);
 /// How far a member may lag behind its leader. Entries in flight do not explain a larger lag.
 const LAG_ENTRIES_MAX: u64 = 10_000;
 const DAY_SECONDS: u64 = 86_400;
 
-/// How soon something has to be done.
+/// How soon the operator has to act on a finding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Urgency {
@@ -66,7 +66,7 @@ impl Finding {
     }
 }
 
-/// What one node says of itself.
+/// The status that one node reports.
 pub(crate) struct NodeReport {
     pub(crate) node: NodeId,
     pub(crate) address: String,
@@ -75,13 +75,13 @@ pub(crate) struct NodeReport {
     security: Result<SecurityStatus, OperateError>,
     /// The node's election timeout; `None` also if its build is too old to report it.
     timeout: Option<TimeoutStatus>,
-    /// The state of the node's log time; `None` from an older build.
+    /// The node's status of log time, such as recent time jumps; `None` from an older build.
     timeline: Option<TimelineStatus>,
     /// Whether other machines can reach its address.
     is_exposed: bool,
 }
 
-/// What the nodes and their leader say.
+/// The answers of all nodes and of the leader to the diagnostic queries.
 pub struct Examination {
     pub(crate) nodes: Vec<NodeReport>,
     pub(crate) members: Result<Members, CallError>,
@@ -140,7 +140,7 @@ impl Examination {
         self.nodes.iter().map(silent).chain(of_leader).flatten().collect()
     }
 
-    /// The findings in the answers. Certificates are judged at `now_millis` since 1970.
+    /// The problems that the nodes' answers show. Certificate expiry is checked against `now_millis` (Unix time).
     pub fn of_answers(&self, now_millis: u64) -> Vec<Finding> {
         let mut found =
             Vec::from_iter(self.nodes.iter().flat_map(|it| &it.status).flat_map(of_node));
@@ -222,7 +222,7 @@ fn of_timeout(node: NodeId, status: &TimeoutStatus) -> Option<Finding> {
     ))
 }
 
-/// Findings for each pool that is 80% full, and each member with too little memory for the state.
+/// Findings for each bounded resource that is 80% used, and each member with too little memory for the state.
 fn of_usage(usage: &Usage) -> Vec<Finding> {
     let largest = |it: &PoolUse| {
         usage.largest.as_ref().filter(|_| matches!(it.pool, Pool::State | Pool::Keys))

@@ -20,7 +20,7 @@ pub(crate) struct Arrival {
     pub(crate) remote: std::net::SocketAddr,
 }
 
-/// Why the listener does not serve a request.
+/// The status code and the reason with which a request is refused.
 #[derive(Debug)]
 pub(crate) struct Rejection {
     pub(crate) status: StatusCode,
@@ -49,7 +49,8 @@ impl Rejection {
     }
 }
 
-/// Cuts the middle, which is quoted input, out of a long error. The cause comes before it, and the remedy after.
+/// Shortens a long error message by cutting out its middle, which is quoted input. The cause comes before that, and the
+/// remedy after.
 pub(crate) fn abridged(text: String) -> String {
     const KEPT_BYTES: usize = 320;
     if text.len() <= 2 * KEPT_BYTES + " ... ".len() {

@@ -9,16 +9,16 @@ use crate::caller::Caller;
 use client::{Queue, QueueError, Refusal};
 use tokio::time::Instant;
 
-/// A handle whose changes apply to the queue as it is now.
+/// A queue handle fenced at the current log index: its changes affect nothing that is committed later.
 pub(crate) async fn as_of_now(caller: &Caller, queue: &str) -> Result<Queue, QueueError> {
-    // Read the index even if the cluster's level has no fencing: if the caller hangs up while no leader answers, no
-    // command has been sent.
+    // Read the index even if the protocol level has no fencing: the read waits for a leader, so a caller who
+    // disconnects during an outage leaves no command in flight.
     let queue = caller.client.queue(queue);
     let index = queue.read_index().await?;
     Ok(if caller.supports_call_ids() { queue.as_of(index) } else { queue })
 }
 
-/// Runs a change on [`as_of_now`], and retries if the queue was created or deleted in between.
+/// Runs a change on a handle from [`as_of_now`], and retries if the queue was created or deleted in between.
 pub(crate) async fn change<T>(
     caller: &Caller,
     queue: &str,

@@ -1,7 +1,7 @@
 //! Authenticates requests, and keeps an [`Account`] for each user who was recently active.
 //!
-//! Refuses credentials only after the node has caught up with the leader, so new ones work on every node at once.
-//! Accepting them grants nothing yet: the leader checks the token of the account's connection itself.
+//! Refuses credentials only after the node has caught up with the leader, so new ones work on every node at once. The
+//! check here grants no access by itself: the leader checks the token again on the account's connection.
 
 use crate::account::{Account, CALL_TIMEOUT, CLIENTS_MAX, Dial};
 use crate::budget::{Budget, PARSED_BYTES_MAX};
@@ -33,7 +33,7 @@ use zeroize::Zeroizing;
 const DESCRIPTORS_PER_ACCOUNT: usize = 7 * CLIENTS_MAX;
 /// How many accounts connect to every member. Each further one takes a single descriptor.
 const FULL_ACCOUNTS_MAX: usize = 16;
-/// How long a request waits for the members of a new cluster to agree on a level.
+/// How long a request waits for the members of a new cluster to agree on a protocol level.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 const AGREEMENT_PAUSE: Duration = Duration::from_millis(20);
 const BEARER_TOKEN_HINT: &str = "show the token of a current pass as `Authorization: Bearer TOKEN`; `posthaste pass token` prints it";
@@ -46,9 +46,9 @@ pub(crate) struct Login {
     pub(crate) token: Zeroizing<[u8; 32]>,
 }
 
-/// A token's hash, and the fingerprint of the authority that its connections trust. `None` without a pass.
+/// A token's hash, and the fingerprint of the CA that its connections trust. `None` for unauthenticated callers.
 type AccountKey = Option<([u8; 32], String)>;
-/// An account, once it has connected.
+/// An account that connects on first use; the cell is empty until then.
 type Slot = Rc<OnceCell<Rc<Account>>>;
 
 /// The state that all routes share.
@@ -57,12 +57,12 @@ pub(crate) struct Gateway {
     pub(crate) security: Option<Security>,
     pub(crate) node: NodeView,
     pub(crate) environment: Rc<Environment>,
-    /// Limits the memory of the parsed batches of plain HTTP.
+    /// Limits the memory of parsed REST send batches.
     pub(crate) parsed_bytes: tokio::sync::Semaphore,
     pub(crate) resources: Rc<Resources>,
     /// The accounts, each with the time of its last request.
     accounts: RefCell<BTreeMap<AccountKey, (Instant, Slot)>>,
-    /// The most accounts kept; a new one evicts the one that has been idle longest.
+    /// The maximum number of accounts kept; a new one evicts the one that has been idle longest.
     accounts_max: usize,
     full_accounts_max: usize,
     /// The gateway's own account, whose connections carry no traffic of callers.
@@ -114,7 +114,7 @@ impl Gateway {
         }
     }
 
-    /// The cluster's time, or this machine's while the node does not know better; milliseconds since 1970.
+    /// Unix time in milliseconds: the cluster's time if the node knows it, otherwise this machine's wall clock.
     pub(crate) fn now_millis(&self) -> u64 {
         self.node.cluster_millis().unwrap_or_else(|| self.environment.wall_millis())
     }
@@ -127,7 +127,7 @@ impl Gateway {
         }
     }
 
-    /// Delays a request until a new cluster has agreed on its level.
+    /// Delays a request until a new cluster has agreed on its protocol level.
     pub(crate) async fn await_level_agreement(&self) {
         if *self.node.level.borrow() < LEVEL_OPERATIONS {
             // Polled, since a `watch` wakes several requests in an order that no simulation can replay.
@@ -141,8 +141,8 @@ impl Gateway {
         }
     }
 
-    /// Refuses a request whose head shows that it cannot be admitted. `signer` is the user whom its access key names;
-    /// the signature itself covers the body.
+    /// Checks credentials from the headers alone, before the body is read. `signer` is the user that the AWS access key
+    /// names; the signature cannot be verified yet, because it covers the body.
     pub(crate) async fn check_head(
         &self,
         head: &Request,
@@ -163,7 +163,7 @@ impl Gateway {
         }
     }
 
-    /// The caller that a request's bearer token names, or else the certificate of its connection.
+    /// Authenticates a request by its bearer token or, if it has none, by the client certificate of its connection.
     pub(crate) async fn caller(&self, request: &Request) -> Result<Rc<Caller>, Rejection> {
         let Some(token) = token_in(request.headers()) else {
             return match certificate_of(request) {
@@ -228,7 +228,7 @@ impl Gateway {
         }
     }
 
-    /// The caller whose credentials `find` recognises; in an open cluster, anybody.
+    /// Authenticates a request with the credentials that `find` looks up. An unsecured cluster admits every caller.
     pub(crate) async fn authenticate(
         &self,
         request: &Request,
@@ -282,7 +282,7 @@ impl Gateway {
     /// The cluster's current commit index.
     pub(crate) async fn read_index(&self) -> Result<LogIndex, Rejection> {
         let leader = self.own().await?.client.reader(ReadFrom::Leader);
-        // Any linearizable read tells the index.
+        // Any linearizable read returns the commit index, so look up a dummy message.
         Ok(leader.get("-", MessageId([0; 16])).await.map_err(unavailable)?.at)
     }
 

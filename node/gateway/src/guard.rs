@@ -1,7 +1,7 @@
 //! Keeps web pages of other sites from using a visitor's browser against the listener.
 //!
 //! An open cluster trusts whoever reaches its port, and any page can make a browser send requests there. Browsers mark
-//! such requests with headers that a page cannot remove. Other clients send none of them, and pass.
+//! such requests with headers that a page cannot remove. Other clients send none of these headers, and are let through.
 
 use crate::exchange::{Rejection, Request, arrival, header, is_signed};
 use crate::proxy;
@@ -10,7 +10,7 @@ use hyper::http::uri::Authority;
 use hyper::{Method, StatusCode};
 use std::net::IpAddr;
 
-/// The check that every request passes first.
+/// Rejects cross-site browser requests and DNS rebinding, before a request is routed.
 pub(crate) struct Guard {
     /// The host names that the operator has given to this node.
     names: Vec<String>,
@@ -42,9 +42,9 @@ impl Guard {
         Err(Rejection::new(StatusCode::FORBIDDEN, reason))
     }
 
-    /// DNS rebinding: a site points its own name at the listener, and so shares an origin with it. TLS rules that out.
-    /// An SDK may use any name: unlike a browser, it posts without an `Origin`. Beyond loopback, only the public URL
-    /// tells which names are right.
+    /// Whether the request may come from DNS rebinding, where a site points its own host name at the listener to share
+    /// an origin with it. TLS rules that out. An SDK may use any name: unlike a browser, it posts without an `Origin`.
+    /// On addresses other than loopback, the valid names are known only if a public URL is configured.
     fn may_be_rebound(&self, request: &Request) -> bool {
         let (arrival, public) = (arrival(request), proxy::public_url(request));
         let is_sdk = request.method() == Method::POST
@@ -79,7 +79,7 @@ fn is_cross_origin(request: &Request) -> bool {
     })
 }
 
-/// Whether a browser sent the request. Over plain HTTP beyond loopback, a link or an image sends neither `Origin` nor
+/// Whether a browser sent the request. Over plain HTTP to a remote host, a link or an image sends neither `Origin` nor
 /// `Sec-Fetch-Site`.
 fn is_from_browser(request: &Request) -> bool {
     request.headers().contains_key("sec-fetch-site")

@@ -11,10 +11,10 @@ use hyper::StatusCode;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A healthy node lags only by the entries in flight. Beyond this it is catching up, and a quorum should not depend on
-/// it.
+/// A healthy node lags only by the entries in flight. With a larger lag it is still catching up, and a quorum should
+/// not depend on it.
 const LAG_ENTRIES_MAX: u64 = 1_000;
-/// How long readiness waits for a turn of the node's loop.
+/// How long the readiness probe waits for the node's event loop to respond.
 const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The liveness probe. If it fails, a restart may help.
@@ -25,7 +25,7 @@ pub(crate) async fn liveness(node: &NodeView) -> Response {
     node.inspect(|_, _| ()).await.map_or_else(stopping, |()| plain(StatusCode::OK, "alive"))
 }
 
-/// Whether this node should get clients.
+/// The readiness probe: whether clients should be routed to this node.
 pub(crate) async fn readiness(node: &NodeView, gateway: &Lifecycle) -> Response {
     let not_ready =
         |why: &str| plain(StatusCode::SERVICE_UNAVAILABLE, &format!("not ready: {why}"));
@@ -48,7 +48,8 @@ pub(crate) async fn readiness(node: &NodeView, gateway: &Lifecycle) -> Response 
     }
 }
 
-/// What to append to "ready", or why the node is not. `leader_commit` is the highest commit index that it has heard of.
+/// Returns a remark to append to "ready", or as an error the reason why the node is not ready. `leader_commit` is the
+/// highest commit index that the node has heard of.
 fn judge(status: &Status, leader_commit: LogIndex) -> Result<&'static str, String> {
     let commit = status.commit_index.max(leader_commit);
     let lag = commit.0.saturating_sub(status.applied_index.0);
@@ -63,7 +64,7 @@ fn judge(status: &Status, leader_commit: LogIndex) -> Result<&'static str, Strin
     } else if !status.is_fit {
         "the node's disk, its clock or its state machine does not keep up; see its log".to_owned()
     } else if status.room.shortage.is_some() {
-        // It serves everything but sends, and must stay ready, so that receivers can free the space.
+        // The node serves everything but sends, and must stay ready, so that receivers can free the space.
         return Ok(", but the cluster refuses sends for want of disk space");
     } else {
         return Ok(if status.room.is_short { ", but short of disk space" } else { "" });
@@ -74,7 +75,7 @@ pub(crate) fn stopping() -> Response {
     plain(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping")
 }
 
-/// An answer of one line.
+/// A plain-text response of one line.
 pub(crate) fn plain(status: StatusCode, line: &str) -> Response {
     respond(status, "text/plain; charset=utf-8", format!("{line}\n"))
 }

@@ -7,9 +7,9 @@
 //! | for | read |
 //! |---|---|
 //! | start and stop; readiness | `service`, `lifecycle`; `reach`, `health` |
-//! | a request's way | `listener`, `connection`, `routes`, then `sqs`, `rest` or [`console`] |
-//! | who asks | `gateway`, `account`, `caller` |
-//! | calls whose caller may go | `poll`, `receive`, `fence` |
+//! | the path of a request | `listener`, `connection`, `routes`, then `sqs`, `rest` or [`console`] |
+//! | authentication | `gateway`, `account`, `caller` |
+//! | calls whose caller may disconnect | `poll`, `receive`, `fence` |
 //! | bounds on memory | `budget`, `pool`, `traffic` |
 
 #[cfg(feature = "sim")]

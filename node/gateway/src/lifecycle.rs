@@ -1,11 +1,11 @@
-//! What a gateway can do now: whether it reaches a leader, and how far it is in stopping.
+//! A gateway's current state: whether it reaches a leader, and its shutdown phase.
 //!
-//! Next: `service` for the order of a stop, `reach` for the probe, `health` for what balancers are told.
+//! Next: `service` for the shutdown sequence, `reach` for the probe, `health` for what load balancers see.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// How far a gateway is in stopping. It only advances.
+/// The shutdown phase of a gateway. It only advances.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) enum Phase {
     #[default]
@@ -27,7 +27,8 @@ pub(crate) enum Reach {
     CutOff,
 }
 
-/// The state of a node's gateway, for all its threads. A node without a gateway keeps the default.
+/// The shutdown phase and leader reachability of a node's gateway, shared between threads. A node without a gateway
+/// keeps the default.
 #[derive(Clone, Debug, Default)]
 pub struct Lifecycle(Arc<Channels>);
 
@@ -38,7 +39,8 @@ struct Channels {
     reach: Signal<Reach>,
 }
 
-/// A value that tasks can wait for. Tokio's `watch` wakes several in a random order, which no simulation can replay.
+/// A value that tasks can wait for. Tokio's `watch` wakes its waiters in a random order, which no simulation can
+/// replay.
 #[derive(Debug, Default)]
 struct Signal<T> {
     value: Mutex<T>,
@@ -80,7 +82,7 @@ impl Lifecycle {
         self.0.phase.update(|present| phase.max(present));
     }
 
-    /// Completes in this phase or a later one.
+    /// Waits until the gateway has reached this phase or a later one.
     pub(crate) async fn at(&self, phase: Phase) {
         self.0.phase.wait_for(|present| present >= phase).await;
     }
@@ -93,12 +95,12 @@ impl Lifecycle {
         self.0.reach.update(|_| reach);
     }
 
-    /// Completes once requests are to be refused for want of a leader.
+    /// Waits until no leader has answered for so long that requests must be refused.
     pub(crate) async fn cut_off(&self) {
         self.0.reach.wait_for(|reach| reach == Reach::CutOff).await;
     }
 
-    /// Runs `work`; `None` if the gateway is cut off before it completes.
+    /// Runs `work`; `None` if the gateway is cut off from the leader first.
     pub(crate) async fn unless_cut_off<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;

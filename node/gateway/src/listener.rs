@@ -1,4 +1,4 @@
-//! Accepts connections, within a bound that idle ones cannot use up.
+//! Accepts connections, up to a limit; idle connections never keep new ones out.
 //!
 //! At the limit, the connection that has been idle longest is evicted. If none is idle, a few spare slots remain, on
 //! which health probes are answered and other requests wait for a regular slot. Next: `connection` and `metrics`, which
@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 const SPARE_SLOTS: usize = 8;
-/// A connection that has been idle for less than this may have a request on its way.
+/// A connection that has been idle for less than this may have a request in transit, so it is not evicted.
 const IDLE_MIN: Duration = Duration::from_millis(100);
 /// Pause while no slot is free, or after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
@@ -22,14 +22,14 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 const LAST_ACCEPT_TIMEOUT: Duration = Duration::from_millis(1);
 const LAST_ACCEPTS_MAX: usize = 4_096;
 
-/// The connections of one listener.
+/// Tracks the open connections of one listener, and enforces its connection limit.
 #[derive(Default)]
 pub(crate) struct ConnectionSlots {
     max: usize,
     open: Cell<usize>,
     /// How many of the open connections use spare slots.
     spare: Cell<usize>,
-    /// Since when each idle connection is idle, and how to end it; the oldest first.
+    /// For each idle connection, oldest first: when it became idle, and the signal that evicts it.
     idle: RefCell<BTreeMap<u64, (Instant, Rc<Notify>)>>,
     idle_last: Cell<u64>,
     left: Notify,
@@ -121,7 +121,7 @@ impl ConnectionSlot {
         place
     }
 
-    /// The connection waits for a request, so nothing is lost if it ends.
+    /// Marks the connection as waiting for a request, so that it can be evicted without loss.
     pub(crate) fn set_idle(&self) {
         if !self.is_idle() {
             let number = self.places.idle_last.get() + 1;
@@ -163,7 +163,7 @@ impl ConnectionSlot {
         }
     }
 
-    /// Whether more connections are open than the limit, so that they should take turns.
+    /// Whether more connections are open than the limit, in which case each should close after its response.
     pub(crate) fn is_contended(&self) -> bool {
         self.places.open.get() > self.places.max
     }

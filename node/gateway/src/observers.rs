@@ -1,4 +1,4 @@
-//! Several observers of one node.
+//! Combines several observers of a node into one.
 
 use engine::engine::Status;
 use engine::queue::{Queues, Reply};

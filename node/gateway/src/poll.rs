@@ -14,9 +14,10 @@ use std::time::Duration;
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep_until};
 
-/// A queue counts as busy for this long after a receive got all that it asked for.
+/// A queue counts as busy for this long after a receive returned as many messages as it asked for.
 const BUSY_SPAN: Duration = Duration::from_secs(1);
-/// A watching poll that is woken within this time after the previous one got messages also wakes sleeping polls.
+/// If the poll that watches a queue is woken within this time after the previous watcher got messages, that counts as a
+/// burst, and it wakes sleeping polls too.
 const BURST_SPAN: Duration = Duration::from_millis(20);
 /// How long past its deadline a poll waits for the leader to end its watch.
 const WATCH_SLACK: Duration = Duration::from_millis(500);
@@ -119,7 +120,7 @@ async fn is_worth_receiving(caller: &Caller, receive: Receive<'_>) -> Result<boo
     let filled_at = caller.cached(queue).and_then(|known| known.filled_at.get());
     // A caller without the right must get the leader's denial, even if the queue is empty.
     let is_denied = caller.user.iter().any(|user| user.check(Right::Receive, queue).is_err());
-    // A repeated receive gets its earlier messages again, which do not count as available.
+    // A retried receive must run even if no message is available: it returns the messages of its earlier attempt.
     if is_denied || receive.id.is_some() || filled_at.is_some_and(|at| at.elapsed() < BUSY_SPAN) {
         return Ok(true);
     }

@@ -1,7 +1,7 @@
-//! A bounded number of bytes, which requests reserve and give back.
+//! A memory quota from which requests reserve bytes.
 //!
 //! Unlike a semaphore it serves the smallest waiter first, and shows when there are waiters, so that stalled transfers
-//! can be aborted. Next: `budget` for the pools that there are.
+//! can be aborted. Next: `budget` for the gateway's pools.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ struct State {
     tickets: Cell<u64>,
 }
 
-/// The bytes wanted, and the order of arrival.
+/// A waiter's sort key: the bytes that it wants, then its order of arrival.
 type Ticket = (usize, u64);
 
 /// Bytes that count against a pool until this is dropped.
@@ -66,7 +66,7 @@ impl Pool {
         Charge { pool: self.clone(), bytes }
     }
 
-    /// Whether somebody waits, or more is held than the bound.
+    /// Whether a reservation is waiting, or the pool is over its limit.
     pub(crate) fn is_contended(&self) -> bool {
         self.0.used.get() > self.0.bytes_max || !self.0.waiters.borrow().is_empty()
     }

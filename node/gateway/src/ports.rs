@@ -1,6 +1,7 @@
 //! A gateway's interfaces to the outside world, which a simulator can replace.
 //!
-//! Timers and outgoing connections are tokio's, which madsim replaces itself. Next: `process` for the real ones.
+//! Timers and outgoing connections are tokio's, which madsim replaces itself. Next: `process` for the real
+//! implementations.
 
 use client::Options;
 use rand::rngs::Xoshiro256PlusPlus;

@@ -54,7 +54,8 @@ pub fn spawn_metrics(
 
 /// Listens with a long backlog, which the standard library cannot set when it binds.
 fn bind(runtime: &Runtime, address: &str) -> io::Result<TcpListener> {
-    /// All clients of a failed node come at once, and one that finds the backlog full retries only after a second.
+    /// After a node fails, all its clients reconnect at once, and a client that finds the backlog full retries only
+    /// after a second.
     const BACKLOG: i32 = 4_096;
     let listener = std::net::TcpListener::bind(address)?;
     rustix::net::listen(&listener, BACKLOG)?;

@@ -1,4 +1,4 @@
-//! Finds out whether the gateway's calls would be served, by making one.
+//! Finds out whether the gateway's calls would be served, by making a probe call.
 //!
 //! The probe is a linearizable read, which takes the same path as a send: to the leader as a client, and from there to
 //! a majority. The node's own view of the leader does not show whether that path works. Next: `lifecycle` for what
@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
-/// Longer than a usual fail-over on near links, so that not all nodes leave the balancer at once.
+/// Longer than a typical fail-over on low-latency links, so that the nodes do not all report "not ready" at once.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 

@@ -1,7 +1,8 @@
 //! One receive, and the return of messages that never reached their receiver.
 //!
 //! A receive runs in a task that outlives its request: a command that was sent may be applied at any later time. The
-//! task gives the messages back unless it hears that their answer was written. Next: `poll`, which waits for messages.
+//! task gives the messages back unless it is notified that the HTTP response was written. Next: `poll`, which waits for
+//! messages.
 
 use crate::account::CALL_TIMEOUT;
 use crate::caller::Caller;
@@ -17,10 +18,11 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-/// How long the task waits for the answer, and again for the return. After that the leases end by themselves.
+/// The background task's timeout for the receive, and again for returning undelivered messages. After that the leases
+/// simply expire.
 const TASK_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What to receive.
+/// The parameters of one receive.
 #[derive(Clone, Copy)]
 pub(crate) struct Receive<'a> {
     pub(crate) queue: &'a str,
@@ -31,7 +33,7 @@ pub(crate) struct Receive<'a> {
     pub(crate) id: Option<CallId>,
 }
 
-/// Leases whose receiver does not have them yet. Dropping them gives their messages back.
+/// Leases on messages that have not reached the HTTP client yet. Dropping this returns the messages to their queue.
 #[derive(Default)]
 #[must_use]
 pub(crate) struct Leases(Option<oneshot::Sender<()>>);
@@ -49,7 +51,7 @@ impl Leases {
     }
 
     pub(crate) fn keep(self) {
-        // The task is gone only if the gateway is.
+        // Sending fails only if the gateway has stopped, and the background task with it.
         let _ = self.0.map(|task| task.send(()));
     }
 }
@@ -59,7 +61,8 @@ pub(crate) async fn now(
     caller: &Caller,
     receive: Receive<'_>,
 ) -> Result<(Vec<Received>, Leases), QueueError> {
-    // A take applied late would destroy messages that nobody gets. So lease, and acknowledge what arrives.
+    // A destructive receive (take) that is applied after its caller has gone would lose messages. So lease them, and
+    // acknowledge those that arrive here.
     let is_take = receive.mode == ReceiveMode::Take;
     let lease = ReceiveMode::Lease { millis: LEASE_MILLIS_DEFAULT };
     let mode = if is_take { lease } else { receive.mode };
@@ -97,7 +100,8 @@ async fn lease_within_budget(
         let info = &known.description.info;
         (info.bytes / info.available.max(1) * info.available.min(receive.max.into())) as usize
     };
-    // A small receive may give its messages back. That must not count as a delivery, nor race with a repetition.
+    // The path for small receives may return messages to the queue. So it needs a protocol level at which that does not
+    // count as a delivery, and it excludes receives with an id, whose retry could race with the return.
     if caller.supports_call_ids()
         && receive.id.is_none()
         && let Some(guess) = traffic.small_receive_bytes(described)
@@ -132,7 +136,7 @@ async fn lease_in_task(
         let leases = Leases((!returns.is_empty()).then_some(keep));
         drop(answer.send(received.map(|messages| (messages, leases))));
         if !returns.is_empty() && kept.await.is_err() {
-            // If this fails, the leases end by themselves.
+            // If this fails, the leases simply expire.
             let _ = queue.settle(&returns).await;
         }
         drop(busy);

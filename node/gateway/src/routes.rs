@@ -1,4 +1,4 @@
-//! Request routing: probes are answered at once; other requests are admitted by their head, read, and dispatched.
+//! Request routing: probes are answered at once; other requests are checked by their headers, then read and dispatched.
 
 use crate::budget::{BODY_BYTES_MAX, ROOM_TIMEOUT, SMALL_BODY_BYTES};
 use crate::console::{self, Console};
@@ -30,11 +30,11 @@ pub(crate) struct Routes {
     ingress: Ingress,
     guard: Guard,
     console: Rc<Console>,
-    /// The latest `Date`, and its second.
+    /// The cached `Date` header, with the Unix second that it shows.
     date: RefCell<Option<(u64, HeaderValue)>>,
 }
 
-/// Withdraws a request's calls if its future is dropped before it has an answer.
+/// Cancels a request's calls if its future is dropped before it has an answer.
 struct Unanswered(Option<Withdrawal>);
 
 impl Drop for Unanswered {
@@ -135,7 +135,7 @@ impl Routes {
         response
     }
 
-    /// Answers a request, or says in its protocol why its body was not `read`.
+    /// Dispatches a request. If `read` is an error, responds with it in the format of the request's protocol.
     async fn route(&self, request: &Request, read: Result<(), Rejection>) -> Response {
         let is_sqs = sqs::claims(request);
         let admitted = read.and_then(|()| self.guard.check(request, is_sqs));
@@ -154,7 +154,7 @@ impl Routes {
         answer.await.unwrap_or_else(Rejection::into_response)
     }
 
-    /// The `Date` header. SDKs correct their clocks by it, so it has the time against which signatures are checked.
+    /// The `Date` header. SDKs correct their clocks by it, so it shows the clock against which signatures are checked.
     fn date(&self) -> HeaderValue {
         let second = (self.gateway.now_millis() / 1_000).min(DATE_SECONDS_MAX);
         let mut date = self.date.borrow_mut();

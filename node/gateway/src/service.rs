@@ -1,8 +1,8 @@
 //! How a gateway starts and stops with its node: [`Service`] serves requests, and [`Attachment`] hooks into the node.
 //!
-//! The gateway stops first, so that its node is there for the last requests. It says that it is not ready and goes on
-//! accepting until balancers have noticed. Then it closes the socket, finishes what runs, gives back the messages that
-//! nobody got, and lets the node stop.
+//! The gateway stops before its node, so that the last requests can still be served. It reports "not ready" and keeps
+//! accepting connections until load balancers have noticed. Then it closes the listening socket, finishes running
+//! requests, returns undelivered messages to their queues, and lets the node stop.
 
 use crate::config::Config;
 use crate::connection::Connection;
@@ -23,9 +23,9 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-/// How long after the socket has closed an idle connection may still bring a request.
+/// How long an idle connection may still send a request after the listening socket has closed.
 const IDLE_GRACE: Duration = Duration::from_secs(1);
-/// How long requests may run after [`IDLE_GRACE`]. Longer than they are held without a leader.
+/// How long requests may run after [`IDLE_GRACE`]. Longer than a request waits for a leader.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The part of a gateway that serves requests. It may move to another thread before it runs.
@@ -94,7 +94,7 @@ impl Service {
 }
 
 impl Attachment {
-    /// The ports of a node that shows its state to the gateway, and stops after it.
+    /// Wraps a node's ports, so that the gateway can observe the node, and the node stops only after the gateway.
     pub fn attach<D, C>(self, mut ports: server::Ports<D, C>) -> server::Ports<D, C> {
         let Self { mut observers, lifecycle, stopped } = self;
         observers.extend(ports.observer);

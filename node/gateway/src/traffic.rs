@@ -1,4 +1,4 @@
-//! What one user's requests for one queue share: a watch, and a share of the memory for fetched messages.
+//! State shared by one user's requests for one queue: the watch for new messages, and a memory quota for fetches.
 
 use crate::budget::FETCH_BYTES_MIN;
 use crate::pool::Pool;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 const FETCHES_MAX: usize = 16;
 /// How many small receives of the minimum size may run at once.
 const SMALL_RECEIVES_MAX: usize = 256;
-/// What a small receive reserves at least.
+/// The minimum memory reservation of a small receive.
 const SMALL_RECEIVE_BYTES_MIN: usize = 16 << 10;
 
 pub(crate) struct Traffic {
@@ -25,7 +25,7 @@ pub(crate) struct Traffic {
     /// Wakes a sleeping poll, which then receives at once.
     pub(crate) wake: Notify,
     pub(crate) polls: Cell<usize>,
-    /// When the watcher last got messages, and how many sleepers it may wake if it is woken again at once.
+    /// When the watching poll last got messages, and how many sleeping polls may be woken if more arrive right away.
     pub(crate) burst: Cell<Option<(Instant, usize)>>,
 }
 

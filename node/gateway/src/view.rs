@@ -23,7 +23,7 @@ type Inspection = Box<dyn FnOnce(Now, &Replica<Queues>) + Send>;
 
 /// The listener's read-only view of its node.
 pub(crate) struct NodeView {
-    /// The users, as far as the node has applied them.
+    /// The users and their rights, as last applied on this node.
     pub(crate) access: watch::Receiver<Access>,
     pub(crate) level: watch::Receiver<u16>,
     pub(crate) timeline: watch::Receiver<Timeline>,
@@ -33,7 +33,7 @@ pub(crate) struct NodeView {
     inspections: mpsc::Sender<Inspection>,
 }
 
-/// What the node's loop has seen, and its replica does not keep.
+/// Values observed on the node's event loop that the replica itself does not store.
 #[derive(Default)]
 struct LoopState {
     is_open: AtomicBool,
@@ -74,7 +74,8 @@ pub(crate) fn open() -> (NodeView, Box<dyn Observer>) {
 }
 
 impl NodeView {
-    /// Runs `look` on the node's thread at the end of its next turn, so it must be quick. `None` if the node has stopped.
+    /// Runs `look` on the node's thread at the end of its next loop iteration, so it must be quick. `None` if the node
+    /// has stopped.
     pub(crate) async fn inspect<T: Send + 'static>(
         &self,
         look: impl FnOnce(Now, &Replica<Queues>) -> T + Send + 'static,
@@ -94,7 +95,7 @@ impl NodeView {
         self.facts.is_removed.load(Ordering::Relaxed)
     }
 
-    /// Whether the node hears a leader to which it cannot connect.
+    /// Whether the node receives messages from a leader but cannot connect to it.
     pub(crate) fn is_leader_link_down(&self) -> bool {
         self.facts.is_leader_link_down.load(Ordering::Relaxed)
     }
@@ -113,7 +114,7 @@ impl NodeView {
         Micros(self.facts.bytes_moved_at_us.load(Ordering::Relaxed))
     }
 
-    /// What the distance to the other voters adds to the node's election timeout.
+    /// How much the node's election timeout is extended for the network latency to the other voters.
     pub(crate) fn distance_allowance(&self) -> Duration {
         Duration::from_micros(self.facts.distance_allowance_us.load(Ordering::Relaxed))
     }

@@ -1,4 +1,4 @@
-//! A flat copy of every queue's counters, taken from the node's replica one slice a turn.
+//! A sample of every queue's counters, copied from the node's replica in slices, one per iteration of the node's loop.
 //!
 //! Searching and sorting use the copy, so they never run on the node's loop. It exists only while the console is used.
 
@@ -8,13 +8,13 @@ use engine::timekeeping::Timeline;
 use std::num::NonZeroU64;
 use std::ops::Range;
 
-/// Queues copied in one turn: a fraction of a millisecond.
+/// Queues copied per iteration of the node's loop; this many take a fraction of a millisecond.
 const SLICE: usize = 4_096;
 
 /// One queue's counters. Message counts fit in 32 bits, because the engine's slot numbers do.
 #[derive(Default)]
 pub(super) struct Row {
-    /// Where its name begins in [`Census::names`]. The name of its dead-letter queue follows.
+    /// The offset of the queue's name in [`Census::names`]. The name of its dead-letter queue follows.
     start: usize,
     name_len: u16,
     dead_letter_len: u16,
@@ -28,9 +28,9 @@ pub(super) struct Row {
     pub(super) paused: bool,
     pub(super) grouped: bool,
     pub(super) takes_dead_letters: bool,
-    /// The messages in its dead-letter queue.
+    /// The number of messages in this queue's dead-letter queue.
     pub(super) dead_letters: u32,
-    /// Messages a second, in and out.
+    /// The inflow and the outflow, in messages per second.
     pub(super) rates: [f32; 2],
 }
 
@@ -44,7 +44,7 @@ impl Row {
     }
 }
 
-/// All queues, in the order of their names.
+/// The counters of all queues, sorted by name.
 #[derive(Default)]
 pub(super) struct Census {
     pub(super) names: String,
@@ -52,7 +52,7 @@ pub(super) struct Census {
 }
 
 impl Census {
-    /// Takes a new census, reusing this one's buffers. `None` if the node has stopped.
+    /// Samples all queues again, reusing the buffers. `None` if the node has stopped.
     pub(super) async fn retake(mut self, node: &NodeView) -> Option<Self> {
         self.names.clear();
         self.rows.clear();

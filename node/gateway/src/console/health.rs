@@ -9,10 +9,10 @@ use crate::doctor::{self, Examination, Finding, Urgency};
 use engine::ids::NodeId;
 use engine::wire::client::{ClusterView, NodeView};
 
-/// The most queues whose dead letters are reported as findings; the table of queues shows all.
+/// The maximum number of queues whose dead letters are reported as findings; the table of queues shows all.
 const DEAD_LETTER_FINDINGS_MAX: usize = 3;
 
-/// Findings, each with the time at which it was first made.
+/// The problems found, each with the time at which it was first detected.
 #[derive(Default)]
 pub(super) struct Findings(Option<Vec<(Finding, Since)>>);
 
@@ -27,7 +27,7 @@ impl Findings {
     }
 }
 
-/// Whether two findings differ at most in their figures.
+/// Whether two findings are equal apart from the measurements in their text.
 fn is_same(a: &Finding, b: &Finding) -> bool {
     fn words(text: &str) -> impl Iterator<Item = (&str, &str)> {
         let pairs = [""].into_iter().chain(text.split(' ')).zip(text.split(' '));
@@ -59,7 +59,7 @@ pub(super) fn of_cluster(examination: &Examination, now_millis: u64) -> Vec<Find
         .collect()
 }
 
-/// The part of the state that requires the right to observe.
+/// The results of the health checks, which only users with the `observe` right may see.
 #[derive(Default)]
 pub(super) struct Observed {
     pub(super) examination: Option<Examination>,
@@ -67,7 +67,7 @@ pub(super) struct Observed {
     pub(super) of_queues: Findings,
 }
 
-/// The state without its queues; `None` until the node has a view.
+/// Builds the console's state, except for the queues; `None` until the node has a view of the cluster.
 pub(super) fn state(timeline: &Timeline, observed: &Observed, now: u64) -> Option<State> {
     let view = timeline.view()?;
     let (findings, since) = (findings(timeline, view, observed), timeline.leader_since());

@@ -1,4 +1,4 @@
-//! Searches, sorts and pages a census, and shows each user only the queues that it may describe.
+//! Searches, sorts and pages the sampled queues, and shows each user only the queues that it may describe.
 
 use super::census::{Census, Row};
 use super::rates::{Curve, Rates};
@@ -8,7 +8,7 @@ use crate::rest::Parameters;
 use engine::access::{Right, Rights};
 use hyper::StatusCode;
 
-/// The most pages cached for their readers' next polls; a new one evicts the oldest.
+/// The maximum number of result pages cached for repeated requests; a new one evicts the oldest.
 const PAGES_MAX: usize = 32;
 const RIGHTS: [(Right, &str); 4] = [
     (Right::Send, "send"),
@@ -20,7 +20,7 @@ const RIGHTS: [(Right, &str); 4] = [
 /// A request for a page of queues, with the caller's rights.
 #[derive(Clone, PartialEq)]
 pub(super) struct Query {
-    /// `None` if no rights limit the caller.
+    /// The caller's rights; `None` if the caller is unrestricted.
     rights: Option<Rights>,
     search: String,
     /// An index into [`SORTS`].
@@ -60,7 +60,7 @@ impl Query {
     }
 }
 
-/// A census, and the pages that were made of it.
+/// One sample of all queues, and the result pages cached from it.
 pub(super) struct Listing {
     pub(super) census: Census,
     sampled_millis: u64,

@@ -1,8 +1,9 @@
-//! The console: a page, and the state that it and `posthaste top` show.
+//! The console: a web page, and the cluster state that the page and `posthaste top` show.
 //!
-//! Two tasks keep the state, so a request waits for no other node and many readers cost little more than one. While the
-//! console is not in use, only the rates are kept, at a slow pace. Changes nothing: the page acts through `rest`. Next:
-//! `census`, `rates` and `listing` for the queues, `timeline` and `health` for the nodes.
+//! Two background tasks keep the state current, so a request waits for no other node and many readers cost little more
+//! than one. While the console is not in use, only the rates are updated, and less often. This module is read-only: the
+//! page makes changes through `rest`. Next: `census`, `rates` and `listing` for the queues, `timeline` and `health` for
+//! the nodes.
 
 mod census;
 mod health;
@@ -34,13 +35,13 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The console counts as in use for this long after a request.
 const IN_USE_AFTER_REQUEST: Duration = Duration::from_secs(30);
-/// How long the first request waits for a census and an examination; then it is answered without.
+/// How long the first request waits for the queue counters and health checks; after that it is answered without them.
 const FIRST_DATA_TIMEOUT: Duration = Duration::from_secs(2);
 const EXAMINATION_PAUSE: Duration = Duration::from_secs(2);
-/// The pause between two censuses grows with the queues, so censuses take a bounded share of the time.
+/// The pause between two samples grows with the number of queues, so sampling takes a bounded share of the time.
 const CENSUS_PAUSE_PER_QUEUE: Duration = Duration::from_micros(50);
 const CENSUS_PAUSE_MIN: Duration = Duration::from_secs(1);
-/// How many times longer the pause is while the console is not in use.
+/// How many times longer the pause between samples is while the console is not in use.
 const UNWATCHED_FACTOR: u32 = 10;
 
 pub(crate) const PARAMETERS: &[&str] = &["search", "sort", "reverse", "offset", "max", "queue"];
@@ -53,7 +54,7 @@ pub(crate) struct Console {
     watched_until: Cell<Instant>,
     /// Wakes the two background tasks when the console comes into use.
     wanted: Notify,
-    /// Wakes the requests that wait for the first census and examination.
+    /// Wakes the requests that wait for the first queue counters and health checks.
     updated: Notify,
     rates: RefCell<Rates>,
     listing: RefCell<Option<Listing>>,
@@ -83,7 +84,7 @@ pub(crate) fn prepare() -> (Box<dyn Observer>, impl FnOnce(Rc<Gateway>) -> Rc<Co
     (Box::new(recorder), start)
 }
 
-/// Whether the console has something to GET at this path.
+/// Whether the console serves GET requests for this path.
 pub(crate) fn serves(path: &str) -> bool {
     path == state::PATH || page::find(path).is_some()
 }
@@ -147,7 +148,7 @@ impl Console {
         millis + then.elapsed().as_millis() as u64
     }
 
-    /// Takes censuses of the queues until the node stops.
+    /// Samples the counters of all queues periodically until the node stops.
     async fn count_queues(self: Rc<Self>) -> Option<()> {
         let (node, start, mut spare) = (&self.gateway.node, Instant::now(), None::<Census>);
         loop {

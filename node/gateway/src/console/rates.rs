@@ -1,7 +1,7 @@
-//! Rates in and out, from the difference between one census and the next.
+//! The inflow and outflow rates of queues, computed from consecutive samples of their counters.
 //!
-//! Keeps 16 bytes a queue, and a curve only for the busiest. Nothing is counted per message: what came in and is no
-//! longer there has gone out.
+//! Keeps 16 bytes per queue, and a rate history only for the busiest. Nothing is counted per message: the outflow is
+//! the inflow minus the growth of the queue.
 
 use super::census::Census;
 use std::cell::LazyCell;
@@ -10,17 +10,17 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const STEP_MILLIS: u64 = 5_000;
 const STEPS: usize = 60;
-/// The most queues with a rate history, about a megabyte in all. Further queues have only a current rate.
+/// The maximum number of queues with a rate history, about a megabyte in all. Further queues have only a current rate.
 const CURVES_MAX: usize = 2_048;
 
-/// A queue's counters at the last census.
+/// A queue's counters in the last sample.
 struct QueueCounters {
     name_hash: u64,
     sent: u32,
     messages: u32,
 }
 
-/// The messages that came in and went out in each step. The last step is not over yet.
+/// The numbers of messages that came in and went out, per time step. The last step is still in progress.
 #[derive(Clone)]
 pub(super) struct Curve([[f32; STEPS]; 2]);
 
@@ -66,7 +66,7 @@ fn seconds(millis: u64) -> f32 {
 
 #[derive(Default)]
 pub(super) struct Rates {
-    /// The time of the last census, on a monotonic clock.
+    /// The time of the last sample, on a monotonic clock.
     at_millis: Option<u64>,
     marks: Vec<QueueCounters>,
     pub(super) curves: BTreeMap<String, Curve>,
@@ -74,7 +74,7 @@ pub(super) struct Rates {
 }
 
 impl Rates {
-    /// Takes in a census, and fills in its rates.
+    /// Records a sample of the queues' counters, and sets the rates in its rows.
     pub(super) fn note(&mut self, census: &mut Census, at_millis: u64) {
         let marks = census.rows.iter().map(|row| QueueCounters {
             name_hash: xxh3_64(census.name(row).as_bytes()),
@@ -106,7 +106,7 @@ impl Rates {
         self.keep_busiest();
     }
 
-    /// Shifts all curves forward in time, and returns how many seconds of each step lie between the two times.
+    /// Shifts all rate histories forward in time, and returns how many seconds of each step lie between the two times.
     fn advance(&mut self, from_millis: u64, to_millis: u64) -> [f32; STEPS] {
         let (first, last) = (from_millis / STEP_MILLIS, to_millis / STEP_MILLIS);
         for curve in self.curves.values_mut().chain([&mut self.of_all]) {
@@ -131,7 +131,7 @@ impl Rates {
         }
     }
 
-    /// A curve as rates in and out, oldest first.
+    /// Converts a history to its series of inflow and outflow rates, oldest first.
     pub(super) fn points(&self, curve: &Curve) -> [Vec<f32>; 2] {
         let latest = curve.latest(self.at_millis.unwrap_or_default());
         [0, 1].map(|way| {
@@ -158,7 +158,7 @@ fn differences(before: &[QueueCounters], now: &[QueueCounters]) -> Vec<(usize, [
         };
         next = found.map_or(next, |found| found + 1);
         let (sent, had) = found.map_or((0, 0), |at| (before[at].sent, before[at].messages));
-        // A total that has fallen belongs to a new queue of the same name.
+        // If the total of sent messages has decreased, the queue was deleted and created again.
         let came = u32::try_from(mark.sent.wrapping_sub(sent).cast_signed()).unwrap_or(mark.sent);
         let went = came.saturating_add(had).saturating_sub(mark.messages);
         if came > 0 || went > 0 {
@@ -172,7 +172,7 @@ fn differences(before: &[QueueCounters], now: &[QueueCounters]) -> Vec<(usize, [
 mod tests {
     use super::*;
 
-    /// Records a census of queues given as (name, total sent, current messages), and returns their rates.
+    /// Records a sample of queues given as (name, total sent, current messages), and returns their rates.
     fn note(rates: &mut Rates, second: u64, queues: &[(&str, u32, u32)]) -> Vec<[f32; 2]> {
         let mut census = Census::default();
         for (name, sent, available) in queues {

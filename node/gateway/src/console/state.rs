@@ -72,7 +72,7 @@ pub struct Period {
     pub until_millis: u64,
 }
 
-/// Ordered from the least to the most noteworthy.
+/// A node's state during a period of its timeline. The variants are ordered from the least to the most noteworthy.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Phase {

@@ -1,6 +1,7 @@
 //! Elections, hand-overs and outages, as this node has seen them since its start.
 //!
-//! Keeps the views that the node tells its clients, and derives all else when asked. Sends nothing.
+//! Records the cluster views that the node sends to its clients, and derives the rest on request. Causes no network
+//! traffic.
 
 use super::state::{Event, Period, Phase};
 use engine::ids::{NodeId, Term};
@@ -13,14 +14,15 @@ use server::Observer;
 use tokio::sync::watch;
 
 const HOUR_MILLIS: u64 = 3_600_000;
-/// The most cluster views kept; a new one evicts the oldest.
+/// The maximum number of cluster views kept; a new one evicts the oldest.
 const VIEWS_MAX: usize = 1_024;
-/// A starting node connects to its peers within this time, which must not show as the end of an outage.
+/// A starting node connects to its peers within this time; those first connections are not shown as the end of an
+/// outage.
 const START_MILLIS: u64 = 2_000;
-/// A shorter time without a leader is a part of any election, and no event of its own.
+/// A shorter period without a leader is normal during an election, and is not reported as a separate event.
 const LEADERLESS_MILLIS_MIN: u64 = 1_000;
 
-/// The cluster's time, or the node's own while there is none.
+/// The cluster's time, or the node's wall clock while that is unknown.
 pub(super) fn millis(now: Now, replica: &Replica<Queues>) -> u64 {
     replica.cluster_time(now).map_or(now.wall, |time| time.claim.middle()).as_millis()
 }
@@ -169,7 +171,7 @@ pub(super) struct Recorder {
     pub(super) timeline: watch::Sender<Timeline>,
     /// The last election that the node took part in, and whether it was a hand-over.
     election: Option<(Term, bool)>,
-    /// A new view, which gets its time at the end of the turn.
+    /// A new cluster view, to be timestamped at the end of this iteration of the node's loop.
     changed: Option<ClusterView>,
 }
 

@@ -34,7 +34,7 @@ use tokio::time::sleep;
 
 /// The connection limit of this port. The descriptors come out of the node's reserve.
 const CONNECTIONS_MAX: usize = 32;
-/// A connection ends after this, answered or not. A node's loop turns several times a second.
+/// The maximum lifetime of a connection, answered or not. A healthy node's event loop responds several times a second.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 const OPEN_METRICS: HeaderValue =
     HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");

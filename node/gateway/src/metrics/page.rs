@@ -43,21 +43,21 @@ pub(super) struct Sample {
     level: u16,
     timeout: TimeoutStatus,
     clocks: [ClockMetric; 10],
-    /// The queues, each with its bytes of state and its limit on them.
+    /// Each queue with the size of its state in bytes, and its limit on that size.
     queues: Vec<(QueueInfo, (u64, Option<u64>))>,
     usage: Usage,
     /// The resident memory of the process; read outside the node's thread.
     resident_bytes: Option<u64>,
-    /// Refusals and denials; `None` in an open cluster.
+    /// The counts of refused connections and denied calls; `None` in an open cluster.
     turned_away: Option<Counted>,
     /// Seconds until the operator-supplied certificate expires.
     certificate_seconds: Option<u64>,
 }
 
-/// Name, meaning, and value if the node knows it.
+/// A metric's name, its help text, and its value if the node knows it.
 type Metric = (&'static str, &'static str, Option<u64>);
 
-/// Name, meaning, and value if the node knows it.
+/// A metric's name, its help text, and its value if the node knows it.
 type ClockMetric = (&'static str, &'static str, Option<i64>);
 
 #[rustfmt::skip] // As below.
@@ -194,7 +194,7 @@ pub(super) enum Format {
     Prometheus,
 }
 
-/// The page that is scraped.
+/// Renders the response body for a scrape.
 pub(super) fn write(sample: Sample, format: Format) -> String {
     #[cfg(not(feature = "sim"))]
     let sample = Sample {
@@ -236,7 +236,7 @@ impl Collector for Sample {
         ];
         for (name, meaning, value) in of_pools {
             let (mut metric, kind) = describe(&mut encoder, name, meaning)?;
-            // Below level 8 the state has no bound.
+            // Skip unlimited values: below protocol level 8, the size of the state has no limit.
             for pool in self.usage.pools.iter().filter(|it| value(it) != u64::MAX) {
                 let label = [("pool", pool.pool.name())];
                 write_value(&mut metric.encode_family(&label)?, kind, value(pool))?;

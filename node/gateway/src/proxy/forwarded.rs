@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 const HOPS_MAX: usize = 16;
 const HOST_BYTES_MAX: usize = 300;
 
-/// What trusted proxies say of a request's caller.
+/// The original caller's address, scheme and host, as reported by trusted proxies.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Forwarded {
     pub(crate) client: Option<IpAddr>,
@@ -65,7 +65,7 @@ impl Forwarded {
                 break;
             }
         }
-        // Most proxies replace these instead of appending to them.
+        // Most proxies replace the other `X-Forwarded-*` headers instead of appending to them.
         let outermost = |name| from_the_right(headers, name).take(hops.max(1)).last();
         let port = outermost("x-forwarded-port").and_then(|port| port.parse().ok());
         let is_https = outermost("x-forwarded-proto").map(is_https);
@@ -74,8 +74,8 @@ impl Forwarded {
     }
 }
 
-/// The last entries of a list. Quotes are not heeded: no address, host or scheme has a comma, and a caller's open quote
-/// must not swallow what a proxy appends.
+/// The entries of a comma-separated header, last first. Quotes are ignored: no address, host or scheme has a comma, and
+/// a caller's open quote must not swallow what a proxy appends.
 fn from_the_right<'a>(
     headers: &'a HeaderMap,
     name: &str,
@@ -101,7 +101,7 @@ fn address(text: &str) -> Option<IpAddr> {
     with_port.or_else(|| text.trim_matches(['[', ']']).parse().ok())
 }
 
-/// A valid `Host`, with `port` unless it has one.
+/// Validates a `Host` value, and appends `port` if it has none.
 fn host(text: &str, port: Option<u16>) -> Option<String> {
     let authority = text.parse::<Authority>().ok();
     let authority = authority.filter(|_| text.len() <= HOST_BYTES_MAX && !text.contains('@'))?;

@@ -1,7 +1,7 @@
-//! A request as its caller made it, before reverse proxies rewrote it.
+//! Reconstructs a request as its caller made it, before reverse proxies rewrote it.
 //!
-//! Trusts only the operator's settings, and the headers of the proxies that those name. Next: `public_url` and
-//! `network` for the settings, `forwarded` for the headers.
+//! Trusts only the operator's settings, and the headers of the proxies listed there. Next: `public_url` and `network`
+//! for the settings, `forwarded` for the headers.
 
 pub(crate) mod forwarded;
 mod network;
@@ -23,7 +23,7 @@ pub(crate) struct Ingress {
     trusted_proxies: Vec<Network>,
 }
 
-/// What the public URL and trusted proxies say about a request; stored in its extensions if they say anything.
+/// What is known of a request from the public URL and trusted proxies; stored in its extensions unless empty.
 #[derive(Clone)]
 struct Resolved {
     public_url: Option<Arc<PublicUrl>>,
@@ -37,7 +37,8 @@ impl Ingress {
         Self { public_url: public_url.map(Arc::new), trusted_proxies }
     }
 
-    /// Notes how a request arrived, and takes the public URL's path off its target. Must run before any other handling.
+    /// Records how a request arrived, and strips the public URL's path from its target. Must run before any other
+    /// handling.
     pub(crate) fn resolve(&self, head: &mut Parts, mut arrival: Arrival) {
         // RFC 9112 §3.2.2: the authority of an absolute target replaces `Host`.
         if let Some(Ok(host)) = head.uri.authority().map(|it| HeaderValue::try_from(it.as_str())) {
@@ -71,7 +72,7 @@ pub(crate) fn base_path<B>(request: &hyper::Request<B>) -> &str {
     public_url(request).map_or("", PublicUrl::path)
 }
 
-/// The `Host` that the caller sent, as far as trusted proxies tell.
+/// The `Host` that the caller sent, before any trusted proxy rewrote it.
 pub(crate) fn host(request: &Request) -> Option<&str> {
     resolved(request).and_then(|it| it.forwarded.host.as_deref()).or_else(|| header(request, HOST))
 }

@@ -1,4 +1,4 @@
-//! What each route takes as its body, how much of it, and from whom.
+//! The kind of body that each route accepts, its size limit, and the right that it requires.
 
 use crate::caller::Caller;
 use crate::exchange::Rejection;
@@ -32,7 +32,7 @@ impl Body {
         }
     }
 
-    /// Refuses a caller without the right, before their body is parsed.
+    /// Refuses a caller who lacks the right that this kind of body requires, before the body is parsed.
     pub(super) async fn check_right(self, caller: &Caller, queue: &Queue) -> Result<(), Rejection> {
         let right = match self {
             Self::None | Self::Message => return Ok(()),

@@ -1,4 +1,4 @@
-//! Messages that stay in their queue: a page of them, or one by its id.
+//! The routes that access messages without receiving them: a page of messages, or one by its id.
 
 use super::answer::{Answer, bad_request, message, ok};
 use super::call::{Call, message_id};
@@ -21,7 +21,7 @@ pub(super) async fn page(call: Call<'_>) -> Answer {
     let body_max = call.parameters.number("body_max", 0..=u32::MAX)?.unwrap_or(u32::MAX);
     let browse = async {
         let found = reader.browse(queue, after, max.unwrap_or(PAGE_DEFAULT) as usize).await?.value;
-        // A short page need not be the last: its bytes are limited too.
+        // A page with fewer messages than requested need not be the last: pages are limited in bytes too.
         let last = found.last().map(|last| last.place);
         let has_more = last.is_some() && !reader.browse(queue, last, 1).await?.value.is_empty();
         Ok::<_, Rejection>((found, last.filter(|_| has_more)))

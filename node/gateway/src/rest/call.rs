@@ -49,10 +49,10 @@ impl Call<'_> {
         }
     }
 
-    /// A reader as fresh as the parameter `stale` asks for.
+    /// A reader that allows stale reads only if the parameter `stale` is set.
     pub(super) fn reader(&self) -> Result<Reader, Rejection> {
         Ok(match self.parameters.flag("stale")? {
-            // Use the account's client: the request's own cancels every call while there is no leader.
+            // Use the account's client: the request's own client cancels every call while there is no leader.
             true => self.caller.account.client.reader(ReadFrom::Stale),
             false => self.caller.client.reader(ReadFrom::Leader),
         })

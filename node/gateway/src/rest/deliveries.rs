@@ -1,4 +1,4 @@
-//! Receives, and what a receiver does with its handles.
+//! The routes for receiving messages and settling them: ack, nack and extend.
 
 use super::answer::{Answer, bad_request, message, ok, with_status};
 use super::call::Call;

@@ -1,4 +1,4 @@
-//! The parsers of plain HTTP, as [`crate::fuzzing`] offers them.
+//! The REST API's parsers, exposed for fuzzing through [`crate::fuzzing`].
 
 use super::Parameters;
 use crate::exchange::Request;
@@ -11,7 +11,7 @@ pub fn parameters(request: &Request, known: &[&'static str]) -> Result<Vec<Vec<S
     Ok(known.iter().map(|name| parameters.all(name).map(str::to_owned).collect()).collect())
 }
 
-/// The handles of a settlement.
+/// Parses the handles of an ack, nack or extend request.
 pub fn handles(request: &Request) -> Result<Vec<Handle>, String> {
     let parameters = Parameters::of(request, &["handle"]).map_err(|it| it.reason)?;
     super::deliveries::handles(&parameters, request.body()).map_err(|it| it.reason)

@@ -1,4 +1,4 @@
-//! What the standard headers of a request mean here.
+//! How the REST API interprets standard HTTP request headers.
 
 use super::body::Body;
 use crate::exchange::{Rejection, Request, header};
@@ -7,7 +7,7 @@ use hyper::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH, TR
 use hyper::{StatusCode, Version};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
-/// W3C Trace Context lets a longer `tracestate` be dropped, and each message of a batch repeats it.
+/// Longer trace headers are dropped, as W3C Trace Context allows, since each message of a batch would get a copy.
 const TRACE_BYTES_MAX: usize = 512;
 
 /// Refuses a request with headers that the gateway does not support, if ignoring them would change its meaning.
@@ -84,7 +84,7 @@ impl Idempotent {
         Some(Self(hash.digest128()))
     }
 
-    /// The id of its message at this index. The engine stores one message for each id.
+    /// Derives the id of the request's message at this index. The engine deduplicates messages by id.
     pub(super) fn message_id(self, index: usize) -> MessageId {
         let hash = xxh3_128([self.0, index as u128].map(u128::to_le_bytes).as_flattened());
         MessageId(uuid::Builder::from_random_bytes(hash.to_le_bytes()).into_uuid().into_bytes())

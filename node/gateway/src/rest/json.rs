@@ -1,4 +1,4 @@
-//! Reads JSON bodies straight into their types, so that no tree of values grows with whatever a caller sends.
+//! Reads JSON bodies straight into their types, without an intermediate JSON tree whose size the caller would control.
 
 use super::answer::bad_request;
 use crate::exchange::Rejection;

@@ -59,8 +59,8 @@ const ROUTES: &[Route] = &[
     ("DELETE", "/queues/{queue}/redrives/{id}", &[], Body::None, |it| Box::pin(queues::cancel_redrive(it))),
 ];
 
-/// The largest body of a request whose head does not identify it as SQS. It is below the limit of SQS only under
-/// `/queues/`: on other paths the body may be an unsigned SQS form.
+/// The body size limit for a request whose headers do not identify it as SQS. The limit is lower than for SQS only
+/// under `/queues/`: on other paths the body may be an unsigned SQS form.
 pub(crate) fn body_bytes_max(method: &Method, path: &str) -> usize {
     match ROUTES.iter().find(|route| route.0 == method.as_str() && fits(route.1, path)) {
         Some((.., body, _)) => body.bytes_max(),
@@ -69,8 +69,8 @@ pub(crate) fn body_bytes_max(method: &Method, path: &str) -> usize {
     }
 }
 
-/// Answers any request, if only with an error that points to the valid routes. `is_page` says that the console has a
-/// GET for its path.
+/// Answers any request, if only with an error that points to the valid routes. `is_page` is true if the console serves
+/// GET requests for the path.
 pub(crate) async fn answer(gateway: &Gateway, request: &Request, is_page: bool) -> Answer {
     let path = request.uri().path();
     // The HTTP library drops the body of a response to HEAD.
@@ -124,13 +124,14 @@ fn fits(template: &str, path: &str) -> bool {
 }
 
 fn queue_name(segment: &str) -> Result<String, Rejection> {
-    // Clients resolve `.` and `..` in a path, however they are escaped.
+    // Clients normalise `.` and `..` in a path however they are escaped, so these queue names are written `=.` and
+    // `=..`.
     let segment = if matches!(segment, "=." | "=..") { &segment[1..] } else { segment };
     let name = percent_decode_str(segment).decode_utf8();
     Ok(name.map_err(|_| bad_request(format!("the queue name `{segment}` is not UTF-8")))?.into())
 }
 
-/// Tells which methods a path has, as the answer to `OPTIONS` or as a refusal.
+/// Lists the methods that a path allows, as the answer to `OPTIONS` or as a refusal.
 fn no_route(method: &str, path: &str, is_page: bool) -> Response {
     let routes = ROUTES.iter().filter(|route| path == "*" || fits(route.1, path));
     let mut methods = BTreeSet::from_iter(routes.map(|route| route.0));

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 
 /// The parameters that may be given many times.
 const LISTS: [&str; 2] = ["header", "handle"];
-/// The most parameters of a request: the handles of the largest settlement, and one option.
+/// The maximum number of query parameters: the handles of the largest ack, nack or extend, plus one option.
 const PAIRS_MAX: usize = engine::limits::MESSAGES_PER_RECEIVE_MAX + 1;
 
 /// A request's parameters, decoded and in order.
@@ -80,7 +80,7 @@ impl<'a> Parameters<'a> {
     }
 }
 
-/// Reads a span such as `30s`, as the command line does.
+/// Parses a duration such as `30s`, as the command line does.
 pub(super) fn millis(name: &str, text: Option<&str>) -> Result<Option<u64>, Rejection> {
     let span = text.map(str::parse::<Span>).transpose();
     Ok(span.map_err(|why| bad_request(format!("{name}: {why}")))?.map(|span| span.0.as_millis()))

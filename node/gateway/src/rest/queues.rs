@@ -29,7 +29,7 @@ pub(super) async fn create(call: Call<'_>) -> Answer {
     let create = async |queue: Queue| queue.create(settings.clone()).await;
     fence::change(call.caller, call.queue.name(), create).await.map_err(|error| {
         match Rejection::from(error) {
-            // The precondition `If-None-Match` (RFC 9110 §13.1.2).
+            // With `If-None-Match: *`, an existing queue is a failed precondition (RFC 9110 §13.1.2).
             exists
                 if exists.status == StatusCode::CONFLICT
                     && header(call.request, IF_NONE_MATCH) == Some("*") =>

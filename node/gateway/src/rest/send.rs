@@ -18,9 +18,9 @@ use std::marker::PhantomData;
 
 /// The default deduplication window of a key: five minutes, as in SQS.
 const KEY_WINDOW_MILLIS_DEFAULT: u64 = 5 * 60 * 1_000;
-/// A batch that needs no more memory than this never waits for it.
+/// A parsed batch up to this size does not wait for a memory reservation.
 const PARSED_BYTES_UNMETERED: usize = 64 << 10;
-/// What a message and a header take in memory besides their text, with their allocations and receipts.
+/// The memory overhead per message and per header, beyond their text: allocations and receipts.
 const MESSAGE_OVERHEAD_BYTES: usize = 512;
 const HEADER_OVERHEAD_BYTES: usize = 128;
 
@@ -30,7 +30,7 @@ struct Batch {
     messages: Bounded<Draft, MESSAGES_PER_SEND_MAX>,
 }
 
-/// A message as its sender wrote it.
+/// One message as given in a send request, before validation.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Draft {
@@ -159,7 +159,7 @@ fn idempotent(call: &Call<'_>) -> Option<Idempotent> {
 /// Copies a group of related request headers to a message, unless it has one of them or would have too many headers.
 fn inherit(message: &mut NewMessage, options: &SendOptions, headers: &[(String, String)]) {
     let has = |name: &str| message.headers.iter().any(|(own, _)| own.eq_ignore_ascii_case(name));
-    // A group becomes a header too.
+    // The message's group is stored as a header, so it counts towards the limit.
     let count = message.headers.len() + usize::from(options.group.is_some()) + headers.len();
     if count <= OPERATION_HEADERS_MAX && !headers.iter().any(|(name, _)| has(name)) {
         message.headers.extend_from_slice(headers);

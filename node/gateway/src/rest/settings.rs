@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The most tags in a request: a short tag takes ten times its size in memory.
+/// The maximum number of tags in a request: a short tag takes ten times its size in memory.
 const TAGS_MAX: usize = 1_024;
 
 /// Replaces the settings that `body` names.

@@ -1,7 +1,7 @@
 //! The attributes of a queue, and how they map to its settings.
 //!
-//! Retention, redrive policy, FIFO and the share are the engine's own settings, so all clients see and change the same. The others
-//! are kept under their names in [`QueueSettings::attributes`].
+//! Retention, redrive policy, FIFO and the memory share map to the engine's own settings, so SQS and native clients see
+//! the same values. Other attributes are kept under their names in [`QueueSettings::attributes`].
 
 use super::call::Call;
 use super::error::{Error, Kind, Result};
@@ -46,7 +46,7 @@ impl Number {
         self.min..=self.max
     }
 
-    /// The queue's value. Other clients can store any text, which then counts as the default.
+    /// This attribute's value for a queue. Non-SQS clients can store any text; an invalid one counts as the default.
     pub(super) fn of(self, settings: &QueueSettings) -> u32 {
         settings.attributes.get(self.name).and_then(|it| self.parse(it)).unwrap_or(self.default)
     }
@@ -56,7 +56,7 @@ impl Number {
     }
 }
 
-/// The values of an attribute, and where it is kept.
+/// Which values an attribute accepts, and where it is stored.
 #[derive(Clone, Copy)]
 enum Rule {
     Number(Number),
@@ -189,7 +189,7 @@ pub(super) fn set(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
     pairs.into_iter().try_for_each(|(name, text)| write(settings, name, text))
 }
 
-/// The first of the request's attributes that the queue has with another value.
+/// The first of the request's attributes whose value differs from the queue's.
 pub(super) fn first_different<'a>(call: &Call<'a>, queue: &Description) -> Result<Option<&'a str>> {
     let differs = |&(name, text): &(&str, &str)| {
         let mut changed = queue.clone();
@@ -252,7 +252,7 @@ fn write(settings: &mut QueueSettings, name: &str, text: &str) -> Result<()> {
     Ok(())
 }
 
-/// The dead-letter queue and the number of deliveries.
+/// Parses a redrive policy into the dead-letter queue's name and the maximum number of deliveries.
 fn parse_redrive(text: &str) -> Result<(String, u32)> {
     let parsed = || {
         let policy = Value::from_json(text.as_bytes()).ok()?;

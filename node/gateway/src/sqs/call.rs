@@ -1,8 +1,8 @@
 //! One request, as every action sees it: its queue, its batch and its answer.
 //!
-//! Actions on messages use cached settings, and so cost one round through the log. That is safe because each operation
-//! has the cached revision as its precondition, and a refusal that no operation confirmed is checked again with
-//! settings from a linearizable read.
+//! Actions on messages use cached settings, and so cost only one commit. That is safe because each operation has the
+//! cached revision as its precondition, and a refusal that rests only on cached settings is checked again with settings
+//! from a linearizable read.
 
 use super::error::{Error, Kind, Result};
 use super::input::Value;
@@ -65,7 +65,7 @@ impl<'a> Call<'a> {
         Seal::new(self.cluster, scope)
     }
 
-    /// The queue that `QueueUrl` names, or else the request's own URL.
+    /// The queue's name, taken from the parameter `QueueUrl` or, without it, from the request's path.
     pub(super) fn queue_name(&self) -> Result<Cow<'a, str>> {
         let url = self.input.text("QueueUrl")?.unwrap_or(self.request.uri().path());
         let name = names::queue_in(url, '/');
@@ -108,7 +108,8 @@ impl<'a> Call<'a> {
         error.kind == Kind::ConcurrentModification && self.began.elapsed() < 2 * CALL_TIMEOUT
     }
 
-    /// Runs an action, which must have had no effect if it fails with status 400.
+    /// Runs an action with the queue's cached settings, and again with fresh ones if they may have been stale. The
+    /// action must have had no effect if it fails with status 400.
     pub(super) async fn on_cached_queue(
         &self,
         action: impl AsyncFn(&Self, &Description) -> Result<Output<'a>>,

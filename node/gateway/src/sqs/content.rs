@@ -1,7 +1,7 @@
 //! What a message may contain, how its attributes map to headers, and the digests that SDKs verify.
 //!
-//! The attribute `color` is the header `color`, in base64 if it is binary. Any type but `String` stands in the header
-//! `sqs:type:color`. No attribute has a colon in its name, so these headers collide with none.
+//! The attribute `color` is the header `color`, in base64 if it is binary. Any type but `String` is stored in the
+//! header `sqs:type:color`. No attribute has a colon in its name, so these headers collide with none.
 
 use super::error::{Error, Kind, Result};
 use super::input::{Member, Value};
@@ -22,7 +22,8 @@ pub(super) fn is_allowed(character: char) -> bool {
 }
 
 pub(super) fn check_characters(text: &str) -> Result<()> {
-    // Every forbidden character begins with such a byte. Without an early exit the loop is vectorised.
+    // Fast path: every forbidden character begins with a control byte or 0xef. Without an early exit the loop is
+    // vectorised.
     if !text.bytes().fold(false, |found, byte| found | (byte < b' ') | (byte == 0xef)) {
         return Ok(());
     }
@@ -74,9 +75,9 @@ impl Digest {
 pub(super) struct Attribute<'a> {
     pub(super) name: &'a str,
     pub(super) kind: &'a str,
-    /// The value as requests, answers and headers have it.
+    /// The value as text, as in requests, responses and headers: base64 if it is binary.
     pub(super) text: &'a str,
-    /// The value as digests and limits count it.
+    /// The decoded value, from which digests and sizes are computed.
     value: Cow<'a, [u8]>,
 }
 
@@ -142,7 +143,7 @@ impl<'a> Attribute<'a> {
         }
         let kind = value.text("DataType")?.unwrap_or_default();
         let attribute = Self::new(name, kind, value.text(value_member(kind))?.unwrap_or_default())?;
-        // Only for new messages: stored ones keep the attributes that they were given.
+        // Number limits are checked only on send, so that the attributes of stored messages stay readable.
         if kind.starts_with("Number") && !is_within_number_limits(attribute.text) {
             return Err(Error::invalid(format!(
                 "Message attribute '{name}' must have at most 38 significant digits, and be 0 or from 1e-128 to 1e126."
@@ -180,7 +181,7 @@ pub(super) fn sorted(mut attributes: Vec<Attribute<'_>>) -> Vec<Attribute<'_>> {
     attributes
 }
 
-/// The member that holds a value of this type.
+/// The name of the SQS field that holds an attribute value of this data type.
 pub(super) fn value_member(kind: &str) -> &'static str {
     if is_binary(kind) { "BinaryValue" } else { "StringValue" }
 }

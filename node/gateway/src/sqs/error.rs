@@ -1,4 +1,4 @@
-//! Errors under Amazon's names, codes and texts, on which clients match.
+//! Errors with Amazon's exact names, codes and messages, because clients match on them.
 
 use crate::exchange::{Rejection, abridged};
 use client::{CallError, QueueError, Refusal, Rejected};
@@ -13,7 +13,7 @@ pub(super) enum Kind {
     AccessDeniedException,
     BatchEntryIdsNotDistinct,
     BatchRequestTooLong,
-    /// The queue's settings have changed. The action runs again, and fails so only if they keep changing.
+    /// The queue's settings have changed. The action is retried, and returns this error only if they keep changing.
     ConcurrentModification,
     EmptyBatchRequest,
     InvalidAttributeName,

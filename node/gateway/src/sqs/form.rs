@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// The deepest name is `SendMessageBatchRequestEntry.1.MessageAttribute.1.Value.StringListValue.1`.
 const DEPTH_MAX: usize = 7;
 
-/// Parameters by the parts of their names.
+/// A tree of parameters, keyed by the dot-separated parts of their names.
 #[derive(Default)]
 struct Tree<'a> {
     value: Option<Cow<'a, str>>,
@@ -30,7 +30,7 @@ pub(super) fn parse<'a>(forms: &[&'a [u8]]) -> Result<Value<'a>> {
                     Tree::default()
                 });
             }
-            // A repeated name counts too, which bounds the work.
+            // A repeated name adds no tree node but counts towards the limit, which bounds the parsing work.
             nodes = nodes.max(before + 1);
             if nodes > NODES_MAX {
                 return Err(Error::malformed(format_args!("more than {NODES_MAX} names")));

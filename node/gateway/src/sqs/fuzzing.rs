@@ -1,4 +1,4 @@
-//! The parsers of SQS, as [`crate::fuzzing`] offers them.
+//! The SQS API's parsers, exposed for fuzzing through [`crate::fuzzing`].
 
 use super::input::Value;
 use super::names::{Receipt, Seal};
@@ -37,13 +37,13 @@ pub fn is_signed_by(request: &Request, secret: [u8; 32], now_seconds: u64) -> bo
         && signature.check_time(now_seconds).is_ok()
 }
 
-/// A receipt handle of this queue.
+/// Encodes a receipt handle for this queue.
 #[must_use]
 pub fn seal_receipt(queue: &str, handle: Handle, received_millis: Option<u64>) -> String {
     Seal::new(ClusterId::default(), queue).encode_receipt(Receipt { handle, received_millis })
 }
 
-/// What a receipt handle of this queue holds.
+/// Decodes a receipt handle of this queue into the lease handle and the time of the receive.
 pub fn open_receipt(queue: &str, text: &str) -> Result<(Handle, Option<u64>), String> {
     let receipt =
         Seal::new(ClusterId::default(), queue).open_receipt(text).map_err(|error| error.message)?;

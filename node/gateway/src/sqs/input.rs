@@ -1,7 +1,7 @@
 //! The parameters of a request, in the shape of the JSON protocol. Next: `form`, which gives Query requests that shape.
 //!
 //! Unlike `serde_json::Value` the tree borrows from the request and has a bounded number of nodes, so it cannot be many
-//! times larger than the request. Numbers are kept as text, since clients send them either way.
+//! times larger than the request. Numbers are kept as text, since clients send them as JSON numbers or as strings.
 
 use super::error::{Error, Result};
 use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
@@ -10,8 +10,8 @@ use std::cell::Cell;
 use std::fmt;
 use std::ops::RangeInclusive;
 
-/// The most names and values in a request; the largest valid batch has about 1,300. A long poll keeps its parsed
-/// request in memory, and this bounds it to about the size of a connection's buffer.
+/// The maximum number of names and values in a request; the largest valid batch has about 1,300. A long poll keeps its
+/// parsed request in memory, and this bounds it to about the size of a connection's buffer.
 pub(super) const NODES_MAX: usize = 2_048;
 
 pub(super) type Member<'a> = (Cow<'a, str>, Value<'a>);
@@ -54,7 +54,7 @@ impl<'a> Value<'a> {
         self.member(name).as_text(name)
     }
 
-    /// A text that is neither absent nor empty.
+    /// The string parameter `name`; an error if it is absent or empty.
     pub(super) fn required(&self, name: &str) -> Result<&str> {
         self.text(name)?.filter(|text| !text.is_empty()).ok_or_else(|| Error::missing(name))
     }
@@ -92,7 +92,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// A map of texts.
+    /// The parameter `name` as a map from strings to strings.
     pub(super) fn pairs(&self, name: &str) -> Result<Vec<(&str, &str)>> {
         let members = self.map(name)?.iter();
         members.map(|(key, value)| Ok((&**key, value.as_text(key)?.unwrap_or_default()))).collect()

@@ -12,7 +12,7 @@ use client::{CallId, NewMessage, Precondition, Queue, QueueError, QueueSettings,
 use engine::ids::MessageId;
 use xxhash_rust::xxh3::Xxh3Default;
 
-/// What a request says about its call.
+/// Identifies the SDK call that a request is an attempt of, from the SDK's retry headers.
 #[derive(Clone, Copy)]
 pub(super) struct Invocation {
     id: CallId,
@@ -43,7 +43,7 @@ impl Invocation {
         id_of([&self.id.0[..]].into_iter().chain(entry))
     }
 
-    /// The id of a message that its sender has addressed with these `names`.
+    /// Derives a message id from the call, the `names` that identify the entry, and the message's content.
     pub(super) fn message_id(&self, names: [&str; 4], message: &NewMessage) -> MessageId {
         let headers = message.headers.iter().flat_map(|(name, value)| [name.as_str(), value]);
         let texts = names.into_iter().chain(headers);
@@ -52,7 +52,7 @@ impl Invocation {
     }
 }
 
-/// A hash of these parts and their boundaries.
+/// Hashes these parts, each prefixed with its length, into a call id.
 pub(super) fn id_of<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> CallId {
     let mut hash = Xxh3Default::new();
     for part in parts {
@@ -62,10 +62,10 @@ pub(super) fn id_of<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> CallId {
     CallId(hash.digest128().to_le_bytes())
 }
 
-/// The id under which the log remembers a change of a queue.
+/// The id by which the cluster deduplicates retries of a change to a queue.
 fn change_id(call: &Call<'_>) -> Option<CallId> {
     let query = call.request.uri().query().unwrap_or_default();
-    // Each attempt of a call that is signed in its URL has another signature.
+    // Leave out the signature parameters: in a presigned URL they differ between attempts.
     let parameters = query.split('&').filter(|pair| !pair.starts_with("X-Amz-")).map(str::as_bytes);
     let invocation = Invocation::of(call).filter(|_| call.caller.supports_call_ids())?;
     Some(invocation.entry_id(parameters.chain([&call.request.body()[..]])))
@@ -76,12 +76,12 @@ pub(super) fn once(call: &Call<'_>, queue: Queue) -> Queue {
     change_id(call).into_iter().fold(queue, Queue::once)
 }
 
-/// Reads the result of a change that was made [`once`].
+/// Interprets the result of a change that was made through a handle from [`once`].
 pub(super) fn effect<T>(call: &Call<'_>, result: Result<T, QueueError>) -> Result<Effect<T>> {
     match result {
         Ok(value) => Ok(Effect::Now(value)),
-        // This is another call under the same id, or a late first attempt whose hang-up a proxy has hidden. To make the
-        // change could destroy messages, and to report success could be false.
+        // A first attempt with a known id is either a different call that reuses the id, or a delayed attempt whose
+        // disconnect a proxy has hidden. Applying it could destroy messages, and reporting success could be false.
         Err(QueueError::Refused { refusal: Refusal::Repeated { .. }, .. }) if is_first(call) => {
             Err(Error::invalid(
                 "An equal call was made under this amz-sdk-invocation-id already, so this one has changed nothing. \
@@ -103,7 +103,8 @@ pub(super) async fn unless_made_earlier(
 ) -> Result<()> {
     let id = change_id(call).filter(|_| !is_first(call) && refusal.kind.status().is_client_error());
     let Some(id) = id else { return Err(refusal) };
-    // No queue has this revision, so nothing changes; the id is looked up first.
+    // No queue has this revision, so nothing changes; the call only checks whether the id is known, which happens
+    // first.
     let queue = call.caller.client.queue(queue).once(id).provided(Precondition::Revision(u64::MAX));
     match queue.set(QueueSettings::default()).await {
         Err(QueueError::Refused { refusal: Refusal::Repeated { .. }, .. }) => Ok(()),

@@ -37,7 +37,8 @@ use tokio::time::Instant;
 
 const TARGET: &str = "x-amz-target";
 
-/// Whether a request is for SQS. Any path will do, but an unsigned form below `/queues/` is a plain message's body.
+/// Whether a request is for SQS. The path does not matter, except that an unsigned form under `/queues/` is the body of
+/// a REST send.
 pub(crate) fn claims(request: &Request) -> bool {
     let names_action =
         |form: &[u8]| form.split(|byte| *byte == b'&').any(|pair| pair.starts_with(b"Action="));
@@ -52,7 +53,7 @@ pub(crate) fn signer(request: &Request) -> Option<String> {
     Signature::of(request).access_key().strip_prefix(ACCESS_KEY_PREFIX).map(str::to_owned)
 }
 
-/// Answers a request, or says in its protocol why it was not `admitted`.
+/// Answers an SQS request. If `admitted` is an error, responds with it in the format of the request's protocol.
 pub(crate) async fn answer(
     gateway: &Gateway,
     request: &Request,

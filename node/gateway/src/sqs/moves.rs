@@ -1,4 +1,5 @@
-//! Message move tasks, which are the engine's redrives: they run in the log, and outlive any node.
+//! Message move tasks, which are the engine's redrives: they are driven by the replicated log, and survive the failure
+//! of any node.
 
 use super::call::Call;
 use super::error::{Error, Kind, Result};

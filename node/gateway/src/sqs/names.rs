@@ -39,7 +39,7 @@ pub(super) fn uuid_of(random: [u8; 16]) -> Uuid {
     Builder::from_random_bytes(random).into_uuid()
 }
 
-/// Twenty digits that rise with the position.
+/// The SQS sequence number of a message: twenty digits that increase with its position in the log.
 pub(super) fn sequence_number(Position { index, offset }: Position) -> String {
     let entry = u128::from(index.0) * limits::RECORD_PAYLOAD_BYTES_MAX as u128;
     format!("{:020}", entry + u128::from(offset))
@@ -49,15 +49,16 @@ pub(super) fn sequence_number(Position { index, offset }: Position) -> String {
 #[derive(Clone, Copy)]
 pub(super) struct Receipt {
     pub(super) handle: Handle,
-    /// The cluster's time at the receive. Older nodes neither write nor read a handle that has it.
+    /// The cluster's time at the receive. Older nodes neither write this field nor accept a handle that contains it.
     pub(super) received_millis: Option<u64>,
 }
 
-/// Makes and checks opaque texts that clients hand back. The checksum catches mistakes; rights keep out attackers.
+/// Encodes and decodes opaque tokens, such as receipt handles. Their checksum only catches mistakes: access control is
+/// left to user rights.
 pub(super) struct Seal(u64);
 
 impl Seal {
-    /// A seal that accepts only texts that were sealed for the same cluster and scope.
+    /// A codec that accepts only tokens that were encoded for the same cluster and scope.
     pub(super) fn new(cluster: ClusterId, scope: &str) -> Self {
         Self(xxh3_64_with_seed(scope.as_bytes(), xxh3_64(&cluster.0)))
     }

@@ -56,7 +56,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// A number or a truth value.
+    /// Writes a number or a boolean.
     pub(super) fn literal(&mut self, name: &str, value: impl Display) {
         self.member(name, |output| output.bytes.extend(value.to_string().as_bytes()));
     }
@@ -108,7 +108,7 @@ impl<'a> Output<'a> {
         self.map(["Attributes", "Attribute", "Name"], items, |output, value| output.string(&value));
     }
 
-    /// A value with members.
+    /// Writes an object, whose members `write` adds.
     pub(super) fn object(&mut self, write: impl FnOnce(&mut Self)) {
         self.either(&["{"], &[]);
         write(self);
@@ -128,7 +128,7 @@ impl<'a> Output<'a> {
                 // XML parsers turn a literal carriage return into a line feed.
                 '\r' => "&#13;",
                 _ if is_allowed(character) => continue,
-                // XML cannot express this character. Messages have none such, but tags and quoted input may.
+                // XML cannot express this character. Messages never contain one, but tags and quoted input may.
                 _ => "\u{fffd}",
             };
             self.either(&[], &[&text[written..at], escaped]);
@@ -194,7 +194,7 @@ impl<'a> Output<'a> {
         if matches!(self.bytes.last(), Some(b'{' | b'[')) { "" } else { "," }
     }
 
-    /// Writes what only answers of the Query protocol have.
+    /// Writes part of the envelope, which only responses of the Query protocol have.
     fn envelope(&mut self, json: &[&str], xml: &[&str]) {
         if self.protocol != Protocol::Json {
             self.either(json, xml);

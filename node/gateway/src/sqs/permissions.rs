@@ -46,7 +46,7 @@ fn one_or_many(call: &Call<'_>, parameter: &str, spell: fn(&str) -> String) -> R
     }
 }
 
-/// Removes the policy from the settings, and its statements from the policy.
+/// Takes the policy out of the settings, and returns it and its statements separately.
 fn take(settings: &mut QueueSettings) -> (Map<String, Value>, Vec<Value>) {
     let text = settings.attributes.remove(POLICY).unwrap_or_default();
     let mut policy: Map<_, _> = serde_json::from_str(&text).unwrap_or_default();

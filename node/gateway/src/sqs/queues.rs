@@ -211,7 +211,7 @@ pub(super) async fn list_sources<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     page(call, "queueUrls", "", &|queue| queue.retention.dead_letter == target).await
 }
 
-/// A page of the wanted queues whose names begin with `prefix`. Its token holds the last name.
+/// A page of the wanted queues whose names begin with `prefix`. Its continuation token holds the last name.
 async fn page<'a>(
     call: &Call<'a>,
     member: &str,
@@ -245,7 +245,7 @@ async fn page<'a>(
     Ok(output)
 }
 
-/// A name that sorts before `prefix`, with hardly any between them.
+/// A name that sorts just before `prefix`, after which a listing of that prefix can start.
 fn shortly_before(prefix: &str) -> Option<String> {
     let mut name = prefix.to_owned();
     let previous = (' '..name.pop()?).next_back()?;

@@ -15,10 +15,10 @@ use client::{Delivery, Description, Precondition, ReceiveMode, Received, Settlem
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// Marks a body that SQS cannot express as text. It is given whether asked for or not.
+/// Marks a body that SQS cannot express as text. This attribute is returned even if it was not requested.
 const ENCODING_ATTRIBUTE: &str = "posthaste.encoding";
 
-/// How a request wants its messages.
+/// Writes received messages with the attributes that the request asked for.
 struct Format<'a> {
     call: &'a Call<'a>,
     queue: &'a Description,
@@ -102,7 +102,8 @@ impl Format<'_> {
     }
 
     fn receipt_handle(&self, delivery: &Delivery) -> String {
-        // The handle may be sent to any member, so it has the time of the receive only if all members can parse that.
+        // The handle may be sent to any member, so it includes the receive time only if all members can parse that
+        // format.
         let is_understood = self.call.caller.supports_call_ids();
         let until_millis = self.call.caller.utc_millis(delivery.leased_until);
         let received_millis = is_understood.then(|| until_millis.saturating_sub(self.lease_millis));
@@ -142,8 +143,8 @@ impl Format<'_> {
         add("DeadLetterQueueSourceArn", &|| source.map(|source| self.call.arn(source)));
         add("MessageGroupId", &|| message.group().map(Into::into));
         add("MessageDeduplicationId", &|| match source.is_some() && is_fifo {
-            // Tools resend a dead letter under this id, and its source queue may still remember the original
-            // deduplication id.
+            // Report the message id instead: tools resend a dead letter under this value, and its source queue might
+            // drop it as a duplicate under the original deduplication id.
             true => Some(uuid::Uuid::from_bytes(message.id.0).to_string()),
             false => header(DEDUPLICATION_HEADER),
         });

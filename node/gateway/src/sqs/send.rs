@@ -22,7 +22,7 @@ const TRACE_BYTES_MAX: usize = 1_024;
 const WRONG_QUEUE_TYPE: &str =
     "The request include parameter that is not valid for this queue type.";
 
-/// What the settings of a queue mean for a send.
+/// The rules for validating and deduplicating sends, derived from the queue's settings.
 struct Rules {
     is_fifo: bool,
     deduplicates_by_content: bool,
@@ -128,7 +128,8 @@ impl Rules {
         }
     }
 
-    /// Unlike the other checks of an entry, this one fails its whole batch.
+    /// Checks that an entry for a FIFO queue has its group and deduplication ids. Unlike the other checks of an entry,
+    /// this one fails the whole batch.
     fn require_fifo_ids(&self, call: &Call<'_>, input: &Value<'_>) -> Result<()> {
         if self.is_fifo && input.text("MessageGroupId")?.is_none() {
             let missing = Error::missing("MessageGroupId");

@@ -1,4 +1,4 @@
-//! `DeleteMessage`, `ChangeMessageVisibility` and their batches: one settlement of the valid entries.
+//! `DeleteMessage`, `ChangeMessageVisibility` and their batches: the valid entries are settled in one operation.
 
 use super::attributes::VISIBILITY;
 use super::call::{Call, Entry};
@@ -60,8 +60,8 @@ fn for_any_handle(call: &Call<'_>, settlement: Settlement) -> Settlement {
     }
 }
 
-/// Changes visibilities so that a late copy cannot undo what came after the call. Each entry has an id of its own, so
-/// that a retry learns the outcome of each entry.
+/// Changes visibility timeouts at most once, so that a delayed duplicate of the call cannot undo later changes. Each
+/// entry has an id of its own, so that a retry learns the outcome of each entry.
 async fn hide_once(
     call: &Call<'_>,
     queue: &Description,
@@ -72,7 +72,7 @@ async fn hide_once(
         let millis = if let Settlement::Hide { millis } = delivery.1 { millis } else { 0 };
         let id = invocation.entry_id([delivery.0.to_string().as_bytes(), &millis.to_le_bytes()]);
         let queue = call.unchanged(queue).once(id);
-        // Spawn the calls concurrently, so that all entries go into one block.
+        // Spawn the calls concurrently, so that all entries are batched into one request to the leader.
         tokio::task::spawn_local(async move { queue.settle(&[delivery]).await })
     };
     let mut settled = Vec::new();

@@ -31,7 +31,7 @@ const REGION_BYTES_MAX: usize = 64;
 const ACCESS_KEY_HINT: &str =
     "sign the request with the keys that `posthaste pass aws` prints for a current pass";
 
-/// What a request says about its signature. Missing parts are empty.
+/// The signature fields of a request. Missing parts are empty.
 #[derive(Default)]
 pub(super) struct Signature<'a> {
     /// `KEY/DAY/REGION/SERVICE/aws4_request`.
@@ -91,7 +91,7 @@ impl<'a> Signature<'a> {
         region.filter(|it| (1..=REGION_BYTES_MAX).contains(&it.len())).unwrap_or("us-east-1")
     }
 
-    /// Whether it is for the Security Token Service; all others must be for SQS.
+    /// Whether the signature is for the Security Token Service; any other must be for SQS.
     pub(super) fn is_for_sts(&self) -> bool {
         self.credential.rsplit('/').nth(1) == Some("sts")
     }
@@ -124,7 +124,8 @@ impl<'a> Signature<'a> {
         })
     }
 
-    /// Shows what was expected, as Amazon does: a proxy that changes a request is as likely a cause as a wrong key.
+    /// The error for a wrong signature. Like Amazon's, it shows what should have been signed: a proxy that changes a
+    /// request is as likely a cause as a wrong key.
     fn mismatch(&self, request: &Request) -> Error {
         let expected = match self.canonical_requests(request).into_iter().next() {
             Some(canonical) => format!(
@@ -177,7 +178,7 @@ impl<'a> Signature<'a> {
         Some(Login { user: user.cloned(), token })
     }
 
-    /// The one of these secret keys that has signed the request.
+    /// Finds which of these secret keys signed the request.
     pub(super) fn signer(
         &self,
         request: &Request,
@@ -208,7 +209,7 @@ impl<'a> Signature<'a> {
     fn canonical_requests(&self, request: &Request) -> Vec<Vec<u8>> {
         let names: Vec<&str> = self.signed_headers.split(';').collect();
         let is_covered = |name| names.contains(&name) || !request.headers().contains_key(name);
-        // A repeated name would multiply the work.
+        // Header names must be strictly sorted: a repeated name would multiply the hashing work.
         if !is_covered("host")
             || !is_covered("x-amz-target")
             || !names.is_sorted_by(|a, b| a < b)
@@ -216,7 +217,7 @@ impl<'a> Signature<'a> {
         {
             return Vec::new();
         }
-        // TLS protects the body then, as it does a bearer token.
+        // An unsigned body is protected by TLS alone, as in a request with a bearer token.
         let body = match self.is_payload_unsigned {
             true => UNSIGNED_PAYLOAD.to_owned(),
             false => hex::encode(digest(&SHA256, request.body())),

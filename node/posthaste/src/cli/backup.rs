@@ -1,7 +1,7 @@
 //! `posthaste backup`: writes the cluster's contents to one file, or verifies such a file.
 //!
 //! Owns the file: it is written under a temporary name, synced and then renamed, so a file with the final name is
-//! complete. Next: `client::backup` for the pull, `posthasted restore` for restoring.
+//! complete. Next: `client::backup` for the download, `posthasted restore` for restoring.
 
 use super::inspect::print_counts;
 use super::output::{Printer, time};
@@ -93,7 +93,7 @@ async fn write_out(client: &Client, args: &BackupArgs, printer: Printer) -> Outc
     Err(Failure::Backup(format!("no member could give the backup; {}", troubles.join("; "))))
 }
 
-/// The members to try, in order: connected ones first, and among them the busy leader last.
+/// The members to try, in order: connected ones first, and among them the leader last, since it is the busiest.
 fn candidates(client: &Client, args: &BackupArgs) -> Vec<NodeId> {
     let mut candidates = client.nodes().nodes;
     candidates.sort_by_key(|node| (!node.connected, node.leader, node.node));

@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Latencies are counted up to this; longer ones count as this.
+/// The largest latency that is recorded; longer ones are clamped to it.
 const LATENCY_MICROS_MAX: u64 = 600_000_000;
 /// Messages per update of the progress bar.
 const PROGRESS_STEP: usize = 1_024;
@@ -220,12 +220,12 @@ fn report_leftovers(load: &Load, messages: u64, printer: Printer) {
     printer.note(&Value::Null, &text);
 }
 
-/// Runs one task for each connection, all from the same moment on.
+/// Runs one task for each connection, all starting at the same moment.
 async fn measure<F: Future<Output = Tally> + Send + 'static>(
     clients: Vec<Client>,
     work: impl Fn(usize, Client) -> F,
 ) -> (Tally, Duration) {
-    // Opens each session, so that it is not measured.
+    // A warm-up call opens each client's session, so that opening it is not measured.
     for client in &clients {
         let _opened = client.queue(".bench-warm-up").purge().await;
     }
@@ -333,7 +333,7 @@ async fn receive(client: Client, load: Load, at: usize, count: usize, bar: Progr
         let options =
             ReceiveOptions { max: window.min(count - received).max(1), ..Default::default() };
         let start = Instant::now();
-        // The last batch is acknowledged while the next one is on its way.
+        // Acknowledge the previous batch while receiving the next one.
         let acknowledge = acknowledge(&client, unacked.take(), &mut tally);
         let next = async {
             if received < count { client.queue(&queue).pull(options).await } else { Ok(Vec::new()) }

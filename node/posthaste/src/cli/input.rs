@@ -18,7 +18,7 @@ pub(super) fn read_whole(input: impl Read) -> io::Result<Vec<u8>> {
     Ok(body)
 }
 
-/// A text without the one line end that `echo` adds.
+/// Strips one trailing line ending, such as `echo` adds.
 pub(super) fn without_line_end(mut text: Vec<u8>) -> Vec<u8> {
     if text.ends_with(b"\n") {
         text.pop();
@@ -29,7 +29,7 @@ pub(super) fn without_line_end(mut text: Vec<u8>) -> Vec<u8> {
     text
 }
 
-/// The lines of a text, without their ends.
+/// The lines of a text, without their line endings.
 pub(super) struct Lines<R> {
     input: R,
     is_first: bool,

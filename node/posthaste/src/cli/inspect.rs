@@ -188,7 +188,7 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
     if found.is_empty() {
         return Err(Failure::Nothing(format!("`{}` holds no messages", args.queue)));
     }
-    // The table has no room for stamps.
+    // Only JSON output shows the metadata; the table has no column for it.
     let metadata =
         if printer.is_json() { Metadata::ask(client).await } else { Metadata::default() };
     let rows = found.iter().map(|stored| {

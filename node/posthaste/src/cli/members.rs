@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Timeout for one poll of the leader.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
-/// A healthy member reports its release within this time.
+/// A healthy member reports its software version within this time.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(400);
 /// The limit of a wait without `--timeout`.
 const FOREVER: Duration = Duration::from_secs(365 * 86_400);
@@ -201,7 +201,7 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// The release of each member that answers.
+    /// The software version of each member that answers.
     async fn releases(&self, members: &Members) -> BTreeMap<NodeId, String> {
         let client = self.client.with_timeout(self.client.allow_for_distance(RELEASE_TIMEOUT));
         let nodes = members.list.iter().map(|member| member.node).collect();
@@ -209,7 +209,7 @@ impl Context<'_> {
         rows.filter_map(|row| Some((row.node, row.answer.ok()?.version))).collect()
     }
 
-    /// The cluster's level, and the members that hold it back.
+    /// The cluster's protocol level, and the members that keep it from being raised.
     async fn agreed(&self) -> Result<AgreedLevel, Failure> {
         match self.client.agreement().await {
             Ok(status) => Ok(AgreedLevel::of(status)),
@@ -364,7 +364,7 @@ impl Context<'_> {
         }
     }
 
-    /// Keeps showing what a requested change waits for.
+    /// Updates the progress display with what the pending membership change is waiting for.
     async fn watch(&self, waiting: &mut WaitProgress) -> std::convert::Infallible {
         let client = self.client.with_timeout(POLL_TIMEOUT);
         loop {
@@ -394,7 +394,7 @@ impl Context<'_> {
     }
 }
 
-/// The cluster's agreed level, as numbers and as a description.
+/// The cluster's agreed protocol level, as numbers and as a description.
 struct AgreedLevel {
     level: u16,
     members: Vec<MemberLevel>,
@@ -416,7 +416,7 @@ impl AgreedLevel {
         Self { level, members: status.members, words }
     }
 
-    /// The highest level that a member supports, if it has reported one.
+    /// The highest protocol level that a member supports, if it has reported one.
     fn of_member(&self, node: NodeId) -> Option<u16> {
         self.members.iter().find(|member| member.node == node)?.level
     }

@@ -1,4 +1,4 @@
-//! Message metadata that takes extra requests: the stamp, its accuracy, and whether the sender is verified.
+//! Message metadata that takes extra requests: the timestamp, its accuracy, and whether the sender is verified.
 
 use super::output::{Printer, time};
 use super::time::{annotate_bound, stamp_bounds};
@@ -19,15 +19,15 @@ const STAMP_FETCH_TIMEOUT: Duration = Duration::from_millis(300);
 pub(super) struct Metadata {
     bounds: Option<StampBounds>,
     senders: Option<VerifiedSenders>,
-    /// The stamps of deliveries, which do not carry their own.
+    /// The timestamps of delivered messages, by log position. A delivery does not include its timestamp.
     stamps: BTreeMap<Position, Hlc>,
 }
 
 /// The metadata of one message, as text.
 pub(super) struct MetadataText {
-    /// How near to true time its stamp is.
+    /// The error bound of the message's timestamp.
     pub(super) within: String,
-    /// Whether its sender is verified.
+    /// Whether the message's sender is verified.
     pub(super) sender: &'static str,
 }
 

@@ -1,7 +1,7 @@
 //! The command line: arguments in, lines out, and an exit code that scripts can rely on.
 //!
-//! Owns nothing of the protocol: every command is a few calls of the library. Next: `output` for how
-//! things are printed, one module for each family of commands.
+//! Contains no protocol logic: every command is a few calls of the library. Next: `output` for how things are printed,
+//! one module for each family of commands.
 
 mod backup;
 mod bench;
@@ -326,7 +326,7 @@ impl Shared {
         }
     }
 
-    /// The given pass, if any; `--nodes` replaces its addresses.
+    /// Reads the pass (credentials file), if one was given; `--nodes` replaces its addresses.
     fn read_pass(&self) -> Result<Option<Pass>, Failure> {
         let Some(file) = self.pass.as_ref().filter(|file| !file.as_os_str().is_empty()) else {
             return Ok(None);

@@ -22,7 +22,7 @@ pub(super) trait Rows: IntoIterator<Item = (Value, Vec<String>)> {}
 
 impl<T: IntoIterator<Item = (Value, Vec<String>)>> Rows for T {}
 
-/// Prints what a command found.
+/// Prints a command's results, as text or as JSON.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Printer {
     json: bool,
@@ -156,7 +156,7 @@ impl Printer {
         bar
     }
 
-    /// A bar of `total` messages, or a counter without one.
+    /// A progress bar for `total` messages, or a plain counter if the total is unknown.
     pub(super) fn progress(self, total: Option<u64>) -> ProgressBar {
         let template = match total {
             Some(_) => "{bar:40} {human_pos}/{human_len} messages, {per_sec}, {eta} left",

@@ -10,7 +10,7 @@ pub(super) fn create(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Creates a temporary file. One that an earlier run has left is deleted, since it would keep its mode.
+/// Creates a temporary file. A leftover from an earlier run is deleted first, since it would keep its old permissions.
 pub(super) fn recreate(path: &Path) -> io::Result<File> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),

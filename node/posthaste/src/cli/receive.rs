@@ -1,8 +1,8 @@
 //! `posthaste receive`.
 //!
-//! Holds only as many messages as its reader consumes. A pipe buffers thousands of messages, and its reader may be slow
-//! or gone: only messages that were read are acknowledged, and the rest are given back. Next: `outlet` for how reading
-//! is detected, `settle` for ack, nack and extend.
+//! Leases only as many messages as the reader of standard output consumes. A pipe buffers thousands of messages, and
+//! its reader may be slow or gone: only messages that were read are acknowledged, and the rest are given back. Next:
+//! `outlet` for how reading is detected, `settle` for ack, nack and extend.
 
 use super::metadata::Metadata;
 use super::outlet::StdoutMonitor;
@@ -27,7 +27,8 @@ const FOLLOW_WAIT: Duration = Duration::from_secs(30);
 const FAST_READER_TIMEOUT: Duration = Duration::from_millis(100);
 /// Minimum interval between lease extensions for unread messages.
 const EXTEND_MIN: Duration = Duration::from_millis(10);
-/// A fast reader's batch is its count so far divided by this, so that few messages are in flight when it exits.
+/// For a fast reader, the batch size is the number of messages read so far divided by this, so that few messages are in
+/// flight when it exits.
 const BATCH_DIVISOR: usize = 16;
 
 #[derive(Args, Debug)]
@@ -114,7 +115,7 @@ pub(super) async fn receive(client: &Client, args: ReceiveArgs, printer: Printer
     Ok(())
 }
 
-/// Why a queue that lists messages as available delivers none.
+/// Explains why a queue delivers nothing although it may have messages: it is paused, or their groups are blocked.
 async fn why_withheld(client: &Client, queue: &str) -> Option<String> {
     let Description { info, settings, is_ready, .. } = client.queue(queue).describe().await.ok()?;
     if settings.paused {

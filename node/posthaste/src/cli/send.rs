@@ -26,7 +26,7 @@ use std::pin::Pin;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Lines that are read ahead of what is sent.
+/// How many input lines may be read ahead of sending.
 const LINES_AHEAD: usize = 1_024;
 /// Maximum messages in flight.
 const PENDING_MAX: usize = 1_024;
@@ -272,7 +272,7 @@ struct Tally {
     /// The error that stopped printing receipts. Sending continues: closed output does not mean that the remaining
     /// lines are unwanted.
     output_error: Option<io::Error>,
-    /// No further line is sent.
+    /// Whether sending has ended, so that no further line is sent.
     is_over: bool,
     /// Sending stopped at a failure that would hit later lines too.
     is_cut: bool,
@@ -290,7 +290,7 @@ impl Tally {
             }
             Err(error) => error,
         };
-        // An invalid or oversized line fails alone; any other error would hit later lines too.
+        // An invalid or oversized line affects only itself; any other error would hit later lines too.
         let is_its_own = matches!(
             error,
             QueueError::Call(CallError::Rejected(Rejected::Invalid(_) | Rejected::TooLarge { .. }))

@@ -77,7 +77,8 @@ pub(super) async fn ask_all(client: &Client, cluster: &Cluster, nodes: Vec<NodeI
     rows.into_iter().map(|(_, row)| row).collect()
 }
 
-/// A title, and the cell for a node's status, given the highest applied index of all nodes.
+/// A table column: its title, and a function that formats the cell from a node's status and the highest applied index
+/// of all nodes.
 type Column = (&'static str, fn(&NodeStatus, u64) -> String);
 
 fn print_table(rows: &[Row], is_wide: bool, printer: Printer) -> Outcome {

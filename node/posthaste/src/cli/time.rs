@@ -1,4 +1,5 @@
-//! `posthaste time`: the cluster time, its accuracy, and which clocks are wrong; an operator's decisions after a leap.
+//! `posthaste time`: the cluster time, its accuracy, and which clocks are wrong; also the commands for recovering from
+//! a time jump.
 //!
 //! Next: `engine::timekeeping` for how cluster time is computed.
 
@@ -93,7 +94,7 @@ async fn decide(client: &Client, command: TimeCommand, printer: Printer) -> Outc
     Ok(printer.line(&value, &text)?)
 }
 
-/// Adds the status of time leaps to `value` and to `text`.
+/// Adds the status of time jumps to `value` and to `text`.
 fn annotate_timeline(status: &TimelineStatus, value: &mut Value, text: String) -> String {
     let hold = status.timeline.hold();
     value["is_held"] = json!(hold.is_some());

@@ -363,8 +363,8 @@ pub(super) async fn pass(shared: &Shared, command: &PassCommand, printer: Printe
     Ok(printer.line(&json!({name: value}), &value)?)
 }
 
-/// The CA certificates that HTTPS clients must trust, as the nodes report them. The authority in the pass stands in for
-/// those that do not answer.
+/// The CA certificates that HTTPS clients must trust, as the nodes report them. For nodes that do not answer, the CA
+/// certificate in the pass is used.
 async fn authorities(shared: &Shared, pass: &Pass, printer: Printer) -> String {
     let connecting = timeout(AUTHORITY_TIMEOUT, shared.connect(Options::default()));
     let (mut trusted, silent) = match connecting.await {

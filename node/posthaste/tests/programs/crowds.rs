@@ -1,4 +1,4 @@
-//! Many calls at once: receives share blocks, and senders that outrun the cluster are held back instead of refused.
+//! Many calls at once: receives are batched, and senders that outrun the cluster get backpressure instead of errors.
 
 use crate::support::{Cluster, free_addresses, until};
 use crate::{QUEUE, say_hello};

@@ -1,5 +1,5 @@
-//! Files that decay under real nodes with clients: one member after the other is killed, its files are
-//! damaged, and it repairs itself from the others while they serve.
+//! Disk corruption on real nodes under client load: one member after the other is killed, its files are damaged, and it
+//! repairs itself from the others while they serve.
 //!
 //! `DAMAGE_ROUNDS` sets the number of rounds and `DAMAGE_SEED` the seed; a failure prints both.
 
@@ -21,9 +21,10 @@ use std::time::{Duration, Instant};
 const FLAGS: [&str; 2] = ["--segment-bytes-max=19MiB", "--snapshot-log-bytes=4MiB"];
 /// Default number of rounds: one per member.
 const ROUNDS: u64 = 3;
-/// Places damaged in the log per round.
+/// How many places in the log are corrupted per round.
 const WOUNDS: usize = 3;
-/// The tail of the log that is spared, with the filler behind it: damage there cannot be distinguished from a torn write.
+/// The bytes at the end of the log, padding included, that are never corrupted: damage there cannot be distinguished
+/// from a torn write.
 const UNSEALED_BYTES: u64 = (128 + 256) * 1_024;
 const PAGE_BYTES: u64 = 4_096;
 /// Timeout for repair, generous for a busy machine.
@@ -38,7 +39,7 @@ fn body_of(id: MessageId, len: usize) -> Vec<u8> {
     id.0.iter().cycle().take(len).copied().collect()
 }
 
-/// What the load's clients saw.
+/// The acknowledged sends and the deliveries that the load's client recorded.
 #[derive(Default)]
 struct Seen {
     promised: BTreeMap<MessageId, Position>,
@@ -46,7 +47,7 @@ struct Seen {
 }
 
 impl Seen {
-    /// Sends some messages and notes where they are.
+    /// Sends some messages and records their log positions.
     async fn send(&mut self, client: &Client, rng: &mut Xoshiro256PlusPlus) {
         let mut underway = Vec::new();
         for _ in 0..24 {
@@ -97,7 +98,7 @@ fn load(cluster: &Cluster, seed: u64, is_over: &Arc<AtomicBool>) -> JoinHandle<S
     })
 }
 
-/// The segments and snapshots of a node that does not run, each with its length, in order.
+/// The segments and snapshots of a stopped node, each with its length, in order.
 fn files(data: &str) -> Vec<(PathBuf, u64)> {
     let entries = std::fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path());
     let is_of_log =
@@ -108,7 +109,7 @@ fn files(data: &str) -> Vec<(PathBuf, u64)> {
     files.into_iter().map(|path| (path.clone(), len(&path))).collect()
 }
 
-/// Flips a bit in the node's `known` file, which holds its peers' claims.
+/// Flips a bit in the node's `known` file, which holds the ids of its peers' data directories.
 fn wound_known(data: &str, rng: &mut Xoshiro256PlusPlus) -> String {
     let path = Path::new(data).join("known");
     let mut bytes = std::fs::read(&path).unwrap();
@@ -118,7 +119,7 @@ fn wound_known(data: &str, rng: &mut Xoshiro256PlusPlus) -> String {
     format!("known: a bit flips in byte {at}")
 }
 
-/// Damages a file somewhere and says how.
+/// Corrupts a random segment or snapshot, and returns a description of the damage.
 fn wound(data: &str, rng: &mut Xoshiro256PlusPlus) -> String {
     let mut files = files(data);
     let last = files.iter_mut().rfind(|(path, _)| path.extension().is_some_and(|end| end == "seg"));
@@ -216,7 +217,7 @@ fn members_whose_files_decay_in_turn_repair_themselves_and_nothing_is_lost() {
     eprintln!("{} messages, {} wounds, 0 lost, 0 twice", received.len(), wounds.len());
 }
 
-/// Acknowledged writes to a queue of their own, which is never emptied.
+/// Sends filler messages to a separate queue that is never consumed, and waits for their acknowledgements.
 async fn write_some(client: &Client) {
     let mut underway = Vec::new();
     for _ in 0..400 {

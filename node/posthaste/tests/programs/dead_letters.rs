@@ -14,7 +14,7 @@ async fn a_message_that_nobody_can_handle_ends_in_the_dead_letter_queue_and_surv
     let id = client.mint_id();
     client.send(NewMessage::to("orders").id(id).body("poison")).await.unwrap();
 
-    // One receiver gives it back, the next is never heard of again.
+    // One receiver gives it back, the next lets its lease expire.
     let first = client.receive("orders", ReceiveOptions::default()).await.unwrap();
     let held = client.nack("orders", &[first[0].handle], Duration::ZERO).await.unwrap();
     assert_eq!(held, [true]);
@@ -22,7 +22,7 @@ async fn a_message_that_nobody_can_handle_ends_in_the_dead_letter_queue_and_surv
     let options = ReceiveOptions { mode, ..ReceiveOptions::default() };
     assert_eq!(client.receive("orders", options).await.unwrap()[0].attempt, 2);
 
-    // Nobody sends anything: the watch is woken by log time alone.
+    // Nobody sends anything: the waiting receive is woken by the lease's expiry alone.
     let wait = Duration::from_secs(20);
     let options = ReceiveOptions { wait, ..ReceiveOptions::default() };
     let dead = client.receive("orders.dead", options).await.unwrap();

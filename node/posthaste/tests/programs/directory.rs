@@ -1,5 +1,4 @@
-//! Data directories of real nodes, as an operator meets them: damaged, inspected, and put back from an
-//! older copy.
+//! Data directories of real nodes, in an operator's hands: damaged, inspected, and restored from an older copy.
 
 use crate::Sends;
 use crate::support::{Cluster, PATIENCE, assert_says, complaint, failed, objects, run, succeeded};
@@ -30,7 +29,7 @@ async fn send(client: &Client, leader: NodeId, count: usize) {
     }
 }
 
-/// Sends enough that some of it is not in the last flush, whose damage would look like a torn write.
+/// Sends enough messages that some precede the last flush: damage in the last flush would look like a torn write.
 async fn fill(client: &Client, leader: NodeId) {
     for _ in 0..3 {
         send(client, leader, 200).await;
@@ -45,7 +44,7 @@ fn first_segment(data: &str) -> PathBuf {
     Path::new(data).join("0000000000000001.seg")
 }
 
-/// Changes a byte in the first third of a node's log, which is in some record.
+/// Changes a byte in the first third of a node's log, where it is sure to hit a record.
 fn damage(data: &str) {
     let path = first_segment(data);
     let mut bytes = fs::read(&path).unwrap();
@@ -125,7 +124,7 @@ async fn every_record_of_a_directory_is_on_a_line_and_a_damaged_one_says_so() {
         |flags: &[&str]| succeeded(&run(&[&["inspect", &data, "--records"], flags].concat()));
     let list = || objects(&records(&["--json"]));
     let whole = list();
-    // Ticks may have been appended after `last_index`.
+    // Tick entries, which only advance time, may have been appended after `last_index`.
     assert!(whole.len() as u64 >= last_index.0, "{whole:#?}");
     assert!((1..).zip(&whole).all(|(index, record)| record["index"] == index), "{whole:#?}");
     assert!(whole.iter().all(|record| record["state"] == "appended"));
@@ -186,7 +185,7 @@ impl OlderCopy {
         let paths = fs::read_dir(cluster.data(node)).unwrap().map(|entry| entry.unwrap().path());
         let files = paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect();
         cluster.start_node(node, CALM);
-        // By then the leader has shared how far each member has acknowledged the log.
+        // By this deadline the leader has told all members how far each member has acknowledged the log.
         let told_by = Instant::now() + 2 * Duration::from_micros(VOUCHED_INTERVAL.0);
         while Instant::now() < told_by {
             send(client, leader, 10).await;

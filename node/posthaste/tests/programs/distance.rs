@@ -8,7 +8,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 
-/// A link takes this long for each piece, however short: a round trip of 60 ms or more, and two seconds for a megabyte.
+/// The relay's delay per chunk, however short. A round trip takes 60 ms or more, and a megabyte two seconds.
 const PIECE_TIME: Duration = Duration::from_millis(30);
 const PIECE_BYTES: usize = 16 * 1024;
 

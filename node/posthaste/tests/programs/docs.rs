@@ -75,9 +75,9 @@ fn blocks(page: &str) -> Vec<Block> {
     blocks
 }
 
-/// The state of a reader who follows a page.
+/// Runs the commands of documentation pages, and holds the processes and environment that they create.
 struct Story {
-    /// `posthasted cluster`, whose nodes end with it.
+    /// The `posthasted cluster` process, if started; its nodes exit with it.
     toy: Option<Process>,
     /// `POSTHASTE_NODES=` and the addresses of `toy`.
     toy_nodes: String,
@@ -87,7 +87,7 @@ struct Story {
     starting: Vec<(usize, &'static str)>,
     /// The machines' addresses, starting with machine 1.
     addresses: Vec<String>,
-    /// The cluster that was named last.
+    /// The cluster id that a command printed most recently.
     cluster: String,
     /// The environment variables that the commands have exported so far.
     exports: String,
@@ -113,7 +113,7 @@ impl Story {
         if block.marks.iter().any(|mark| mark == "stopped") {
             machines.iter().for_each(|machine| drop(self.nodes.remove(machine)));
         }
-        // A client's machine has no number.
+        // A block without machine numbers runs on the client's machine, called 0 here.
         let machines = if machines.is_empty() { vec![0] } else { machines };
         for command in &block.commands {
             for machine in &machines {

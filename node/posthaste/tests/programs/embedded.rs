@@ -128,7 +128,7 @@ async fn each_reply_arrives_with_its_bodies_however_large_all_are_together() {
     for ((command, answer), count) in commands.iter().zip(answers).zip(1..) {
         assert_eq!((answer.reply.0, answer.bodies), (count, vec![Bytes::from(command.clone())]));
     }
-    // 32 MiB of replies, of which an answer has room for about half.
+    // 32 MiB of replies, of which about half fit into one response.
     let answers = client.commands(&[LONG; 8]).await.unwrap();
     assert!(answers.iter().all(|answer| answer.reply.2.len() == 4 << 20));
     assert_eq!(

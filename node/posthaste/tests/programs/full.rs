@@ -115,7 +115,7 @@ async fn fill_and_free(load: Load) {
     settings.grouped = load == Load::Grouped;
     client.queue("big").create(settings).await.unwrap();
 
-    // Every node has to answer, so each has survived.
+    // Reading the metrics of every node also checks that none has crashed.
     let tell = |when: &str| {
         let resident = metrics.iter().map(|it| metric(it, "posthaste_resident_bytes") >> 20);
         let messages = metric(&metrics[0], "posthaste_messages");

@@ -1,4 +1,4 @@
-//! Time that leaps, on real nodes with local time servers: what an operator is told, and what the commands do.
+//! Time jumps, on real nodes with local time servers: what an operator is told, and what the commands do.
 
 use crate::metrics;
 use crate::support::{

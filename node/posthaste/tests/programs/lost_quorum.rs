@@ -60,7 +60,7 @@ async fn everything_acknowledged_is_received_from_a_cluster_of_one_after_a_lost_
 const WAITING: &str = "a body that waits";
 const CONSUMED: &str = "a body that was consumed";
 
-/// A stopped node whose log has moved past a full segment with the bodies `WAITING` and `CONSUMED`.
+/// A stopped node with a full, archived log segment that contains the bodies `WAITING` and `CONSUMED`.
 async fn survivor_with_an_archive() -> Cluster {
     let flags = ["--segment-bytes-max=19MiB", "--snapshot-log-bytes=1MiB"];
     let (mut cluster, client) = Cluster::with_client(1, &flags).await;

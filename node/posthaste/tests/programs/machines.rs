@@ -12,7 +12,7 @@ use std::io::Read;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-/// A node whose process is looked at from outside, and whose log goes where the test wants it.
+/// A node process that the test inspects through the operating system, and whose log output it can redirect.
 type Node = KillOnDrop;
 
 impl Node {

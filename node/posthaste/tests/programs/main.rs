@@ -1,7 +1,7 @@
 //! Tests with real processes, files and sockets, which the simulator replaces elsewhere. `fake_cluster` tests the
 //! client library and the command line against scripted nodes.
 //!
-//! Nothing here sleeps: tests wait for answers, for lines of a node's log, or for its end.
+//! Nothing here sleeps: tests wait for answers, for lines of a node's log, or for its exit.
 #![cfg(not(feature = "sim"))]
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 #![allow(
@@ -63,12 +63,12 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     runtime.block_on(future)
 }
 
-/// Messages that a client sends to [`QUEUE`], and what the cluster has promised of them.
+/// Messages that a client sends to [`QUEUE`], and the receipts of those that were acknowledged.
 struct Sends {
     client: Client,
-    /// Oldest first.
+    /// The sends that await their answers, oldest first.
     underway: VecDeque<(MessageId, Pending<Sent>)>,
-    /// Those that are acknowledged, in the order of sending.
+    /// The acknowledged sends, in the order of sending.
     promised: Vec<(MessageId, Receipt)>,
 }
 
@@ -98,7 +98,8 @@ impl Sends {
         }
     }
 
-    /// Waits for all answers. Then exactly what was acknowledged comes out, once, in order, with the same receipts.
+    /// Waits for all answers. Then asserts that exactly the acknowledged messages are received: once each, in order,
+    /// with the same receipts.
     async fn assert_kept(mut self, receiver: &Client) {
         self.settle(self.underway.len()).await;
         let received = receive_all(receiver).await;
@@ -159,7 +160,7 @@ async fn an_id_sent_again_after_a_restart_of_everything_gets_its_first_receipt()
     assert_eq!((again.receipt, again.duplicate), (first.receipt, true));
 }
 
-/// Says hello as a client of `cluster`, and returns the connection and the greeting.
+/// Performs the client handshake for `cluster`, and returns the connection and the node's reply.
 fn say_hello(address: &str, cluster: Option<ClusterId>) -> (TcpStream, Greeting) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -262,7 +263,7 @@ async fn garbage_on_the_port_disturbs_nobody_and_leaves_a_line() {
         let mut stranger = TcpStream::connect(&address).unwrap();
         stranger.set_read_timeout(Some(PATIENCE)).unwrap();
         stranger.write_all(garbage).unwrap();
-        // Closed, cleanly or by a reset, and without an answer.
+        // The node must close the connection, cleanly or by a reset, without answering.
         let answer = stranger.read(&mut [0; 1]);
         assert!(!matches!(answer, Ok(1)), "{answer:?}");
         cluster.process(leader).wait_for_line("closed the connection from");

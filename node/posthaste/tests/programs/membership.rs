@@ -135,7 +135,7 @@ async fn a_wiped_node_cannot_come_back_as_itself_and_is_told_how_it_can() {
     assert_says(&failed(1, &run(&cluster.join_arguments(node))), "posthaste members remove 2");
 
     change(&client, &[Step::Remove(node)]).await.unwrap();
-    // Joins as a new node, with the directory and claim of the failed attempt.
+    // Joins as a new node, with the data directory and directory id of the failed attempt.
     let back = NodeId(third.0 + 1);
     cluster.join_as(node, back);
     let members = client.members().await.unwrap();
@@ -170,8 +170,8 @@ async fn a_founder_that_was_wiped_and_initialised_again_is_refused_and_can_come_
     cluster.kill(wiped);
     refuse_wiped_founder(&mut cluster, wiped);
 
-    // Again with a leader that has not heard from the node in its term, and members that know it only from before
-    // their restart.
+    // Repeat the check with a new leader that has never heard from the node in its term, and with members that were
+    // restarted since they last saw it.
     client.transfer(Some(next)).await.unwrap();
     for node in [first, next] {
         cluster.kill(node);
@@ -233,7 +233,7 @@ async fn a_node_that_was_killed_while_it_joined_goes_on_under_the_same_number() 
     let (mut cluster, client) = Cluster::with_client(1, &[]).await;
     let address = free_addresses(1).remove(0);
     let node = cluster.make_room(address.clone());
-    // The state of a node killed in mid-join: it has a claim and has requested its place.
+    // The state of a node killed in mid-join: it has a directory id and has asked to be added.
     let data = cluster.data(node);
     std::fs::create_dir(&data).unwrap();
     let claim = Some(read_or_make_claim(Path::new(&data), &address).unwrap());
@@ -245,7 +245,8 @@ async fn a_node_that_was_killed_while_it_joined_goes_on_under_the_same_number() 
     assert_eq!(learner.value.len(), 0);
 }
 
-/// The node reaches the cluster, but not the reverse: as a voter it would count and never answer.
+/// The node reaches the cluster, but the cluster cannot reach it: as a voter it would count towards the quorum and
+/// never answer.
 #[tokio::test]
 async fn a_joining_node_that_cannot_be_called_back_is_not_promoted_and_members_say_why() {
     let (mut cluster, client) = Cluster::with_client(1, &[]).await;

@@ -104,7 +104,8 @@ fn whoever_asks_for_anything_but_metrics_is_told_where_they_are() {
     assert!(head.starts_with("HTTP/1.1 405 ") && head.contains("allow: GET, HEAD"), "{head}");
 }
 
-/// In the older format, HELP and TYPE lines must use the sample's full name, or scrapers treat a counter as untyped.
+/// In the Prometheus text format, HELP and TYPE lines must use the sample's full name, or scrapers treat a counter as
+/// untyped.
 #[test]
 fn who_asks_for_plain_text_gets_the_older_format_and_describes_every_sample() {
     let address = free_addresses(1).remove(0);

@@ -1,4 +1,5 @@
-//! Address changes: of one member, of all at once, by an operator's command, and copies that only look like a move.
+//! Address changes: of one member, of all at once, by an operator's command, and copied data directories that must not
+//! be mistaken for a moved node.
 
 use crate::Sends;
 use crate::support::{

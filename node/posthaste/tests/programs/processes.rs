@@ -12,7 +12,7 @@ use sim::scenario::Scenario;
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// One run serves all tests: it takes seconds.
+/// The recording of one scenario run, which all tests share because a run takes seconds.
 static EVIDENCE: LazyLock<Evidence> = LazyLock::new(|| {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../sim/scenarios/processes.toml");
     let scenario = Scenario::parse(&std::fs::read_to_string(file).unwrap()).unwrap();
@@ -24,7 +24,8 @@ static EVIDENCE: LazyLock<Evidence> = LazyLock::new(|| {
     report.evidence.unwrap()
 });
 
-/// The rule that is violated after `doctor` has tampered with the evidence.
+/// Lets the closure `doctor` tamper with the recorded run, and returns the rule that the checker then reports as
+/// violated.
 fn verdict(doctor: impl FnOnce(&mut Evidence)) -> Rule {
     let mut evidence = EVIDENCE.clone();
     doctor(&mut evidence);

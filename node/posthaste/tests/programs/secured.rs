@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// The file of a node's directory with its cluster's secret.
+/// The path of the file that holds the cluster secret in a node's data directory.
 fn secret_file(cluster: &Cluster, node: u64) -> String {
     format!("{}/secret", cluster.data(NodeId(node)))
 }
@@ -75,7 +75,7 @@ async fn an_open_cluster_is_secured_and_keeps_what_it_has() {
     assert_eq!(lens, [6, 1_000_000]);
 }
 
-/// Stops one node after another, gives it the secret, and starts it again, while `client` goes on.
+/// Stops one node after another, gives it the secret, and starts it again, while `client` keeps working.
 async fn secure_each(cluster: &mut Cluster, client: &Client, flags: &[&str]) {
     for node in 1..=3 {
         assert!(cluster.process(NodeId(node)).terminate().success());
@@ -83,7 +83,7 @@ async fn secure_each(cluster: &mut Cluster, client: &Client, flags: &[&str]) {
         cluster.start_node(NodeId(node), &[]);
         let sent = (0..50).map(|number| NewMessage::to("q").body(number.to_string()));
         client.send_many(sent.collect()).await.unwrap();
-        // The next one stops only when this one is up to date.
+        // Stop the next node only after this one has caught up.
         let is_behind =
             |members: &Members| members.list.iter().any(|it| it.match_index < members.last_index);
         let are_equal = async || !is_behind(&client.members().await.unwrap());
@@ -313,7 +313,8 @@ async fn a_denial_ends_waits_calls_and_connects_at_once() {
     let all = async {
         let waiting = shop.receive("q", ReceiveOptions { wait: day, ..ReceiveOptions::default() });
         let removing = async {
-            // Commands keep their order, so the receive has found nothing once this is stored.
+            // Commands keep their order, so once this send is stored, the receive has found the queue empty and is
+            // waiting.
             shop.send(NewMessage::to("other")).await.unwrap();
             admin.remove_user("shop").await.unwrap();
         };

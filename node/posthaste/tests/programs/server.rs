@@ -1,5 +1,5 @@
-//! The server's command line: settings, first starts, and what it prints to be copied. Health and metrics are in
-//! `metrics`.
+//! The server's command line: settings, first starts, and the commands that it prints for users to copy. Health and
+//! metrics are in `metrics`.
 
 mod first_start;
 mod printed;

@@ -25,14 +25,14 @@ pub(crate) fn command<S: AsRef<OsStr>>(arguments: &[S]) -> Command {
     command_of(Path::new(SERVER), arguments)
 }
 
-/// A server with these arguments.
+/// A command that runs the binary `server` with these arguments.
 fn command_of<S: AsRef<OsStr>>(server: &Path, arguments: &[S]) -> Command {
     let mut command = Command::new(server);
     command.args(arguments).env_remove("RUST_LOG").stdin(Stdio::null());
     command
 }
 
-/// Runs the binary to its end.
+/// Runs the server binary until it exits.
 pub(crate) fn run<S: AsRef<OsStr>>(arguments: &[S]) -> Output {
     output_of(command(arguments))
 }
@@ -59,7 +59,7 @@ pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     }
 }
 
-/// Runs `posthaste` to its end.
+/// Runs `posthaste` until it exits.
 pub(crate) fn posthaste(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_posthaste"));
     command.args(arguments).env_remove("POSTHASTE_NODES").stdin(Stdio::null());
@@ -95,7 +95,7 @@ pub(crate) fn objects(lines: &str) -> Vec<serde_json::Value> {
     lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// The id of the cluster that a command has made.
+/// Parses the id of a newly created cluster from a command's output.
 pub(crate) fn cluster_made(output: &Output) -> ClusterId {
     let text = succeeded(output);
     let id = text.lines().find_map(|line| line.strip_prefix("cluster ")).unwrap();
@@ -224,7 +224,7 @@ impl Cluster {
         Self::init_by(Path::new(SERVER), addresses)
     }
 
-    /// Initialises nodes of another build.
+    /// Initialises nodes with the given server binary, which may be of another version.
     pub(crate) fn init_by(server: &Path, addresses: Vec<String>) -> Self {
         let mut cluster = Self::empty(server, addresses);
         cluster.id = cluster.init_node(NodeId(1), "new");
@@ -234,7 +234,7 @@ impl Cluster {
         cluster
     }
 
-    /// Machines without data directories.
+    /// A cluster whose nodes have addresses but no data directories yet.
     fn empty(server: &Path, addresses: Vec<String>) -> Self {
         let (server, home) = (server.to_owned(), tempfile::tempdir().unwrap());
         let processes = addresses.iter().map(|_| None).collect();
@@ -323,7 +323,7 @@ impl Cluster {
         *self.place(node) = Some(process);
     }
 
-    /// Starts `join` for a new node, and waits until it has its place.
+    /// Starts `join` for a new node, and waits until it has been added as a member.
     pub(crate) fn begin_to_join(&mut self, flags: &[&str]) -> NodeId {
         let node = self.make_room(free_addresses(1).remove(0));
         self.join_again(node, flags);
@@ -409,7 +409,7 @@ impl Cluster {
         connect_to(&self.addresses, Some(self.id)).await
     }
 
-    /// Waits for a leader, and says which node it is.
+    /// Waits for a leader, and returns its node id.
     pub(crate) async fn leader(&self, client: &Client) -> NodeId {
         wait_for_view(client, |view| view.leader.is_some()).await.leader.unwrap()
     }
@@ -421,7 +421,7 @@ pub(crate) fn member_flags(addresses: &[String]) -> Vec<String> {
 }
 
 /// Free ports, none of them given out twice: a test may stop its nodes for a while, and another must not take their
-/// ports then. They lie below those of `posthasted cluster`, which lie below those of outgoing connections.
+/// ports then. The range lies below the ports of `posthasted cluster`, which lie below the ephemeral ports.
 pub(crate) fn free_addresses(count: usize) -> Vec<String> {
     const PORTS: std::ops::Range<usize> = 10_000..20_000;
     // Start at a random port, since tests of another checkout may be running too.

@@ -1,4 +1,4 @@
-//! Rolling upgrades from the release, while clients of both builds use the cluster.
+//! Rolling upgrades from the released version, while clients of both builds use the cluster.
 
 mod builds;
 mod commands;
@@ -15,11 +15,11 @@ use engine::ids::NodeId;
 use std::process::{Command, Stdio};
 use traffic::{Traffic, Via};
 
-/// Snapshots are made all the time, so that each build starts from those of the other.
+/// Flags for frequent snapshots, so that each build starts from snapshots that the other wrote.
 const FLAGS: &[&str] = &["--snapshot-log-bytes=1MiB", "--segment-bytes-max=19MiB"];
 
-/// Stops a node, starts `build` on its directory, and waits until it has caught up, as operators do. Then it leads until
-/// it has made a snapshot.
+/// Stops a node, starts `build` on its directory, and waits until it has caught up, as operators do. Then makes it the
+/// leader until it has written a snapshot.
 async fn replace(cluster: &mut Cluster, client: &Client, node: u64, build: &Build, flags: &[&str]) {
     let node = NodeId(node);
     assert!(cluster.process(node).terminate().success());
@@ -62,7 +62,8 @@ fn a_cluster_of_the_release_is_upgraded_under_load_and_can_go_back_until_its_las
     });
 }
 
-/// Once every node runs the new build, the cluster raises its level, and the release can no longer start.
+/// Once every node runs the new build, the cluster raises its protocol level, and the released version can no longer
+/// start.
 async fn go_back_after_the_switch(cluster: &mut Cluster, client: &Client, released: &Build) {
     until("all members speak the new level", async || {
         client.agreement().await.unwrap().agreement.level == LEVEL_MAX
@@ -74,7 +75,8 @@ async fn go_back_after_the_switch(cluster: &mut Cluster, client: &Client, releas
     let mut command = Command::new(&released.server);
     command.args(["start", "--data", &data]).stdin(Stdio::null());
     let old = output_of(command);
-    // The release stops at whichever comes first: the entry that raises the level, or a record with page checksums.
+    // The released version exits at whichever it reads first: the entry that raises the protocol level, or a record
+    // with page checksums.
     let ways_out = ["upgrade this node", "start the build that wrote it"];
     let told = complaint(&old);
     assert!(!old.status.success() && ways_out.iter().any(|it| told.contains(it)), "{told}");

@@ -1,4 +1,4 @@
-//! The console's page, built into the binary and served under headers that confine it. Next: `main.js`.
+//! The console's page, built into the binary and served with restrictive security headers. Next: `main.js`.
 
 use crate::exchange::{Response, respond};
 use hyper::StatusCode;
@@ -12,7 +12,8 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const MARKUP: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// The files are public: they hold nothing of the cluster. `base` is the path below which the browser finds them.
+/// Serves a static file, without authentication: the files contain no cluster data. `base` is their URL prefix as the
+/// browser sees it.
 pub(super) fn file(path: &str, base: &str) -> Option<Response> {
     let (kind, text) = find(path)?;
     if kind != MARKUP || base.is_empty() {

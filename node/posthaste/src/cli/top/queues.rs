@@ -1,4 +1,4 @@
-//! The table of queues, and the first messages of one.
+//! The table of queues, and the view of one queue's first messages.
 
 use super::view::View;
 use super::words::{age, count, curve, escape_for_terminal, peak, rate, time};

@@ -23,7 +23,7 @@ const BODY_BYTES_SHOWN: usize = 1_024;
 
 type FetchError = Box<dyn std::error::Error>;
 
-/// What to read.
+/// The parameters of a request for the console's state.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct StateQuery {
     pub(super) search: String,
@@ -36,14 +36,15 @@ pub(super) struct StateQuery {
     pub(super) queue: Option<String>,
 }
 
-/// The state, and the first messages of the wanted queue.
+/// The console's state, and the first messages of the selected queue, if any.
 pub(super) type FetchedState = (State, Option<Result<Value, String>>);
 
 pub(super) struct Source {
     client: Client,
     pass: Option<Pass>,
     link: Option<Link>,
-    /// The node that answered last, which is tried first: each node has a history of its own.
+    /// The node that answered last, which is tried first: each node records its own history, so switching would change
+    /// the display.
     node: u64,
 }
 
@@ -113,7 +114,7 @@ impl Source {
 struct Link {
     sender: SendRequest<String>,
     address: String,
-    /// The path of a public URL.
+    /// The path prefix of the node's public URL, if it has one.
     base: String,
     pass: Option<Pass>,
 }

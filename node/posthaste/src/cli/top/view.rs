@@ -13,9 +13,9 @@ pub(super) struct View {
     pub(super) messages: Option<Result<Value, String>>,
     /// The error of the last refresh, if it failed and `state` is stale.
     pub(super) trouble: Option<String>,
-    /// The selected row, among all that match.
+    /// The index of the selected queue among all that match the search.
     pub(super) cursor: usize,
-    /// The first shown line of the messages.
+    /// The scroll offset of the message list, in lines.
     pub(super) scroll: usize,
     pub(super) is_searching: bool,
 }
@@ -25,14 +25,14 @@ impl View {
         self.trouble = read.map(|reading| (self.state, self.messages) = reading).err();
     }
 
-    /// Asks for the page of `rows` rows that has the cursor.
+    /// Sets the query to fetch the page of `rows` rows that contains the cursor.
     pub(super) fn fit(&mut self, rows: usize) {
         let rows = rows.clamp(1, 500);
         self.cursor = self.cursor.min(self.state.queues.matching.saturating_sub(1));
         (self.wanted.offset, self.wanted.max) = (self.cursor / rows * rows, Some(rows));
     }
 
-    /// The cursor's place on the page that was read last.
+    /// The cursor's row index within the most recently fetched page.
     pub(super) fn row(&self) -> Option<usize> {
         let page = &self.state.queues;
         self.cursor.checked_sub(page.offset).filter(|row| *row < page.rows.len())

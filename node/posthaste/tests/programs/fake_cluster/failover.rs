@@ -141,7 +141,7 @@ async fn a_session_that_expired_while_idle_is_replaced_without_the_caller_notici
     let (cluster, client) = FakeCluster::with_client(6).await;
     client.send(NewMessage::to("q").body("message 0")).await.unwrap();
     cluster.world().sessions = engine::session::Sessions::new(&Limits::default());
-    // Use up the first id: unlike a real table, the fresh one would issue it again.
+    // Use up session id 1: the replaced session table would issue it again, which a real one never does.
     cluster.world().sessions.open(engine::hlc::Hlc::ZERO);
     cluster.world().sessions.close(engine::ids::SessionId(1));
     client.send(NewMessage::to("q").body("message 1")).await.unwrap();

@@ -35,31 +35,31 @@ const CLUSTER: ClusterId = ClusterId([7; 16]);
 /// The stamp of every stale read.
 pub(crate) const STALE_TIME: Hlc = Hlc::from_millis(77);
 
-/// What a leader does with the next blocks.
+/// How the fake leader handles the next requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Mood {
     Serves,
-    /// Applies, and closes the connection instead of answering.
+    /// Applies the request, and closes the connection instead of answering.
     AppliesAndHangsUp,
     /// Neither applies nor answers.
     Ignores,
-    /// Refuses this many blocks as full, then serves normally.
+    /// Refuses this many requests as if it were overloaded, then serves normally.
     Full(u32),
     /// Answers reads without the bodies that belong to them.
     LacksBodies,
 }
 
-/// What the nodes agree on.
+/// The state that all fake nodes share, in place of replication.
 pub(crate) struct World {
     pub(crate) sessions: Sessions<Reply>,
     pub(crate) queues: Queues,
     pub(crate) mood: Mood,
-    /// This node keeps its connections open and does nothing.
+    /// A node that keeps its connections open but never responds.
     pub(crate) frozen: Option<NodeId>,
     pub(crate) membership: Membership,
-    /// How the next requests for a change are refused.
+    /// The errors with which the next membership changes are refused, in order.
     pub(crate) refusals: VecDeque<ChangeError>,
-    /// Requests for a change or a transfer that reached a leader.
+    /// How many requests for a membership change or a leadership transfer have reached a leader.
     pub(crate) operations: u64,
     /// Encodes responses, in the format of the queues or of a generic state machine.
     write_response: fn(&mut BytesMut, u64, Response<Reply>),

@@ -41,8 +41,8 @@ impl Machines {
         Process::start(&[self.arguments(node), self.flags.clone()].concat(), &[])
     }
 
-    /// Starts all nodes and waits until they know each other: before that, none has promised anything that it could
-    /// forget.
+    /// Starts all nodes and waits until they know each other: only from then on does wiping a node lose state that the
+    /// others rely on.
     fn start_all(&self) -> Vec<Process> {
         let nodes: Vec<_> = (1..=3).map(|node| self.start(node)).collect();
         for node in &nodes {
@@ -104,7 +104,7 @@ async fn a_founder_that_lost_its_directory_is_not_made_anew_and_comes_back_as_a_
     let mut joined = Process::start(&join, &[]);
     joined.wait_for_line("promoted: node 4 ");
     joined.kill();
-    // The unit file is still the same.
+    // The node restarts with its original command line, although it has rejoined as node 4.
     machines.start(1).wait_for_line("log recovered node=4 ");
 }
 
@@ -141,7 +141,8 @@ fn founders_that_lost_their_directories_together_wait_for_the_one_that_remembers
     wiped.iter_mut().for_each(refuse);
 }
 
-/// Both cases leave only a claim file: an interrupted first start, and an established node that lost its other files.
+/// Both cases leave only the `claim` file, which holds the directory id: an interrupted first start, and an established
+/// node that lost its other files.
 #[test]
 fn a_first_start_goes_on_where_it_was_interrupted_and_a_node_without_identity_is_not_made_anew() {
     let machines = Machines::new();
@@ -163,7 +164,7 @@ fn a_first_start_goes_on_where_it_was_interrupted_and_a_node_without_identity_is
     lost.wait_for_line("the node's identity is missing");
     assert_eq!(lost.wait().code(), Some(1));
 
-    // Node 3 is down, but node 2 remembers this claim.
+    // Node 3 is down, but node 2 remembers this directory id.
     put_back(&early);
     let _second = machines.start(2);
     machines.start(1).wait_for_line("log recovered node=1 ");

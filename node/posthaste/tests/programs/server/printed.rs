@@ -1,4 +1,4 @@
-//! What the server prints to be read or copied.
+//! The server's output for people: messages, and commands to copy.
 
 use crate::support::{
     Cluster, Process, assert_says, complaint, free_addresses, init_alone, run, succeeded,

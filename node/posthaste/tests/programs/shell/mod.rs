@@ -1,4 +1,4 @@
-//! `posthaste` as people use it in a shell: pipes, files, and what it says.
+//! `posthaste` as people use it in a shell: pipes, files, and its messages.
 
 mod look;
 mod queue;
@@ -9,7 +9,7 @@ use crate::fake_cluster::FakeCluster;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Runs a line of shell in which `posthaste` is the program and knows these nodes.
+/// Runs a line of shell in which `posthaste` is the program under test, configured for these nodes.
 async fn sh(nodes: &[String], line: &str) -> Said {
     let program = Path::new(env!("CARGO_BIN_EXE_posthaste"));
     let path = std::env::var("PATH").unwrap();

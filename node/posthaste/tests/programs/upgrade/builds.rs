@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 /// The commit of the release that users run.
 const RELEASE: &str = "f8d09259db9b5d5299f0c11b1ace2b727e4e1e69";
 
-/// What a build consists of.
+/// The paths of the server and command-line binaries of one build.
 #[derive(Clone, Debug)]
 pub(super) struct Build {
     pub(super) server: PathBuf,
@@ -23,7 +23,7 @@ impl Build {
         Self { server: SERVER.into(), posthaste }
     }
 
-    /// The release. If its commit is not in this checkout, prints a notice and returns `None`.
+    /// The build of the released version. If its commit is not in this checkout, prints a notice and returns `None`.
     pub(super) fn released() -> Option<Self> {
         static RELEASED: LazyLock<Option<Build>> = LazyLock::new(|| {
             let released = build_release();

@@ -20,7 +20,7 @@ fn posthaste_does_everything_with_nodes_of_the_release() {
     use_commands(&Build::new(), &released);
 }
 
-/// A `posthaste` and the nodes that it asks.
+/// A `posthaste` binary and the addresses of the nodes that it connects to.
 #[derive(Clone)]
 struct Shell<'a> {
     posthaste: &'a Path,
@@ -56,7 +56,8 @@ fn use_commands(client: &Build, nodes: &Build) {
     let file = home.path().join("all.posthaste").to_str().unwrap().to_owned();
     let (code, told) = shell.end(&format!("backup {file}"));
     if code != 0 {
-        // The cluster has agreed on a new level by now, and the release cannot check such a state.
+        // The cluster has agreed on a new protocol level by now, and the released version cannot verify a backup of
+        // that level.
         assert!(client.posthaste != Build::new().posthaste, "{told:?}");
         let words = told.last().unwrap()["error"].as_str().unwrap();
         return assert_says(words, "unknown to this build; upgrade");
@@ -67,7 +68,7 @@ fn use_commands(client: &Build, nodes: &Build) {
     }
 }
 
-/// Two messages are sent, and one is taken.
+/// Exercises the message commands: sends two messages and consumes one.
 fn use_messages(shell: &Shell<'_>) {
     let send = format!("send q one --id {ID} --from me --header a=b");
     assert_eq!(shell.run(&send)[0]["duplicate"], false);

@@ -37,7 +37,7 @@ fn upgrades_under_full_load_lose_nothing() {
     }
 }
 
-/// What the clients of an upgrade saw.
+/// What clients measured during one upgrade.
 struct Seen {
     sent: u64,
     lost: u64,

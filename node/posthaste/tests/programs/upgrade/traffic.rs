@@ -19,21 +19,21 @@ use std::time::{Duration, Instant};
 /// The longest allowed gap in service, and the timeout of calls. A fail-over takes a fraction of a second; the rest is
 /// a margin for a busy machine.
 const GAP_MAX: Duration = PATIENCE;
-/// Sends of the library that are under way at once.
+/// How many sends the client library keeps in flight.
 const WINDOW: usize = 32;
 /// Message numbers are padded to this many digits, so that bodies have a realistic size and trigger snapshots.
 const DIGITS: usize = 1_000;
 /// The body of the last message.
 const LAST: &str = "last";
 
-/// Who sends or receives.
+/// How messages are sent or received: through the client library or a `posthaste` binary.
 #[derive(Clone, Debug)]
 pub(super) enum Via {
     Library,
     Posthaste(PathBuf),
 }
 
-/// What a sender or a receiver has seen.
+/// The message count and the longest gap in service of one sender or receiver.
 struct Tally {
     messages: u64,
     /// Longest time without an answer, or without a message.
@@ -66,7 +66,7 @@ pub(super) struct Traffic {
 }
 
 impl Traffic {
-    /// A queue for each pair of a sender and a receiver.
+    /// Starts traffic on a separate queue for each pair of a sender and a receiver.
     pub(super) fn begin(cluster: &Cluster, ends: &[(Via, Via)]) -> Self {
         let is_over = Arc::new(AtomicBool::new(false));
         let lane = |(at, (sender, receiver)): (usize, &(Via, Via))| {
@@ -191,7 +191,7 @@ impl End {
         tally
     }
 
-    /// Takes the next message, and says whether others follow.
+    /// Checks that a message has the next number, and counts it. Returns false for the end marker.
     fn take(&self, tally: &mut Tally, found: &str) -> bool {
         if found == LAST {
             return false;
