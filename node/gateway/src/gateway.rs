@@ -167,7 +167,7 @@ impl Gateway {
     pub(crate) async fn caller(&self, request: &Request) -> Result<Rc<Caller>, Rejection> {
         let Some(token) = token_in(request.headers()) else {
             return match certificate_of(request) {
-                Some(certificate) => self.certified(request, certificate).await,
+                Some(certificate) => self.caller_from_certificate(request, certificate).await,
                 None => self.stranger(request, BEARER_TOKEN_HINT).await,
             };
         };
@@ -185,7 +185,7 @@ impl Gateway {
         self.authenticate(request, &find, BEARER_TOKEN_HINT).await
     }
 
-    async fn certified(
+    async fn caller_from_certificate(
         &self,
         request: &Request,
         certificate: &HttpCertificate,

@@ -52,7 +52,7 @@ pub(crate) async fn receive(
                 Some(_) => wake_more(caller, receive, &traffic).await,
                 None => 0,
             };
-            let (messages, leases) = receive::now(caller, receive).await?;
+            let (messages, leases) = receive::without_waiting(caller, receive).await?;
             let got_at = (!messages.is_empty()).then(Instant::now);
             if let Some(known) = caller.cached(receive.queue) {
                 known.filled_at.set(got_at.filter(|_| messages.len() == receive.max as usize));

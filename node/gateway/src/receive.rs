@@ -57,7 +57,7 @@ impl Leases {
 }
 
 /// Receives without waiting.
-pub(crate) async fn now(
+pub(crate) async fn without_waiting(
     caller: &Caller,
     receive: Receive<'_>,
 ) -> Result<(Vec<Received>, Leases), QueueError> {

@@ -16,7 +16,7 @@ const PAGE_DEFAULT: u32 = 100;
 
 pub(super) async fn page(call: Call<'_>) -> Answer {
     let (reader, queue) = (call.reader()?, call.queue.name());
-    let after = call.parameters.text("after").map(place).transpose()?;
+    let after = call.parameters.text("after").map(parse_position).transpose()?;
     let max = call.parameters.number("max", 1..=MESSAGES_PER_RECEIVE_MAX as u32)?;
     let body_max = call.parameters.number("body_max", 0..=u32::MAX)?.unwrap_or(u32::MAX);
     let browse = async {
@@ -53,7 +53,7 @@ fn missing(Call { queue, id, .. }: &Call<'_>) -> Rejection {
     Rejection::new(StatusCode::NOT_FOUND, format!("queue `{}` has no message {id}", queue.name()))
 }
 
-fn place(text: &str) -> Result<Position, Rejection> {
+fn parse_position(text: &str) -> Result<Position, Rejection> {
     let place = text.split_once('.').and_then(|(index, offset)| {
         Some(Position { index: LogIndex(index.parse().ok()?), offset: offset.parse().ok()? })
     });

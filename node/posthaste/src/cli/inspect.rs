@@ -65,7 +65,7 @@ impl ReadArgs {
     }
 
     /// With `--here` or `--stale`, reports which node answered and how fresh the answer is.
-    fn note<T>(&self, read: &Read<T>, printer: Printer) {
+    fn note_freshness<T>(&self, read: &Read<T>, printer: Printer) {
         if !self.here && !self.stale {
             return;
         }
@@ -133,7 +133,7 @@ fn stored_json(stored: &Stored, metadata: &Metadata) -> (Value, MetadataText) {
 
 pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Outcome {
     let read = args.read.reader(client).get(&args.queue, args.id).await?;
-    args.read.note(&read, printer);
+    args.read.note_freshness(&read, printer);
     let Some(stored) = read.value.map(|stored| in_utc(stored, printer)) else {
         let what = format!("`{}` holds no message {}", args.queue, args.id);
         return Err(Failure::Nothing(what));
@@ -151,7 +151,7 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
         format!("position     {}", stored.receipt.position),
         format!("stored at    {}{within}", time(stored.receipt.stamp)),
         format!("attempts     {}", stored.attempts),
-        format!("unavailable  {}", stored.unavailable_until.map_or("no".into(), until)),
+        format!("unavailable  {}", stored.unavailable_until.map_or("no".into(), format_deadline)),
     ];
     for (key, value) in &message.headers {
         lines.push(format!("header       {}={}", escape(key.as_bytes()), escape(value.as_bytes())));
@@ -160,7 +160,7 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
     Ok(printer.line(&value, &lines.join("\n"))?)
 }
 
-fn until(stamp: engine::hlc::Hlc) -> String {
+fn format_deadline(stamp: engine::hlc::Hlc) -> String {
     format!("until {}", time(stamp))
 }
 
@@ -178,7 +178,7 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
         let after = found.last().map(|stored| stored.place);
         let page = reader.browse(&args.queue, after, PAGE.min(args.max - found.len())).await?;
         if found.is_empty() {
-            args.read.note(&page, printer);
+            args.read.note_freshness(&page, printer);
         }
         if page.value.is_empty() {
             break;
@@ -205,7 +205,7 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
 
 pub(super) async fn list(client: &Client, args: ListArgs, printer: Printer) -> Outcome {
     let read = args.read.reader(client).list().await?;
-    args.read.note(&read, printer);
+    args.read.note_freshness(&read, printer);
     let queues = read.value;
     if queues.is_empty() {
         let what = "there are no queues; a queue exists once something was sent to it";

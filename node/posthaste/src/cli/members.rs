@@ -82,7 +82,7 @@ struct EndArgs {
 }
 
 impl EndArgs {
-    fn leave(&self) -> Leave {
+    fn joint_exit_mode(&self) -> Leave {
         if self.stay_joint { Leave::Explicit } else { Leave::Automatic }
     }
 }
@@ -263,7 +263,7 @@ impl Context<'_> {
             return Err(Failure::Usage(format!("node {old} cannot replace itself")));
         }
         let steps = vec![Step::Promote(new), Step::Remove(old)];
-        let change = Change { steps, leave: args.end.leave() };
+        let change = Change { steps, leave: args.end.joint_exit_mode() };
         self.change_and_print(ChangeRequest::Change(change)).await
     }
 
@@ -297,7 +297,7 @@ impl Context<'_> {
 
     async fn step(&self, step: fn(NodeId) -> Step, args: &ChangeArgs) -> Outcome {
         let steps = vec![step(NodeId(args.node))];
-        let change = Change { steps, leave: args.end.leave() };
+        let change = Change { steps, leave: args.end.joint_exit_mode() };
         self.change_and_print(ChangeRequest::Change(change)).await
     }
 

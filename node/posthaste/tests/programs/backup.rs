@@ -1,7 +1,7 @@
 //! Backups of a running cluster, under load and while the serving node dies, and restores from them.
 
 use crate::support::{
-    Cluster, PATIENCE, assert_says, complaint, failed, posthaste, run, succeeded,
+    Cluster, PATIENCE, assert_says, stderr_of, stderr_of_failure, posthaste, run, succeeded,
 };
 use crate::{QUEUE, Sends, receive_all};
 use bytes::Bytes;
@@ -85,7 +85,7 @@ async fn what_was_acknowledged_before_a_backup_is_in_the_cluster_that_is_made_of
     let restored = Cluster::restore(&backup, &[]);
     let (data, address) = (restored.data(NodeId(1)), &restored.addresses[0]);
     let again = run(&["restore", &backup, "--data", &data, "--address", address]);
-    assert_says(&complaint(&again), "is not empty");
+    assert_says(&stderr_of(&again), "is not empty");
     assert_ne!(restored.id, cluster.id);
 
     let client = restored.connect().await;
@@ -127,7 +127,7 @@ async fn a_damaged_backup_is_refused_before_anything_is_written() {
     let (backup, data) = (cluster.file("backup"), cluster.file("data"));
     std::fs::write(&backup, &file).unwrap();
     let refused = run(&["restore", &backup, "--data", &data, "--address", "127.0.0.1:7400"]);
-    assert_says(&failed(1, &refused), "damaged at byte");
+    assert_says(&stderr_of_failure(1, &refused), "damaged at byte");
     assert!(!std::path::Path::new(&data).exists());
 }
 

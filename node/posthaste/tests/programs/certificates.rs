@@ -1,7 +1,7 @@
 //! Client certificates instead of tokens, and certificates from an operator's own authority.
 
 use crate::secured::{as_user, curl, done, pass_file, refusal, secure, start_secured};
-use crate::support::{Cluster, assert_says, complaint, failed, free_addresses, run, succeeded};
+use crate::support::{Cluster, assert_says, stderr_of, stderr_of_failure, free_addresses, run, succeeded};
 use client::Pass;
 use engine::ids::NodeId;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
@@ -85,7 +85,7 @@ fn a_check_refuses_the_certificates_and_secrets_that_a_start_refuses() {
     let data = cluster.data(NodeId(1));
     let refused = |flags: &[&str], why: &str| {
         for start in [&["start", "--check"][..], &["start"]] {
-            assert_says(&failed(1, &run(&[start, &["--data", &data], flags].concat())), why);
+            assert_says(&stderr_of_failure(1, &run(&[start, &["--data", &data], flags].concat())), why);
         }
     };
     let pair = |certificate, key| ["--tls-certificate", certificate, "--tls-key", key];
@@ -118,10 +118,10 @@ fn a_certificate_ends_with_the_user_that_it_was_issued_for() {
         let data = cluster.data(NodeId(1));
         run(&["pass", "--data", &data, "--user", "shop", "--out", &pass])
     };
-    assert!(complaint(&certify()).contains("there is no user `shop`"));
+    assert!(stderr_of(&certify()).contains("there is no user `shop`"));
     add(&token);
     assert!(certify().status.success());
-    assert!(complaint(&certify()).contains("cannot write the pass to"), "the file exists");
+    assert!(stderr_of(&certify()).contains("cannot write the pass to"), "the file exists");
     done(&pass, &["send", "q", "boots"]);
     assert_says(&refusal(&["--pass", &pass, "pass", "token"]), "a certificate and no token");
     assert!(done(&admin, &["receive", "q", "--json", "--take"]).contains("\"from\":\"shop\""));
@@ -153,8 +153,8 @@ fn an_authority_of_the_operators_says_who_clients_are() {
         as_user(&file, &["--timeout", "2s", "send", "q", "x"])
     };
     succeeded(&with(&authority, name));
-    let told = complaint(&with(&authority, "other.example.com"));
+    let told = stderr_of(&with(&authority, "other.example.com"));
     assert_says(&told, "`posthaste user set shop --certificate NAME`");
-    let told = failed(1, &with(&Authority::new(), name));
+    let told = stderr_of_failure(1, &with(&Authority::new(), name));
     assert_says(&told, "does not accept the certificate in this pass");
 }

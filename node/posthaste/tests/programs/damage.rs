@@ -80,7 +80,7 @@ impl Seen {
 }
 
 /// Sends and receives in a thread of its own until it is told to stop; more is sent than received.
-fn load(cluster: &Cluster, seed: u64, is_over: &Arc<AtomicBool>) -> JoinHandle<Seen> {
+fn spawn_load(cluster: &Cluster, seed: u64, is_over: &Arc<AtomicBool>) -> JoinHandle<Seen> {
     let (addresses, id) = (cluster.addresses.clone(), cluster.id);
     let is_over = is_over.clone();
     std::thread::spawn(move || {
@@ -183,7 +183,7 @@ fn members_whose_files_decay_in_turn_repair_themselves_and_nothing_is_lost() {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let mut cluster = Cluster::start(3, &FLAGS);
     let is_over = Arc::new(AtomicBool::new(false));
-    let load = load(&cluster, seed, &is_over);
+    let load = spawn_load(&cluster, seed, &is_over);
     let mut wounds = Vec::new();
     block_on(async {
         let client = cluster.connect().await;

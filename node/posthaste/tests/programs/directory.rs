@@ -1,7 +1,7 @@
 //! Data directories of real nodes, in an operator's hands: damaged, inspected, and restored from an older copy.
 
 use crate::Sends;
-use crate::support::{Cluster, PATIENCE, assert_says, complaint, failed, objects, run, succeeded};
+use crate::support::{Cluster, PATIENCE, assert_says, stderr_of, stderr_of_failure, parse_json_lines, run, succeeded};
 use client::Client;
 use engine::ids::NodeId;
 use engine::limits::VOUCHED_INTERVAL;
@@ -90,7 +90,7 @@ async fn an_inspection_shows_a_directory_and_fails_only_if_it_is_to_verify_a_dam
     let data = cluster.data(node);
     let refused = run(&["inspect", &data]);
     assert_eq!(refused.status.code(), Some(1), "its node runs");
-    assert_says(&complaint(&refused), "is in use by");
+    assert_says(&stderr_of(&refused), "is in use by");
 
     cluster.kill(node);
     let whole = run(&["inspect", "--verify", &data]);
@@ -122,7 +122,7 @@ async fn every_record_of_a_directory_is_on_a_line_and_a_damaged_one_says_so() {
     cluster.kill(node);
     let records =
         |flags: &[&str]| succeeded(&run(&[&["inspect", &data, "--records"], flags].concat()));
-    let list = || objects(&records(&["--json"]));
+    let list = || parse_json_lines(&records(&["--json"]));
     let whole = list();
     // Tick entries, which only advance time, may have been appended after `last_index`.
     assert!(whole.len() as u64 >= last_index.0, "{whole:#?}");
@@ -142,7 +142,7 @@ async fn every_record_of_a_directory_is_on_a_line_and_a_damaged_one_says_so() {
     assert_eq!(shown.len(), whole.len() + 1, "a line each, below the titles");
     assert!(shown[struck + 1].contains("damaged: a record of flush"), "{}", shown[struck + 1]);
     let missing = run(&["inspect", &data, "--records", "--segment", "ff"]);
-    assert!(complaint(&missing).contains("00000000000000ff.seg is missing"));
+    assert!(stderr_of(&missing).contains("00000000000000ff.seg is missing"));
 }
 
 /// Flips a bit in the middle of a file.
@@ -171,7 +171,7 @@ async fn a_flipped_bit_in_what_nodes_know_each_other_by_is_found_and_takes_no_ot
             send(&client, leader, 10).await;
         }
     }
-    assert_says(&failed(1, &run(&["start", "--data", &data])), "put it back from a copy");
+    assert_says(&stderr_of_failure(1, &run(&["start", "--data", &data])), "put it back from a copy");
 }
 
 /// A copy of a directory, to overwrite it with later.

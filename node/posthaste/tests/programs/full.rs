@@ -9,7 +9,7 @@
 //! ```
 
 use crate::support::{
-    Cluster, PATIENCE, assert_says, failed, free_addresses, posthaste, succeeded, until,
+    Cluster, PATIENCE, assert_says, stderr_of_failure, free_addresses, posthaste, succeeded, until,
 };
 use client::{CallError, Client, Full, NewMessage, Pool, QueueError, QueueSettings, SendOptions};
 use engine::ids::NodeId;
@@ -216,7 +216,7 @@ async fn every_way_in_says_what_is_full_and_what_to_do() {
         let amazon = sqs("SendMessage", &format!(r#"{{"QueueUrl":"{queue}","MessageBody":"x"}}"#));
         assert!(plain.starts_with("HTTP/1.1 507"), "{plain}");
         assert!(amazon.starts_with("HTTP/1.1 503"), "{amazon}");
-        let line = |flags| failed(1, &run(&format!("send {queue} x{flags}")));
+        let line = |flags| stderr_of_failure(1, &run(&format!("send {queue} x{flags}")));
         [plain, amazon, line(""), line(" --delay 1s")]
     };
     let stored = NewMessage::to("big").id(client.mint_id());

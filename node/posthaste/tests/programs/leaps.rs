@@ -2,7 +2,7 @@
 
 use crate::metrics;
 use crate::support::{
-    Cluster, PATIENCE, assert_says, free_addresses, objects, posthaste, run, succeeded,
+    Cluster, PATIENCE, assert_says, free_addresses, parse_json_lines, posthaste, run, succeeded,
 };
 use crate::time::{altered_time_server, time_server};
 use engine::ids::NodeId;
@@ -12,13 +12,13 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 const MONTH_MS: u64 = 30 * 86_400_000;
 const FIRST: NodeId = NodeId(1);
 
-fn ask(cluster: &Cluster, arguments: &[&str]) -> Vec<Value> {
+fn run_json(cluster: &Cluster, arguments: &[&str]) -> Vec<Value> {
     let nodes = ["--nodes", &cluster.addresses.join(","), "--timeout", "30s", "--json"];
-    objects(&succeeded(&posthaste(&[&nodes, arguments].concat())))
+    parse_json_lines(&succeeded(&posthaste(&[&nodes, arguments].concat())))
 }
 
 fn get(address: &str, path: &str) -> String {
-    metrics::ask(address, "GET", path, "Connection: close\r\n").1
+    metrics::http_request(address, "GET", path, "Connection: close\r\n").1
 }
 
 /// Waits until a finding of `doctor` or its remedy contains `what`.
@@ -38,19 +38,19 @@ fn await_finding(cluster: &Cluster, what: &str) {
 /// A cluster with one message in a queue that limits its age.
 fn loaded(nodes: usize) -> Cluster {
     let cluster = Cluster::start(nodes, &[]);
-    ask(&cluster, &["queue", "create", "q", "--max-age", "1h"]);
-    ask(&cluster, &["send", "q", "old"]);
+    run_json(&cluster, &["queue", "create", "q", "--max-age", "1h"]);
+    run_json(&cluster, &["send", "q", "old"]);
     cluster
 }
 
 fn waiting(cluster: &Cluster) -> u64 {
-    let queues = ask(cluster, &["list"]);
+    let queues = run_json(cluster, &["list"]);
     queues.iter().find(|it| it["queue"] == "q").unwrap()["available"].as_u64().unwrap()
 }
 
 /// Sends a message to another queue. Returns its stamp, and by how many minutes the time shown for it is off.
 fn probe(cluster: &Cluster) -> (u64, u64) {
-    let sent = &ask(cluster, &["send", "probe", "x"])[0];
+    let sent = &run_json(cluster, &["send", "probe", "x"])[0];
     let now = u64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
     (
         sent["stamp"].as_u64().unwrap(),
@@ -84,11 +84,11 @@ fn a_leap_is_announced_and_drops_nothing_and_stamps_come_back() {
     cluster.kill_all();
     cluster.start_all(&["--http", &http[1]]);
     await_finding(&cluster, "stamps are 30 days ahead");
-    assert_eq!(ask(&cluster, &["time", "step"])[0]["is_held"], false);
+    assert_eq!(run_json(&cluster, &["time", "step"])[0]["is_held"], false);
     let (right, off) = probe(&cluster);
     assert!(wrong < right && off == 0 && waiting(&cluster) == 1, "{off} minutes");
-    ask(&cluster, &["send", "probe", "x", "--settled"]);
-    let shown = ask(&cluster, &["browse", "probe"]);
+    run_json(&cluster, &["send", "probe", "x", "--settled"]);
+    let shown = run_json(&cluster, &["browse", "probe"]);
     let page: Value = serde_json::from_str(&get(&http[1], "/queues/probe/messages")).unwrap();
     assert_eq!(page["messages"][1]["stored_at_millis"], shown[1]["stored_at_millis"]);
     assert!(shown[1]["stored_at_millis"].as_u64().unwrap() < (right >> 16) - MONTH_MS / 2);
@@ -98,7 +98,7 @@ fn a_leap_is_announced_and_drops_nothing_and_stamps_come_back() {
 fn a_restored_cluster_drops_what_is_too_old_only_when_it_is_told_to() {
     let (start, cluster) = (Instant::now(), loaded(1));
     let backup = cluster.file("backup");
-    ask(&cluster, &["backup", &backup]);
+    run_json(&cluster, &["backup", &backup]);
     // An age limit that the message is under at the time of the backup, and over at the time of the restore.
     let max_age = start.elapsed();
     std::thread::sleep(max_age);
@@ -106,11 +106,11 @@ fn a_restored_cluster_drops_what_is_too_old_only_when_it_is_told_to() {
     assert_says(&succeeded(&run(&restore)), "`posthaste time release` drops what is too old");
 
     let restored = Cluster::restore(&backup, &[]);
-    ask(&restored, &["queue", "set", "q", "--max-age", &format!("{}ms", max_age.as_millis())]);
+    run_json(&restored, &["queue", "set", "q", "--max-age", &format!("{}ms", max_age.as_millis())]);
     await_finding(&restored, "held back");
-    assert_eq!(ask(&restored, &["time"])[0]["is_held"], true);
+    assert_eq!(run_json(&restored, &["time"])[0]["is_held"], true);
     assert_eq!(waiting(&restored), 1);
-    assert_eq!(ask(&restored, &["time", "release"])[0]["was_held"], true);
+    assert_eq!(run_json(&restored, &["time", "release"])[0]["was_held"], true);
     assert_eq!(waiting(&restored), 0);
 }
 

@@ -1,7 +1,7 @@
 //! A majority is lost for good, and a survivor's directory becomes a cluster of one.
 
 use crate::support::{
-    Cluster, Process, assert_says, cluster_made, complaint, connect_to, failed, posthaste, run,
+    Cluster, Process, assert_says, cluster_made, stderr_of, connect_to, stderr_of_failure, posthaste, run,
     succeeded,
 };
 use crate::{QUEUE, Sends};
@@ -38,14 +38,14 @@ async fn everything_acknowledged_is_received_from_a_cluster_of_one_after_a_lost_
     assert!(!Path::new(&new).exists(), "a report makes nothing");
 
     arguments.extend(["--confirm-cluster", &other]);
-    let complaint_text = failed(1, &run(&arguments));
+    let complaint_text = stderr_of_failure(1, &run(&arguments));
     assert!(complaint_text.contains(&old) && complaint_text.contains(&other));
 
     *arguments.last_mut().unwrap() = &old;
     let id = cluster_made(&run(&arguments));
     assert_eq!(files_of(&from), before, "the old directory is as it was");
     assert_ne!(id, cluster.id);
-    assert_says(&complaint(&run(&arguments)), "is not empty");
+    assert_says(&stderr_of(&run(&arguments)), "is not empty");
 
     let process = Process::start(&["start", "--data", &new], &[]);
     process.wait_for_line("log recovered");
@@ -99,7 +99,7 @@ async fn a_rescue_passes_over_a_damaged_body_that_is_consumed_and_tells_of_one_t
     assert_says(&succeeded(&received), WAITING);
 
     damage(&segment, WAITING);
-    assert_says(&complaint(&rescue(8)), "cannot be read back");
+    assert_says(&stderr_of(&rescue(8)), "cannot be read back");
     // Without its index the segment is scanned, and the damaged entry never enters the archive.
     std::fs::remove_file(segment.with_extension("idx")).unwrap();
     assert_says(&succeeded(&rescue(9)), "Bodies are missing here: 1 of the entries");

@@ -2,7 +2,7 @@
 
 use super::{QUEUE, block_on, say_hello};
 use crate::support::{
-    Cluster, KillOnDrop, PATIENCE, assert_says, command, complaint, failed, init_alone,
+    Cluster, KillOnDrop, PATIENCE, assert_says, command, stderr_of, stderr_of_failure, init_alone,
 };
 use client::{Client, NewMessage};
 use engine::ids::NodeId;
@@ -62,8 +62,8 @@ fn a_command_whose_output_cannot_be_written_does_its_work_and_says_so() {
     let data = home.path().join("data").to_str().unwrap().to_owned();
     let full = File::options().write(true).open("/dev/full").unwrap();
     let output = command(&init_alone(&data, "127.0.0.1:7400")).stdout(full).output().unwrap();
-    assert_says(&failed(1, &output), "No space left");
-    assert_says(&complaint(&output), "has done its work");
+    assert_says(&stderr_of_failure(1, &output), "No space left");
+    assert_says(&stderr_of(&output), "has done its work");
     assert!(command(&["inspect", &data]).output().unwrap().status.success());
 }
 

@@ -52,7 +52,7 @@ use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use support::{
-    Cluster, PATIENCE, assert_says, command, failed, free_addresses, init_alone, run, succeeded,
+    Cluster, PATIENCE, assert_says, command, stderr_of_failure, free_addresses, init_alone, run, succeeded,
     until, wait_for_view,
 };
 
@@ -220,7 +220,7 @@ fn a_member_of_another_cluster_is_refused_and_both_sides_say_so() {
 fn a_node_on_a_taken_port_refuses_to_start_and_says_what_to_do() {
     let cluster = Cluster::init(1);
     let _taken = TcpListener::bind(&cluster.addresses[0]).unwrap();
-    let complaint = failed(1, &run(&["start", "--data", &cluster.data(NodeId(1))]));
+    let complaint = stderr_of_failure(1, &run(&["start", "--data", &cluster.data(NodeId(1))]));
     let expected = format!("cannot listen on {}: another process has", cluster.addresses[0]);
     assert_says(&complaint, &expected);
     assert_says(&complaint, "--listen");
@@ -230,12 +230,12 @@ fn a_node_on_a_taken_port_refuses_to_start_and_says_what_to_do() {
 fn a_second_process_on_a_directory_and_a_second_init_are_refused() {
     let cluster = Cluster::start(1, &[]);
     let data = cluster.data(NodeId(1));
-    assert_says(&failed(1, &run(&["start", "--data", &data])), "is in use by process");
+    assert_says(&stderr_of_failure(1, &run(&["start", "--data", &data])), "is in use by process");
     drop(cluster);
 
     let cluster = Cluster::init(1);
     let output = run(&init_alone(&cluster.data(NodeId(1)), &cluster.addresses[0]));
-    assert_says(&failed(1, &output), "choose an empty directory");
+    assert_says(&stderr_of_failure(1, &output), "choose an empty directory");
 }
 
 /// Waits until clients are told that `node` is `health`.

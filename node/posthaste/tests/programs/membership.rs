@@ -1,7 +1,7 @@
 //! Nodes that join, leave, are replaced and come back, as operators do it.
 
 use crate::support::{
-    Cluster, PATIENCE, assert_says, cluster_made, command, failed, free_addresses, member_flags,
+    Cluster, PATIENCE, assert_says, cluster_made, command, stderr_of_failure, free_addresses, member_flags,
     run, wait_for_view,
 };
 use crate::{Sends, receive_all};
@@ -132,7 +132,7 @@ async fn a_wiped_node_cannot_come_back_as_itself_and_is_told_how_it_can() {
     let third = cluster.join();
     cluster.kill(node);
     std::fs::remove_dir_all(cluster.data(node)).unwrap();
-    assert_says(&failed(1, &run(&cluster.join_arguments(node))), "posthaste members remove 2");
+    assert_says(&stderr_of_failure(1, &run(&cluster.join_arguments(node))), "posthaste members remove 2");
 
     change(&client, &[Step::Remove(node)]).await.unwrap();
     // Joins as a new node, with the data directory and directory id of the failed attempt.
@@ -201,7 +201,7 @@ async fn a_wiped_founder_that_was_alone_at_first_is_not_made_anew_and_is_told_by
     std::fs::remove_dir_all(&data).unwrap();
     let member = format!("--member=1={}", cluster.addresses[0]);
     let output = run(&["init", "--data", &data, "--cluster", &id, "--node", "1", &member]);
-    assert_says(&failed(1, &output), "run `posthasted join`");
+    assert_says(&stderr_of_failure(1, &output), "run `posthasted join`");
     assert!(!Path::new(&data).exists(), "nothing was made");
 
     forge(Path::new(&data), &id, NodeId(1), cluster.addresses[..1].to_vec());
@@ -352,7 +352,7 @@ fn two_lists_of_members_cannot_make_clusters_of_one_id() {
         init.arg(data).args(members.iter().map(|member| &flags[member - 1])).output().unwrap()
     };
     let id = &cluster_made(&init(1, "new", &[1, 2, 3])).to_string();
-    let said = failed(1, &init(2, id, &[1, 2]));
+    let said = stderr_of_failure(1, &init(2, id, &[1, 2]));
     assert_says(&said, &format!("cluster {id} was not made for the members 1="));
     assert!(init(2, id, &[3, 2, 1]).status.success());
 
@@ -360,7 +360,7 @@ fn two_lists_of_members_cannot_make_clusters_of_one_id() {
     let data = home.path().join("forged");
     forge(&data, id, NodeId(2), addresses[..2].to_vec());
     let output = run(&["start", "--data", data.to_str().unwrap()]);
-    assert_says(&failed(1, &output), "was not made for the members");
+    assert_says(&stderr_of_failure(1, &output), "was not made for the members");
 }
 
 /// Creates a founder's directory that `posthasted init` would refuse to create.

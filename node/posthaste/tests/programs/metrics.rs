@@ -12,11 +12,11 @@ use std::time::Instant;
 
 /// The head and body of the response to `GET path`.
 fn get(address: &str, path: &str) -> (String, String) {
-    ask(address, "GET", path, "")
+    http_request(address, "GET", path, "")
 }
 
 /// The response to a request with these extra header lines.
-pub(crate) fn ask(address: &str, method: &str, path: &str, headers: &str) -> (String, String) {
+pub(crate) fn http_request(address: &str, method: &str, path: &str, headers: &str) -> (String, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     write!(stream, "{method} {path} HTTP/1.1\r\nHost: {address}\r\n{headers}\r\n").unwrap();
@@ -100,7 +100,7 @@ fn whoever_asks_for_anything_but_metrics_is_told_where_they_are() {
     let (head, body) = get(&address, "/");
     assert!(head.starts_with("HTTP/1.1 404 Not Found"), "{head}");
     assert_eq!(body, "there is only GET /metrics, /healthz and /readyz\n");
-    let (head, _) = ask(&address, "POST", "/metrics", "");
+    let (head, _) = http_request(&address, "POST", "/metrics", "");
     assert!(head.starts_with("HTTP/1.1 405 ") && head.contains("allow: GET, HEAD"), "{head}");
 }
 
@@ -110,7 +110,7 @@ fn whoever_asks_for_anything_but_metrics_is_told_where_they_are() {
 fn who_asks_for_plain_text_gets_the_older_format_and_describes_every_sample() {
     let address = free_addresses(1).remove(0);
     let _cluster = Cluster::start(1, &["--metrics", &address]);
-    let (head, body) = ask(&address, "GET", "/metrics", "Accept: text/plain\r\n");
+    let (head, body) = http_request(&address, "GET", "/metrics", "Accept: text/plain\r\n");
     assert_says(&head, "content-type: text/plain; version=0.0.4");
     let (mut described, mut samples) = (BTreeMap::new(), 0);
     for line in body.lines() {
@@ -129,7 +129,7 @@ fn who_asks_for_plain_text_gets_the_older_format_and_describes_every_sample() {
     }
     assert!(samples > 20, "{body}");
 
-    let (head, body) = ask(&address, "HEAD", "/metrics", "");
+    let (head, body) = http_request(&address, "HEAD", "/metrics", "");
     assert!(head.starts_with("HTTP/1.1 200 OK") && head.contains("openmetrics-text"), "{head}");
     assert_eq!(body, "");
 }

@@ -3,7 +3,7 @@
 
 use crate::Sends;
 use crate::support::{
-    Cluster, PATIENCE, Process, assert_says, complaint, connect_to, failed, free_addresses,
+    Cluster, PATIENCE, Process, assert_says, stderr_of, connect_to, stderr_of_failure, free_addresses,
     member_flags, posthaste, run, succeeded,
 };
 use client::Client;
@@ -96,9 +96,9 @@ async fn an_operator_can_say_where_a_member_is() {
     let move_to = |address: &str| {
         posthaste(&["--nodes", &nodes, "members", "move", &node.to_string(), address])
     };
-    assert_says(&complaint(&move_to(&cluster.addresses[(at + 1) % 3])), "is the address of node");
+    assert_says(&stderr_of(&move_to(&cluster.addresses[(at + 1) % 3])), "is the address of node");
     let nobody = posthaste(&["--nodes", &nodes, "members", "move", "9", &new]);
-    assert_says(&complaint(&nobody), "node 9 is not a member");
+    assert_says(&stderr_of(&nobody), "node 9 is not a member");
 
     succeeded(&move_to(&new));
     cluster.addresses[at] = new.clone();
@@ -138,11 +138,11 @@ async fn a_copy_of_a_directory_does_not_take_the_place_of_the_node_that_runs() {
 fn wrong_addresses_are_refused_with_what_to_do() {
     let cluster = Cluster::init(3);
     let data = cluster.data(NodeId(2));
-    let refused = |flags: &[&str]| failed(1, &run(&[&["start", "--data", &data], flags].concat()));
+    let refused = |flags: &[&str]| stderr_of_failure(1, &run(&[&["start", "--data", &data], flags].concat()));
     let first = format!("--member=1={}", cluster.addresses[0]);
     let taken = refused(&[&first, "--address", &cluster.addresses[0]]);
     assert_says(&taken, "but --member has node 1 at");
     let elsewhere = format!("--address={}", free_addresses(1)[0]);
-    let nothing = complaint(&run(&["start", "--data", &cluster.data(NodeId(8)), &elsewhere]));
+    let nothing = stderr_of(&run(&["start", "--data", &cluster.data(NodeId(8)), &elsewhere]));
     assert_says(&nothing, "there is no node in");
 }

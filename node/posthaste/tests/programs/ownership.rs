@@ -1,7 +1,7 @@
 //! File ownership and permissions. Only root can change a file's owner, so ownership is tested only as root.
 
 use crate::secured::{done, pass_file, secure_node, start_secured};
-use crate::support::{Cluster, assert_says, failed, init_alone, run, succeeded};
+use crate::support::{Cluster, assert_says, stderr_of_failure, init_alone, run, succeeded};
 use engine::ids::NodeId;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -71,5 +71,5 @@ fn a_step_that_the_running_node_does_not_take_is_not_reported_as_done() {
     assert!(told.starts_with("The node uses the new secret.\n"), "{told}");
     // The node goes on running, and cannot read its secrets any more.
     fs::rename(&data, &moved).unwrap();
-    assert_says(&failed(1, &take("end", &moved)), "still goes by the secrets that it had");
+    assert_says(&stderr_of_failure(1, &take("end", &moved)), "still goes by the secrets that it had");
 }

@@ -2,7 +2,7 @@
 
 use crate::block_on;
 use crate::support::{
-    Cluster, Process, assert_says, command, complaint, failed, free_addresses, init_alone,
+    Cluster, Process, assert_says, command, stderr_of, stderr_of_failure, free_addresses, init_alone,
     posthaste, run, succeeded, until,
 };
 use client::{Client, Members, NewMessage, Options, Pass, ReceiveOptions};
@@ -51,7 +51,7 @@ pub(crate) async fn connect(cluster: &Cluster) -> Client {
 
 /// Runs a `posthaste` that must be refused access, and returns its error text.
 pub(crate) fn refusal(arguments: &[&str]) -> String {
-    failed(1, &posthaste(arguments))
+    stderr_of_failure(1, &posthaste(arguments))
 }
 
 #[tokio::test]
@@ -115,7 +115,7 @@ fn strangers_are_told_what_they_lack() {
     assert!(!told.contains("name your nodes"), "{told}");
     cluster.process(NodeId(1)).wait_for_line("refused the connection from 127.0.0.1:");
     let pass = pass_file(&cluster);
-    let told = failed(4, &as_user(&pass, &["--nodes", &open.addresses[0], "list"]));
+    let told = stderr_of_failure(4, &as_user(&pass, &["--nodes", &open.addresses[0], "list"]));
     assert_says(&told, "speaks no TLS, and a pass is shown only to nodes that do");
     let told = refusal(&["--pass", &pass, "--nodes", &other.addresses[0], "list"]);
     assert_says(&told, "belongs to another cluster than this pass");
@@ -157,12 +157,12 @@ fn whoever_is_given_a_secret_uses_it_or_says_why_not() {
 
     let secret = format!("{data}/secret");
     let output = run(&["start", "--data", &open, "--secret-file", &secret]);
-    assert_says(&complaint(&output), "one of an open cluster");
+    assert_says(&stderr_of(&output), "one of an open cluster");
     let mut start = command(&["start", "--data", &data]);
     let output = start.env("POSTHASTE_SECRET", "phs1_12").output().unwrap();
-    assert_says(&complaint(&output), "or not all of it");
+    assert_says(&stderr_of(&output), "or not all of it");
     std::fs::set_permissions(&secret, Permissions::from_mode(0o644)).unwrap();
-    assert_says(&complaint(&run(&["start", "--data", &data])), &format!("chmod 600 {secret}"));
+    assert_says(&stderr_of(&run(&["start", "--data", &data])), &format!("chmod 600 {secret}"));
 }
 
 #[test]
@@ -209,10 +209,10 @@ pub(crate) fn done(pass: &str, arguments: &[&str]) -> String {
     succeeded(&as_user(pass, arguments))
 }
 
-fn denied(pass: &str, arguments: &[&str]) -> String {
+fn run_expecting_denial(pass: &str, arguments: &[&str]) -> String {
     let output = as_user(pass, arguments);
-    assert_eq!(output.status.code(), Some(1), "{arguments:?}: {}", complaint(&output));
-    complaint(&output)
+    assert_eq!(output.status.code(), Some(1), "{arguments:?}: {}", stderr_of(&output));
+    stderr_of(&output)
 }
 
 #[test]
@@ -235,9 +235,9 @@ fn a_user_does_what_it_may_and_nothing_else() {
     let got = done(&admin, &["receive", "orders.eu", "--max", "2", "--json", "--take"]);
     assert!(got.contains("\"from\":\"shop\"") && got.contains("\"from\":\"shop/till-3\""), "{got}");
 
-    let told = denied(&shop, &["send", "invoices", "x"]);
+    let told = run_expecting_denial(&shop, &["send", "invoices", "x"]);
     assert_says(&told, "`shop` may not send to `invoices`, only orders.*;");
-    let told = denied(&shop, &["send", "orders.eu", "x", "--from", "alice"]);
+    let told = run_expecting_denial(&shop, &["send", "orders.eu", "x", "--from", "alice"]);
     assert_says(&told, "is from `alice`, and `shop` sends it: leave `from` out");
     for arguments in [
         &["receive", "orders.eu"][..],
@@ -250,12 +250,12 @@ fn a_user_does_what_it_may_and_nothing_else() {
         &["settings", "set", "sessions_max=5"],
         &["transfer"],
     ] {
-        let told = denied(&shop, arguments);
+        let told = run_expecting_denial(&shop, arguments);
         assert!(told.contains("`shop` may not "), "{arguments:?}: {told}");
     }
     done(&admin, &["user", "set", "shop", "--send", "*"]);
     done(&shop, &["send", "invoices", "x"]);
-    denied(&shop, &["receive", "replies"]);
+    run_expecting_denial(&shop, &["receive", "replies"]);
 }
 
 #[test]
@@ -337,10 +337,10 @@ async fn strangers_are_sent_away_by_all_nodes_at_once_and_by_none_while_one_woul
     let (mut cluster, stranger) = Cluster::with_client(3, &[]).await;
     secure_each(&mut cluster, &stranger, &["--gradually"]).await;
     let admin = pass_file(&cluster);
-    let told = denied(&admin, &["security", "require"]);
+    let told = run_expecting_denial(&admin, &["security", "require"]);
     assert_says(&told, "serves clients that have no pass, at 127.0.0.1:");
     let stranger_asks = posthaste(&["--nodes", &cluster.addresses[0], "users"]);
-    assert!(complaint(&stranger_asks).contains("only an administrator sees and changes users"));
+    assert!(stderr_of(&stranger_asks).contains("only an administrator sees and changes users"));
     done(&admin, &["security", "require", "--anyway"]);
     assert!(stranger.with_timeout(Duration::from_millis(500)).members().await.is_err());
     // The setting is also stored in the directory, where nodes read it before recovering the log.
@@ -399,7 +399,7 @@ fn another_secret_takes_the_place_of_a_clusters_and_no_call_is_lost() {
     assert!(done(&admin, &["doctor"]).contains("nothing is wrong"));
     let data = cluster.data(NodeId(1));
     let output = run(&["secure", "--replace", "begin", "--data", &data, "--secret-file", &secret]);
-    assert_says(&complaint(&output), "the secret that the node has already");
+    assert_says(&stderr_of(&output), "the secret that the node has already");
 }
 
 #[test]
@@ -416,7 +416,7 @@ fn a_restored_cluster_has_the_users_of_its_backup_and_stays_secured() {
         let address = restored.addresses[0].clone();
         assert_says(&refusal(&["--nodes", &address, "list"]), "clients need a pass");
         let output = as_user(&shop, &["--nodes", &address, "receive", "q"]);
-        assert_eq!(output.status.success(), name == "same", "{}", complaint(&output));
+        assert_eq!(output.status.success(), name == "same", "{}", stderr_of(&output));
         assert!(done(&pass_file(&restored), &["users"]).contains("shop"));
     }
 }

@@ -4,7 +4,7 @@ use crate::block_on;
 use crate::secured::{
     as_user, connect, curl, done, pass_file, refusal, secure_node, start_secured,
 };
-use crate::support::{Cluster, assert_says, free_addresses, objects, until};
+use crate::support::{Cluster, assert_says, free_addresses, parse_json_lines, until};
 use client::NewMessage;
 use engine::ids::NodeId;
 use serde_json::Value;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Whether the sender of each message in `q` is verified, oldest first.
 fn verified(pass: &str) -> Vec<bool> {
     let told = done(pass, &["--json", "browse", "q", "--max", "500"]);
-    objects(&told).iter().map(|message| message["verified"].as_bool().unwrap()).collect()
+    parse_json_lines(&told).iter().map(|message| message["verified"].as_bool().unwrap()).collect()
 }
 
 #[test]

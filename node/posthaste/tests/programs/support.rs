@@ -67,22 +67,22 @@ pub(crate) fn posthaste(arguments: &[&str]) -> Output {
 }
 
 /// What a process that ended wrote to standard error.
-pub(crate) fn complaint(output: &Output) -> String {
+pub(crate) fn stderr_of(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).unwrap()
 }
 
 /// The standard output of a process that must have succeeded.
 #[track_caller]
 pub(crate) fn succeeded(output: &Output) -> String {
-    assert!(output.status.success(), "{}", complaint(output));
+    assert!(output.status.success(), "{}", stderr_of(output));
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
 /// The standard error of a process that must have ended with this code.
 #[track_caller]
-pub(crate) fn failed(code: i32, output: &Output) -> String {
-    assert_eq!(output.status.code(), Some(code), "{}", complaint(output));
-    complaint(output)
+pub(crate) fn stderr_of_failure(code: i32, output: &Output) -> String {
+    assert_eq!(output.status.code(), Some(code), "{}", stderr_of(output));
+    stderr_of(output)
 }
 
 #[track_caller]
@@ -91,7 +91,7 @@ pub(crate) fn assert_says(text: &str, part: &str) {
 }
 
 /// The JSON object on each line.
-pub(crate) fn objects(lines: &str) -> Vec<serde_json::Value> {
+pub(crate) fn parse_json_lines(lines: &str) -> Vec<serde_json::Value> {
     lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 

@@ -1,7 +1,7 @@
 //! User-supplied text is escaped wherever it is printed.
 
 use crate::secured::{as_user, curl, done, pass_file, secure};
-use crate::support::{Cluster, assert_says, failed, free_addresses, objects};
+use crate::support::{Cluster, assert_says, stderr_of_failure, free_addresses, parse_json_lines};
 use engine::ids::NodeId;
 
 /// A name that, unescaped, would forge a line, clear a screen, and lose a character in a pipe.
@@ -15,16 +15,16 @@ fn names_headers_and_bodies_forge_no_line_and_lose_no_character() {
     cluster.start_all(&["--metrics", &metrics]);
     let (admin, shop) = (pass_file(&cluster), cluster.file("shop.pass"));
     done(&admin, &["user", "add", "shop", "--receive", NAME, "--out", &shop]);
-    assert_says(&failed(1, &as_user(&shop, &["send", NAME, "boots"])), ESCAPED);
+    assert_says(&stderr_of_failure(1, &as_user(&shop, &["send", NAME, "boots"])), ESCAPED);
     assert_says(&cluster.process(NodeId(1)).wait_for_line("denied to the client"), ESCAPED);
 
     done(&admin, &["queue", "set", NAME, "--max-deliveries", "1", "--dead-letter", "dead"]);
     let sent = done(&admin, &["send", NAME, NAME, "--header", &format!("h={NAME}"), "--json"]);
-    let id = objects(&sent)[0]["id"].as_str().unwrap().to_owned();
+    let id = parse_json_lines(&sent)[0]["id"].as_str().unwrap().to_owned();
     for looking in [&["get", NAME, &id][..], &["browse", NAME]] {
         let json = done(&admin, &[looking, &["--json"]].concat());
         assert!(json.is_ascii(), "{json}");
-        let message = &objects(&json)[0];
+        let message = &parse_json_lines(&json)[0];
         for text in [&message["body"], &message["queue"], &message["headers"][0][1]] {
             assert_eq!(text, NAME);
         }

@@ -7,7 +7,7 @@ mod traffic;
 
 use crate::block_on;
 use crate::secured::{done, pass_file, secure};
-use crate::support::{Cluster, assert_says, complaint, free_addresses, output_of, until};
+use crate::support::{Cluster, assert_says, stderr_of, free_addresses, output_of, until};
 use builds::Build;
 use client::Client;
 use engine::agreement::LEVEL_MAX;
@@ -78,7 +78,7 @@ async fn go_back_after_the_switch(cluster: &mut Cluster, client: &Client, releas
     // The released version exits at whichever it reads first: the entry that raises the protocol level, or a record
     // with page checksums.
     let ways_out = ["upgrade this node", "start the build that wrote it"];
-    let told = complaint(&old);
+    let told = stderr_of(&old);
     assert!(!old.status.success() && ways_out.iter().any(|it| told.contains(it)), "{told}");
     cluster.start_node(node, FLAGS);
 }

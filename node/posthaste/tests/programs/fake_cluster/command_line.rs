@@ -2,7 +2,7 @@
 
 use super::FakeCluster;
 use crate::shell::run;
-use crate::support::{assert_says, objects};
+use crate::support::{assert_says, parse_json_lines};
 use engine::ids::NodeId;
 use engine::raft::{Change, ChangeError, Step};
 
@@ -26,7 +26,7 @@ async fn members_are_shown_with_their_roles_for_people_and_for_programs() {
     assert!(lines[4].contains("n4:1") && lines[4].contains("learner"), "{lines:?}");
 
     let shown = run(&cluster, "posthaste members --json").await;
-    let rows = objects(&shown.out);
+    let rows = parse_json_lines(&shown.out);
     assert_eq!((&rows[3]["node"], &rows[3]["role"]), (&4.into(), &"learner".into()));
     assert_eq!((&rows[0]["leader"], &rows[1]["leader"]), (&true.into(), &false.into()));
 }
@@ -35,7 +35,7 @@ async fn members_are_shown_with_their_roles_for_people_and_for_programs() {
 async fn the_status_tells_what_disks_have_damaged_and_what_was_made_good() {
     let cluster = FakeCluster::start().await;
     let shown = run(&cluster, "posthaste status --json").await;
-    let row = &objects(&shown.out)[0];
+    let row = &parse_json_lines(&shown.out)[0];
     let names = ["damaged_at_start", "damaged_since", "repaired", "torn_bytes"];
     assert_eq!(names.map(|name| row[name].as_u64().unwrap()), [3, 2, 77, 104]);
 

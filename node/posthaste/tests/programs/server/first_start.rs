@@ -1,7 +1,7 @@
 //! The same command line for the first start and all later ones, as in a unit file or a container.
 
 use crate::support::{
-    Process, assert_says, complaint, connect_to, failed, free_addresses, posthaste, run, succeeded,
+    Process, assert_says, stderr_of, connect_to, stderr_of_failure, free_addresses, posthaste, run, succeeded,
 };
 use client::{Client, NewMessage, ReceiveOptions};
 use node::security::Secret;
@@ -175,7 +175,7 @@ fn a_first_start_that_cannot_be_right_is_refused_with_what_to_do() {
     let machines = Machines::new();
     let refusal = |arguments: &[&str]| {
         let data = machines.data(9);
-        failed(1, &run(&[&["start", "--data", &data], arguments].concat()))
+        stderr_of_failure(1, &run(&[&["start", "--data", &data], arguments].concat()))
     };
     let list = "1=127.0.0.1:7400,2=127.0.0.1:7401";
     assert_says(&refusal(&["--cluster", "orders"]), "both --cluster NAME and a --member");
@@ -189,5 +189,5 @@ fn a_first_start_that_cannot_be_right_is_refused_with_what_to_do() {
 
     drop(machines.start_all());
     let arguments = machines.arguments(1).into_iter().map(|it| it.replace("orders", "bills"));
-    assert_says(&complaint(&run(&arguments.collect::<Vec<_>>())), "that is not bills");
+    assert_says(&stderr_of(&run(&arguments.collect::<Vec<_>>())), "that is not bills");
 }

@@ -1,7 +1,7 @@
 //! The server's output for people: messages, and commands to copy.
 
 use crate::support::{
-    Cluster, Process, assert_says, complaint, free_addresses, init_alone, run, succeeded,
+    Cluster, Process, assert_says, stderr_of, free_addresses, init_alone, run, succeeded,
 };
 use engine::ids::NodeId;
 
@@ -28,9 +28,9 @@ fn a_cluster_to_play_with_takes_the_ports_that_it_is_given_and_prints_what_to_co
     play(&["--nodes", "1", "--port", port, "--data", &data]);
 
     let output = run(&["cluster", "--nodes", "1", "--port", "1", "--data", &data]);
-    assert_says(&complaint(&output), "leave out --port");
+    assert_says(&stderr_of(&output), "leave out --port");
     let output = run(&["cluster", "--nodes", "3", "--port", "65534"]);
-    assert_says(&complaint(&output), "at most 65533");
+    assert_says(&stderr_of(&output), "at most 65533");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Settings from a file, the environment and flags, and `start --check`.
 
 use crate::support::{
-    Cluster, Process, assert_says, command, complaint, failed, free_addresses, run, succeeded,
+    Cluster, Process, assert_says, command, stderr_of, stderr_of_failure, free_addresses, run, succeeded,
 };
 use engine::ids::NodeId;
 use std::net::TcpStream;
@@ -19,7 +19,7 @@ fn check(text: &str, variables: &[(&str, &str)]) -> Output {
 fn a_check_tells_everything_that_is_wrong_and_starts_nothing() {
     let text = "data = \"/nowhere\"\npriority = 300\nbody_bytes_max = 4194304\nlistne = \"a:1\"\n";
     let variables = [("POSTHASTE_DEDUP_WINDOW", "30d"), ("POSTHASTE_HEARTBAET_INTERVAL", "1s")];
-    let told = failed(1, &check(text, &variables));
+    let told = stderr_of_failure(1, &check(text, &variables));
     for part in [
         "4 settings are wrong",
         "node.toml, line 2: priority: `300` is not a number from 0 to 255",
@@ -65,11 +65,11 @@ fn an_address_that_nobody_can_call_is_refused_wherever_a_member_gets_one() {
     let cluster = format!("--cluster-address={}", free_addresses(1)[0]);
     let join = run(&["join", "--data", &data, "--address", "0.0.0.0:7400", &cluster]);
     for output in [init(&["1=0.0.0.0:7400"]), init(&["1=[::]:7400"]), join] {
-        assert_says(&failed(2, &output), "is for --listen");
+        assert_says(&stderr_of_failure(2, &output), "is for --listen");
     }
-    assert!(complaint(&init(&["1=a:0"])).contains("port 0"));
+    assert!(stderr_of(&init(&["1=a:0"])).contains("port 0"));
     // An address reserved for documentation (RFC 5737); `init` connects to no member.
     let output = init(&["1=localhost:7400", "2=198.51.100.2:7400"]);
-    assert_says(&complaint(&output), "would call itself there");
+    assert_says(&stderr_of(&output), "would call itself there");
     assert!(!home.path().join("node").exists(), "nothing was made");
 }

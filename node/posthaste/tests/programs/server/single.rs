@@ -1,7 +1,7 @@
 //! `posthasted single`. What the container image does with it is tested in tests/clients.
 
 use crate::support::{
-    Process, assert_says, command, connect_to, failed, free_addresses, init_alone, run, succeeded,
+    Process, assert_says, command, connect_to, stderr_of_failure, free_addresses, init_alone, run, succeeded,
 };
 use client::{NewMessage, ReceiveOptions};
 use node::security::Secret;
@@ -45,9 +45,9 @@ fn single_does_not_run_a_member_of_a_real_cluster() {
     let home = tempfile::tempdir().unwrap();
     let data = home.path().join("data").to_str().unwrap().to_owned();
     succeeded(&run(&init_alone(&data, &free_addresses(1)[0])));
-    assert_says(&failed(1, &run(&["single", "--data", &data])), "`posthasted start`");
+    assert_says(&stderr_of_failure(1, &run(&["single", "--data", &data])), "`posthasted start`");
     let named = command(&["single"]).env("POSTHASTE_CLUSTER", "orders").output().unwrap();
-    assert_says(&failed(1, &named), "POSTHASTE_CLUSTER is set");
+    assert_says(&stderr_of_failure(1, &named), "POSTHASTE_CLUSTER is set");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::{run, sh};
 use crate::fake_cluster::{FakeCluster, Mood};
-use crate::support::{Cluster, assert_says, free_addresses, objects};
+use crate::support::{Cluster, assert_says, free_addresses, parse_json_lines};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -61,7 +61,7 @@ async fn a_node_that_is_down_is_a_row_of_the_status() {
     assert!(lines.iter().all(|line| line.len() <= 80), "{}", shown.out);
     assert!(lines[3].contains("unreachable"), "{}", shown.out);
 
-    let rows = objects(&run(&cluster, "posthaste status --json").await.out);
+    let rows = parse_json_lines(&run(&cluster, "posthaste status --json").await.out);
     let reachable: Vec<&Value> = rows.iter().map(|row| &row["reachable"]).collect();
     assert_eq!(reachable, [&Value::from(true), &true.into(), &false.into()]);
     assert_eq!(rows[2]["state"], "unreachable");
@@ -110,15 +110,15 @@ async fn limits_come_back_as_they_were_given() {
     let set = run(&cluster, "posthaste queue set q --max-age 48h --max-bytes 2GB").await;
     assert_eq!(set.out, "q keeps: 48h, 2GB\n", "{}", set.err);
     let set = run(&cluster, "posthaste queue set q --max-age 7d --max-bytes 2G --json").await;
-    assert_eq!(objects(&set.out)[0]["max_age_ms"], 7 * 86_400_000);
-    assert_eq!(objects(&set.out)[0]["max_bytes"], 2_u64 << 30);
+    assert_eq!(parse_json_lines(&set.out)[0]["max_age_ms"], 7 * 86_400_000);
+    assert_eq!(parse_json_lines(&set.out)[0]["max_bytes"], 2_u64 << 30);
 }
 
 #[tokio::test]
 async fn wrong_usage_is_an_object_for_programs() {
     let cluster = FakeCluster::start().await;
     let wrong = run(&cluster, "posthaste --json send").await.expect_code(2);
-    let told = &objects(&wrong.err)[0];
+    let told = &parse_json_lines(&wrong.err)[0];
     assert_eq!(told["exit_code"], 2);
     assert!(told["error"].as_str().unwrap().contains("<QUEUE>"), "{told}");
 }
@@ -126,11 +126,11 @@ async fn wrong_usage_is_an_object_for_programs() {
 #[tokio::test]
 async fn numbers_and_times_can_be_read_by_every_language() {
     let cluster = FakeCluster::start().await;
-    let sent = objects(&run(&cluster, "posthaste send q hi --json").await.out).remove(0);
+    let sent = parse_json_lines(&run(&cluster, "posthaste send q hi --json").await.out).remove(0);
     assert_eq!(sent["stamp_text"], sent["stamp"].to_string());
-    let seen = objects(&run(&cluster, "posthaste browse q --json").await.out).remove(0);
+    let seen = parse_json_lines(&run(&cluster, "posthaste browse q --json").await.out).remove(0);
     assert!(seen["stored_at_millis"].is_u64() && seen["sent_at"].is_string(), "{seen}");
-    let received = objects(&run(&cluster, "posthaste receive q --json").await.out).remove(0);
+    let received = parse_json_lines(&run(&cluster, "posthaste receive q --json").await.out).remove(0);
     assert_eq!((&received["attempt"], &received["attempts"]), (&1.into(), &1.into()));
     assert!(received["leased_until_millis"].is_u64(), "{received}");
 }

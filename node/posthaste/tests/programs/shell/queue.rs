@@ -1,7 +1,7 @@
 //! `posthaste queue`, and sends and settlements with options, on a real node.
 
 use super::{Said, sh};
-use crate::support::{Cluster, assert_says, objects, until};
+use crate::support::{Cluster, assert_says, parse_json_lines, until};
 use engine::agreement::LEVEL_OPERATIONS;
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ async fn run(cluster: &Cluster, code: i32, arguments: &str) -> Said {
 }
 
 async fn json(cluster: &Cluster, arguments: &str) -> Value {
-    objects(&run(cluster, 0, &format!("--json {arguments}")).await.out).remove(0)
+    parse_json_lines(&run(cluster, 0, &format!("--json {arguments}")).await.out).remove(0)
 }
 
 #[tokio::test]

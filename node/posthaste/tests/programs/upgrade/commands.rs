@@ -1,7 +1,7 @@
 //! The usual commands between programs of one build and nodes of the other.
 
 use super::builds::Build;
-use crate::support::{Cluster, assert_says, complaint, free_addresses};
+use crate::support::{Cluster, assert_says, stderr_of, free_addresses};
 use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -33,7 +33,7 @@ impl Shell<'_> {
         let mut command = Command::new(self.posthaste);
         command.args(line.split(' ')).args(["--json", "--nodes", &self.nodes]);
         let output = command.stdin(Stdio::null()).output().unwrap();
-        let text = String::from_utf8(output.stdout.clone()).unwrap() + &complaint(&output);
+        let text = String::from_utf8(output.stdout.clone()).unwrap() + &stderr_of(&output);
         println!("posthaste {line}\n{text}");
         let objects = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         (output.status.code().unwrap(), objects)

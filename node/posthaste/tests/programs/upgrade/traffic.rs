@@ -161,7 +161,7 @@ impl End {
             assert!(client.ack(&self.queue, &handles).await.unwrap().iter().all(|held| *held));
             for delivery in deliveries {
                 let body = String::from_utf8(delivery.message.body).unwrap();
-                if !self.take(&mut tally, &body) {
+                if !self.check_next_message(&mut tally, &body) {
                     return tally;
                 }
             }
@@ -187,12 +187,12 @@ impl End {
         let arguments = ["receive", &self.queue, "--follow", "--ack"];
         let posthaste = Running::start(program, &arguments, &self.nodes);
         let mut tally = Tally::begin();
-        while self.take(&mut tally, posthaste.next()["body"].as_str().unwrap()) {}
+        while self.check_next_message(&mut tally, posthaste.next()["body"].as_str().unwrap()) {}
         tally
     }
 
     /// Checks that a message has the next number, and counts it. Returns false for the end marker.
-    fn take(&self, tally: &mut Tally, found: &str) -> bool {
+    fn check_next_message(&self, tally: &mut Tally, found: &str) -> bool {
         if found == LAST {
             return false;
         }
