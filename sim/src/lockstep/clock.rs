@@ -1,9 +1,9 @@
 //! A node's clocks, with the errors that the scenario injects.
 //!
 //! Owns the mapping from simulated time to a node's clock readings. The monotonic clock may run fast or slow, stops
-//! while the machine sleeps, and never steps back within one life of a process. The wall clock may also jump and
-//! freeze. The steady clock belongs to the machine and survives restarts. Corrections to the other two do not affect
-//! it; a bad crystal affects all three.
+//! while the machine sleeps, and never steps back while a process runs. The wall clock may also jump and freeze. The
+//! steady clock belongs to the machine and survives restarts. Corrections to the other two clocks do not affect it; a
+//! faulty oscillator affects all three.
 
 use crate::scenario::{Fault, Scenario};
 use crate::streams::Stream;
@@ -36,7 +36,7 @@ fn at_rate(span: u64, ppm: i64) -> u64 {
 pub(crate) struct Clock {
     /// How much too fast the clocks run, in parts per million; above -1,000,000.
     rate_ppm: i64,
-    /// The start of the current rate: simulated time, and both clocks' readings then.
+    /// The simulated time of the last change to the clocks. The next two fields hold their readings at that time.
     since_us: u64,
     monotonic_us: u64,
     wall_us: i64,
@@ -48,7 +48,7 @@ pub(crate) struct Clock {
     steady_us: u64,
     /// The drift of the steady clock while it is healthy.
     drift_ppm: i64,
-    /// Whether `rate_ppm` comes from the crystal, and so also affects the steady clock.
+    /// Whether `rate_ppm` comes from a faulty hardware oscillator, and so also affects the steady clock.
     is_crystal_bad: bool,
     has_leap: bool,
     /// Whether the machine is notified of the leap second.
@@ -61,8 +61,8 @@ pub(crate) struct Clock {
 const DRIFT_PPM: i64 = 190;
 
 impl Clock {
-    /// Clocks that run at true speed; the wall clock is `skew_us` ahead, the monotonic one starts
-    /// anywhere.
+    /// Clocks that run at true speed; the wall clock is `skew_us` ahead, and the monotonic clock starts at
+    /// `monotonic_us`.
     pub(crate) fn new(monotonic_us: u64, skew_us: i64) -> Self {
         let wall_us = i64::try_from(EPOCH_US).expect("2026 fits") + skew_us;
         Self { monotonic_us, wall_us, wall_error_us: 1_000, steady_us: 1 << 41, ..Self::default() }
@@ -75,7 +75,8 @@ impl Clock {
         self
     }
 
-    /// Draws the machine's traits: its crystal, whether it sleeps, and a wall clock error bound that is usually right.
+    /// Randomly chooses the machine's oscillator drift, whether a pause suspends the whole machine, and a wall clock
+    /// error bound that is usually right.
     pub(crate) fn of_machine(mut self, seed: u64, node: u64) -> Self {
         let mut stream = Stream::of(seed, "crystal", node);
         self.drift_ppm = DRIFT_PPM - i64::try_from(stream.between(0, 380)).expect("it is small");
@@ -87,8 +88,8 @@ impl Clock {
         self
     }
 
-    /// If the scenario makes time servers lie, gives the wall clock a realistic error bound, so that the node believes
-    /// the servers.
+    /// If the scenario makes time servers report a wrong time, gives the wall clock a realistic error bound, so that
+    /// the node believes the servers.
     pub(crate) fn of_scenario(mut self, scenario: &Scenario) -> Self {
         if scenario.faults.iter().any(|timed| matches!(timed.fault, Fault::WrongTime { .. })) {
             self.wall_error_us = 250_000;
@@ -175,25 +176,25 @@ impl Clock {
         self.wall_us = i64::try_from(now.wall.0).expect("wall times fit");
     }
 
-    /// Both clocks run too fast by `ppm` parts in a million from now on.
+    /// Makes the monotonic and wall clocks run fast by `ppm` parts per million from now on.
     pub(crate) fn set_rate(&mut self, true_us: u64, ppm: i64) {
         self.rebase(true_us);
         self.rate_ppm = ppm.max(1 - MILLION);
     }
 
-    /// The wall clock jumps.
+    /// Steps the wall clock by `by_us`.
     pub(crate) fn jump(&mut self, true_us: u64, by_us: i64) {
         self.rebase(true_us);
         self.wall_us = self.wall_us.saturating_add(by_us).max(0);
     }
 
-    /// The wall clock stands still.
+    /// Stops the wall clock until it is repaired.
     pub(crate) fn freeze(&mut self, true_us: u64) {
         self.rebase(true_us);
         self.is_wall_frozen = true;
     }
 
-    /// The process pauses; on some machines, because the whole machine sleeps.
+    /// Begins a pause of the process. If the whole machine sleeps, its monotonic clock stops too.
     pub(crate) fn pause(&mut self, true_us: u64) {
         self.rebase(true_us);
         self.is_asleep = self.sleeps;
@@ -212,7 +213,7 @@ impl Clock {
         self.wall_us = self.truth(true_us).0.cast_signed();
     }
 
-    /// A process starts, with a monotonic clock unrelated to that of its predecessor.
+    /// Resets the monotonic clock for a new process, to a reading unrelated to that of the previous process.
     pub(crate) fn restart(&mut self, true_us: u64, monotonic_us: u64) {
         self.resume(true_us);
         self.monotonic_us = monotonic_us;

@@ -1,7 +1,7 @@
 //! A machine's disk, with its jobs in progress and its pending faults.
 //!
 //! Owns the order and completion times of jobs, and carries out damage. Never decides whether damage is allowed;
-//! `queues::damage` does. Next: `power` for what a crash leaves.
+//! `queues::damage` does. Next: `power` for which writes survive a crash.
 
 use super::power::{self, Power};
 use crate::damage::{Decay, Harm, Spot};
@@ -15,7 +15,7 @@ use engine::ids::NodeId;
 use engine::storage::disk::{Disk, DiskOp, Job, JobDone, JobId, Lane};
 use engine::storage::{Identity, Store};
 
-/// Chooses where a machine's disk is damaged: from the tape, or else from the seed.
+/// Chooses where a machine's disk is damaged: as recorded on the replay tape, or else randomly from the seed.
 #[derive(Debug)]
 pub(super) struct DamagePicker {
     node: u64,
@@ -37,7 +37,8 @@ impl DamagePicker {
         self.faults.push(harm);
     }
 
-    /// The target of the latest fault of this kind. Draws even if the tape decides, so that later draws stay the same.
+    /// The target of the latest fault of this kind. Consumes random numbers even when replaying a tape, so that later
+    /// random choices stay the same.
     fn take(&self, disk: &mut SimDisk, harm: Harm, stream: &mut Stream) -> Option<Damage> {
         let drawn = Spot::draw(disk, harm, stream);
         let ordinal = self.faults.iter().filter(|other| **other == harm).count() as u64;
@@ -46,7 +47,7 @@ impl DamagePicker {
         taped.or_else(|| drawn.map(|spot| Damage { node: self.node, harm, ordinal, spot }))
     }
 
-    /// Records damage on the tape.
+    /// Records damage on the replay tape.
     fn note(&self, damage: Damage) {
         self.recorder.note(|tape| tape.damages.push(damage));
     }
@@ -61,7 +62,7 @@ pub(super) struct Faults {
     pub(super) crash_after: Option<(u64, u64)>,
     /// Whether the next write job fails.
     pub(super) fails_next_job: bool,
-    /// How many more write jobs are considered for a pending misdirected write.
+    /// How many more write jobs a pending misdirected-write fault may try to hit before it is dropped.
     pub(super) misdirects: u32,
     /// Whether the next write job is misdirected, that is, lands in the wrong place.
     pub(super) misdirects_next_job: bool,
@@ -73,13 +74,13 @@ pub(super) struct Drive {
     pub(super) faults: Faults,
     /// Chooses where the disk is damaged.
     pub(super) aim: DamagePicker,
-    /// What the disk holds after a power failure.
+    /// Decides which unsynced writes survive a power failure.
     pub(super) power: Power,
     /// Whether a fault makes its syncs do nothing.
     pub(super) is_lying: bool,
     /// Whether the disk was ever damaged.
     pub(super) is_struck: bool,
-    /// Whether it was restarted after convergence to find hidden damage.
+    /// Whether the node was restarted after convergence to find hidden damage.
     pub(super) is_rechecked: bool,
     pub(super) disk: SimDisk,
     /// The entries that are durable on the disk.
@@ -88,11 +89,11 @@ pub(super) struct Drive {
     pub(super) stream: Stream,
     /// The disk jobs that are under way, in order.
     jobs: Vec<Job>,
-    /// When the write lane is free.
+    /// When the last queued write job completes.
     write_lane_free_us: u64,
     /// Models the disk's read bandwidth.
     reads: Wire,
-    /// Whether a job was made to fail, or all syncs of the scenario lie.
+    /// Whether a job was made to fail, or the scenario makes all syncs do nothing.
     has_failed: bool,
 }
 
@@ -124,7 +125,7 @@ impl Drive {
         }
     }
 
-    /// The process has ended, which aborts its jobs. Slowness and pending misdirected writes remain.
+    /// Aborts the disk jobs of a process that has ended. Added latency and pending misdirected writes stay in effect.
     pub(super) fn stop(&mut self, is_power_lost: bool) {
         let writes: Vec<Job> = self.jobs.drain(..).filter(|job| job.lane == Lane::Write).collect();
         if is_power_lost {

@@ -1,17 +1,17 @@
-//! Events of the world and the queue that orders them.
+//! The simulation's events, and the queue that orders them.
 
 use crate::scenario::Fault;
 use engine::storage::disk::JobId;
 use std::collections::VecDeque;
 
-/// What happens at an instant.
+/// An event that is scheduled for a point in simulated time.
 #[derive(Clone, Debug)]
 pub(super) enum Event<E> {
-    /// An event that only the world's subject knows, such as a message or a client's wake-up.
+    /// An event that the test (`Subject`) defines and handles itself, such as a message or a client's wake-up.
     Own(E),
     /// A node runs one turn of its loop.
     Turn { node: u64, life: u64 },
-    /// A node's deadline may have come.
+    /// A node's timer fires; ignored if its deadline has changed since.
     Deadline { node: u64, life: u64 },
     /// A disk job is done.
     DiskDone { node: u64, life: u64, job: JobId },

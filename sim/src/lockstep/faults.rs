@@ -1,6 +1,7 @@
 //! Injects the faults of links and machines, and ends them all when the fault phase is over.
 //!
-//! Faults that target leaders, take several steps or damage disks go to the world's subject. Next: `queues::faults`.
+//! Faults that target leaders, take several steps or damage disks are left to the test (`Subject`). Next:
+//! `queues::faults`.
 
 use super::event::Event;
 use super::node::{DownReason, slot};

@@ -1,9 +1,9 @@
-//! The lockstep world: whole clusters in one plain event loop, without threads and without async.
+//! The lockstep simulator: whole clusters in one plain event loop, without threads and without async.
 //!
 //! Replicas with faulty disks, a faulty network, faulty clocks and clients that time out and retry, all driven by one
-//! queue of events in the order of simulated time. Equal scenarios give equal runs, bit for bit.
-//! Next: `world` for the event loop, `node` for a machine. The loop has two subjects, which bring the clients and the
-//! rules: `queues` tests the engine, and [`state_machine`] a state machine of your own.
+//! queue of events in the order of simulated time. Equal scenarios give equal runs, bit for bit. Next: `world` for the
+//! event loop, `node` for a machine. Two tests (`Subject`s) supply the clients and the rules: `queues` tests the
+//! engine, and [`state_machine`] a state machine of your own.
 
 pub(crate) mod clock;
 mod drive;
@@ -43,7 +43,7 @@ pub struct Run {
 /// Runs a scenario.
 ///
 /// # Panics
-/// If an engine does: its invariants are checked after every turn. See [`crate::sweep::guarded`].
+/// If an engine panics: its invariants are checked after every turn. See [`crate::sweep::guarded`].
 #[must_use]
 pub fn run_scenario(scenario: &Scenario) -> Outcome {
     run_traced(scenario, Trace::hash_only()).outcome

@@ -1,8 +1,8 @@
 //! The simulated network: which messages arrive, how often and when.
 //!
-//! Owns link state and the fate of each message. Links are one-way, between nodes and between a node and all clients. A
-//! message's fate follows from the seed and its name: sender, receiver, kind, and its ordinal among such messages.
-//! Never looks into a message. Next: `world` delivers.
+//! Owns link state and the fate of each message: whether it is lost, duplicated or delayed. Links are one-way, between
+//! nodes and between a node and all clients. A message's fate follows from the seed and its name: sender, receiver,
+//! kind, and its ordinal among such messages. Never looks into a message. Next: `world` delivers.
 
 use super::node::slot;
 use crate::fixed_hash::FixedHash;
@@ -14,22 +14,23 @@ use std::collections::{BTreeMap, HashMap};
 /// Most nodes a simulated cluster has.
 const NODES_MAX: usize = engine::limits::MEMBERS_MAX;
 
-/// The highest latency after repair, microseconds.
+/// The highest latency after the fault phase has ended, in microseconds.
 const HEALED_LATENCY_US_MAX: u64 = 2_000;
 
-/// Links and their quality.
+/// The state of all network links: partitions, latency, loss and duplication.
 #[derive(Clone, Debug)]
 pub(super) struct Links {
     settings: Network,
     /// Whether links have a simulated bandwidth. Such links keep messages in order, unless one is specially delayed.
     has_wires: bool,
     seed: u64,
-    /// The fates from the tape, where unlisted messages arrive normally; `None` if fates are drawn.
+    /// The losses, duplicates and delays on the replay tape; unlisted messages arrive normally. `None` if they are
+    /// chosen randomly.
     fates: Option<BTreeMap<MessageName, Fate>>,
     recorder: Recorder,
     /// Message counts by link and kind.
     sent: HashMap<u64, u64, FixedHash>,
-    /// Counts of time messages by link.
+    /// Counts of timekeeping messages by link.
     sent_of_time: HashMap<u64, u64, FixedHash>,
     /// Which links are down, indexed as `cut[from - 1][to - 1]`.
     cut: [[bool; NODES_MAX]; NODES_MAX],
@@ -53,7 +54,7 @@ impl Lag {
     }
 }
 
-/// When the copies of a message arrive, as spans from now in microseconds.
+/// The delay in microseconds until a message arrives, and until its duplicate does; `None` for no arrival.
 pub(super) type Arrivals = [Option<u64>; 2];
 
 impl Links {
@@ -96,7 +97,7 @@ impl Links {
         true
     }
 
-    /// Nodes in the group and nodes outside it don't hear each other.
+    /// Cuts all links between the nodes in `group` and the other nodes.
     pub(super) fn partition(&mut self, group: &[u64]) {
         for from in 1..=NODES_MAX as u64 {
             for to in 1..=NODES_MAX as u64 {
@@ -107,12 +108,12 @@ impl Links {
         }
     }
 
-    /// `to` does not hear `from`.
+    /// Cuts the one-way link from `from` to `to`.
     fn cut(&mut self, from: u64, to: u64) {
         self.cut[slot(from)][slot(to)] = true;
     }
 
-    /// Two nodes don't hear each other.
+    /// Cuts the link between two nodes in both directions.
     fn cut_pair(&mut self, one: u64, other: u64) {
         self.cut(one, other);
         self.cut(other, one);
@@ -125,7 +126,7 @@ impl Links {
         left.iter().for_each(|one| right.iter().for_each(|other| self.cut_pair(*one, *other)));
     }
 
-    /// Each of `nodes` hears only its neighbours.
+    /// Cuts the links among `nodes`, except those between neighbours in the list.
     fn chain(&mut self, nodes: &[u64]) {
         for (at, one) in nodes.iter().enumerate() {
             nodes.iter().skip(at + 2).for_each(|other| self.cut_pair(*one, *other));
@@ -137,7 +138,7 @@ impl Links {
         self.lags[slot(node)] = (by_us > 0).then_some(Lag { since_us: now_us, by_us });
     }
 
-    /// All links of `node` are up again.
+    /// Restores all links of `node`.
     fn rejoin(&mut self, node: u64) {
         self.cut[slot(node)] = [false; NODES_MAX];
         self.cut.iter_mut().for_each(|row| row[slot(node)] = false);
@@ -145,7 +146,7 @@ impl Links {
         self.lags[slot(node)] = None;
     }
 
-    /// All links are up again.
+    /// Restores all links.
     pub(super) fn heal(&mut self) {
         self.cut = [[false; NODES_MAX]; NODES_MAX];
         self.hidden = [false; NODES_MAX];
@@ -168,7 +169,7 @@ impl Links {
         }
     }
 
-    /// Decides the fate of a message that is sent now.
+    /// Decides whether a message that is sent now is lost or duplicated, and when it arrives.
     pub(super) fn arrivals(
         &mut self,
         now_us: u64,
@@ -209,8 +210,8 @@ impl Links {
         [first, copy.map(|late_us| way_us() + late_us)]
     }
 
-    /// The latency of a time message; `None` if it is lost. Always drawn with fixed odds and never taped, so it stays
-    /// the same when a scenario is shrunk.
+    /// The latency of a timekeeping message; `None` if it is lost. Always chosen with fixed probabilities and never
+    /// recorded on the replay tape, so it stays the same when a scenario is shrunk.
     pub(super) fn time_arrival(&mut self, now_us: u64, from: u64, to: u64) -> Option<u64> {
         let way = from << 8 | to;
         let ordinal = self.sent_of_time.entry(way).or_default();

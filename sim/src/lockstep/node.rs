@@ -1,8 +1,8 @@
 //! A simulated machine: a replica on a faulty disk, its clocks, and the inputs for its next turn.
 //!
-//! Owns one node across all restarts of its process; each run of the process is a *life*. Assigns request tokens and
-//! runs the replica's loop as the real driver does. Knows nothing of the network, and gets the time from its caller.
-//! Next: `drive` for its disk, `turn` for when all of this happens.
+//! Owns one node across all restarts of its process; `life` numbers the incarnations of the process. Assigns request
+//! tokens and runs the replica's loop as the real driver does. Knows nothing of the network, and gets the time from its
+//! caller. Next: `drive` for its disk, `turn` for when all of this happens.
 
 use super::clock::Clock;
 use super::drive::Drive;
@@ -59,7 +59,7 @@ pub(super) enum Call {
     QueryHere(Bytes),
     /// A read of the receiving node's current state, possibly stale.
     QueryStale(Bytes),
-    /// A request of the operator.
+    /// The operator's request for a membership change or a leadership transfer.
     Deed(Deed),
     /// A block of commands from an authenticated user.
     OfUser(UserId, Bytes),
@@ -108,21 +108,21 @@ impl Call {
 /// An input for a node's next turn.
 #[derive(Clone, Debug)]
 pub(super) enum Arrival {
-    /// From another node.
+    /// A Raft message from another node.
     Peer(NodeId, Message),
-    /// From another node, about the time.
+    /// A timekeeping message from another node.
     Time(NodeId, TimeMessage),
-    /// From a time server, by its number.
+    /// A time server's reply, with the server's index.
     ServerTime(usize, [u8; PACKET_BYTES]),
     /// A request, with the client's number and the request's number.
     Call(u64, u64, Call),
-    /// An operator's decision on log time, whose answer nobody waits for.
+    /// An operator's request concerning log time, such as a step. Its response is discarded.
     Decision(TimeRequest),
     /// A client has closed its connection.
     Disconnected(u64),
     /// Part of a long message was transferred between this node and another.
     BytesMoving(NodeId),
-    /// The round trip of a handshake with another node.
+    /// The round-trip time to another node, as measured in a handshake.
     RoundTrip(NodeId, Micros),
     /// A disk job is done.
     Disk(JobDone),
@@ -131,11 +131,11 @@ pub(super) enum Arrival {
 /// Why a node does not run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum DownReason {
-    /// It was crashed or killed by a fault.
+    /// The process was crashed or killed by an injected fault.
     Crashed,
     /// The node stopped itself after a disk failure.
     DiskFailed(String),
-    /// It refuses to run because of injected disk damage.
+    /// The node refuses to run because of injected disk damage.
     Refuses(Excuse),
 }
 
@@ -146,7 +146,7 @@ pub(super) struct Driver {
     pub(super) is_paused: bool,
     /// Whether a turn is scheduled.
     pub(super) has_turn: bool,
-    /// Turns that were scheduled in this life.
+    /// How many turns were scheduled since the process started.
     pub(super) turns: u64,
     /// When the replica's deadline is scheduled.
     pub(super) deadline_us: Option<u64>,
@@ -172,15 +172,15 @@ impl Driver {
 /// What the oracles remember about one node.
 #[derive(Default, Debug)]
 pub(super) struct Seen {
-    /// Its membership before and after its latest turn.
+    /// The node's membership before and after its latest turn.
     pub(super) memberships: [Arc<Membership>; 2],
     /// Its term, commit index and applied index since the process started.
     pub(super) indices: Indices,
     /// Checks the stamps of the entries that it appends.
     pub(super) pace: Pace,
-    /// Checks the watches of this life.
+    /// Checks the watches received since the process started.
     pub(super) wake_ups: WakeUps,
-    /// Whether it has reported its own removal in this life.
+    /// Whether the node has reported its own removal from the cluster since its process started.
     pub(super) is_removed: bool,
 }
 
@@ -194,11 +194,11 @@ pub(super) struct Node<S: StateMachine = Queues> {
     pub(super) drive: Drive,
     pub(super) driver: Driver,
     pub(super) seen: Seen,
-    /// Its process, if it runs.
+    /// The running replica; `None` while the process is down.
     pub(super) replica: Option<Replica<S>>,
-    /// The last replica while the process is down, which still shows what was durable.
+    /// While the process is down: its last replica, kept to look up which entries were durable.
     pub(super) remains: Option<Replica<S>>,
-    /// Why it does not run, if it doesn't.
+    /// Why the process is down; meaningful only while it is.
     pub(super) standstill: DownReason,
     /// The role and term that it last reported.
     pub(super) role: (RoleName, Term),
@@ -211,7 +211,7 @@ pub(super) struct Node<S: StateMachine = Queues> {
     /// The scenario's seed.
     pub(super) seed: u64,
     next_token: u64,
-    /// How often its invariants were checked, in all lives.
+    /// How often the replica's invariants were checked, across all restarts.
     checks: u64,
 }
 
@@ -254,7 +254,7 @@ impl<S: StateMachine> Node<S> {
     /// Starts the process, if it does not run, with an empty state machine.
     ///
     /// # Errors
-    /// [`Rule::Recovery`]: it refuses its own data directory, though no fault excuses that.
+    /// [`Rule::Recovery`]: the node cannot open its own data directory, and no injected fault explains that.
     pub(super) fn start(
         &mut self,
         now_us: u64,
@@ -517,12 +517,12 @@ impl<S: StateMachine> Node<S> {
         self.clock.repair(now_us);
     }
 
-    /// Whether it refuses to run because of injected disk damage.
+    /// Whether the node refuses to run because of injected disk damage.
     pub(super) fn is_excused(&self) -> bool {
         self.replica.is_none() && matches!(self.standstill, DownReason::Refuses(_))
     }
 
-    /// Its state for the convergence check.
+    /// The node's state for the convergence check.
     pub(super) fn state(&self) -> NodeState {
         let Some(replica) = &self.replica else {
             return match &self.standstill {
@@ -543,7 +543,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Its role as shown in traces.
+    /// The node's role as shown in traces.
     pub(super) fn role_now(&self) -> Role {
         match (&self.replica, self.driver.is_paused, self.role.0) {
             (None, _, _) => Role::Down,

@@ -1,6 +1,6 @@
 //! Injection points: legal but rare behaviour of a node's driver, made frequent.
 //!
-//! Owns the effect of each point in this world. A disabled point draws no random numbers. Next:
+//! Owns the effect of each point in the lockstep simulator. A disabled point draws no random numbers. Next:
 //! [`crate::scenario::Point`] for their names, `node` for the driver.
 
 use super::node::{Arrival, Node};

@@ -1,7 +1,7 @@
 //! The effect of a crash on the disk: how far running jobs get, and which unsynced writes survive a power failure.
 //!
-//! Owns the count of a machine's power failures, and takes their outcomes from the tape or the seed. Never decides that
-//! the power fails; `faults` does. Next: [`SimDisk::crash_with`] for the effect on files.
+//! Owns the count of a machine's power failures, and takes their outcomes from the replay tape or the seed. Never
+//! decides that the power fails; `faults` does. Next: [`SimDisk::crash_with`] for the effect on files.
 
 use crate::disk::{CrashMode, SimDisk};
 use crate::scenario::Scenario;
@@ -10,7 +10,7 @@ use crate::streams::Stream;
 use engine::ids::NodeId;
 use engine::storage::disk::{Disk, Job};
 
-/// The power failures of a machine.
+/// Simulates the effect of a machine's power failures on its disk.
 #[derive(Debug)]
 pub(super) struct Power {
     node: u64,
@@ -34,11 +34,11 @@ impl Power {
         self.failures += 1;
     }
 
-    /// The power fails while these write jobs are under way.
+    /// Applies a power failure to the disk while these write jobs are in progress.
     pub(super) fn fail(&self, disk: &mut SimDisk, jobs: &[Job], stream: &mut Stream) {
         let mut crash = match self.taped.iter().find(|line| line.ordinal == self.failures) {
             Some(line) => {
-                // Draw even though the tape decides, so that later draws stay the same.
+                // Consume random numbers even when replaying a tape, so that later random choices stay the same.
                 self.draw(&mut disk.clone(), jobs, stream);
                 self.follow(line, disk, jobs)
             }
@@ -54,7 +54,8 @@ impl Power {
         }
     }
 
-    /// Performs a random prefix of each job, and draws the fate of each unsynced operation.
+    /// Performs a random prefix of each job, and randomly decides whether each unsynced operation is kept, lost or
+    /// torn.
     fn draw(&self, disk: &mut SimDisk, jobs: &[Job], stream: &mut Stream) -> Crash {
         let done = end_jobs(disk, jobs, stream);
         let is_random = self.is_torn && !stream.one_in(4);
@@ -63,7 +64,8 @@ impl Power {
         Crash { node: self.node, ordinal: self.failures, done, fates }
     }
 
-    /// Like `draw`, with the decisions from a line of the tape.
+    /// Performs the prefixes of the jobs, and returns the outcomes of unsynced operations, as recorded on the replay
+    /// tape.
     fn follow(&self, line: &Crash, disk: &mut SimDisk, jobs: &[Job]) -> Crash {
         let counts = line.done.iter().copied().chain(std::iter::repeat(0));
         let done = jobs.iter().zip(counts);

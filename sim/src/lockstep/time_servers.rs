@@ -9,7 +9,7 @@ use crate::streams::Stream;
 use engine::time::Micros;
 use engine::timekeeping::PACKET_BYTES;
 
-/// From 1900, where NTP begins, to 1970, microseconds.
+/// Microseconds from the NTP epoch (1900) to the Unix epoch (1970).
 const NTP_EPOCH_US: u64 = 2_208_988_800_000_000;
 /// The polling interval; a realistic one would be longer than most runs.
 const POLL_INTERVAL: Micros = Micros::from_millis(700);
@@ -21,15 +21,15 @@ const LEAP_INSERTED: u8 = 0x40;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Behaviour {
-    /// Its error is within the bound that it states.
+    /// The server's error is within the bound that it states.
     Right { ahead_us: i64 },
-    /// Its error exceeds the bound that it states.
+    /// The server's error exceeds the bound that it states.
     Lying { ahead_us: i64 },
     /// Alternates between wrong and true time.
     Jumping { ahead_us: i64, every_us: u64 },
     /// Never replies.
     Silent,
-    /// Replies that it is asked too often.
+    /// Refuses every request with NTP's rate-limit reply (`RATE`).
     Refusing,
 }
 
@@ -73,7 +73,7 @@ impl TimeServers {
         }
     }
 
-    /// Makes all servers wrong by this much; 0 ends that.
+    /// Adds an error of `ahead_us` to the time of all servers; 0 removes it.
     pub(crate) fn lie(&mut self, ahead_us: i64) {
         self.lie = (ahead_us, self.lie.1 || ahead_us != 0 && !self.servers.is_empty());
     }
@@ -93,7 +93,7 @@ impl TimeServers {
         self.servers.iter().map(|_| POLL_INTERVAL)
     }
 
-    /// Whether fewer than half of the servers lie, or have lied.
+    /// Whether fewer than half of the servers report a wrong time, or have ever done so.
     pub(crate) fn are_sound(&self) -> bool {
         let is_lying =
             |it: &&Behaviour| matches!(it, Behaviour::Lying { .. } | Behaviour::Jumping { .. });

@@ -1,7 +1,7 @@
 //! The nodes' loops: schedules their turns and performs their effects.
 //!
-//! Owns turns, deadlines and disk jobs. Events, messages and responses go to the world's subject.
-//! Next: `node` for the machine.
+//! Owns turns, deadlines and disk jobs. Events, messages and responses are passed to the test (`Subject`). Next: `node`
+//! for the machine.
 
 use super::event::Event;
 use super::node::{Arrival, DownReason, slot};
@@ -84,7 +84,7 @@ impl<T: Subject> World<'_, T> {
         }
         self.charge_work(node);
 
-        // A turn is one instant: handle its applied entries before its responses.
+        // All effects of a turn are simultaneous, so the oracles may see its applied entries before its responses.
         for effect in &effects {
             if let Effect::Event(event) = effect {
                 T::on_event(self, node, event)?;
@@ -125,7 +125,7 @@ impl<T: Subject> World<'_, T> {
         }
     }
 
-    /// The process stops itself, which is allowed only after an injected disk fault.
+    /// Handles a process that stops itself with a fatal error, which is allowed only after an injected disk fault.
     fn on_fatal(&mut self, node: u64, reason: String) -> Checked {
         let is_healed = self.is_healed;
         let machine = self.node(node);
@@ -133,7 +133,8 @@ impl<T: Subject> World<'_, T> {
             let explanation = format!("node {node} stopped, and its disk is sound: {reason}");
             return self.fail(Rule::Recovery, explanation);
         }
-        // After the repair a node restarts once on a damaged disk; a second stop for the same reason is excused.
+        // After the fault phase, a node with a damaged disk is restarted once. If it stops again for the same reason,
+        // it may stay down.
         let why = DownReason::DiskFailed(reason);
         let is_excused = is_healed && machine.drive.is_struck && machine.standstill == why;
         machine.stop(if is_excused { DownReason::Refuses(Excuse::StopsAgain) } else { why }, false);

@@ -27,7 +27,7 @@ use engine::storage::disk::Job;
 /// The interval between convergence checks, microseconds.
 pub(super) const CHECK_EVERY_US: u64 = 50_000;
 
-/// Events after which a run is given up: a hundred times what the busiest drawn scenario needs.
+/// A run is aborted after this many events: a hundred times what the busiest generated scenario needs.
 const EVENTS_PER_RUN_MAX: u64 = 10_000_000;
 
 /// Kinds of events in the trace's hash.
@@ -47,16 +47,16 @@ pub(super) mod kind {
     pub(crate) const TIME: u8 = 13;
 }
 
-/// The first rule that does not hold ends a run.
+/// The result of a step that checks rules. The first violation ends the run.
 pub(super) type Checked<T = ()> = Result<T, Violation>;
 
 type ReplyOf<T> = <<T as Subject>::Machine as StateMachine>::Reply;
 
-/// What a world tests: a state machine with its clients and rules. `queues` tests the engine, `state_machine` a user's
-/// state machine. Only a test of the engine needs the functions that have a default.
+/// What the simulator tests: a state machine with its clients and rules. `queues` tests the engine, `state_machine` a
+/// user's state machine. Only a test of the engine needs the functions that have a default.
 pub(super) trait Subject: Sized {
     type Machine: StateMachine;
-    /// Its messages and wake-ups.
+    /// The test's own events, such as message arrivals and client timers.
     type Event: Clone;
 
     /// Whether a node's turn runs exactly at its deadline, rather than after the usual scheduling delay.
@@ -66,7 +66,7 @@ pub(super) trait Subject: Sized {
     fn start_node(world: &mut World<Self>, node: u64) -> Checked;
     /// Schedules the first wake-up of each client.
     fn start_clients(world: &mut World<Self>);
-    /// One of its own events is due.
+    /// Handles one of the test's own events.
     fn handle(world: &mut World<Self>, event: Self::Event) -> Checked;
     /// A node reports an event.
     fn on_event(world: &mut World<Self>, node: u64, event: &replica::Event) -> Checked;
@@ -81,14 +81,14 @@ pub(super) trait Subject: Sized {
     ) -> Checked;
     /// Checks a node after a turn, unless the turn stopped it.
     fn check_node(world: &mut World<Self>, node: u64) -> Checked;
-    /// Injects a fault that `faults` leaves to the subject.
+    /// Injects a fault that the `faults` module does not handle itself.
     fn on_fault(world: &mut World<Self>, fault: Fault) -> Checked;
-    /// Everything is repaired: ends the workload and schedules the first [`Event::Check`].
+    /// Called when the fault phase ends: stops the workload and schedules the first [`Event::Check`].
     fn on_repair(world: &mut World<Self>);
     /// Whether the run is over. Fails once the time to converge has passed.
     fn has_converged(world: &mut World<Self>) -> Checked<bool>;
 
-    /// All effects of a turn were performed.
+    /// Called after all effects of a node's turn were performed.
     fn end_turn(_: &mut World<Self>, _node: u64) -> Checked {
         Ok(())
     }
@@ -96,7 +96,7 @@ pub(super) trait Subject: Sized {
     fn check_job(_: &World<Self>, _node: u64, _: &Job) -> Checked {
         Ok(())
     }
-    /// The latency of a disk job, identified by node, life and job number.
+    /// The latency of a disk job, identified by node, incarnation and job number.
     fn job_latency_us(_: &World<Self>, _job: [u64; 3], usual_us: u64, _: &mut Stream) -> u64 {
         usual_us
     }
@@ -106,13 +106,13 @@ pub(super) trait Subject: Sized {
     fn loses_power(_: &mut World<Self>, _node: u64) -> bool {
         true
     }
-    /// A machine was repaired, and its process is about to be started if it is down.
+    /// Called for each machine when the fault phase ends, before its process is started if it is down.
     fn before_restart(_: &mut World<Self>, _node: u64) {}
-    /// An event was handled, even if it broke a rule.
+    /// Called after each event, even one that broke a rule.
     fn after_event(_: &mut World<Self>) {}
 }
 
-/// A cluster and everything around it.
+/// The whole simulation: machines, network, event queue, shared oracles and the test's own state.
 pub(super) struct World<'s, T: Subject> {
     pub(super) scenario: &'s Scenario,
     pub(super) physics: Physics,
@@ -127,12 +127,12 @@ pub(super) struct World<'s, T: Subject> {
     pub(super) record_seed: ChecksumSeed,
     /// A buffer for the effects of a turn.
     pub(super) effects: Vec<Effect<ReplyOf<T>>>,
-    /// The subject's own state, which the loop never looks at.
+    /// The test's own state, which the loop never looks at.
     pub(super) own: T,
 }
 
 impl<'s, T: Subject> World<'s, T> {
-    /// The world of a scenario at time 0, with nothing running yet.
+    /// The simulation of a scenario at time 0, with nothing running yet.
     pub(super) fn new(scenario: &'s Scenario, own: T, trace: Trace, recorder: &Recorder) -> Self {
         let nodes = (1..=scenario.machines()).map(|id| Node::new(scenario, NodeId(id), recorder));
         Self {
@@ -187,7 +187,7 @@ impl<'s, T: Subject> World<'s, T> {
                 self.hash(kind::FAULT, 0, [ordinal as u64, 0]);
                 self.on_fault(self.scenario.faults[ordinal].fault.clone())?;
             }
-            // Ignore follow-ups after the repair, which has ended all faults.
+            // Ignore the remaining steps of faults once the fault phase has ended.
             Event::FollowUp(_) if self.is_healed => {}
             Event::FollowUp(fault) => {
                 self.hash(kind::FAULT, 1, [0, 0]);
@@ -203,7 +203,7 @@ impl<'s, T: Subject> World<'s, T> {
         Ok(false)
     }
 
-    /// How the run ended. Adds the loop's counts to those of the subject.
+    /// How the run ended. Adds the event loop's statistics to the test's `counts`.
     pub(super) fn outcome(&self, result: Checked, counts: Counts, coverage: Coverage) -> Outcome {
         let counts = Counts {
             events: self.trace.events(),
@@ -226,7 +226,7 @@ impl<'s, T: Subject> World<'s, T> {
         &mut self.nodes[slot(node)]
     }
 
-    /// Schedules an event of the subject.
+    /// Schedules one of the test's own events, `span_us` from now.
     pub(super) fn after(&mut self, span_us: u64, event: T::Event) {
         self.events.push(self.now_us + span_us, Event::Own(event));
     }
@@ -253,7 +253,7 @@ impl<'s, T: Subject> World<'s, T> {
         self.trace.event(self.now_us, kind, who, numbers);
     }
 
-    /// Adds a step without a role to the trace, if the trace has a reader.
+    /// Adds a step to the readable trace, if that is enabled, without showing a Raft role.
     pub(super) fn trace_step(&mut self, who: Party, what: impl FnOnce() -> What) {
         if self.trace.is_read() {
             self.trace.tell(Step { at_us: self.now_us, who, role: ' ', what: what() });

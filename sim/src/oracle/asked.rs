@@ -16,7 +16,7 @@ use std::collections::HashMap;
 /// The commands that clients sent, indexed by session and sequence.
 #[derive(Clone, Debug)]
 pub(super) struct SentCommands {
-    /// The operations of each session, in the order of their sequence.
+    /// The operations of each session, sorted by sequence number.
     sessions: HashMap<SessionId, Vec<(Sequence, OperationId)>, FixedHash>,
     /// How many operations of the history are indexed.
     seen: usize,
@@ -38,7 +38,7 @@ impl SentCommands {
         for (id, operation) in history.operations.iter().enumerate().skip(self.seen) {
             let Some((session, sequence)) = operation.command else { continue };
             let asked = self.sessions.entry(session).or_default();
-            // This is nearly always the end of the list, because clients use rising sequences.
+            // The insertion point is nearly always the end of the list, because clients use rising sequence numbers.
             let at = asked.partition_point(|(other, _)| *other <= sequence);
             asked.insert(at, (sequence, id));
         }
@@ -53,7 +53,8 @@ impl SentCommands {
         (found == sequence).then_some(id)
     }
 
-    /// Returns the command sent under `name`, after checking it against `bytes` from the entry at `index`.
+    /// Returns the command sent with the session and sequence in `name`, after checking it against `bytes` from the
+    /// entry at `index`.
     pub(super) fn command<'h>(
         &mut self,
         history: &'h History,

@@ -41,8 +41,8 @@ impl Committed {
         Self { memberships: Memberships::new(founding), ..Self::default() }
     }
 
-    /// A record was seen on its way to a node or in its memory. Records of one index and term must be
-    /// the same bytes (log matching).
+    /// Notes a log record that was seen in a message to a node or in a node's memory. Records of one index and term
+    /// must be the same bytes (log matching).
     ///
     /// # Errors
     /// [`Rule::LogMatching`].
@@ -101,8 +101,8 @@ impl Committed {
         Ok(())
     }
 
-    /// A node applied an entry in its present term, `in_term`. The first to do so decides; the others
-    /// must agree.
+    /// Records that a node applied an entry while in term `in_term`. The first node to apply an index defines the
+    /// committed entry there; all other nodes must apply the same entry.
     ///
     /// # Errors
     /// [`Rule::CommittedStays`] or [`Rule::Stamps`].
@@ -164,7 +164,7 @@ impl Committed {
         entries.filter(move |(_, known_in)| **known_in < term).map(|(entry, _)| entry)
     }
 
-    /// A node's state came from a snapshot up to this entry.
+    /// Checks the last entry of a snapshot that a node has installed.
     ///
     /// # Errors
     /// [`Rule::CommittedStays`] if the entry differs from the committed one.
@@ -220,7 +220,7 @@ fn mismatch(at_us: u64, index: LogIndex, term: Term) -> Violation {
     Violation::new(Rule::LogMatching, at_us, explanation)
 }
 
-/// A node's indices within one life of its process.
+/// A node's term, commit index and applied index, which must not decrease until its process restarts.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Indices {
     /// The node's current term.
@@ -232,10 +232,10 @@ pub struct Indices {
 }
 
 impl Indices {
-    /// Records the node's next indices, within the same run of its process.
+    /// Records the node's current indices. Its process must not have restarted since the last call.
     ///
     /// # Errors
-    /// [`Rule::CommittedStays`] if anything went back.
+    /// [`Rule::CommittedStays`] if the term or an index decreased, or the applied index exceeds the commit index.
     pub fn advance(&mut self, at_us: u64, node: NodeId, now: Self) -> Result<(), Violation> {
         let is_ahead = now.term >= self.term
             && now.commit >= self.commit
@@ -299,7 +299,7 @@ mod tests {
             committed.saw_record(0, &record).map_err(|violation| violation.rule)
         };
         for is_committed in [false, true] {
-            // Neither a copy nor a record of another term is a conflict.
+            // Neither an identical record nor a record of another term is a conflict.
             assert_eq!(saw(&mut committed, record(1, b"one")), Ok(()));
             assert_eq!(saw(&mut committed, record(1, b"one")), Ok(()));
             assert_eq!(saw(&mut committed, record(2, b"two")), Ok(()));

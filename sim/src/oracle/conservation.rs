@@ -1,10 +1,11 @@
-//! Conservation: each acknowledged message is still there, or a receiver acknowledged or took it, or it left by a
-//! command or a limit that its users chose. Also, no limit drops a message before receivers could have received it.
+//! Conservation: each acknowledged message is still in a queue, or a receiver acknowledged or took it, or it was
+//! removed by a command or by a limit that a user configured. Also, no limit drops a message before receivers could
+//! have received it.
 //!
-//! The reference model and the engine can agree on a loss. So this rule takes from the model only what has happened to
-//! each message, keeps its own ledger, and demands a reason for every removal. The other rules check the nodes against
-//! that model. Below [`LEVEL_CALLS`](engine::agreement::LEVEL_CALLS) any exceeded limit justifies a removal, so that
-//! old logs replay as they were applied. Next: `replay`, the caller.
+//! The reference model and the engine could both lose the same message. So this rule takes from the model only what has
+//! happened to each message, keeps its own ledger, and demands a reason for every removal. The other rules check the
+//! nodes against that model. Below [`LEVEL_CALLS`](engine::agreement::LEVEL_CALLS) any exceeded limit justifies a
+//! removal, so that old logs replay as they were applied. Next: `replay`, the caller.
 
 use super::queues::{Departure, Fact, QueueModel, REORDER_PREFIX};
 use super::{Rule, Violation};
@@ -31,11 +32,11 @@ struct Account {
     state: State,
     /// The log time and the entry at which it arrived in its queue.
     arrived: (Hlc, LogIndex),
-    /// When it first became deliverable, since it arrived or was last delayed.
+    /// When the message first became deliverable after it arrived or was last delayed.
     offered: Option<Hlc>,
-    /// When it last became available.
+    /// When the message last became available.
     available_since: Hlc,
-    /// The step in which its last lease or delay ended, and the state that it had until then.
+    /// The ledger step in which the message's last lease or delay ended, and the state that it had until then.
     freed: Option<(u64, State)>,
 }
 
@@ -61,8 +62,8 @@ impl Ledger {
         (self.index, self.now) = (index, now);
     }
 
-    /// Records the changes since the last call. `cause` is the command that made them, with its reply; `None` if time
-    /// passed.
+    /// Records the model's changes to messages since the last call. `cause` is the command that made them, with its
+    /// reply; `None` if the passing of time made them.
     pub(super) fn book(
         &mut self,
         model: &mut QueueModel,
@@ -120,7 +121,7 @@ impl Ledger {
             is_withheld
         });
         if model.has_calls() && !core::mem::replace(&mut self.has_calls, true) {
-            // Before this level, every age counted from the message's arrival.
+            // Before `LEVEL_CALLS`, every age counted from the message's arrival.
             for account in self.accounts.values_mut().filter(|it| it.offered.is_some()) {
                 account.offered = Some(account.arrived.0);
             }

@@ -1,10 +1,10 @@
-//! Equal state at equal index, on all nodes and across restarts.
+//! Checks that all nodes have the same state at the same log index, also across restarts.
 
 use super::{Rule, Violation};
 use engine::ids::{LogIndex, NodeId};
 use std::collections::BTreeMap;
 
-/// The digests seen so far.
+/// The first state digest seen at each log index, and the node that reported it.
 #[derive(Clone, Default, Debug)]
 pub struct Digests {
     seen: BTreeMap<LogIndex, (u64, NodeId)>,
@@ -16,8 +16,8 @@ const DIGEST_INTERVAL: u64 = 16;
 
 impl Digests {
     /// Whether to compare the digest of a node that is at `index` and holds this many messages. Intervals are powers of
-    /// two, so nodes whose message counts differ still meet at the longer interval. A difference persists until the
-    /// messages are gone, and all nodes are compared again when the cluster has converged.
+    /// two, so nodes whose message counts differ are still compared at multiples of the longer interval. A difference
+    /// persists until the messages are gone, and all nodes are compared again when the cluster has converged.
     #[must_use]
     pub fn is_due(index: LogIndex, messages: u64) -> bool {
         index
@@ -25,10 +25,10 @@ impl Digests {
             .is_multiple_of((messages / DIGEST_INTERVAL).next_power_of_two().max(DIGEST_INTERVAL))
     }
 
-    /// A node has applied up to `index` and its state has this digest.
+    /// Compares a node's state digest after entry `index` with the first digest seen at that index.
     ///
     /// # Errors
-    /// [`Rule::EqualState`] with the other node.
+    /// [`Rule::EqualState`] naming the node whose digest differs.
     pub fn saw(
         &mut self,
         at_us: u64,

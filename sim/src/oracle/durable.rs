@@ -7,10 +7,10 @@
 use engine::ids::{LogIndex, Term};
 use engine::time::Micros;
 
-/// The log on one disk.
+/// Tracks which log entries have been written and synced on one disk.
 #[derive(Clone, Default, Debug)]
 pub struct Durable {
-    /// By index; 0 where nothing was written.
+    /// The term of the durable entry at each log index; 0 where nothing was written.
     terms: Vec<Term>,
     /// Records being written and not yet synced, in order.
     under_way: Vec<(LogIndex, Term)>,
@@ -25,7 +25,7 @@ impl Durable {
         entries.for_each(|(index, term)| self.put(index, term));
     }
 
-    /// A record of the log is being written, from `now` on.
+    /// Notes that the write of a log record starts at `now`.
     pub fn writes(&mut self, now: Micros, index: LogIndex, term: Term) {
         if self.under_way.is_empty() {
             self.since = now;
@@ -52,7 +52,7 @@ impl Durable {
         self.terms.get(at(index)) == Some(&term)
     }
 
-    /// A record that conflicts with the stored one truncates the log at its index.
+    /// Marks an entry as durable. A record that conflicts with the stored one truncates the log at its index.
     fn put(&mut self, index: LogIndex, term: Term) {
         if !self.holds(index, term) {
             self.terms.resize(at(index), Term::ZERO);

@@ -1,4 +1,4 @@
-//! Exactly once: no queue accepts an id twice within its window, and no message is consumed twice.
+//! Exactly once: no queue accepts an id twice within its deduplication window, and no message is consumed twice.
 //!
 //! Reads only replies, so it also works where the log is not accessible.
 
@@ -9,7 +9,7 @@ use engine::ids::{MessageId, Position};
 use engine::queue::{Command, Delivered, LeaseRef, Message, Receipt, ReceiveMode, Reply, Sent};
 use std::collections::{BTreeSet, HashMap};
 
-/// Checks receipts and final deliveries.
+/// Checks the receipts of sends, and the takes and acknowledgements that remove messages.
 ///
 /// # Errors
 /// [`Rule::ExactlyOnce`] with both receipts or both deliveries.
@@ -42,11 +42,11 @@ fn check_sends<'h>(
             return Err(violation.about(history, [other, operation]));
         }
     }
-    // Most ids have one receipt, and need no sorting.
+    // Usually every id has only one receipt, and then the check that sorts the sends can be skipped.
     if repeated.is_empty() { Ok(()) } else { check_repeated(history, window_millis, &repeated) }
 }
 
-/// Receipts of one id from one queue must be equal unless they are further apart than the window.
+/// Receipts of one id from one queue must be equal unless they are further apart than the deduplication window.
 fn check_repeated(
     history: &History,
     window_millis: u64,
@@ -68,7 +68,7 @@ fn check_repeated(
         let id = message.id;
         let is_repeated = (id, &message.to) != (other.id, &other.to)
             || first.receipt == second.receipt
-            // The receipt may belong to a message in another queue, from when ids were global.
+            // Before ids were scoped per queue, a duplicate could get the receipt of a message in another queue.
             || first.duplicate && spread.contains(&id);
         if !is_repeated && first.receipt.stamp.after_millis(window_millis) >= second.receipt.stamp {
             let explanation = format!(
@@ -130,7 +130,7 @@ fn check_takes<'h>(
         let Some((_, Reply::Received { deliveries, .. })) = operation.reply() else { continue };
         for delivered in deliveries {
             let Some(before) = left.get(&delivered.position) else { continue };
-            // Real time is enough here: the removal had returned before this receive was invoked.
+            // Real-time order proves the violation: the removal had returned before this receive was invoked.
             if operation.command != before.command && before.returned_us < operation.invoked_us {
                 let explanation = format!(
                     "the message at {} was delivered to {:?}, after {:?} had removed it by {:?}",
@@ -198,7 +198,7 @@ mod tests {
     fn another_queue_may_take_the_same_id() {
         let one_each = [("a", 1, false), ("b", 2, false)];
         assert_eq!(check_sends_of_one_id(&one_each), Ok(()));
-        // The second queue refused the id while ids were global.
+        // Queue `b` first reported the id as a duplicate, before ids were scoped per queue.
         let later = [("a", 1, false), ("b", 1, true), ("b", 2, false)];
         assert_eq!(check_sends_of_one_id(&later), Ok(()));
         let twice = [("a", 1, false), ("b", 2, false), ("b", 3, false)];

@@ -10,7 +10,7 @@ use engine::replica::OpenError;
 use engine::storage::disk::{DiskError, FileName};
 use engine::storage::{Damage, StorageError};
 
-/// Why a node does not run although all faults have ended.
+/// An accepted reason why a node stays down after all faults have ended: injected damage to its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Excuse {
     /// A disk operation failed because of an injected error or unreadable sectors.
@@ -19,7 +19,7 @@ pub enum Excuse {
     IdentityLost,
     /// The identity file is damaged.
     IdentityDamaged,
-    /// Segments or snapshots are gone, and the rest is not a complete log.
+    /// Segments or snapshots are missing, and the remaining files do not form a complete log.
     FilesLost,
     /// The log is damaged beyond repair.
     LogDamaged,
@@ -53,7 +53,8 @@ impl Excuse {
                 (suffered(file) || follows_damage(*file, *damage, disk), Self::LogDamaged)
             }
             StorageError::Unreadable { file, .. } => (suffered(file), Self::LogDamaged),
-            // Damage cannot cause these: checksums distinguish it from data of other nodes and newer builds.
+            // Disk damage cannot cause these errors: checksums distinguish damage from data of other nodes and newer
+            // builds.
             StorageError::NotEmpty { .. }
             | StorageError::Foreign { .. }
             | StorageError::UnknownVersion { .. }
@@ -86,10 +87,10 @@ fn is_snapshot(file: &FileName) -> bool {
     matches!(file, FileName::Snapshot(_))
 }
 
-/// Returns the excuse of a node that refuses to open its data directory.
+/// Returns the injected damage that explains why a node refuses to open its data directory.
 ///
 /// # Errors
-/// [`Rule::Recovery`] if it has no excuse.
+/// [`Rule::Recovery`] if no injected damage explains the error.
 pub fn check(
     at_us: u64,
     node: NodeId,

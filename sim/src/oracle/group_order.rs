@@ -1,4 +1,4 @@
-//! Order within a group: first deliveries follow the order of sending, and wait for the holder of an earlier message.
+//! Order within a group: first deliveries follow the order of sending, and wait while an earlier message is leased.
 //!
 //! Messages without group and delay keep their order too, so this rule takes over from `queue_order` where a queue has
 //! groups or delays. It checks only messages whose send was answered, and stops once a redrive may have moved old

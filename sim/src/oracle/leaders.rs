@@ -1,5 +1,5 @@
-//! At most one leader a term (Raft §5.2), and every leader has all entries that were
-//! committed in earlier terms (§5.4).
+//! At most one leader per term (Raft §5.2), and every leader has all entries that were committed in earlier terms
+//! (§5.4).
 
 use super::committed::Committed;
 use super::{Rule, Violation};
@@ -13,8 +13,8 @@ pub struct Leaders {
 }
 
 impl Leaders {
-    /// A node became leader in the given life of its process. `term_at` reads its log, and returns `None` for an absent
-    /// entry. The log must hold the committed entries from `first_index` on.
+    /// Checks a newly elected leader; `life` is the incarnation number of its process. `term_at` reads its log, and
+    /// returns `None` for an absent entry. The log must hold the committed entries from `first_index` on.
     ///
     /// # Errors
     /// [`Rule::OneLeader`] or [`Rule::LeaderCompleteness`].

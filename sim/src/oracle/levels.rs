@@ -1,4 +1,4 @@
-//! No node stores or applies an entry above the level of its build.
+//! No node stores or applies an entry above the feature level that its build supports.
 //!
 //! A build of the first release would stop at such an entry, which would break a rolling upgrade. An operation may be
 //! stored at any level: if the agreed level is too low for it, every build replies that it cannot decode it, which the
@@ -13,7 +13,7 @@ use engine::ids::NodeId;
 use engine::record::Record;
 use engine::timekeeping::{StampBound, TimeChange};
 
-/// The lowest level at which a build can apply this record.
+/// The lowest feature level at which a build can apply this record.
 #[must_use]
 pub fn needed(record: &Record) -> u16 {
     let of_form = if record.is_paged() { LEVEL_PAGES } else { LEVEL_MIN };
@@ -37,7 +37,7 @@ fn needed_by_payload(record: &Record) -> u16 {
     }
 }
 
-/// Checks a record that is written by a node whose highest level is `spoken`.
+/// Checks a record that is written by a node whose highest supported feature level is `spoken`.
 ///
 /// # Errors
 /// [`Rule::EqualState`].
@@ -50,7 +50,7 @@ pub fn check_stored(
     check(at_us, node, spoken, needed, || format!("stores entry {}", record.index()))
 }
 
-/// Checks the level of an agreement that a node has applied.
+/// Checks that a node's build supports the agreed feature `level` that the node has applied.
 ///
 /// # Errors
 /// [`Rule::EqualState`].

@@ -1,5 +1,5 @@
-//! Log time keeps the pace of the leader's steady clock, whatever its wall clock does: leases, delays
-//! and dedup windows are measured in it.
+//! Log time advances at the rate of the leader's steady clock, whatever its wall clock does: leases, delays and dedup
+//! windows are measured in it.
 //!
 //! Between two entries of one leader, log time advances as its steady clock does, give or take one eighth while an
 //! error is being corrected (`engine::hlc`). A new leader knows only the stamps on its disk and may step log time
@@ -12,16 +12,16 @@ use engine::raft::Raft;
 use engine::time::Micros;
 use engine::timekeeping::TimeChange;
 
-/// How much faster or slower log time may run than the steady clock: one part in so many.
+/// Log time may run faster or slower than the steady clock by one part in this many.
 const CATCH_UP_SHARE: u64 = 8;
-/// Stamps are whole milliseconds, and a full counter carries into the next one.
+/// Tolerance for rounding: stamps are whole milliseconds, and their logical counter can overflow into the next one.
 const SLACK_US: u64 = 3_000;
 
-/// The latest entry that a leader has stamped.
+/// Checks the rate of log time between the consecutive entries that a leader stamps.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Pace {
     latest: Option<(Term, Micros, Hlc)>,
-    /// The last stamp before the measurement was restarted. It predates the setting of log time, so no measurement
+    /// The last stamp before the measurement was restarted. Log time may have been stepped since, so no measurement
     /// starts from it.
     given_up: Option<(Term, Hlc)>,
     /// The last entry that was scanned for a step of log time.
@@ -35,8 +35,8 @@ impl Pace {
         self.given_up = self.latest.take().map(|(term, _, stamp)| (term, stamp)).or(self.given_up);
     }
 
-    /// Keeps restarting the measurement up to and including the turn that sets log time, because that turn may stamp an
-    /// entry first.
+    /// Keeps restarting the measurement up to and including the turn in which the leader initialises its log time,
+    /// because that turn may stamp an entry before it does so.
     pub(crate) fn note_settled(&mut self, is_settled: bool) {
         if std::mem::replace(&mut self.was_unsettled, !is_settled) || !is_settled {
             self.begin_anew();

@@ -26,13 +26,13 @@ impl Memberships {
         Self { founding, committed: Vec::new(), gone: BTreeSet::new() }
     }
 
-    /// The newest committed membership, and the entry that made it; 0 for the founding one.
+    /// The newest committed membership, and the index of its log entry; index 0 for the founding membership.
     #[must_use]
     pub fn newest(&self) -> (LogIndex, &Membership) {
         self.at(LogIndex(u64::MAX))
     }
 
-    /// The membership as of an entry, and the entry that made it.
+    /// The membership in force at `index`, and the index of the entry that introduced it.
     #[must_use]
     pub fn at(&self, index: LogIndex) -> (LogIndex, &Membership) {
         let count = self.committed.partition_point(|(made_at, _)| *made_at <= index);
@@ -42,10 +42,10 @@ impl Memberships {
         }
     }
 
-    /// A membership entry was committed.
+    /// Checks and records a committed membership entry.
     ///
     /// # Errors
-    /// [`Rule::Membership`]: it does not follow from the last one.
+    /// [`Rule::Membership`]: the new membership is not a legal successor of the previous one.
     pub fn committed(
         &mut self,
         at_us: u64,
@@ -86,14 +86,15 @@ impl Memberships {
         Ok(())
     }
 
-    /// Whether no automatic change is still in its joint phase.
+    /// Whether no membership change will proceed by itself: the newest membership is not joint, or waits for the
+    /// operator.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let (_, newest) = self.newest();
         !newest.is_joint() || newest.leave() == Leave::Explicit
     }
 
-    /// Checks the answers to the operator, in order.
+    /// Checks the responses to the operator's membership changes against the log, in order.
     ///
     /// # Errors
     /// [`Rule::Membership`] with the answer that contradicts the log.
@@ -116,7 +117,7 @@ impl Memberships {
                     self.at(*index)
                 ));
             }
-            // There is one operator, with one request at a time.
+            // Indices must not decrease, because the only operator sends one request at a time.
             if *index < last {
                 return violation(format!(
                     "the operator was told of entry {index} after it had been told of {last}"
@@ -128,8 +129,8 @@ impl Memberships {
     }
 }
 
-/// Voters change only through a joint membership. That ends with the new voters, is reversed, or, while uncommitted, is
-/// abandoned for the old voters.
+/// Voters change only through a joint membership. A joint membership ends with the new voters, is reversed, or, while
+/// uncommitted, is abandoned for the old voters.
 fn is_legal(before: &Membership, next: &Membership) -> bool {
     let (voters, outgoing) = (next.incoming(), next.outgoing());
     if before.is_joint() {

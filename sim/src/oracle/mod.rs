@@ -1,9 +1,9 @@
 //! The rules that every run must satisfy, one per file, checked against what clients saw and nodes did.
 //!
-//! Owns the rules, independent of any world. Most read a [`History`]; rules that need internals (committed entries,
-//! roles, digests) take plain values. A broken rule returns a [`Violation`]. Some rules check a finished run
-//! ([`check_history`]), others check during the run ([`committed`], [`digests`], [`leaders`]). [`replay`] can do
-//! either.
+//! Owns the rules, independent of the kind of cluster that ran (lockstep, madsim or real processes). Most read a
+//! [`History`]; rules that need internals (committed entries, roles, digests) take plain values. A broken rule returns
+//! a [`Violation`]. Some rules check a finished run ([`check_history`]), others check during the run ([`committed`],
+//! [`digests`], [`leaders`]). [`replay`] can do either.
 //!
 //! | rule | file | reads |
 //! |---|---|---|
@@ -93,21 +93,21 @@ pub enum Rule {
     ExactlyOnce,
     /// First deliveries from a queue come in the order of the log, and not during a delay or a pause.
     QueueOrder,
-    /// A token has no effect once its message is leased again.
+    /// A lease token has no effect once its message is leased again.
     LeaseFencing,
-    /// Stamps rise with the log.
+    /// Timestamps increase with the log index.
     Stamps,
-    /// Log time keeps its pace, and true time is within the bounds that members claim.
+    /// Log time advances at the right rate, and true time is within the intervals that members report.
     LogTime,
     /// A watch is woken when a message becomes available.
     WakeUps,
-    /// At most one leader a term.
+    /// At most one leader per term.
     OneLeader,
-    /// A node votes once a term.
+    /// A node votes for at most one candidate per term.
     OneVote,
     /// A node votes for no candidate while a read lease that it granted is in force.
     ReadLeases,
-    /// Nobody leads and nothing is committed without a majority of each voter set.
+    /// No leader is elected and no entry is committed without a majority of each voter set.
     Quorum,
     /// Memberships change by legal steps, and match the answers to the operator.
     Membership,
@@ -133,7 +133,7 @@ pub enum Rule {
     Recovery,
     /// An invariant of a user's application; see `sim::app` and `sim::state_machine`.
     Application,
-    /// HTTP: each acknowledged message is still there, was deleted, or left by a limit or command of its users.
+    /// HTTP: each acknowledged message is still queued, was deleted, or was removed by a user's limit or command.
     Conservation,
     /// HTTP: a call takes no effect after it was answered.
     NoLateEffect,
@@ -143,29 +143,30 @@ pub enum Rule {
     Visibility,
     /// HTTP: the counts of messages and of deliveries are right.
     Counts,
-    /// HTTP: an orderly stop is announced, and loses no answer.
+    /// HTTP: a node announces its graceful shutdown, and loses no response in it.
     OrderlyStop,
     /// HTTP: a node that reports itself ready serves requests.
     ReadyServes,
-    /// HTTP: one caller's load or stall holds up no other.
+    /// HTTP: one caller's load or stall delays no other caller.
     Isolation,
     /// The cluster makes progress once all faults have ended.
     Progress,
-    /// A leader stays in office unless something breaks.
+    /// A leader is not replaced unless a fault occurs.
     NeedlessElection,
     /// A cluster elects a leader soon after it starts or loses one, however far apart its members are.
     FailOver,
-    /// No turn exceeds its work limit.
+    /// No turn of a node's event loop exceeds its work limit.
     Ration,
-    /// A transfer moves at most 1.5 times the size of its snapshot.
+    /// A snapshot transfer sends at most 1.5 times the size of the snapshot.
     TransferSize,
-    /// A member on a link that is faster than the writes catches up.
+    /// A lagging member catches up if its link's bandwidth exceeds the write rate.
     CatchUp,
-    /// While nothing breaks, every call is served, however slow the links are.
+    /// Without faults, every client call is served, however slow the links are.
     CallsServed,
     /// Nothing is added once the cluster's state, or a queue's share of it, has reached its size limit.
     StateBound,
-    /// An id, key or call for which there is no room is refused, so that none is forgotten early.
+    /// When a deduplication table is full, new message ids, keys and call ids are refused; old ones are not evicted
+    /// early.
     SilentEnd,
 }
 
@@ -224,8 +225,8 @@ pub struct Violation {
     pub rule: Rule,
     /// The observed and the expected values.
     pub explanation: String,
-    /// When it was noticed, simulated microseconds; for rules over a whole history the return of
-    /// the operation in question.
+    /// When the violation was noticed, in simulated microseconds. For rules over a whole history, when the offending
+    /// operation returned.
     pub at_us: u64,
     /// The operations involved, if any.
     pub about: Vec<OperationId>,
@@ -238,7 +239,7 @@ impl Violation {
         Self { rule, explanation, at_us, about: Vec::new() }
     }
 
-    /// Adds these operations of `history` to the ones involved.
+    /// Marks these operations of `history` as involved in the violation.
     #[must_use]
     pub fn about<'a>(
         mut self,

@@ -1,4 +1,4 @@
-//! The reference model: sessions in front of queues, both as simple as possible.
+//! The reference model: client sessions and the queues that they use, both as simple as possible.
 //!
 //! Owns the outcome of a block: which of its commands take effect, and the expected reply to each. Written
 //! independently of `engine::session`. Each reply is stored once and referred to by number. Next: `queues` applies the
@@ -35,7 +35,7 @@ struct SessionModel {
 }
 
 impl SessionModel {
-    /// Forgets the replies to commands before this one.
+    /// Forgets the replies to commands before `sequence`.
     fn forget_below(&mut self, sequence: Sequence) {
         while self.expected.0 - (self.replies.len() as u64) < sequence.0
             && self.replies.pop_front().is_some()
@@ -70,7 +70,7 @@ pub struct Effect {
     pub reply: Reply,
 }
 
-/// Queues and sessions together.
+/// The reference model of the replicated state: queues and client sessions.
 #[derive(Clone, Debug)]
 pub struct Model {
     /// The state of all queues.
@@ -94,7 +94,7 @@ pub type CommandReply = Result<ReplyNumber, CommandError>;
 pub struct Effective<'a> {
     /// The command's session and sequence.
     pub name: Name,
-    /// Where its encoding begins.
+    /// The command's log entry, and its offset in that entry.
     pub context: CommandContext,
     /// The encoded command.
     pub bytes: &'a [u8],
@@ -142,7 +142,7 @@ impl Model {
         }
     }
 
-    /// The members agree on a level and on settings.
+    /// Applies the feature level and the settings that the members have agreed on.
     pub fn agree(&mut self, agreement: &Agreement) {
         self.queues.agree(agreement);
         let ReplicatedSettings { dedup_window_millis, sessions_max, .. } = agreement.settings;

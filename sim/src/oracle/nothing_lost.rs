@@ -1,5 +1,5 @@
-//! Nothing acknowledged is lost: at the end every message that was accepted and not removed is in
-//! its queue, in its place, and nothing else is.
+//! Nothing acknowledged is lost: at the end every message that was accepted and not removed is in its queue, in the
+//! right order, and nothing else is.
 
 use super::model::Model;
 use super::{Rule, Violation};
@@ -11,7 +11,7 @@ use engine::queue::{Query, Reply};
 const PAGE_MAX: u32 = 4_096;
 
 /// Compares the list of a node's queues, and the first page of each, with the replayed model. `query` asks the node's
-/// machine, or looks up answers that were collected beforehand.
+/// state machine, or looks up answers that were collected beforehand.
 ///
 /// # Errors
 /// [`Rule::NothingLost`] with the first queue that differs.
@@ -29,7 +29,7 @@ pub fn check(
         .try_for_each(|it| compare(at_us, node, model, &it, &query(&it)))
 }
 
-/// Like [`check`], but also checks each queue's description and all its pages, for a world whose nodes can still be
+/// Like [`check`], but also checks each queue's description and all its pages, for simulations whose nodes can still be
 /// queried.
 pub(crate) fn check_all_pages(
     at_us: u64,

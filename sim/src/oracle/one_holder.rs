@@ -1,6 +1,7 @@
 //! One holder at a time: a message is leased again only after its lease has ended, and the old lease is then invalid.
 //!
-//! Tokens order the leases of a message. A settlement that took effect, however late, precedes the next lease.
+//! Lease tokens increase, so they give the order of a message's leases. A settlement that took effect, however late,
+//! precedes the next lease.
 
 use super::seen::{Delivery, Seen, Span, broken};
 use super::{Rule, Violation};

@@ -1,4 +1,5 @@
-//! The state stays within its bound, and no id, key or call is forgotten before its window ends.
+//! The replicated state stays within its size limit, and no message id, deduplication key or call id is forgotten
+//! before its deduplication window ends.
 //!
 //! The reference model counts every pool itself, and keeps each id, key and call for its whole window. So a node that
 //! accepts what the model refuses has exceeded a bound, or has made room by forgetting something early. Next: `replay`,

@@ -1,8 +1,8 @@
 //! Real-time precedence: an operation that returned before another was invoked precedes it in the log.
 //!
-//! Together with `replay`, which checks that the replies fit the order, this is linearizability in
-//! linear time: the order need not be searched for, because every reply reveals its place. Sound
-//! after Herlihy and Wing, 1990, and Gibbons and Korach, 1997 (the case with a known order).
+//! Together with `replay`, which checks that the replies fit the order, this is linearizability in linear time: the
+//! order need not be searched for, because every reply reveals its log index. For soundness, see Herlihy and Wing,
+//! 1990, and Gibbons and Korach, 1997 (the case with a known order).
 
 use super::returns::Returns;
 use super::{Rule, Violation};
@@ -23,7 +23,7 @@ pub fn check(
 ) -> Result<(), Violation> {
     let operations = &history.operations;
     let mut returns = Returns::default();
-    // The highest index revealed strictly before the current operation was invoked.
+    // The highest log index in any reply that arrived strictly before the current operation was invoked.
     let mut floor: Option<(LogIndex, OperationId)> = None;
     for (ordinal, operation) in operations.iter().enumerate() {
         floor = floor.max(returns.before(operation).max());

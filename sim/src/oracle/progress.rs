@@ -1,4 +1,4 @@
-//! Progress: once all faults have ended, the cluster agrees, serves clients, and leaves no node behind.
+//! Progress: once all faults have ended, all nodes converge on the same state, and clients are served.
 //!
 //! A node may stay down only with one of the [`excuses`](super::excuses).
 
@@ -6,7 +6,7 @@ use super::excuses::Excuse;
 use super::{Rule, Violation};
 use engine::ids::{LogIndex, NodeId, Term};
 
-/// A node's state during the healing phase.
+/// A node's state for the convergence check, after all faults have ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NodeState {
     /// The node is running.
@@ -26,7 +26,7 @@ pub enum NodeState {
     },
     /// The node refuses to run because of injected disk damage.
     Excused(Excuse),
-    /// The node is down without an excuse.
+    /// The node is down, and no injected disk damage explains that.
     Down {
         /// The cause, for the report.
         reason: String,
@@ -42,8 +42,8 @@ pub struct ClientState {
     pub unanswered: usize,
 }
 
-/// Why the cluster has not converged, one line each; empty once it has. A minority of excused nodes
-/// does not count.
+/// Why the cluster has not converged, one line each; empty once it has. Nodes that are down because of injected disk
+/// damage are ignored while they are a minority.
 #[must_use]
 pub fn obstacles(
     nodes: &[(NodeId, NodeState)],
@@ -87,7 +87,7 @@ pub fn obstacles(
     obstacles
 }
 
-/// The violation of a cluster that has not converged in time.
+/// The violation to report for a cluster that has not converged in time.
 #[must_use]
 pub fn stuck(at_us: u64, healed_us: u64, obstacles: &[String]) -> Violation {
     let waited_us = at_us.saturating_sub(healed_us);

@@ -2,9 +2,9 @@
 //!
 //! A message's first delivery (attempt 1) must not come after the first delivery of a later message of the same queue:
 //! it was available all the time. Within one reply positions rise, except for dead letters, which join the end of a
-//! queue with their old position. Positions say nothing about a queue that is ordered by `sent_at`: the reference model
-//! checks each delivery from such a queue. Once a queue may have groups, delayed sends or redriven messages,
-//! `group_order` takes over.
+//! queue with their old position. Positions do not give the order of a queue that is ordered by `sent_at`: the
+//! reference model checks each delivery from such a queue. Once a queue may have groups, delayed sends or redriven
+//! messages, `group_order` takes over.
 
 use super::queues::REORDER_PREFIX;
 use super::returns::Returns;
@@ -113,9 +113,9 @@ type Delivery = (Position, LogIndex, OperationId);
 /// The first deliveries from one queue.
 #[derive(Default)]
 struct FirstDeliveries {
-    /// The highest first delivery of each receive.
+    /// For each receive in flight, its first-time delivery with the highest position.
     returns: Returns<Delivery>,
-    /// The highest among the receives that had returned when the latest one was invoked.
+    /// The first-time delivery with the highest position, among receives that returned before the latest was invoked.
     highest: Option<Delivery>,
 }
 
@@ -130,7 +130,7 @@ impl FirstDeliveries {
         deliveries: &[Delivered],
     ) -> Option<(Position, Delivery)> {
         self.highest = self.highest.max(self.returns.before(operation).max());
-        // Compare positions, not indices: if the reply was repeated, the receive took effect before its revealed index.
+        // Compare positions, not indices: a retried receive may have taken effect before the index in its reply.
         let mut fresh = deliveries.iter().filter(|delivered| delivered.attempt == 1);
         let low = fresh.next()?.position;
         let top = fresh.next_back().map_or(low, |delivered| delivered.position);

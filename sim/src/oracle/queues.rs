@@ -50,9 +50,9 @@ struct KnownId {
 /// The reference model of all queues.
 #[derive(Clone, Debug)]
 pub struct QueueModel {
-    /// One for each name that a queue has ever had.
+    /// All queues, including deleted ones: one element for each name that was ever used.
     queues: Vec<Queue>,
-    /// The queues that exist.
+    /// The index in `queues` of each existing queue, by name.
     numbers: BTreeMap<String, QueueNumber>,
     /// The queues that may have a running redrive, or that expire when unused.
     timed: Vec<QueueNumber>,
@@ -60,7 +60,7 @@ pub struct QueueModel {
     serial_last: u64,
     /// The log time of the latest entry.
     now: Hlc,
-    /// The queues that have limits.
+    /// The queues that have retention limits.
     limited: Vec<QueueNumber>,
     /// How many more messages the current entry may drop.
     drops_left: u32,
@@ -68,7 +68,7 @@ pub struct QueueModel {
     window_len_before: usize,
     /// Whether ids are scoped per queue, so that one id in two queues means two messages.
     are_ids_per_queue: bool,
-    /// The level that the members have agreed on.
+    /// The feature level that the members have agreed on.
     level: u16,
     /// The reorder buffer of each ordered queue.
     rooms: BTreeMap<QueueNumber, QueueNumber>,
@@ -77,13 +77,13 @@ pub struct QueueModel {
     /// Limit on remembered ids of messages that have left their queues.
     gone_max: u64,
     deadlines: BTreeSet<(Hlc, Position, QueueNumber)>,
-    /// The place of each dead letter, by its position.
+    /// For each dead letter, by its original log position: its sort key (place) in its current queue.
     letters: BTreeMap<Position, Position>,
-    /// The place of the next dead letter.
+    /// The sort key (place) to assign to the next dead letter.
     place_next: Position,
     token_last: LeaseToken,
     window_millis: u64,
-    /// The latest entry.
+    /// The index of the latest log entry.
     index: LogIndex,
     calls: calls::Calls,
     pools: pools::Pools,
@@ -124,8 +124,8 @@ impl QueueModel {
         }
     }
 
-    /// Advances log time to `now` for the entry at `index`: expired leases and delays end, a redrive goes on, unused
-    /// queues end, and ids leave the window.
+    /// Advances log time to `now` for the entry at `index`: expired leases and delays end, a redrive continues, unused
+    /// queues are deleted, and ids leave the deduplication window.
     pub fn advance(&mut self, index: LogIndex, now: Hlc) {
         (self.index, self.now) = (index, now);
         // Dead letters are placed after all messages of the previous entry.
@@ -175,12 +175,12 @@ impl QueueModel {
         known > self.gone_max && known - self.waiting() > self.gone_max
     }
 
-    /// Messages in all queues.
+    /// The total number of messages in all queues.
     pub(crate) fn waiting(&self) -> u64 {
         self.queues.iter().map(|queue| queue.messages.len() as u64).sum()
     }
 
-    /// The members agree on a level and on settings, which hold from the next command on.
+    /// Applies the feature level and the settings that the members have agreed on. They hold from the next command on.
     pub fn agree(&mut self, agreement: &Agreement) {
         let ReplicatedSettings { dedup_window_millis, remembered_ids_max, .. } = agreement.settings;
         self.window_millis = dedup_window_millis;
@@ -228,7 +228,7 @@ impl QueueModel {
         number
     }
 
-    /// The number of a queue that exists or was deleted.
+    /// The index of the queue with this name, even if it was deleted.
     fn number_of(&self, name: &str) -> Option<QueueNumber> {
         let deleted = || self.queues.iter().position(|queue| queue.name == name);
         self.numbers.get(name).copied().or_else(deleted)
@@ -242,7 +242,7 @@ impl QueueModel {
         self.level >= LEVEL_CALLS
     }
 
-    /// The place in its queue of the message at `position`.
+    /// The sort key (place) in its queue of the message at `position`. They differ only if the message was moved.
     fn place(&self, position: Position) -> Position {
         *self.letters.get(&position).unwrap_or(&position)
     }

@@ -9,7 +9,7 @@ use engine::ids::{LogIndex, NodeId, Term};
 use engine::raft::Membership;
 use std::collections::BTreeMap;
 
-/// Every vote that was given: it counts from when it was sent.
+/// Every vote cast so far. A vote counts as soon as it is sent.
 #[derive(Clone, Default, Debug)]
 pub struct Votes {
     given: BTreeMap<(Term, NodeId), NodeId>,
@@ -19,7 +19,7 @@ impl Votes {
     /// Records a vote for `candidate`. A candidate that requests votes has voted for itself.
     ///
     /// # Errors
-    /// [`Rule::OneVote`] with the other candidate.
+    /// [`Rule::OneVote`] naming the candidate that got the earlier vote.
     pub fn voted(
         &mut self,
         at_us: u64,
@@ -97,7 +97,7 @@ fn sets(membership: &Membership) -> String {
     }
 }
 
-/// A simple, independent count, because the engine's own arithmetic is under test.
+/// Whether `is_for` holds for a majority of each voter set. Does not reuse the engine's count, which is under test.
 fn has_quorum(membership: &Membership, is_for: impl Fn(NodeId) -> bool) -> bool {
     let is_majority = |voters: &[NodeId]| {
         let count = voters.iter().filter(|voter| is_for(**voter)).count();

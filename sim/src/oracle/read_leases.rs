@@ -1,4 +1,4 @@
-//! Nobody votes within a read lease that it has granted (thesis §6.4.1).
+//! No node votes while a read lease that it has granted is in force (thesis §6.4.1).
 //!
 //! With leases, a leader answers reads locally while a quorum has promised to elect nobody else. A broken promise
 //! causes a stale read only if the old leader is asked just then; this rule catches the vote itself.
@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A read lease may end early by one part in this many, because clock rates differ.
 const SLACK_DIVISOR: u64 = 10;
 
-/// The promises in force, and the candidates that are exempt from them.
+/// The followers' promises not to vote during a leader's read lease, and the candidates exempt from them.
 #[derive(Clone, Default, Debug)]
 pub struct ReadLeases {
-    /// When each round of a leader began.
+    /// When each round of appends began, by term and round number.
     rounds: BTreeMap<(Term, u64), u64>,
     /// Until when each node has promised not to vote.
     bound_until_us: BTreeMap<NodeId, u64>,
@@ -22,12 +22,12 @@ pub struct ReadLeases {
 }
 
 impl ReadLeases {
-    /// A leader sends an append of a round.
+    /// Records when a leader sends the first append of a round.
     pub fn began(&mut self, at_us: u64, term: Term, round: u64) {
         self.rounds.entry((term, round)).or_insert(at_us);
     }
 
-    /// A follower answers an append, and promises to elect nobody else for `promise_ms`.
+    /// Records that a follower answers an append, and promises to elect nobody else for `promise_ms`.
     pub fn promised(&mut self, follower: NodeId, term: Term, round: u64, promise_ms: u32) {
         let Some(began_us) = self.rounds.get(&(term, round)) else { return };
         let promise_us = 1_000 * u64::from(promise_ms);
@@ -36,7 +36,7 @@ impl ReadLeases {
         *bound_until_us = until_us.max(*bound_until_us);
     }
 
-    /// A candidate requests votes, after a leadership transfer or on its own initiative.
+    /// Records that a candidate requests votes. After a leadership transfer it is exempt from read leases.
     pub fn stands(&mut self, candidate: NodeId, term: Term, is_transfer: bool) {
         if is_transfer {
             self.transferees.insert((term, candidate));

@@ -1,10 +1,10 @@
 //! Replays the committed log on the reference model, and checks the answers to clients against it.
 //!
 //! The other half of linearizability in linear time (see `precedence`): replies and reads must match the model at the
-//! index that they reveal. Also finds commands that nobody sent, answers from entries that do not exist, and sessions
-//! that were never opened. A [`Replay`] applies entries one by one during a run, or all afterwards ([`replay`]). It
-//! keeps the expected replies to commands, but no past states: a read can be checked only while its entry is the
-//! latest.
+//! log index that they report. Also finds commands that nobody sent, answers from entries that do not exist, and
+//! sessions that were never opened. A [`Replay`] applies entries one by one during a run, or all afterwards
+//! ([`replay`]). It keeps the expected replies to commands, but no past states: a read can be checked only while its
+//! entry is the latest.
 
 use super::asked::SentCommands;
 use super::conservation::Ledger;
@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Copy, Debug)]
 struct PlacedEffect {
     index: LogIndex,
-    /// The expected reply, to retries too.
+    /// The expected reply to the command and to any retry of it.
     reply: ReplyNumber,
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn blocks(payload: &[u8]) -> impl Iterator<Item = Option<(usize, &[u8
 struct ExpectedAnswer {
     /// Where the block is in its entry's payload.
     block: Range<usize>,
-    /// Where its results are among those of the model.
+    /// The block's range in `Model::results`.
     results: Range<usize>,
     /// Whether all its commands took effect here, and so were already compared with the commands sent. Comparing block
     /// headers is then enough.
@@ -184,7 +184,7 @@ pub struct Replay {
     opened: BTreeSet<SessionId>,
 }
 
-/// Follows `log` and checks all replies in `history` against it.
+/// Replays `log` and checks all replies in `history` against it.
 ///
 /// # Errors
 /// [`Rule::Linearizability`], [`Rule::ExactlyOnce`] or [`Rule::NothingLost`] with what was replied
@@ -260,8 +260,8 @@ impl Replay {
     /// Applies the entries committed since the last call.
     ///
     /// # Errors
-    /// An entry holds a malformed block, or a command that nobody sent or that has already taken effect, or a
-    /// message leaves without a reason.
+    /// An entry holds a malformed block, or a command that nobody sent or that has already taken effect, or a message
+    /// is removed without a valid reason.
     pub fn follow(&mut self, history: &History, log: &CommittedLog) -> Result<(), Violation> {
         self.follow_to(history, log, log.last_index())
     }

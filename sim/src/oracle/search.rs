@@ -50,7 +50,7 @@ pub enum Question {
 /// The answer to a [`Question`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Told {
-    /// For each message whether its id was known.
+    /// For each message, whether it was a duplicate.
     Duplicates(Vec<bool>),
     /// The returned messages, in order.
     Messages(Vec<MessageId>),
@@ -60,7 +60,7 @@ pub enum Told {
     Purged(u64),
 }
 
-/// An operation to be placed.
+/// A client operation that the search must place in a linear order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Event {
     /// When it was invoked.
@@ -76,7 +76,7 @@ pub struct Event {
 /// A message's dedup key: its id and, if ids are per queue, the queue that it was sent to.
 type Name = (MessageId, Option<String>);
 
-/// Queues of ids.
+/// The sequential model of the search: queues that hold only message ids.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Ids {
     are_per_queue: bool,
@@ -85,8 +85,8 @@ struct Ids {
 }
 
 impl Ids {
-    /// Whether the message is a duplicate. An id from when ids were global counts as a different message only if it
-    /// waits in another queue.
+    /// Whether the message is a duplicate. An id that was sent before ids were scoped per queue counts as a different
+    /// message only if it waits in another queue.
     fn is_known(&self, queue: &String, id: MessageId) -> bool {
         let older = (id, None);
         let is_elsewhere =
@@ -254,7 +254,8 @@ mod tests {
     use crate::fixtures::id;
     use crate::streams::Stream;
 
-    /// A history of overlapping operations that is linearizable because it was made in one order.
+    /// A history of overlapping operations that is linearizable by construction: the operations were applied one by
+    /// one.
     fn good_history(seed: u64) -> Vec<Event> {
         let mut stream = Stream::new(seed, "history");
         let mut ids = Ids::default();

@@ -1,4 +1,4 @@
-//! What clients saw of sends, deliveries and settlements, alike for commands and operations.
+//! What clients saw of sends, deliveries and settlements, in one form for both plain commands and queue operations.
 //!
 //! Owns no rule, and reads only a history. A request without a reply may take effect at any later time; one that was
 //! refused is left out. Next: `group_order`, `one_holder`, `send_keys` and `withheld`, the rules on these facts.
@@ -16,12 +16,12 @@ use engine::queue::{
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// When a request may have taken effect.
+/// The time interval in which a request may have taken effect.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub(super) id: OperationId,
     pub(super) invoked_us: u64,
-    /// `u64::MAX` without a reply.
+    /// When the reply arrived; `u64::MAX` if none did.
     pub(super) replied_us: u64,
     /// The latest log time that any reply had shown when the request was invoked. The request takes effect after it.
     pub(super) floor: Hlc,
@@ -57,7 +57,7 @@ pub(super) struct Delivery {
     pub(super) until: Hlc,
 }
 
-/// The facts of a history with operations, each list in the order of invocation.
+/// The sends, deliveries, settlements and queue changes extracted from a history, each in order of invocation.
 #[derive(Default)]
 pub(super) struct Seen {
     /// The history without bodies, and with each operation replaced by the most similar command, for the rules that
@@ -70,12 +70,12 @@ pub(super) struct Seen {
     settlements: HashMap<(Position, LeaseToken), Vec<(Span, Settlement)>, FixedHash>,
     /// Operations on whole queues, and purges by command.
     pub(super) changes: Vec<(Span, Operation)>,
-    /// The messages that may have several holders (see [`shared`]). Their deliveries and settlements are left out.
+    /// The messages that several receivers may hold (see [`shared`]). Their deliveries and settlements are left out.
     shared: BTreeSet<Position>,
 }
 
 impl Seen {
-    /// `None` if the history has no operation.
+    /// Extracts the facts from a history; `None` if it has only plain commands and no queue operation.
     pub(super) fn of(history: &History) -> Option<Self> {
         history.operations.iter().find_map(|it| envelope::contents(command(it)?))?;
         let (mut seen, mut returns, mut floor) = (Self::default(), Returns::default(), Hlc::ZERO);
@@ -145,7 +145,7 @@ impl Seen {
         self.settlements.get(&(held.position, held.token)).map_or(&[], Vec::as_slice)
     }
 
-    /// The changes of a queue that `is_wanted` selects.
+    /// The time spans of those operations on `queue` whose action `is_wanted` accepts.
     pub(super) fn changes_of(&self, queue: &str, is_wanted: fn(&Action) -> bool) -> Vec<Span> {
         let own = self.changes.iter().filter(|(_, it)| is_wanted(&it.action) && it.queue == queue);
         own.map(|(span, _)| *span).collect()
@@ -276,7 +276,7 @@ impl Seen {
 }
 
 /// The messages that a request may have given to more than one receiver, or whose delivery it may have undone. The
-/// rules on leases and first deliveries do not hold for them; the reference model judges them.
+/// rules on leases and first deliveries do not hold for them; the reference model checks them instead.
 fn shared(request: &history::Operation) -> Vec<Position> {
     let Some(operation) = command(request).and_then(envelope::open) else { return Vec::new() };
     match (operation.action, request.reply().and_then(|(_, reply)| Outcome::of(reply))) {

@@ -18,7 +18,7 @@ pub(super) fn check(seen: &Seen) -> Result<(), Violation> {
     by_key.iter().try_for_each(|((queue, key), sends)| {
         let purges = seen.changes_of(queue, |it| matches!(it, Action::Purge | Action::Delete));
         let timers = seen.changes_of(queue, |it| may_delete(it) && *it != Action::Delete);
-        // A purge up to a point in the log may spare a key.
+        // A purge that is limited by `as_of` does not remove keys stored after that index.
         let is_bounded = |purge: &Span| {
             seen.changes.iter().any(|(span, it)| span.id == purge.id && it.options.as_of.is_some())
         };
@@ -49,8 +49,8 @@ fn check_false_duplicates(key: &str, sends: &Sends<'_>, purges: &[Span]) -> Resu
     Ok(())
 }
 
-/// Checks that a key stores no second message within its window. `timers` are the changes that let the queue expire
-/// when unused; after one, the queue and its keys may vanish at any time.
+/// Checks that no second message is stored under a deduplication key within its window. `timers` are the changes that
+/// let the queue expire when unused; after one, the queue and its keys may vanish at any time.
 fn check_stored(
     key: &str,
     sends: &Sends<'_>,

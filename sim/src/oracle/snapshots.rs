@@ -16,7 +16,7 @@ pub struct Snapshots {
 }
 
 impl Snapshots {
-    /// A node sends a piece of a snapshot.
+    /// Checks the metadata of a snapshot chunk that a node sends.
     ///
     /// # Errors
     /// [`Rule::Snapshots`].

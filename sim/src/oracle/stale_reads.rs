@@ -10,12 +10,12 @@ use engine::ids::{LogIndex, NodeId};
 use std::collections::BTreeMap;
 
 /// Checks all stale reads. A restarted node may have applied less than before, so answers are compared only within one
-/// life of its process.
+/// incarnation of its process.
 ///
 /// # Errors
 /// [`Rule::StaleReads`].
 pub fn check(history: &History, log: &CommittedLog) -> Result<(), Violation> {
-    // For each client and run of a node's process: the return times and log indices of the reads, in order of return.
+    // For each client and incarnation of a node: the return times and log indices of the reads, in order of return.
     let mut told: BTreeMap<(u64, NodeId, u64), Vec<(u64, LogIndex)>> = BTreeMap::new();
     for read in &history.stale_reads {
         let operation = &history.operations[read.operation];

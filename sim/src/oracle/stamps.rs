@@ -1,4 +1,4 @@
-//! Stamps rise with the log: of applied entries, and of the receipts that clients got.
+//! Timestamps increase with the log index, both in applied entries and in the receipts that clients got.
 
 use super::{Rule, Violation};
 use crate::history::{History, Operation};
@@ -6,8 +6,8 @@ use engine::hlc::Hlc;
 use engine::ids::LogIndex;
 use engine::queue::{Receipt, Sent};
 
-/// Checks that receipts in the order of their positions have stamps that rise with the entry, and
-/// that those of one entry have one stamp and one term.
+/// Checks that the timestamps of receipts increase with their log index, and that all receipts from one entry have the
+/// same timestamp and term.
 ///
 /// # Errors
 /// [`Rule::Stamps`] with both receipts.
@@ -35,7 +35,7 @@ pub fn check(history: &History) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Checks one step of the log: the stamp of an entry against that of the entry before.
+/// Checks that an entry's timestamp is later than that of the previous entry.
 ///
 /// # Errors
 /// [`Rule::Stamps`] with both stamps.

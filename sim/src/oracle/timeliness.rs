@@ -2,8 +2,8 @@
 //! disrupt it.
 //!
 //! The limit on work per turn is always checked. The other rules apply only in gentle scenarios, whose only faults are
-//! process restarts. Each world reports turns and arriving messages here. Next: `elections`, `rations`, `transfers` and
-//! `catch_up`.
+//! process restarts. Each simulator reports turns and arriving messages here. Next: `elections`, `rations`, `transfers`
+//! and `catch_up`.
 
 mod catch_up;
 mod elections;
@@ -22,7 +22,8 @@ use engine::raft::{Body, Message};
 use engine::replica::Replica;
 use transfers::{Chunk, Transfers};
 
-/// The time limit for an election or a catch-up, in election timeouts plus round trips. A few should be enough.
+/// The time limit for an election or a catch-up, as a multiple of one election timeout plus one round trip. A healthy
+/// cluster needs only a few.
 const TIME_LIMIT_ROUNDS: u64 = 20;
 
 /// A completed turn of a node.
@@ -32,7 +33,7 @@ pub(crate) struct Turn<'a> {
     pub(crate) replica: &'a Replica<Queues>,
 }
 
-/// The state of the rules in one run.
+/// The state of the timing rules in one run.
 #[derive(Debug)]
 pub(crate) struct Timeliness {
     physics: Physics,
@@ -77,7 +78,7 @@ impl Timeliness {
         }
     }
 
-    /// Checks a turn. `life_of` gives the life of a node's process, unless that is down or stopping.
+    /// Checks a turn. `life_of` gives the incarnation number of a node's process, unless that is down or stopping.
     pub(crate) fn turned(
         &mut self,
         turn: &Turn<'_>,
@@ -130,7 +131,7 @@ impl Timeliness {
         }
     }
 
-    /// Checks a message that reaches a node in this life of its process.
+    /// Checks a message that reaches `node`; `life` is the incarnation number of its process.
     pub(crate) fn received(
         &mut self,
         at_us: u64,

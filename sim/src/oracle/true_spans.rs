@@ -1,4 +1,4 @@
-//! Nothing expires early, as measured in true time.
+//! No lease, delay, message or queue expires early, as measured in true time.
 //!
 //! | while | this holds |
 //! |---|---|
@@ -6,7 +6,7 @@
 //! | any clocks are wrong | no large leap of log time counts towards an age, unless an operator has released it |
 //! | the cluster's time is right | an operator's step brings stamps to true time |
 //!
-//! Next: `true_time`, the caller, for the bounds that members claim.
+//! Next: `true_time`, the caller, for the time intervals that members report.
 
 use super::queues::Expiry;
 use super::true_time::Moment;
@@ -32,15 +32,15 @@ const STEP_SLACK_US: u64 = 1_200_000;
 /// A leader waits at least this long for cluster time before it accepts commands without it.
 const CLUSTER_TIME_WAIT_US: u64 = 1_500_000;
 
-/// The true time at which each entry was stamped, and the clock faults that excuse a wrong stamp.
+/// Records the true time at which each entry was stamped, and the clock faults that would explain a wrong stamp.
 #[derive(Default, Debug)]
 pub(super) struct EarlyExpiryOracle {
     /// The true time of each entry, by term and stamp, in microseconds since 1970.
     truth: BTreeMap<(Term, Hlc), u64>,
-    /// Whether anything has happened that log time takes a while to recover from.
+    /// Whether a clock or a stamp was ever wrong. Log time recovers slowly, so stamps may be inaccurate afterwards.
     is_disturbed: bool,
     has_bad_crystal: bool,
-    /// For each node that has not set its log time yet, since when it has been waiting.
+    /// For each node that has not initialised its log time yet, since when it has been waiting.
     unsettled_us: BTreeMap<NodeId, u64>,
     /// The largest error that a leader's cluster time has had, microseconds.
     error_us: u64,
@@ -65,8 +65,8 @@ impl EarlyExpiryOracle {
             || claim_us > CLOCK_ERROR_US_MAX && !is_refuted;
     }
 
-    /// Checks an entry that a leader has just stamped. `was_settled` says whether its log time was set in its previous
-    /// turn.
+    /// Checks an entry that a leader has just stamped. `was_settled` says whether its log time was already initialised
+    /// after its previous turn.
     pub(super) fn stamped<S: StateMachine>(
         &mut self,
         moment: &Moment,
@@ -115,7 +115,7 @@ impl EarlyExpiryOracle {
         )
     }
 
-    /// Checks that no large leap of log time, beyond true time, is what made anything expire.
+    /// Checks that no message or queue expired only because log time jumped far ahead of true time.
     pub(super) fn check_expiries(
         &self,
         at_us: u64,
@@ -157,7 +157,7 @@ impl EarlyExpiryOracle {
             if let Some(((from, began), (at, ended))) =
                 core::mem::replace(&mut before, now).zip(now)
             {
-                // Log time may run an eighth fast.
+                // Subtract the true time that passed, plus a margin because log time may run up to one eighth faster.
                 let passed = ended.saturating_sub(began);
                 let millis = (at.millis() - from.millis()).saturating_sub(passed + passed / 7);
                 if millis > LEAP_MILLIS_MAX.get() {

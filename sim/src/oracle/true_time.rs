@@ -1,7 +1,9 @@
-//! True time is within the bounds that members claim, and stamps are within the bound that the log states.
+//! True time is within the time intervals that members report, and stamps are within the error bound recorded in the
+//! log.
 //!
 //! Both are promised as long as fewer than half of the voters are wrong about their own clocks. A simulation knows true
-//! time, so this is checked and not estimated. Next: `engine::timekeeping` for how it is done, `log_time` for the pace.
+//! time, so this is checked and not estimated. Next: `engine::timekeeping` for how it is done, `log_time` for the rate
+//! of log time.
 
 use super::model::Model;
 use super::true_spans::EarlyExpiryOracle;
@@ -18,13 +20,15 @@ use engine::time::{Micros, Now};
 use engine::timekeeping::StampBound;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a member's claim can affect others: it is used for ten seconds, and is up to a second old on arrival.
+/// How long a member's reported time interval can affect others: it is used for ten seconds, and is up to a second old
+/// on arrival.
 const CLAIM_LIFETIME_US: u64 = 12_000_000;
 /// Tolerance for the duration of a turn, which is zero or nearly so.
 const SLACK: Micros = Micros(100);
-/// Log time's lead over true time may grow only by the drift of steady clocks until the members agree on the time.
+/// How much log time's lead over true time may grow between entries: only by the drift of steady clocks, until the
+/// members agree on the time.
 const AHEAD_SLACK_US: u64 = 50_000;
-/// Stamps are whole milliseconds, and a full counter carries into the next one.
+/// Tolerance for rounding: stamps are whole milliseconds, and their logical counter can overflow into the next one.
 const STAMP_SLACK_US: u64 = 1_000;
 
 /// The clocks of a machine as one of its turns begins.
@@ -38,11 +42,11 @@ pub struct Moment {
     pub now: Now,
     /// Whether its steady clock is within the tolerance of a healthy clock.
     pub is_steady_sound: bool,
-    /// Whether fewer than half of its time servers lie.
+    /// Whether fewer than half of the node's time servers report a wrong time.
     pub are_servers_sound: bool,
 }
 
-/// What a leader has appended so far.
+/// How far a leader's appended entries have been checked, and its timekeeping state at that point.
 #[derive(Clone, Copy, Default, Debug)]
 struct Appended {
     term: Term,
@@ -50,14 +54,14 @@ struct Appended {
     bound: Option<StampBound>,
     /// Whether the agreed level was at least `LEVEL_TIME` in its last turn.
     speaks_of_time: bool,
-    /// Whether its log time was set in its last turn.
+    /// Whether the leader's log time was initialised after its last turn.
     is_settled: bool,
 }
 
 /// Checks the clocks of all nodes against true time.
 #[derive(Default, Debug)]
 pub struct TrueTime {
-    /// When each node was last wrong about its own clocks, microseconds.
+    /// When each node last had a faulty steady clock or a time interval that excluded true time, in microseconds.
     wrong_us: BTreeMap<NodeId, u64>,
     /// Nodes whose steady clock was ever faulty: their estimates may stay wrong for a long time.
     unsteady: BTreeSet<NodeId>,
@@ -184,7 +188,7 @@ impl TrueTime {
     }
 }
 
-/// Checks a stamp against the log's bound, and returns its error in microseconds.
+/// Checks a stamp against the error bound recorded in the log, and returns its error in microseconds.
 fn check_stamp(
     moment: &Moment,
     record: &Record,

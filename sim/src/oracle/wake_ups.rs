@@ -31,10 +31,10 @@ fn deliverable(machine: &Queues, queue: &str) -> u64 {
     }
 }
 
-/// A watch that is not answered.
+/// A pending watch: a client's request to be woken when its queue has a message.
 #[derive(Clone, Debug)]
 struct Watch {
-    /// Order of arrival within this life; the real node's tokens are not ascending.
+    /// The order of arrival since the process started. Tokens cannot give it: the real node's are not ascending.
     number: u64,
     queue: String,
     query: Vec<u8>,
@@ -52,15 +52,16 @@ struct Watch {
     is_gone: bool,
 }
 
-/// The watches of one life of a node. Watches of disconnected clients are kept, because they may have been woken just
-/// before.
+/// The watches that a node has received since its process started. Watches of disconnected clients are kept, because
+/// they may have been woken just before.
 #[derive(Clone, Default, Debug)]
 pub struct WakeUps {
     asked: u64,
     watches: BTreeMap<Token, Watch>,
     /// The time of the last check for overdue watches.
     checked_us: u64,
-    /// The last index at that check. If it is not applied by the next check, the log is slow.
+    /// The last log index at the previous check for overdue watches. If it is not applied by the next check, the log is
+    /// slow.
     log_end: LogIndex,
 }
 
@@ -85,7 +86,7 @@ impl WakeUps {
         }
     }
 
-    /// The engine learns that the client of this watch is gone.
+    /// Records that the engine was told that this watch's client has disconnected.
     pub fn forgotten(&mut self, token: Token) {
         if let Some(watch) = self.watches.get_mut(&token) {
             watch.is_gone = true;

@@ -20,7 +20,7 @@ use engine::replica::Replica;
 /// The operator's client number, which no ordinary client has.
 pub(super) const ADMIN: u64 = u64::MAX;
 
-/// The queue of the probe, which no other client uses.
+/// The queue reserved for the probe client, which checks at the end that the cluster serves requests.
 const PROBE_QUEUE: &str = "probe";
 
 fn address_of(actor: u64) -> Address {
@@ -63,7 +63,7 @@ impl World<'_, QueueTest> {
         self.perform_outputs(actor);
     }
 
-    /// An actor gets the response to its request `number`, from `node` in that `life`.
+    /// Hands an actor the response to its request `number`. `life` is the incarnation of the `node` that answered.
     pub(super) fn on_response(
         &mut self,
         actor: u64,

@@ -1,7 +1,7 @@
 //! The simulated operator: sends requests to the leader, follows redirects, retries, and gives up.
 //!
-//! Owns one `Deed` (a membership change or a transfer) at a time. Sans-IO, like `client`. Next: `crate::admin` draws
-//! them.
+//! Owns one `Deed` (a membership change or a transfer) at a time. Sans-IO, like `client`. Next: `crate::admin`
+//! generates the requests.
 
 use super::client::ClientOutput;
 use crate::admin::{Deed, Operator};
@@ -38,7 +38,7 @@ struct PendingChange {
 pub(super) struct Admin {
     seed: u64,
     operator: Operator,
-    /// The operator's requests from the tape; `None` if they are drawn.
+    /// The operator's requests from the replay tape; `None` if they are generated randomly.
     tape: Option<VecDeque<TimedDeed>>,
     recorder: Recorder,
     machines: u64,
@@ -71,7 +71,7 @@ impl Admin {
         admin
     }
 
-    /// Schedules the next request from the tape, if there is a tape.
+    /// Schedules the next request from the replay tape, if there is one.
     fn look_ahead(&mut self) {
         if let Some(tape) = &self.tape {
             self.is_active = !tape.is_empty();
@@ -140,7 +140,7 @@ impl Admin {
         self.ask(now_us, wishes);
     }
 
-    /// The fault phase is over: a change that waits for the operator is ended.
+    /// After the fault phase, asks to leave a joint membership that only an operator's request can end.
     pub(super) fn finish(&mut self, now_us: u64, membership: &Membership) {
         if self.under_way.is_none()
             && membership.is_joint()
@@ -172,7 +172,7 @@ impl Admin {
         wishes.push(ClientOutput::Send { to: self.target, request, call });
     }
 
-    /// An answer has arrived.
+    /// Handles the response to the operator's request `number`.
     ///
     /// # Errors
     /// The response is not valid for an operator's request.

@@ -24,7 +24,7 @@ use engine::queue::{Command, MessageView, Query, Queues, Reply};
 use engine::state_machine::{BodyRef, StateMachine};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// An action that a client asks the world to perform.
+/// An action that a client asks the simulator to perform.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum ClientOutput {
     /// Send a request to a node, under the client's number for it.
@@ -33,7 +33,7 @@ pub(super) enum ClientOutput {
     Disconnect { from: u64 },
 }
 
-/// What a request was about.
+/// The kind of a request, with the data needed to handle its response.
 #[derive(Clone, Debug)]
 enum Purpose {
     Open,
@@ -48,11 +48,12 @@ struct Request {
     to: u64,
     sent_us: u64,
     purpose: Purpose,
-    /// Timed out or superseded. An answer may still arrive, and must still be correct.
+    /// Whether the request has timed out or was superseded by a retry. An answer may still arrive, and must still be
+    /// correct.
     is_late: bool,
 }
 
-/// Most timed-out or superseded requests that a client remembers.
+/// The maximum number of timed-out or superseded requests that a client remembers.
 const LATE_MAX: usize = 64;
 
 /// Limit on blocks in flight.
@@ -72,7 +73,7 @@ pub(super) struct Client {
     /// The random stream for decisions until the next request, which starts a new one.
     stream: Stream,
     generator: Generator,
-    /// The operations from the tape; `None` if they are drawn.
+    /// The operations from the replay tape; `None` if they are generated randomly.
     tape: Option<VecDeque<Operation>>,
     recorder: Recorder,
     /// Requests not yet sent, in order, with their destinations.
@@ -93,11 +94,11 @@ pub(super) struct Client {
     is_generating: bool,
 }
 
-/// The parts of the world that a client's step needs.
+/// The parts of the simulator's state that a client's step needs.
 pub(super) struct ClientContext<'a> {
     /// Simulated time, microseconds.
     pub(super) now_us: u64,
-    /// Where operations are noted.
+    /// The history in which operations are recorded.
     pub(super) history: &'a mut History,
     /// The client's outputs.
     pub(super) wishes: &'a mut Vec<ClientOutput>,
@@ -142,7 +143,7 @@ impl Client {
         let mut client = Self::new(scenario, id, &Recorder::default());
         client.script = script.into_iter().map(|intent| (intent, Place::Leader)).collect();
         client.is_generating = false;
-        // The probe runs on a repaired cluster: a longer timeout would only hide a lost answer.
+        // The only scripted client, the final probe, runs after all faults: a longer timeout would hide a lost answer.
         client.request_timeout_us = 1_000_000;
         client
     }
@@ -158,7 +159,7 @@ impl Client {
         self.session.as_ref().map_or(0, Session::unanswered) + self.script.len()
     }
 
-    /// The operation of a request, if it is a read that the client still remembers.
+    /// The history's id for a request, if that is a read which the client still tracks.
     pub(super) fn read(&self, request: u64) -> Option<OperationId> {
         match self.requests.get(&request)?.purpose {
             Purpose::Query { operation } => Some(operation),
@@ -173,7 +174,7 @@ impl Client {
         [timeout, operation, self.retry_at_us].into_iter().flatten().min()
     }
 
-    /// The requests in flight that are not late, oldest first.
+    /// The requests in flight that have neither timed out nor been superseded, oldest first.
     fn awaited(&self) -> impl Iterator<Item = &Request> {
         self.requests.values().filter(|request| !request.is_late)
     }
@@ -204,7 +205,7 @@ impl Client {
         self.send_pending(around);
     }
 
-    /// The next operation, from the tape or drawn.
+    /// The next operation, from the replay tape or generated randomly.
     fn next_operation(&mut self, now_us: u64) -> Operation {
         if let Some(tape) = &mut self.tape {
             let operation = tape.pop_front().expect("a scheduled operation is on the tape");
@@ -232,7 +233,7 @@ impl Client {
         self.recorder.note(|tape| tape.operations.push(operation));
     }
 
-    /// Invokes queued requests and sends blocks, as far as the windows allow.
+    /// Invokes queued requests and sends blocks, up to the limits on commands and blocks in flight.
     fn send_pending(&mut self, around: &mut ClientContext<'_>) {
         while let Some((intent, place)) = self.script.pop_front() {
             match intent {
@@ -297,8 +298,8 @@ impl Client {
         }
     }
 
-    /// Closes the session, or abandons it as a crashed client would. Unanswered commands stay unknown, and packets of
-    /// the old session remain in flight.
+    /// Closes the session, or abandons it as a crashed client would. The outcome of unanswered commands stays unknown,
+    /// and packets of the old session remain in flight.
     fn leave_session(&mut self, around: &mut ClientContext<'_>) {
         let Some(session) = self.session.take() else { return };
         if session.unanswered() == 0 || self.stream.one_in(2) {
@@ -366,7 +367,7 @@ impl Client {
         }
     }
 
-    /// An answer has arrived.
+    /// Handles the response to request `number`.
     ///
     /// # Errors
     /// The response is not valid for its request.
@@ -508,8 +509,8 @@ impl Client {
         Ok(())
     }
 
-    /// Sends that were under way when a session was lost are sent again under their old ids, which
-    /// is what makes them safe to repeat. Other commands stay unknown.
+    /// Queues the sends that were in flight when a session was lost, to be retried in the next session. They keep their
+    /// message ids, which makes the retry safe. The outcome of other commands stays unknown.
     fn send_in_next_session(&mut self, lost: &[OperationId], history: &History) {
         if !self.is_generating {
             return;
@@ -521,7 +522,7 @@ impl Client {
     }
 }
 
-/// Checks the messages that came with a reply and gives their ids.
+/// Checks the messages that came with a reply and returns their ids.
 fn decode(
     at_us: u64,
     reply: &Reply,

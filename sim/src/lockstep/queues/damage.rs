@@ -1,4 +1,4 @@
-//! Damages disks, as far as the cluster can survive it.
+//! Injects disk damage, but only as much as the cluster can survive without losing data.
 
 use super::QueueTest;
 use crate::damage::{Decay, Harm};
@@ -9,10 +9,10 @@ use engine::engine::{Config, RoleName};
 use engine::ids::NodeId;
 use engine::raft::{LogPosition, Membership};
 
-/// How many consecutive write jobs are considered for a misdirected write.
+/// How many consecutive write jobs a misdirected-write fault may try to hit before it is dropped.
 const MISDIRECTIONS_TRIED_MAX: u32 = 20;
 
-/// What must be known to decide whether a disk may be damaged.
+/// The cluster state needed to decide whether a disk may be damaged.
 struct DamageSurvey {
     node: NodeId,
     needs: Needs,
@@ -55,7 +55,7 @@ impl World<'_, QueueTest> {
         machine.drive.faults.misdirects = MISDIRECTIONS_TRIED_MAX;
     }
 
-    /// The machine loses its disk.
+    /// Erases the machine's whole disk, if the damage budget allows it.
     pub(super) fn vanish(&mut self, node: u64) {
         if self.strike(node) {
             self.node(node).stop(DownReason::Crashed, false);
@@ -92,7 +92,8 @@ impl World<'_, QueueTest> {
         may_strike
     }
 
-    /// Like `strike`, for partial damage, after which the node may still know what it is missing.
+    /// Whether the damage budget allows partial damage to this machine's disk, after which the node may still know what
+    /// it is missing.
     fn allow_partial_damage(&mut self, node: u64, how: Decay) -> bool {
         // Losing a whole file also ends the process and its pending writes.
         if how == Decay::File {
@@ -100,14 +101,15 @@ impl World<'_, QueueTest> {
         }
         let survey = self.survey(node);
         let verdict = survey.may_damage(true);
-        // Checked last, because it takes several copies of the disk.
+        // `will_remember` is called last, because it takes several copies of the disk.
         if verdict.is_ok() && !self.will_remember(node, how) {
             return self.allow_total_loss(node, &survey);
         }
         self.record_damage_verdict(node, &verdict)
     }
 
-    /// Whether a machine that is about to lose some bytes will still know what it has promised.
+    /// Whether a machine that is about to lose some bytes will still know its term, its vote and how much of the log it
+    /// has acknowledged.
     fn will_remember(&self, node: u64, how: Decay) -> bool {
         let machine = &self.nodes[slot(node)];
         Promises::outlive(&machine.drive.disk, &machine.drive.decayed(how), &self.config(machine))
@@ -144,7 +146,7 @@ impl World<'_, QueueTest> {
         let needs = Needs { committed, claimed, term };
         let is_campaigning = |role| matches!(role, RoleName::PreCandidate | RoleName::Candidate);
         let place = |machine: &Node| {
-            // Only the disks of other voters count; opening the rest would be wasted.
+            // Only the disks of other voters matter to the budget, so no other disk is opened.
             let counts = machine.id != NodeId(node) && membership.is_voter(machine.id);
             let open = || Copy::durable(&machine.drive.disk, self.config(machine));
             let copy = counts.then(open).flatten();

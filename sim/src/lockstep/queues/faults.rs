@@ -34,7 +34,7 @@ impl World<'_, QueueTest> {
                 self.own.time_servers.skipped_us += span_us;
                 self.nodes.iter_mut().for_each(|machine| machine.clock.skip(self.now_us, span_us));
             }
-            // Every node gets the decision; all but the leader refuse it.
+            // Every node gets the operator's request; all but the leader refuse it.
             Fault::DecideOnTime { decision } => (1..=self.scenario.machines())
                 .for_each(|node| self.arrive(node, Arrival::Decision(decision.into()))),
             Fault::DiskRot { node, how } => self.rot(node, how),
@@ -46,7 +46,7 @@ impl World<'_, QueueTest> {
         Ok(())
     }
 
-    /// Triggers the next ambush if it waits for this moment of a leader.
+    /// Isolates `leader` if the next pending ambush is set to trigger at this event (`moment`).
     pub(super) fn trigger_ambush(&mut self, leader: u64, moment: Moment) {
         let (moments, blink) = &mut self.own.ambush;
         let is_caught = moment == Moment::Committed && self.own.ambushed == Some(leader);
@@ -58,7 +58,7 @@ impl World<'_, QueueTest> {
         }
     }
 
-    /// The leader is cut off, and its followers may lose power and come back.
+    /// Partitions the leader from all other nodes. With `blink`, its followers also lose power and restart at once.
     pub(super) fn on_ambush(&mut self, leader: u64, blink: bool) -> Checked {
         if self.is_healed {
             return Ok(());
@@ -89,7 +89,7 @@ impl World<'_, QueueTest> {
         self.on_fault(first)
     }
 
-    /// A node whose build is too old for the cluster gets the new one.
+    /// Restarts each node whose build is too old for the agreed feature level, until it runs a newer build.
     pub(super) fn upgrade_old_builds(&mut self) -> Checked {
         let level = |machine: &Node| machine.replica.as_ref().map(|it| it.agreement().level);
         let Some(agreed) = self.nodes.iter().filter_map(level).max() else { return Ok(()) };

@@ -26,10 +26,10 @@ struct LateRead {
     at_us: u64,
 }
 
-/// Reads by the index that they show, then in the order of their answers.
+/// Unchecked reads, ordered by the log index that they were answered at, then by the order of the answers.
 type LateReads = BTreeMap<(LogIndex, u64), LateRead>;
 
-/// The state of the checks so far.
+/// Checks answers against the reference model while a run is in progress.
 #[derive(Debug)]
 pub(super) struct Judge {
     replay: Replay,
@@ -41,7 +41,7 @@ pub(super) struct Judge {
     answers: usize,
     /// A second model, which trails the slowest node.
     behind: State,
-    /// Reads of an earlier state than the latest.
+    /// Reads that were answered at an index that the model had already passed, and so are checked later.
     late_reads: LateReads,
     late_reads_total: u64,
 }
@@ -168,7 +168,8 @@ impl Judge {
     }
 }
 
-/// Checks a finished run like a live one: entry by entry, each with its answers. Sorts the answers by index.
+/// Checks a finished run the way a run in progress is checked: entry by entry, each with the answers from it. Sorts the
+/// answers by index.
 ///
 /// # Errors
 /// The first rule that does not hold.
@@ -201,7 +202,7 @@ pub fn judge_again(
     judge.finish(history, log).map(drop)
 }
 
-/// Advances `behind` to each read and checks it. `behind` must not be past the first.
+/// Advances the model `behind` to each read's index and checks the read. It must not be past the first read's index.
 fn check_late_reads(
     behind: &mut State,
     replay: &Replay,

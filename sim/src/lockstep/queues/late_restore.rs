@@ -1,4 +1,4 @@
-//! The end of some runs: a member's backup is restored long after it was made.
+//! A final check in some runs: a member's backup is restored long after it was made.
 //!
 //! The backup must hold what the member held, and the time since must not count for any message's age. The run's own
 //! nodes are left as they are. Next: `oracle::true_spans` for leaps within a run.

@@ -1,4 +1,4 @@
-//! The subject that tests the engine: queues under every kind of fault, checked against every rule.
+//! The lockstep test (`Subject`) of the engine: queues under every kind of fault, checked against every rule.
 //!
 //! Owns the clients, their history and the oracles, and connects them to the loop in `world`. Next: `actors` for the
 //! clients, `peers` for packets, `faults` and `damage` for what breaks, `verify` and `judge` for the rules.
@@ -60,29 +60,29 @@ use wires::{Connection, FrameInTransit, Wires};
 /// slices takes a few thousand.
 const SPIN_TURNS_MAX: u32 = 10_000;
 
-/// Longest disk job on a repaired disk, microseconds.
+/// The highest latency of a disk job after the fault phase has ended, in microseconds.
 const HEALED_DISK_LATENCY_US_MAX: u64 = 500;
 
-/// The events of this subject.
+/// The events specific to the test of the queues.
 #[derive(Clone, Debug)]
 enum Own {
-    /// A message arrives. It is boxed, because most events are small and all are moved.
+    /// A message arrives. It is boxed, to keep events small, because the event queue moves them often.
     Packet { from: Address, to: Address, connection: Connection, payload: Box<Payload> },
     /// A part of a long frame arrives at the receiver.
     Part(FrameInTransit),
     /// The sender of a long frame learns that a part has arrived.
     PartHeard(FrameInTransit),
-    /// A time message from another node arrives.
+    /// A timekeeping message from another node arrives.
     Time { from: u64, to: u64, message: TimeMessage },
     /// A time server's reply arrives.
     ServerTime { node: u64, life: u64, server: usize, packet: Box<[u8; PACKET_BYTES]> },
     /// A leader is cut off; with `blink`, its followers lose power.
     Ambush { leader: u64, blink: bool },
-    /// An actor has something to do.
+    /// The timer of a client, the operator or the users fires.
     Wake { actor: u64 },
 }
 
-/// The actors, the pending ambushes and the oracles of a run.
+/// The state of one test run of the queues: clients, operator, users, pending leader faults and oracles.
 struct QueueTest {
     clients: Vec<Client>,
     admin: Admin,
@@ -92,16 +92,16 @@ struct QueueTest {
     wishes: Vec<ClientOutput>,
     history: History,
     time_servers: TimeServers,
-    /// The moments at which the next leaders are cut off, and whether their followers briefly lose power.
+    /// The events at which the next leaders are partitioned off, and whether their followers briefly lose power.
     ambush: (VecDeque<Moment>, bool),
-    /// The last leader that was ambushed.
+    /// The last leader that an ambush fault partitioned off.
     ambushed: Option<u64>,
     /// The most recent peer messages.
     sent_lately: VecDeque<(Address, Address, Payload)>,
     wires: Wires,
     /// How many times disk damage was allowed.
     damaged: u64,
-    /// The extra latency of disk jobs from the tape; `None` if it is drawn.
+    /// The extra latency of disk jobs from the replay tape; `None` if it is chosen randomly.
     stalls: Option<BTreeMap<[u64; 3], u64>>,
     recorder: Recorder,
     judge: Judge,

@@ -20,7 +20,7 @@ use engine::raft::{AppendOutcome, Body, Message};
 use engine::timekeeping::{PACKET_BYTES, TimeEffect};
 use engine::wire::{peer, take_frame};
 
-/// Enough bytes for most peer messages, excluding their records.
+/// The initial capacity of an encoding buffer: enough for most peer messages, excluding their log records.
 const HEAD_BYTES: usize = 128;
 
 /// How many recent peer messages are kept, so that the network can repeat them.
@@ -29,20 +29,20 @@ const RECENT_MESSAGES_MAX: usize = 32;
 /// The contents of a packet.
 #[derive(Clone, Debug)]
 pub(super) enum Payload {
-    /// From node to node.
+    /// A Raft message between nodes.
     Peer(Message),
-    /// From node to node, encoded, with the message's kind.
+    /// An encoded Raft message between nodes, with its kind.
     PeerBytes(Kind, Bytes),
-    /// From client to node, with the request's number.
+    /// A client's request to a node, with the request's number.
     Call(u64, Call),
-    /// From client to node.
+    /// A client closes its connection to a node.
     Disconnect,
-    /// From node to client, with the request's number and the life of the node's process.
+    /// A node's response to a client, with the request's number and the node's incarnation number.
     Response(u64, u64, Response<Reply>),
 }
 
 impl Payload {
-    /// The packet's kind, which is part of the name that identifies it on the tape.
+    /// The packet's kind, which is part of the name that identifies it on the replay tape.
     pub(super) fn kind(&self) -> Kind {
         match self {
             Self::Peer(message) => Kind::of(&message.body),
@@ -124,7 +124,7 @@ impl World<'_, QueueTest> {
         Ok(())
     }
 
-    /// Shows an outgoing message to the oracles.
+    /// Runs the oracles' checks on an outgoing peer message.
     fn check_message(&mut self, from: u64, to: u64, message: &Message) -> Checked {
         let (now_us, sender, term) = (self.now_us, NodeId(from), message.term);
         match &message.body {
@@ -185,8 +185,8 @@ impl World<'_, QueueTest> {
         Ok(())
     }
 
-    /// Stands in for the handshake: gives the receiver the sender's level. Returns false, as if there were no
-    /// connection, if either build is older than an agreed level that either node knows.
+    /// Simulates the connection handshake, which tells the receiver the sender's feature level. Returns false, as if
+    /// there were no connection, if either build is older than an agreed level that either node knows.
     pub(super) fn handshake(&mut self, from: NodeId, node: u64) -> bool {
         let agreed = |machine: &Node| machine.latest().map_or(LEVEL_MIN, |it| it.agreement().level);
         let (caller, callee) = (self.node(from.0).life, self.node(node).life);

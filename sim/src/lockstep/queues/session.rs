@@ -1,7 +1,7 @@
 //! A client's side of one open session: which commands are unanswered, and what to send next.
 //!
-//! Owns the sequences. A command never changes its sequence; unanswered commands may be resent, oldest first. Next:
-//! `client` decides when.
+//! Assigns sequence numbers. A command never changes its sequence number; unanswered commands may be resent, oldest
+//! first. Next: `client` decides when.
 
 use crate::envelope;
 use crate::history::{Action, History, OperationId, Outcome};
@@ -35,15 +35,15 @@ pub(super) struct Session {
 /// The outcome of a block, according to its results.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Finished {
-    /// These commands got their replies now.
+    /// The commands that this block answered for the first time.
     Replies(Vec<OperationId>),
     /// An earlier command is missing: send again.
     Gap,
-    /// The session is gone; these commands are without an answer.
+    /// The session has expired, and these commands remain unanswered.
     Expired(Vec<OperationId>),
 }
 
-/// A command's result with the ids of the messages that came along.
+/// A command's result with the ids of the messages that were delivered with it.
 pub(super) type DecodedResult = Result<(Reply, Vec<MessageId>), CommandError>;
 
 impl Session {
@@ -75,7 +75,7 @@ impl Session {
         self.pending.push_back(Pending { operation, is_answered: false });
     }
 
-    /// Everything from the oldest unanswered command on has to be sent again.
+    /// Marks all commands from the oldest unanswered one on as unsent, so that they are resent.
     pub(super) fn send_again(&mut self) {
         self.sent = 0;
     }
@@ -99,7 +99,7 @@ impl Session {
         Some((first, Bytes::from(block.finish())))
     }
 
-    /// The results of a block whose first command has the sequence `first`.
+    /// Records the results of a block whose first command has the sequence `first`.
     ///
     /// # Errors
     /// [`Rule::ExactlyOnce`] if the cluster forgot a reply that the client had not acknowledged.
@@ -152,7 +152,7 @@ impl Session {
             let lost = self.pending.drain(..).filter(|pending| !pending.is_answered);
             return Ok(Finished::Expired(lost.map(|pending| pending.operation).collect()));
         }
-        // A gap needs no further retry if it was answered or resent in the meantime.
+        // A sequence gap needs no further retry if its commands were answered or resent in the meantime.
         Ok(if has_gap && replies.is_empty() { Finished::Gap } else { Finished::Replies(replies) })
     }
 }

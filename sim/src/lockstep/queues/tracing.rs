@@ -67,7 +67,7 @@ impl World<'_, QueueTest> {
         }
     }
 
-    /// A message arrives.
+    /// Traces the arrival of a message.
     pub(super) fn trace_received(&mut self, from: Address, to: Address, payload: &Payload) {
         if self.trace.is_read() {
             let (topic, what) = self.describe(payload);

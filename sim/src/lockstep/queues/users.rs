@@ -1,8 +1,9 @@
 //! A user of the cluster, and an administrator who grants and revokes its rights.
 //!
-//! Owns both, and their rule: whichever node leads, no command invoked after a revocation takes effect, and none is
-//! refused while the right is held. Each round has a new user, so that duplicate or late requests cannot affect the
-//! next round. The commands change no queue, so other clients do not notice them. Sans-IO, like `client`.
+//! Owns both actors, and the rule that they check: whichever node leads, no command invoked after a revocation takes
+//! effect, and none is refused while the right is held. Each round has a new user, so that duplicate or late requests
+//! cannot affect the next round. The commands change no queue, so other clients do not notice them. Sans-IO, like
+//! `client`.
 
 use super::client::ClientOutput;
 use crate::history::{Action, History, OpenedSession};
@@ -17,7 +18,7 @@ use engine::block::BlockBuilder;
 use engine::ids::{MessageId, Sequence, SessionId, UserId};
 use engine::queue::{Command, Reply};
 
-/// The client number that both share, which no ordinary client has.
+/// The client number that the user and the administrator share, which no ordinary client has.
 pub(super) const USERS: u64 = u64::MAX - 1;
 /// An unanswered request is retried after this many microseconds.
 const REQUEST_TIMEOUT_US: u64 = 300_000;
@@ -46,7 +47,7 @@ struct PendingRequest {
     sent_us: u64,
 }
 
-/// An administrator and a user.
+/// Two simulated actors: a user who sends commands, and an administrator who grants and revokes its access.
 #[derive(Debug)]
 pub(super) struct Users {
     seed: u64,
@@ -71,7 +72,8 @@ pub(super) struct Users {
 }
 
 impl Users {
-    /// The two actors are active in one scenario out of three, and never if the workload was drawn to fit the links.
+    /// The two actors are active in one scenario out of three, and never in a gentle one, whose workload is sized to
+    /// the links' bandwidth.
     pub(super) fn new(scenario: &Scenario) -> Self {
         Self {
             seed: scenario.seed,
@@ -251,7 +253,7 @@ impl Users {
                 self.check_done(now_us)
             }
             Response::Rejected(Rejection::Malformed { reason }) => {
-                // An earlier copy of the command may take effect yet.
+                // An earlier copy of the command may still take effect, so continue in a new session.
                 (self.session, self.block) = (None, Bytes::new());
                 self.check_refused(now_us, asked, reason)
             }

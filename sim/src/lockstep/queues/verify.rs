@@ -171,11 +171,11 @@ impl World<'_, QueueTest> {
         self.own.timeliness.turned(&turn, life_of, self.committed.log())
     }
 
-    /// A leader whose disk is stalled must consider itself unfit, so that it transfers leadership.
+    /// A leader whose disk is stalled must consider itself unhealthy, so that it transfers leadership.
     fn check_fitness(&mut self, node: u64) -> Checked {
         let (now_us, machine) = (self.now_us, &self.nodes[slot(node)]);
         let Some(raft) = machine.replica.as_ref().map(Replica::raft) else { return Ok(()) };
-        // The timeout in force, which follows the round trip.
+        // Twice the current election timeout, which adapts to the round-trip time.
         let patience = raft.election_timeout() + raft.election_timeout();
         let waits = machine.drive.durable.waits(machine.clock.now(now_us).monotonic);
         // A damaged disk also writes repaired records, which a leader does not wait for.
@@ -188,7 +188,7 @@ impl World<'_, QueueTest> {
         self.fail(Rule::Progress, explanation)
     }
 
-    /// Checks that a committed entry is durable on a quorum, unless the scenario's syncs lie.
+    /// Checks that a committed entry is durable on a quorum, unless the scenario makes syncs do nothing.
     fn check_commit(&mut self, node: u64, commit: LogIndex) -> Checked {
         if self.scenario.disk.lying_sync {
             return Ok(());
@@ -295,7 +295,7 @@ impl World<'_, QueueTest> {
         Err(stuck(self.now_us, self.scenario.healed_us(), &found))
     }
 
-    /// Lists the members at `LEVEL_TIME` or above that have no cluster time. Empty if too many time servers lie.
+    /// Lists the members at `LEVEL_TIME` or above that have no cluster time. Empty if too many time servers are wrong.
     fn members_without_time(&self) -> Vec<String> {
         let knows = |machine: &Node, replica: &Replica<Queues>| {
             let now = machine.clock.now(self.now_us);

@@ -1,9 +1,8 @@
 //! Links with a bandwidth and a round-trip time: each packet delays later ones by its size, as on a connection.
 //!
-//! Owns one wire for each direction between two parties. A wire breaks when the process at either end stops, and
-//! packets in flight are lost. Stands in for the server, which reports round-trip times and partial transfers to a
-//! replica.
-//! Next: `network` for the loss, duplication and delay that apply in addition.
+//! Owns one wire (a one-way link) for each direction between two endpoints. A wire breaks when the process at either
+//! end stops, and packets in flight are lost. Stands in for the server, which reports round-trip times and partial
+//! transfers to a replica. Next: `network` for the loss, duplication and delay that apply in addition.
 
 use super::peers::Payload;
 use super::{Own, QueueTest};
@@ -22,11 +21,11 @@ use std::collections::BTreeMap;
 /// The size of a frame that has no body or block, in bytes.
 const SMALL_FRAME_BYTES: u64 = 48;
 
-/// Identifies a connection between two parties: the sum of their processes' incarnation numbers, which changes when
+/// Identifies a connection between two endpoints: the sum of their processes' incarnation numbers, which changes when
 /// either restarts.
 pub(super) type Connection = u64;
 
-/// The wires by sender and receiver, each with its connection.
+/// The one-way links by sender and receiver, each with the id of its current connection.
 pub(super) type Wires = BTreeMap<(Address, Address), (Connection, Wire)>;
 
 /// A long frame on its way between two nodes.
@@ -40,7 +39,7 @@ pub(super) struct FrameInTransit {
 }
 
 impl Payload {
-    /// The size of its frame.
+    /// The size of the payload's frame on the wire, in bytes.
     fn bytes(&self) -> u64 {
         let mut frame = BytesMut::new();
         match self {
@@ -66,8 +65,8 @@ const fn node_of(address: Address) -> Option<u64> {
 }
 
 impl World<'_, QueueTest> {
-    /// The connection between two parties; `None` while either is down. If the scenario does not simulate bandwidth,
-    /// connections never break.
+    /// The id of the connection between two endpoints; `None` while either is down. If the scenario does not simulate
+    /// bandwidth, connections never break.
     pub(super) fn connection(&self, from: Address, to: Address) -> Option<Connection> {
         if !self.physics.has_links() {
             return Some(0);
@@ -114,7 +113,8 @@ impl World<'_, QueueTest> {
         arrivals.map(|span_us| Some(span_us? + last_us - self.now_us))
     }
 
-    /// Schedules the part that arrives a heartbeat interval after `since_us`, unless the frame is whole by then.
+    /// Schedules a progress event for a long frame one heartbeat interval after `since_us`, unless the frame has fully
+    /// arrived by then.
     fn schedule_part(&mut self, since_us: u64, crossing: FrameInTransit) {
         let at_us = since_us + self.scenario.engine.heartbeat_interval_ms * 1_000;
         if at_us < crossing.ends_us {

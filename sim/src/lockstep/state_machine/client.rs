@@ -17,9 +17,9 @@ use engine::state_machine::StateMachine;
 /// What a client asks of the state machine, in its own encoding.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Operation {
-    /// Takes effect once, on every node.
+    /// A write: it is applied exactly once on every node.
     Command(Vec<u8>),
-    /// Changes nothing, and sees every command that was answered before. Any node may answer it.
+    /// A read: it changes nothing, and sees every command that was answered before. Any node may answer it.
     Query(Vec<u8>),
 }
 

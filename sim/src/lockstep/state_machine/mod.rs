@@ -1,8 +1,8 @@
 //! Your own state machine on a simulated cluster, in a plain `cargo test`.
 //!
 //! [`Simulation`] replicates any [`StateMachine`] with real engines on the network, disks and clocks of the lockstep
-//! world. Faults, settings and random decisions follow from a seed. Clients send the operations that you draw, and
-//! retry until they are answered.
+//! simulator. Faults, settings and random decisions follow from a seed. Clients send the operations that you generate,
+//! and retry until they are answered.
 //!
 //! ```
 //! use engine::state_machine::{
@@ -103,10 +103,10 @@ use engine::ids::NodeId;
 use engine::state_machine::StateMachine;
 use std::time::Duration;
 
-/// The longest healing phase that a scenario allows.
+/// The longest time that a scenario may allow for convergence after all faults end.
 const LIMIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A run of a state machine, before it begins.
+/// A simulated run of your state machine, configured but not yet started.
 pub struct Simulation<S> {
     scenario: Scenario,
     make: Box<dyn Fn(NodeId) -> S>,
@@ -114,8 +114,8 @@ pub struct Simulation<S> {
 }
 
 impl<S: StateMachine> Simulation<S> {
-    /// A cluster of 1 to 5 nodes whose network, disks, clocks and machines fail as the seed draws it; then
-    /// everything is repaired.
+    /// A cluster of 1 to 5 nodes whose network, disks, clocks and machines fail at random, as determined by the seed;
+    /// then all faults end.
     ///
     /// `make` creates an empty state machine whenever a node's process starts, and once for node 0. The node then
     /// rebuilds its state from a snapshot and the log.
@@ -124,7 +124,7 @@ impl<S: StateMachine> Simulation<S> {
         Self::of(Scenario::without_physics(seed), make)
     }
 
-    /// Three nodes that work for three seconds, and nothing ever fails.
+    /// A cluster of three nodes that serves clients for three seconds without any fault.
     ///
     /// # Panics
     /// If the seed is above 2^63 - 1.
@@ -135,7 +135,7 @@ impl<S: StateMachine> Simulation<S> {
     }
 
     /// Uses a scenario's nodes, settings, network, disks and faults, and its number and pace of clients. Its operator
-    /// and spare machines are omitted; disks do not rot, lie or vanish.
+    /// and spare machines are omitted; disks are not corrupted or lost, and faults that disable syncs are ignored.
     #[must_use]
     pub fn of(mut scenario: Scenario, make: impl Fn(NodeId) -> S + 'static) -> Self {
         let nodes = scenario.nodes;

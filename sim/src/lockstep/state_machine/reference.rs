@@ -20,9 +20,9 @@ use std::collections::BTreeMap;
 /// A query that a client waits for.
 struct Read<R> {
     query: Vec<u8>,
-    /// The last entry that was applied anywhere when it was asked.
+    /// The last entry that any node had applied when the query was invoked.
     since: LogIndex,
-    /// The expected reply after that entry, and after each later one.
+    /// The expected reply after the entry `since`, and after each later entry.
     replies: Vec<R>,
 }
 
@@ -57,7 +57,7 @@ impl<'r, S: StateMachine> Reference<'r, S> {
         }
     }
 
-    /// The last entry that was committed, as far as any node has shown.
+    /// The index of the last entry that any node has reported as applied.
     pub(super) fn applied(&self) -> LogIndex {
         self.applied
     }
@@ -67,7 +67,7 @@ impl<'r, S: StateMachine> Reference<'r, S> {
         self.machine.digest()
     }
 
-    /// The next entry is committed.
+    /// Applies the next committed entry, and checks the user's invariant.
     ///
     /// # Errors
     /// [`Rule::Application`]: the user's invariant does not hold after it.
@@ -159,7 +159,7 @@ impl<'r, S: StateMachine> Reference<'r, S> {
         self.reads.insert(client, Read { query, since: self.applied, replies });
     }
 
-    /// A client got the answer to its query, which reflects the state after entry `at`.
+    /// Checks the answer to a client's query, which reflects the state after entry `at`.
     ///
     /// # Errors
     /// [`Rule::Linearizability`].
@@ -188,7 +188,7 @@ impl<'r, S: StateMachine> Reference<'r, S> {
         Err(Violation::new(Rule::Linearizability, now_us, explanation))
     }
 
-    /// A client got the reply to a command.
+    /// Checks the reply that a client got to a command.
     ///
     /// # Errors
     /// [`Rule::NothingLost`] or [`Rule::Linearizability`].

@@ -1,4 +1,4 @@
-//! The subject that tests a user's state machine.
+//! The lockstep test (`Subject`) of a user's state machine.
 //!
 //! Owns the clients and the reference copy, and connects them to the loop in `lockstep::world`. Omits what finds bugs
 //! only in the engine: ambushes, stalled and damaged disks, timekeeping and upgrades. Next: `reference` for the
@@ -30,13 +30,13 @@ use engine::{block, replica};
 /// The node id of the reference copy, which never fails.
 const REFERENCE: NodeId = NodeId(0);
 
-/// A client that was refused asks again after this, microseconds.
+/// The delay before a client retries a refused request, in microseconds.
 const RETRY_US: u64 = 5_000;
 
-/// The events of this subject.
+/// The events specific to the test of a user's state machine.
 #[derive(Clone)]
 enum Own<R> {
-    /// Something reaches a node.
+    /// A peer message or a client request reaches a node.
     AtNode { node: u64, arrival: Arrival },
     /// An answer reaches a client, with the request's number.
     AtClient { client: u64, asked: u64, response: Response<R> },
@@ -278,7 +278,7 @@ impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
                 it.stream.between(0, 2 * pause_us)
             }
         };
-        // Invalidates the request's timeout.
+        // A new request number makes the pending timeout event obsolete.
         it.asked += 1;
         let asked = it.asked;
         self.after(after_us, Own::Wake { client, asked });

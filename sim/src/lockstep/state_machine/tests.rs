@@ -34,7 +34,7 @@ enum Mistake {
 #[derive(Clone)]
 struct Cache {
     mistake: Mistake,
-    /// Shared with the creator, to imitate a separate store beside the log.
+    /// Shared between clones, to imitate an external store that survives a node's restart.
     counts: Rc<RefCell<BTreeMap<u8, u64>>>,
     gone: u64,
 }
@@ -122,7 +122,7 @@ fn simulate(seed: u64, mistake: Mistake) -> Outcome {
     Simulation::from_seed(seed, move |_| Cache::new(mistake)).run(name_a_key)
 }
 
-/// The rule that the first failure among some seeds breaks.
+/// Runs seeds until one fails, and returns the broken rule with its explanation.
 fn broken_rule(run: impl Fn(u64) -> Outcome) -> (Rule, String) {
     let (seed, verdict) = find_failure(0..40, run).expect("one of these seeds shows it");
     match verdict {

@@ -1,4 +1,4 @@
-//! The rule accepts what the queues do, and rejects queues that do something else than a client asked for.
+//! The conservation rule accepts correct queues, and rejects queues that remove a message without a valid reason.
 
 use super::Ledger;
 use crate::oracle::queues::QueueModel;

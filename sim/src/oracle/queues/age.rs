@@ -14,7 +14,8 @@ impl QueueModel {
         all.min().filter(|at| !self.leaps.holds_back(*at))
     }
 
-    /// The next drop from a queue: when it is due, with a place as tie-breaker, and the place of the message to drop.
+    /// The next drop from a queue: when it is due, with a sort key as tie-breaker, and the sort key of the message to
+    /// drop.
     pub(super) fn due(&self, queue: QueueNumber) -> Option<((Hlc, Position), Position)> {
         let queue = &self.queues[queue];
         let Retention { max_age_millis, max_bytes, max_messages, .. } = queue.settings.retention;
@@ -75,8 +76,8 @@ impl QueueModel {
         }
     }
 
-    /// Call before a message is removed or released. Moves up the start of the age of the next message in its group,
-    /// which this one has blocked.
+    /// Call before a message is removed or released. The next message of its group was blocked by it, so that message's
+    /// age is counted from no earlier than when the block ended.
     pub(super) fn restart_age_of_next(&mut self, queue: QueueNumber, position: Position) {
         if !self.has_calls() || !self.queues[queue].settings.grouped {
             return;

@@ -1,4 +1,4 @@
-//! Calls with an id, and calls that apply up to a point in the log, in the reference model.
+//! The reference model of idempotent calls (with a call id), and of calls limited to the state `as_of` a log index.
 
 use super::QueueModel;
 use super::queue::{Holder, QueueNumber, QueuedMessage};
@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// A call's queue and id.
 type Name = (String, CallId);
 
-/// What the queues remember of calls and deletions.
+/// Recent call ids and queue deletions, kept to recognise retried and outdated calls.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Calls {
     /// The entry that raised the level to `LEVEL_CALLS`. Changes up to it were not tracked, so any queue may have
@@ -84,7 +84,7 @@ impl QueueModel {
         if changed.max(self.calls.since) > as_of { Err(Refusal::Changed) } else { Ok(()) }
     }
 
-    /// Removes the messages and keys that a queue and its reorder buffer had got by the entry at `as_of`.
+    /// Removes the messages and keys that a queue and its reorder buffer received up to the entry at `as_of`.
     pub(super) fn purge_as_of(&mut self, queue: QueueNumber, as_of: LogIndex) -> u64 {
         self.queues[queue].keys.retain(|(.., receipt)| receipt.position.index > as_of);
         self.queues[queue].keys_purged = self.queues[queue].keys_purged.max(as_of);
@@ -147,7 +147,7 @@ impl QueueModel {
         Ok((Outcome::Received { token, until, handouts }, details))
     }
 
-    /// The name of the other queue in which a message of `queue` failed.
+    /// The name of the queue that dead-lettered a message which is now in `queue`.
     fn source(&self, queue: QueueNumber, message: &QueuedMessage) -> Option<String> {
         let source = message.source.or(message.name.1.filter(|_| message.attempts_before > 0));
         source.filter(|source| *source != queue).map(|source| self.queues[source].name.clone())

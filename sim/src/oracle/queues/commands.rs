@@ -11,7 +11,7 @@ use engine::queue::{
 };
 use engine::state_machine::CommandContext;
 
-/// Bytes of a send command before its first message, and before each message.
+/// The size of an encoded send command's header. Each message then has a length prefix of `MESSAGE_LENGTH_BYTES`.
 const SEND_HEADER_BYTES: u32 = 2;
 const MESSAGE_LENGTH_BYTES: u32 = 4;
 
@@ -25,7 +25,7 @@ pub(super) fn number(number: u64) -> usize {
     }
 }
 
-/// The size of a string or list of `len` bytes.
+/// The encoded size of a string or list of `len` bytes, including its length prefix.
 pub(super) fn text(len: usize) -> usize {
     number(len as u64) + len
 }
@@ -189,8 +189,9 @@ impl QueueModel {
         self.set_holder(room, receipt.position, Holder::Delay { until });
     }
 
-    /// The earlier message that `message` duplicates, from when ids were global. Once ids are per queue, it is no
-    /// duplicate if the earlier message was clearly sent to another queue, where it still waits.
+    /// The message that `message` duplicates, among those sent before ids were scoped per queue. Once ids are per
+    /// queue, `message` is not a duplicate if the earlier message was clearly sent to another queue, where it still
+    /// waits.
     pub(super) fn repeated_globally(&self, message: &Message) -> Option<&KnownId> {
         let known = self.ids.get(&(message.id, None))?;
         let is_elsewhere = known.is_waiting
@@ -199,7 +200,7 @@ impl QueueModel {
         (!self.are_ids_per_queue || !is_elsewhere).then_some(known)
     }
 
-    /// The first message with this id in a queue, wherever it was sent to.
+    /// The first message with this id in a queue, even if it was originally sent to another queue.
     pub(super) fn find(&self, queue: QueueNumber, id: &MessageId) -> Option<KnownId> {
         let sent_to = (0..self.queues.len()).map(Some).chain([None]);
         let known = sent_to.filter_map(|sent_to| self.ids.get(&(*id, sent_to)));
@@ -210,8 +211,8 @@ impl QueueModel {
         here.min_by_key(|known| self.place(known.receipt.position)).copied()
     }
 
-    /// Returns the token, the end of the leases and the messages. `notes_time` records the time of a first delivery,
-    /// which only operations do.
+    /// Performs a receive. Returns the lease token, the leases' expiry time and the messages. `notes_time` records the
+    /// time of a first delivery, which only operations do.
     pub(super) fn receive(
         &mut self,
         name: &str,

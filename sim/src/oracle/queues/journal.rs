@@ -1,26 +1,27 @@
-//! What happens to each message of the reference model, as bare facts. Next: `oracle::conservation`, which judges them.
+//! A journal of the state changes of each message in the reference model. Next: `oracle::conservation`, which checks
+//! them.
 
 use super::QueueModel;
 use super::queue::{Counts, Holder, QueueNumber};
 use engine::ids::{MessageId, Position};
 use engine::queue::{QueueSettings, Retention};
 
-/// A change of a message.
+/// A state change of a message.
 #[derive(Clone, Debug)]
 pub(crate) enum Fact {
-    /// It was sent or moved to the end of a queue.
+    /// The message was sent, or moved to the end of a queue.
     Arrived {
         queue: QueueNumber,
         group: Option<String>,
     },
     Leased,
     Delayed,
-    /// Its lease or delay has ended.
+    /// The message's lease or delay has ended.
     Freed,
     Departed(Box<Departure>),
 }
 
-/// A message that leaves the queues, and its queue just before.
+/// A message that is removed for good, and the state of its queue just before the removal.
 #[derive(Clone, Debug)]
 pub(crate) struct Departure {
     pub(crate) id: MessageId,
@@ -30,7 +31,7 @@ pub(crate) struct Departure {
     /// The number and the size of the available messages.
     pub(crate) available: u64,
     pub(crate) bytes: u64,
-    /// Its deliveries by this queue.
+    /// How often this queue has delivered the message.
     pub(crate) deliveries: u32,
 }
 

@@ -1,4 +1,4 @@
-//! How the reference model suspends expiry after a large leap of log time.
+//! How the reference model suspends expiry after a large forward jump (leap) of log time.
 
 use super::QueueModel;
 use crate::history::CommittedEntry;
@@ -20,24 +20,26 @@ pub(super) struct Leaps {
     expiries: Vec<Expiry>,
 }
 
-/// A message was dropped for its age, or a queue ended for being unused.
+/// Records that a message was dropped for exceeding its maximum age, or a queue was deleted for being unused.
 #[derive(Clone, Debug)]
 pub(crate) struct Expiry {
     pub(crate) queue: String,
     /// The stamp from which the age or the idle time was counted.
     pub(crate) since: Hlc,
     pub(crate) at: Hlc,
-    /// The limit that it had exceeded.
+    /// The maximum age or idle time that was exceeded.
     pub(crate) millis: u64,
 }
 
 impl Leaps {
-    /// Whether an expiry of a message or queue that is due at `deadline` is postponed by the hold after a leap.
+    /// Whether an expiry of a message or queue that is due at `deadline` is postponed, because expiry is suspended
+    /// after a leap of log time.
     pub(super) fn holds_back(&self, deadline: Hlc) -> bool {
         self.is_held && self.latest.is_some_and(|(from, _)| deadline > from)
     }
 
-    /// Whether a lease that ended at `until` was over before its receiver could reach the cluster again.
+    /// Whether a lease that expired at `until` did so by the end of the latest leap of log time, and so before its
+    /// receiver could reach the cluster again.
     pub(super) fn has_ended_lease(&self, until: Hlc) -> bool {
         self.latest.is_some_and(|(_, to)| until <= to)
     }
@@ -50,7 +52,8 @@ impl Leaps {
 }
 
 impl QueueModel {
-    /// Notes what an entry means for log time. Comes before [`advance`](Self::advance).
+    /// Tracks leaps of log time, and the operator's decisions on them, from an entry. Call this before
+    /// [`advance`](Self::advance).
     pub(crate) fn note_time(&mut self, entry: &CommittedEntry) {
         let leaps = &mut self.leaps;
         let is_large = entry.stamp.millis() > self.now.millis() + LEAP_MILLIS_MAX.get();

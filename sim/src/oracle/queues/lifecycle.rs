@@ -1,4 +1,4 @@
-//! Whole queues in the reference model: their settings, their deletion and their redrives.
+//! Queue-level operations of the reference model: settings, deletion and redrives.
 
 use super::QueueModel;
 use super::queue::{Queue, QueueNumber, REORDER_PREFIX};
@@ -7,11 +7,11 @@ use engine::ids::Position;
 use engine::limits::bounds::{ENDINGS_PER_ENTRY_MAX, MOVES_PER_ENTRY_MAX, REDRIVES_MAX};
 use engine::queue::{Outcome, QueueSettings, Redrive, RedriveState, Refusal, Retention, Skipped};
 
-/// An unused queue that has messages is looked at again after at least this long.
+/// The minimum delay before an unused queue that still has messages is checked for expiry again.
 const RECHECK_MILLIS_MIN: u64 = 1_000;
 
 impl QueueModel {
-    /// When the next redrive goes on, or the next queue has been unused for too long.
+    /// The earliest time at which a redrive moves more messages or an unused queue expires.
     #[must_use]
     pub fn next_timer(&self) -> Option<Hlc> {
         self.queues.iter().flat_map(|queue| [queue.redrive_at, queue.ends_at]).flatten().min()
@@ -166,7 +166,7 @@ impl QueueModel {
         (queue.redrives[0].state, queue.redrive_at) = (state, None);
     }
 
-    /// The queue `to`, if it exists and is another than `from`.
+    /// The queue `to`, if it exists and is neither `from` nor a reorder buffer.
     fn destination(&self, from: QueueNumber, to: &str) -> Option<QueueNumber> {
         self.numbers.get(to).copied().filter(|to| *to != from && !self.queues[*to].is_room)
     }

@@ -1,4 +1,4 @@
-//! What each operation does to the reference model. Next: `lifecycle` for those on whole queues.
+//! What each operation does to the reference model. Next: `lifecycle` for operations on whole queues.
 
 use super::QueueModel;
 use super::commands::{encoded_len, number, text};
@@ -11,7 +11,7 @@ use engine::queue::{
 use engine::state_machine::CommandContext;
 use engine::usage::Full;
 
-/// Bytes of a send operation before the number of its messages.
+/// The size of an encoded send operation's header, which precedes its message count.
 const SEND_HEADER_BYTES: usize = 3;
 
 /// The size of encoded options; each optional value begins with a byte.

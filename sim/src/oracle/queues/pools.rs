@@ -1,4 +1,5 @@
-//! The pools of the reference model: what they hold, and what is refused at their bounds.
+//! The reference model's capacity limits (pools): how much of each is used, and which requests are refused when one is
+//! full.
 //!
 //! Recomputes all totals on every use. The keys and calls used for deduplication are stored elsewhere, for their whole
 //! window; the tables here only count the records that are not freed yet.
@@ -12,7 +13,7 @@ use engine::queue::{Action, CallId, Message, QueueSettings, SendOptions};
 use engine::usage::{Full, Pool, PoolUse, QueueUse, weight};
 use std::collections::BTreeMap;
 
-/// The minimum number of calls that can be remembered, however small the state's bound is.
+/// The minimum number of calls that can be remembered, however low the limit on the state's size is.
 const CALLS_MIN: u64 = 1_024;
 
 /// Records ordered by expiry time, each with its name and its weight.
@@ -47,7 +48,7 @@ impl<N: PartialEq> Table<N> {
     }
 }
 
-/// The records that count against bounds, and the bounds.
+/// The capacity limits, and the deduplication records that count against them.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Pools {
     /// The deduplication keys, by scope and key. A queue gets a new scope with its first key, and loses it when purged
@@ -123,7 +124,7 @@ impl QueueModel {
         }
     }
 
-    /// At the end of a step, caps each queue's `returned` count at its number of available messages.
+    /// After a command or an advance of time, caps each queue's `returned` count at its number of available messages.
     pub(super) fn cap_returned(&mut self) {
         self.queues.iter_mut().for_each(|it| it.returned = it.returned.min(it.counts.available));
     }
@@ -216,7 +217,7 @@ impl QueueModel {
         Ok(())
     }
 
-    /// Refuses an update that adds labels or a dead-letter queue to a full state.
+    /// Refuses an update that adds labels or a dead-letter queue while the state is at its size limit.
     pub(super) fn admit_update(&self, queue: QueueNumber, new: &QueueSettings) -> Result<(), Full> {
         let old = &self.queues[queue].settings;
         let named = new.retention.dead_letter.as_ref();

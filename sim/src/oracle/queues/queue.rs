@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 pub(crate) const REORDER_PREFIX: &str = "\0sent at\0";
 pub(super) const BEFORE_REORDER_BUFFERS: &str = "\0sent at";
 
-/// Who has a message.
+/// What makes a message unavailable, if anything: a receiver's lease or a delay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Holder {
     Nobody,
@@ -38,7 +38,7 @@ pub(super) struct QueuedMessage {
     pub(super) attempts: u32,
     /// How many of `attempts` were made in earlier queues.
     pub(super) attempts_before: u32,
-    /// When it came to this queue.
+    /// When the message arrived in this queue.
     pub(super) arrival: Hlc,
     pub(super) arrived_in: LogIndex,
     pub(super) holder: Holder,
@@ -46,20 +46,20 @@ pub(super) struct QueuedMessage {
     pub(super) first_delivered: Option<Hlc>,
     /// The token of its last lease in this queue, if that lease ended at a level that supports operations.
     pub(super) lapsed: Option<LeaseToken>,
-    /// The token of the lease before its last.
+    /// The token of the message's second-to-last lease.
     pub(super) previous: Option<LeaseToken>,
     /// Whether a `Settlement::Return` of its last delivery is refused, because a receiver may have seen that delivery.
     pub(super) is_seen: bool,
-    /// The queue in which it last failed.
+    /// The queue that last dead-lettered the message.
     pub(super) source: Option<QueueNumber>,
-    /// When its age was restarted; zero if it never was.
+    /// When the message's age was last reset; zero if it never was.
     pub(super) age_from: Hlc,
 }
 
 /// An index into the model's queues.
 pub(super) type QueueNumber = usize;
 
-/// A queue's message counts by holder.
+/// How many of a queue's messages are available, leased and delayed.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Counts {
     pub(super) available: u64,
@@ -72,7 +72,8 @@ pub(super) struct Counts {
 #[derive(Clone, Default, Debug)]
 pub(super) struct Queue {
     pub(super) name: String,
-    /// By place: a message's position or, for a dead letter, the place assigned when it was moved.
+    /// The messages by sort key (place): a message's log position or, for a dead letter, the key assigned when it was
+    /// moved.
     pub(super) messages: BTreeMap<Position, QueuedMessage>,
     pub(super) counts: Counts,
     pub(super) sent_total: u64,
@@ -82,22 +83,23 @@ pub(super) struct Queue {
     pub(super) revision: u64,
     pub(super) created: Hlc,
     pub(super) modified: Hlc,
-    /// The entries that created it and that started its last redrive.
+    /// The log entries that created the queue and that started its last redrive.
     pub(super) created_in: LogIndex,
     pub(super) redriven_in: LogIndex,
     /// When and where in the log its last pause ended.
     pub(super) resumed: (Hlc, Position),
     /// When the queue expires unless it is used before then.
     pub(super) ends_at: Option<Hlc>,
-    /// The ready groups in their order, each with the place of its first message.
+    /// The groups whose first message is available, in delivery order, each with that message's sort key.
     pub(super) ready: Vec<(Option<String>, Position)>,
     /// Each deduplication key, with its expiry time and the id and receipt of the message that was stored under it.
     pub(super) keys: Vec<(String, Hlc, MessageId, Receipt)>,
     /// The scope number shared by its keys since the last purge; 0 if it has none.
     pub(super) key_scope: u64,
-    /// The entry up to which a purge has removed its keys.
+    /// Deduplication keys stored up to this log index have been purged.
     pub(super) keys_purged: LogIndex,
-    /// How many messages count as returned from a lease or delay. Each delivery decrements it.
+    /// How many available messages are still charged to the state's size as if leased or delayed. Each delivery
+    /// decrements the count.
     pub(super) returned: u64,
     /// The queue's redrives, newest first.
     pub(super) redrives: Vec<Redrive>,
@@ -150,7 +152,7 @@ impl Queue {
         self.ends_at = self.settings.unused_millis_max.map(|millis| now.after_millis(millis));
     }
 
-    /// Updates the counts for a message that `holder` gains (1) or loses (-1).
+    /// Adds a message with this `holder` to the counts (`change` is 1), or subtracts it (-1).
     fn count(&mut self, holder: Holder, len: u32, change: i64) {
         let Counts { available, bytes, leased, delayed } = &mut self.counts;
         let count = match holder {

@@ -12,7 +12,7 @@ use engine::queue::{
 };
 
 impl QueueModel {
-    /// The expected reply to a read, or to the inquiry in an [`envelope`].
+    /// The expected reply to a read, or to the describe request in an [`envelope`].
     #[must_use]
     pub fn query(&self, query: &Query) -> Reply {
         if let Some(queue) = envelope::described(query) {

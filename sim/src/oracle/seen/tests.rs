@@ -1,4 +1,4 @@
-//! Each rule on operations rejects a history in which the queues did something else than a client asked for.
+//! Each rule on operations rejects a history in which the queues did something other than what a client asked for.
 
 use crate::fixtures::replied;
 use crate::history::{Action, History};

@@ -1,4 +1,4 @@
-//! A member on a link that is faster than the writes catches up.
+//! A lagging member catches up if its link's bandwidth exceeds the write rate.
 //!
 //! Each member is compared with an ideal one, which gets every entry once over a link of two thirds the rate. After a
 //! start or an election the ideal one first gets the whole log. If the writes outrun that link, the ideal member falls
@@ -13,12 +13,12 @@ use engine::ids::{LogIndex, NodeId};
 /// The bytes that an entry needs on a link besides its payload: its header, its frame, and the frame that commits it.
 const ENTRY_OVERHEAD_BYTES: u64 = 128;
 
-/// The ideal member with which a running member is compared.
+/// A hypothetical member that gets each entry exactly once. It sets the deadlines for a real member to catch up.
 #[derive(Clone, Copy, Debug)]
 struct IdealMember {
     since_us: u64,
     wire: Wire,
-    /// The entry that it is getting, and when it will have it.
+    /// The entry that the ideal member is receiving, and when its transfer ends.
     next: (LogIndex, u64),
 }
 
@@ -42,7 +42,7 @@ impl CatchUp {
         LogIndex(self.entries.len() as u64)
     }
 
-    /// The next entry is committed.
+    /// Records the commit time and the size of the next entry.
     pub(super) fn committed(&mut self, at_us: u64, payload_bytes: u64) {
         self.entries.push((at_us, payload_bytes + ENTRY_OVERHEAD_BYTES));
     }

@@ -1,5 +1,5 @@
-//! No election without a fault: a leader whom all running members follow stays in office for as long as it lives and
-//! has a majority, and a cluster without such a leader soon has one.
+//! No election without a fault: a leader whom all running members follow stays leader for as long as it runs and has a
+//! majority, and a cluster without such a leader soon has one.
 
 use super::slot;
 use crate::oracle::{Rule, Violation};
@@ -45,7 +45,7 @@ impl Elections {
         self.count
     }
 
-    /// A member's process has ended, or was asked to.
+    /// Records that a member's process has stopped, or was asked to stop.
     pub(super) fn ended(&mut self, at_us: u64, node: NodeId) {
         let member = &mut self.members[slot(node)];
         (member.is_up, member.view.leader) = (false, None);
@@ -68,7 +68,7 @@ impl Elections {
     pub(super) fn started(&mut self, at_us: u64, node: NodeId) {
         let member = &mut self.members[slot(node)];
         member.is_up = true;
-        // A member that died as a candidate deposes whoever leads an earlier term.
+        // A member that crashed as a candidate restarts with a higher term, which forces the leader to step down.
         if self.settled.is_none_or(|view| member.view.term > view.term) {
             (self.settled, self.since_us) = (None, at_us);
         }

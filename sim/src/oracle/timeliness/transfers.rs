@@ -1,7 +1,7 @@
-//! A transfer moves at most 1.5 times the size of its snapshot.
+//! A snapshot transfer sends at most 1.5 times the size of the snapshot.
 //!
-//! Counts the chunks that arrive, from the first byte on, in one life of the receiver and one term, so that nothing
-//! counts that was sent on a broken connection. Snapshots that are given up for a newer one count too.
+//! Counts the chunks that arrive, from the first byte on, within one term and one incarnation of the receiver, which
+//! excludes bytes that were sent on a broken connection. Snapshots that are given up for a newer one count too.
 
 use crate::oracle::{Rule, Violation};
 use engine::ids::{LogIndex, NodeId, Term};
@@ -26,7 +26,7 @@ pub(super) struct Chunk {
 struct Transfer {
     began_us: u64,
     latest: Chunk,
-    /// The size of the largest snapshot that was begun.
+    /// The size of the largest snapshot that this transfer started to send.
     size: u64,
     moved: u64,
     snapshots: u64,
@@ -90,7 +90,7 @@ mod tests {
 
     const NODE: NodeId = NodeId(2);
 
-    /// A whole snapshot of 100 bytes.
+    /// A single chunk that holds a whole snapshot of 100 bytes.
     fn whole(last: u64, life: u64) -> Chunk {
         let (from, term, last) = (NodeId(1), Term(1), LogIndex(last));
         Chunk { from, term, life, last, size: 100, offset: 0, len: 100 }
