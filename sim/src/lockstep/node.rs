@@ -310,7 +310,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Notes a record being written. Copies of entries up to the log's base are not part of the log.
-    pub(super) fn writes(&mut self, now_us: u64, index: LogIndex, term: Term) {
+    pub(super) fn note_record_write(&mut self, now_us: u64, index: LogIndex, term: Term) {
         let is_in_log = |replica: &Replica<S>| replica.raft().base().index < index;
         if self.replica.as_ref().is_some_and(is_in_log) {
             self.drive.durable.writes(self.clock.now(now_us).monotonic, index, term);
@@ -318,7 +318,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Whether an entry is durable on its disk. Entries covered by a snapshot are committed, so any term matches.
-    pub(super) fn holds(&self, index: LogIndex, term: Term) -> bool {
+    pub(super) fn has_durable_entry(&self, index: LogIndex, term: Term) -> bool {
         let Some(replica) = self.latest() else { return false };
         let raft = replica.raft();
         index <= raft.base().index.min(raft.durable_index())

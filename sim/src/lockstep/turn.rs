@@ -149,7 +149,7 @@ impl<T: Subject> World<'_, T> {
         T::check_job(self, node, &job)?;
         let latency_us = T::job_latency_us(self, [node, life, id.0], usual_us, &mut stream);
         let machine = &mut self.nodes[slot(node)];
-        let tell = |index, term| machine.writes(now_us, index, term);
+        let tell = |index, term| machine.note_record_write(now_us, index, term);
         self.committed.saw_job(now_us, self.record_seed, &job, tell)?;
         let latency_us = latency_us + machine.contention_delay_us(job.lane);
         let rate = self.physics.read_bytes_per_second;

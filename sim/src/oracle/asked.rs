@@ -102,7 +102,7 @@ impl SentCommands {
         if let Command::Send { messages } = command {
             let mut rest = bytes.strip_prefix(&*self.empty_send);
             return messages.iter().all(|message| {
-                rest = rest.and_then(|rest| skip(message, rest, &mut self.encoded));
+                rest = rest.and_then(|rest| strip_encoded_message(message, rest, &mut self.encoded));
                 rest.is_some()
             }) && rest.is_some_and(<[u8]>::is_empty);
         }
@@ -114,7 +114,7 @@ impl SentCommands {
 
 /// Strips the length-prefixed encoding of `message` from the start of `bytes`; `None` if it differs. The body is
 /// compared in place; `head` is a scratch buffer for the fields before it.
-fn skip<'b>(message: &Message, bytes: &'b [u8], head: &mut Vec<u8>) -> Option<&'b [u8]> {
+fn strip_encoded_message<'b>(message: &Message, bytes: &'b [u8], head: &mut Vec<u8>) -> Option<&'b [u8]> {
     let (len, rest) = bytes.split_first_chunk()?;
     let (encoded, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
     let Message { id, from, to, sent_at, headers, body } = message;

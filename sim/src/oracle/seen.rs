@@ -70,7 +70,8 @@ pub(super) struct Seen {
     settlements: HashMap<(Position, LeaseToken), Vec<(Span, Settlement)>, FixedHash>,
     /// Operations on whole queues, and purges by command.
     pub(super) changes: Vec<(Span, Operation)>,
-    /// The messages that several receivers may hold (see [`shared`]). Their deliveries and settlements are left out.
+    /// The messages that several receivers may hold (see [`multi_holder_positions`]). Their deliveries and
+    /// settlements are left out.
     shared: BTreeSet<Position>,
 }
 
@@ -79,7 +80,7 @@ impl Seen {
     pub(super) fn of(history: &History) -> Option<Self> {
         history.operations.iter().find_map(|it| envelope::contents(command(it)?))?;
         let (mut seen, mut returns, mut floor) = (Self::default(), Returns::default(), Hlc::ZERO);
-        seen.shared = history.operations.iter().flat_map(shared).collect();
+        seen.shared = history.operations.iter().flat_map(multi_holder_positions).collect();
         for (id, request) in history.operations.iter().enumerate() {
             floor = returns.before(request).fold(floor, Hlc::max);
             let reply = request.reply().map(|(_, reply)| reply);
@@ -277,7 +278,7 @@ impl Seen {
 
 /// The messages that a request may have given to more than one receiver, or whose delivery it may have undone. The
 /// rules on leases and first deliveries do not hold for them; the reference model checks them instead.
-fn shared(request: &history::Operation) -> Vec<Position> {
+fn multi_holder_positions(request: &history::Operation) -> Vec<Position> {
     let Some(operation) = command(request).and_then(envelope::open) else { return Vec::new() };
     match (operation.action, request.reply().and_then(|(_, reply)| Outcome::of(reply))) {
         (Action::Settle(all), _) => {

@@ -5,7 +5,7 @@
 use super::client::{Client, ClientContext, ClientOutput};
 use super::peers::Payload;
 use super::users::USERS;
-use super::{Own, QueueTest};
+use super::{QueueTest, QueueTestEvent};
 use crate::lockstep::node::slot;
 use crate::lockstep::world::{Checked, World, kind};
 use crate::oracle::Rule;
@@ -44,7 +44,7 @@ impl World<'_, QueueTest> {
     /// Replaces an actor's scheduled wake-up.
     pub(super) fn wake_after(&mut self, span_us: u64, actor: u64) {
         self.own.wakes.insert(actor, self.now_us + span_us);
-        self.after(span_us, Own::Wake { actor });
+        self.after(span_us, QueueTestEvent::Wake { actor });
     }
 
     pub(super) fn on_wake(&mut self, actor: u64) {

@@ -3,7 +3,7 @@
 //!
 //! Next: `damage` for the faults of disks.
 
-use super::{Own, QueueTest};
+use super::{QueueTest, QueueTestEvent};
 use crate::lockstep::node::{Arrival, Node};
 use crate::lockstep::world::{Checked, Subject, World};
 use crate::scenario::{Fault, LeaderFault, Moment, follow_time_server};
@@ -54,7 +54,7 @@ impl World<'_, QueueTest> {
             moments.pop_front();
             self.own.ambushed = Some(leader);
             let blink = *blink;
-            self.after(0, Own::Ambush { leader, blink });
+            self.after(0, QueueTestEvent::Ambush { leader, blink });
         }
     }
 

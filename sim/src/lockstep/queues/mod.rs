@@ -65,7 +65,7 @@ const HEALED_DISK_LATENCY_US_MAX: u64 = 500;
 
 /// The events specific to the test of the queues.
 #[derive(Clone, Debug)]
-enum Own {
+enum QueueTestEvent {
     /// A message arrives. It is boxed, to keep events small, because the event queue moves them often.
     Packet { from: Address, to: Address, connection: Connection, payload: Box<Payload> },
     /// A part of a long frame arrives at the receiver.
@@ -167,7 +167,7 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
 
 impl Subject for QueueTest {
     type Machine = Queues;
-    type Event = Own;
+    type Event = QueueTestEvent;
 
     const TURNS_AT_DEADLINE: bool = true;
 
@@ -188,29 +188,29 @@ impl Subject for QueueTest {
         actors.for_each(|actor| world.schedule_wake(actor));
     }
 
-    fn handle(world: &mut World<Self>, event: Own) -> Checked {
+    fn handle(world: &mut World<Self>, event: QueueTestEvent) -> Checked {
         match event {
-            Own::Packet { from, to, connection, payload } => {
+            QueueTestEvent::Packet { from, to, connection, payload } => {
                 if world.connection(from, to) == Some(connection) {
                     world.on_packet(from, to, *payload)?;
                 }
             }
-            Own::Part(crossing) => world.on_part(crossing),
-            Own::PartHeard(crossing) => world.on_part_heard(crossing),
-            Own::Time { from, to, message } => {
+            QueueTestEvent::Part(crossing) => world.on_part(crossing),
+            QueueTestEvent::PartHeard(crossing) => world.on_part_heard(crossing),
+            QueueTestEvent::Time { from, to, message } => {
                 world.hash(kind::TIME, from << 8 | to, [0, 0]);
                 if world.handshake(NodeId(from), to) {
                     world.arrive(to, Arrival::Time(NodeId(from), message));
                 }
             }
-            Own::ServerTime { node, life, server, packet } => {
+            QueueTestEvent::ServerTime { node, life, server, packet } => {
                 world.hash(kind::TIME, node, [server as u64, 1]);
                 if world.node(node).life == life {
                     world.arrive(node, Arrival::ServerTime(server, *packet));
                 }
             }
-            Own::Ambush { leader, blink } => world.on_ambush(leader, blink)?,
-            Own::Wake { actor } => world.on_wake(actor),
+            QueueTestEvent::Ambush { leader, blink } => world.on_ambush(leader, blink)?,
+            QueueTestEvent::Wake { actor } => world.on_wake(actor),
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 
 use super::actors::ADMIN;
 use super::users::USERS;
-use super::{Own, QueueTest};
+use super::{QueueTest, QueueTestEvent};
 use crate::coverage::State;
 use crate::lockstep::node::{Arrival, Call, Node, slot};
 use crate::lockstep::world::{Checked, World, kind};
@@ -91,8 +91,8 @@ impl World<'_, QueueTest> {
                 TimeEffect::Send { to: NodeId(to), message } if to <= self.scenario.machines() => {
                     let arrival = self.links.time_arrival(self.now_us, node, to);
                     let ends = (Address::Node(node), Address::Node(to));
-                    let arrivals = self.carry(ends, None, [arrival, None]);
-                    self.deliver(arrivals, Own::Time { from: node, to, message });
+                    let arrivals = self.add_link_delay(ends, None, [arrival, None]);
+                    self.deliver(arrivals, QueueTestEvent::Time { from: node, to, message });
                 }
                 TimeEffect::AskServer { server, packet } => self.ask_server(node, server, &packet),
                 _ => {}
@@ -107,7 +107,7 @@ impl World<'_, QueueTest> {
         let answer = self.own.time_servers.answer(server, question, self.now_us + there_us);
         if let Some(packet) = answer.map(Box::new) {
             let life = self.node(node).life;
-            self.after(back_us, Own::ServerTime { node, life, server, packet });
+            self.after(back_us, QueueTestEvent::ServerTime { node, life, server, packet });
         }
     }
 
@@ -230,12 +230,12 @@ impl World<'_, QueueTest> {
             self.own.sent_lately.push_back((from, to, payload.clone()));
         }
         let arrivals = self.links.arrivals(self.now_us, from, to, payload.kind());
-        let arrivals = self.carry((from, to), Some(&payload), arrivals);
+        let arrivals = self.add_link_delay((from, to), Some(&payload), arrivals);
         self.trace_sent(from, to, &payload, arrivals);
         if let Some(connection) = self.connection(from, to) {
             self.deliver(
                 arrivals,
-                Own::Packet { from, to, connection, payload: Box::new(payload) },
+                QueueTestEvent::Packet { from, to, connection, payload: Box::new(payload) },
             );
         }
     }

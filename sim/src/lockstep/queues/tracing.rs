@@ -33,7 +33,7 @@ impl From<Address> for Party {
 
 impl World<'_, QueueTest> {
     /// Adds a step to the trace. Callers that must format text first check that the trace has a reader.
-    pub(super) fn tell(&mut self, who: Party, what: What) {
+    pub(super) fn trace_with_role(&mut self, who: Party, what: What) {
         if !self.trace.is_read() {
             return;
         }
@@ -47,7 +47,7 @@ impl World<'_, QueueTest> {
     /// Adds a free-text step of a node.
     pub(super) fn trace_text(&mut self, node: u64, what: std::fmt::Arguments<'_>) {
         if self.trace.is_read() {
-            self.tell(Party::Node(node), What::Words(what.to_string()));
+            self.trace_with_role(Party::Node(node), What::Words(what.to_string()));
         }
     }
 
@@ -63,7 +63,7 @@ impl World<'_, QueueTest> {
             let (topic, what) = self.describe(payload);
             let arrives_us = arrivals.iter().flatten().map(|span_us| self.now_us + span_us);
             let arrives_us = arrives_us.collect();
-            self.tell(from.into(), What::Sends { to: to.into(), topic, what, arrives_us });
+            self.trace_with_role(from.into(), What::Sends { to: to.into(), topic, what, arrives_us });
         }
     }
 
@@ -71,7 +71,7 @@ impl World<'_, QueueTest> {
     pub(super) fn trace_received(&mut self, from: Address, to: Address, payload: &Payload) {
         if self.trace.is_read() {
             let (topic, what) = self.describe(payload);
-            self.tell(to.into(), What::Hears { from: from.into(), topic, what });
+            self.trace_with_role(to.into(), What::Hears { from: from.into(), topic, what });
         }
     }
 
@@ -110,9 +110,9 @@ impl World<'_, QueueTest> {
                 continue;
             }
             for (sign, words) in unreported_transitions(before, &after) {
-                self.tell(Party::Node(node), What::Turn(sign, words));
+                self.trace_with_role(Party::Node(node), What::Turn(sign, words));
             }
-            self.tell(Party::Node(node), What::State(after));
+            self.trace_with_role(Party::Node(node), What::State(after));
             *before = after;
         }
     }
@@ -130,7 +130,7 @@ impl World<'_, QueueTest> {
         for operation in begun {
             let one = &self.own.history.operations[operation];
             let (client, what) = (one.client, format::action(&one.action));
-            self.tell(Party::Client(client), What::Asks { operation, what });
+            self.trace_with_role(Party::Client(client), What::Asks { operation, what });
             told.unanswered.push(operation);
         }
         told.unanswered.retain(|operation| {
@@ -139,7 +139,7 @@ impl World<'_, QueueTest> {
                 return true;
             }
             let (client, what) = (one.client, format::outcome(&one.outcome));
-            self.tell(Party::Client(client), What::IsTold { operation: *operation, what });
+            self.trace_with_role(Party::Client(client), What::IsTold { operation: *operation, what });
             false
         });
     }

@@ -28,7 +28,7 @@ impl World<'_, QueueTest> {
     pub(super) fn on_event(&mut self, node: u64, event: &Event) -> Checked {
         if self.trace.is_read() {
             let what = format::event(event, self.node(node).role.0 == RoleName::Leader);
-            self.tell(Party::Node(node), what);
+            self.trace_with_role(Party::Node(node), what);
         }
         let now_us = self.now_us;
         match *event {
@@ -202,7 +202,7 @@ impl World<'_, QueueTest> {
         let holds = |voter: NodeId| {
             let mut machines = self.nodes.iter();
             // A damaged disk may lack entries that it acknowledged; the damage budget ensures that it is the only one.
-            let has_it = |machine: &Node| machine.drive.is_struck || machine.holds(commit, term);
+            let has_it = |machine: &Node| machine.drive.is_struck || machine.has_durable_entry(commit, term);
             machines.any(|machine| machine.id == voter && has_it(machine))
         };
         quorums::check_commit(now_us, NodeId(node), commit, [before, now], holds)
@@ -218,7 +218,7 @@ impl World<'_, QueueTest> {
             return Ok(());
         }
         let found = replica.term_at(index);
-        if found.is_none_or(|found| machine.holds(index, found)) {
+        if found.is_none_or(|found| machine.has_durable_entry(index, found)) {
             return Ok(());
         }
         let explanation =

@@ -5,7 +5,7 @@
 //! transfers to a replica. Next: `network` for the loss, duplication and delay that apply in addition.
 
 use super::peers::Payload;
-use super::{Own, QueueTest};
+use super::{QueueTest, QueueTestEvent};
 use crate::lockstep::network::Arrivals;
 use crate::lockstep::node::{Arrival, Call, slot};
 use crate::lockstep::world::World;
@@ -77,7 +77,7 @@ impl World<'_, QueueTest> {
 
     /// Delays a frame's arrivals by the sender's processing time and the transmission time. `payload` is `None` for a
     /// timekeeping message.
-    pub(super) fn carry(
+    pub(super) fn add_link_delay(
         &mut self,
         (from, to): (Address, Address),
         payload: Option<&Payload>,
@@ -118,7 +118,7 @@ impl World<'_, QueueTest> {
     fn schedule_part(&mut self, since_us: u64, crossing: FrameInTransit) {
         let at_us = since_us + self.scenario.engine.heartbeat_interval_ms * 1_000;
         if at_us < crossing.ends_us {
-            self.after(at_us - self.now_us, Own::Part(crossing));
+            self.after(at_us - self.now_us, QueueTestEvent::Part(crossing));
         }
     }
 
@@ -126,7 +126,7 @@ impl World<'_, QueueTest> {
         let FrameInTransit { from, to, connection, .. } = crossing;
         if self.report_bytes_moving(from, to, connection) && self.node(to).is_running() {
             let way_us = self.physics.link(to, Some(from)).map_or(0, |link| link.way_us());
-            self.after(way_us, Own::PartHeard(crossing));
+            self.after(way_us, QueueTestEvent::PartHeard(crossing));
         }
         self.schedule_part(self.now_us, crossing);
     }

@@ -35,7 +35,7 @@ const RETRY_US: u64 = 5_000;
 
 /// The events specific to the test of a user's state machine.
 #[derive(Clone)]
-enum Own<R> {
+enum MachineTestEvent<R> {
     /// A peer message or a client request reaches a node.
     AtNode { node: u64, arrival: Arrival },
     /// An answer reaches a client, with the request's number.
@@ -69,30 +69,30 @@ pub(super) fn run<S: StateMachine>(
 
 impl<S: StateMachine> Subject for MachineTest<'_, S> {
     type Machine = S;
-    type Event = Own<S::Reply>;
+    type Event = MachineTestEvent<S::Reply>;
 
     const TURNS_AT_DEADLINE: bool = false;
 
     fn start_clients(world: &mut World<Self>) {
         for (client, it) in (0..).zip(&world.own.clients) {
-            world.events.push(world.now_us, Event::Own(Own::Wake { client, asked: it.asked }));
+            world.events.push(world.now_us, Event::Own(MachineTestEvent::Wake { client, asked: it.asked }));
         }
     }
 
     fn handle(world: &mut World<Self>, event: Self::Event) -> Checked {
         match event {
-            Own::AtNode { node, arrival } => world.arrive(node, arrival),
-            Own::AtClient { client, asked, response } => {
+            MachineTestEvent::AtNode { node, arrival } => world.arrive(node, arrival),
+            MachineTestEvent::AtClient { client, asked, response } => {
                 world.on_answer(client, asked, response)?
             }
-            Own::Wake { client, asked } => world.on_wake(client, asked),
+            MachineTestEvent::Wake { client, asked } => world.on_wake(client, asked),
         }
         Ok(())
     }
 
     fn send_message(world: &mut World<Self>, from: u64, to: u64, message: Message) -> Checked {
         let kind = Kind::of(&message.body);
-        let event = Own::AtNode { node: to, arrival: Arrival::Peer(NodeId(from), message) };
+        let event = MachineTestEvent::AtNode { node: to, arrival: Arrival::Peer(NodeId(from), message) };
         world.send(Address::Node(from), Address::Node(to), kind, event);
         Ok(())
     }
@@ -159,7 +159,7 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
     ) -> Checked {
         let now_us = world.now_us;
         if let Some((client, asked)) = world.node(node).resolve(now_us, token)? {
-            let event = Own::AtClient { client, asked, response };
+            let event = MachineTestEvent::AtClient { client, asked, response };
             world.send(Address::Node(node), Address::Client(client), Kind::Answer, event);
         }
         Ok(())
@@ -215,7 +215,7 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
 }
 
 impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
-    fn send(&mut self, from: Address, to: Address, kind: Kind, event: Own<S::Reply>) {
+    fn send(&mut self, from: Address, to: Address, kind: Kind, event: MachineTestEvent<S::Reply>) {
         let arrivals = self.links.arrivals(self.now_us, from, to, kind);
         self.deliver(arrivals, event);
     }
@@ -256,8 +256,8 @@ impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
         let (node, call) = it.ask();
         let asked = it.asked;
         let timeout_us = self.scenario.workload.request_timeout_ms * 1_000;
-        self.after(timeout_us, Own::Wake { client, asked });
-        let event = Own::AtNode { node, arrival: Arrival::Call(client, asked, call) };
+        self.after(timeout_us, MachineTestEvent::Wake { client, asked });
+        let event = MachineTestEvent::AtNode { node, arrival: Arrival::Call(client, asked, call) };
         self.send(Address::Client(client), Address::Node(node), Kind::Request, event);
     }
 
@@ -281,7 +281,7 @@ impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
         // A new request number makes the pending timeout event obsolete.
         it.asked += 1;
         let asked = it.asked;
-        self.after(after_us, Own::Wake { client, asked });
+        self.after(after_us, MachineTestEvent::Wake { client, asked });
         Ok(())
     }
 }

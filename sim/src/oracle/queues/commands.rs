@@ -16,7 +16,7 @@ const SEND_HEADER_BYTES: u32 = 2;
 const MESSAGE_LENGTH_BYTES: u32 = 4;
 
 /// The size of a varint.
-pub(super) fn number(number: u64) -> usize {
+pub(super) fn varint_len(number: u64) -> usize {
     match number {
         0..=250 => 1,
         251..=0xffff => 3,
@@ -26,22 +26,22 @@ pub(super) fn number(number: u64) -> usize {
 }
 
 /// The encoded size of a string or list of `len` bytes, including its length prefix.
-pub(super) fn text(len: usize) -> usize {
-    number(len as u64) + len
+pub(super) fn length_prefixed_len(len: usize) -> usize {
+    varint_len(len as u64) + len
 }
 
 /// The size of an encoded message: the id, then varints and length-prefixed strings and lists.
 pub(super) fn encoded_len(message: &Message) -> u32 {
     let Message { id, from, to, sent_at, headers, body } = message;
     let headers_len: usize =
-        headers.iter().map(|(name, value)| text(name.len()) + text(value.len())).sum();
+        headers.iter().map(|(name, value)| length_prefixed_len(name.len()) + length_prefixed_len(value.len())).sum();
     let len = id.0.len()
-        + text(from.len())
-        + text(to.len())
-        + number(sent_at.0)
-        + number(headers.len() as u64)
+        + length_prefixed_len(from.len())
+        + length_prefixed_len(to.len())
+        + varint_len(sent_at.0)
+        + varint_len(headers.len() as u64)
         + headers_len
-        + text(body.len());
+        + length_prefixed_len(body.len());
     u32::try_from(len).expect("messages are short")
 }
 

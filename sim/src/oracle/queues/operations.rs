@@ -1,7 +1,7 @@
 //! What each operation does to the reference model. Next: `lifecycle` for operations on whole queues.
 
 use super::QueueModel;
-use super::commands::{encoded_len, number, text};
+use super::commands::{encoded_len, length_prefixed_len, varint_len};
 use super::queue::{Holder, QueueNumber, REORDER_PREFIX};
 use engine::ids::Position;
 use engine::queue::{
@@ -16,9 +16,9 @@ const SEND_HEADER_BYTES: usize = 3;
 
 /// The size of encoded options; each optional value begins with a byte.
 fn options_len(options: &SendOptions) -> u32 {
-    let group = options.group.as_ref().map_or(0, |group| text(group.len()));
-    let key = options.key.as_ref().map_or(0, |(key, millis)| text(key.len()) + number(*millis));
-    (number(options.delay_millis) + 1 + group + 1 + key) as u32
+    let group = options.group.as_ref().map_or(0, |group| length_prefixed_len(group.len()));
+    let key = options.key.as_ref().map_or(0, |(key, millis)| length_prefixed_len(key.len()) + varint_len(*millis));
+    (varint_len(options.delay_millis) + 1 + group + 1 + key) as u32
 }
 
 fn needs_calls(operation: &Operation) -> bool {
@@ -147,7 +147,7 @@ impl QueueModel {
         context: CommandContext,
         all: &[(Message, SendOptions)],
     ) -> Vec<Accepted> {
-        let mut offset = context.offset + (SEND_HEADER_BYTES + number(all.len() as u64)) as u32;
+        let mut offset = context.offset + (SEND_HEADER_BYTES + varint_len(all.len() as u64)) as u32;
         let send = |(message, options): &(Message, SendOptions)| {
             let (position, len) = (Position { index: context.index, offset }, encoded_len(message));
             offset += len + options_len(options);
