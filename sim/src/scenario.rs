@@ -1,10 +1,10 @@
 //! A scenario: everything that decides a run, as a readable file.
 //!
-//! Owns the description that all worlds run: topology, workload, network, disks, clocks, timed
-//! faults, and the seed of whatever is left to chance. Never runs anything. A run has two phases:
-//! faults and workload until [`Scenario::faults_ms`]; then everything is repaired, and within
-//! [`Scenario::healing_ms`] the cluster must have converged.
-//! Next: [`draw`](Scenario::from_seed) makes one of a seed, `lockstep` runs it.
+//! Defines the description that every runner takes: topology, workload, network, disks, clocks, timed faults, and the
+//! seed of whatever is left to chance. Never runs anything. A run has two phases: faults and workload until
+//! [`Scenario::faults_ms`]; then everything is repaired, and within [`Scenario::healing_ms`] the cluster must have
+//! converged.
+//! Next: [`draw`](Scenario::from_seed) generates a scenario from a seed, `lockstep` runs it.
 
 mod bounds;
 mod draw;
@@ -51,26 +51,27 @@ pub struct Scenario {
     pub seed: u64,
     /// Members of the cluster at its beginning, 1 to 7; their ids are 1 to this.
     pub nodes: u64,
-    /// Machines that can be added as members later; their ids follow the founders'. At most 14 machines in total.
+    /// Machines that can be added as members later; their ids follow the initial members'. At most 14 machines in
+    /// total.
     #[serde(default)]
     pub spares: u64,
     /// Length of the phase with faults and workload, simulated milliseconds.
     pub faults_ms: u64,
     /// After everything is repaired the cluster must have converged within this, milliseconds.
     pub healing_ms: u64,
-    /// How the engines are set up.
+    /// The engine settings, which all nodes share.
     #[serde(default)]
     pub engine: EngineSettings,
-    /// What clients do.
+    /// The clients' workload.
     #[serde(default)]
     pub workload: Workload,
-    /// What the operator does.
+    /// How often the simulated operator changes the membership or transfers leadership.
     #[serde(default)]
     pub admin: Admin,
     /// The network in the fault phase.
     #[serde(default)]
     pub network: Network,
-    /// TCP faults in the fault phase; only the madsim world has them.
+    /// TCP faults in the fault phase; only the madsim runner simulates them.
     #[serde(default)]
     pub streams: Streams,
     /// The disks in the fault phase.
@@ -79,11 +80,11 @@ pub struct Scenario {
     /// How the nodes' event loops are scheduled.
     #[serde(default)]
     pub turns: Turns,
-    /// What breaks and when, in the order of time.
+    /// The faults to inject, sorted by time.
     #[serde(default)]
     pub faults: Vec<TimedFault>,
-    /// Scripted events that replace random ones. The lockstep world follows the whole tape, real processes only its
-    /// client operations; the madsim world refuses it.
+    /// Scripted events that replace random ones. The lockstep runner follows the whole script, the real-process runner
+    /// only its client operations; the madsim runner rejects it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tape: Option<Tape>,
 }
@@ -117,7 +118,7 @@ pub struct EngineSettings {
     pub lease_drift_ppm: Option<u32>,
 }
 
-/// What the operator does.
+/// Settings of the simulated operator, who changes the membership and transfers leadership.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Admin {
@@ -162,13 +163,14 @@ pub struct Workload {
     pub hot_queue_ppm: u32,
     /// Mean pause between two operations of a client, microseconds.
     pub pause_us: u64,
-    /// Probability that a client rests before its next operation, even with open leases, in parts per million.
+    /// Probability that a client takes a long pause before its next operation, even with open leases, in parts per
+    /// million.
     pub rest_ppm: u32,
-    /// Longest rest, in milliseconds.
+    /// Longest pause that `rest_ppm` causes, in milliseconds.
     pub rest_ms_max: u64,
     /// Most unanswered commands of a client, 1 to 4,096.
     pub window: usize,
-    /// Most commands in one block, 1 to 4,096.
+    /// Most commands that a client batches into one request, 1 to 4,096.
     pub block_commands_max: usize,
     /// Most messages in one send command.
     pub send_messages_max: u64,
@@ -235,8 +237,8 @@ pub struct DiskSettings {
     pub stall_us_max: u64,
     /// Whether a crash may tear a write. Otherwise each write is kept or dropped as a whole.
     pub torn_writes: bool,
-    /// Whether syncs return without doing anything. No replicated system survives this on a
-    /// majority; it is there to see that the oracles notice.
+    /// Whether syncs return without doing anything. No replicated system survives this on a majority; the setting
+    /// exists to test that the oracles detect the data loss.
     pub lying_sync: bool,
 }
 
@@ -257,7 +259,7 @@ impl Default for DiskSettings {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Turns {
-    /// Longest wait of an input, in microseconds, before the node's next turn handles all waiting inputs.
+    /// Longest wait of an input, in microseconds, before the node's next loop iteration handles all waiting inputs.
     pub delay_us_max: u64,
     /// Injection points that make rare branches more likely.
     pub points: Points,
@@ -296,7 +298,7 @@ impl Scenario {
     /// Reads a scenario file.
     ///
     /// # Errors
-    /// It is not one, or a value is outside its range.
+    /// The text is not a valid scenario, or a value is outside its range.
     pub fn parse(text: &str) -> Result<Self, ScenarioError> {
         let scenario: Self = toml::from_str(text)?;
         scenario.check()?;
@@ -391,15 +393,14 @@ impl Scenario {
         self.nodes + self.spares
     }
 
-    /// The members that `node` knows of from its identity, each with its address: the founders, or
-    /// none if it is a spare.
+    /// The initial members that `node` is configured with, and their addresses; empty for a spare machine.
     #[must_use]
     pub fn founders(&self, node: NodeId, address: fn(u64) -> String) -> Vec<(NodeId, String)> {
         let count = if node.0 <= self.nodes { self.nodes } else { 0 };
         (1..=count).map(|founder| (NodeId(founder), address(founder))).collect()
     }
 
-    /// The bounds of every node's engine.
+    /// The resource limits of every node's engine.
     #[must_use]
     pub fn limits(&self) -> Limits {
         let engine = &self.engine;
@@ -414,7 +415,7 @@ impl Scenario {
             waiting_requests_max: engine.waiting_requests_max,
             dedup_window_millis: engine.dedup_window_millis,
             segment_bytes_max: engine.segment_bytes_max,
-            // Small enough to trigger cleaning and relocation in runs with frequent snapshots.
+            // Small enough to trigger segment compaction in runs with frequent snapshots.
             slack_bytes: engine.snapshot_log_bytes / 2,
             snapshot_log_bytes: engine.snapshot_log_bytes,
             snapshot_chunk_bytes_max: engine.snapshot_chunk_bytes_max,
@@ -422,7 +423,7 @@ impl Scenario {
         }
     }
 
-    /// The configuration of a node's engine for one life of its process.
+    /// The configuration of a node's engine for one incarnation of its process.
     #[must_use]
     pub fn engine_config(
         &self,

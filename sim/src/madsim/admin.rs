@@ -1,4 +1,4 @@
-//! The operator of the madsim world, which makes its requests through the real client library.
+//! The simulated cluster operator (administrator) of madsim runs. It makes requests through the real client library.
 //!
 //! A change that adds a node is retried, because the node id that the log assigns must match the machine at that
 //! address. Next: `crate::admin` for the requests.
@@ -26,7 +26,7 @@ const TRIES_MAX: u32 = 20;
 /// Timeout of one call.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The operator.
+/// The simulated administrator, who requests membership changes and leadership transfers.
 pub(super) struct Admin {
     shared: Shared,
     pub(super) host: NodeHandle,
@@ -47,7 +47,7 @@ impl Admin {
         admin
     }
 
-    /// Stops making requests, except to leave a joint membership that must be left explicitly.
+    /// Stops making requests, except the one that ends a joint-consensus phase that does not end automatically.
     pub(super) fn stop(&self) {
         self.is_active.store(false, Ordering::Relaxed);
     }
@@ -57,7 +57,7 @@ impl Admin {
         self.is_busy.load(Ordering::Relaxed)
     }
 
-    /// Sends an operator's request about log time, without retrying.
+    /// Sends an operator's request to set log time or to resume message expiry, without retrying.
     pub(super) fn decide_on_time(self: &Arc<Self>, request: TimeRequest) {
         let admin = Arc::clone(self);
         self.host.spawn(async move {

@@ -1,10 +1,10 @@
 //! Your application on a simulated cluster: your own code as clients, with your own checks.
 //!
-//! [`Simulation`] runs real nodes and the real client library, as the rest of this world does, with the
-//! faults that its seed draws. Your code comes in two forms. *Programs* ([`Simulation::program`]) are
-//! processes on machines of their own, which are killed and started again like nodes are. The *story*
-//! ([`Simulation::run`]) is never killed: it drives the run and judges it at the end. Both see the
-//! cluster through [`Cluster`], and time, network and entropy through madsim.
+//! [`Simulation`] runs real nodes and the real client library, like any madsim run, with the faults that its seed
+//! draws. Your code comes in two forms. *Programs* ([`Simulation::program`]) are processes on machines of their own,
+//! which are killed and started again like nodes are. The *story* ([`Simulation::run`]) is never killed: it drives the
+//! run and judges it at the end. Both see the cluster through [`Cluster`], and time, network and entropy through
+//! madsim.
 //!
 //! ```no_run
 //! use client::{Client, NewMessage, ReceiveOptions};
@@ -52,9 +52,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// Default time limit of the closure given to [`Simulation::run`], in simulated time from the repair.
+/// Default time limit of the closure given to [`Simulation::run`], in simulated time from the end of the fault phase.
 const STORY_LIMIT: Duration = Duration::from_secs(120);
-/// Shortest time between two deaths of a program, microseconds.
+/// Shortest time between two kills of a user's program, in microseconds.
 const KILL_GAP_US_MIN: u64 = 20_000;
 /// Longest time before a killed program restarts, in microseconds.
 const DOWN_US_MAX: u64 = 2_000_000;
@@ -62,7 +62,7 @@ const DOWN_US_MAX: u64 = 2_000_000;
 type Running = Pin<Box<dyn Future<Output = ()> + Send>>;
 type Program = Arc<dyn Fn(Cluster) -> Running + Send + Sync>;
 
-/// A run of an application, before it begins.
+/// A builder for one simulated run of a user's application against a cluster.
 pub struct Simulation {
     scenario: Scenario,
     programs: Vec<(String, Program)>,
@@ -102,15 +102,16 @@ impl Simulation {
         self
     }
 
-    /// Sets the story's time limit, in simulated time from the repair. The default is 120 s.
+    /// Sets the time limit of the closure given to [`run`](Self::run), in simulated time from the end of the fault
+    /// phase. The default is 120 s.
     #[must_use]
     pub fn limit(mut self, limit: Duration) -> Self {
         self.limit = limit;
         self
     }
 
-    /// Runs until the story ends and the cluster has converged. The verdict is a failure if the story returns an error,
-    /// your code panics, or the cluster violates one of its own rules.
+    /// Runs until `story`, your test body, ends and the cluster has converged. The verdict is a failure if `story`
+    /// returns an error, your code panics, or the cluster violates one of its own rules.
     ///
     /// # Panics
     /// Never: a panic inside the run becomes the verdict.
@@ -226,7 +227,7 @@ impl Cluster {
         }
     }
 
-    /// Random decisions of your own, the same in every run of the seed.
+    /// A named stream of random numbers for your code; it is the same in every run of the seed.
     #[must_use]
     pub fn stream(&self, name: &str) -> Stream {
         Stream::new(self.seed(), &format!("application's {name}"))
@@ -257,7 +258,7 @@ impl Cluster {
     }
 }
 
-/// The programs on their machines.
+/// The user's programs, each on its own simulated host.
 struct Programs {
     cluster: Cluster,
     hosts: Vec<(String, NodeHandle)>,
@@ -273,7 +274,7 @@ impl Programs {
         Self { cluster: cluster.clone(), hosts: hosts.collect() }
     }
 
-    /// Kills and restarts programs until the repair, then restarts any that are down.
+    /// Kills and restarts programs until the fault phase ends, then restarts any that are down.
     async fn live(self, scenario: Scenario) {
         let handle = Handle::current();
         let mut stream = Stream::new(scenario.seed, "programs");

@@ -1,4 +1,4 @@
-//! The two records that must agree: the calls of the client library, and the commands that took effect in the log.
+//! Records of client library calls and of the commands that took effect in the log. The two must be consistent.
 //!
 //! Next: `clients` records the calls, `matching` pairs them with the effects.
 
@@ -12,7 +12,8 @@ use engine::queue::{Command, Reply};
 pub(super) enum End {
     /// A command, or a read that does not report its log index, got this reply.
     Answered(Reply),
-    /// A read was answered. `life` is that of the node's process; `None` if it restarted during the call.
+    /// A read was answered. `life` is the incarnation number of the answering node; `None` if it restarted during the
+    /// call.
     Read { read: Read<Reply>, life: Option<u64> },
     /// Rejected: it has no effect, now or later.
     NoEffect(String),
@@ -35,7 +36,7 @@ impl End {
 pub(super) struct Call {
     pub(super) client: u64,
     pub(super) action: Action,
-    /// Whether this is a waiting receive. It may send several commands, of which all but the last get nothing.
+    /// Whether this is a long-polling receive. It may send several commands; all but the last return no messages.
     pub(super) is_waiting: bool,
     pub(super) invoked_us: u64,
     pub(super) returned_us: u64,
@@ -54,7 +55,7 @@ impl Call {
         (self.returned_us, self.end) = (now_us, end);
     }
 
-    /// Whether it was answered.
+    /// Whether the call got a reply.
     pub(super) fn is_answered(&self) -> bool {
         self.end.reply().is_some()
     }

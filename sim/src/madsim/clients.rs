@@ -1,4 +1,4 @@
-//! The clients of this world: each has a machine of its own, and records every call of the library with its result.
+//! The clients of madsim runs: each has a machine of its own, and records every call of the library with its result.
 //!
 //! Next: `real_nodes::clients` for the workload; `explain`, which checks the records.
 
@@ -22,10 +22,11 @@ use std::sync::Arc;
 
 /// Longest body, in bytes: madsim's TCP hands over one packet a millisecond, so a longer one would hold up heartbeats.
 const BODY_BYTES_MAX: u64 = 100_000;
-/// Limit on clients: each is a machine whose library instance keeps searching for the leader.
+/// Most clients in a run. Each is costly: it is a simulated host whose client library keeps searching for the leader.
 const CLIENTS_MAX: u64 = 50;
 
-/// Starts the scenario's clients. Also returns their machines; the last is for the probe.
+/// Starts the scenario's clients. Also returns their machines; the last is for the probe client, which drains the
+/// queues at the end.
 pub(super) fn start(shared: &Shared) -> (Arc<Clients<Recorded>>, Vec<NodeHandle>) {
     let mut scenario = shared.lock().scenario.clone();
     scenario.workload.body_bytes_max = scenario.workload.body_bytes_max.min(BODY_BYTES_MAX);

@@ -1,6 +1,6 @@
 //! The phases of a run: start, inject faults, repair, converge, drain, judge.
 //!
-//! Runs on madsim's supervisor, which no fault touches. Next: `real_nodes::course` for the phases, `faults` for what
+//! Runs in madsim's main task, which faults do not affect. Next: `real_nodes::course` for the phases, `faults` for what
 //! breaks, `explain` for the judgement.
 
 use super::admin::Admin;
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 /// Time for the runtime to drop killed tasks.
 const TEARDOWN_DELAY: Duration = Duration::from_millis(2);
-/// Longest delay after which a message is available again, beyond the longest lease.
+/// Time allowed for draining the queues in addition to the longest lease, to cover the delay before a redelivery.
 const DRAIN_SLACK_US: u64 = 5_000_000;
 
 /// Runs a scenario with its own clients, from the start to the verdict.
@@ -49,7 +49,7 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Run {
     run
 }
 
-/// A started cluster, for any kind of client.
+/// A running cluster with its fault injector and operator, independent of the kind of clients.
 pub(super) struct Stage {
     pub(super) shared: Shared,
     pub(super) scenario: Scenario,

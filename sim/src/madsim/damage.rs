@@ -1,4 +1,5 @@
-//! Damages disks, but only if the other nodes can make up for it. Next: `crate::damage_budget` for that rule.
+//! Damages disks, but only if the other nodes hold enough copies to recover the data. Next: `crate::damage_budget` for
+//! that rule.
 
 use super::hosts::address;
 use super::machine::Machine;
@@ -66,8 +67,8 @@ impl World {
         self.scenario.engine_config(machine.id, address, 0)
     }
 
-    /// Misdirects this write if that fault is pending and the other nodes hold all that the write would have made
-    /// durable. Returns whether it did.
+    /// Sends this write to a wrong disk offset if a misdirect fault is pending and the other nodes hold all that the
+    /// write would have made durable. Returns whether it did.
     pub(super) fn misdirect(&mut self, node: u64, op: &DiskOp) -> bool {
         if self.machine(node).misdirects == 0 || !matches!(op, DiskOp::Write { .. }) {
             return false;

@@ -1,4 +1,4 @@
-//! The port to a simulated disk: jobs take simulated time, one operation after another.
+//! The server's disk interface, implemented on a simulated disk: jobs take simulated time, one operation after another.
 //!
 //! A job's operations are performed one by one, each after its latency, so that a crash finds the
 //! disk between any two of them. The disk itself belongs to the machine and outlives the process.
@@ -15,7 +15,7 @@ use engine::storage::disk::{Disk, DiskError, DiskOp, FileName, Job, JobDone, Lan
 use madsim_tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use node::DiskPort;
 
-/// A machine's disk as its process uses it.
+/// A node process's handle on its machine's simulated disk.
 #[derive(Debug)]
 pub(super) struct MachineDisk {
     port: Port,

@@ -1,16 +1,17 @@
-//! Explains the calls of the client library by the committed log.
+//! Checks that the committed log accounts for the result of every client library call.
 //!
 //! The library hides a command's session and sequence, but the log shows every command that took effect, and when. So
 //! each such command is matched with a call that had the same content, was in flight at that time, and got the same
 //! reply. A read reports the index at which it was answered. That must have been the last applied index at some moment
-//! during the call; for a stale read it may be older. Matched calls go into a [`History`], which the oracles of all
-//! worlds judge. Anything unexplained is itself a violation:
+//! during the call; for a stale read it may be older. Matched calls go into a [`History`], which the oracles shared by
+//! all runners check. Anything unexplained is itself a violation:
 //!
 //! - an answered command that is not in the log was lost or never executed;
 //! - a read that does not match the state at its index was stale or returned false data;
 //! - an effect without a call was applied twice, or despite a rejection (`oracle::replay` finds no sender for it).
 //!
-//! Never looks at a node. Next: `matching` for the search, `oracle::check_history` for the judgement.
+//! Uses only the calls and the log, never a node's state. Next: `matching` for the search, `oracle::check_history` for
+//! the judgement.
 
 use super::calls::{Call, Effect, End, without_lengths};
 use super::matching::Matched;
@@ -30,7 +31,7 @@ struct Explanation {
     reads: BTreeMap<usize, (LogIndex, Reply)>,
 }
 
-/// The history of calls. `model` is empty and has the limits of the engines.
+/// Builds the history by matching `calls` with the log. `model` must be empty and have the same limits as the nodes.
 ///
 /// # Errors
 /// An answer that the log does not explain.
@@ -97,8 +98,8 @@ fn replay(
     Ok(explanation)
 }
 
-/// Answered reads, by the index at which they were answered. A queue description reports no index, so it is listed
-/// under every index that is possible.
+/// Answered reads, by the index at which they were answered. A describe-queue call reports no index, so it is listed
+/// under every index at which it may have been answered.
 struct Reads<'a>(BTreeMap<LogIndex, Vec<(usize, &'a Query, &'a Reply)>>);
 
 impl<'a> Reads<'a> {

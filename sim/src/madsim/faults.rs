@@ -1,7 +1,7 @@
 //! Injects faults, and repairs everything at the end of the fault phase.
 //!
-//! Owns the links and the lives of processes. A power failure pauses a node's tasks and drops them only at the restart:
-//! madsim notifies the peers of a killed node at once, but a real power failure is silent.
+//! Cuts and restores links, and stops and restarts processes. A power failure pauses a node's tasks and drops them only
+//! at the restart: madsim notifies the peers of a killed node at once, but a real power failure is silent.
 //! Next: `real_nodes::cuts` for the links that a fault cuts, `damage` for disks.
 
 use super::machine::{Machine, Process};
@@ -19,14 +19,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Number of consecutive writes that are tried for a misdirection.
+/// For how many consecutive writes a pending misdirected-write fault is attempted before it is dropped.
 const MISDIRECTS_MAX: u32 = 20;
 
-/// How often a restart looks whether an orderly stop has ended, in milliseconds.
+/// How often a pending restart checks whether the node's graceful shutdown has finished, in milliseconds.
 const RESTART_POLL_MS: u64 = 50;
 
-/// Highest latency after the repair: no leader can be elected if a round trip takes
-/// longer than the election timeout.
+/// Highest network latency after the fault phase: no leader can be elected if a round trip takes longer than the
+/// election timeout.
 const HEALED_LATENCY_MAX: Duration = Duration::from_millis(2);
 
 /// The fault injector.
@@ -88,7 +88,7 @@ impl Faults {
             Fault::Rejoin { node } => self.rejoin(node),
             Fault::Heal => self.repair_links(|_, _| true),
             Fault::Crash { node } => self.crash(node),
-            // Jobs are done operation by operation here, so that any crash may come between two.
+            // Here a disk job runs one operation at a time, so an ordinary crash can already interrupt it.
             Fault::CrashAtWrite { node, for_ms, .. } => {
                 self.crash(node);
                 return vec![(for_ms, Fault::Restart { node })];
@@ -165,8 +165,8 @@ impl Faults {
         self.cut.iter().for_each(|(from, to)| self.net.clog_link(*from, *to));
     }
 
-    /// Isolates the latest leader. Faults follow a fixed schedule in this world, so the moment after an election is hit
-    /// only by chance, and no follower loses power.
+    /// Isolates the latest leader. The madsim runner injects faults on a fixed schedule, so the moment after an
+    /// election is hit only by chance, and no follower loses power.
     fn ambush(&mut self) {
         self.repair_links(|_, _| true);
         let leader = self.shared.lock().last_leader;
@@ -215,8 +215,8 @@ impl Faults {
         }
     }
 
-    /// Cuts the power. Unsynced writes are at risk even if the process is already dead. A lying disk also drops
-    /// acknowledged writes, so unless other nodes hold them, the process is only killed.
+    /// Cuts the power. Unsynced writes are at risk even if the process is already dead. A disk that ignores syncs also
+    /// drops acknowledged writes, so unless other nodes hold them, the process is only killed.
     fn crash(&mut self, node: u64) {
         if self.on(node, |it| it.is_lying) && !self.shared.lock().strike(node) {
             return self.kill(node);
@@ -295,8 +295,8 @@ impl Faults {
         }
     }
 
-    /// Restarts nodes whose disk failure or orderly stop ended them only after the repair, and upgrades nodes whose
-    /// build is too old for the cluster.
+    /// Restarts nodes that exited (by disk failure or graceful shutdown) only after the fault phase, and upgrades nodes
+    /// whose build is too old for the cluster.
     pub(super) fn restart_failed_or_outdated(&mut self) {
         for node in 1..=self.nodes.len() as u64 {
             let (id, life, process) = self.on(node, |it| (it.id, it.life, it.process.clone()));

@@ -1,7 +1,8 @@
 //! TCP flow control: limits the unread bytes on a connection, so that a slow or stalled reader blocks the writer.
 //!
-//! madsim's network buffers without limit. So a node asks here for room before it writes, and the relay at the other
-//! end reports what it has read. Next: `tcp_faults` for the relay and its stalls.
+//! madsim's network buffers without limit. So a node waits here for space in the send window before it writes, and the
+//! fault-injecting proxy (relay) at the other end reports what it has read. Next: `tcp_faults` for the relay and its
+//! stalls.
 
 use super::world::{Port, Shared};
 use madsim_tokio::sync::Notify;
@@ -15,14 +16,14 @@ use std::time::Duration;
 /// The bandwidth of a connection: 4 Gbit/s.
 const BYTES_PER_MILLISECOND: usize = 500_000;
 
-/// Bytes that nodes have written and relays have not read, by the caller's address.
+/// For each connection, keyed by the dialer's address: the bytes that a node has written and the proxy has not read.
 #[derive(Debug, Default)]
 pub(super) struct Windows {
     unread: BTreeMap<SocketAddr, usize>,
     read: Arc<Notify>,
 }
 
-/// The relay's side of a connection. Flow control applies until this is dropped.
+/// The proxy's reading end of a connection. Flow control applies until this is dropped.
 #[derive(Debug)]
 pub(super) struct Reader {
     shared: Shared,
@@ -40,7 +41,7 @@ impl Reader {
     pub(super) fn take(&self, bytes: usize) {
         let windows = &mut self.shared.lock().windows;
         if let Some(unread) = windows.unread.get_mut(&self.caller) {
-            // What was written before the connection was known is not counted.
+            // Bytes written before the connection was registered were never added, so the count may fall short.
             *unread = unread.saturating_sub(bytes);
             windows.read.notify_waiters();
         }
@@ -49,7 +50,7 @@ impl Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        // After a panic no writer is left to wake.
+        // A panic ends the run, so there is no writer to wake.
         if std::thread::panicking() {
             return;
         }
@@ -59,14 +60,14 @@ impl Drop for Reader {
     }
 }
 
-/// A node's side of all its connections.
+/// Makes a node wait for space in a connection's send window before it writes.
 impl WindowPort for Port {
     fn room(&self, caller: SocketAddr, wanted: usize) -> Credit {
         Box::pin(wait_for_room(self.clone(), caller, wanted))
     }
 }
 
-/// Limits how fast a node writes, so that large answers queue up even without a relay.
+/// Limits how fast a node writes, so that large answers queue up even without a flow-controlling proxy.
 #[derive(Debug)]
 pub(super) struct Bandwidth;
 

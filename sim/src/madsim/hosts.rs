@@ -51,7 +51,7 @@ pub(super) fn http_address(node: u64) -> String {
     format!("{}:{HTTP_PORT}", Subnet::Nodes.ip(node))
 }
 
-/// Where a node listens if it is behind a relay.
+/// The address on which a node listens if a fault-injecting proxy occupies its usual address.
 pub(super) fn address_behind(node: u64) -> String {
     format!("{}:{}", Subnet::Nodes.ip(node), PORT + 1)
 }

@@ -1,6 +1,6 @@
-//! A simulated machine: its disk and its clocks through all the lives of its process.
+//! A simulated machine: its disk and clocks, which persist across restarts of the node's process.
 //!
-//! Owns what outlives a process and what faults do to it. Knows nothing of the network.
+//! Also holds the state of the disk and clock faults in force. The network is handled elsewhere.
 //! Next: `disk` for the port to the disk, `process` for what runs on it.
 
 use super::hosts::address;
@@ -44,11 +44,11 @@ pub(super) enum Process {
 pub(super) struct Seen {
     /// Its indices, leader and digest.
     pub(super) state: NodeState,
-    /// Its queues; empty unless it has applied its whole log after the repair.
+    /// Its queues; empty until the fault phase is over and the node has applied its whole log.
     pub(super) contents: Arc<Contents>,
 }
 
-/// The times of an orderly stop, in microseconds.
+/// The times of a graceful shutdown, in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stop {
     pub(super) asked_us: u64,
@@ -59,23 +59,24 @@ pub(super) struct Stop {
 #[derive(Debug)]
 pub(super) struct Machine {
     pub(super) id: NodeId,
-    /// How often its process was started. Each start begins a new *life*.
+    /// The incarnation number: how many times the node's process has been started.
     pub(super) life: u64,
-    /// Start of the latest life, in microseconds.
+    /// When the process was last started, in microseconds.
     began_us: u64,
     /// Asks the process to shut down gracefully.
     stop: Option<oneshot::Sender<()>>,
-    /// The orderly stops that were requested so far.
+    /// The graceful shutdowns requested so far.
     pub(super) stops: Vec<Stop>,
-    /// Its wall clock and steady clock.
+    /// The machine's wall clock and monotonic clock.
     pub(super) clock: Clock,
     pub(super) disk: SimDisk,
     pub(super) process: Process,
     /// The last observed state of the node since its process started.
     pub(super) seen: Option<Seen>,
-    /// The last entry that its disk was known to hold, in any life; the term is `None` if a snapshot covers the entry.
+    /// The last entry that its disk was known to hold, in any incarnation; the term is `None` if a snapshot covers the
+    /// entry.
     pub(super) durable: (Option<Term>, LogIndex),
-    /// Disk operations take this much longer.
+    /// Extra latency of each disk operation, in microseconds.
     pub(super) disk_slow_us: u64,
     /// The queue of disk reads, which share the disk's bandwidth.
     pub(super) reads: Wire,
@@ -87,13 +88,13 @@ pub(super) struct Machine {
     pub(super) fails_next_operation: bool,
     /// Whether a fault has ever made its disk fail.
     pub(super) has_broken_disk: bool,
-    /// Number of upcoming writes that are tried for a misdirection.
+    /// For how many more writes a pending misdirected-write fault is attempted.
     pub(super) misdirects: u32,
     /// Whether a fault makes its syncs do nothing.
     pub(super) is_lying: bool,
     /// Whether its disk was ever damaged.
     pub(super) is_struck: bool,
-    /// Why its process last stopped by itself.
+    /// The error message of the disk failure that last made the process exit.
     pub(super) last_failure: Option<String>,
     identity: Identity,
     pub(super) stream: Stream,
@@ -140,7 +141,7 @@ impl Machine {
         }
     }
 
-    /// Begins a life of the process, and returns its configuration and seed.
+    /// Starts a new incarnation of the process, and returns its configuration and seed.
     pub(super) fn begin_life(&mut self, scenario: &Scenario, now_us: u64) -> (NodeConfig, u64) {
         self.life += 1;
         self.began_us = now_us;
@@ -180,7 +181,7 @@ impl Machine {
         }
     }
 
-    /// The current life, unless the process has restarted since `since_us`.
+    /// The current incarnation number; `None` if the process has restarted since `since_us`.
     pub(super) fn life_since(&self, since_us: u64) -> Option<u64> {
         (self.began_us <= since_us).then_some(self.life)
     }

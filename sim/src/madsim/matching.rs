@@ -13,14 +13,14 @@ use engine::hlc::Hlc;
 use engine::queue::{Action as QueueAction, Command, Invalid, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Who an effect belongs to.
+/// The origin of a command that took effect in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Owner {
     /// No call is matched yet.
     Nobody,
     /// The call with this number.
     Call(usize),
-    /// An empty attempt of this waiting receive, which may own any number of such effects.
+    /// A poll by this long-polling receive that returned no messages. One call may have many such polls.
     EmptyAttempt(usize),
     /// The client library sent the command on its own; see [`is_sent_by_library`].
     Library,
@@ -71,8 +71,8 @@ impl<'a> Matched<'a> {
         self.by_call.get(&call).copied()
     }
 
-    /// The effects that are no call's result (empty attempts of waiting receives, and the library's own commands), each
-    /// with its client (0 if unknown).
+    /// The effects that are no call's result (empty polls of long-polling receives, and the library's own commands),
+    /// each with its client (0 if unknown).
     pub(super) fn others(&self) -> impl Iterator<Item = (usize, u64)> {
         self.owners.iter().enumerate().filter_map(|(ordinal, owner)| match owner {
             Owner::EmptyAttempt(call) => Some((ordinal, self.calls[*call].client)),
@@ -113,7 +113,7 @@ impl<'a> Matched<'a> {
         }
     }
 
-    /// If the effect is an empty receive, a waiting receive that was in flight at that time.
+    /// If the effect is an empty receive, a long-polling receive that was in flight at that time.
     fn waiting_receive_for(&self, group: &Group, effect: usize) -> Option<usize> {
         let at_us = self.effects[effect].at_us;
         let is_empty = matches!(&self.exposed[effect], Reply::Received { deliveries, .. } if deliveries.is_empty());

@@ -1,15 +1,14 @@
-//! The madsim world: the real node and the real client library on a simulated network.
+//! The madsim runner: the real node and the real client library on a simulated network.
 //!
-//! Runs `node::run` and `client::Client` as they are, on madsim's single-threaded runtime, with
-//! disks, clocks and entropy of our own: every decision comes from the scenario's seed, so equal
-//! scenarios give equal runs. Scenarios, histories and oracles are those of the lockstep world.
-//! Only the lockstep world loses, duplicates and reorders single messages. Only this world simulates framing, sockets,
-//! dialers, the driver's loop, and the client's session and failover.
+//! Runs `node::run` and `client::Client` as they are, on madsim's single-threaded runtime, with disks, clocks and
+//! entropy of our own: every decision comes from the scenario's seed, so equal scenarios give equal runs. Scenarios,
+//! histories and oracles are shared with the lockstep runner. Only lockstep loses, duplicates and reorders single
+//! messages. Only this runner simulates framing, sockets, dialers, the driver's loop, and the client's session and
+//! failover.
 //!
 //! Next: `course` for the phases of a run, `process` for a node, `machine` for its environment, `watcher` for its
 //! observer, `clients` for the calls, `explain` for matching them with the log; [`app`] runs users' applications
-//! instead of our clients, and [`gateway`] HTTP clients. What this world shares with the world of real processes is in
-//! `real_nodes`.
+//! instead of our clients, and [`gateway`] HTTP clients. Code shared with the real-process runner is in `real_nodes`.
 
 mod admin;
 pub mod app;
@@ -44,11 +43,11 @@ use std::time::Duration;
 /// The results of a run.
 #[derive(Debug)]
 pub struct Run {
-    /// How it ended.
+    /// The verdict and statistics of the run.
     pub outcome: Outcome,
     /// The clients' operations, each command with its session and sequence from the log.
     pub history: History,
-    /// What was committed.
+    /// The committed log.
     pub log: CommittedLog,
 }
 
@@ -86,8 +85,8 @@ fn simulate<F: Future<Output: Send + 'static>>(
     ended.map_err(|_| "the thread of a run ended without a word: no result and no panic message")?
 }
 
-/// The network of the fault phase. Loss only delays, because TCP retransmits. If there are relays, they add the latency
-/// and loss instead, because madsim treats all links alike.
+/// The network of the fault phase. Packet loss only causes delay, because TCP retransmits. If nodes have
+/// fault-injecting proxies, those add the latency and loss instead, because madsim treats all links alike.
 fn network(scenario: &Scenario) -> ::madsim::net::Config {
     if tcp_faults::needs_relays(scenario) {
         let (from, until) = (Duration::ZERO, Duration::from_micros(1));

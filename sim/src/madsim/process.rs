@@ -1,6 +1,8 @@
-//! A node's process: the real `node::run_with` on the ports of a simulated machine, and its gateway if it has one.
+//! A node's process: the real `node::run_with` with a simulated machine's disk and clocks, and its gateway if it has
+//! one.
 //!
-//! Owns the start of each life, and judges a process that ends by itself. Next: `faults`, which kills and restarts it.
+//! Starts each incarnation, and checks that a process exits only for an allowed reason. Next: `faults`, which kills and
+//! restarts it.
 
 use super::disk::MachineDisk;
 use super::flow_control::Bandwidth;

@@ -1,9 +1,9 @@
 //! TCP faults: latency, fragmentation, stalls, resets, half-open connections and bit flips.
 //!
-//! Owns a relay in front of each node, which runs on the node's machine and dies with its process. All connections pass
-//! through it, so unmodified nodes and clients meet faults that madsim's network lacks: latency and rate per link, frames that
-//! arrive byte by byte, a reset in mid-frame, a stream that goes silent without closing, and bit flips that pass TCP's
-//! checksum. Bytes are never skipped or reordered. Next: `faults` for faults of whole links.
+//! Puts a proxy (the relay) in front of each node, which runs on the node's machine and dies with its process. All
+//! connections pass through it, so unmodified nodes and clients meet faults that madsim's network lacks: latency and
+//! rate per link, frames that arrive byte by byte, a reset in mid-frame, a stream that goes silent without closing, and
+//! bit flips that pass TCP's checksum. Bytes are never skipped or reordered. Next: `faults` for faults of whole links.
 
 use super::flow_control::Reader;
 use super::hosts::{address, address_behind, node_at};
@@ -25,21 +25,21 @@ use std::time::Duration;
 const BUFFER_BYTES: usize = 4 * 1024;
 /// The payload of one packet, in bytes. A rate-limited link delivers packet by packet.
 const PACKET_BYTES: u64 = 1_448;
-/// Limit on pieces in flight in one direction of a connection; reading pauses at the limit.
+/// Most chunks of bytes in flight in one direction of a connection; reading pauses at the limit.
 const PIECES_MAX: usize = 256;
 /// How often a half-open stream checks whether the network was repaired.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Longest delay of a piece, in microseconds. Later pieces wait behind it, even after the repair.
+/// Longest delay of a chunk of bytes, in microseconds. Later chunks wait behind it, even after the fault phase.
 const DELAY_US_MAX: u64 = 2_000_000;
-/// Longest delay after the repair, in microseconds.
+/// Longest network delay after the fault phase, in microseconds.
 const HEALED_DELAY_US_MAX: u64 = 1_000;
 
-/// Whether the scenario has faults that only relays can inject.
+/// Whether the scenario has faults that only a proxy in front of each node can inject.
 pub(super) fn needs_relays(scenario: &Scenario) -> bool {
     scenario.streams.are_rough() || scenario.network.is_uneven() || scenario.physics().has_links()
 }
 
-/// Accepts connections at a node's address for one life of its process, and passes each on to the node.
+/// Proxies connections from a node's public address to the node, for as long as its process runs.
 pub(super) async fn relay(port: Port, life: u64) {
     let listener =
         TcpListener::bind(address(port.node)).await.expect("the address is this machine's own");
@@ -86,13 +86,13 @@ async fn join(port: Port, from: Option<u64>, caller: TcpStream, seed: u64) -> io
 
 /// One direction of a connection.
 struct Pipe {
-    /// The node behind the relay.
+    /// The node to which the proxy forwards.
     port: Port,
     /// Opens the send window of the writing node as bytes are read.
     reader: Option<Reader>,
     settings: Streams,
     network: Network,
-    /// What is wrong with the link, if anything.
+    /// The extra latency and loss of this link, if it is worse than the others.
     poor: Option<PoorLink>,
     /// The rate and round trip of the link, if it has any.
     link: Option<Link>,
@@ -118,7 +118,7 @@ impl Pipe {
         mut from: impl AsyncRead + Unpin,
         way: mpsc::Sender<(Instant, Bytes)>,
     ) -> io::Result<()> {
-        // madsim delivers one piece per millisecond, so a fast link needs pieces larger than a packet.
+        // madsim delivers one write per millisecond, so a fast link needs writes larger than a packet.
         let is_thin = self.link.is_some_and(|link| link.busy_us(PACKET_BYTES) > 2_000);
         let mut buffer = vec![0; if is_thin { PACKET_BYTES as usize } else { BUFFER_BYTES }];
         loop {
@@ -130,7 +130,7 @@ impl Pipe {
             self.reader.iter().for_each(|reader| reader.take(count));
             let due = Instant::now()
                 + Duration::from_micros(self.draw_way_us() + self.transmission_us(count));
-            // Fragmentation is normal for TCP, so it continues after the repair.
+            // Fragmentation is normal for TCP, so it continues after the fault phase.
             let is_cut = count > 1 && self.stream.chance(self.settings.cut_ppm);
             let cut = if is_cut { 1 + self.stream.below(count - 1) } else { count };
             let pieces = [&buffer[..cut], &buffer[cut..count]].into_iter();
@@ -201,7 +201,7 @@ impl Pipe {
     }
 }
 
-/// Hands pieces over when they are due, one after the other.
+/// Writes each chunk of bytes when its delay has passed, in order.
 async fn deliver(
     mut pieces: mpsc::Receiver<(Instant, Bytes)>,
     mut to: impl AsyncWrite + Unpin,

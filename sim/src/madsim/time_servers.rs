@@ -1,6 +1,6 @@
-//! The time servers of this world: hosts that answer what nodes ask by UDP, some of them wrongly.
+//! Simulated NTP servers: hosts that answer the nodes' UDP requests, some of them with a wrong time.
 //!
-//! Next: `lockstep::time_servers` for what each is like.
+//! Next: `lockstep::time_servers` for how each server behaves.
 
 use super::hosts::Subnet;
 use super::world::Shared;

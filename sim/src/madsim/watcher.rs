@@ -1,6 +1,6 @@
 //! Observes a node and reports to the oracles.
 //!
-//! One for each life of a process. Next: `crate::oracle` for the rules.
+//! Each incarnation of a node's process has its own observer. Next: `crate::oracle` for the rules.
 
 use super::machine::Seen;
 use super::work;
@@ -28,7 +28,7 @@ use engine::time::Now;
 use node::Observer;
 use std::sync::Arc;
 
-/// Watches one life of a node's process.
+/// Observes one incarnation of a node's process, and reports to the oracles.
 #[derive(Debug)]
 pub(super) struct Watcher {
     shared: Shared,
@@ -37,15 +37,16 @@ pub(super) struct Watcher {
     indices: Indices,
     /// The term of the node's last role event.
     term: Term,
-    /// The latest term in which this life was seen to lead.
+    /// The latest term in which this incarnation was seen to be the leader.
     led: Term,
     pace: Pace,
     wake_ups: WakeUps,
-    /// The memberships that the node may have used for quorums: that of its last turn, and the current one.
+    /// The memberships that the node may have used for quorums: the one at its previous event-loop iteration, and the
+    /// current one.
     memberships: [Membership; 2],
     /// Whether the node knows that it was removed.
     is_removed: bool,
-    /// Cached after the repair: an applied index, and the digest and contents at that index.
+    /// Cached once the fault phase is over: an applied index, and the digest and contents at that index.
     settled: Option<(LogIndex, u64, Arc<Contents>)>,
     /// The state last written to the trace.
     traced: NodeNumbers,
@@ -134,7 +135,7 @@ impl Watcher {
         Ok(())
     }
 
-    /// Checks that a quorum holds the committed entry, unless the disks lie about syncs.
+    /// Checks that a quorum holds the committed entry, unless the scenario's disks ignore syncs.
     fn check_commit(&self, world: &World, term: Term) -> Result<(), Violation> {
         if world.scenario.disk.lying_sync {
             return Ok(());

@@ -1,6 +1,8 @@
-//! Simulates processing time: a node and all its connections are paused for as long as the work of its turns takes.
+//! Simulates processing time: a node and all its connections are paused for as long as the work of its event-loop
+//! iterations would take.
 //!
-//! madsim cannot slow a task down, so the node's host is paused. Next: `watcher`, which charges the turns.
+//! madsim cannot slow a task down, so the node's host is paused. Next: `watcher`, which reports the work of each
+//! iteration.
 
 use super::hosts::Subnet;
 use super::machine::Process;
@@ -9,7 +11,7 @@ use crate::real_nodes::pause::pause_us;
 use madsim::runtime::Handle;
 use madsim::task::NodeId as Host;
 
-/// Shortest pause, in microseconds. Less processing time than this is carried over to the next turn.
+/// Shortest pause, in microseconds. Less processing time than this is carried over to the next loop iteration.
 const PAUSE_US_MIN: u64 = 500;
 
 /// Adds `work_us` of processing time to the node whose task is running, and pauses it once enough has added up.
@@ -20,7 +22,7 @@ pub(super) fn charge(shared: &Shared, world: &mut World, node: u64, work_us: u64
         return;
     }
     let (life, host, handle) = (machine.life, madsim::plugin::node(), Handle::current());
-    // The timer needs a host that no fault touches.
+    // The timer runs on a separate host, which is never paused or killed.
     let timer = *world.work_timer.get_or_insert_with(|| Subnet::Visitors.host(4, "work").id());
     let timer = handle.get_node(timer).expect("hosts are never removed");
     timer.spawn(resume_when_done(shared.clone(), (node, life), host));

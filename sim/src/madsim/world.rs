@@ -1,7 +1,7 @@
-//! What everybody in a run shares: the machines, what was seen of them, and what clients did.
+//! The shared state of a run: the machines, the oracles' observations, and the clients' calls.
 //!
-//! One lock around all of it, never held across an await. Next: `machine` and `watcher` for who
-//! fills it, `course` for who judges.
+//! One lock around all of it, never held across an await. Next: `machine` and `watcher`, which update it, `course`,
+//! which checks it.
 
 use super::calls::Call;
 use super::flow_control::Windows;
@@ -48,7 +48,7 @@ pub(super) mod kind {
     pub(in crate::madsim) const STREAM: u8 = 12;
 }
 
-/// All that a run's parts share.
+/// The shared state of a run: machines, oracles, recorded calls and the trace.
 #[derive(Debug)]
 pub(super) struct World {
     pub(super) scenario: Scenario,
@@ -56,7 +56,7 @@ pub(super) struct World {
     origin: Instant,
     pub(super) machines: Vec<Machine>,
     pub(super) is_healed: bool,
-    /// The highest level on which members have agreed, as far as any node knows.
+    /// The highest cluster level (protocol version) that any node knows the members to have agreed on.
     pub(super) agreed: u16,
     pub(super) committed: Committed,
     /// When each committed entry was first applied anywhere, by index from 1, microseconds.
@@ -69,7 +69,7 @@ pub(super) struct World {
     pub(super) snapshots: Snapshots,
     pub(super) true_time: TrueTime,
     pub(super) timeliness: Timeliness,
-    /// The host that wakes nodes when their work is done.
+    /// The host whose timers resume nodes that are paused to simulate processing time.
     pub(super) work_timer: Option<madsim::task::NodeId>,
     pub(super) calls: Vec<Call>,
     pub(super) changes: Vec<ChangeAnswer>,
@@ -87,12 +87,12 @@ pub(super) struct World {
     pub(super) violation: Option<Violation>,
 }
 
-/// A handle on the world.
+/// A cloneable handle on the run's shared state.
 #[derive(Clone, Debug)]
 pub(super) struct Shared(Arc<Mutex<World>>);
 
 impl Shared {
-    /// The world of a scenario at time 0.
+    /// The shared state of a scenario at time 0.
     pub(super) fn new(scenario: Scenario, trace: Trace) -> Self {
         let machines = (1..=scenario.machines()).map(|node| Machine::new(&scenario, NodeId(node)));
         let machines = machines.collect();
@@ -127,13 +127,13 @@ impl Shared {
         })))
     }
 
-    /// Locks the world. Never keep the guard across an await.
+    /// Locks the shared state. Never keep the guard across an await.
     pub(super) fn lock(&self) -> MutexGuard<'_, World> {
         lock(&self.0)
     }
 
     /// Drops the trace, so that its reader can finish. This must be explicit, because sockets that madsim never frees
-    /// may keep the world alive.
+    /// may keep the shared state alive.
     pub(super) fn end_trace(&self) {
         self.lock().trace = Trace::hash_only();
     }
@@ -196,7 +196,8 @@ impl World {
         &mut self.machines[ordinal(node)]
     }
 
-    /// The highest cluster level that a node supports in a life. Runs with gateways use no old builds, which lack one.
+    /// The highest cluster level (protocol version) that a node supports in the given incarnation. Runs with gateways
+    /// use no old builds, because those have no gateway.
     pub(super) fn level(&self, node: NodeId, life: u64) -> u16 {
         if self.has_gateways { LEVEL_MAX } else { self.scenario.level(node, life) }
     }
@@ -207,7 +208,7 @@ impl World {
         self.machines.iter().filter(move |machine| membership.contains(machine.id))
     }
 
-    /// Notes an event in the trace, now.
+    /// Adds an event to the trace's hash, at the current time.
     pub(super) fn event(&mut self, kind: u8, who: u64, numbers: [u64; 2]) {
         self.trace.event(self.now_us(), kind, who, numbers);
     }
@@ -234,7 +235,7 @@ impl World {
         self.judge(Err(Violation::new(rule, self.now_us(), what)));
     }
 
-    /// Keeps the first violation.
+    /// Records `result` if it is the run's first violation.
     pub(super) fn judge(&mut self, result: Result<(), Violation>) {
         if let Err(violation) = result {
             self.tell(Party::World, format_args!("{violation}"));

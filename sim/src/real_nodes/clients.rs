@@ -1,8 +1,8 @@
 //! The clients: the real client library, driven by the scenario's workload.
 //!
-//! An [`Actor`] draws operations and keeps as many in flight as its window allows. One more, the *probe*, starts after
-//! the repair, checks that the cluster serves it, and drains all queues. Records nothing.
-//! Next: each world's `clients` for its [`Caller`].
+//! An [`Actor`] is a client that makes random requests, as many at once as its window allows. One more client, the
+//! *probe*, starts after the fault phase, checks that the cluster serves it, and drains all queues. Records nothing.
+//! Next: each runner's `clients` for its [`Caller`].
 
 use super::library::{self, Request};
 use super::pause::pause_us;
@@ -25,14 +25,14 @@ use std::time::Duration;
 /// Shortest mean pause between operations of all clients together, in microseconds. A faster stream would only queue
 /// up: madsim's TCP hands over one packet a millisecond, and real processes share one machine.
 const PAUSE_US_MIN: u64 = 3_000;
-/// The queue of the probe, which no other client uses.
+/// The queue to which the final liveness probe sends; no other client uses it.
 const PROBE_QUEUE: &str = "probe";
 /// Retry and polling interval of the probe, in microseconds.
 const PROBE_PAUSE_US: u64 = 100_000;
 /// Most messages that the probe takes at once.
 const PROBE_RECEIVE_MAX: u32 = 100;
 
-/// How one client uses the library in its world.
+/// The runner-specific way in which a client connects and makes calls.
 pub(crate) trait Caller: Send + Sync + 'static {
     /// The options that do not depend on the workload.
     fn options(&self) -> Options;
@@ -50,7 +50,7 @@ pub(crate) trait Caller: Send + Sync + 'static {
     }
 }
 
-/// One client, through all the lives of its process.
+/// One simulated client; its state persists across restarts of its process.
 pub(crate) struct Actor<C> {
     pub(crate) number: u64,
     caller: C,
@@ -165,12 +165,12 @@ impl<C: Caller> Actor<C> {
     }
 }
 
-/// All clients of a run. The world spawns their tasks.
+/// All clients of a run. The runner spawns their tasks.
 pub(crate) struct Clients<C> {
     pub(crate) actors: Vec<Arc<Actor<C>>>,
-    /// The client that drains the queues after the repair. It is numbered after the actors.
+    /// The client that drains the queues after the fault phase. Its number follows those of `actors`.
     probe: Arc<Actor<C>>,
-    /// Whether the actors may pause queues or make groups.
+    /// Whether the workload may pause queues or use message groups, either of which can block the drain.
     has_operations: bool,
     may_drain: AtomicBool,
     is_drained: AtomicBool,
@@ -206,7 +206,7 @@ impl<C: Caller> Clients<C> {
         })
     }
 
-    /// Stops the actors from making new calls.
+    /// Stops the workload's clients from making new calls.
     pub(crate) fn stop(&self) {
         self.actors.iter().for_each(|actor| actor.is_stopped.store(true, Relaxed));
     }
@@ -228,7 +228,7 @@ impl<C: Caller> Clients<C> {
         self.is_drained.store(true, Relaxed);
     }
 
-    /// The state of each client. Lets the probe drain the queues once the actors' last calls have ended.
+    /// The state of each client. Lets the probe drain the queues once the other clients' last calls have ended.
     pub(crate) fn poll(&self) -> Vec<ClientState> {
         let unanswered = |actor: &Arc<Actor<C>>| actor.unanswered.load(Relaxed);
         if self.actors.iter().all(|actor| unanswered(actor) == 0) {

@@ -1,6 +1,6 @@
-//! The two phases of a run: faults on schedule, then convergence after the repair.
+//! The two phases of a run: inject the scheduled faults, then repair everything and wait for convergence.
 //!
-//! Owns the schedule and the polling. Each world injects and repairs faults itself. Next: `verdict`.
+//! Owns the schedule and the polling. Each runner injects and repairs faults itself. Next: `verdict`.
 
 use super::runtime::time::sleep;
 use crate::oracle::Violation;
@@ -15,7 +15,7 @@ pub(crate) const POLL_INTERVAL_US: u64 = 20_000;
 /// The faults that follow from another, each with its delay in milliseconds.
 pub(crate) type FollowUps = Vec<(u64, Fault)>;
 
-/// A world's running cluster.
+/// A running cluster, which the madsim or real-process runner takes through the phases of a run.
 pub(crate) trait Course {
     /// Why a run ends early.
     type Halt: From<Violation>;
@@ -31,7 +31,7 @@ pub(crate) trait Course {
     /// Injects a fault or its repair. Follow-ups are numbered after the scenario's own faults.
     async fn inject(&mut self, number: usize, fault: &Fault) -> Result<FollowUps, Self::Halt>;
 
-    /// The fault phase.
+    /// Runs the fault phase: injects each fault at its scheduled time.
     async fn run_faults(&mut self) -> Result<(), Self::Halt> {
         let timed = self.scenario().faults.iter().enumerate();
         let mut next_number = timed.len();
@@ -50,7 +50,8 @@ pub(crate) trait Course {
         Ok(self.wait_until(self.scenario().healed_us()).await?)
     }
 
-    /// After the repair: polls until there are no `obstacles`. Any that remain at the deadline violate progress.
+    /// After the fault phase: polls until `obstacles` reports nothing that prevents convergence. Anything that remains
+    /// at the deadline is a liveness violation.
     async fn converge(
         &mut self,
         deadline_us: u64,

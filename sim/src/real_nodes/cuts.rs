@@ -1,4 +1,4 @@
-//! The links that a fault cuts. Next: each world's `faults`, which cuts and repairs them.
+//! The links that a fault cuts. Next: each runner's `faults`, which cuts and repairs them.
 
 use crate::scenario::Fault;
 use End::{Client, Node};

@@ -20,15 +20,15 @@ use std::time::Duration;
 /// An action and the options of its call.
 pub(crate) struct Request {
     pub(crate) action: Action,
-    /// Who answers it, if it is a read.
+    /// Which node may answer, if the action is a read.
     pub(crate) from: ReadFrom,
-    /// How long it waits for a message, if it receives.
+    /// How long to wait for a message, if the action is a receive.
     pub(crate) wait: Duration,
 }
 
 impl Request {
-    /// The request for an intent. The node in `place` is ignored, because the library chooses the node. Queue
-    /// descriptions are always linearizable, because the library has no stale form of them.
+    /// Converts a generated workload request into a library call. The node in `place` is ignored, because the library
+    /// chooses the node. Queue descriptions are always linearizable, because the library has no stale form of them.
     pub(crate) fn new(intent: Intent, place: Place) -> Self {
         let from = match place {
             Place::Leader | Place::From(_) => ReadFrom::Leader,
@@ -49,8 +49,8 @@ impl Request {
     }
 }
 
-/// Whether the library sent this in place of an abandoned command, under that command's sequence. If the command is
-/// still in flight, either of the two may take effect.
+/// Whether the library sent this in place of an abandoned command, with that command's sequence number. If the command
+/// is still in flight, either of the two may take effect.
 pub(crate) fn is_placeholder(command: &Command) -> bool {
     command.is_noop()
 }

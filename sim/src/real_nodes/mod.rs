@@ -1,8 +1,8 @@
-//! What the two worlds with real nodes, `madsim` and `processes`, have in common.
+//! Code shared by the two runners that use real nodes: `madsim` and `processes`.
 //!
 //! Owns the phases of a run (`course`), the clients (`clients`, which call through `library`), the links that a fault
-//! cuts (`cuts`) and the final checks (`verdict`). Knows neither world. A build has only one of them, because madsim
-//! replaces tokio.
+//! cuts (`cuts`) and the final checks (`verdict`). Depends on neither runner. A build has only one of the two, because
+//! madsim replaces tokio.
 //!
 //! Two parts differ on purpose:
 //!
@@ -32,7 +32,7 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("a run that panicked is not looked at again")
 }
 
-/// A node's place in a list of all nodes, which are numbered from 1.
+/// A node's index in a list of all nodes; node ids start at 1.
 pub(crate) fn ordinal(node: u64) -> usize {
     usize::try_from(node - 1).expect("nodes are few")
 }

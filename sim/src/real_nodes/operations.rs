@@ -1,4 +1,5 @@
-//! Runs queue operations and descriptions through [`client::Queue`], and rebuilds the replies from its results.
+//! Runs queue operations and describe-queue requests through [`client::Queue`], and rebuilds the replies from its
+//! results.
 //!
 //! Next: `library`, which does the same for commands and queries.
 
@@ -20,7 +21,7 @@ pub(super) async fn perform(
     let queue = operation.options.as_of.into_iter().fold(queue, Queue::as_of);
     let queue = queue.resetting(operation.options.resets);
     if !wait.is_zero() {
-        // The receive follows in any case, so that each call is one command in the log.
+        // The receive is sent even if the wait fails, so that each call is exactly one command in the log.
         let _ = queue.wait(wait).await;
     }
     let mut all = Vec::new();

@@ -1,4 +1,4 @@
-//! The steps of the final judgement that both worlds take. Next: `crate::oracle` for the rules.
+//! The final checks that the madsim and real-process runners share. Next: `crate::oracle` for the rules.
 
 use crate::history::CommittedEntry;
 use crate::oracle::model::{Effect, Model};

@@ -9,13 +9,13 @@ use crate::streams::Stream;
 use engine::bound::Declared;
 use engine::bound::lowered::Lowered;
 
-/// A lowered bound is at most this many times its lowest value.
+/// A lowered limit is at most this many times the limit's lowest allowed value.
 const LOWERED_FACTOR_MAX: u64 = 32;
 
 impl Scenario {
     /// In a third of all scenarios, lowers each bound with probability 1/4; half of the time to its lowest value.
     pub(super) fn draw_bounds(&mut self) {
-        // Gentle scenarios keep their bounds: they check time limits, which a cluster with a minimal bound may miss.
+        // Scenarios that check latency keep the default limits, because a cluster with a minimal limit may be too slow.
         if !Stream::new(self.seed, "bounds").one_in(3) || self.is_gentle() {
             return;
         }
@@ -28,14 +28,14 @@ impl Scenario {
                 self.lower(bound.name, value);
             }
         }
-        // Only a lost segment reaches `SEGMENT_GAP_MAX`. That is rare, so always lower the bound if a file may be lost.
+        // Only a lost log segment can hit `SEGMENT_GAP_MAX`. That is rare, so always lower it if a file may be lost.
         if self.faults.iter().any(|it| matches!(it.fault, Fault::DiskRot { how: Decay::File, .. }))
         {
             self.lower("SEGMENT_GAP_MAX", 1);
         }
     }
 
-    /// Resets the bounds at which the cluster refuses calls as full, for clients that expect every send to be stored.
+    /// Resets the capacity limits, at which the cluster rejects calls, for clients that expect every send to be stored.
     pub(crate) fn without_capacity_bounds(self) -> Self {
         self.without_bounds(&["STATE_BYTES_MAX", "REMEMBERED_IDS_MAX", "KEYS_MAX", "CALLS_MAX"])
     }
@@ -63,7 +63,7 @@ impl Scenario {
         self.faults.insert(at, TimedFault { at_ms: 0, fault });
     }
 
-    /// Puts the scenario's bounds into force on this thread, until the result is dropped.
+    /// Applies the scenario's lowered limits on this thread, until the returned guard is dropped.
     pub(crate) fn lower_bounds(&self) -> Lowered {
         // Raise each value to what the workload needs, so that a drawn scenario's workload can be changed freely.
         Lowered::new(self.lowered_bounds().filter_map(|(name, value)| {
@@ -83,9 +83,9 @@ impl Scenario {
         let needed = match bound.name {
             "SESSION_WINDOW" => self.workload.window.max(self.workload.block_commands_max) as u64,
             "VOTERS_MAX" | "MEMBERS_MAX" => self.nodes,
-            // Each client has a connection to each node, and so have the operator and the probe.
+            // Each client has a connection to each node, as do the operator and the final probe client.
             "CLIENT_CONNECTIONS_MAX" => self.workload.clients + 2,
-            // The answers to the gateway world's greedy reader are megabytes long.
+            // A gateway run's overloading client gets responses that are megabytes long.
             "CONNECTION_OUTBOUND_BYTES_MAX" if Self::has_greedy_reader(self.seed) => bound.default,
             _ => 0,
         };

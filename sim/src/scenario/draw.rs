@@ -86,8 +86,7 @@ impl Scenario {
         match stream.weighted(&[1, 4, 10]) {
             0 => {
                 workload.body_bytes_max = self.engine.body_bytes_max.into();
-                // All that was ever sent stays in memory until the run is over, and a block has room for a
-                // few such bodies only.
+                // Every sent message stays in memory until the run ends, and only a few such bodies fit in one batch.
                 workload.send_messages_max = workload.send_messages_max.min(2);
                 workload.block_commands_max = workload.block_commands_max.min(2);
                 let few_us = workload.clients * 1_000 * self.faults_ms / LARGE_OPERATIONS;
@@ -98,7 +97,7 @@ impl Scenario {
         }
     }
 
-    /// Raises limits below which the workload could not be served, however long it took.
+    /// Raises any engine limit that is too low for the workload ever to be served.
     pub(super) fn raise_limits_for_workload(&mut self) {
         let Workload { clients, body_bytes_max, .. } = self.workload;
         let engine = &mut self.engine;
@@ -198,8 +197,8 @@ impl Scenario {
         self
     }
 
-    /// Adds decay, misdirected writes, lying syncs and vanishing disks to half of the scenarios with at least three
-    /// nodes and no operator.
+    /// Adds bit rot, misdirected writes, ignored syncs and disk loss to half of the scenarios with at least three nodes
+    /// and no operator.
     fn with_damage(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "damage");
         if self.nodes < 3 || self.admin.pause_ms > 0 || !stream.one_in(2) {
@@ -211,9 +210,9 @@ impl Scenario {
         self
     }
 
-    /// Adds unreadable sectors, and decay of files other than the log, to a third of the scenarios with at least three
-    /// nodes and no operator. A small cache forces many reads. Half of them have no other faults, so that peers hold
-    /// the damaged entries.
+    /// Adds unreadable sectors, and corruption of files other than the log, to a third of the scenarios with at least
+    /// three nodes and no operator. A small cache forces many reads. Half of them have no other faults, so that peers
+    /// hold the damaged entries.
     fn with_bad_sectors(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "bad sectors");
         if self.nodes < 3 || self.admin.pause_ms > 0 || !stream.one_in(3) {
@@ -230,16 +229,17 @@ impl Scenario {
     }
 }
 
-/// Smallest number of clients that counts as a crowd.
+/// From this number of clients on, the limits on sessions and waiting requests are raised.
 const CROWD_MIN: u64 = 50;
 /// The body size, in bytes, that only a few scenarios exceed.
 const LONG_BODY_BYTES: u32 = 100_000;
 /// Approximate total number of operations in a scenario with the longest bodies.
 const LARGE_OPERATIONS: u64 = 200;
-/// Lowest body limit: the size of the probe's message, which must still fit.
+/// Lowest body limit: the size of the final liveness probe's message, which must still fit.
 const BODY_LIMIT_MIN: u32 = 16;
 
-/// Time for a slow node to catch up over a drawn network, and for leases to run out.
+/// Time allowed for convergence after the fault phase, in milliseconds: enough for a slow node to catch up and for
+/// leases to expire.
 pub(super) fn healing_ms(engine: &EngineSettings) -> u64 {
     20_000 + 40 * engine.election_timeout_ms
 }
@@ -257,7 +257,7 @@ fn draw_churn(stream: &mut Stream) -> (u64, Admin) {
 const LEASE_DRIFT_PPM: u32 = 50_000;
 fn draw_engine(stream: &mut Stream) -> EngineSettings {
     let mut engine = EngineSettings::default();
-    // Small limits are hit often. Each is drawn independently.
+    // Small limits are reached often, which exercises the code that handles them. Each is drawn independently.
     if stream.one_in(3) {
         engine.election_timeout_ms = stream.between(100, 1_000);
         engine.heartbeat_interval_ms = (engine.election_timeout_ms / stream.between(5, 10)).max(1);
@@ -322,7 +322,7 @@ fn draw_poor_links(stream: &mut Stream, nodes: u64) -> Vec<PoorLink> {
     links.collect()
 }
 
-/// A poor link may also duplicate and delay messages, and have its own latency distribution.
+/// Randomly gives each degraded link extra duplication, extra delays, or its own latency distribution.
 fn draw_poor_link_faults(stream: &mut Stream, network: &mut Network) {
     for link in &mut network.poor_links {
         stream.maybe_pick(3, &mut link.duplicate_ppm, &[20_000, 200_000, 700_000]);
@@ -333,7 +333,7 @@ fn draw_poor_link_faults(stream: &mut Stream, network: &mut Network) {
     }
 }
 
-/// In every third scenario some injection points are on.
+/// In a third of all scenarios, enables a random subset of the injection points.
 fn draw_points(stream: &mut Stream) -> Points {
     if !stream.one_in(3) {
         return Points::default();

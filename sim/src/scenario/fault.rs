@@ -1,6 +1,6 @@
-//! What can be done to a cluster.
+//! The faults that can be injected into a cluster.
 //!
-//! Owns the list of faults and their names in scenario files. Never injects them: each world does that. Next: `plan`
+//! Owns the list of faults and their names in scenario files. Never injects them: each runner does that. Next: `plan`
 //! for their schedule.
 
 use crate::damage::Decay;
@@ -17,8 +17,8 @@ pub struct TimedFault {
     pub fault: Fault,
 }
 
-/// What can be done to a cluster. Faults of a kind that is already in force have no effect, nor have
-/// repairs of what is not broken.
+/// A fault, or the repair of one. Injecting a fault that is already in force has no effect, nor has repairing something
+/// that is not broken.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "fault", rename_all = "snake_case", deny_unknown_fields)]
 #[non_exhaustive]
@@ -42,13 +42,12 @@ pub enum Fault {
         /// The node at the other end.
         other: u64,
     },
-    /// The other nodes fall into two halves, by their ids, which don't hear each other; this node
-    /// hears, and is heard by, both.
+    /// Partitions the other nodes into two halves by id. This node stays connected to both halves.
     Bridge {
         /// The node that connects the halves.
         node: u64,
     },
-    /// Each node hears only the ones before and after it.
+    /// Each listed node stays connected only to its neighbours in the list.
     Chain {
         /// The nodes in chain order; other nodes are unaffected.
         nodes: Vec<u64>,
@@ -71,17 +70,17 @@ pub enum Fault {
         /// For how long, milliseconds.
         for_ms: u64,
     },
-    /// All links of a node work again, and without lag.
+    /// Restores all links of a node, and ends its lag.
     Rejoin {
         /// The id of the affected node.
         node: u64,
     },
-    /// A node hears nobody, but is heard.
+    /// Cuts the links from all other nodes to this node; its outgoing messages still arrive.
     Deafen {
         /// The id of the affected node.
         node: u64,
     },
-    /// A node hears everybody, but is not heard.
+    /// Cuts the links from this node to all other nodes; it still receives their messages.
     Mute {
         /// The id of the affected node.
         node: u64,
@@ -96,8 +95,8 @@ pub enum Fault {
     Ambush {
         /// The moments to wait for, in order.
         moments: Vec<Moment>,
-        /// Whether the followers lose power in the same instant and are back at once, and the network
-        /// repeats what nodes sent lately.
+        /// Whether the followers also lose power at that instant and restart at once, while the network redelivers
+        /// recent messages.
         blink: bool,
     },
     /// All links work again.
@@ -112,20 +111,20 @@ pub enum Fault {
     CrashAtWrite {
         /// The id of the affected node.
         node: u64,
-        /// How many of the job's operations are done.
+        /// How many of the job's disk operations complete before the power fails.
         operations: u64,
         /// Time until the restart, in milliseconds.
         for_ms: u64,
     },
     /// All nodes lose power in the same instant.
     CrashAll,
-    /// The process is killed and the machine lives: all that was written stays.
+    /// The process is killed but the machine stays up, so unsynced writes survive.
     Kill {
         /// The id of the affected node.
         node: u64,
     },
-    /// The process is asked to stop in order, as by SIGTERM. Only the madsim and gateway worlds let it finish; the
-    /// others kill it.
+    /// Asks the process to shut down gracefully, as SIGTERM does. Only the madsim and gateway runners let it finish;
+    /// the others kill it.
     Stop {
         /// The id of the affected node.
         node: u64,
@@ -145,11 +144,11 @@ pub enum Fault {
         /// The id of the affected node.
         node: u64,
     },
-    /// Slows down each turn of a node's loop, as CPU starvation or overload does.
+    /// Slows down each iteration of a node's event loop, as CPU starvation or overload does.
     TurnSlow {
         /// The id of the affected node.
         node: u64,
-        /// Extra microseconds per turn; 0 ends the fault.
+        /// Extra microseconds per loop iteration; 0 ends the fault.
         by_us: u64,
     },
     /// A time server reports a wrong time, and its clients adopt it.
@@ -175,8 +174,8 @@ pub enum Fault {
         /// How much time passes, in milliseconds.
         for_ms: u64,
     },
-    /// The operator asks the leader, if there is one, to set log time or to end a hold (the pause of expiry after a
-    /// leap of log time).
+    /// The operator asks the leader, if there is one, to set log time or to resume message expiry, which is suspended
+    /// after a large jump of log time.
     DecideOnTime {
         /// What the operator asks for.
         decision: Decision,
@@ -188,7 +187,7 @@ pub enum Fault {
         /// The size of the jump in milliseconds; negative for a jump back.
         by_ms: i64,
     },
-    /// Both clocks run at another rate than true time.
+    /// The node's wall clock and monotonic clock both run faster or slower than true time.
     ClockRate {
         /// The id of the affected node.
         node: u64,
@@ -217,7 +216,7 @@ pub enum Fault {
         /// The id of the affected node.
         node: u64,
     },
-    /// Next to no space is left. A write that needs more writes what fits, and fails.
+    /// The disk is almost full. A write that needs more space writes what fits, and then fails.
     DiskFull {
         /// The id of the affected node.
         node: u64,
@@ -230,20 +229,20 @@ pub enum Fault {
         /// The id of the affected node.
         node: u64,
     },
-    /// Durable bytes decay, if the [damage budget](crate::damage_budget) allows it.
+    /// Corrupts bytes on disk, if the [damage budget](crate::damage_budget) allows it.
     DiskRot {
         /// The id of the affected node.
         node: u64,
         /// The kind of damage.
         how: Decay,
     },
-    /// Misdirects the next write for which the [damage budget](crate::damage_budget) allows it.
+    /// Puts at a wrong disk offset the next write for which the [damage budget](crate::damage_budget) allows it.
     DiskMisdirect {
         /// The id of the affected node.
         node: u64,
     },
-    /// Starts or stops syncs reporting success without doing anything. Such a machine loses power only if the
-    /// [damage budget](crate::damage_budget) allows it; otherwise its process is killed.
+    /// Turns on or off a fault in which syncs report success without doing anything. Such a machine loses power only if
+    /// the [damage budget](crate::damage_budget) allows it; otherwise its process is killed.
     DiskLies {
         /// The id of the affected node.
         node: u64,
@@ -256,7 +255,7 @@ pub enum Fault {
         /// The id of the affected node.
         node: u64,
     },
-    /// A [condition](Self::is_condition): a bound or ration of the code has a lower value, on all nodes.
+    /// A [condition](Self::is_condition): lowers one of the code's size or work limits, on all nodes.
     LowerBound {
         /// The bound's name, as `sim run --coverage` lists it.
         name: String,
@@ -269,7 +268,7 @@ pub enum Fault {
         round_trip_ms: u64,
         /// The rate in each direction; 0 for no limit.
         bytes_per_second: u64,
-        /// The only node whose links these are; without it, all nodes.
+        /// If set, only this node's links are affected; otherwise those of all nodes.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         node: Option<u64>,
     },
@@ -285,21 +284,21 @@ pub enum Fault {
         /// The rate, which all reads of a node share; 0 for no limit.
         bytes_per_second: u64,
     },
-    /// A [condition](Self::is_condition): each turn of a node takes time in proportion to its work.
+    /// A [condition](Self::is_condition): each iteration of a node's event loop takes time in proportion to its work.
     WorkPrice {
-        /// The time that one unit of work takes, in nanoseconds. A unit is about one message in the state.
+        /// The time that one unit of work takes, in nanoseconds. A unit is roughly the handling of one stored message.
         unit_ns: u64,
     },
 }
 
-/// What an operator can do about log time; see [`TimeRequest`].
+/// An operator's response to a wrong or jumped log time; see [`TimeRequest`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Decision {
-    /// Resume expiry, counting the leap of log time as age: messages that are now too old are dropped.
+    /// Resume expiry, counting the jump of log time towards message age: messages that are now too old are dropped.
     Release,
-    /// Resume expiry without counting the leap of log time: ages restart at its end.
+    /// Resume expiry without counting the jump of log time: message ages restart at the end of the jump.
     Keep,
     /// Set log time to the cluster's time.
     Step,
@@ -315,7 +314,7 @@ impl From<Decision> for TimeRequest {
     }
 }
 
-/// A point in the life of a leader.
+/// An event during a leader's term at which [`Fault::Ambush`] can isolate it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Moment {
@@ -327,7 +326,7 @@ pub enum Moment {
     JointEntered,
     /// A leader has just sent a piece of a snapshot.
     SnapshotSent,
-    /// A leader has just told another to take over.
+    /// A leader has just told another node to take over the leadership.
     TransferBegun,
 }
 
@@ -407,8 +406,8 @@ pub fn follow_time_server(nodes: &[u64], by_ms: i64, slew_ppm: u32) -> Vec<(u64,
 }
 
 impl Fault {
-    /// Whether this is a condition: it applies to the whole run regardless of its time, and is never repaired. Worlds
-    /// read conditions when they start.
+    /// Whether this is a condition (a setting listed among the faults): it applies to the whole run regardless of its
+    /// time, and is never repaired. Runners read conditions when they start.
     #[must_use]
     pub const fn is_condition(&self) -> bool {
         self.is_physics() || matches!(self, Self::LowerBound { .. })
@@ -420,7 +419,7 @@ impl Fault {
         matches!(self, PeerLinks { .. } | ClientLinks { .. } | DiskReads { .. } | WorkPrice { .. })
     }
 
-    /// The nodes that it names.
+    /// The ids of the nodes that this fault refers to.
     #[must_use]
     pub fn nodes(&self) -> Vec<u64> {
         match self {

@@ -1,7 +1,7 @@
-//! Draws the scenarios of the gateway world.
+//! Generates the scenarios of the gateway runner.
 //!
-//! Its availability rules hold only with few faults, so most seeds have one kind of fault on a healthy network. Next:
-//! `madsim::gateway` for its clients, which follow from the seed.
+//! The gateway's availability rules hold only with few faults, so most seeds have one kind of fault on a healthy
+//! network. Next: `madsim::gateway` for the clients, which are derived from the seed.
 
 use super::physics::has_physics;
 use super::{Admin, EngineSettings, Fault, Scenario, TimedFault, Workload};
@@ -13,11 +13,11 @@ const FAULTS_MS_MAX: u64 = 10_000;
 const QUIET_START_MS: u64 = 1_000;
 /// Time for the backoff of connections, for delays and visibility timeouts, and for the final drain.
 const HEALING_MS: u64 = 90_000;
-/// Time from one orderly stop to the next, in which a node stops and is back.
+/// Time between two graceful shutdowns; long enough for a node to stop and restart.
 const STOP_INTERVAL_MS: u64 = 4_000;
 
 impl Scenario {
-    /// The scenario of a seed in the gateway world.
+    /// Generates the gateway runner's scenario for a seed.
     #[must_use]
     pub fn for_gateway(seed: u64) -> Self {
         let stream = &mut Stream::new(seed, "gateway scenario");
@@ -40,7 +40,7 @@ impl Scenario {
         scenario.without_capacity_bounds().without_bounds(&["CLIENT_CONNECTIONS_MAX"])
     }
 
-    /// Whether a caller of this seed asks for 100 MB at once, which makes a run several times as expensive.
+    /// Whether this seed has a client that requests 100 MB at once, which makes the run several times as expensive.
     pub(crate) fn has_greedy_reader(seed: u64) -> bool {
         Stream::new(seed, "greedy reader").one_in(30)
     }
@@ -74,8 +74,8 @@ impl Scenario {
         }
     }
 
-    /// The seed's scenario of the other worlds, with orderly stops. It has no clock faults, so that timeouts can be
-    /// checked.
+    /// The seed's ordinary scenario with random faults, sometimes with graceful shutdowns added. It has no clock
+    /// faults, so that timeouts can be checked.
     fn rough(seed: u64, stream: &mut Stream) -> Self {
         let mut scenario = Self::from_seed(seed);
         scenario.faults_ms = scenario.faults_ms.min(FAULTS_MS_MAX);
@@ -93,8 +93,8 @@ impl Scenario {
         if stream.one_in(2) { scenario.with_stops(stream) } else { scenario }
     }
 
-    /// Divides the bandwidth of rate-limited client links by 8; otherwise this world's small requests would never take
-    /// long.
+    /// Divides the bandwidth of rate-limited client links by 8; otherwise the small requests of gateway runs would
+    /// never be slow.
     fn with_thin_client_links(mut self) -> Self {
         for timed in &mut self.faults {
             if let Fault::ClientLinks { bytes_per_second, .. } = &mut timed.fault {

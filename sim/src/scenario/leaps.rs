@@ -1,4 +1,4 @@
-//! Scenarios in which time leaps: all nodes restart while their time is wrong, or come back after a long time.
+//! Scenarios with a large jump in time: all nodes restart while their time is wrong, or come back after a long time.
 //!
 //! Next: `oracle::true_spans` for the rules.
 
@@ -7,11 +7,12 @@ use crate::streams::Stream;
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
-/// The shortest fault phase with room for all steps, in milliseconds.
+/// The shortest fault phase that fits all steps of a time-jump scenario, in milliseconds.
 const FAULTS_MS_MIN: u64 = 9_000;
 
 impl Scenario {
-    /// One scenario in twelve gets a leap of time, or an entry that reaches the next leader long after it was stamped.
+    /// Adds to one scenario in twelve a large time jump, or an entry that reaches the next leader long after it got its
+    /// timestamp.
     pub(super) fn with_leap(mut self) -> Self {
         let stream = &mut Stream::new(self.seed, "leap of time");
         if !stream.one_in(12) {
@@ -44,8 +45,8 @@ impl Scenario {
         self
     }
 
-    /// Removes all other faults and configures queues often: a leap has visible effects only in a working cluster whose
-    /// messages have an age limit.
+    /// Removes all other faults and configures queues often: a time jump has visible effects only in a working cluster
+    /// whose messages have an age limit.
     fn leave_only_the_leap(&mut self) {
         self.faults.retain(|timed| timed.fault.is_condition());
         (self.faults_ms, self.network) = (FAULTS_MS_MIN, Network::default());
@@ -62,7 +63,7 @@ impl Scenario {
         (1..=self.machines()).map(|node| (stream.skewed(2, 800), Fault::Restart { node })).collect()
     }
 
-    /// All nodes restart while the time is wrong. Then it is right again, and the operator may step in.
+    /// Restarts all nodes while the time is wrong, then corrects the time, after which the operator intervenes.
     fn draw_wrong_time(&self, stream: &mut Stream, servers: u64, walls: bool) -> Vec<(u64, Fault)> {
         let far_ms = stream.skewed(HOUR_MS, 400 * DAY_MS).cast_signed();
         let by_ms = if stream.one_in(5) { -far_ms } else { far_ms };

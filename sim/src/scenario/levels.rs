@@ -16,7 +16,7 @@ const OLD_LIVES_MAX: u64 = 2;
 enum Builds {
     New,
     Old,
-    /// Each node runs the old build for a few lives, and then the new one.
+    /// Each node runs the old build for its first few starts, and then the new one.
     Rising,
     /// One node runs the old build to the end. The others may go back to it whenever they start.
     HeldBack,
@@ -38,7 +38,7 @@ impl Scenario {
         }
     }
 
-    /// The highest level that a node supports in a life of its process, counted from 1.
+    /// The highest cluster level (protocol version) that a node supports in an incarnation, counted from 1.
     #[must_use]
     pub fn level(&self, node: NodeId, life: u64) -> u16 {
         let is_new = match self.builds() {
@@ -55,7 +55,7 @@ impl Scenario {
         if is_new { LEVEL_MAX } else { LEVEL_MIN }
     }
 
-    /// In a cluster of several builds each node is restarted now and then, as for an upgrade.
+    /// If the cluster mixes builds, adds a few restarts of each node, as in a rolling upgrade.
     pub(super) fn with_upgrades(mut self) -> Self {
         if matches!(self.builds(), Builds::New | Builds::Old) {
             return self;
@@ -73,7 +73,7 @@ impl Scenario {
     }
 
     /// One scenario in five has restarts that are faster than some messages, so a process receives messages and
-    /// responses meant for its earlier life.
+    /// responses meant for its previous incarnation.
     pub(super) fn with_quick_restarts(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "quick restarts");
         if !stream.one_in(5) {

@@ -50,8 +50,8 @@ impl Default for Mix {
 }
 
 impl Mix {
-    /// The share of requests that are [operations](engine::queue::Operation) or descriptions, 0 to 100; the weights
-    /// divide the rest. A scenario file has it under this name, beside the weights.
+    /// The share of requests that are an [`Operation`](engine::queue::Operation) or describe a queue, 0 to 100; the
+    /// weights apply to the remaining requests. In a scenario file it is `operations_percent`, next to the weights.
     #[must_use]
     pub const fn operations_percent(&self) -> u8 {
         (self.configure >> WEIGHT_BITS) as u8
@@ -87,7 +87,7 @@ impl Mix {
     }
 }
 
-/// Defines [`MixFile`], with these weights beside `configure`.
+/// Defines [`MixFile`], with one field for each listed weight, plus `configure`.
 macro_rules! mix_file {
     ($($weight:ident)*) => {
         /// A [`Mix`] as it is written in a scenario file.

@@ -1,7 +1,7 @@
 //! Mutates a scenario to get a similar run.
 //!
-//! Owns what may be changed without making a scenario that no cluster could survive. Next:
-//! [`corpus`](crate::corpus), whose scenarios are changed.
+//! Makes only changes that a correct cluster can still survive. Next: [`corpus`](crate::corpus), whose scenarios are
+//! changed.
 
 use super::draw::healing_ms;
 use super::{Fault, Scenario, TimedFault};

@@ -1,6 +1,6 @@
 //! The network that a scenario describes.
 //!
-//! Owns the latency distributions. Never decides what happens to a message: each world does that. Next:
+//! Owns the latency distributions. Never decides what happens to a message: each runner does that. Next:
 //! `lockstep::network`, `madsim::tcp_faults`.
 
 use crate::streams::Stream;
@@ -20,7 +20,7 @@ pub struct Network {
     pub loss_ppm: u32,
     /// Probability that a message comes twice.
     pub duplicate_ppm: u32,
-    /// Probability that a message, or its copy, is held up.
+    /// Probability that a message, or its copy, gets an extra delay (is a straggler).
     pub straggler_ppm: u32,
     /// Longest extra delay of a straggler, in microseconds.
     pub straggler_us_max: u64,
@@ -81,7 +81,7 @@ impl PoorLink {
         Self { from, to, slower: 1, loss_ppm: 0, duplicate_ppm: 0, straggler_ppm: 0, shape: None }
     }
 
-    /// The same latency, without loss, duplication or stragglers.
+    /// A copy of this link with the same latency, but without loss, duplication or extra delays.
     #[must_use]
     pub const fn without_fates(self) -> Self {
         Self { slower: self.slower, shape: self.shape, ..Self::calm(self.from, self.to) }
@@ -132,7 +132,7 @@ impl Network {
         self.shape != Shape::Uniform || self.straggler_ppm > 0 || !self.poor_links.is_empty()
     }
 
-    /// What is wrong with the link between two nodes, if anything.
+    /// The extra latency and faults of the link from `from` to `to`, if it is worse than the others.
     #[must_use]
     pub fn poor_link(&self, from: u64, to: u64) -> Option<&PoorLink> {
         self.poor_links.iter().find(|link| (link.from, link.to) == (from, to))

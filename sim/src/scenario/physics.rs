@@ -1,7 +1,8 @@
-//! The physics of a run: the bandwidth and latency of its links, the read rate of its disks, and processing time.
+//! The performance model ("physics") of a run: the bandwidth and latency of its links, the read rate of its disks, and
+//! processing time.
 //!
 //! These are not faults. They are described by the [conditions](Fault::is_condition) among a scenario's faults, and
-//! hold after the repair too. Next: `draw` for the seeds that have physics, `crate::wire` for bytes that queue,
+//! still apply after the fault phase. Next: `draw` for the seeds that have physics, `crate::wire` for bytes that queue,
 //! `oracle::timeliness` for the rules.
 
 mod draw;
@@ -11,10 +12,10 @@ pub(super) use draw::has_physics;
 
 use super::{DiskSettings, EngineSettings, Fault, LeaderFault, Scenario, Shape, Streams};
 
-/// The longest latency of networks, disks and turns that does not count as a fault, in microseconds.
+/// The longest latency of the network, disks and event loops that does not count as a fault, in microseconds.
 const SOUND_LATENCY_US_MAX: u64 = 1_000;
 
-/// One direction of a connection.
+/// The latency and bandwidth of one direction of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Link {
     pub(crate) round_trip_us: u64,
@@ -54,7 +55,7 @@ impl Physics {
         self.peers.is_some() || self.clients.is_some()
     }
 
-    /// The link between a node and another, or a client if that is `None`.
+    /// The link between `node` and the node `other`, or between `node` and a client if `other` is `None`.
     pub(crate) fn link(&self, node: u64, other: Option<u64>) -> Option<Link> {
         let Some(other) = other else { return self.clients };
         let is_remote = self.remote.is_none_or(|remote| remote == node || remote == other);
@@ -91,15 +92,15 @@ impl Scenario {
         physics
     }
 
-    /// Whether the lockstep world lets the election timeout follow the round trip, as a server does if nobody sets it.
+    /// Whether the lockstep runner adapts the election timeout to the round-trip time, as a server does by default.
     pub(crate) fn has_adaptive_timeout(&self) -> bool {
         let is_set =
             self.engine.election_timeout_ms != EngineSettings::default().election_timeout_ms;
         self.physics().is_on() && !is_set
     }
 
-    /// Whether the scenario has [`Physics`], and no faults except that processes end and restart. Time limits are
-    /// checked only in such scenarios.
+    /// Whether the scenario simulates link, disk or CPU speeds ([`Physics`]), and its only faults are process stops and
+    /// restarts. Latency limits are checked only in such scenarios.
     pub(crate) fn is_gentle(&self) -> bool {
         let is_restart = |fault: &Fault| {
             matches!(
@@ -118,7 +119,7 @@ impl Scenario {
             && self.has_default_administration()
     }
 
-    /// Whether the scenario has [`Physics`], and no faults at all.
+    /// Whether the scenario simulates link, disk or CPU speeds ([`Physics`]), and has no faults at all.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn is_faultless(&self) -> bool {
         self.is_gentle() && self.faults.iter().all(|timed| timed.fault.is_condition())

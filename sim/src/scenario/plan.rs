@@ -1,7 +1,7 @@
-//! Draws what breaks, and when.
+//! Generates a scenario's random schedule of faults.
 //!
-//! Owns the classes of faults, of which each seed draws its own subset, and the patterns in which they come.
-//! Never draws settings: that is `draw`'s. Next: `fault` for what each fault is.
+//! Owns the classes of faults, of which each seed draws its own subset, and the patterns in which they come. Settings
+//! are generated in `draw`. Next: `fault` for what each fault is.
 
 use super::{Fault, LeaderFault, Moment, Scenario, TimedFault};
 use crate::damage::Decay;
@@ -15,7 +15,7 @@ const LEASED_CLOCK_RATES_PPM: [i64; 4] = [-20_000, -500, 500, 20_000];
 /// Adds the faults of one episode to a plan.
 type FaultClass = fn(&mut FaultPlan, Episode);
 
-/// When a fault begins and ends, and a node for the classes that do not draw their own.
+/// When a fault begins and ends, and the node that it affects unless its fault class picks another.
 #[derive(Clone, Copy)]
 struct Episode {
     node: u64,
@@ -23,7 +23,7 @@ struct Episode {
     until_ms: u64,
 }
 
-/// What can be broken; each seed draws its own subset. Reordering this list changes the seeds' scenarios.
+/// The classes of faults; each seed enables a random subset. Reordering this list changes the seeds' scenarios.
 const FAULT_CLASSES: [FaultClass; 17] = [
     FaultPlan::draw_partition,
     FaultPlan::draw_rotation,
@@ -45,7 +45,7 @@ const FAULT_CLASSES: [FaultClass; 17] = [
 ];
 
 impl Scenario {
-    /// A plan of faults for this scenario's cluster, empty so far.
+    /// An empty fault schedule for this scenario's cluster.
     pub(super) fn plan(&self, stream: Stream) -> FaultPlan {
         FaultPlan {
             stream,
@@ -59,16 +59,16 @@ impl Scenario {
     }
 }
 
-/// Collects timed faults. Every fault that lasts ends within the plan; the world repairs whatever
-/// is left when the fault phase is over.
+/// Collects timed faults. Each lasting fault is scheduled with its repair; the runner repairs whatever is left when the
+/// fault phase ends.
 pub(super) struct FaultPlan {
     stream: Stream,
     nodes: u64,
     end_ms: u64,
     election_timeout_ms: u64,
-    /// Whether the cluster relies on its clocks' speeds.
+    /// Whether read leases are enabled, which limits the allowed clock drift.
     has_lease: bool,
-    /// Whether there are membership changes to be disturbed.
+    /// Whether the operator changes the membership, so that faults can target those changes.
     has_churn: bool,
     pub(super) faults: Vec<TimedFault>,
 }
@@ -80,7 +80,7 @@ impl FaultPlan {
         self.draw_some(mean_pause_ms)
     }
 
-    /// Few faults, for runs of minutes.
+    /// Draws a schedule with few faults, for runs that last minutes.
     pub(super) fn draw_sparse(mut self) -> Vec<TimedFault> {
         let mean_pause_ms = self.stream.pick(&[10_000, 30_000, 100_000]);
         self.draw_some(mean_pause_ms)
@@ -377,7 +377,7 @@ impl FaultPlan {
                 self.add(at_ms, Fault::Chain { nodes });
             }
         }
-        // Now and then the next partition comes on top of this one.
+        // Sometimes the partition is not healed, so that the next one adds to it.
         if !self.stream.one_in(4) {
             self.add(until_ms, Fault::Heal);
         }

@@ -10,17 +10,17 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Point {
-    /// A turn handles only one input; the others wait for the next turn.
+    /// An event-loop iteration handles only one input; the others wait for the next iteration.
     OneInputATurn,
-    /// The inputs of a turn come in another order.
+    /// The inputs of an event-loop iteration are handled in random order.
     InputsShuffled,
-    /// The reports of disk jobs wait for a later turn, so that several come at once.
+    /// Disk job completions are held until a later loop iteration, so that several arrive at once.
     ReportsHeldBack,
     /// A disk read is slow, and later reads finish first.
     ReadsOvertaken,
-    /// The write lane is full: a job waits for others' writes before it begins.
+    /// The disk's write queue is full, so a job waits for other writes before it begins.
     WriteLaneFull,
-    /// The loop makes an extra turn without input.
+    /// The event loop makes an extra iteration without input.
     TurnForNothing,
 }
 

@@ -1,4 +1,4 @@
-//! What TCP may do to the bytes on a connection.
+//! Settings for faults on TCP connections.
 //!
 //! Next: `madsim::tcp_faults` for the implementation.
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Streams {
-    /// Probability that the bytes are split in two at a random offset. Also applies after the repair.
+    /// Probability that the bytes are split in two at a random offset. Also applies after the fault phase.
     pub cut_ppm: u32,
     /// Probability that the connection is reset.
     pub reset_ppm: u32,

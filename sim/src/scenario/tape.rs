@@ -1,10 +1,10 @@
-//! The tape of a run: its random events as lines that can be read and edited.
+//! The tape of a run: a script of its random events, as text lines that can be read and edited.
 //!
-//! Owns the lines and their recorder. With a tape, clients and the operator make exactly the listed requests, and
-//! messages and disk jobs that are not listed behave normally. The seed still decides ordinary latencies and pauses,
-//! and how far a killed process's disk jobs get. Unless a line fixes them, it also decides which unsynced writes
-//! survive a power failure and where a disk is damaged. Each such decision has its own random stream, so removing a
-//! line changes nothing else. Never runs anything.
+//! Defines the line formats and the recorder. With a tape, clients and the operator make exactly the listed requests,
+//! and messages and disk jobs that are not listed behave normally. The seed still decides ordinary latencies and
+//! pauses, and how far a killed process's disk jobs get. Unless a line fixes them, it also decides which unsynced
+//! writes survive a power failure and where a disk is damaged. Each such decision has its own random stream, so
+//! removing a line changes nothing else. Never runs anything.
 //!
 //! | line | what it says |
 //! |---|---|
@@ -55,14 +55,14 @@ use crate::line_parser::lines;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// What happens in a run apart from its timed faults.
+/// A script of a run's requests, message faults and disk faults; the timed faults are listed in the scenario.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Tape {
-    /// What clients ask, in the order of time.
+    /// The clients' requests, sorted by time.
     #[serde(with = "lines", skip_serializing_if = "Vec::is_empty")]
     pub operations: Vec<Operation>,
-    /// What the operator asks, in the order of time.
+    /// The operator's requests, sorted by time.
     #[serde(with = "lines", skip_serializing_if = "Vec::is_empty")]
     pub deeds: Vec<TimedDeed>,
     /// Messages that are lost, late or doubled.
@@ -74,7 +74,7 @@ pub struct Tape {
     /// The places on disks that faults damage.
     #[serde(with = "lines", skip_serializing_if = "Vec::is_empty")]
     pub damages: Vec<Damage>,
-    /// What power failures leave of unsynced writes.
+    /// Which unsynced writes survive each power failure.
     #[serde(with = "lines", skip_serializing_if = "Vec::is_empty")]
     pub crashes: Vec<Crash>,
 }
@@ -86,7 +86,7 @@ impl Tape {
         self.operations.len() + self.deeds.len() + self.messages.len() + self.stalls.len()
     }
 
-    /// Whether nothing happens.
+    /// Whether the tape has no events.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len() == 0

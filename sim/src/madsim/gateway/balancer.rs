@@ -1,4 +1,4 @@
-//! A load balancer's health checks. It passes no bytes on: clients ask it for a node, and connect there themselves.
+//! A load balancer's health checks. It forwards no traffic: clients ask it for a node, and connect there themselves.
 
 use super::context::{Context, Phase};
 use super::history::Probe;
@@ -57,7 +57,7 @@ fn record(context: &Context, probe: Probe) {
     }
 }
 
-/// A node that is ready, or any if none is.
+/// Picks a random node that reports ready, or any node if none does.
 pub(super) fn choose(context: &Context, stream: &mut Stream) -> u64 {
     let ready = &context.lock().ready;
     if ready.is_empty() { stream.between(1, context.machines) } else { stream.pick(ready) }

@@ -1,4 +1,4 @@
-//! What the HTTP clients of a run share: the history, what the balancer knows, and the phase of the run.
+//! What the HTTP clients of a run share: the history, which nodes are ready, and the phase of the run.
 
 use super::super::world::{Shared, World};
 use super::history::{Conditions, History, Limits, NEVER, SECOND_US, Stop};
@@ -10,7 +10,7 @@ use crate::streams::Stream;
 use client::Pass;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// How often a client looks whether the run has reached a phase, in microseconds.
+/// How often a client checks whether the run has reached the phase it waits for, in microseconds.
 const POLL_INTERVAL_US: u64 = 50_000;
 /// Most round trips that a call takes: the gateway may connect, open a session, read a queue's settings and retry.
 const CALL_ROUND_TRIPS: u64 = 8;
@@ -33,7 +33,7 @@ pub(super) struct State {
     pub(super) phase: Phase,
     /// Calls begun so far.
     pub(super) calls: usize,
-    /// The nodes that said that they are ready when the balancer last asked.
+    /// The nodes whose latest health check succeeded.
     pub(super) ready: Vec<u64>,
     pub(super) has_greedy_caller: bool,
     /// The violation that the test with many concurrent receivers (`crowd`) found; its requests are not in the history.
@@ -94,7 +94,7 @@ impl Context {
         self.lock().phase
     }
 
-    /// Moves on to a phase, unless the run is beyond it.
+    /// Advances the run to `phase`, unless it is already in a later one.
     pub(super) fn enter(&self, phase: Phase) {
         let mut state = self.lock();
         state.phase = state.phase.max(phase);
@@ -106,7 +106,7 @@ impl Context {
         }
     }
 
-    /// What was done to the cluster so far.
+    /// A summary of the faults injected so far, which decides which guarantees are checked.
     pub(super) fn conditions(&self) -> Conditions {
         let has_greedy_caller = self.lock().has_greedy_caller;
         let world = self.shared.lock();

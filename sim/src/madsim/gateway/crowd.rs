@@ -9,15 +9,16 @@ use crate::streams::Stream;
 use std::io;
 
 const RECEIVERS: usize = 192;
-/// The number of receivers if `ANSWER_BYTES_TARGET` is lowered: enough to fill a block. More would delay other callers.
+/// The number of receivers if `ANSWER_BYTES_TARGET` is lowered and latency is not checked: enough to fill one batch of
+/// commands. More would delay other callers.
 const RECEIVERS_UNJUDGED: usize = 12;
 /// The number of single receives that measure the baseline latency.
 const SAMPLES: usize = 4;
 /// All concurrent receives together may take at most this many times the latency of a single one.
 const SLOWDOWN_MAX: u64 = 7;
 
-/// Runs the test once if the scenario has no fault or lowered bound. If it lowers `ANSWER_BYTES_TARGET`, makes the
-/// receives without checking their latency.
+/// Runs the concurrent-receive test once if the scenario has no faults and lowers no limit. If it lowers
+/// `ANSWER_BYTES_TARGET`, makes the receives without checking their latency.
 pub(super) async fn act(context: Context, scenario: Scenario) {
     let is_judged = scenario.faults.is_empty()
         && context.pass.is_none()

@@ -1,4 +1,4 @@
-//! A client that overloads a gateway. Its own requests are not judged: the others must be served meanwhile.
+//! A client that overloads a gateway. Its own requests are not checked; other clients must still be served.
 
 use super::context::{Context, Phase};
 use super::http::{Connection, Request};
@@ -8,7 +8,7 @@ use crate::streams::Stream;
 use std::io;
 
 const QUEUE: &str = "/queues/bulk";
-/// Four messages of this size fill a page.
+/// Message body size; four such messages fill one page of a browse response.
 const BODY_BYTES: usize = 1_000_000;
 /// The number of concurrent browses. Together their answers far exceed the 64 MiB that a node keeps for one connection.
 const BROWSES: usize = 24;
@@ -26,7 +26,7 @@ pub(super) async fn act(context: Context) {
     context.reached(Phase::Working).await;
     context.lock().has_greedy_caller = true;
     let node = stream.between(1, context.machines);
-    // A connection that fails only ends its part of the load.
+    // A connection error only ends that kind of load early, so it is ignored.
     if reads {
         let _ = browse(&context, node, stream).await;
     }

@@ -1,6 +1,7 @@
-//! What HTTP clients asked and were told, in the terms of SQS. All times are simulated microseconds.
+//! The recorded requests and responses of HTTP clients, in SQS terms. All times are simulated microseconds.
 //!
-//! Plain data, which names no type of the product. Next: `sdk`, which records it, and `judge`, which reads it.
+//! Plain data, independent of the types of the code under test. Next: `sdk`, which records it, and `judge`, which reads
+//! it.
 
 use std::fmt;
 
@@ -55,14 +56,14 @@ impl Queue {
     }
 }
 
-/// The limits that the queues' users chose.
+/// The redrive and retention limits with which the run's queues are configured.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub(super) receives_max: u64,
     pub(super) age_us: u64,
 }
 
-/// What a sender puts into a message. In a FIFO queue it is also the deduplication id.
+/// The payload of a test message. In a FIFO queue it also serves as the deduplication id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Content {
     pub(super) body: u64,
@@ -95,7 +96,7 @@ impl fmt::Display for Content {
     }
 }
 
-/// An entry of a send.
+/// One message of a send request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Entry {
     pub(super) content: Content,
@@ -111,7 +112,7 @@ pub(super) struct Delivery {
     pub(super) receive_count: u64,
 }
 
-/// What a receiver does with a message.
+/// How a receiver deletes or releases a message, or changes its visibility timeout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Settlement {
     Delete,
@@ -124,7 +125,7 @@ pub(super) enum Settlement {
     },
 }
 
-/// What a call asks of its queue.
+/// The operation that a call performs on its queue.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Action {
     Send(Vec<Entry>),
@@ -142,7 +143,7 @@ pub(super) enum Action {
     Describe,
 }
 
-/// A final answer.
+/// The result of a call: a response that the client does not retry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Reply {
     /// A message id for each entry.
@@ -176,7 +177,7 @@ impl Description {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Invocation {
     pub(super) id: u64,
-    /// Whether each attempt says its number, in `amz-sdk-request`.
+    /// Whether each attempt carries its attempt number in the `amz-sdk-request` header.
     pub(super) is_numbered: bool,
 }
 
@@ -203,7 +204,7 @@ pub(super) struct Attempt {
     /// When its last byte was written, if it was.
     pub(super) written_us: Option<u64>,
     pub(super) ended_us: u64,
-    /// When the node could see that nobody waits any more. Later than `ended_us` if the hang-up was held back.
+    /// When the node could see that the client stopped waiting. Later than `ended_us` if the close was delayed.
     pub(super) closed_us: u64,
     pub(super) end: End,
 }
@@ -231,7 +232,7 @@ pub(super) struct Probe {
     pub(super) is_ready: bool,
 }
 
-/// An orderly stop.
+/// A graceful shutdown of a node, and its restart.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stop {
     pub(super) node: u64,
@@ -239,7 +240,7 @@ pub(super) struct Stop {
     pub(super) restarted_us: u64,
 }
 
-/// What the operator did to the cluster, which decides what its callers may expect.
+/// A summary of the injected faults, which decides which guarantees clients may expect.
 #[derive(Clone, Debug)]
 pub(super) struct Conditions {
     pub(super) nodes: u64,
@@ -254,7 +255,8 @@ pub(super) struct Conditions {
     pub(super) stops: Vec<Stop>,
 }
 
-/// A whole run. It ends with a drain, which deletes messages until every queue says that it is empty.
+/// The calls and health checks of a whole run. The run ends with a drain, which deletes messages until every queue
+/// reports that it is empty.
 #[derive(Clone, Debug)]
 pub(super) struct History {
     pub(super) limits: Limits,

@@ -31,7 +31,7 @@ impl Request {
         self
     }
 
-    /// Adds the `Host` of a node.
+    /// Adds the `Host` header for a node.
     pub(super) fn to(self, node: u64) -> Self {
         self.header("host", http_address(node))
     }
@@ -103,7 +103,7 @@ impl Connection {
     }
 }
 
-/// `None` until the response is complete.
+/// Parses an HTTP response; `None` if it is not complete yet.
 fn parse(bytes: &[u8]) -> Option<Response> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut head = httparse::Response::new(&mut headers);

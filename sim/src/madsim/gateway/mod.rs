@@ -1,8 +1,8 @@
-//! The gateway world: the madsim world in which each node runs its gateway, and all clients speak HTTP.
+//! The gateway runner: a madsim simulation in which each node runs its HTTP gateway, and all clients speak HTTP.
 //!
-//! The nodes, their faults and the rules about consensus are those of the madsim world. The guarantees to callers are
-//! checked using only the answers that they got. Sockets here have no send window, so a caller who does not read never
-//! blocks the gateway's writes.
+//! The nodes, their faults and the rules about consensus are the same as in other madsim runs. The guarantees to
+//! callers are checked using only the responses that they got. Sockets here have no send window, so a caller who does
+//! not read never blocks the gateway's writes.
 //!
 //! Next: `course` for the phases of a run, `workload` for what clients ask, `sdk` for how they ask it, `history` for
 //! what is recorded, `judge` for the rules.
@@ -25,7 +25,8 @@ use crate::outcome::Outcome;
 use crate::scenario::Scenario;
 use crate::trace::Trace;
 
-/// Runs a scenario, such as one of [`Scenario::for_gateway`]. Of its workload only `clients` and `pause_us` count.
+/// Runs a scenario, such as one of [`Scenario::for_gateway`]. Of its workload settings, only `clients` and `pause_us`
+/// are used.
 ///
 /// # Panics
 /// If a node or a gateway panics. See [`crate::sweep::guarded`].

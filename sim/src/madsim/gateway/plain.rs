@@ -1,4 +1,4 @@
-//! Actions and replies in plain HTTP.
+//! Encodes actions as requests of the gateway's plain (non-SQS) HTTP API, and parses the responses.
 
 use super::history::{
     Action, Content, Delivery, Description, Entry, Invocation, Limits, Queue, Reply, Settlement,

@@ -44,7 +44,7 @@ pub(super) struct ClientBehaviour {
     pub(super) uses_balancer: bool,
     pub(super) keeps_alive: bool,
     pub(super) attempts_max: u32,
-    /// How long it waits for an answer, beyond the wait of a long poll.
+    /// How long the client waits for a response, in addition to a long poll's wait time.
     pub(super) timeout_us: u64,
     /// Probability that the client closes the connection before its timeout.
     pub(super) hang_up_ppm: u32,
@@ -54,7 +54,7 @@ pub(super) struct ClientBehaviour {
 }
 
 impl ClientBehaviour {
-    /// A patient client behind the balancer.
+    /// A client that uses the load balancer, has a long timeout, and injects no faults of its own.
     pub(super) const fn careful(dialect: Dialect) -> Self {
         Self {
             dialect,
@@ -198,7 +198,7 @@ impl Sdk {
         Ok(response)
     }
 
-    /// Closes a connection, and returns how much later the node can see that.
+    /// Closes a connection, sometimes after a random delay. Returns that delay in microseconds.
     fn hang_up(&mut self, connection: Option<Connection>) -> u64 {
         if !self.stream.chance(self.habits.linger_ppm) {
             return 0;
@@ -251,7 +251,7 @@ impl Sdk {
         reply
     }
 
-    /// Traces an attempt. One that was not served is judged at once, since a gateway that is stuck can be costly to run.
+    /// Traces an attempt. A failed attempt is checked at once, because simulating a stuck gateway to the end is slow.
     fn report(&self, call: &Call, attempt: Attempt, response: Option<&Response>) {
         let hash = response.map_or(0, |response| xxh3_64(response.body.as_bytes()));
         self.context.shared.lock().event(kind::ANSWER, self.client, [call.number as u64, hash]);

@@ -1,6 +1,6 @@
-//! Actions and replies in the JSON and Query protocols of SQS.
+//! Encodes actions as requests of the SQS JSON and Query protocols, and parses the responses.
 //!
-//! Both are built and read as JSON: a form is written from it, and XML is read into it.
+//! Both protocols are handled as JSON internally: Query forms are generated from JSON, and XML is parsed into JSON.
 
 use super::history::{
     Action, Content, Delivery, Description, Entry, Limits, Queue, Reply, Settlement,
@@ -228,7 +228,7 @@ fn number(value: &Value) -> Option<u64> {
     value.as_str()?.parse().ok()
 }
 
-/// The result in an XML answer, as the JSON protocol has it; null for an action without one.
+/// Converts the result in an XML response to the JSON protocol's form; null for an action without a result.
 fn result_of(xml: &str) -> Option<Value> {
     let (_, root) = xml.split_once("Response ")?;
     let members = read_element(&mut root.split_once('>')?.1)?;

@@ -1,4 +1,4 @@
-//! What HTTP clients ask for: they set the queues up, work on them, and drain them at the end.
+//! The workload of the HTTP clients: they create the queues, make random calls on them, and drain them at the end.
 //!
 //! Each seed uses its own few queues, and each client has its own timeouts and retry behaviour. Next: `sdk` for how
 //! calls are made.
@@ -15,14 +15,14 @@ use crate::scenario::{Fault, Scenario};
 use crate::streams::Stream;
 use std::sync::{Arc, Mutex};
 
-/// Deliveries that a client keeps for later; it forgets older ones.
+/// Most received messages that a client keeps to settle later; it forgets older ones.
 const HELD_MAX: usize = 8;
-/// Pause of the drain while messages are hidden, in microseconds.
+/// Pause between two rounds of the final drain, which waits for invisible messages, in microseconds.
 const DRAIN_PAUSE_US: u64 = 300_000;
 /// The lowest `MaximumMessageSize` that clients set, far above the size of any message.
 const ATTRIBUTE_MIN: u64 = 10_000;
 
-/// What the clients of a seed have in common.
+/// The workload settings and state that all HTTP clients of a run share.
 #[derive(Clone, Debug)]
 pub(super) struct Workload {
     context: Context,
@@ -30,7 +30,7 @@ pub(super) struct Workload {
     queues: Vec<Queue>,
     /// Mean pause between two calls of a client.
     pause_us: u64,
-    /// Weights of a send, a receive, a description, a change of the attribute, and a purge or deletion.
+    /// Relative frequencies of the calls: send, receive, describe, set attribute, and purge or delete queue.
     weights: [u32; 5],
     /// Probability that a client repeats the invocation id of another, as after a fork, in parts per million.
     fork_ppm: u32,
@@ -45,7 +45,7 @@ struct Latest {
     removes_until_us: u64,
     /// The number of injected faults that clients have already examined.
     faults_seen: usize,
-    /// The last call of SQS with an invocation id, and its client.
+    /// The latest SQS call that had an invocation id, with the number of its client.
     call: Option<(u64, Invocation, Queue, Action)>,
 }
 
@@ -76,7 +76,7 @@ impl Workload {
         latest.number
     }
 
-    /// A node that was cut off or paused since the last call.
+    /// A node that was cut off or paused since this function was last called.
     fn newly_isolated_node(&self) -> Option<u64> {
         let world = self.context.shared.lock();
         let seen = std::mem::replace(&mut lock(&self.latest).faults_seen, world.injected.len());
@@ -146,7 +146,7 @@ struct Worker {
     stream: Stream,
     sends_id: bool,
     numbers_attempts: bool,
-    /// Deliveries that it may settle later, perhaps too late.
+    /// Received messages that the client may settle later, perhaps after their visibility timeout.
     held: Vec<(Queue, Delivery)>,
 }
 

@@ -1,7 +1,7 @@
 //! Draws the scenarios that have physics: simulated link speeds, disk read rates and processing time.
 //!
-//! Links are scaled down with the messages, so that runs stay short: 100 kB at 64 kB/s take as long as 1 MiB at 5
-//! Mbit/s. Clients offer less than the links can carry, so that overload cannot explain a failure.
+//! Bandwidth and message sizes are scaled down together, so that runs stay short: 100 kB at 64 kB/s take as long as 1
+//! MiB at 5 Mbit/s. Clients offer less than the links can carry, so that overload cannot explain a failure.
 
 use crate::bounds;
 use crate::scenario::{
@@ -18,11 +18,11 @@ pub const PHYSICS_SEEDS: Range<u64> = 1_000_000_000..2_000_000_000;
 const BYTES_PER_SECOND_MIN: u64 = 32_000;
 /// Bytes on a link per message besides its body, including its share of other commands and of framing.
 const MESSAGE_OVERHEAD_BYTES: u64 = 500;
-/// Extra time to converge after the repair, because links stay slow.
+/// Extra time to converge after the fault phase, because links stay slow.
 const HEALING_MS: u64 = 60_000;
 /// How long a unit of work takes on a real processor, in nanoseconds.
 const REAL_UNIT_NS: u64 = 150;
-/// The bounds that keep a turn short.
+/// The names of the limits on the work done in one event-loop iteration.
 const RATIONS: &[&str] = &[
     "APPLY_BYTES_PER_TURN",
     "APPLY_WORK_PER_TURN",
@@ -43,8 +43,8 @@ const RATIONS: &[&str] = &[
     "WEIGHED_AT_ONCE_MAX",
 ];
 
-/// Whether a seed simulates link speeds and the like. The first seeds do not, because many tests modify their
-/// scenarios.
+/// Whether a seed simulates link speeds, disk read rates or processing time. Seeds up to 32 never do, because many
+/// tests modify their scenarios.
 pub(in crate::scenario) fn has_physics(seed: u64) -> bool {
     PHYSICS_SEEDS.contains(&seed) || seed > 32 && seed % 6 == 3
 }
@@ -76,7 +76,7 @@ impl Scenario {
         self
     }
 
-    /// Nothing breaks, and the largest messages take longer than any timeout.
+    /// A scenario without faults, on links so slow that the largest messages take longer than any timeout.
     fn draw_large_messages(&mut self, stream: &mut Stream) {
         self.remove_faults(stream);
         let bytes_per_second = stream.pick(&[32, 32, 64, 64, 250, 2_500]) * 1_000;
@@ -156,7 +156,7 @@ impl Scenario {
     /// Keeps the seed's faults, and adds rate-limited links that are fast enough for its workload.
     fn draw_links_keeping_faults(&mut self, stream: &mut Stream) {
         let (engine, usual) = (&mut self.engine, EngineSettings::default());
-        // Small windows would spend a round trip on each entry.
+        // With a small replication window, each entry would cost a round trip.
         engine.inflight_entries_max = usual.inflight_entries_max;
         engine.inflight_bytes_max = usual.inflight_bytes_max;
         let is_timeout_set = engine.election_timeout_ms != usual.election_timeout_ms;
@@ -209,7 +209,8 @@ impl Scenario {
         self.add_condition(Fault::PeerLinks { round_trip_ms, bytes_per_second, node });
     }
 
-    /// Makes processing `factor` times slower than on a real processor, and divides the work limits per turn by it.
+    /// Makes processing `factor` times slower than on a real processor, and divides the work limits per loop iteration
+    /// by it.
     fn slow_down_processing(&mut self, factor: u64) {
         self.add_condition(Fault::WorkPrice { unit_ns: factor * REAL_UNIT_NS });
         for name in RATIONS {
@@ -224,7 +225,8 @@ impl Scenario {
 }
 
 impl Workload {
-    /// The pause at which all clients together send about this many bytes a second, or fewer.
+    /// The pause between requests, in microseconds, at which all clients together send at most about
+    /// `bytes_per_second`.
     fn pause_us_at(&self, bytes_per_second: u64) -> u64 {
         // Sizes and counts are log-uniform, and at most every second operation is a send.
         let body_bytes = self.body_bytes_max / 8 * self.send_messages_max.div_ceil(3) / 2;

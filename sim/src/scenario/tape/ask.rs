@@ -1,6 +1,6 @@
 //! Client operations, with a text form for scripts.
 //!
-//! Owns operations in a form that is independent of the run: `acknowledge 2` applies to the leases that the client
+//! Operations do not refer to the results of a particular run: `acknowledge 2` applies to the leases that the client
 //! holds by then. So a shortened script is still valid. Next: [`Generator`](crate::workload::Generator) draws
 //! operations and converts them to requests.
 
@@ -67,7 +67,7 @@ pub enum Ask {
         /// The message to look up.
         id: Id,
     },
-    /// `browse q0 5`, or `browse-on q0 5` after the last message that it has leased.
+    /// `browse q0 5`, or `browse-on q0 5` to start after the client's latest leased message.
     Browse {
         /// The queue's number.
         queue: u64,
@@ -91,10 +91,10 @@ pub enum Ask {
     Resume,
 }
 
-/// A message id, named after the client that minted it: `m1.7` is the seventh of client 1.
+/// A message id, named after the client that generated it: `m1.7` is the seventh of client 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Id {
-    /// The number of the client that minted the id.
+    /// The number of the client that generated the id.
     pub client: u64,
     /// The id's sequence number at that client, from 1.
     pub ordinal: u64,
@@ -144,7 +144,7 @@ pub struct Receive {
     pub queue: u64,
     /// The maximum number of messages.
     pub max: u32,
-    /// The lease's duration in milliseconds; `None` for a take.
+    /// The lease's duration in milliseconds; `None` to receive and delete at once.
     pub lease_ms: Option<u64>,
 }
 
@@ -304,7 +304,7 @@ pub(super) fn millis(words: &mut Words<'_>, preposition: &str) -> Result<u64, St
 
 impl Ask {
     /// `order q0 within 200 ms`: the queue delivers in the order of `sent_at`, or with 0 ms in log order again. As in
-    /// the engine, the window is the age limit of the queue's reorder buffer.
+    /// the engine, the reordering window is stored as the age limit of the queue's reorder buffer.
     #[must_use]
     pub fn order(queue: u64, window_ms: u64) -> Self {
         Self::Limit { queue: FIRST_REORDER_BUFFER | queue, limit: Limit::Millis(window_ms) }

@@ -1,4 +1,5 @@
-//! Encodes a [`Task`] as text in an [`Ask::Send`], because a new variant would break programs that match on [`Ask`].
+//! Encodes a queue operation ([`Task`]) as text in an [`Ask::Send`], because a new variant would break programs that
+//! match on [`Ask`].
 
 use super::ask::{Ask, Id, Letter};
 use super::task::Task;
@@ -21,7 +22,7 @@ impl Task {
         Ask::Send(self.to_string().as_bytes().chunks(8).map(letter).collect())
     }
 
-    /// The task that `ask` carries, if any.
+    /// Decodes the queue operation that is encoded in `ask`, if there is one.
     pub(crate) fn of(ask: &Ask) -> Option<Self> {
         let Ask::Send(letters) = ask else { return None };
         letters.first().filter(|first| first.queue == TEXT)?;

@@ -1,33 +1,33 @@
-//! Lines of a tape: what power failures leave.
+//! Tape (replay script) lines that say which unsynced writes survive a power failure.
 
 use crate::disk::Fate;
 use crate::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
 
-/// `n2 crash 3 after 2+0 leaves kept first=312 lost`: what a power failure leaves of writes that no sync
-/// covered.
+/// `n2 crash 3 after 2+0 leaves kept first=312 lost`: which unsynced writes survive a power failure.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Crash {
     /// The node that loses power.
     pub node: u64,
-    /// Which of its power failures it is, from 1.
+    /// The number of this power failure among the node's power failures, from 1.
     pub ordinal: u64,
     /// The number of completed operations of each running write job; 0 for jobs not listed.
     pub done: Vec<u64>,
-    /// The fate of each unsynced operation, in order. The last fate applies to all further operations; if the list is
-    /// empty, all are lost.
+    /// Whether each unsynced disk operation is kept, lost or torn, in order. The last item applies to all further
+    /// operations; if the list is empty, all are lost.
     pub fates: Vec<Fate>,
 }
 
 impl Crash {
-    /// The fate of the unsynced operation with index `at`.
+    /// Whether the unsynced disk operation with index `at` is kept, lost or torn.
     #[must_use]
     pub fn fate(&self, at: usize) -> Fate {
         self.fates.get(at).or(self.fates.last()).cloned().unwrap_or(Fate::Lost)
     }
 
-    /// Removes repetitions of the last fate.
+    /// Removes trailing duplicates from `fates`; they are redundant, because the last item applies to all further
+    /// operations.
     pub fn shorten(&mut self) {
         while let [.., before, last] = &self.fates[..]
             && before == last

@@ -1,4 +1,4 @@
-//! Lines of a tape: where disks are damaged.
+//! Tape (replay script) lines that say where disks are damaged.
 
 use crate::damage::{Decay, FILE_KINDS, Harm, Spot};
 use crate::line_parser::Words;
@@ -10,7 +10,7 @@ use core::str::FromStr;
 pub struct Damage {
     /// The node whose disk is damaged.
     pub node: u64,
-    /// What the fault does.
+    /// The kind of damage.
     pub harm: Harm,
     /// The fault's number among this node's faults of that kind, from 1.
     pub ordinal: u64,

@@ -1,15 +1,15 @@
 //! Names of messages, and the tape lines for messages that are lost, late or duplicated.
 //!
-//! Owns who sends what to whom, as people read and write it: `n1>n3 append 17` is the seventeenth append
-//! that node 1 sends to node 3. A name says nothing of when or why a message was sent, and so survives
-//! changes of the code and of the scenario around it. Next: `lockstep::network` decides their fates.
+//! Defines the text form of a message's name: `n1>n3 append 17` is the seventeenth append that node 1 sends to node 3.
+//! A name says nothing of when or why a message was sent, and so survives changes of the code and of the scenario
+//! around it. Next: `lockstep::network` decides which messages are lost or delayed.
 
 use crate::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
 use engine::raft::Body;
 
-/// Who sends or receives.
+/// The sender or receiver of a network message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Address {
     /// A node.
@@ -21,7 +21,7 @@ pub enum Address {
 }
 
 impl Address {
-    /// A number that no other address has.
+    /// A unique number for this address.
     const fn number(self) -> u64 {
         match self {
             Self::Node(node) => node << 2,
@@ -167,7 +167,7 @@ impl Kind {
     }
 }
 
-/// The name of a message.
+/// Identifies a network message by its sender, receiver, kind and sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct MessageName {
     /// The sender of the message.
@@ -226,7 +226,7 @@ impl Fate {
 pub struct MessageFate {
     /// The affected message.
     pub name: MessageName,
-    /// What becomes of it.
+    /// Whether the message is lost, delayed or duplicated.
     pub fate: Fate,
 }
 

@@ -1,4 +1,4 @@
-//! Lines of a tape: what clients and the operator do, and when.
+//! Tape (replay script) lines for the timed requests of clients and the operator, and for disk stalls.
 
 use super::Address;
 use super::ask::Ask;
@@ -17,17 +17,17 @@ pub struct Operation {
     pub client: u64,
     /// The client's request.
     pub ask: Ask,
-    /// Who is to answer, if it is a read.
+    /// Which node is to answer, if the request is a read.
     pub place: Place,
 }
 
-/// Who is to answer a read.
+/// Which node is to answer a read, and with what consistency.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Place {
     /// The node that the client believes to be the leader.
     #[default]
     Leader,
-    /// `from n2`: this node, if it leads.
+    /// `from n2`: this node, if it is the leader.
     From(u64),
     /// `here n2`: this node, linearizably.
     Here(u64),
@@ -56,7 +56,7 @@ pub struct TimedDeed {
 /// `n1 life 2 job 17 stalls 12000 us`: a disk job that takes longer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Stall {
-    /// The node, the life of its process, and the job's number in it, all from 1.
+    /// The node, its incarnation, and the job's number in that incarnation, all counted from 1.
     pub job: [u64; 3],
     /// Extra latency, in microseconds.
     pub by_us: u64,
@@ -124,7 +124,7 @@ impl fmt::Display for TimedDeed {
             Deed::Change(ChangeRequest::Cancel) => f.write_str("cancel"),
             Deed::Change(ChangeRequest::Change(change)) => {
                 let steps: Vec<String> = change.steps.iter().map(step_text).collect();
-                // After `stage`, a separate request ends the joint phase.
+                // The verb `stage` means that a separate request ends the joint-consensus phase.
                 let verb = if change.leave == Leave::Explicit { "stage" } else { "change" };
                 write!(f, "{verb} {}", steps.join(" and "))
             }

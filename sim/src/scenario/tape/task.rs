@@ -1,13 +1,14 @@
-//! Lines of a tape for operations and descriptions of a queue; [`tape`](super) lists them.
+//! Tape (replay script) lines for queue operations and describe-queue requests; [`tape`](super) has the syntax.
 //!
-//! A task is independent of the run. Next: `workload::tasks` draws tasks and converts them to requests.
+//! A task does not refer to the results of a particular run. Next: `workload::tasks` draws tasks and converts them to
+//! requests.
 
 use super::ask::{Id, Limit, millis};
 use crate::line_parser::Words;
 use core::fmt;
 use engine::queue::{SendOptions, Settlement};
 
-/// What a client does with one queue.
+/// A scripted client operation on one queue.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Task {
     pub(crate) queue: u64,
@@ -26,7 +27,7 @@ pub(crate) struct Call {
     pub(crate) is_detailed: bool,
 }
 
-/// A task's precondition.
+/// The precondition of a scripted queue operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Guard {
     None,
@@ -63,7 +64,7 @@ pub(crate) enum Verb {
 pub(crate) struct SendSpec {
     pub(crate) id: Id,
     pub(crate) bytes: u64,
-    /// Whether it has more and longer headers than a command allows.
+    /// Whether the message has more and longer headers than a plain send command allows.
     pub(crate) is_wide: bool,
     pub(crate) options: SendOptions,
 }
@@ -77,7 +78,7 @@ pub(crate) struct Settings {
 }
 
 impl Task {
-    /// Parses what follows `on`.
+    /// Parses the rest of a tape line after the word `on`.
     pub(super) fn read(words: &mut Words<'_>) -> Result<Self, String> {
         let queue = words.number("q")?;
         let guard =

@@ -1,5 +1,5 @@
-//! Conservation: each acknowledged message is still there, was deleted by a receiver, or left by a limit or a command
-//! that its users chose.
+//! Checks that no message is lost: each acknowledged message is still queued, was deleted by a receiver, or was removed
+//! by a configured limit or by a purge or queue deletion.
 //!
 //! The final drain shows what is still there. A message with an age limit has expired by then, so the counts and the
 //! empty receives during the run show whether it was available earlier.

@@ -66,7 +66,7 @@ fn hidden(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>) -> Finding 
     })
 }
 
-/// The earliest end of a delivery's visibility timeout, with the changes that were asked for before `at_us`.
+/// The earliest end of a delivery's visibility timeout, given the visibility changes requested before `at_us`.
 fn hidden_until_us(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>, at_us: u64) -> u64 {
     let changes = message.settlements.iter().filter(|it| it.effect.began_us() <= at_us);
     let changes = Vec::from_iter(changes.filter_map(|it| Some((it, it.hides_us?))));

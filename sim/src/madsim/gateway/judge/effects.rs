@@ -1,9 +1,9 @@
 //! When, and how often, a call can take effect.
 //!
 //! A call with an invocation id takes effect once, and not after it was answered. The exception is a send's first
-//! attempt whose hang-up the node could not see: the node cannot tell it from another caller's send, so the messages
-//! may be stored twice. Without an id, each attempt that was written and not answered may take effect at any later
-//! time.
+//! attempt if the node has not yet seen the client disconnect: the node cannot tell it from another caller's send, so
+//! the messages may be stored twice. Without an id, each attempt that was written and not answered may take effect at
+//! any later time.
 
 use super::super::history::{Action, Attempt, Call, End, NEVER, Reply, SECOND_US};
 use std::ops::Deref;
@@ -14,7 +14,8 @@ pub(super) struct Effect<'a> {
     call: &'a Call,
     /// Whether another, identical call has the same invocation id.
     pub(super) has_twin: bool,
-    /// Whether the server may have taken it for a retry of an identical call, and given it that call's answer.
+    /// Whether the server may have mistaken this call for a retry of an identical call, and returned that call's
+    /// answer.
     pub(super) may_be_merged: bool,
 }
 
@@ -40,12 +41,12 @@ impl<'a> Effect<'a> {
         self.is_acknowledged() && !self.may_be_merged
     }
 
-    /// Whether it can have had any effect.
+    /// Whether the call may have taken effect.
     pub(super) fn is_possible(&self) -> bool {
         self.is_acknowledged() || self.lost().next().is_some()
     }
 
-    /// How often it can have taken effect.
+    /// The most times that the call may have taken effect.
     pub(super) fn effects_max(&self) -> usize {
         let written = self.lost().count() + usize::from(self.is_acknowledged());
         match self.invocation {
@@ -62,10 +63,10 @@ impl<'a> Effect<'a> {
             && !(self.has_twin && matches!(self.action, Action::Send(_)))
     }
 
-    /// The last moment at which it can take effect.
+    /// The latest time at which the call may take effect.
     pub(super) fn latest_effect_us(&self) -> u64 {
-        // A delayed attempt to create or delete a queue was limited to the state while its caller waited, so it has no
-        // effect after the answer.
+        // A queue creation or deletion applies only to the state that existed while its caller waited, so a delayed
+        // attempt has no effect after the answer.
         let is_bounded = matches!(self.action, Action::DeleteQueue | Action::CreateQueue)
             && self.reply.is_some()
             && self.closed_us() <= self.ended_us();
@@ -114,7 +115,7 @@ impl Call {
         }
     }
 
-    /// The attempts that were written, and got no final answer.
+    /// The attempts whose request was sent in full but got no final response.
     pub(super) fn lost(&self) -> impl Iterator<Item = &Attempt> {
         let count = self.attempts.len() - usize::from(self.reply.is_some());
         self.attempts[..count].iter().filter(|attempt| attempt.written_us.is_some())

@@ -1,6 +1,6 @@
-//! The rules of the gateway world: the answers that callers got, checked against a plain model of SQS.
+//! Checks the responses that HTTP clients got against a simple model of SQS.
 //!
-//! Reads the [`History`] and what the operator did, and nothing of nodes or of the product's code. Calls overlap and
+//! Reads the [`History`] and a summary of the faults, never the nodes' state or the code under test. Calls overlap and
 //! lose their answers, so each rule asks what *must* be true and what *may* be, and fails only if no order of events
 //! explains an answer.
 //!

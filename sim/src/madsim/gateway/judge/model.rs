@@ -22,7 +22,7 @@ pub(super) struct Model<'a> {
     pub(super) limits: Limits,
     pub(super) conditions: &'a Conditions,
     pub(super) effects: Vec<Effect<'a>>,
-    /// The calls that can have stored each content, with the queue and the delay.
+    /// For each message payload: the send calls that may have stored it, with their queue and delay.
     pub(super) offers: BTreeMap<Content, SendsOfContent<'a>>,
     /// The messages that appeared in the reply to a send or a receive.
     pub(super) messages: BTreeMap<Key<'a>, Message<'a>>,
@@ -37,15 +37,15 @@ pub(super) struct SendsOfContent<'a> {
     pub(super) sends: Vec<Effect<'a>>,
 }
 
-/// A content and a message id. The id is `None` in a FIFO queue, which stores a content once even if repeated sends get
-/// different ids.
+/// Identifies a stored message by payload and message id. The id is `None` in a FIFO queue, which stores a payload once
+/// even if repeated sends get different ids.
 pub(super) type Key<'a> = (Content, Option<&'a str>);
 
 fn key(content: Content, id: &str) -> Key<'_> {
     (content, content.group.is_none().then_some(id))
 }
 
-/// One stored copy of a content.
+/// One stored message. Retried sends may store several with the same payload.
 pub(super) struct Message<'a> {
     pub(super) key: Key<'a>,
     /// The queue to which it was sent.
@@ -53,13 +53,13 @@ pub(super) struct Message<'a> {
     /// The earliest time at which it can have been stored.
     pub(super) sent_us: u64,
     pub(super) delay_us: u64,
-    /// When a sender was first told that it is stored.
+    /// When a send of this message was first acknowledged.
     pub(super) acknowledged_us: u64,
     pub(super) seen: Vec<Seen<'a>>,
     pub(super) settlements: Vec<Settled<'a>>,
 }
 
-/// A delivery, with the interval of the attempt that returned it.
+/// A delivery of a message, with the start and end time of the HTTP request that returned it.
 #[derive(Clone, Copy)]
 pub(super) struct Seen<'a> {
     pub(super) receive: Effect<'a>,
@@ -69,16 +69,16 @@ pub(super) struct Seen<'a> {
     pub(super) visibility_us: u64,
 }
 
-/// A settlement that can have taken effect.
+/// A delete, nack or visibility change that may have taken effect on a message.
 #[derive(Clone, Copy)]
 pub(super) struct Settled<'a> {
     pub(super) effect: Effect<'a>,
-    /// For how long it hides the message; `None` if it deletes it.
+    /// For how long the call hides the message; `None` if it deletes the message.
     pub(super) hides_us: Option<u64>,
     pub(super) is_sure: bool,
 }
 
-/// A receive that was written and not answered, so that nobody knows which messages it took.
+/// A receive request that was sent but not answered, so it is unknown which messages it leased.
 struct LostReceive {
     queue: Queue,
     began_us: u64,
@@ -210,7 +210,7 @@ impl<'a> Model<'a> {
         is_calm && due_us.saturating_add(2 * CLOCK_ERROR_US) < at_us
     }
 
-    /// How often a message can have been delivered from the queue to which it was sent.
+    /// The most times that a message may have been delivered from its original queue by `until_us`.
     pub(super) fn deliveries_max(&self, message: &Message<'_>, until_us: u64) -> u64 {
         let seen = message.seen_in(message.queue).filter(|seen| seen.from_us <= until_us);
         let lost = self.lost_receives.iter().filter(|lost| {
@@ -221,7 +221,8 @@ impl<'a> Model<'a> {
         (seen.count() + lost.count()) as u64
     }
 
-    /// Whether a receiver can have deleted a message, or a user's command or limit can have dropped it.
+    /// Whether the message may be gone by `until_us`: deleted by a receiver, purged, deleted with its queue, or
+    /// expired.
     pub(super) fn may_have_left(&self, message: &Message<'_>, until_us: u64) -> bool {
         let seen_us = message.seen.iter().map(|seen| seen.from_us).fold(0, u64::max);
         let deletes = |it: &Settled<'_>| it.hides_us.is_none() && it.effect.began_us() <= until_us;
@@ -237,7 +238,7 @@ impl<'a> Model<'a> {
             || message.queue == Queue::Aging && !self.is_surely_pending(until_us, aged_us)
     }
 
-    /// Whether a message must be in the queue to which it was sent, all the time between two moments.
+    /// Whether a message must be in the queue to which it was sent, throughout the interval.
     pub(super) fn is_present(&self, message: &Message<'_>, from_us: u64, until_us: u64) -> bool {
         let may_be_dead = message.queue == Queue::Redriven
             && self.deliveries_max(message, until_us) >= self.limits.receives_max;
@@ -269,7 +270,7 @@ impl<'a> Model<'a> {
             })
     }
 
-    /// The call that must have taken a message out of `queue` before a moment, if there is one.
+    /// The call that must have taken a message out of `queue` before `at_us`, if there is one.
     pub(super) fn remover(
         &self,
         message: &Message<'a>,
@@ -283,7 +284,7 @@ impl<'a> Model<'a> {
         all.find(|it| it.queue == queue && it.ended_us() <= at_us)
     }
 
-    /// A purge or deletion that should have spared a message, and has an attempt that may have run late.
+    /// A purge or queue deletion that ended before `sent_us`, but has an unanswered attempt that may have run later.
     pub(super) fn late_removal(&self, queue: Queue, sent_us: u64) -> Option<Effect<'a>> {
         let is_suspect = |it: &&Effect<'_>| it.queue == queue && it.lost().next().is_some();
         self.removals

@@ -10,7 +10,8 @@ use crate::oracle::{Rule, Violation};
 /// The `MaximumMessageSize` of a new queue.
 const ATTRIBUTE_DEFAULT: u64 = 1 << 20;
 
-/// What a call does to a register: the value that it may write, and the value that its answer proves.
+/// What a call does to a register: the value that it may write, and the value that its response shows the register to
+/// have had.
 type Access = (Option<u64>, Option<u64>);
 
 pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {

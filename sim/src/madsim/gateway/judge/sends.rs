@@ -78,7 +78,7 @@ fn check_copies(model: &Model<'_>) -> Result<(), Violation> {
     Ok(())
 }
 
-/// How many copies of a content can have been stored by a moment.
+/// The most copies of a message payload that may have been stored by `until_us`.
 pub(super) fn copies_max(model: &Model<'_>, content: Content, until_us: u64) -> usize {
     let sends = model.offers[&content].sends.iter().filter(|send| send.began_us() <= until_us);
     let copies: usize = sends.map(|send| send.effects_max()).sum();

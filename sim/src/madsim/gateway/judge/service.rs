@@ -1,6 +1,7 @@
-//! Service: an orderly stop loses no answer, a node that reports ready serves requests, and no caller blocks another.
+//! Checks availability: a graceful shutdown drops no request, a node that reports ready serves requests, and no caller
+//! blocks another.
 //!
-//! These are promises about time, so they are judged only under [`Conditions`] in which a network can keep them.
+//! These are timing guarantees, so they are checked only under [`Conditions`] in which they can be met.
 
 use super::super::history::{
     Attempt, Call, Conditions, End, History, NEVER, Probe, SECOND_US, Stop,
@@ -39,7 +40,7 @@ fn is_unserved(call: &Call, attempt: &Attempt, limit_us: u64) -> bool {
         }
 }
 
-/// When a node first reported ready, in the life that began at `life_us`.
+/// When a node first reported ready after its process started at `life_us`.
 fn ready_us(probes: &[Probe], node: u64, life_us: u64) -> u64 {
     let mut ready =
         probes.iter().filter(|it| it.node == node && it.is_ready && it.ended_us >= life_us);

@@ -27,7 +27,7 @@ fn delivery(body: u64, queue: Queue, receive_count: u64) -> Delivery {
 }
 
 impl Call {
-    /// Adds an earlier attempt on which the client hung up.
+    /// Adds an earlier attempt that the client abandoned by disconnecting.
     fn after_hang_up(&mut self, at_ms: u64) -> &mut Self {
         self.attempts.insert(0, attempt(at_ms, End::GaveUp));
         self
