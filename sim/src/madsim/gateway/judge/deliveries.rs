@@ -1,7 +1,7 @@
 //! Checks deliveries: no hidden or removed message is delivered, each delivery counts once, and FIFO groups keep order.
 
 use super::super::history::{Action, Queue, Reply};
-use super::model::{Message, Model, Seen, Settled};
+use super::model::{Message, Model, Seen, PossibleSettlement};
 use crate::oracle::{Rule, Violation};
 
 pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
@@ -76,7 +76,7 @@ fn hidden_until_us(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>, at
         ends.fold(from_us + span_us, u64::min)
     };
     let until_us = earliest_us(seen.from_us, seen.visibility_us);
-    let is_in_time = |it: &Settled<'_>| {
+    let is_in_time = |it: &PossibleSettlement<'_>| {
         it.is_sure
             && it.effect.queue == seen.receive.queue
             && seen.until_us <= it.effect.began_us()

@@ -56,7 +56,7 @@ pub(super) struct Message<'a> {
     /// When a send of this message was first acknowledged.
     pub(super) acknowledged_us: u64,
     pub(super) seen: Vec<Seen<'a>>,
-    pub(super) settlements: Vec<Settled<'a>>,
+    pub(super) settlements: Vec<PossibleSettlement<'a>>,
 }
 
 /// A delivery of a message, with the start and end time of the HTTP request that returned it.
@@ -71,7 +71,7 @@ pub(super) struct Seen<'a> {
 
 /// A delete, nack or visibility change that may have taken effect on a message.
 #[derive(Clone, Copy)]
-pub(super) struct Settled<'a> {
+pub(super) struct PossibleSettlement<'a> {
     pub(super) effect: Effect<'a>,
     /// For how long the call hides the message; `None` if it deletes the message.
     pub(super) hides_us: Option<u64>,
@@ -156,7 +156,7 @@ impl<'a> Model<'a> {
                     if (is_sure || call.lost().next().is_some())
                         && let Some(message) = self.message(delivery.content, &delivery.id)
                     {
-                        message.settlements.push(Settled { effect, hides_us, is_sure });
+                        message.settlements.push(PossibleSettlement { effect, hides_us, is_sure });
                     }
                 }
             }
@@ -225,7 +225,7 @@ impl<'a> Model<'a> {
     /// expired.
     pub(super) fn may_have_left(&self, message: &Message<'_>, until_us: u64) -> bool {
         let seen_us = message.seen.iter().map(|seen| seen.from_us).fold(0, u64::max);
-        let deletes = |it: &Settled<'_>| it.hides_us.is_none() && it.effect.began_us() <= until_us;
+        let deletes = |it: &PossibleSettlement<'_>| it.hides_us.is_none() && it.effect.began_us() <= until_us;
         let removes = |it: &Effect<'_>| {
             it.queue == message.queue
                 && it.began_us() <= until_us
@@ -253,7 +253,7 @@ impl<'a> Model<'a> {
         let is_due = message.delay_us == 0
             || self
                 .is_surely_expired(from_us, message.stored_us().saturating_add(message.delay_us));
-        let is_settlement_clear = |it: &Settled<'_>| {
+        let is_settlement_clear = |it: &PossibleSettlement<'_>| {
             is_clear(
                 it.effect.began_us(),
                 it.effect.latest_effect_us().saturating_add(it.hides_us.unwrap_or(0)),
@@ -308,7 +308,7 @@ impl<'a> Message<'a> {
                 return None;
             };
             let began_us = nack.effect.began_us();
-            let may_shorten = |it: &Settled<'_>| {
+            let may_shorten = |it: &PossibleSettlement<'_>| {
                 it.effect.number != nack.effect.number && it.effect.latest_effect_us() >= began_us
             };
             let holds = nack.is_sure && !self.settlements.iter().any(may_shorten);
