@@ -1,4 +1,4 @@
-//! An operator: draws membership changes and transfers of leadership.
+//! A simulated operator: makes random membership changes and transfers of leadership.
 //!
 //! Owns the choice of the next request, from a seeded stream and the current membership. Used by both simulated worlds;
 //! knows nothing of nodes, retries or answers. Each spare's address is added once, in order, so that the node id that
@@ -12,14 +12,14 @@ use crate::streams::Stream;
 use engine::ids::NodeId;
 use engine::raft::{Change, ChangeRequest, Leave, Membership, Step};
 
-/// No learner is promoted beyond this many voters: larger groups only run slower.
+/// No learner is promoted once the group has this many voters: larger groups only slow the simulation down.
 const VOTERS_MAX: usize = 5;
 
 /// Draws the operator's requests at random.
 #[derive(Clone, Debug)]
 pub struct Operator {
     seed: u64,
-    /// Number of requests begun. Each has its own random stream.
+    /// Number of operator requests started so far. Each request has its own random stream.
     deeds: u64,
     stream: Stream,
     pause_us: u64,
@@ -30,7 +30,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// The operator of a scenario; `address` says where a node is reached.
+    /// Creates the operator for a scenario; `address` maps a node's number to its network address.
     #[must_use]
     pub fn new(scenario: &Scenario, address: fn(u64) -> String) -> Self {
         Self {
@@ -61,7 +61,7 @@ impl Operator {
         self.stream.between(1, machines)
     }
 
-    /// Adds no further node.
+    /// Stops the operator from adding any more spare nodes to the cluster.
     pub fn forget_spares(&mut self) {
         self.next_spare = self.spares_end;
     }
@@ -125,7 +125,7 @@ impl Operator {
         if is_last_voter { Vec::new() } else { vec![Step::Remove(node)] }
     }
 
-    /// A learner takes a voter's place.
+    /// The steps that replace a random voter with a learner. If there is no learner, adds one instead.
     fn replace(&mut self, membership: &Membership) -> Vec<Step> {
         let learners: Vec<NodeId> = membership.learners().collect();
         if learners.is_empty() {

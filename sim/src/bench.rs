@@ -15,13 +15,13 @@ use engine::replica::Input;
 use engine::storage::disk::{Disk, FileName, Job, Lane};
 use engine::time::{Micros, Now};
 
-/// Allowed disk usage beyond twice the live bytes: dead bytes too few to be worth cleaning, the log since the older of
-/// the two kept snapshots while a third is written, and the snapshot files.
+/// How far disk usage may exceed twice the live bytes. This covers garbage too small to be worth cleaning, the snapshot
+/// files, and the log since the older of the two retained snapshots while a third is being written.
 pub const BEYOND_TWICE_BYTES_MAX: u64 = SLACK_BYTES + 4 * SNAPSHOT_LOG_BYTES;
 
 const QUEUE: &str = "bench";
 const COLD_QUEUE: &str = "cold";
-/// Simulated time between two rounds.
+/// Simulated time between two rounds of sending and receiving.
 const ROUND: Micros = Micros::from_secs(1);
 
 /// The load of a run and its duration.
@@ -29,7 +29,7 @@ const ROUND: Micros = Micros::from_secs(1);
 pub struct Load {
     /// Simulated hours.
     pub hours: u64,
-    /// Messages that are sent, and as many received, in a simulated second.
+    /// The rate of both sends and receives, in messages per simulated second.
     pub messages_per_s: u32,
     /// Bytes in each body.
     pub payload: usize,
@@ -50,7 +50,7 @@ pub struct Sample {
     pub waiting: u64,
     /// Encoded size of the live messages.
     pub live_bytes: u64,
-    /// Bytes of the files.
+    /// Total size of the node's files.
     pub disk_bytes: u64,
     /// Number of segment files.
     pub segments: u64,
@@ -63,7 +63,7 @@ impl Sample {
         self.disk_bytes as f64 / self.live_bytes.max(1) as f64
     }
 
-    /// Disk usage beyond twice the live bytes.
+    /// The number of bytes by which disk usage exceeds twice the live bytes.
     #[must_use]
     pub fn beyond_twice_bytes(&self) -> u64 {
         self.disk_bytes.saturating_sub(2 * self.live_bytes)
@@ -89,7 +89,7 @@ pub fn space(load: Load, mut tell: impl FnMut(Sample)) {
     }
 }
 
-/// A node, its disk, and what its client knows.
+/// The benchmarked node with its disk, and the message counts of its only client.
 struct Node {
     host: Host<Queues, SimDisk>,
     /// A background write, held back until the client's next request.
@@ -97,11 +97,11 @@ struct Node {
     session: Session,
     sent: u64,
     received: u64,
-    /// Live messages, excluding the cold ones.
+    /// Number of live messages, excluding those in the cold queue, which are never received.
     waiting: u64,
     kept: u64,
     cold: u64,
-    /// Bytes of a message's encoding; all are alike.
+    /// Encoded size of one message; all messages have the same size.
     message_bytes: u64,
 }
 
@@ -179,7 +179,8 @@ impl Node {
         }
     }
 
-    /// Performs the held write, then serves a request. A write that begins after the response is held in turn.
+    /// Performs the deferred background write, then serves a request. A write issued after the response is deferred
+    /// until the next request.
     fn ask(&mut self, request: Request) -> Response<Reply> {
         self.host.jobs.append(&mut self.held);
         self.host.perform_jobs();

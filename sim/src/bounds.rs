@@ -1,4 +1,4 @@
-//! The limits of the simulated code: bounds on sizes, and rations (work per turn or entry).
+//! The limits of the simulated code: bounds on sizes, and on the work per event-loop turn or log entry.
 //!
 //! Next: `scenario::bounds` for how seeds lower them, `coverage` for which were reached.
 

@@ -2,7 +2,7 @@
 //!
 //! Owns two histograms. Next: `oracle::true_time`, which fills them and judges.
 
-/// Buckets per power of two: a reported value is off by at most an eighth.
+/// Histogram buckets per power of two, so that a reported value is off by at most an eighth.
 const BUCKETS_PER_POWER: u64 = 8;
 
 /// A histogram of clock errors.
@@ -57,7 +57,7 @@ fn bucket_max(bucket: u64) -> u64 {
 pub struct Clocks {
     /// The error bounds on cluster time that members reported after each turn.
     pub claims: Errors,
-    /// How far the stamps of messages were off.
+    /// The differences between the timestamps of messages and true time.
     pub stamps: Errors,
 }
 

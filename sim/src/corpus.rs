@@ -1,4 +1,4 @@
-//! A few scenarios that together cover most of the states reached so far. Sweeps start from them.
+//! A few scenarios that together cover most of the states reached so far. Sweeps (multi-seed runs) mutate them.
 //!
 //! Owns the scenario files of a directory (`sim/corpus`), their selection, and their use in a sweep. A scenario that
 //! reached a rare state is more likely than a fresh one to reach similar states, so most seeds of such a sweep mutate
@@ -11,13 +11,13 @@ use crate::streams::Stream;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// One seed in this many draws a scenario of its own, as in a sweep without a corpus.
+/// One seed in this many generates a fresh scenario instead of mutating one from the corpus.
 const FRESH_ONE_IN: u32 = 4;
 
-/// Scenarios worth starting from.
+/// Scenarios with high coverage, used as the base for mutation.
 #[derive(Clone, Debug)]
 pub struct Corpus {
-    /// At least one, in the order of their files' names.
+    /// Sorted by file name; never empty.
     scenarios: Vec<Scenario>,
 }
 

@@ -145,7 +145,7 @@ pub struct State {
     pub log: LogIs,
     /// Whether a part of the member's log is not durable yet.
     pub has_tail: bool,
-    /// Whether its membership is joint.
+    /// Whether the member is in a joint configuration.
     pub is_joint: bool,
 }
 
@@ -201,7 +201,7 @@ impl State {
         Self { role, said, term, log, has_tail: flags & 2 != 0, is_joint: flags & 1 != 0 }
     }
 
-    /// Every state, the impossible ones included.
+    /// Iterates over all protocol states, including those that [`Self::is_impossible`] rules out.
     pub fn all() -> impl Iterator<Item = Self> {
         (0..STATES).map(Self::from_ordinal)
     }
@@ -247,13 +247,14 @@ impl fmt::Display for State {
     }
 }
 
-/// A set of reached states, and the outcomes of operations, the bounds and the clock accuracy of the same runs.
+/// The coverage of one or more runs: the protocol states, operation outcomes and limits that they reached, and their
+/// clock accuracy.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Coverage {
     /// One bit per state; empty until a state is added.
     words: Vec<u64>,
     outcomes: u64,
-    /// The names of the bounds that were reached.
+    /// The names of the declared limits that were hit.
     bounds: BTreeSet<&'static str>,
     strains: u64,
     clocks: Clocks,
@@ -281,12 +282,12 @@ impl Coverage {
         self.outcomes |= outcomes::seen(history);
     }
 
-    /// Each kind of outcome of an operation, and whether a client saw it.
+    /// The name of each kind of operation outcome, and whether any client received it.
     pub fn outcomes(&self) -> impl Iterator<Item = (&'static str, bool)> {
         outcomes::names().enumerate().map(|(at, name)| (name, self.outcomes >> at & 1 == 1))
     }
 
-    /// Adds the bounds that the run on this thread has reached.
+    /// Adds the declared limits that the run on this thread has hit.
     pub(crate) fn with_reached_bounds(mut self) -> Self {
         self.bounds.extend(engine::bound::lowered::reached());
         self
@@ -348,8 +349,8 @@ impl Coverage {
         State::all().filter(|state| state.is_impossible().is_none()).count()
     }
 
-    /// A list of all states, one a line: reached, missed, or impossible and why. Then the outcomes of operations, and
-    /// the bounds.
+    /// A text report with one line for each protocol state: reached, missed, or impossible and why. Lines for operation
+    /// outcomes and limits follow.
     #[must_use]
     pub fn report(&self) -> String {
         let mut report = format!("{} of {} states reached\n", self.len(), Self::possible());

@@ -10,10 +10,10 @@ use bytes::Bytes;
 use engine::storage::disk::{Disk, DiskOp, FileName};
 use serde::{Deserialize, Serialize};
 
-/// The unit in which pages go bad, bytes.
+/// The size of a page that corruption zeroes, in bytes.
 const PAGE_BYTES: u64 = 4_096;
 
-/// How bytes at rest decay.
+/// A kind of corruption of stored data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Decay {
@@ -29,9 +29,10 @@ pub enum Decay {
     SnapshotPage,
     /// A snapshot is truncated.
     SnapshotTruncation,
-    /// A segment or a snapshot is gone.
+    /// A segment or snapshot file disappears.
     File,
-    /// Sectors of any file but the identity become unreadable, until they are rewritten or the machine is repaired.
+    /// Sectors of any file except the identity file become unreadable, until they are rewritten or the machine is
+    /// repaired.
     Sectors,
     /// A bit of a segment's index flips.
     IndexBit,
@@ -88,10 +89,10 @@ impl Decay {
     }
 }
 
-/// What a disk does to bytes at rest.
+/// The cause of damage to stored data: corruption in place, or a misdirected write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Harm {
-    /// The bytes decay in place.
+    /// The bytes are corrupted in place.
     Decay(Decay),
     /// A write that was meant for another place overwrites the bytes.
     Misdirect,
@@ -161,7 +162,7 @@ pub struct Spot {
 }
 
 impl Spot {
-    /// Draws a spot for `harm`; `None` if there is no suitable file.
+    /// Picks a random file and offset that `harm` can damage; `None` if there is no suitable file.
     pub fn draw(disk: &mut SimDisk, harm: Harm, stream: &mut Stream) -> Option<Self> {
         let all = disk.list().expect("a simulated directory can be listed");
         let can_be_struck = |(file, len): &&(FileName, u64)| harm.can_damage(*file) && *len > 0;
@@ -192,7 +193,7 @@ impl Spot {
         found.filter(|(_, len)| self.at < *len)
     }
 
-    /// Damages this spot and returns a description; `None` if the spot does not exist.
+    /// Corrupts the data at this location and returns a description; `None` if the file or offset does not exist.
     pub fn decay(&self, disk: &mut SimDisk, how: Decay) -> Option<String> {
         let (file, len) = self.find(disk, Harm::Decay(how))?;
         let Self { at, detail, .. } = *self;
@@ -229,7 +230,7 @@ impl Spot {
         }
     }
 
-    /// Redirects a write to this spot, and returns a description. The intended range is filled with zeros.
+    /// Redirects a write to this location, and returns a description. The intended range is filled with zeros.
     pub fn misdirect(&self, disk: &mut SimDisk, op: &DiskOp) -> Option<String> {
         let DiskOp::Write { file, offset, parts } = op else { return None };
         let (victim, victim_len) = self.find(disk, Harm::Misdirect)?;
@@ -249,12 +250,12 @@ impl Spot {
     }
 }
 
-/// Damages a random spot and returns a description; `None` if there is no suitable file.
+/// Corrupts a random location on the disk and returns a description; `None` if there is no suitable file.
 pub fn decay(disk: &mut SimDisk, how: Decay, stream: &mut Stream) -> Option<String> {
     Spot::draw(disk, Harm::Decay(how), stream)?.decay(disk, how)
 }
 
-/// Redirects a write to a random spot in a segment, and returns a description.
+/// Redirects a write to a random offset in a segment, and returns a description.
 pub fn misdirect(disk: &mut SimDisk, op: &DiskOp, stream: &mut Stream) -> Option<String> {
     if !matches!(op, DiskOp::Write { .. }) {
         return None;

@@ -1,11 +1,11 @@
 //! The damage budget: tracks which disks are intact, and decides which may be damaged now.
 //!
-//! Owns the limit on disk damage: every committed entry, and every entry that the victim acknowledged, must be durable
-//! and intact on a quorum of the other voters. If the victim will still know how far its log reached, and so votes for
-//! no shorter log, only one member of that quorum needs all those entries. No replicated log survives more damage than
-//! this (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018, §3.2). Reads copies of the
-//! disks instead of trusting the running processes.
-//! Never damages anything. Next: [`crate::damage`], which does.
+//! Owns the limit on disk damage: every committed entry, and every entry that the victim (the node to be damaged)
+//! acknowledged, must be durable and intact on a quorum of the other voters. If the victim will still know how far its
+//! log reached, and so votes for no shorter log, only one member of that quorum needs all those entries. No replicated
+//! log survives more damage than this (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST
+//! 2018, §3.2). Reads copies of the disks instead of trusting the running processes. Never damages anything. Next:
+//! [`crate::damage`], which does.
 
 use crate::disk::{Fate, SimDisk};
 use engine::engine::Config;
@@ -49,7 +49,7 @@ impl Copy {
         self.replica.raft().term()
     }
 
-    /// Whether it has this entry, or a snapshot that covers it.
+    /// Whether the replica has this entry, or a snapshot that covers it.
     #[must_use]
     pub fn holds(&self, position: LogPosition) -> bool {
         let raft = self.replica.raft();
@@ -57,21 +57,21 @@ impl Copy {
     }
 }
 
-/// What a member has promised by its vote and its acknowledgements: no second vote in a term, and none for
-/// a log that ends earlier.
+/// The Raft state that a member must not forget: its vote, so that it does not vote twice in a term, and its last
+/// acknowledged entry, so that it does not vote for a candidate whose log ends earlier.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Promises {
     /// The latest term.
     pub term: Term,
-    /// The candidate that it voted for in that term.
+    /// The candidate that the member voted for in `term`.
     pub voted_for: Option<NodeId>,
-    /// The last entry that it acknowledged, even if its log no longer reaches that far.
+    /// The last entry that the member acknowledged, even if its log no longer reaches that far.
     pub vouched: LogPosition,
 }
 
 impl Promises {
-    /// Whether a process recovers the same promises from `damaged` as from `disk`: both after a power failure and after
-    /// a kill, which keeps the writes that a lying disk never synced.
+    /// Whether a process recovers the same term, vote and acknowledged entry from `damaged` as from `disk`: both after
+    /// a power failure and after a kill, which keeps the writes that a lying disk never synced.
     #[must_use]
     pub fn outlive(disk: &SimDisk, damaged: &SimDisk, config: &Config) -> bool {
         // Without unsynced writes, a power failure and a kill leave the same disk.
@@ -82,8 +82,8 @@ impl Promises {
         })
     }
 
-    /// The promises that the process would recover if it were killed now, which include all that it made; `None` if it
-    /// could not start.
+    /// The term, vote and acknowledged entry that the process would recover if it were killed now, which cover all that
+    /// it has sent; `None` if it could not restart.
     #[must_use]
     pub fn claimed(disk: &SimDisk, config: &Config) -> Option<Self> {
         Self::known(disk, config, &Fate::Kept)
@@ -93,7 +93,7 @@ impl Promises {
         start(disk, config.clone(), fate).map(|replica| Self::of(&replica))
     }
 
-    /// The promises that a replica knows it has made.
+    /// Reads the term, the vote and the last acknowledged entry from a replica.
     #[must_use]
     pub fn of(replica: &Replica<Queues>) -> Self {
         let raft = replica.raft();
@@ -122,11 +122,11 @@ fn last(replica: &Replica<Queues>) -> LogPosition {
 /// The state that must survive damage to a disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Needs {
-    /// The last entry that anybody knows to be committed.
+    /// The last entry that any node knows to be committed.
     pub committed: LogPosition,
-    /// The last entry that the victim may have acknowledged.
+    /// The last entry that the node to be damaged may have acknowledged.
     pub claimed: LogPosition,
-    /// The term in which it may have voted.
+    /// The term in which the node to be damaged may have voted.
     pub term: Term,
 }
 
@@ -139,7 +139,7 @@ impl Needs {
     }
 }
 
-/// A machine as the damage budget sees it.
+/// The facts about one machine that [`may_damage`] needs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Place {
     /// The node that runs on the machine.
@@ -157,7 +157,7 @@ pub struct Place {
 pub enum Refusal {
     /// The membership is joint, so the set of voters is still changing.
     Joint,
-    /// Somebody is asking for votes in a term in which the machine may have voted.
+    /// An election is in progress in a term in which the node to be damaged may have voted.
     Campaign {
         /// The node that asks for votes.
         candidate: NodeId,
@@ -166,9 +166,9 @@ pub enum Refusal {
     TooFewCopies {
         /// The last entry that must survive.
         needed: LogPosition,
-        /// The other voters on which it is durable and intact.
+        /// The other voters on which the `needed` entry is durable and intact.
         holders: Vec<NodeId>,
-        /// The number of holders required.
+        /// The number of voters that must have the entry.
         quorum: usize,
     },
 }

@@ -1,11 +1,10 @@
 //! The simulated disk: a directory in memory that loses, keeps or tears whatever was not synced.
 //!
-//! Owns the model of what a power failure may do. Reads see the latest write, as with a page cache;
-//! [`SimDisk::crash`] then decides for each write that no sync covered, and for each creation,
-//! rename and deletion that no directory sync covered, whether it happened. A process that dies
-//! without a power failure loses nothing: open the same disk again. Has no entropy of its own.
-//! Modelled on what file systems do (Pillai et al., "All File Systems Are Not Created Equal", OSDI
-//! 2014) and on what a failed fsync leaves (Rebello et al., "Can Applications Recover from fsync
+//! Owns the model of what a power failure may do. Reads see the latest write, as with a page cache; [`SimDisk::crash`]
+//! then decides for each write that no sync covered, and for each creation, rename and deletion that no directory sync
+//! covered, whether it happened. A process that dies without a power failure loses nothing: open the same disk again.
+//! All randomness comes from the caller. Modelled on what file systems do (Pillai et al., "All File Systems Are Not
+//! Created Equal", OSDI 2014) and on what a failed fsync leaves (Rebello et al., "Can Applications Recover from fsync
 //! Failures?", ATC 2020). Next: `engine::storage` for what has to survive it.
 //!
 //! Each file is stored once; an unsynced operation keeps only the data needed to undo it.
@@ -20,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The default unit in which a write tears, bytes.
+/// The default sector size in bytes: the granularity of torn writes.
 pub const SECTOR_BYTES: u64 = 512;
 /// [`SimDisk::crash_states`] panics if there are more states than this.
 const CRASH_STATES_MAX: usize = 1 << 16;
@@ -32,7 +31,7 @@ pub const SECTORS_OF_ALL_SETS: usize = 8;
 pub enum Pending {
     /// Bytes were written.
     Write {
-        /// The file, by the name it had then.
+        /// The file's name at the time of the operation.
         file: FileName,
         /// The offset in the file, in bytes.
         offset: u64,
@@ -41,7 +40,7 @@ pub enum Pending {
     },
     /// A file was truncated.
     Truncate {
-        /// The file, by the name it had then.
+        /// The file's name at the time of the operation.
         file: FileName,
         /// The new length in bytes.
         len: u64,
@@ -80,10 +79,10 @@ pub enum Fate {
     Sectors(Vec<bool>),
 }
 
-/// How bad a power failure is.
+/// How a simulated power failure treats unsynced operations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CrashMode {
-    /// Whatever was not synced is gone.
+    /// Every unsynced operation is lost.
     LoseAll,
     /// Each unsynced operation gets its own random [`Fate`].
     Random,
@@ -131,7 +130,8 @@ struct Entry {
     inode: u64,
     file: FileName,
     undo: Undo,
-    /// A sync that covered it has failed. The page cache marks it clean, so no later sync writes it.
+    /// Whether a sync of this operation has failed. The page cache then marks the data clean, so no later sync writes
+    /// it.
     is_dropped: bool,
 }
 
@@ -174,16 +174,16 @@ struct Failure {
     is_full: bool,
 }
 
-/// A kind of damage to a file that its process could assume to be durable.
+/// A kind of damage to file state that the process had reason to believe durable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Injury {
-    /// Some of its bytes are not those that were written, or cannot be read.
+    /// Some of the file's bytes are corrupt or unreadable.
     Bytes,
     /// The file has vanished, or has reappeared after its removal.
     Existence,
 }
 
-/// A directory in memory. Cloning it takes a snapshot, with everything that is not durable yet.
+/// A simulated disk: one directory, held in memory. A clone is a snapshot that includes the unsynced operations.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
     names: BTreeMap<FileName, u64>,
@@ -276,7 +276,7 @@ impl SimDisk {
         Arc::make_mut(self.files.get_mut(&inode).expect("a file outlives its names and operations"))
     }
 
-    /// Replaces a file's bytes, durably and at once: for tests that make their own damage.
+    /// Replaces a file's bytes immediately and durably, for tests that inject specific corruption.
     pub fn set_contents(&mut self, file: FileName, bytes: Vec<u8>) {
         let inode = *self.names.entry(file).or_insert_with(|| {
             self.next_inode += 1;
@@ -329,9 +329,9 @@ impl SimDisk {
         }
     }
 
-    /// From now on a read that touches any of these bytes of a file fails, until they are written anew:
-    /// a bad sector, which the disk replaces with the next write (Bairavasundaram et al., "An Analysis
-    /// of Latent Sector Errors in Disk Drives", SIGMETRICS 2007). False if there are no such bytes.
+    /// Simulates bad sectors: every read that overlaps this byte range fails until the range is rewritten, which remaps
+    /// the sectors (Bairavasundaram et al., "An Analysis of Latent Sector Errors in Disk Drives", SIGMETRICS 2007).
+    /// False if there are no such bytes.
     pub fn make_unreadable(&mut self, file: FileName, offset: u64, len: u64) -> bool {
         let Some(inode) = self.names.get(&file).copied() else { return false };
         let end = offset.saturating_add(len).min(self.files[&inode].len() as u64);
@@ -396,7 +396,7 @@ impl SimDisk {
         self.failure = Some(Failure { operations_before, is_full });
     }
 
-    /// Whether syncs report success without doing anything from now on.
+    /// Sets whether syncs report success without making anything durable.
     pub fn set_sync_lying(&mut self, is_lying: bool) {
         self.is_sync_lying = is_lying;
     }
@@ -529,7 +529,7 @@ impl SimDisk {
         fates.into_iter().fold(1, usize::saturating_mul)
     }
 
-    /// One of the [`crash_states`](Self::crash_states), from 0 on.
+    /// The element of [`crash_states`](Self::crash_states) with the zero-based index `number`.
     #[must_use]
     pub fn crash_state(&self, number: usize) -> Self {
         let mut combination = number;
@@ -613,7 +613,7 @@ impl SimDisk {
             (Undo::Write { offset, .. }, Fate::Sectors(set)) => {
                 let sector_bytes = self.sector_bytes as usize;
                 let contents = self.contents_mut(entry.inode);
-                // The file is as long as the whole write makes it.
+                // Extend the file to the end of the whole write, even if some sectors were lost.
                 let end = if written.len() > 0 { offset + written.len() } else { 0 };
                 contents.push(vec![0; end.saturating_sub(contents.len())].into());
                 let first = offset / sector_bytes;

@@ -1,10 +1,10 @@
 //! Hashes that are the same in every run.
 //!
-//! No result depends on the order of a table with these hashes.
+//! No result depends on the iteration order of a map that uses them.
 
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// Makes hash tables quick and runs repeatable.
+/// A fast, unseeded `BuildHasher`, so that hash maps behave the same in every run.
 pub(crate) type FixedHash = BuildHasherDefault<Mixer>;
 
 /// A fast hasher, good enough for ids that no attacker chooses.

@@ -20,7 +20,7 @@ pub(crate) fn replied(index: u64, reply: Reply) -> Outcome {
     Outcome::Replied { index: LogIndex(index), reply, messages: Vec::new() }
 }
 
-/// Answered reads, each given as (invoked, returned, index).
+/// Builds a history of completed reads, each given as (start time, end time, log index of the reply).
 pub(crate) fn reads(action: fn(Query) -> Action, reads: &[(u64, u64, u64)]) -> History {
     let mut history = History::default();
     for &(invoked_us, returned_us, index) in reads {

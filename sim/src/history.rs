@@ -1,8 +1,8 @@
-//! The requests and results of clients, with times: all that the oracles need from a world.
+//! The requests and results of clients, with times: the input that the oracles check.
 //!
-//! Every world writes it. An [`Operation`] is one command or one read as its client
-//! sees it, retries included; an [`Answer`] is one reply to one block, and exists only in worlds that
-//! see single requests. Never checks anything. Next: `oracle` for what is read out of it.
+//! Every runner (lockstep, madsim, real processes) records a history. An [`Operation`] is one command or one read as
+//! its client sees it, retries included; an [`Answer`] is one reply to one block (a batch of commands), and is recorded
+//! only by runners that see individual requests. Never checks anything. Next: `oracle` for what is read out of it.
 
 use bytes::Bytes;
 use engine::agreement::Agreement;
@@ -17,12 +17,12 @@ use engine::timekeeping::TimeChange;
 /// What a client asked for.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Action {
-    /// To change the queues, in a session. Commands and queries may wrap operations in an
+    /// A write to the queues, made in a session. Commands and queries may wrap operations in an
     /// [`envelope`](crate::envelope).
     Command(Command),
-    /// To read linearizably.
+    /// A linearizable read.
     Query(Query),
-    /// To read one node's state, however old.
+    /// A read of one node's local state, which may be arbitrarily stale.
     StaleQuery(Query),
 }
 
@@ -34,7 +34,8 @@ pub enum Outcome {
     Unknown,
     /// The client received a reply.
     Replied {
-        /// For a command, the entry that held the answered block; for a read, the last entry of the state that it saw.
+        /// For a command, the log entry that contained it; for a read, the last entry applied to the state that was
+        /// read.
         index: LogIndex,
         /// The state machine's reply.
         reply: Reply,
@@ -43,7 +44,7 @@ pub enum Outcome {
     },
     /// Permanently refused; this attempt had no effect.
     Failed {
-        /// The entry that held the refused block.
+        /// The log entry that contained the refused command.
         index: LogIndex,
         /// The reason for the refusal.
         error: CommandError,
@@ -63,21 +64,21 @@ pub struct Operation {
     pub invoked_us: u64,
     /// Simulated time of the answer, `u64::MAX` if there is none.
     pub returned_us: u64,
-    /// How it ended.
+    /// How the operation ended.
     pub outcome: Outcome,
 }
 
 /// An index into [`History::operations`].
 pub type OperationId = usize;
 
-/// One reply to one block.
+/// A node's reply to one block, the batch of commands that a client sends in one request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Answer {
-    /// When it arrived, microseconds.
+    /// When the reply arrived, in microseconds.
     pub at_us: u64,
-    /// The entry that held the block.
+    /// The log entry that contained the block of commands.
     pub index: LogIndex,
-    /// The block, exactly as it was sent.
+    /// The encoded block of commands, exactly as the client sent it.
     pub block: Bytes,
     /// One result for each command of the block.
     pub results: Vec<Result<Reply, CommandError>>,
@@ -99,9 +100,9 @@ pub struct OpenedSession {
 pub struct StaleRead {
     /// The read's operation in the history.
     pub operation: OperationId,
-    /// The node that answered, and the life (incarnation) of its process.
+    /// The node that answered, and the incarnation of its process.
     pub by: (NodeId, u64),
-    /// The stamp in the answer.
+    /// The log time that the node reported with its answer.
     pub log_time: Hlc,
 }
 
@@ -112,7 +113,7 @@ pub struct ChangeAnswer {
     pub asked_us: u64,
     /// When the answer arrived, microseconds.
     pub at_us: u64,
-    /// The entry that made the membership.
+    /// The log entry that established the new membership.
     pub index: LogIndex,
     /// The membership after the change.
     pub membership: Membership,
@@ -123,7 +124,7 @@ pub struct ChangeAnswer {
 pub struct History {
     /// Commands and reads in the order of their invocation.
     pub operations: Vec<Operation>,
-    /// Replies to blocks in the order of their arrival; empty in worlds that do not see blocks.
+    /// Replies to blocks of commands, in order of arrival; empty if the runner does not see individual requests.
     pub answers: Vec<Answer>,
     /// Sessions in the order in which their clients learned of them.
     pub sessions: Vec<OpenedSession>,
@@ -181,7 +182,7 @@ impl History {
 }
 
 impl Operation {
-    /// The entry and the reply, if it was answered.
+    /// The log index and the reply, if the operation was answered.
     #[must_use]
     pub fn reply(&self) -> Option<(LogIndex, &Reply)> {
         match &self.outcome {
@@ -210,14 +211,14 @@ impl Operation {
     }
 }
 
-/// A committed entry, as the world saw it applied first.
+/// A committed log entry, as recorded when it was first applied.
 #[derive(Clone, PartialEq, Debug)]
 pub struct CommittedEntry {
     /// Its index in the log.
     pub index: LogIndex,
     /// The term in which it was appended.
     pub term: Term,
-    /// The log time that its leader gave it.
+    /// The timestamp that the leader assigned to the entry.
     pub stamp: Hlc,
     /// How to interpret the payload.
     pub kind: EntryKind,
@@ -226,7 +227,7 @@ pub struct CommittedEntry {
 }
 
 impl CommittedEntry {
-    /// The agreed level and settings, if this entry is an agreement.
+    /// The cluster-wide feature level and settings, if this entry sets them.
     ///
     /// # Panics
     /// If the agreement does not decode, in which case no node could have applied it.
@@ -241,7 +242,7 @@ impl CommittedEntry {
     }
 }
 
-/// The committed entries of a run from index 1 on without gaps. A world that can read its nodes' logs passes this to
+/// The committed entries of a run from index 1 on without gaps. A runner that can read its nodes' logs passes this to
 /// the oracles with the history, so that replies can be checked exactly.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct CommittedLog {
@@ -252,7 +253,7 @@ impl CommittedLog {
     /// Adds the next entry.
     ///
     /// # Panics
-    /// If it is not the next.
+    /// If the entry's index does not directly follow the last one.
     pub fn push(&mut self, entry: CommittedEntry) {
         assert_eq!(entry.index.0, self.entries.len() as u64 + 1, "entries come without gaps");
         self.entries.push(entry);

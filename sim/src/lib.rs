@@ -1,10 +1,10 @@
 //! Posthaste's simulator: clusters on faulty networks, disks and clocks, replayed from a seed.
 //!
-//! A [`scenario::Scenario`] describes a run; a world runs it and writes a [`history::History`];
-//! [`oracle`]s judge it. Two worlds are simulated: [`lockstep`], engines in one plain event loop, for sweeps
-//! of thousands of seeds; and, with feature `sim`, the madsim cluster that runs the real node and client.
-//! They are deterministic to the bit: neither reads a clock, entropy or the order of a hash map. The third
-//! runs real processes in real time, with feature `processes` and without `sim`.
+//! A [`scenario::Scenario`] describes a run; a *world* (an execution environment) runs it and writes a
+//! [`history::History`]; [`oracle`]s judge it. Two worlds are simulated: [`lockstep`], engines in one plain event loop,
+//! for sweeps of thousands of seeds; and, with feature `sim`, the madsim cluster that runs the real node and client.
+//! They are deterministic to the bit: neither reads a clock, entropy or the order of a hash map. The third runs real
+//! processes in real time, with feature `processes` and without `sim`.
 //!
 //! Users can test their own code here too: [`state_machine`] is for replicated state machines, `app` (with feature
 //! `sim`) for client applications.

@@ -64,7 +64,7 @@ impl<'t> Words<'t> {
         self.number("")
     }
 
-    /// A number, if one comes next.
+    /// Consumes the next word if it is a number, and returns it.
     pub fn maybe_number(&mut self) -> Option<u64> {
         let number = self.rest.peek()?.parse().ok()?;
         self.rest.next();
@@ -103,7 +103,7 @@ impl<'t> Words<'t> {
     }
 }
 
-/// Microseconds, written in seconds.
+/// A time in microseconds that is displayed as seconds with six decimals.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Seconds(pub u64);
 

@@ -14,7 +14,7 @@ pub enum Verdict {
     Safety(Violation),
     /// A liveness rule was violated: something required did not happen in time.
     Liveness(Violation),
-    /// Our own code panicked.
+    /// The simulator or the code under test panicked.
     Crash {
         /// The panic's location and message.
         message: String,
@@ -33,7 +33,7 @@ impl Verdict {
         }
     }
 
-    /// What was broken, in a word or two: the rule, or the invariant by its name; `None` if nothing was.
+    /// The short name of the violated rule or invariant, or else the panic's text; `None` if the run passed.
     #[must_use]
     pub fn oracle(&self) -> Option<String> {
         match self {
@@ -84,7 +84,7 @@ impl fmt::Display for Verdict {
 /// Counters that show how much a run exercised.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Counts {
-    /// Events of the world: messages, disk jobs, turns, wake-ups, faults.
+    /// Number of simulated events: messages, disk jobs, event-loop turns, wake-ups, faults.
     pub events: u64,
     /// Simulated time, microseconds.
     pub simulated_us: u64,
@@ -96,7 +96,7 @@ pub struct Counts {
     pub entries: u64,
     /// Terms that had a leader.
     pub leaders: u64,
-    /// Changes of the membership that were answered.
+    /// Membership change requests that were answered.
     pub changes: u64,
     /// Snapshots that nodes installed.
     pub installs: u64,
@@ -113,13 +113,13 @@ pub struct Counts {
 pub struct Outcome {
     /// The scenario's seed.
     pub seed: u64,
-    /// How it ended.
+    /// Whether the run passed, and if not, why.
     pub verdict: Verdict,
     /// Hash of all events; equal for equal runs. 0 after a panic.
     pub trace_hash: u64,
-    /// How much the run exercised.
+    /// The run's counts of events, operations, entries and so on.
     pub counts: Counts,
-    /// The protocol states reached; empty in worlds that do not track them.
+    /// The protocol states reached; empty if the runner does not track them.
     pub coverage: Coverage,
 }
 

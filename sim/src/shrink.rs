@@ -32,7 +32,7 @@ use std::time::Instant;
 /// Seeds tried on a candidate before it is finally rejected.
 const SEEDS_PER_CANDIDATE_MAX: u64 = 256;
 
-/// How a scenario is run.
+/// A function that runs a scenario.
 pub type Runner = fn(&Scenario) -> Outcome;
 
 /// The failure that a candidate must reproduce.
@@ -72,9 +72,9 @@ fn without_digits(oracle: &str) -> String {
 pub struct Progress<'a> {
     /// Runs so far.
     pub runs: u64,
-    /// Events that are left.
+    /// Number of events in the shortest failing scenario so far.
     pub events: u64,
-    /// The shortest scenario so far and how it ended, if the last run has found it.
+    /// The shortest failing scenario and its outcome, if it has changed since the last report.
     pub found: Option<(&'a Scenario, &'a Outcome)>,
 }
 
@@ -97,14 +97,15 @@ impl core::fmt::Debug for Search<'_> {
     }
 }
 
-/// The number of events in a run: faults, requests and other tape lines.
+/// The number of events in a run: faults, requests and the other recorded events.
 #[must_use]
 pub fn events(scenario: &Scenario, outcome: &Outcome) -> u64 {
     let asked = if scenario.tape.is_some() { 0 } else { outcome.counts.operations };
     lines::weight(scenario) + asked
 }
 
-/// Records the scenario on a tape. `None` if it already has one, or if the taped run misses the target.
+/// Runs the scenario and returns it with its events recorded as an explicit list (a tape). `None` if it already has a
+/// tape, or if replaying the tape does not reproduce the `target` failure.
 #[must_use]
 pub fn on_tape(scenario: &Scenario, target: &Target) -> Option<Scenario> {
     if scenario.tape.is_some() {
@@ -116,8 +117,9 @@ pub fn on_tape(scenario: &Scenario, target: &Target) -> Option<Scenario> {
     is_same.then_some(taped)
 }
 
-/// Adds tape lines that fix the place of disk damage and the result of power failures; `None` if the run then misses
-/// the target. The search leaves these to the seed, which picks other bytes as soon as the files change.
+/// Records in the scenario where disks are damaged and which writes survive each power failure; `None` if it then no
+/// longer reproduces the `target` failure. The search leaves these choices to the seed, which picks other bytes as soon
+/// as the files change.
 #[must_use]
 pub fn with_disks(scenario: &Scenario, target: &Target) -> Option<Scenario> {
     let mut settled = scenario.clone();

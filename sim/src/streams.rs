@@ -9,7 +9,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt, SeedableRng};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// A million: probabilities are given in parts of it.
+/// The denominator of probabilities, which are given in parts per million.
 pub const MILLION: u32 = 1_000_000;
 
 /// A stream of random numbers.
@@ -19,21 +19,21 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// The stream called `name` of `seed`.
+    /// The random stream derived from `seed` and `name`.
     #[must_use]
     pub fn new(seed: u64, name: &str) -> Self {
         let seed = xxh3_64_with_seed(name.as_bytes(), seed);
         Self { rng: Xoshiro256PlusPlus::seed_from_u64(seed) }
     }
 
-    /// The stream called `name` of a numbered thing, as a node or a client.
+    /// The random stream derived from `seed`, `name` and the `number` of a node, client or the like.
     #[must_use]
     pub fn of(seed: u64, name: &str, number: u64) -> Self {
         Self::new(xxh3_64_with_seed(&number.to_le_bytes(), seed), name)
     }
 
-    /// The stream of one decision. It depends only on the seed, the kind of decision and the numbers that identify it,
-    /// and not on any other decision.
+    /// The random stream for a single decision, such as whether one message is lost. It depends only on the seed, the
+    /// kind of decision and the numbers that identify it, and not on any other decision.
     #[must_use]
     pub fn decision<const N: usize>(seed: u64, kind: &str, numbers: [u64; N]) -> Self {
         let kind = xxh3_64_with_seed(kind.as_bytes(), seed);
@@ -69,18 +69,18 @@ impl Stream {
         self.rng.random_range(0..count)
     }
 
-    /// Whether something of probability `ppm` in a million happens.
+    /// Returns true with a probability of `ppm` parts per million.
     pub fn chance(&mut self, ppm: u32) -> bool {
         // Draw nothing for probability 0, which is common: scenarios turn many faults off.
         ppm > 0 && self.rng.random_range(0..MILLION) < ppm
     }
 
-    /// Whether something of probability 1 in `n` happens.
+    /// Returns true with a probability of 1 in `n`.
     pub fn one_in(&mut self, n: u32) -> bool {
         self.rng.random_range(0..n.max(1)) == 0
     }
 
-    /// One of `choices`.
+    /// A uniformly random element of `choices`.
     ///
     /// # Panics
     /// If `choices` is empty.
@@ -112,7 +112,7 @@ impl Stream {
         unreachable!("`at` is below the sum of the weights")
     }
 
-    /// A number from `low` to `high`, small ones far more often: uniform in its number of digits.
+    /// A random number from `low` to `high`, roughly log-uniform, so that small values are far more likely.
     pub fn skewed(&mut self, low: u64, high: u64) -> u64 {
         assert!(low <= high, "an empty range: {low} to {high}");
         let spread = high - low;
@@ -128,8 +128,8 @@ impl Stream {
     }
 }
 
-/// Spreads each bit over all others: the finalizer of SplitMix64 (Steele et al., "Fast Splittable
-/// Pseudorandom Number Generators", OOPSLA 2014).
+/// A bit mixer: the finalizer of SplitMix64 (Steele et al., "Fast Splittable Pseudorandom Number Generators", OOPSLA
+/// 2014).
 const fn mix(number: u64) -> u64 {
     let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);

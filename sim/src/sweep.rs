@@ -41,19 +41,19 @@ pub fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
         }));
     });
     let was_guarded = IS_GUARDED.replace(true);
-    // A run that panicked is thrown away whole, so nobody sees what it left half done.
+    // `AssertUnwindSafe` is sound: all state of a run that panicked is discarded.
     let result = catch_unwind(AssertUnwindSafe(run));
     IS_GUARDED.set(was_guarded);
     result.map_err(|_| PANIC.take())
 }
 
-/// Runs a scenario in a world; a panic becomes [`Verdict::Crash`].
+/// Runs a scenario with the runner `world`; a panic becomes [`Verdict::Crash`].
 #[must_use]
 pub fn run_guarded(scenario: &Scenario, world: fn(&Scenario) -> Outcome) -> Outcome {
     outcome_of(scenario.seed, || world(scenario))
 }
 
-/// Like [`run_guarded`], for any run of a seed.
+/// Like [`run_guarded`], but takes a closure; `seed` labels the outcome if it panics.
 pub(crate) fn outcome_of(seed: u64, run: impl FnOnce() -> Outcome) -> Outcome {
     guarded(run).unwrap_or_else(|message| Outcome::crashed(seed, message))
 }

@@ -1,4 +1,4 @@
-//! What all commands share: printing, progress, and the number of threads.
+//! Helpers shared by all subcommands: printing, progress bars, and the number of threads.
 
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::{IsTerminal, Write};
@@ -31,7 +31,7 @@ pub(crate) fn spinner(template: &str) -> ProgressBar {
         .with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()))
 }
 
-/// Rounds seconds for JSON.
+/// Rounds to two decimal places, for JSON output.
 pub(crate) fn hundredths(value: f64) -> f64 {
     (value * 100.0).round() / 100.0
 }

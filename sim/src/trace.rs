@@ -1,4 +1,4 @@
-//! The trace of a run: a hash over all events, and a [`Step`] for each when somebody wants to read it.
+//! The trace of a run: a hash over all events, and a [`Step`] for each event if a reader is attached.
 //!
 //! Equal hashes mean identical runs. Memory is bounded, because steps are passed on immediately. Never influences a
 //! run. Next: [`step`] for what readers get, `lockstep::world` for what is hashed.
@@ -21,12 +21,12 @@ pub type LineSink = Box<dyn FnMut(&str) + Send>;
 /// A callback for the steps of a run.
 pub type Reader = Box<dyn FnMut(Step) + Send>;
 
-/// An event as it is hashed.
+/// The fields of an event that go into the trace hash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Mark {
-    /// When, simulated microseconds.
+    /// The simulated time of the event, in microseconds.
     pub time_us: u64,
-    /// The kind of event; each world has its own numbering.
+    /// The kind of event; each runner has its own numbering.
     pub kind: u8,
     /// The node or client concerned.
     pub who: u64,
@@ -75,7 +75,7 @@ impl Default for Trace {
 }
 
 impl Trace {
-    /// A trace that nobody reads.
+    /// A trace that only hashes events and produces no output.
     #[must_use]
     pub fn hash_only() -> Self {
         Self { hash: Xxh3::new(), events: 0, reader: None, marks: None }
@@ -87,7 +87,7 @@ impl Trace {
         Self { reader: Some(reader), ..Self::hash_only() }
     }
 
-    /// A trace that is read line by line, without line ends.
+    /// A trace that passes each step to `lines` as text, without a trailing newline.
     #[must_use]
     pub fn readable(lines: LineSink) -> Self {
         Self::read_by(in_lines(lines))

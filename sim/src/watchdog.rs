@@ -1,4 +1,4 @@
-//! Notices a run that does not end.
+//! Detects a run that hangs.
 //!
 //! Owns a sweep's only real-time limit, and the thread that checks it. An engine step that never returns leaves no
 //! outcome, so its seed would stay unknown. Never influences a run. Next: `cli::run`, which handles the alarm.
@@ -40,7 +40,7 @@ impl Watchdog {
         Self { begun }
     }
 
-    /// Runs `run`, which is the run of this seed.
+    /// Calls `run`, and raises the alarm with `seed` if it exceeds the time limit.
     pub fn watch<T>(&self, seed: u64, run: impl FnOnce() -> T) -> T {
         lock(&self.begun).insert(seed, Instant::now());
         let result = run();

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-/// How long this many bytes take, in microseconds. A rate of 0 is no limit.
+/// The time to transfer `bytes`, in microseconds. A rate of 0 is no limit.
 pub(crate) fn busy_us(bytes: u64, bytes_per_second: u64) -> u64 {
     match bytes_per_second {
         0 => 0,

@@ -1,7 +1,8 @@
-//! What clients ask for: draws operations from a workload's mix.
+//! Generates the clients' random operations according to a workload's weights.
 //!
-//! Owns one client's view of the queues: the ids it has sent and the leases it holds. Used by every world's clients;
-//! knows nothing of sessions, nodes or retries. A body is derived from its message's id, so any receiver can verify it.
+//! Owns one client's view of the queues: the ids it has sent and the leases it holds. Used by the clients of every
+//! runner; knows nothing of sessions, nodes or retries. A body is derived from its message's id, so any receiver can
+//! verify it.
 //! Next: [`Ask`] for the operations, [`Workload`] for the parameters, `lockstep::queues::client` for a caller.
 
 mod tasks;
@@ -20,14 +21,14 @@ use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
 use engine::queue::{Command, LeaseRef, Message, Query, Reply, order_by_sent_at};
 use std::collections::{HashMap, VecDeque};
 
-/// What a client wants next.
+/// A client's next request.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Intent {
-    /// To change the queues.
+    /// A write to the queues.
     Command(Command),
-    /// To read the queues.
+    /// A read of the queues.
     Query(Query),
-    /// To wait until a message is available, and to receive then.
+    /// A wait until a message is available, followed by a receive.
     Watch {
         /// The queue to watch.
         queue: String,
@@ -38,9 +39,10 @@ pub enum Intent {
     },
 }
 
-/// Limit on the deliveries that a client remembers for settling; the oldest are forgotten.
+/// Limit on the deliveries that a client remembers in order to acknowledge, nack or extend them; the oldest are
+/// forgotten.
 const HELD_MAX: usize = 64;
-/// Queues that a client asks for at once.
+/// The page size with which a client lists queues.
 const QUEUES_PER_PAGE: u32 = 100;
 /// The longest wait for a message, in milliseconds.
 const WATCH_MS_MAX: u64 = 3_000;
@@ -102,7 +104,7 @@ pub fn next_page(reply: &Reply) -> Option<Intent> {
 }
 
 impl Generator {
-    /// The operations of one client under a seed.
+    /// Creates the generator of one client's operations for a seed.
     #[must_use]
     pub fn new(seed: u64, client: u64, workload: &Workload) -> Self {
         Self {
@@ -162,7 +164,7 @@ impl Generator {
         1 + stream.below(self.workload.block_commands_max)
     }
 
-    /// The next operation.
+    /// Draws the next operation at random.
     pub fn draw(&mut self) -> Ask {
         let queue = self.queue();
         match self.stream.weighted(&self.workload.mix.weights()) {
@@ -281,7 +283,7 @@ impl Generator {
         Some(Intent::Command(command))
     }
 
-    /// Up to `max` held leases, all from the queue of the oldest.
+    /// The queue of the client's oldest lease, and up to `max` of its leases in that queue.
     fn holds(&self, max: u32) -> Option<(String, Vec<LeaseRef>)> {
         let (queue, _) = self.held.front()?;
         let same = self.held.iter().filter(|(other, _)| other == queue);
@@ -315,7 +317,7 @@ impl Generator {
         }
     }
 
-    /// Forgets leases, but not always, so that some are settled a second time.
+    /// Forgets settled leases seven times out of eight, so that the client sometimes settles a lease twice.
     fn forget_settled_leases(&mut self, held: &[LeaseRef]) {
         let leases = [self.client, held.first().map_or(0, |held| held.token.0)];
         if !Stream::decision(self.seed, "kept in mind", leases).one_in(8) {
@@ -343,7 +345,7 @@ impl Generator {
     fn letter_to(&mut self, queue: u64) -> Letter {
         let bytes = self.stream.skewed(0, self.workload.body_bytes_max);
         let id = if self.stream.chance(self.workload.duplicate_id_ppm) {
-            // An id of our own, or of another client, who may or may not have used it yet.
+            // Pick an id from any client's range, this one's included; its owner may not have used it yet.
             let client = self.stream.between(0, self.workload.clients.max(1) - 1);
             Id { client, ordinal: self.stream.between(0, self.minted) }
         } else {
@@ -381,7 +383,8 @@ impl Generator {
         Receive { queue, max, lease_ms }
     }
 
-    /// Draws a limit, mostly on deliveries, with or without a dead-letter queue.
+    /// Draws a retention limit for a queue: usually a maximum number of deliveries, with or without a dead-letter
+    /// queue.
     fn limit(&mut self, queue: u64) -> Ask {
         let limit = match self.stream.between(0, 7) {
             0 if self.stream.one_in(2) => Limit::Bytes(self.stream.skewed(1, 100_000)),

@@ -17,7 +17,7 @@ use sim::outcome::Outcome;
 use sim::trace::Trace;
 use std::process::ExitCode;
 
-/// Seeds that are tried if none is given.
+/// The seeds to run unless `--seed` is given.
 const SEEDS: std::ops::Range<u64> = 0..50;
 
 #[derive(Parser)]

@@ -19,9 +19,9 @@ const ORDERS_COUNT: u64 = 20;
 /// How billing avoids charging an order twice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Care {
-    /// It remembers in memory which orders it has charged.
+    /// Billing tracks the charged orders in memory, and so loses track of them in a crash.
     Remembers,
-    /// It passes the message id to the payment provider as an idempotency key.
+    /// Billing passes the message id to the payment provider as an idempotency key.
     GivesTheId,
 }
 
@@ -56,7 +56,7 @@ impl Payments {
     }
 }
 
-/// Billing: takes orders, charges, acknowledges. For ever.
+/// The billing service: an endless loop that receives an order, charges the customer and acknowledges the order.
 pub(crate) async fn bill(cluster: Cluster, payments: Payments, care: Care) {
     let client = cluster.connect().await;
     let mut charged = BTreeSet::new();
@@ -94,7 +94,7 @@ async fn shop(client: &Client, customer: u64) {
     while client.queue(&order.to).push(order.clone()).await.is_err() {}
 }
 
-/// What must be true: every customer who has ordered is charged in the end, and nobody twice.
+/// Drives the test: places the orders, then checks that each customer is eventually charged exactly once.
 ///
 /// # Errors
 /// A customer was charged more than once.

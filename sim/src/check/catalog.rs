@@ -1,7 +1,7 @@
-//! Interns members and messages, and memoises the result of each input.
+//! Interns the model checker's member states and messages, and memoises the result of each input to a member.
 //!
 //! States combine a few distinct members and messages in many ways, so a state refers to them by number, and each step
-//! of the engine is computed once. Owns storage, and no rules.
+//! of the engine is computed once. This module only stores values; the transition rules are in `model`.
 //! Next: `model` for the states that are made of these numbers.
 
 use super::form::{Digests, Frame, Renamings};
@@ -17,7 +17,7 @@ use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
 
 type NumberMap<K, V> = HashMap<K, V, FixedHash>;
 
-/// The number of rows in a `AppendOnlyTable`; each is twice as long as the one before.
+/// The number of rows in an `AppendOnlyTable`; each is twice as long as the one before.
 const ROWS: usize = 32;
 
 /// An append-only table of values, indexed by number. Any thread may add to it, and reads take no lock.
@@ -61,7 +61,7 @@ impl<T> Index<T> {
         Self { numbers: Mutex::default(), shelf: AppendOnlyTable::new() }
     }
 
-    /// The number of the value with this key, which is added if it is new.
+    /// Returns the id of the value with this key, interning the value first if it is new.
     fn number(&self, key: u64, value: impl FnOnce() -> T) -> u32 {
         let mut numbers = self.numbers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(number) = numbers.get(&key) {
@@ -73,7 +73,7 @@ impl<T> Index<T> {
         number
     }
 
-    /// The number of the value with this key, if it was seen.
+    /// The id of the value with this key, if it has been interned.
     fn known(&self, key: u64) -> Option<u32> {
         self.numbers.lock().unwrap_or_else(PoisonError::into_inner).get(&key).copied()
     }
@@ -103,26 +103,26 @@ pub(super) struct MessageEntry {
 /// An input to a member, with messages and requests referred to by number.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Event {
-    /// The message of this number arrives.
+    /// The interned message with this id is delivered.
     Deliver(u32),
-    /// As [`Input::TimeOut`].
+    /// The member's next timer fires; see [`Input::TimeOut`].
     TimeOut,
-    /// As [`Input::Propose`].
+    /// The leader appends an entry; see [`Input::Propose`].
     Propose,
-    /// The membership request with this index in `Catalog::menu` is made.
+    /// The leader receives the membership change request at this index of `Catalog::menu`.
     Change(u8),
-    /// As [`Input::Flush`].
+    /// This many pending writes become durable; see [`Input::Flush`].
     Flush(u8),
-    /// As [`Input::Crash`].
+    /// The member crashes, and this many pending writes survive; see [`Input::Crash`].
     Crash(u8),
 }
 
 /// The result of an event at a member.
 #[derive(Default, Debug)]
 pub(super) struct Step {
-    /// The number of the member's resulting state.
+    /// The interned id of the member's state after the step.
     pub(super) member: u32,
-    /// The messages it sent.
+    /// The interned ids of the messages that the member sent.
     pub(super) sent: Vec<u32>,
     pub(super) is_truncated: bool,
     pub(super) is_fetched: bool,
@@ -143,7 +143,8 @@ pub(super) struct Catalog {
     step_numbers: Vec<RwLock<NumberMap<(u32, Event), u32>>>,
     steps: AppendOnlyTable<Step>,
     steps_count: AtomicU32,
-    /// Members that were merged with known ones; kept only for an audit.
+    /// Member states that were deduplicated because an interned one has the same canonical form. Kept only for
+    /// `audit_members`.
     aliases: Option<Mutex<NumberMap<u64, (u32, Member)>>>,
 }
 
@@ -201,7 +202,8 @@ impl Catalog {
         self.members.number(digests.plain(), entry)
     }
 
-    /// For an audit, which runs on one thread: keeps a member that has the form of `number` and yet differs from it.
+    /// Saves `member` for `audit_members` if it has the canonical form of interned member `number` but is not identical
+    /// to it. Audits run on one thread.
     fn keep_alias(&self, number: u32, member: Member) {
         let Some(aliases) = &self.aliases else { return };
         let text = format!("{member:?}");
@@ -242,7 +244,7 @@ impl Catalog {
         known.get(&(member, event)).copied()
     }
 
-    /// The number of the step that `event` causes at `member`, computed on first use.
+    /// The id of the memoised result of applying `event` to `member`; the result is computed on first use.
     pub(super) fn step_number(&self, member: u32, event: Event) -> u32 {
         if let Some(number) = self.known_step(member, event) {
             return number;
@@ -279,8 +281,8 @@ impl Catalog {
         }
     }
 
-    /// Checks that merged members behave alike: for every known input they send the same messages and end in the same
-    /// form. Returns the number of members checked.
+    /// Checks that member states with the same canonical form behave alike: for every known input they send the same
+    /// messages and end in the same form. Returns the number of members checked.
     ///
     /// # Panics
     /// If the form omits a field that affects behaviour.
@@ -324,7 +326,7 @@ impl Catalog {
         compared
     }
 
-    /// The renamed member and event, if the catalog has both.
+    /// The member and the event with their node ids permuted by `renaming`; `None` unless both are already interned.
     fn renamed(
         &self,
         member: u32,
@@ -348,12 +350,12 @@ impl Catalog {
         Some((member, event))
     }
 
-    /// The digests of a step's result under a renaming.
+    /// The digests of a step's resulting member state and sent messages, with node ids permuted by `renaming`.
     fn outcome_under(&self, step: u32, renaming: usize) -> (u64, Vec<u64>) {
         let step = self.step(step);
         let sent = step.sent.iter().map(|sent| self.message(*sent).digests.under(renaming));
         let mut sent: Vec<u64> = sent.collect();
-        // In flight, messages have no order.
+        // Sort before comparing: messages in flight are unordered.
         sent.sort_unstable();
         (self.member(step.member).digests.under(renaming), sent)
     }
@@ -366,7 +368,7 @@ impl Catalog {
         for input in inputs {
             let future = |member: &Member| {
                 let outcome = guarded(|| member.after(&input, self.setup)).ok()?;
-                // In flight, messages have no order.
+                // Sort before comparing: messages in flight are unordered.
                 let mut sent: Vec<_> = outcome.sent.iter().map(|s| format!("{s:?}")).collect();
                 sent.sort();
                 Some((self.form(&outcome.member), sent))

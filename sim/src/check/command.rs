@@ -1,6 +1,6 @@
-//! `sim check`: its arguments, and what it prints.
+//! The arguments and output of `sim check`, the model checker.
 //!
-//! Next: `check::run`, which does it.
+//! Next: `check::run`, which runs the check.
 
 use super::{Bounds, End, Limits, Profile, Progress, Report, Witness, run, seconds};
 use crate::terminal::{print_line, spinner};

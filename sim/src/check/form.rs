@@ -15,9 +15,9 @@ use engine::storage::IoId;
 use engine::time::Micros;
 use std::fmt::Debug;
 
-/// Most members of a group.
+/// Maximum number of members in a checked group.
 pub(super) const MEMBERS_MAX: usize = 4;
-/// Most permutations of the members' ids: 4!.
+/// Maximum number of permutations of the members' ids: the factorial of `MEMBERS_MAX`.
 const RENAMINGS_MAX: usize = 24;
 /// The members' initial clock reading. It is far above every duration, so that instants and durations can be
 /// distinguished, and long before a leader's next periodic `Vouched` message, which no check reaches.
@@ -25,15 +25,15 @@ pub(super) const CLOCK_START: Micros = Micros(1 << 40);
 /// Instants further in the past than this many microseconds are equivalent, because no timeout exceeds a microsecond.
 const PAST_MAX: u64 = 2;
 
-/// All ways to rename the members 1 to n among themselves.
+/// All permutations ("renamings") of the node ids 1 to n, for symmetry reduction.
 #[derive(Debug)]
 pub(super) struct Renamings {
-    /// Per renaming, the new id of each member, indexed by its old id minus one.
+    /// For each permutation, the new id of each member, indexed by its old id minus one.
     tables: Vec<[u8; MEMBERS_MAX]>,
 }
 
 impl Renamings {
-    /// All renamings of `members` members, starting with the identity.
+    /// All permutations of the ids 1 to `members`, starting with the identity.
     pub(super) fn of(members: usize) -> Self {
         assert!((1..=MEMBERS_MAX).contains(&members));
         let mut tables = vec![[1, 2, 3, 4]];
@@ -54,12 +54,12 @@ impl Renamings {
         self.tables.len()
     }
 
-    /// The new id of `node`, which must not be 0, in one renaming.
+    /// The id that the permutation with index `renaming` gives to `node`, which must not be 0.
     pub(super) fn name(&self, renaming: usize, node: u8) -> u8 {
         self.tables[renaming][usize::from(node) - 1]
     }
 
-    /// The new id of `node` in each renaming. 0 means no node, and is never renamed.
+    /// The new id of `node` under each permutation. 0 means no node, and is never renamed.
     pub(super) fn names_of(&self, node: u64) -> impl Iterator<Item = u64> + '_ {
         let at = usize::try_from(node).ok().and_then(|node| node.checked_sub(1));
         self.tables
@@ -76,7 +76,7 @@ pub(super) fn mix(a: u64, b: u64) -> u64 {
     folded ^ a.rotate_left(23) ^ b.rotate_left(47)
 }
 
-/// A digest for each renaming.
+/// The digests of one value, one for each permutation of the node ids.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Digests([u64; RENAMINGS_MAX]);
 
@@ -108,13 +108,13 @@ impl Digests {
     }
 }
 
-/// The reference values to which a form is relative.
+/// The context for computing a canonical form: instants and write ids are made relative to these values.
 #[derive(Clone, Copy)]
 pub(super) struct Frame<'a> {
     pub(super) renamings: &'a Renamings,
     /// The member's clock.
     pub(super) now: Micros,
-    /// The last persist that was reported durable; those before it are forgotten.
+    /// The id of the last write reported durable. The canonical form does not distinguish earlier ids from it.
     pub(super) durable_io: IoId,
 }
 
@@ -124,7 +124,7 @@ impl<'a> Frame<'a> {
         Self { renamings, now: CLOCK_START, durable_io: IoId(0) }
     }
 
-    /// Digests of the form of `value`.
+    /// The digests of the canonical form of `value`, one for each permutation of the node ids.
     pub(super) fn digest(self, value: &impl Debug) -> Digests {
         self.digest_text(&format!("{value:?}"))
     }
@@ -143,8 +143,8 @@ struct Item {
     /// Whether the item begins with a member's id. A list of such items is a set or map sorted by id, so its order is
     /// ignored.
     is_by_member: bool,
-    /// Whether the item is a withheld message. Their order is ignored, because each names the persist that it waits
-    /// for.
+    /// Whether the item is a message that is withheld until a write is durable. The order of such messages is ignored,
+    /// because each contains the id of its write.
     is_withheld: bool,
 }
 
@@ -183,7 +183,7 @@ fn membership_in(text: &[u8]) -> Membership {
     Membership::decode(&bytes[RECORD_HEADER_BYTES..]).expect("encoded by a leader")
 }
 
-/// Reads what `derive(Debug)` writes.
+/// A parser for the output of `derive(Debug)`.
 struct Reader<'a> {
     text: &'a [u8],
     at: usize,
@@ -195,7 +195,7 @@ impl<'a> Reader<'a> {
         if self.at < self.text.len() { self.text[self.at] } else { 0 }
     }
 
-    /// Steps over `token` if it comes next.
+    /// Consumes `token` if it comes next, and returns whether it did.
     fn takes(&mut self, token: &str) -> bool {
         let token = token.as_bytes();
         let is_next = self.peek() == token[0] && self.text[self.at..].starts_with(token);
@@ -280,7 +280,8 @@ impl<'a> Reader<'a> {
         item
     }
 
-    /// Digests an instant relative to now, at most `PAST_MAX` back, and a duration as it is.
+    /// Digests a time value: a duration unchanged, an instant as its offset from now, clamped to `PAST_MAX` in the
+    /// past.
     fn instant(&self, micros: u64) -> u64 {
         let (now, is_span) = (self.frame.now.0, micros < CLOCK_START.0 / 2 || micros == u64::MAX);
         if is_span {
@@ -296,7 +297,7 @@ impl<'a> Reader<'a> {
         assert!(self.takes(" {"));
         let mut item = Item::leaf(digest_bytes(name));
         item.is_withheld = name == b"Withheld";
-        // The random state changes with every draw, and every draw here has one outcome.
+        // Ignore the RNG state: it changes with every draw, but in the model every draw has only one possible result.
         let is_random_state = name == b"Xoshiro256PlusPlus";
         let mut is_first = true;
         let start = self.at;
@@ -324,7 +325,7 @@ impl<'a> Reader<'a> {
                 b"bytes" => name == b"Record",
                 // Catch-up state affects only promotions, which the model check never makes.
                 b"catch_up" => true,
-                // A leader is up to date with the membership at the end of every turn.
+                // Ignore membership version counters: by the end of every turn a leader has the latest one.
                 b"version" | b"membership_version" => true,
                 _ => is_random_state,
             };

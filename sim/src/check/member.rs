@@ -1,7 +1,7 @@
-//! One member: the real [`Raft`], its disk, and its unsynced persists.
+//! One member: the real [`Raft`], its disk, and its unsynced writes (`Persist`s).
 //!
-//! Owns what happens to one member at a time, the way `engine` drives it: an input, the first entry
-//! of a term if one is due, a turn. Never decides what happens next, and knows no other member.
+//! Steps one member the way `engine` does: applies an input, appends the first entry of a term if one is due, and runs
+//! a turn. Never chooses the next input, and knows no other member.
 //! Next: `catalog` keeps every member ever seen.
 
 use super::form::CLOCK_START;
@@ -13,7 +13,7 @@ use engine::record::{ChecksumSeed, EntryKind, Record, RecordBuilder};
 use engine::storage::{HardState, IoId, Persist, Recovered};
 use engine::time::Micros;
 
-/// Most entries in a member's log. The bounds keep logs well below this.
+/// Maximum number of entries in a member's log. The bounds of a check keep logs well below this.
 pub(super) const ENTRIES_MAX: usize = 12;
 
 /// The durable contents of a member's disk.
@@ -72,10 +72,10 @@ pub(super) enum Input {
     Propose,
     /// The leader is asked to change the membership.
     Change(ChangeRequest),
-    /// This many of the oldest unsynced persists become durable, and are reported together.
+    /// This many of the oldest unsynced writes become durable, and are reported together.
     Flush(usize),
-    /// The power fails, and this many of the oldest unsynced persists survive. The member restarts at once: being down
-    /// is indistinguishable from being unreachable.
+    /// The power fails, and this many of the oldest unsynced writes survive. The member restarts at once: being down is
+    /// indistinguishable from being unreachable.
     Crash(usize),
 }
 
@@ -86,13 +86,13 @@ pub(super) struct Sent {
     pub(super) message: Message,
 }
 
-/// What all members of a group have in common.
+/// The configuration shared by all members of a group.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Setup {
     pub(super) members: usize,
-    /// Whether disks take no time.
+    /// Whether every write becomes durable immediately.
     pub(super) is_flushed_at_once: bool,
-    /// Most entries per message, and in flight to one follower.
+    /// Maximum number of entries in one message, and in flight to one follower.
     pub(super) window: u64,
 }
 
@@ -100,12 +100,12 @@ pub(super) struct Setup {
 pub(super) struct Member {
     pub(super) raft: Raft,
     pub(super) image: Image,
-    /// Persists under way, oldest first.
+    /// Writes that were issued and are not yet durable, oldest first.
     pub(super) unsynced: Vec<Persist>,
-    /// When each of the unsynced persists was issued.
+    /// When each write in `unsynced` was issued.
     issued_at: Vec<Micros>,
     pub(super) now: Micros,
-    /// The last persist that was reported durable.
+    /// The id of the last write that was reported durable.
     pub(super) durable_io: IoId,
 }
 
@@ -113,9 +113,9 @@ pub(super) struct Member {
 pub(super) struct Outcome {
     pub(super) member: Member,
     pub(super) sent: Vec<Sent>,
-    /// Entries were cut off the log.
+    /// Whether the input truncated the log.
     pub(super) is_truncated: bool,
-    /// Entries were read back from the disk for a follower.
+    /// Whether entries were read from disk to be sent to a follower.
     pub(super) is_fetched: bool,
 }
 
@@ -132,7 +132,8 @@ fn settings(node: u64, setup: Setup) -> Settings {
     Settings {
         node: NodeId(node),
         founding: Membership::new((1..=setup.members as u64).map(NodeId).collect()),
-        // The minimum: a timeout is drawn from 1..2, so it is always 1. The model decides when it expires.
+        // With this smallest value the randomised timeout, drawn from 1..2, is always 1. The model decides when it
+        // expires.
         election_timeout: Micros(1),
         heartbeat_interval: Micros(1),
         priority: 0,
@@ -211,7 +212,7 @@ impl Member {
         self.raft.append(record(self.raft.next_index(), self.raft.term(), kind, payload));
     }
 
-    /// The log as the store would read it, including unsynced persists.
+    /// The log as the store would read it, including unsynced writes.
     fn stored(&self) -> Vec<Record> {
         let mut log = self.image.log.clone();
         self.unsynced.iter().for_each(|persist| replace_tail(&mut log, &persist.records));
@@ -220,7 +221,7 @@ impl Member {
 }
 
 impl Outcome {
-    /// Runs a turn as the engine's loop does after every input, and handles the outputs.
+    /// Runs the processing that the engine's event loop does after every input (a turn), and handles its outputs.
     fn turn(&mut self, mut out: Vec<Output>) {
         let member = &mut self.member;
         if member.raft.wants_first_entry() {
@@ -302,7 +303,7 @@ impl FromIterator<Term> for Terms {
     }
 }
 
-/// Two voter sets, a bit for each member; the second is empty unless the membership is joint.
+/// The incoming and outgoing voters, as bitmasks of node ids; `outgoing` is empty unless the membership is joint.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Voters {
     pub(super) incoming: u8,
@@ -315,7 +316,7 @@ impl Voters {
         Self { incoming: bits(membership.incoming()), outgoing: bits(membership.outgoing()) }
     }
 
-    /// Whether these members are a majority of each set.
+    /// Whether the bitmask `members` has a majority of the incoming voters and, if there are any, of the outgoing ones.
     pub(super) fn have_quorum(self, members: u8) -> bool {
         let is_majority = |set: u8| (set & members).count_ones() * 2 > set.count_ones();
         is_majority(self.incoming) && (self.outgoing == 0 || is_majority(self.outgoing))
@@ -338,9 +339,9 @@ pub(super) struct Summary {
     pub(super) unsynced: u8,
     /// The voters of the newest membership in its log.
     pub(super) voters: Voters,
-    /// Whether it knows that it was removed.
+    /// Whether the member knows that it was removed from the group.
     pub(super) is_removed: bool,
-    /// Whether a persist has been pending for one timeout. After a second timeout the disk would count as stalled.
+    /// Whether a write has been pending for one timeout. After a second timeout the disk would count as stalled.
     pub(super) is_disk_late: bool,
 }
 

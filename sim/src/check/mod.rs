@@ -1,7 +1,7 @@
 //! Exhaustive check of small groups: every order of every delivery, loss, timeout, flush and crash,
 //! within [`Bounds`], with the engine itself as the model.
 //!
-//! A state consists of the members (each the real `Raft`, its disk and its unsynced persists), the messages in flight,
+//! A state consists of the members (each the real `Raft`, its disk and its unsynced writes), the messages in flight,
 //! and the history of elections and commits. [stateright](https://docs.rs/stateright) searches breadth first, so a
 //! violation comes with a shortest counterexample. Three things keep the search small: equal members are stored and
 //! stepped once (`catalog`), states that differ only in node ids are merged (`state`), and time is relative to now
@@ -13,7 +13,8 @@
 //! simulations: snapshots, reads, joins and promotions, requested leadership transfers, damaged and stalled disks, and
 //! repair.
 //!
-//! A tool of its own: it uses no world, scenario or oracle, and only the command line imports it.
+//! A standalone tool: it uses none of the simulator's runners, scenarios or oracles, and only the command line imports
+//! it.
 //! Next: `model` for the actions, `properties` for what must hold, `command` for the command line.
 
 mod catalog;
@@ -91,13 +92,13 @@ pub struct Report {
     pub states: usize,
     /// The number of steps taken, including steps to known states.
     pub transitions: usize,
-    /// Most steps from the start.
+    /// The greatest search depth reached, in steps from the initial state.
     pub depth: usize,
     /// The number of distinct member states, each an engine with its disk.
     pub members: usize,
-    /// Why it ended.
+    /// Why the check ended.
     pub end: End,
-    /// The notable situations that occurred.
+    /// The coverage targets, such as a truncated log, that the check reached.
     pub witnesses: Vec<Witness>,
     /// The violated properties; empty if all hold.
     pub violations: Vec<Violation>,
@@ -127,22 +128,22 @@ fn seconds(wall: Duration) -> f64 {
     hundredths(wall.as_secs_f64())
 }
 
-/// How far a check has come.
+/// A progress report of a running check.
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
     /// The number of distinct states so far.
     pub states: usize,
-    /// Most steps from the start so far.
+    /// The greatest search depth so far, in steps from the initial state.
     pub depth: usize,
-    /// Time so far.
+    /// Wall-clock time since the check began.
     pub wall: Duration,
 }
 
-/// Audits state merging: visits every state within `bounds`, then checks that merged members send the same messages and
-/// end in the same form for every known input. Returns the number compared.
+/// Audits state deduplication: visits every state within `bounds`, then checks that member states with the same
+/// canonical form send the same messages and reach the same form for every known input. Returns the number compared.
 ///
 /// # Panics
-/// If two differ: then a check may miss states.
+/// If two such member states behave differently, which means that a check may miss states.
 #[must_use]
 pub fn audit_members(bounds: Bounds) -> usize {
     visited(bounds, true).catalog.audit_members()

@@ -1,4 +1,4 @@
-//! The model: which states follow one another.
+//! The model's transition relation: the possible successors of each state.
 //!
 //! Everything that the network, the disks and the clocks may do is an action. Messages are lost only when they are
 //! sent, which is indistinguishable from losing them later. So every message in flight matters, and the bound on them
@@ -25,11 +25,11 @@ pub(super) struct Shared {
     pub(super) witnesses: Witnesses,
     /// States visited.
     pub(super) visited: AtomicUsize,
-    /// Set to end the check where it is.
+    /// Set to stop the search early.
     pub(super) is_stopped: AtomicBool,
 }
 
-/// The model of a group within bounds.
+/// The model of one Raft group, limited by `bounds`.
 pub(super) struct Group {
     pub(super) bounds: Bounds,
     pub(super) shared: Arc<Shared>,
@@ -38,19 +38,19 @@ pub(super) struct Group {
 /// One transition.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Action {
-    /// The affected member, from 0.
+    /// The zero-based index of the member that takes the step.
     pub(super) at: u8,
     pub(super) event: Event,
     /// Whether a copy of the delivered message stays in flight.
     pub(super) is_duplicated: bool,
     /// One bit for each message that the step sends, set if it is not lost.
     pub(super) kept: u8,
-    /// The step's number in the catalog.
+    /// The id of the event's memoised result in the `Catalog`.
     pub(super) step: u32,
 }
 
-/// The possible membership requests: remove any one or two members. If a second request is allowed, also stay joint
-/// until it arrives, and then leave or cancel.
+/// The possible membership change requests: remove any one or two members. If the bounds allow a second request, also
+/// the removals that stay in the joint configuration, and the requests that leave or cancel it.
 fn menu(bounds: &Bounds) -> Vec<ChangeRequest> {
     if bounds.changes == 0 {
         return Vec::new();
@@ -94,7 +94,7 @@ impl Group {
         Self { bounds, shared: Arc::new(shared) }
     }
 
-    /// A group that has just been founded.
+    /// The state of a new group, before any election.
     fn fresh(&self) -> State {
         let catalog = &self.shared.catalog;
         let members = self.members_count();
@@ -125,7 +125,7 @@ impl Group {
         while self.summary(&state, leader).is_leader {
             self.apply_event(&mut state, leader, Event::TimeOut);
         }
-        // The voter forgets the previous leader; the messages of its own campaign are lost.
+        // Time the voter out so that it forgets the previous leader; drop the messages that it then sends.
         self.apply_event(&mut state, voter, Event::TimeOut);
         let is_roomy = self.bounds.in_flight > 1;
         // The first campaign may only reveal that the candidate's term is stale.
@@ -195,7 +195,8 @@ impl Group {
 
     /// The events other than deliveries that are possible at a member.
     fn events(&self, state: &State, summary: &Summary) -> impl Iterator<Item = Event> + use<> {
-        // Beyond the last term there are no campaigns, and disks that stall are left to simulations.
+        // No timeout may start an election beyond the term bound, or make a disk count as stalled (the simulations
+        // cover that).
         let is_in_bounds = summary.is_leader || summary.term < self.bounds.terms;
         let may_time_out = is_in_bounds && !summary.is_disk_late;
         let may_propose = summary.is_leader && state.proposals_left > 0;

@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 /// Bounds on the executions that a check explores.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub struct Bounds {
-    /// Members, 1 to 4.
+    /// The number of members in the group, 1 to 4.
     #[serde(rename = "nodes")]
     pub members: u8,
-    /// Terms, 1 to 7: nobody campaigns beyond the last.
+    /// The highest term, 1 to 7: no member starts an election for a later one.
     pub terms: u8,
     /// The total number of entries that leaders append, besides the first of each term.
     pub proposals: u8,
@@ -22,15 +22,15 @@ pub struct Bounds {
     pub changes: u8,
     /// The total number of messages that arrive twice.
     pub duplicates: u8,
-    /// Messages in flight at once that are not going to be lost, at most 6.
+    /// Limit on messages in flight at once, at most 6. Lost messages do not count.
     pub in_flight: u8,
-    /// Most unsynced persists per member; with 0, disks take no time.
+    /// Limit on unsynced writes per member; with 0, every write is durable immediately.
     pub unsynced: u8,
-    /// Most entries per message, and in flight to one follower.
+    /// Maximum number of entries in one message, and in flight to one follower.
     pub window: u8,
-    /// Terms that have begun before the check starts. Their leaders were members 1, 3, 3 and 1, elected by member 2,
-    /// and none replicated its entries: two in term 1, one in every other. If two messages may be in flight, the last
-    /// leader's request for the third vote is still in flight.
+    /// The number of terms that precede the initial state, to make logs diverge. Their leaders were members 1, 3, 3 and
+    /// 1, elected by member 2, and none replicated its entries: two in term 1, one in every other. If two messages may
+    /// be in flight, the last leader's request for the third vote is still in flight.
     pub feuds: u8,
 }
 
@@ -75,7 +75,7 @@ pub enum Profile {
 }
 
 impl Profile {
-    /// All, in the order in which a check without a profile runs them.
+    /// All profiles, in the order in which `sim check` runs them if none is selected.
     pub const ALL: [Self; 6] = [
         Self::Elections,
         Self::Replication,
@@ -85,7 +85,7 @@ impl Profile {
         Self::Cancellation,
     ];
 
-    /// Its name on the command line.
+    /// The profile's name on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -98,7 +98,7 @@ impl Profile {
         }
     }
 
-    /// Its bounds for three members.
+    /// The profile's bounds, for a group of three members.
     #[must_use]
     pub const fn bounds(self) -> Bounds {
         let small = Bounds {
@@ -116,7 +116,7 @@ impl Profile {
         match self {
             Self::Elections => Bounds { in_flight: 2, duplicates: 1, ..small },
             Self::Replication => Bounds { terms: 2, ..small },
-            // Disks take no time here, which keeps the state space small enough for four terms.
+            // Writes are durable immediately here, which keeps the state space small enough for four terms.
             Self::Succession => Bounds { feuds: 2, terms: 4, crashes: 0, unsynced: 0, ..small },
             Self::Membership => Bounds { terms: 2, changes: 1, crashes: 0, unsynced: 0, ..small },
             Self::Cancellation => Bounds { changes: 2, unsynced: 0, ..small },

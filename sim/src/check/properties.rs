@@ -1,6 +1,6 @@
-//! The properties of every state: the safety properties of Figure 3, no acknowledged entry is lost, and the engine's
-//! own invariants. Also the witnesses: situations that must occur at least once, to show that a passing check is not
-//! vacuous.
+//! The properties checked in every state: the safety properties of Figure 3 of the Raft paper, no acknowledged entry is
+//! lost, and the engine's own invariants. Also the witnesses: situations that must occur at least once, to show that a
+//! passing check is not vacuous.
 //!
 //! Next: `model`, whose states these are about.
 
@@ -10,7 +10,7 @@ use super::state::{Broken, State};
 use stateright::Property;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// All that must hold in every state.
+/// The properties that must hold in every state.
 pub(super) fn all() -> Vec<Property<Group>> {
     vec![
         Property::always("election safety: one leader a term (§5.2)", |_, state: &State| {
@@ -35,7 +35,7 @@ pub(super) fn all() -> Vec<Property<Group>> {
     ]
 }
 
-/// Two logs that have an entry of one term at one index are equal up to there.
+/// Raft's Log Matching property: two logs with the same term at an index are identical up to that index.
 fn log_matching(group: &Group, state: &State) -> bool {
     let summaries = group.summaries(state);
     summaries.iter().enumerate().all(|(at, one)| {
@@ -80,23 +80,23 @@ pub enum Witness {
     Committed,
     /// An entry was committed in a later term than its own.
     CommittedLater,
-    /// Entries were cut off a log and replaced.
+    /// A log was truncated and its entries were replaced.
     Overwritten,
     /// A crash lost entries that were not durable.
     TailLost,
-    /// A crash kept some unsynced persists and lost the others.
+    /// A crash kept some unsynced writes and lost the others.
     TornApart,
-    /// A persist became durable whose entries had been replaced meanwhile.
+    /// A write became durable after its entries had already been replaced in memory.
     LateCompletion,
     /// A message arrived twice.
     Duplicated,
-    /// A leader read entries back for a follower.
+    /// A leader read entries from disk to send them to a follower.
     Fetched,
-    /// A leader made the membership joint.
+    /// A leader entered a joint configuration.
     Joint,
-    /// A joint membership was cut off a log.
+    /// A log truncation removed the entry of a joint configuration.
     JointUndone,
-    /// A leader ended the joint phase.
+    /// A leader left a joint configuration.
     JointLeft,
     /// A member learned of its removal.
     Removed,
@@ -145,7 +145,7 @@ impl Witness {
     }
 }
 
-/// The witnesses seen so far.
+/// One flag for each coverage target ([`Witness`]), set once the search has reached it.
 #[derive(Debug, Default)]
 pub(super) struct Witnesses([AtomicBool; Witness::ALL.len()]);
 
@@ -163,7 +163,7 @@ impl Witnesses {
         Witness::ALL.into_iter().filter(is_seen).collect()
     }
 
-    /// Records the witnesses in one step of a member.
+    /// Records the coverage targets that a member reaches in the step from `before` to `after`.
     pub(super) fn observe(&self, before: &Summary, after: &Summary) {
         self.note_if(after.is_leader && after.term >= 2, Witness::LaterLeader);
         self.note_if(before.is_leader && !after.is_leader, Witness::Deposed);

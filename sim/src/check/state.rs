@@ -9,12 +9,12 @@ use super::form::{MEMBERS_MAX, Renamings, mix};
 use super::member::{Summary, Terms, Voters};
 use std::hash::{Hash, Hasher};
 
-/// Most terms a profile may have.
+/// The highest term bound that a check supports.
 pub(super) const TERMS_MAX: usize = 7;
-/// Most messages that may be in flight.
+/// The highest bound on messages in flight that a check supports.
 pub(super) const IN_FLIGHT_MAX: usize = 6;
 
-/// Messages in flight, by number, sorted: any of them may arrive next.
+/// The sorted ids of the messages in flight; any of them may be delivered next.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Network {
     len: u8,
@@ -44,11 +44,11 @@ impl Network {
 /// Past elections and commits, which later states must respect.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct History {
-    /// The terms that had a leader, a bit each.
+    /// A bitmask of the terms that had a leader.
     pub(super) terms_led: u8,
     /// The terms of all entries that any member ever considered committed.
     pub(super) committed: Terms,
-    /// The term in which each was first considered committed.
+    /// For each entry of `committed`, the term in which a member first considered it committed.
     pub(super) committed_in: Terms,
     /// The voters that committed the newest entry.
     pub(super) committed_by: Voters,
@@ -95,10 +95,10 @@ impl History {
     }
 }
 
-/// A group at one moment.
+/// One state of the model: the members, the network, past elections and commits, and the remaining budgets.
 #[derive(Clone, Debug)]
 pub(super) struct State {
-    /// The members, by number in the catalog; as many as the group has.
+    /// The interned id of each member's state. Slots beyond the group's size are unused.
     pub(super) members: [u32; MEMBERS_MAX],
     pub(super) network: Network,
     pub(super) history: History,
@@ -111,7 +111,7 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Sets the fingerprint after a change.
+    /// Recomputes the fingerprint; call it after every change to the state.
     pub(super) fn seal(&mut self, catalog: &Catalog, members_count: usize) {
         let numbers = self.members;
         let members = numbers.iter().take(members_count).map(|number| catalog.member(*number));
@@ -129,7 +129,7 @@ impl State {
         }
         let plain = self.digest_of_numbers();
         let under = |renaming: usize| {
-            // Sums, because neither members nor messages have an order.
+            // Combine the digests by addition, so that the order of members and messages does not matter.
             let of_members = digests.iter().flatten().map(|d| mix(d.under(renaming), 1));
             let of_messages = messages.iter().flatten().map(|d| mix(d.under(renaming), 2));
             let of_voters = self.digest_of_voters(&catalog.renamings, renaming);

@@ -37,7 +37,7 @@ fn members_that_have_seen_nothing_are_alike() {
     assert_eq!(forms(one), forms(other));
 }
 
-/// Parts of a text from `open` to the next `close`.
+/// The ranges of `text` from each occurrence of `open` to the next `close`.
 fn spans(text: &str, open: &str, close: &str) -> Vec<Range<usize>> {
     let starts = text.match_indices(open).map(|(at, _)| at);
     starts.map(|at| at..at + text[at..].find(close).expect("closed")).collect()

@@ -1,4 +1,4 @@
-//! `sim bench`: measures a simulated node, and the oracles.
+//! `sim bench`: measures the disk usage of a simulated node and the throughput of the oracles.
 
 use super::{print_line, progress_bar};
 use crate::bench::{self, BEYOND_TWICE_BYTES_MAX, Load};
@@ -70,8 +70,8 @@ pub fn run(what: Bench) -> bool {
     }
 }
 
-/// Runs each seed, then times two more checks of its history: all at once, as the other worlds do, and incrementally,
-/// as the lockstep world does during a run.
+/// Runs each seed, then times the oracles on its history in both modes: incrementally, as during a lockstep run, and
+/// all at once, as after the other kinds of run.
 fn bench_oracles(Oracles { runs, json }: Oracles) -> bool {
     let bar = progress_bar(runs);
     let (mut operations, mut entries) = (0, 0);

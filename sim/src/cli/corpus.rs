@@ -1,4 +1,4 @@
-//! `sim corpus`: chooses the scenarios that sweeps start from.
+//! `sim corpus`: selects the high-coverage scenarios that multi-seed runs mutate.
 
 use super::{World, print_line, progress_bar, run, threads};
 use crate::corpus::{Corpus, choose, scenario_files};

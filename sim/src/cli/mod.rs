@@ -1,7 +1,7 @@
-//! What `sim` does on the command line: a file for each command, and what they share.
+//! The command line of `sim`: one module for each subcommand, and their shared helpers.
 //!
-//! Owns arguments and what is printed. Every failure prints the command that replays it. The model check,
-//! the planted bugs and the processes define their commands in their own modules. Next: [`run`], then
+//! Owns arguments and what is printed. Every failure prints the command that replays it. The model checker, mutation
+//! testing and the real-process runner define their commands in their own modules. Next: [`run`], then
 //! [`sweep`](crate::sweep) for the pool and [`lockstep`] for a run.
 
 pub mod bench;
@@ -38,7 +38,8 @@ pub enum World {
 }
 
 impl World {
-    /// The bounds that a sweep of this world must reach: those in the code that the simpler worlds do not run.
+    /// The limits that a multi-seed run in this environment must hit: those declared in code that the simpler
+    /// environments do not run.
     const fn bounds(self) -> &'static [Declared] {
         match self {
             Self::Lockstep => bounds::OF_ENGINE,
@@ -48,7 +49,7 @@ impl World {
         }
     }
 
-    /// The world's name on the command line.
+    /// The value of `--world` that selects this environment.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -59,7 +60,7 @@ impl World {
         }
     }
 
-    /// The Cargo flags needed to build this world.
+    /// The Cargo flags needed to build this environment.
     #[must_use]
     pub const fn build_flags(self) -> &'static str {
         match self {
@@ -68,13 +69,13 @@ impl World {
         }
     }
 
-    /// The command that replays a seed or a file in this world.
+    /// The command that replays a seed or a scenario file in this environment.
     #[must_use]
     pub fn replay_command(self, subject: &str) -> String {
         self.command("replay", subject)
     }
 
-    /// The command that shrinks a failing seed or file in this world.
+    /// The command that shrinks a failing seed or scenario file in this environment.
     #[must_use]
     pub fn shrink_command(self, subject: &str) -> String {
         self.command("shrink", subject)
@@ -85,7 +86,7 @@ impl World {
         format!("cargo run --release{flags} --bin sim -- {verb} {subject} --world {world}")
     }
 
-    /// The scenario that a seed draws in this world.
+    /// Generates the scenario of a seed for this environment.
     #[must_use]
     pub fn draw(self, seed: u64) -> Scenario {
         match self {
@@ -95,10 +96,10 @@ impl World {
         }
     }
 
-    /// How this world runs a scenario.
+    /// The function that runs a scenario in this environment.
     ///
     /// # Errors
-    /// The world is not in this build, or is not simulated.
+    /// The environment is not compiled into this build, or uses real processes.
     pub fn runner(self) -> Result<fn(&Scenario) -> Outcome, String> {
         self.traced()?;
         Ok(match self {
@@ -136,7 +137,7 @@ impl World {
     }
 }
 
-/// What a command runs.
+/// The source of the scenario that a subcommand runs: a seed or a file.
 #[derive(Clone, Debug)]
 pub enum Subject {
     /// The scenario drawn from this seed.
@@ -163,7 +164,7 @@ impl fmt::Display for Subject {
 }
 
 impl Subject {
-    /// Its scenario, to be run in `world`.
+    /// Generates or reads the scenario, to be run in `world`.
     ///
     /// # Errors
     /// The file cannot be read, is not a valid scenario, or cannot run in this world.
@@ -174,7 +175,7 @@ impl Subject {
         }
     }
 
-    /// The subject as a command-line argument.
+    /// The seed or the file's path, as a command-line argument.
     #[must_use]
     pub fn argument(&self) -> String {
         match self {
@@ -195,7 +196,7 @@ pub struct OneRun {
     world: World,
 }
 
-/// A line of JSON about a run.
+/// A run's seed, verdict, trace hash and size, as one line of JSON.
 fn verdict_json(outcome: &Outcome) -> String {
     json!({
         "seed": outcome.seed,

@@ -25,7 +25,7 @@ pub struct Arguments {
 /// Runs the scenario twice, side by side, and prints the trace. Returns whether every rule held.
 ///
 /// # Errors
-/// The world is not in this build, the file cannot be read, or the two runs differ.
+/// The selected `--world` is not in this build, the file cannot be read, or the two runs differ.
 pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let Arguments { one: OneRun { subject, world }, quiet, compact } = arguments;
     let (traced, scenario) = (world.traced()?, subject.scenario(*world)?);
@@ -51,7 +51,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     }
 }
 
-/// Prints the steps of a run on standard output.
+/// Returns a callback that prints the steps of a run on standard output.
 fn printer(scenario: &Scenario, is_compact: bool) -> Reader {
     let mut out = std::io::BufWriter::new(std::io::stdout());
     let mut is_read = true;

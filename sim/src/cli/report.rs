@@ -18,7 +18,7 @@ pub struct Arguments {
 /// Runs the scenario and writes the page, whether or not every rule held.
 ///
 /// # Errors
-/// The world is not in this build, or the file cannot be read or written.
+/// The selected `--world` is not in this build, or the file cannot be read or written.
 pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let Arguments { one: OneRun { subject, world }, output } = arguments;
     let (traced, scenario) = (world.traced()?, subject.scenario(*world)?);

@@ -1,4 +1,4 @@
-//! `sim run`: many seeds, one seed, or one scenario file.
+//! `sim run`: runs a range of seeds, one seed, or one scenario file.
 
 use super::{Subject, World, print_line, progress_bar, threads, verdict_json};
 use crate::clocks::{Clocks, Errors};
@@ -69,7 +69,7 @@ const NOTHING_TO_RUN: &str = "nothing to run: give many seeds (`sim run --seeds 
 /// Runs the requested scenarios. Returns whether all passed.
 ///
 /// # Errors
-/// Nothing could be run; says why.
+/// The reason why no scenario could be run.
 pub fn run(arguments: Arguments) -> Result<bool, String> {
     if arguments.world == World::Processes {
         return run_processes(arguments);
@@ -112,7 +112,7 @@ pub(super) fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
     if from < to { Ok(from..to) } else { Err(wrong()) }
 }
 
-/// The totals of a sweep.
+/// The results of all runs, added up.
 #[derive(Default)]
 struct Totals {
     seeds: u64,
@@ -168,7 +168,7 @@ impl Totals {
         ))
     }
 
-    /// A readable list of the bounds that were not reached.
+    /// A readable list of the declared limits that no run has hit.
     fn bounds(&self, world: World) -> String {
         let unreached = self.coverage.unreached_bounds(world.bounds());
         match unreached[..] {
@@ -254,7 +254,7 @@ fn run_seeds(seeds: &Seeds, arguments: &Arguments) -> Result<Totals, String> {
     Ok(totals)
 }
 
-/// Reports a hanging seed and exits the process, because a single thread cannot be killed.
+/// Starts a watchdog that reports a hanging seed and exits the process, because a single thread cannot be killed.
 fn watchdog(arguments: &Arguments, bar: &ProgressBar) -> Watchdog {
     let Arguments { world, corpus, json, patience_s, .. } = arguments;
     let (world, corpus, is_json) = (*world, corpus.clone(), *json);

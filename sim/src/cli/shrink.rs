@@ -13,9 +13,10 @@ use std::time::{Duration, Instant};
 
 /// Timeout of the first run, whose duration is not known yet.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout of a candidate if the first run hung or aborted.
+/// Timeout for each candidate scenario if the first run hung or aborted.
 const TIMEOUT_AFTER_HANG: Duration = Duration::from_secs(3);
-/// If the first run finished, a candidate gets four times its duration, plus this margin for a busy machine.
+/// If the first run finished, each candidate scenario times out after four times that run's duration, plus this margin
+/// for a busy machine.
 const SLACK: Duration = Duration::from_millis(200);
 
 /// The arguments of `sim shrink`.
@@ -48,7 +49,8 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let began = Instant::now();
     let until = deadline(began, *budget_s);
     let outcome = apart.run(&scenario);
-    // Tapes are recorded in this process, so a run that hangs or aborts cannot be recorded.
+    // The tape (the list of a run's events) is recorded in this process, not in the child, so a run that hangs or
+    // aborts cannot be recorded.
     let has_tape = apart.is_alive() && *world == World::Lockstep;
     apart.patience =
         if apart.is_alive() { SLACK + 4 * began.elapsed() } else { TIMEOUT_AFTER_HANG };
@@ -69,7 +71,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let mut report = |Progress { runs, events, found }: Progress<'_>| {
         bar.set_message(format!("{events_before} events, {events} are left after {runs} runs"));
         if let Some((scenario, outcome)) = found {
-            // A persistent error is reported by the final write.
+            // Ignore a write error here: if it persists, the final write reports it.
             let _ = write(&file, &text(scenario, outcome, &about(events, runs)));
         }
     };
@@ -114,7 +116,7 @@ fn candidates(world: World) -> Result<Apart, String> {
 /// Runs the candidates that the parent process sends, until standard input is closed.
 ///
 /// # Errors
-/// The world is not in this build, or the input is not a scenario.
+/// The selected `--world` is not in this build, or the input is not a scenario.
 pub fn serve(world: World) -> Result<bool, String> {
     apart::serve(world.runner()?, std::io::stdin().lock(), std::io::stdout().lock())?;
     Ok(true)

@@ -1,15 +1,15 @@
-//! Operations and inquiries in the shape of commands and queries, so that a [`History`](crate::history::History) can
-//! hold them.
+//! Wraps the engine's newer request types, `Operation` and `Inquiry`, in the older `Command` and `Query`, so that a
+//! [`History`](crate::history::History) can hold them.
 //!
-//! Programs match the types of a history, which therefore get no new variants. An *envelope* is a value that no node
-//! accepts: for an operation, a send to the queue without a name; for a description, a browse of no messages. Envelopes
-//! never reach a node, because the worlds encode and decode requests here.
+//! Users' programs match on the enums of a history, so these cannot gain variants. An *envelope* is a value that no
+//! node accepts: for an operation, a send to the queue without a name; for a description, a browse of no messages.
+//! Envelopes never reach a node, because the simulator's runners encode and decode requests here.
 
 use engine::hlc::Hlc;
 use engine::ids::{MessageId, Position};
 use engine::queue::{Action, Command, Inquiry, Invalid, Message, Operation, Outcome, Query, Reply};
 
-/// The envelope of an operation.
+/// Wraps an operation in a `Command`: a send to the empty queue name, with the encoded operation as its body.
 #[must_use]
 pub fn wrap(operation: &Operation) -> Command {
     let (id, from, to, mut body) = (MessageId([0; 16]), String::new(), String::new(), Vec::new());
@@ -18,26 +18,26 @@ pub fn wrap(operation: &Operation) -> Command {
     Command::Send { messages: vec![message] }
 }
 
-/// The operation in an envelope; `None` for an ordinary command.
+/// Extracts the operation that [`wrap`] put into a command; `None` for an ordinary command.
 #[must_use]
 pub fn open(command: &Command) -> Option<Operation> {
     Operation::decode(contents(command)?).ok()
 }
 
-/// The encoded operation in an envelope.
+/// The encoded operation that [`wrap`] put into a command; `None` for an ordinary command.
 pub(crate) fn contents(command: &Command) -> Option<&[u8]> {
     let Command::Send { messages } = command else { return None };
     messages.first().filter(|first| first.to.is_empty()).map(|first| &*first.body)
 }
 
-/// Whether a command, or the operation in it, sends messages.
+/// Whether a command, or the operation that it wraps, sends messages.
 #[must_use]
 pub fn is_send(command: &Command) -> bool {
     matches!(command, Command::Send { .. })
         && open(command).is_none_or(|operation| matches!(operation.action, Action::Send(_)))
 }
 
-/// Changes each message that a command, or the operation in it, sends.
+/// Applies `change` to each message sent by a command or by the operation that it wraps.
 pub fn change_messages(command: &mut Command, change: impl Fn(&mut Message)) {
     if let Some(mut operation) = open(command) {
         if let Action::Send(all) = &mut operation.action {
@@ -49,7 +49,7 @@ pub fn change_messages(command: &mut Command, change: impl Fn(&mut Message)) {
     }
 }
 
-/// Appends what a node gets for a command or an envelope.
+/// Appends the wire encoding of a command, or of the operation that it wraps, to `out`.
 pub fn encode_into(command: &Command, out: &mut Vec<u8>) {
     match contents(command) {
         Some(operation) => out.extend_from_slice(operation),
@@ -57,7 +57,7 @@ pub fn encode_into(command: &Command, out: &mut Vec<u8>) {
     }
 }
 
-/// What a node gets for a command or an envelope.
+/// The wire encoding of a command, or of the operation that it wraps.
 #[must_use]
 pub fn encode(command: &Command) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -73,13 +73,13 @@ pub fn decode(bytes: &[u8]) -> Result<Command, Invalid> {
     Operation::decode(bytes).map(|operation| wrap(&operation)).or_else(|_| Command::decode(bytes))
 }
 
-/// The envelope of [`Inquiry::Describe`].
+/// The `Query` that stands for [`Inquiry::Describe`] in a history: a browse of zero messages.
 #[must_use]
 pub fn describe(queue: &str) -> Query {
     Query::Browse { queue: queue.to_owned(), after: None, max: 0 }
 }
 
-/// The envelope of [`Inquiry::DescribeInDetail`].
+/// The `Query` that stands for [`Inquiry::DescribeInDetail`] in a history.
 #[doc(hidden)]
 #[must_use]
 pub fn describe_in_detail(queue: &str) -> Query {
@@ -90,14 +90,14 @@ pub(crate) fn is_detailed(query: &Query) -> bool {
     matches!(query, Query::Browse { after: Some(_), max: 0, .. })
 }
 
-/// The queue that an envelope asks about; `None` for an ordinary query.
+/// The queue's name if `query` stands for a describe request; `None` for an ordinary query.
 #[must_use]
 pub fn described(query: &Query) -> Option<&str> {
     let Query::Browse { queue, max: 0, .. } = query else { return None };
     Some(queue)
 }
 
-/// What a node gets for a query or an envelope.
+/// The wire encoding of a query, or of the describe request that it stands for.
 #[must_use]
 pub fn encode_query(query: &Query) -> Vec<u8> {
     match described(query) {
@@ -121,7 +121,7 @@ pub fn decode_query(bytes: &[u8]) -> Result<Query, Invalid> {
     }
 }
 
-/// A reply in full for an explanation, with an outcome decoded.
+/// Formats a reply in full for a failure message, decoding the operation outcome in it if there is one.
 pub(crate) fn readable(reply: &Reply) -> String {
     match Outcome::with_details_of(reply) {
         Some((outcome, details)) if details.is_empty() => format!("{outcome:?}"),

@@ -1,3 +1,4 @@
-//! What travels inside the types that released programs match on. A tape has its own: `scenario::tape::compat`.
+//! Encodes newer requests inside enums that cannot gain variants, because users' programs match on them.
+//! `scenario::tape::compat` does this for recorded runs.
 
 pub mod envelope;

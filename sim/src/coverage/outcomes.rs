@@ -41,12 +41,12 @@ const CASES: [Case; 31] = [
     ("full: receives", |it| is_full(it, Pool::Receives)),
 ];
 
-/// The names of the bits of [`seen`], from the lowest.
+/// The outcome name for each bit of the mask that [`seen`] returns, lowest bit first.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     CASES.iter().map(|(name, _)| *name).chain(["refused: level too low"])
 }
 
-/// One bit for each outcome in a history.
+/// A bitmask of the kinds of operation outcome that occur in a history.
 pub(super) fn seen(history: &History) -> u64 {
     let mut bits = 0;
     for (_, reply) in history.operations.iter().filter_map(|operation| operation.reply()) {

@@ -1,4 +1,5 @@
-//! Coverage of slow links, long turns and late restores. The rules about them pass vacuously unless a run has them.
+//! Coverage of slow links, long event-loop turns and restores of old backups. The checks on these pass vacuously in
+//! runs where they do not occur.
 
 use super::Coverage;
 

@@ -6,12 +6,12 @@
 use bytes::Bytes;
 use std::ops::Range;
 
-/// Bytes that directly follow the previous piece.
+/// One contiguous chunk of a file; it starts where the previous chunk ends.
 #[derive(Clone, Debug)]
 struct Piece {
     /// The file offset of the piece's end.
     end: usize,
-    /// Never empty.
+    /// The chunk's data; never empty.
     bytes: Bytes,
 }
 

@@ -9,7 +9,7 @@ const FILE: FileName = FileName::Segment(1);
 const OTHER: FileName = FileName::Segment(2);
 
 fn write(file: FileName, offset: u64, bytes: &'static [u8]) -> DiskOp {
-    // Two parts, as most writes have several.
+    // Split the data into two buffers, because most real writes have several.
     let (head, tail) = bytes.split_at(bytes.len() / 2);
     let parts = vec![Bytes::from_static(head), Bytes::from_static(tail)];
     DiskOp::Write { file, offset, parts }

@@ -1,4 +1,4 @@
-//! `sim mutants`: its arguments, the order of work, and what it prints.
+//! `sim mutants` (mutation testing): its arguments, the scheduling of builds and searches, and its output.
 //!
 //! One thread builds, because a build locks the target directory; `--jobs` threads search in the built programs. At the
 //! end an unpatched control build runs every seed and suite that the searches used: a failure that also occurs there
@@ -11,7 +11,7 @@
 //! | `mutant`, `found`, `finder` | its name, whether the median search found it, and how it is looked for |
 //! | `oracle`, `seeds_to_find`, `cpu_s_to_find`, `shrunk_events` | the rule that saw it, and medians; `null` if there is none |
 //! | `searches`, `searches_that_found` | how many there were, and how many of them found it |
-//! | `error` | in place of the last six: why it could not be tried |
+//! | `error` | why it could not be tried; replaces the six keys of the two rows above |
 //!
 //! The last line sums up: `mutants`, `found`, `errors`, `median_seeds_to_find`, `median_shrunk_events`, and
 //! `control_failed`, the seeds and suites that fail although nothing is planted.
@@ -85,7 +85,7 @@ type SearchResult = Result<(Vec<Trial>, Option<u64>), Error>;
 /// the control run was clean.
 ///
 /// # Errors
-/// Nothing could be run at all; says why.
+/// The reason why no mutant could be tested at all.
 pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let say = |error: Error| error.to_string();
     let workspace = scratch::workspace().map_err(say)?;
@@ -140,7 +140,7 @@ fn product_of(finder: &Finder) -> Product<'_> {
     }
 }
 
-/// The unpatched programs, by finder.
+/// The unpatched control build for each detection method.
 type Controls = Vec<(Finder, PathBuf)>;
 
 fn build_controls(scratch: &Scratch, mutants: &[Mutant]) -> Result<Controls, Error> {
@@ -159,15 +159,15 @@ fn build_controls(scratch: &Scratch, mutants: &[Mutant]) -> Result<Controls, Err
     Ok(controls)
 }
 
-/// Builds a program with the bug in it.
+/// Applies the mutant's patch to the scratch copy, builds it, and returns the program's path.
 fn plant(scratch: &Scratch, mutant: &Mutant) -> Result<PathBuf, Error> {
     scratch.restore()?;
     scratch.apply(mutant)?;
     scratch.build(&mutant.name, product_of(&mutant.finder))
 }
 
-/// Builds one mutant after another, searches in those that are built, and hands each result over as it
-/// comes.
+/// Builds the mutants in sequence while `jobs` threads search the finished builds for their bugs. Passes each result to
+/// `take` as soon as it is ready.
 fn hunt_all(
     scratch: &Scratch,
     mutants: Vec<Mutant>,
@@ -220,7 +220,7 @@ fn hunt_one(finder: &Finder, program: &Path, effort: Effort) -> SearchResult {
     Ok((trials, shrunk.flatten()))
 }
 
-/// The most seeds that a successful search needed, by world and starting seed.
+/// The most seeds that a successful search needed, by kind of build and starting seed.
 type SeedsNeeded = BTreeMap<(u8, u64), u64>;
 
 fn note_needed(needed: &mut SeedsNeeded, finder: &Finder, trials: &[Trial]) {
@@ -232,7 +232,8 @@ fn note_needed(needed: &mut SeedsNeeded, finder: &Finder, trials: &[Trial]) {
     }
 }
 
-/// Runs the needed seeds and all suites on the unpatched programs, and returns the names of the failures.
+/// Runs the seeds that found bugs, those before them, and all test suites on the unpatched programs, and returns the
+/// names of the failures.
 fn run_controls(
     controls: &Controls,
     needed: &SeedsNeeded,

@@ -1,4 +1,4 @@
-//! The search for one planted bug: runs the program that it was built into, and counts.
+//! The search for one planted bug: runs the patched program, and counts the seeds and CPU time until it fails.
 //!
 //! Owns the child processes. Each runs under `sh`, which limits and reports its CPU time, so a mutant that loops
 //! forever has a bounded cost.
@@ -30,7 +30,7 @@ const SIGXCPU: i32 = 24;
 pub struct Effort {
     /// Number of searches, each from its own starting seed.
     pub starts: u64,
-    /// Seeds of one search, at most.
+    /// Maximum number of seeds in one search.
     pub seeds_max: u64,
     /// Whether to shrink a failure.
     pub shrinks: bool,
@@ -43,7 +43,7 @@ pub struct Trial {
     pub start: u64,
     /// The rule or test that detected the bug, if any.
     pub oracle: Option<String>,
-    /// Number of seeds run, including the failing one; `None` for a finder without seeds.
+    /// Number of seeds run, including the failing one; `None` if the search is a model check or a test suite.
     pub seeds: Option<u64>,
     /// CPU seconds, user and system.
     pub cpu_s: f64,
@@ -64,7 +64,7 @@ pub const fn start(ordinal: u64) -> u64 {
     ordinal * SEEDS_BETWEEN_STARTS
 }
 
-/// What a child printed, and what it cost.
+/// The output, exit status and CPU time of a finished child process.
 struct Child {
     lines: Vec<String>,
     errors: String,
@@ -168,7 +168,7 @@ fn sweep(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Result<
     let mut run = child.json().filter(|line| line["verdict"].is_string()).count() as u64;
     if oracle.is_none() && run < seeds_max {
         oracle = child.ended_early(format!("{} ran {run} seeds of {seeds}", program.display()))?;
-        // The seed that aborted has printed no line.
+        // Also count the seed that aborted, which printed no result line.
         run += u64::from(oracle.is_some());
     }
     Ok(Trial { start, oracle, seeds: Some(run), cpu_s: child.cpu_s })
@@ -189,7 +189,7 @@ pub fn shrink(program: &Path, finder: &Finder, seed: u64) -> Result<Option<u64>,
 /// Runs `seeds` seeds from `start` on the unpatched program, and returns the failing ones.
 ///
 /// # Errors
-/// The program cannot be run, or did not run all of them.
+/// The program cannot be run, or did not finish all seeds.
 pub fn control(program: &Path, finder: &Finder, start: u64, seeds: u64) -> Result<Vec<u64>, Error> {
     let range = format!("{start}..{}", start + seeds);
     let child = run_seeds(program, finder, &range, &[])?;

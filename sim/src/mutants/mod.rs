@@ -1,10 +1,10 @@
 //! Mutation testing: plants bugs that real systems had into a copy of this workspace, one at a time, and measures
 //! how soon the simulator sees each.
 //!
-//! Owns the catalogue (`sim/mutants/NAME.patch`), the scratch copy, and what is counted. The production
-//! code has no switches for bugs: a patch is applied to the copy, the copy is built, and the simulator that
-//! comes out is run as a child process. Never touches the workspace itself.
-//! A tool of its own: it uses no world, scenario or oracle, and only the command line imports it.
+//! Owns the catalogue (`sim/mutants/NAME.patch`), the scratch copy, and what is counted. The production code has no
+//! switches for bugs: a patch is applied to the copy, the copy is built, and the simulator that comes out is run as a
+//! child process. Never touches the workspace itself. A standalone tool: it imports none of the simulator's runners,
+//! scenarios or oracles, and only the command line imports it.
 //! Next: [`patch`] for patch headers, [`scratch`] for the copy, [`hunt`] for the search, [`score`] for the figures,
 //! [`command`] for `sim mutants`.
 
@@ -16,7 +16,7 @@ pub mod scratch;
 
 use std::path::Path;
 
-/// A mutant could not be tried, or the search could not be run; says what to do.
+/// Why a mutant could not be built or tested. The message says how to fix the problem.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file of the workspace or of the scratch copy cannot be read or written.

@@ -9,23 +9,23 @@
 //! Short form: yes                                            (if it is one of the few for every build)
 //! ```
 //!
-//! A field may go on over several lines. Owns the catalogue's order: by name.
+//! A field may span several lines. The catalogue of patches is sorted by name.
 
 use super::Error;
 use std::path::Path;
 
-/// How a planted bug is looked for.
+/// The method used to detect a planted bug.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Finder {
-    /// Seeds in the lockstep world.
+    /// Random seeds in the lockstep simulation.
     Lockstep,
-    /// Seeds in the madsim world.
+    /// Random seeds in the madsim simulation.
     Madsim,
-    /// Seeds in the gateway world.
+    /// Random seeds in the madsim simulation with HTTP gateways.
     Gateway,
     /// A profile of the model check.
     Check(String),
-    /// A test suite of the package `tests`, or the unit tests of another, as in `server/security`.
+    /// A test suite of the package `tests`, or a module's unit tests in another package, as in `server/security`.
     Test(String),
 }
 
@@ -49,7 +49,7 @@ impl Finder {
         matches!(self, Self::Lockstep | Self::Madsim | Self::Gateway)
     }
 
-    /// The finder's name in a patch header.
+    /// The method as it is written after `Found by:` in a patch header.
     #[must_use]
     pub fn name(&self) -> String {
         match self {
@@ -67,13 +67,13 @@ impl Finder {
 pub struct Mutant {
     /// The file's name without `.patch`.
     pub name: String,
-    /// What is wrong.
+    /// A one-sentence description of the bug.
     pub what: String,
     /// The real bug that it imitates.
     pub stands_for: String,
-    /// The rules that should see it.
+    /// The names of the oracle rules that should detect the bug.
     pub seen_by: String,
-    /// How it is looked for.
+    /// The method used to detect the bug.
     pub finder: Finder,
     /// Whether it is in the short list that every CI build checks.
     pub is_in_short_form: bool,

@@ -1,7 +1,6 @@
-//! What the searches for a planted bug add up to, and how it is printed.
+//! Aggregates and formats the results of the searches for a planted bug.
 //!
-//! A search that found nothing counts as one that takes for ever: a mutant is found if the median
-//! search found it.
+//! A search that found nothing counts as infinitely long. A mutant is found if the median search found it.
 
 use super::Error;
 use super::hunt::Trial;
@@ -15,17 +14,17 @@ use std::collections::BTreeMap;
 pub struct Score {
     /// The mutant's name.
     pub mutant: String,
-    /// How it was looked for.
+    /// The name of the detection method.
     pub finder: String,
-    /// The rule that detected it most often; `None` if the median search found nothing.
+    /// The rule that detected the bug most often; `None` if the median search found nothing.
     pub oracle: Option<String>,
-    /// Number of searches that found it.
+    /// Number of searches that found the bug.
     pub found: usize,
     /// Total number of searches.
     pub trials: usize,
-    /// Seeds to the first detection, the median; none for a finder without seeds.
+    /// The median number of seeds until the bug was detected; `None` if it was not, or if the method uses no seeds.
     pub seeds: Option<u64>,
-    /// CPU seconds to the first detection, the median.
+    /// The median CPU time until the bug was detected, in seconds.
     pub cpu_s: Option<f64>,
     /// Events left after shrinking; `None` if the failure was not shrunk.
     pub shrunk_events: Option<u64>,
@@ -57,13 +56,13 @@ impl Score {
         }
     }
 
-    /// Whether the median search saw it.
+    /// Whether the median search detected the bug.
     #[must_use]
     pub const fn is_found(&self) -> bool {
         self.oracle.is_some()
     }
 
-    /// One JSON object.
+    /// The score as one JSON object.
     #[must_use]
     pub fn to_json(&self) -> Value {
         json!({
@@ -141,7 +140,7 @@ pub fn table(scores: &[Score]) -> String {
     out
 }
 
-/// How many were found, and how many seeds the median mutant took.
+/// The totals as JSON: how many mutants were detected, and the medians of seeds needed and of events after shrinking.
 #[must_use]
 pub fn summary(scores: &[Score]) -> Value {
     let found = scores.iter().filter(|score| score.is_found()).count();

@@ -13,21 +13,22 @@ use std::process::{Command, Output, Stdio};
 /// A program to build from the copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Product<'a> {
-    /// `sim` with the lockstep world and the model check.
+    /// The `sim` binary with the lockstep simulation and the model checker.
     Sim,
-    /// `sim` with the madsim world too.
+    /// The `sim` binary with feature `sim`, which adds the madsim simulation.
     SimWithMadsim,
     /// The test binary that contains this suite: that of the package `tests`, or a package's unit tests for a name like
     /// `server/security`.
     Test(&'a str),
 }
 
-/// A copy of the workspace, and what was built of it.
+/// A scratch copy of the workspace, with its build outputs.
 #[derive(Debug)]
 pub struct Scratch {
-    /// Absolute; holds `tree`, `target` and `bin`.
+    /// The absolute path of the directory that contains `tree`, `target` and `bin`.
     directory: PathBuf,
-    /// The workspace's files as of the start, so that it can be edited during the run.
+    /// The contents of the workspace's files, read once at the start so that the workspace can be edited during the
+    /// run.
     files: BTreeMap<PathBuf, Vec<u8>>,
 }
 
@@ -49,7 +50,7 @@ fn run(command: &mut Command, name: &str) -> Result<Output, Error> {
     command.stdin(Stdio::null()).output().map_err(Error::cannot("run", Path::new(name)))
 }
 
-/// The end of what a program printed.
+/// The last lines of a program's standard output and standard error.
 fn printed(output: &Output) -> String {
     const LINES_MAX: usize = 40;
     let text = [&output.stdout[..], &output.stderr[..]].concat();
@@ -128,10 +129,10 @@ impl Scratch {
         Ok(())
     }
 
-    /// Plants a bug into a copy that is equal to the workspace.
+    /// Applies the mutant's patch to the copy, which must have been restored first.
     ///
     /// # Errors
-    /// [`Error::Apply`].
+    /// [`Error::Apply`] if the patch does not apply.
     pub fn apply(&self, mutant: &Mutant) -> Result<(), Error> {
         let mut git = Command::new("git");
         // Hide the enclosing repository, or git would resolve the paths against the workspace.
@@ -149,11 +150,11 @@ impl Scratch {
     /// Builds the copy and saves the program under its own name, so that the next build does not overwrite it.
     ///
     /// # Errors
-    /// [`Error::Build`].
+    /// [`Error::Build`] if the copy does not compile.
     pub fn build(&self, name: &str, product: Product<'_>) -> Result<PathBuf, Error> {
         let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         match product {
-            // Without the world of processes, nodes and clients need not be built.
+            // Without the default feature `processes`, the node and client crates need not be built.
             Product::Sim => {
                 cargo.args(["build", "-p", "sim", "--bin", "sim", "--no-default-features"])
             }
@@ -195,7 +196,7 @@ impl Scratch {
     }
 }
 
-/// The last program that cargo's messages name.
+/// The path of the last executable in Cargo's JSON messages.
 fn executable(messages: &str) -> Option<PathBuf> {
     let mut programs = messages.lines().rev().filter_map(|line| {
         let message: serde_json::Value = serde_json::from_str(line).ok()?;

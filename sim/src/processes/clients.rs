@@ -1,4 +1,5 @@
-//! The clients of this world: tasks that reach the nodes through the proxy, and draw their operations or play the tape.
+//! The clients of a real-process run: tasks that reach the nodes through the proxy, and either generate random
+//! operations or replay those listed in the scenario (its tape).
 //!
 //! Next: `real_nodes::clients` for the workload; `tap`, which records the history and checks message bodies.
 
@@ -51,7 +52,7 @@ impl Caller for Proxied {
     }
 }
 
-/// Starts a client. Tape times count from `began`.
+/// Starts a client. The times of the scenario's recorded operations are relative to `began`.
 pub(super) fn start(actor: Arc<Actor<Proxied>>, scenario: &Scenario, began: Instant) {
     if let Some(tape) = &scenario.tape {
         let own = tape.operations.iter().filter(|operation| operation.client == actor.number);
@@ -62,10 +63,10 @@ pub(super) fn start(actor: Arc<Actor<Proxied>>, scenario: &Scenario, began: Inst
     }
 }
 
-/// Plays each operation of the tape at its time, even after the client is stopped: a short fault phase may end before a
-/// real cluster has a leader.
+/// Issues each recorded operation at its scheduled time, even after the client is stopped: a short fault phase may end
+/// before a real cluster has a leader.
 async fn play(actor: Arc<Actor<Proxied>>, operations: Vec<Operation>, began: Instant) {
-    // The tape counts as one more call, so that the run waits for its end.
+    // Count the replay itself as an unanswered call, so that the run waits until it has finished.
     actor.unanswered.fetch_add(1, Ordering::Relaxed);
     let (mut connection, mut calls) = (None, JoinSet::new());
     for Operation { at_us, ask, place, .. } in operations {

@@ -1,4 +1,4 @@
-//! The phases of a run: start, inject faults, repair, converge, drain, judge.
+//! The phases of a run: start, inject faults, repair, converge, drain, check.
 //!
 //! Next: `real_nodes::course` for the phases, `faults` for what breaks, `judge` for the verdict.
 
@@ -28,8 +28,8 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Extra time for convergence, in microseconds, because a real machine has other load. It also covers the longest delay
-/// of a message beyond its lease.
+/// Extra time for convergence, in microseconds, because a real machine has other load. It also covers the longest time
+/// that a message stays delayed beyond its lease.
 const SLACK_US: u64 = 20_000_000;
 
 /// Everything that a run owns. The field order kills the processes before their directory is deleted.
@@ -203,7 +203,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Kills all processes, and judges all that was seen.
+    /// Kills all processes, and checks the recorded history and the nodes' logs against all rules.
     fn judge(mut self, result: Result<(), Violation>, settled: Settled) -> Report {
         self.faults.members.iter_mut().for_each(Member::kill);
         let at_us = self.now_us();

@@ -26,7 +26,7 @@ pub(super) async fn status(address: &str) -> Option<NodeStatus> {
     }
 }
 
-/// A stale read: the node's applied index and its reply.
+/// Performs a stale read on one node, and returns the node's applied index and its reply.
 pub(super) async fn query(address: &str, query: &Query) -> Option<(LogIndex, Reply)> {
     let asked = ask(address, Call::QueryStale, query.encode().into());
     match timeout(REQUEST_TIMEOUT, asked).await.ok()?? {

@@ -1,4 +1,4 @@
-//! Injects faults.
+//! Injects a scenario's faults into a cluster of real processes.
 //!
 //! Owns the mapping of a scenario's faults to processes and links, and the list of unsupported faults.
 //! Next: `links` and `nodes` for what is done.
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// One in this many cuts resets the connections; the others are silent.
+/// One in this many link cuts also resets the TCP connections; the others only stall the traffic.
 const RESET_ONE_IN: u32 = 4;
 /// Longest duration of a `lag` fault.
 const LAG_MAX: Duration = Duration::from_secs(600);
@@ -28,7 +28,7 @@ pub(super) struct Faults {
     links: Arc<Links>,
     /// The nodes, in the order of their numbers.
     pub(super) members: Vec<Member>,
-    /// The number of clients, including the probe.
+    /// The number of clients, including the one that probes the cluster after the fault phase.
     clients: u64,
     stream: Stream,
     /// Counts of skipped faults and settings, by name.
@@ -38,7 +38,7 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    /// An injector with no fault in force.
+    /// Creates an injector with no active faults.
     pub(super) fn new(scenario: &Scenario, links: Arc<Links>, members: Vec<Member>) -> Self {
         let clients = scenario.workload.clients + 1;
         let stream = Stream::new(scenario.seed, "resets");
@@ -138,7 +138,7 @@ impl Faults {
             | Fault::ClientLinks { .. }
             | Fault::DiskReads { .. }
             | Fault::WorkPrice { .. } => unreachable!("conditions are not injected"),
-            // These repair faults that were skipped.
+            // Nothing to undo: the clock and disk faults that these would repair were skipped.
             Fault::ClockRepair { .. } | Fault::DiskFree { .. } => {}
         }
         Ok(Vec::new())
@@ -169,7 +169,7 @@ impl Faults {
     }
 }
 
-/// The scenario's settings and tape lines that real processes do not support.
+/// The scenario's settings and recorded events that real processes do not support, counted by name.
 fn unsupported(scenario: &Scenario) -> BTreeMap<String, u64> {
     let tape = scenario.tape.as_ref();
     let on_tape = |count: fn(&Tape) -> usize| tape.map_or(0, |tape| count(tape) as u64);
@@ -189,7 +189,7 @@ fn unsupported(scenario: &Scenario) -> BTreeMap<String, u64> {
     counted(asked)
 }
 
-/// Tape operations that the client library can only approximate.
+/// Counts the scenario's recorded operations that the client library can only approximate.
 fn approximated(scenario: &Scenario) -> BTreeMap<String, u64> {
     let operations = || scenario.tape.iter().flat_map(|tape| &tape.operations);
     let placed = operations().filter(|operation| operation.place.node().is_some());

@@ -1,4 +1,5 @@
-//! The verdict: the committed log from the data directories, the history from the wire, and all rules.
+//! Checks a real-process run against all rules, using the committed log from the nodes' data directories and the client
+//! history that the proxy recorded.
 //!
 //! The most up-to-date log serves as the committed log, because it has every committed entry (Raft §5.4.1). If the
 //! cluster has converged, it is cut at the common applied index, and all other logs must match up to there. Otherwise
@@ -21,24 +22,25 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
-/// All that a run is judged by.
+/// The data collected from a run, which the oracles check.
 #[derive(Clone, Debug)]
 pub struct Evidence {
-    /// What clients and nodes said to each other.
+    /// The clients' requests and the nodes' responses.
     pub history: History,
-    /// What was committed.
+    /// The committed log, read from the nodes' data directories.
     pub log: CommittedLog,
     /// The dedup window of all nodes.
     pub dedup_window_millis: u64,
     /// The session limit of all nodes.
     pub sessions_max: usize,
-    /// What each node's queues said after the log's last entry; empty if the cluster has not converged.
+    /// Each node's replies to the final reads of its queues, made after it applied the last entry; empty if the cluster
+    /// has not converged.
     pub answers: Vec<(NodeId, Vec<(Query, Reply)>)>,
     /// When the processes were killed, microseconds.
     pub at_us: u64,
 }
 
-/// Judges a run.
+/// Checks a run against all rules.
 ///
 /// # Errors
 /// The first rule that does not hold.
@@ -52,8 +54,9 @@ pub fn judge(evidence: &Evidence) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Where the client library sent both a command and a placeholder under one session and sequence, records the one that
-/// took effect in the log. If neither did, the operation is unchanged.
+/// The client library may send a placeholder under the session and sequence of an abandoned command. For each such
+/// operation, records in the history which of the two took effect in the log. If neither did, the operation is
+/// unchanged.
 pub(super) fn resolve_placeholders(
     evidence: &mut Evidence,
     placeholders: &BTreeMap<OperationId, Vec<Command>>,
@@ -134,7 +137,7 @@ pub(super) fn committed_log(
     Ok(log)
 }
 
-/// Writes the scenario, the verdict and the history beside the data directories, for people.
+/// Writes the scenario, the verdict and the history as text files next to the data directories, for debugging.
 pub(super) fn write_evidence(
     home: &Path,
     scenario: &Scenario,

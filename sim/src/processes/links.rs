@@ -1,7 +1,7 @@
 //! The state of all links: cuts, lag and latency.
 //!
 //! Owns no socket. A link has one direction. Data on a cut link waits silently, as in TCP, until one end gives up.
-//! Next: `proxy`, which consults the links for every piece that it forwards.
+//! Next: `proxy`, which consults the links for every chunk of bytes that it forwards.
 
 use crate::real_nodes::cuts::End;
 use crate::real_nodes::lock;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// TCP's minimum retransmission timeout.
 const RESEND_AFTER: Duration = Duration::from_millis(200);
-/// Highest latency after the repair, in microseconds.
+/// Highest latency after the fault phase has ended, in microseconds.
 const HEALED_LATENCY_US_MAX: u64 = 2_000;
 
 /// A growing delay on a node's incoming traffic.
@@ -32,13 +32,13 @@ struct State {
     stream: Stream,
     cut: BTreeSet<(End, End)>,
     lags: BTreeMap<u64, Lag>,
-    /// How often the connections between two ends were reset. The key has the smaller end first.
+    /// How often the connections between two endpoints were reset. The key has the smaller endpoint first.
     resets: BTreeMap<(End, End), u64>,
-    /// Pieces that were passed on.
+    /// Number of chunks of bytes that the proxy has forwarded.
     pieces: u64,
 }
 
-/// All links of a run.
+/// The fault state of all network links between nodes and clients.
 #[derive(Debug)]
 pub(super) struct Links {
     state: Mutex<State>,
@@ -46,7 +46,7 @@ pub(super) struct Links {
 }
 
 impl Links {
-    /// Links that all work.
+    /// Creates the links, with none cut or lagging.
     pub(super) fn new(seed: u64, network: &Network) -> Self {
         let state = State {
             network: network.clone(),
@@ -59,7 +59,7 @@ impl Links {
         Self { state: Mutex::new(state), changed: watch::Sender::new(()) }
     }
 
-    /// The earliest arrival time of a piece sent now.
+    /// The earliest arrival time of a chunk of bytes sent now.
     pub(super) fn due(&self, from: End, to: End) -> Instant {
         let now = Instant::now();
         let State { network, stream, lags, pieces, .. } = &mut *lock(&self.state);
@@ -80,7 +80,7 @@ impl Links {
         due
     }
 
-    /// Number of pieces sent so far.
+    /// Number of chunks of bytes sent over all links so far.
     pub(super) fn pieces(&self) -> u64 {
         lock(&self.state).pieces
     }
@@ -89,18 +89,18 @@ impl Links {
         lock(&self.state).cut.contains(&(from, to))
     }
 
-    /// Waits until a link works.
+    /// Waits until the link from `from` to `to` is not cut.
     pub(super) async fn until_working(&self, from: End, to: End) {
         let mut changed = self.changed.subscribe();
         while self.is_cut(from, to) && changed.changed().await.is_ok() {}
     }
 
-    /// How often the connections between two ends were reset so far.
+    /// How often the connections between two endpoints were reset so far.
     pub(super) fn resets(&self, one: End, other: End) -> u64 {
         lock(&self.state).resets.get(&pair(one, other)).copied().unwrap_or(0)
     }
 
-    /// Waits until the connections between two ends are reset once more.
+    /// Waits until the connections between two endpoints have been reset more than `before` times.
     pub(super) async fn until_reset(&self, one: End, other: End, before: u64) {
         let mut changed = self.changed.subscribe();
         while self.resets(one, other) == before && changed.changed().await.is_ok() {}
@@ -111,7 +111,7 @@ impl Links {
         lock(&self.state).cut.insert((from, to));
     }
 
-    /// Resets the connections between two ends, as a restarted firewall does.
+    /// Resets the connections between two endpoints, as a restarted firewall does.
     pub(super) fn reset(&self, one: End, other: End) {
         *lock(&self.state).resets.entry(pair(one, other)).or_default() += 1;
         self.changed.send_replace(());

@@ -1,6 +1,6 @@
-//! The world of processes: real `node` processes on the loopback interface, with real time.
+//! The real-process runner: real `node` processes on the loopback interface, with real time.
 //!
-//! Runs a [`Scenario`] as the simulated worlds do: the same client operations, fault schedule and oracles. All traffic
+//! Runs a [`Scenario`] as the simulations do: the same client operations, fault schedule and oracles. All traffic
 //! passes through a proxy that delays, cuts and resets; processes are killed with SIGKILL and stopped with SIGSTOP. The
 //! proxy decodes client traffic, so the history has the session and sequence of every command and the index of every
 //! answer. The committed log is read from the data directories after the processes have ended.
@@ -12,9 +12,9 @@
 //! accepts, and snapshots are off, so that the whole log is kept. A node's internals (votes, commit indices, digests)
 //! are not observed.
 //!
-//! Next: `course` for a run from beginning to end, `proxy` and `links` for the network, `tap` for the
-//! history, `nodes` for the processes, `clients` for the workload, [`judge()`] for the verdict. What this world shares
-//! with the madsim world is in `real_nodes`.
+//! Next: `course` for a run from beginning to end, `proxy` and `links` for the network, `tap` for the history, `nodes`
+//! for the processes, `clients` for the workload, [`judge()`] for the verdict. The code shared with the madsim runner
+//! is in `real_nodes`.
 
 mod clients;
 pub mod command;
@@ -34,7 +34,7 @@ use crate::scenario::Scenario;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// How a run ended, and what it left out.
+/// The result of a run, and the parts of its scenario that were skipped or approximated.
 #[derive(Debug)]
 pub struct Report {
     /// The outcome, without the counts that only a simulation knows. Its hash is that of the scenario.
@@ -43,7 +43,7 @@ pub struct Report {
     pub skipped: BTreeMap<String, u64>,
     /// How often each feature was approximated, by its name and substitute.
     pub replaced: BTreeMap<String, u64>,
-    /// What was seen, if the nodes could be started and their disks read.
+    /// The recorded history and committed log, if the nodes could be started and their disks read.
     pub evidence: Option<Evidence>,
     /// After a violation, the directory that keeps the nodes' data, their logs and the history.
     pub kept: Option<PathBuf>,

@@ -22,9 +22,9 @@ use std::process::{Child, Command, Stdio};
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 /// Ports tried before giving up.
 const PORT_ATTEMPTS_MAX: usize = 1_000;
-/// Lines of a process's log that are shown.
+/// Number of final lines of a process's log file that are shown if it exits unexpectedly.
 const LOG_TAIL_LINES: usize = 8;
-/// Bytes of the log that are read at once.
+/// The size of each read of a node's Raft log, in bytes.
 const READ_BYTES: usize = 1024 * 1024;
 
 /// A node and its process.
@@ -37,7 +37,7 @@ pub(super) struct Member {
     binary: PathBuf,
     flags: Vec<String>,
     process: Option<Child>,
-    /// How often it was started.
+    /// The number of times that the node's process was started.
     pub(super) lives: u64,
 }
 
@@ -60,7 +60,7 @@ pub(super) fn free_addresses(count: u64) -> Result<Vec<String>, String> {
     Ok(held.into_iter().map(|(port, _)| format!("127.0.0.1:{port}")).collect())
 }
 
-/// Mints a cluster id from the founders and their advertised addresses.
+/// Generates a cluster id from the founders and their advertised addresses.
 pub(super) fn mint_cluster(founders: &[(NodeId, String)]) -> Result<ClusterId, String> {
     let mut random = [0; 8];
     getrandom::fill(&mut random)
@@ -69,8 +69,8 @@ pub(super) fn mint_cluster(founders: &[(NodeId, String)]) -> Result<ClusterId, S
 }
 
 impl Member {
-    /// Makes a node's data directory in `home`. It listens at `address`; the cluster knows it by its
-    /// address among the founders.
+    /// Makes a node's data directory in `home`. The node will listen at `address`; its peers use the proxy address
+    /// listed in `identity`.
     pub(super) fn prepare(
         home: &Path,
         binary: &Path,
@@ -125,30 +125,30 @@ impl Member {
     /// Sends SIGKILL, which also kills a stopped process, and waits until the process is gone.
     pub(super) fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            // Errors mean that it is gone already.
+            // An error means that the process has already exited.
             let _ = process.kill();
             let _ = process.wait();
         }
     }
 
-    /// SIGSTOP, which does nothing to a stopped process.
+    /// Sends SIGSTOP, which has no effect if the process is already stopped.
     pub(super) fn pause(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// SIGCONT, which does nothing to a running process.
+    /// Sends SIGCONT, which has no effect if the process is running.
     pub(super) fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
     fn signal(&self, signal: Signal) {
         if let Some(process) = &self.process {
-            // An error means that it is gone already, which is noticed by `ended`.
+            // An error means that the process has already exited, which `ended` reports.
             let _ = kill_process(Pid::from_child(process), signal);
         }
     }
 
-    /// If the process ended by itself: how, and the last lines of its log.
+    /// If the process has exited without being killed, returns its exit status and the last lines of its log file.
     pub(super) fn ended(&mut self) -> Option<String> {
         let status = self.process.as_mut()?.try_wait().ok().flatten()?;
         self.process = None;

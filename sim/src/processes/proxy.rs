@@ -1,4 +1,4 @@
-//! The proxy that everything passes through.
+//! The TCP proxy that carries all traffic between nodes, and between clients and nodes.
 //!
 //! A node's advertised address belongs to the proxy. A peer identifies itself in its first frame, so one listener
 //! serves all peers. Each client has its own address for each node and is refused at the advertised one, so that it
@@ -22,16 +22,16 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Bytes of one piece, at most.
+/// Maximum size of a chunk that the proxy reads and forwards at once.
 const PIECE_BYTES_MAX: usize = 64 * 1024;
-/// Limit on pieces in flight on one link; the sender waits at the limit.
+/// Limit on chunks in flight on one link; the sender waits at the limit.
 const PIECES_MAX: usize = 256;
-/// Timeout for a caller's hello.
+/// Timeout for the first frame (the hello) of an incoming connection.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// After one end closes, the other has this long to close too.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What all connections share.
+/// The state shared by all proxied connections.
 #[derive(Clone, Debug)]
 pub(super) struct Proxy {
     pub(super) links: Arc<Links>,
@@ -126,8 +126,8 @@ async fn read_hello(stream: &mut TcpStream) -> Option<(u64, Bytes)> {
     }
 }
 
-/// Passes bytes on in one direction until there are no more or one end is gone; `note` sees them as
-/// they come out of the link.
+/// Forwards bytes in one direction until the stream ends or either side disconnects. Calls `note` with each chunk just
+/// before it is delivered.
 async fn pass(
     links: &Links,
     from: End,
@@ -165,7 +165,7 @@ async fn pass(
             }
         }
         links.until_working(from, to).await;
-        // Fails if the end is gone already.
+        // Ignore the error: it means that the receiver has already disconnected.
         let _ = writer.shutdown().await;
     };
     let (mut read, mut write) = (pin!(read), pin!(write));

@@ -28,17 +28,18 @@ use std::time::Instant;
 /// The message bodies of a response that are not yet assigned to one of its replies.
 type Bodies = std::vec::IntoIter<Bytes>;
 
-/// What was seen of the clients so far.
+/// Builds the history from the client traffic that passes through the proxy.
 #[derive(Debug)]
 pub(super) struct Recorder {
     origin: Instant,
     pub(super) history: History,
     operations: BTreeMap<(SessionId, Sequence), OperationId>,
-    /// Other commands sent under an operation's sequence: placeholders, or the original if a placeholder overtook it.
+    /// Further commands sent with an operation's sequence number: the placeholders that the client library sends for an
+    /// abandoned command, or the original if a placeholder arrived first.
     pub(super) placeholders: BTreeMap<OperationId, Vec<Command>>,
     /// For each session, the sequence below which the client has acknowledged all replies.
     acknowledged: BTreeMap<SessionId, Sequence>,
-    /// By node: how often its process was started.
+    /// For each node, the number of times that its process was started.
     pub(super) lives: Vec<u64>,
     /// The first violation found while recording.
     pub(super) violation: Option<Violation>,
@@ -58,7 +59,7 @@ impl Recorder {
         }
     }
 
-    /// Time since the beginning, microseconds.
+    /// Microseconds since the recorder was created.
     pub(super) fn now_us(&self) -> u64 {
         u64::try_from(self.origin.elapsed().as_micros()).expect("runs are short")
     }
@@ -67,7 +68,7 @@ impl Recorder {
         Violation::new(Rule::Integrity, self.now_us(), what)
     }
 
-    /// Records a block sent to a node.
+    /// Records a block (a batch of commands, or a session request) that a client sent to a node.
     fn propose(&mut self, client: u64, bytes: &Bytes) -> Result<Purpose, Violation> {
         let block = Block::parse(bytes).map_err(|error| {
             self.integrity(format!("client {client} sends what is no block: {error}"))
@@ -110,7 +111,8 @@ impl Recorder {
             return Ok(());
         }
         others.push(command);
-        // A placeholder may overtake its command on another connection, but only one real command is allowed.
+        // The placeholder for an abandoned command may arrive first, on another connection. But each sequence number
+        // may have only one real command.
         let known: Vec<&Command> = others.iter().chain([first]).collect();
         if known.iter().filter(|command| !is_placeholder(command)).count() <= 1 {
             return Ok(());
@@ -229,7 +231,7 @@ impl Recorder {
     }
 }
 
-/// What a request was about.
+/// The kind of a pending request, with the data needed to record its response.
 #[derive(Clone, Debug)]
 enum Purpose {
     Open,
@@ -255,7 +257,7 @@ pub(super) struct Conversation {
 }
 
 impl Conversation {
-    /// A connection that was just made.
+    /// Starts recording a new connection from `client` to `node`.
     pub(super) fn new(recorder: Arc<Mutex<Recorder>>, client: u64, node: u64) -> Self {
         let (asked, answered) = (Frames::default(), Frames::default());
         Self { recorder, client, node, asked, answered, requests: BTreeMap::new() }

@@ -1,18 +1,18 @@
-//! The compact log: a run on a few screens, one line for each thing that matters.
+//! The compact log: a summary of a run that fits a few screens, with one line for each important event.
 //!
 //! Owns the layout: the time, a column for each node, the term and the commit index of the node that the line is about,
 //! and then what happened to nodes, what was broken, and what clients did, each further to the right. Messages are left
-//! out; commits and operations that go well are folded. Lines have at most 120 characters. Next: [`Sign`] for what the
-//! symbols mean.
+//! out; consecutive commits and client operations are collapsed into one line. Lines have at most 120 characters. Next:
+//! [`Sign`] for what the symbols mean.
 
 use crate::trace::step::seconds;
 use crate::trace::{LineSink, NodeState, Party, Role, Sign, Step, What};
 
-/// Characters of a line, at most.
+/// Maximum length of a line, in characters.
 const LINE_CHARS_MAX: usize = 120;
 /// Up to this many routine events in a row are printed singly; more are folded into one line.
 const UNFOLDED_MAX: usize = 2;
-/// Longest time that one folded line covers, in microseconds.
+/// Longest time span of routine events that are collapsed into one line, in microseconds.
 const FOLDED_US_MAX: u64 = 500_000;
 /// Indentation step between node events, faults and client operations.
 const INDENT: usize = 18;
@@ -72,7 +72,7 @@ impl Compact {
         Self { lanes, turns: Vec::new(), routine: Vec::new(), lines }
     }
 
-    /// Takes the next step.
+    /// Processes the next step of the trace.
     pub fn read(&mut self, step: Step) {
         let Step { at_us, who, what, .. } = step;
         if self.turns.first().is_some_and(|(since_us, ..)| *since_us != at_us) {

@@ -16,7 +16,7 @@ use recording::Recording;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// Runs a scenario in some world and writes to the given trace.
+/// A function that runs a scenario and writes to the given trace.
 pub type Traced = fn(&Scenario, Trace) -> Outcome;
 
 /// Without a violation, the page focuses on this many microseconds after the last election.
@@ -38,7 +38,7 @@ pub fn report(scenario: &Scenario, caption: &Caption, traced: Traced) -> (Outcom
     });
     let focus_us = match &first.verdict {
         Verdict::Ok => elected_us.load(Ordering::Relaxed) + AFTER_ELECTION_US,
-        // A violation over the whole log has no time; the focus is then the end of the run.
+        // A violation found by checking the whole log has no timestamp; the page then focuses on the end of the run.
         Verdict::Safety(violation) | Verdict::Liveness(violation) if violation.at_us > 0 => {
             violation.at_us
         }

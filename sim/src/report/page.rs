@@ -13,18 +13,18 @@ const TEMPLATE: &str = include_str!("page.html");
 /// The template's placeholder for the data.
 const PLACE: &str = "{{RUN}}";
 
-/// What a page says besides the steps of a run.
+/// The run's metadata that the HTML report shows in addition to its steps.
 #[derive(Clone, Debug, Serialize)]
 pub struct Caption {
     /// What was run: a seed or a file.
     pub name: String,
     /// The command that runs it again.
     pub replay: String,
-    /// When everything was repaired, microseconds.
+    /// When the fault phase ended, in microseconds.
     pub healed_us: u64,
 }
 
-/// The page of a run.
+/// Renders the HTML report of a run.
 #[must_use]
 pub fn page(caption: &Caption, outcome: &Outcome, mut recording: Recording) -> String {
     let (rule, explanation, at_us, about) = match &outcome.verdict {

@@ -1,15 +1,16 @@
-//! Keeps what a page needs of a run, however long it was.
+//! Selects a bounded part of a run's trace for the HTML report.
 //!
-//! Owns the selection: major events and faults, the operations nearest to the focus, and every message and state change
-//! in a window around it. Omitted items are counted. Next: [`page`](mod@super::page).
+//! Owns the selection: major events and faults, the operations nearest to the focus (the moment that the report is
+//! about), and every message and state change in a window around it. Omitted items are counted. Next:
+//! [`page`](mod@super::page).
 
 use crate::trace::{NodeState, Party, Role, Sign, Step, What};
 use serde::Serialize;
 use std::collections::{BTreeSet, VecDeque};
 
-/// Limit on steps in the window.
+/// Limit on steps in the window, the part of the trace that is kept in full.
 const STEPS_MAX: usize = 11_000;
-/// Limit on steps up to the focus; the rest of the window is for later steps.
+/// Limit on steps kept from before the moment that the report focuses on; the rest of `STEPS_MAX` is for later ones.
 const STEPS_BEFORE_MAX: usize = 9_000;
 /// Limit on major events and faults.
 const TURNS_MAX: usize = 6_000;
@@ -19,7 +20,7 @@ const OPERATIONS_MAX: usize = 4_000;
 /// An operation as its client sees it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Operation {
-    /// Its ordinal in the history.
+    /// The operation's index in the history.
     pub operation: usize,
     /// The client that made the request.
     pub who: Party,
@@ -33,20 +34,20 @@ pub struct Operation {
     pub answer: String,
 }
 
-/// A run, as far as a page shows it.
+/// The part of a run's trace that the HTML report shows.
 #[derive(Clone, Debug, Serialize)]
 pub struct Recording {
     /// The moment that the page focuses on, in microseconds.
     pub focus_us: u64,
-    /// When the last step was.
+    /// The time of the run's last step, in microseconds.
     pub end_us: u64,
     /// Major events and faults of the whole run.
     pub turns: VecDeque<Step>,
     /// Operations of clients.
     pub operations: Vec<Operation>,
-    /// The state of each node at the start of the window.
+    /// The state of each node before the first of `steps`.
     pub before: Vec<NodeState>,
-    /// Everything in the window.
+    /// All steps in the window of time around `focus_us`.
     pub steps: VecDeque<Step>,
     /// Counts of omitted items: steps before the window, steps after it, major events, operations.
     pub left_out: [u64; 4],
@@ -67,7 +68,7 @@ impl Recording {
         }
     }
 
-    /// Takes the next step.
+    /// Processes the next step of the trace.
     pub fn read(&mut self, step: Step) {
         self.end_us = step.at_us;
         match &step.what {
@@ -115,7 +116,7 @@ impl Recording {
         }
     }
 
-    /// Applies a step that drops out of the window to the window's initial state.
+    /// Updates the node states in `before` with a step that is evicted from the front of `steps`.
     fn forget(&mut self, step: &Step) {
         let Party::Node(node) = step.who else { return };
         let Some(before) = usize::try_from(node - 1).ok().and_then(|at| self.before.get_mut(at))

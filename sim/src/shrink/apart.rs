@@ -38,7 +38,7 @@ struct Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        // It may have ended already.
+        // Ignore errors: the child may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -147,7 +147,7 @@ mod tests {
         Outcome { trace_hash: u64::MAX, ..Outcome::of(scenario.seed, verdict) }
     }
 
-    /// What a child answers to the scenario of a seed.
+    /// The result line that a child process writes for the scenario of `seed`.
     fn answer(seed: u64) -> String {
         let mut answer = Vec::new();
         let line = serde_json::to_string(&Scenario::from_seed(seed)).expect("a scenario");

@@ -1,4 +1,4 @@
-//! A scenario as a list of lines that can be taken out.
+//! Views a scenario as a list of events ("lines") that the shrinker can remove one by one.
 
 use crate::scenario::tape::Tape;
 use crate::scenario::{Fault, Scenario};
@@ -49,7 +49,7 @@ pub(super) fn only(scenario: &Scenario, lines: &[Line]) -> Scenario {
     Scenario { faults, tape, ..scenario.clone() }
 }
 
-/// The number of events. An ambush counts once for each of its moments.
+/// The number of events in a scenario. A `Fault::Ambush` counts once for each time that it isolates a leader.
 pub(super) fn weight(scenario: &Scenario) -> u64 {
     let weight_of = |fault: &Fault| match fault {
         Fault::Ambush { moments, .. } => moments.len().max(1),

@@ -1,4 +1,4 @@
-//! Ways to make a scenario simpler, each tried on the best one so far.
+//! The shrinker's simplification passes. Each is applied to the shortest failing scenario so far.
 
 use super::lines::{lines, only};
 use super::{Search, events, tasks, thin};
@@ -9,9 +9,9 @@ use crate::scenario::{Admin, EngineSettings, Fault, PoorLink, Scenario};
 use crate::workload::{Ask, Letter, Receive};
 use std::collections::BTreeMap;
 
-/// Pairs of lines are removed only from scenarios with at most this many lines.
+/// The shrinker tries to remove pairs of events only from scenarios with at most this many events.
 const PAIRED_LINES_MAX: usize = 24;
-/// Gaps up to this many microseconds are not worth shortening.
+/// Gaps between events of up to this many microseconds are not worth shortening.
 const GAP_US_MIN: u64 = 10_000;
 /// Sections of a scenario file whose defaults inject no faults.
 const SECTIONS: [&str; 6] = ["engine", "network", "streams", "disk", "turns", "workload"];
@@ -37,8 +37,9 @@ impl Search<'_> {
         *self.best() != before
     }
 
-    /// Tighter limits may need fewer events to fail: a snapshot follows one entry instead of a thousand. They are kept
-    /// only if they save events, so that this and [`reset_settings`](Self::calm_down) do not undo each other forever.
+    /// Tries lower engine limits, with which the failure may need fewer events: a snapshot then follows one entry
+    /// instead of a thousand. A lower limit is kept only if it saves events, so that this pass and
+    /// [`reset_settings`](Self::reset_settings) do not undo each other forever.
     fn tighten(&mut self) {
         for tighter in LIMIT_TIGHTENERS {
             let before = self.best.clone();
@@ -53,7 +54,7 @@ impl Search<'_> {
         }
     }
 
-    /// Tries the best scenario with one change.
+    /// Applies `change` to a copy of the best scenario, and keeps the copy if it still fails. Returns whether it did.
     fn tries_with(&mut self, change: impl FnOnce(&mut Scenario)) -> bool {
         let mut candidate = self.best().clone();
         change(&mut candidate);
@@ -65,7 +66,8 @@ impl Search<'_> {
         thin(&lines(&whole), |left| self.tries(only(&whole, left)));
     }
 
-    /// Some lines can only be removed together: a crash and its restart, or a lease and its acknowledgement.
+    /// Tries to remove events in pairs, because some can only be removed together: a crash and its restart, or a lease
+    /// and its acknowledgement.
     fn drop_pairs(&mut self) {
         let mut first = 0;
         loop {
@@ -81,7 +83,7 @@ impl Search<'_> {
         }
     }
 
-    /// Removes moments from ambushes.
+    /// Tries to remove trigger points from each `Fault::Ambush`, which isolates the leader at each of them.
     fn drop_moments(&mut self) {
         for at in 0..self.best().faults.len() {
             let whole = self.best().clone();
@@ -105,7 +107,7 @@ impl Search<'_> {
         }
     }
 
-    /// Uses fewer clients; on a tape, by giving one client's operations to another.
+    /// Tries fewer clients. If the operations are recorded, reassigns one client's operations to another.
     fn drop_clients(&mut self) {
         let clients = self.best().workload.clients;
         if self.best().tape.is_none() {
@@ -123,7 +125,8 @@ impl Search<'_> {
         }
     }
 
-    /// Resets settings to their defaults, by section and then by key. Without a tape, also reduces random events.
+    /// Resets settings to their defaults, by section and then by key. If the events are not recorded, also lowers the
+    /// rates of random ones.
     fn reset_settings(&mut self) {
         let is_taped = self.best().tape.is_some();
         for section in SECTIONS.into_iter().filter(|section| is_taped || *section != "workload") {
@@ -141,7 +144,7 @@ impl Search<'_> {
         }
     }
 
-    /// Removes poor links, or else their defects one by one.
+    /// Tries to remove degraded network links, then each defect (slowness, loss and so on) of those that remain.
     fn simplify_links(&mut self) {
         let whole = self.best().clone();
         thin(&whole.network.poor_links, |left| {
@@ -163,7 +166,7 @@ impl Search<'_> {
             _ => table.remove(path[0]),
         };
         let clients = self.best().workload.clients;
-        // Another setting may depend on the removed one.
+        // The result may be invalid, because another setting may depend on the removed one.
         let Ok(mut candidate) = table.try_into::<Scenario>() else { return };
         candidate.workload.clients = clients;
         if candidate.check().is_ok() {
@@ -227,7 +230,7 @@ const LIMIT_TIGHTENERS: [fn(&mut EngineSettings); 3] = [
     |it| it.segment_bytes_max = 4_096,
 ];
 
-/// Simplifications for scenarios without a tape.
+/// Simplifications for scenarios whose events are generated from the seed instead of recorded.
 const SCENARIO_SIMPLIFIERS: [fn(&mut Scenario); 10] = [
     |it| it.workload.mix.set_operations_percent(0),
     |it| it.admin = Admin::default(),
@@ -253,7 +256,7 @@ fn table(scenario: &Scenario) -> toml::Table {
     toml::Table::try_from(scenario).expect("a scenario is a table")
 }
 
-/// The scenario with its phase of faults cut off at a time.
+/// A copy of the scenario whose fault phase ends at `end_ms`, without the later events.
 fn until(scenario: &Scenario, end_ms: u64) -> Scenario {
     let faults_ms = end_ms.clamp(1, scenario.faults_ms);
     let mut shorter = Scenario { faults_ms, ..scenario.clone() };
@@ -360,7 +363,7 @@ mod tests {
     use crate::shrink::Target;
     use std::time::{Duration, Instant};
 
-    /// A fake world that fails once the log is long enough for a snapshot, at 100 bytes per operation.
+    /// A fake runner that fails once the log is long enough for a snapshot, at 100 bytes per operation.
     fn broken_snapshots(scenario: &Scenario) -> Outcome {
         let operations = scenario.tape.as_ref().map_or(0, |tape| tape.operations.len()) as u64;
         let is_taken = operations > 0 && operations * 100 >= scenario.engine.snapshot_log_bytes;

@@ -1,4 +1,4 @@
-//! Simpler forms of an operation on a tape. Next: `steps`, which tries them.
+//! Simpler variants of a recorded queue operation, for the shrinker. Next: `steps`, which tries them.
 
 use crate::scenario::tape::task::{Guard, SendSpec, Settings, Task, Verb};
 

@@ -4,8 +4,8 @@
 /// Removes items while `is_enough` accepts the remainder: first all at once, then each half, each quarter, and so on
 /// down to single items. `is_enough` is never called with the whole list.
 ///
-/// Deviates from the paper's ddmin: a piece that was needed is not tried again until the pieces are
-/// smaller. What that misses, the next call finds.
+/// Deviates from the paper's ddmin: a piece that was needed is not tried again until the pieces are smaller. A later
+/// call removes the items that this leaves behind.
 pub fn thin<T: Clone>(items: &[T], mut is_enough: impl FnMut(&[T]) -> bool) -> Vec<T> {
     let mut left = items.to_vec();
     let mut piece = left.len();

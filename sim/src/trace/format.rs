@@ -67,7 +67,7 @@ fn space(shortage: Option<&Shortage>) -> String {
     shortage.map_or_else(|| "has space again".to_owned(), |why| format!("lacks space: {why:?}"))
 }
 
-/// Voters, with those of the old set if it is joint, and learners.
+/// Formats a membership: its voters, preceded by the outgoing ones in a joint configuration, and its learners.
 fn members(membership: &Membership) -> String {
     let list = |nodes: &mut dyn Iterator<Item = u64>| {
         nodes.map(|node| format!("n{node}")).collect::<Vec<_>>().join(" ")
@@ -85,7 +85,7 @@ fn position(LogPosition { term, index }: LogPosition) -> String {
     format!("{index} of t{term}")
 }
 
-/// A message among nodes.
+/// Describes a Raft message, and returns its topic.
 #[must_use]
 pub fn message(message: &Message) -> (Topic, String) {
     let term = message.term;
@@ -160,7 +160,7 @@ fn appended(outcome: &AppendOutcome) -> String {
     }
 }
 
-/// A fault by its name and its settings, as a scenario file has them.
+/// Describes a fault by the name and settings that it has in a scenario file.
 #[must_use]
 pub fn fault(fault: &Fault) -> String {
     let plain = |value: &Value| value.to_string().replace('"', "").replace(',', " ");
@@ -170,14 +170,14 @@ pub fn fault(fault: &Fault) -> String {
     settings.fold(name, |words, (name, value)| format!("{words} {name} {}", plain(value)))
 }
 
-/// The work of a turn, if it takes long enough to matter.
+/// Describes an event-loop turn that takes 10 ms or more; `None` for a shorter one.
 pub(crate) fn long_turn(units: u64, work_us: u64) -> Option<What> {
     let work_ms = work_us / 1_000;
     (work_ms >= 10)
         .then(|| What::Words(format!("is busy for {work_ms} ms with {units} units of work")))
 }
 
-/// A block, without its commands.
+/// Describes an encoded block (a client's batch of commands) by its session and sequence numbers.
 #[must_use]
 pub fn block(bytes: &[u8]) -> String {
     let Ok(block) = Block::parse(bytes) else { return "a bad block".to_owned() };
@@ -200,7 +200,7 @@ pub(super) fn id(id: MessageId) -> String {
     format!("{}/{}", number(client), number(ordinal))
 }
 
-/// What an operation asks for.
+/// Describes a client's request.
 #[must_use]
 pub fn action(action: &Action) -> String {
     match action {
@@ -252,7 +252,7 @@ pub fn query(query: &Query) -> String {
     }
 }
 
-/// How an operation ended.
+/// Describes the outcome of a client's operation.
 #[must_use]
 pub fn outcome(outcome: &Outcome) -> String {
     match outcome {
@@ -300,7 +300,7 @@ pub fn reply(reply: &Reply) -> String {
     }
 }
 
-/// An answer of a node.
+/// Describes a node's response to a client.
 #[must_use]
 pub fn response(response: &Response<Reply>) -> String {
     let at = |index: &LogIndex, reply: &Reply| format!("{}, after {index}", self::reply(reply));

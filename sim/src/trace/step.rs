@@ -1,8 +1,8 @@
-//! What happens in a run, as values: one [`Step`] for each thing that somebody may want to see.
+//! The structured events of a trace: one [`Step`] for each event that can be displayed.
 //!
 //! Owns the texts and the symbols that all readers share: the trace that is read line by line, the compact log and the
-//! report are made of these. Never influences a run. Next: `lockstep::queues::tracing` for who makes them, `report` for
-//! who reads them.
+//! report are made of these. Never influences a run. Next: `lockstep::queues::tracing` for the producer, `report` for
+//! the consumers.
 
 use crate::line_parser::Seconds;
 use core::fmt;
@@ -13,14 +13,14 @@ use serde::{Serialize, Serializer};
 /// Smallest change in a wall clock's offset that is traced, in milliseconds.
 const CLOCK_MOVED_MS_MIN: u64 = 5;
 
-/// The subject of a step.
+/// The actor in a trace step: a node, a client, the operator, a user's program or the simulator.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Party {
     /// The simulator, which injects and repairs faults.
     World,
-    /// A node, from 1.
+    /// A node, numbered from 1.
     Node(u64),
-    /// A client, from 0.
+    /// A client, numbered from 0.
     Client(u64),
     /// The operator.
     Operator,
@@ -46,52 +46,52 @@ impl Serialize for Party {
     }
 }
 
-/// A major event in the life of a node.
+/// The kind of a major event at a node. Each has a symbol in reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Sign {
-    /// Its process starts.
+    /// The node's process starts.
     Starts,
-    /// Its process is gone.
+    /// The node's process crashes or is killed.
     Crashes,
-    /// It stops by itself, or cannot start.
+    /// The node stops on a fatal error, or cannot start.
     Refuses,
-    /// Its process is paused.
+    /// The node's process is paused.
     Pauses,
-    /// Its process resumes.
+    /// The node's process resumes.
     Resumes,
-    /// It starts a pre-vote.
+    /// The node starts a pre-vote.
     Sounds,
-    /// It asks for votes in a new term.
+    /// The node becomes a candidate in a new term.
     Campaigns,
-    /// It votes for another.
+    /// The node votes for another node.
     Votes,
-    /// It is elected.
+    /// The node is elected leader.
     Leads,
-    /// It is no longer the leader.
+    /// The node steps down as leader.
     StepsDown,
-    /// It has found the leader of a term.
+    /// The node learns who leads the current term.
     Follows,
-    /// It has heard of a later term, and knows no leader.
+    /// The node learns of a later term, but not of its leader.
     Waits,
-    /// It has committed more.
+    /// The node's commit index advances.
     Commits,
-    /// It cuts entries off its log that another leader replaces.
+    /// The node truncates entries that conflict with the leader's log.
     Truncates,
-    /// It installs a snapshot in place of its log.
+    /// The node installs a snapshot in place of its log.
     Installs,
-    /// It adopts a new membership.
+    /// The node adopts a new membership.
     Members,
-    /// It was removed from the cluster.
+    /// The node was removed from the cluster.
     Leaves,
-    /// It finds or repairs damage.
+    /// The node finds or repairs damage on its disk.
     Damage,
-    /// Space runs out, or is available again.
+    /// The node runs out of space, or has space again.
     Space,
 }
 
 impl Sign {
-    /// All signs, in the order of the legend.
+    /// All kinds of major event, in the order of the report's legend.
     pub const ALL: [Self; 19] = [
         Self::Starts,
         Self::Crashes,
@@ -114,7 +114,7 @@ impl Sign {
         Self::Space,
     ];
 
-    /// The character that stands for it, and what it means.
+    /// The event's symbol in reports, and its description in the legend.
     #[must_use]
     pub const fn meaning(self) -> (char, &'static str) {
         match self {
@@ -145,18 +145,18 @@ impl Sign {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// Its process is not running.
+    /// The node's process is not running.
     #[default]
     Down,
-    /// Its process is paused.
+    /// The node's process is paused.
     Paused,
-    /// It follows.
+    /// The node is a follower.
     Follower,
-    /// It asks who would vote for it.
+    /// The node is running a pre-vote.
     PreCandidate,
-    /// It asks for votes.
+    /// The node is a candidate in an election.
     Candidate,
-    /// It leads, or believes so.
+    /// The node considers itself the leader.
     Leader,
 }
 
@@ -186,7 +186,7 @@ pub struct NodeState {
     pub term: u64,
     /// The leader of this term, 0 if it knows none.
     pub leader: u64,
-    /// Whom it voted for in this term, 0 if nobody.
+    /// The node that it voted for in this term, 0 if none.
     pub vote: u64,
     /// The base index and the last index of its log.
     pub log: (u64, u64),
@@ -198,7 +198,7 @@ pub struct NodeState {
     pub commit: u64,
     /// Its applied index.
     pub applied: u64,
-    /// The nodes that it does not hear because links are cut: a bit each, the lowest for node 1.
+    /// A bitmask of the nodes whose links to this node are cut; the lowest bit is node 1.
     pub deaf_to: u64,
     /// How far its wall clock is ahead of true time, milliseconds.
     pub clock_ms: i64,
@@ -240,13 +240,13 @@ pub enum Topic {
     Log,
     /// A snapshot.
     Snapshot,
-    /// A read round.
+    /// Read-index requests and their responses.
     Read,
     /// Requests of clients and the operator, and their responses.
     Client,
 }
 
-/// What happens.
+/// The kind and details of a trace event.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum What {
@@ -260,48 +260,48 @@ pub enum What {
     Applies(u64),
     /// A node's state has changed.
     State(NodeState),
-    /// A message is sent, and arrives at these times; lost if there are none.
+    /// A message is sent. It is lost if `arrives_us` is empty.
     Sends {
         /// The receiver of the message.
         to: Party,
-        /// What it is about.
+        /// The message's category.
         topic: Topic,
-        /// The message in words.
+        /// A short description of the message.
         what: String,
-        /// When it arrives, microseconds: once for each copy.
+        /// The arrival time of each copy of the message, in microseconds.
         arrives_us: Vec<u64>,
     },
     /// A message arrives.
     Hears {
         /// The sender of the message.
         from: Party,
-        /// What it is about.
+        /// The message's category.
         topic: Topic,
-        /// The message in words.
+        /// A short description of the message.
         what: String,
     },
     /// An operation begins.
     Asks {
-        /// Its ordinal in the history.
+        /// The operation's index in the history.
         operation: usize,
         /// The request in words.
         what: String,
     },
     /// An operation ends.
     IsTold {
-        /// Its ordinal in the history.
+        /// The operation's index in the history.
         operation: usize,
         /// The result in words.
         what: String,
     },
 }
 
-/// One thing that happened.
+/// One event of a trace, with its time and actor.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Step {
     /// Simulated time, microseconds.
     pub at_us: u64,
-    /// Who did it, or to whom it was done.
+    /// The node, client or other actor that caused the event or was affected by it.
     pub who: Party,
     /// The letter of the node's role at that moment; otherwise a space.
     pub role: char,
@@ -330,7 +330,7 @@ impl Step {
     }
 }
 
-/// A time of a run, in seconds with all its microseconds.
+/// Formats a time in microseconds as seconds with six decimals.
 #[must_use]
 pub fn seconds(at_us: u64) -> String {
     Seconds(at_us).to_string()

@@ -1,8 +1,8 @@
-//! Draws operations and descriptions, and converts them to requests.
+//! Generates random tasks (queue `Operation`s and describe requests), and converts them to requests.
 //!
-//! They target few queues, so that they interact: up to two that commands use too, and two more after those of the
-//! workload. A seed decides which of them are usually grouped, which have few receivers, and whether there are
-//! redrives, which exempt queues from the rules on order. Next: `scenario::tape::task` for their text.
+//! Tasks target few queues, so that they interact: up to two that plain commands also use, and two extra ones numbered
+//! after the workload's queues. A seed decides which of them are usually grouped, which have few receivers, and whether
+//! there are redrives, which exempt queues from the rules on order. Next: `scenario::tape::task` for their text.
 
 use super::{Ask, Generator, Intent, Letter, Limit, queue_name};
 use crate::envelope;
@@ -17,7 +17,7 @@ use engine::queue::{
 use engine::usage::weight;
 use std::collections::hash_map::Entry;
 
-/// What a client last saw of a queue.
+/// The revision and the redrive id that a client last saw for a queue.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct QueueSeen {
     revision: u64,
@@ -25,7 +25,8 @@ pub(super) struct QueueSeen {
 }
 
 impl Generator {
-    /// Like [`draw`](Self::draw), with the mix's share of operations. Their requests are [`envelope`]s.
+    /// Like [`draw`](Self::draw), but the workload's `operations_percent` of the results are queue `Operation`s or
+    /// describe requests, which are sent wrapped in an [`envelope`].
     pub fn draw_any(&mut self) -> Ask {
         let percent = u64::from(self.workload.mix.operations_percent());
         if percent == 0 || self.stream.between(1, 100) > percent {
@@ -167,7 +168,7 @@ impl Generator {
         self.held.iter().rev().filter(|(other, _)| other == queue).map(|(_, held)| *held).collect()
     }
 
-    /// The request for a task; `None` for a settlement if no lease is held.
+    /// Converts a generated operation to a request; `None` if it settles leases and the client holds none.
     pub(super) fn task_intent(&self, task: &Task) -> Option<Intent> {
         let queue = queue_name(task.queue);
         let known = self.known.get(&queue).copied().unwrap_or_default();
@@ -276,7 +277,7 @@ impl Generator {
         }
     }
 
-    /// Notes revision and redrive of a queue, if `reply` describes one.
+    /// Remembers a queue's revision and redrive id, if `reply` is a description of the queue.
     pub(crate) fn learn_description(&mut self, reply: &Reply) {
         if let Some(Outcome::Described(it)) = Outcome::of(reply) {
             let redrive = it.redrives.first().map_or(0, |redrive| redrive.id);
