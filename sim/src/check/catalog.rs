@@ -176,7 +176,7 @@ impl Catalog {
         self.members.len()
     }
 
-    fn form(&self, member: &Member) -> Digests {
+    fn canonical_digests(&self, member: &Member) -> Digests {
         self.frame(member).digest(&(&member.raft, &member.image, &member.unsynced))
     }
 
@@ -191,15 +191,15 @@ impl Catalog {
     }
 
     pub(super) fn add_member(&self, member: Member) -> u32 {
-        let digests = self.form(&member);
-        if let Some(number) = self.members.known(digests.plain()) {
+        let digests = self.canonical_digests(&member);
+        if let Some(number) = self.members.known(digests.unpermuted()) {
             self.keep_alias(number, member);
             return number;
         }
         let digests_without_disk = self.form_without_disk(&member);
         let summary = Summary::of(&member);
         let entry = || MemberEntry { member, summary, digests, digests_without_disk };
-        self.members.number(digests.plain(), entry)
+        self.members.number(digests.unpermuted(), entry)
     }
 
     /// Saves `member` for `audit_members` if it has the canonical form of interned member `number` but is not identical
@@ -217,7 +217,7 @@ impl Catalog {
         let Sent { to, message } = sent;
         let digests = Frame::at_start(&self.renamings).digest(&(from, to, &message));
         let entry = || MessageEntry { from, to, message, digests };
-        self.messages.number(digests.plain(), entry)
+        self.messages.number(digests.unpermuted(), entry)
     }
 
     fn input(&self, event: Event) -> Input {
@@ -342,7 +342,7 @@ impl Catalog {
             }
             Event::Change(request) => {
                 let digest = menu[usize::from(request)].under(renaming);
-                let at = menu.iter().position(|digests| digests.plain() == digest)?;
+                let at = menu.iter().position(|digests| digests.unpermuted() == digest)?;
                 Event::Change(u8::try_from(at).expect("menus are short"))
             }
             Event::TimeOut | Event::Propose | Event::Flush(_) | Event::Crash(_) => event,
@@ -371,7 +371,7 @@ impl Catalog {
                 // Sort before comparing: messages in flight are unordered.
                 let mut sent: Vec<_> = outcome.sent.iter().map(|s| format!("{s:?}")).collect();
                 sent.sort();
-                Some((self.form(&outcome.member), sent))
+                Some((self.canonical_digests(&outcome.member), sent))
             };
             let expected = future(known);
             for (_, member) in aliases {

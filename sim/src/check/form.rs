@@ -86,7 +86,7 @@ impl Digests {
     }
 
     /// The digest without renaming, that is, under the identity permutation.
-    pub(super) fn plain(&self) -> u64 {
+    pub(super) fn unpermuted(&self) -> u64 {
         self.0[0]
     }
 
@@ -138,7 +138,7 @@ impl<'a> Frame<'a> {
 }
 
 /// A node in the tree of a canonical form.
-struct Item {
+struct ParsedValue {
     digests: Digests,
     /// Whether the item begins with a member's id. A list of such items is a set or map sorted by id, so its order is
     /// ignored.
@@ -148,7 +148,7 @@ struct Item {
     is_withheld: bool,
 }
 
-impl Item {
+impl ParsedValue {
     const fn leaf(digest: u64) -> Self {
         Self { digests: Digests::same(digest), is_by_member: false, is_withheld: false }
     }
@@ -205,7 +205,7 @@ impl<'a> Reader<'a> {
         is_next
     }
 
-    fn value(&mut self) -> Item {
+    fn value(&mut self) -> ParsedValue {
         match self.peek() {
             b'[' => self.list(b']'),
             b'{' => self.list(b'}'),
@@ -219,7 +219,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn string(&mut self) -> Item {
+    fn string(&mut self) -> ParsedValue {
         let start = self.at;
         self.at += 1;
         while self.peek() != b'"' {
@@ -227,7 +227,7 @@ impl<'a> Reader<'a> {
             assert!(self.at < self.text.len(), "unterminated string");
         }
         self.at += 1;
-        Item::leaf(digest_bytes(&self.text[start..self.at]))
+        ParsedValue::leaf(digest_bytes(&self.text[start..self.at]))
     }
 
     fn word(&mut self) -> &'a [u8] {
@@ -243,21 +243,21 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses a number, a unit variant, or a name followed by fields.
-    fn named(&mut self) -> Item {
+    fn named(&mut self) -> ParsedValue {
         let name = self.word();
         let is_structure = self.text[self.at..].starts_with(b" {");
         if self.peek() != b'(' && !is_structure {
-            return Item::leaf(digest_bytes(name));
+            return ParsedValue::leaf(digest_bytes(name));
         }
         match name {
             b"NodeId" => self.node_id(),
             b"Micros" => {
                 let micros = self.only_number();
-                Item::leaf(self.instant(micros))
+                ParsedValue::leaf(self.instant(micros))
             }
             b"IoId" => {
                 let io = self.only_number();
-                Item::leaf(mix(2, io.saturating_sub(self.frame.durable_io.0)))
+                ParsedValue::leaf(mix(2, io.saturating_sub(self.frame.durable_io.0)))
             }
             _ if is_structure => self.structure(name),
             _ => self.tuple(digest_bytes(name), b')'),
@@ -271,9 +271,9 @@ impl<'a> Reader<'a> {
         word.parse().expect("a newtype around a number")
     }
 
-    fn node_id(&mut self) -> Item {
+    fn node_id(&mut self) -> ParsedValue {
         let node = self.only_number();
-        let mut item = Item { is_by_member: true, ..Item::leaf(0) };
+        let mut item = ParsedValue { is_by_member: true, ..ParsedValue::leaf(0) };
         for (digest, name) in item.digests.0.iter_mut().zip(self.frame.renamings.names_of(node)) {
             *digest = mix(1, name);
         }
@@ -293,9 +293,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn structure(&mut self, name: &[u8]) -> Item {
+    fn structure(&mut self, name: &[u8]) -> ParsedValue {
         assert!(self.takes(" {"));
-        let mut item = Item::leaf(digest_bytes(name));
+        let mut item = ParsedValue::leaf(digest_bytes(name));
         item.is_withheld = name == b"Withheld";
         // Ignore the RNG state: it changes with every draw, but in the model every draw has only one possible result.
         let is_random_state = name == b"Xoshiro256PlusPlus";
@@ -318,7 +318,7 @@ impl<'a> Reader<'a> {
             }
             // This field counts the ids assigned so far, so it is not renamed.
             if field == b"node_last" {
-                value.digests = Digests::same(value.digests.plain());
+                value.digests = Digests::same(value.digests.unpermuted());
             }
             let is_left_out = match field {
                 // A record's bytes only repeat its fields, with a checksum.
@@ -338,8 +338,8 @@ impl<'a> Reader<'a> {
         item
     }
 
-    fn tuple(&mut self, name: u64, end: u8) -> Item {
-        let mut item = Item::leaf(name);
+    fn tuple(&mut self, name: u64, end: u8) -> ParsedValue {
+        let mut item = ParsedValue::leaf(name);
         for (at, value) in self.items(end).into_iter().enumerate() {
             item.is_by_member |= at == 0 && value.is_by_member;
             item.digests.then(&value.digests, self.frame.renamings.len());
@@ -347,11 +347,11 @@ impl<'a> Reader<'a> {
         item
     }
 
-    fn list(&mut self, end: u8) -> Item {
+    fn list(&mut self, end: u8) -> ParsedValue {
         let items = self.items(end);
         let is_set =
             items.iter().all(|item| item.is_by_member) || items.iter().all(|item| item.is_withheld);
-        let mut list = Item::leaf(mix(3, items.len() as u64));
+        let mut list = ParsedValue::leaf(mix(3, items.len() as u64));
         for item in &items {
             if is_set {
                 list.digests.mix_unordered(&item.digests, self.frame.renamings.len());
@@ -363,7 +363,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses comma-separated items up to `end`. A map's key and value form one item.
-    fn items(&mut self, end: u8) -> Vec<Item> {
+    fn items(&mut self, end: u8) -> Vec<ParsedValue> {
         self.at += 1;
         let mut items = Vec::new();
         while self.peek() != end {

@@ -22,7 +22,7 @@ fn a_form_renamed_is_the_form_of_what_was_renamed() {
     for renaming in 0..renamings.len() {
         let names =
             [1, 2, 3].map(|node| renamings.names_of(node).nth(renaming).expect("as many names"));
-        assert_eq!(before.under(renaming), frame.digest(&followers(names)).plain(), "{names:?}");
+        assert_eq!(before.under(renaming), frame.digest(&followers(names)).unpermuted(), "{names:?}");
     }
     let all: BTreeSet<u64> = (0..renamings.len()).map(|renaming| before.under(renaming)).collect();
     assert_eq!(all.len(), 6);
@@ -51,7 +51,7 @@ fn no_number_in_a_member_is_left_out_of_its_form() {
     assert!(raft.is_leader());
     let text = format!("{raft:?}");
     let renamings = Renamings::of(3);
-    let plain = |text: &str| Frame::at_start(&renamings).digest_text(text).plain();
+    let plain = |text: &str| Frame::at_start(&renamings).digest_text(text).unpermuted();
     // The random state affects no behaviour, and a record's bytes only repeat its fields.
     let mut left_out = spans(&text, "Xoshiro256PlusPlus", "}");
     left_out.extend(spans(&text, "bytes: b", "\" }"));
