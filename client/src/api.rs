@@ -1,4 +1,4 @@
-//! The calls: [`Client`], a cheap handle on the background task.
+//! The public API: [`Client`], a cheap handle on the background task (the driver).
 //!
 //! Validates a call locally, hands it to the driver, and converts the reply to the call's result type. Never talks to a
 //! node itself. Next: `driver`.
@@ -33,7 +33,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// Maximum bytes of a command in a block, excluding its names, messages and handles.
+/// Upper bound on a command's encoded size, excluding its names, messages and handles.
 const COMMAND_FIXED_BYTES: usize = 64;
 
 /// Extra time that `connect` gives a pending name lookup after the connect timeout.
@@ -84,7 +84,7 @@ impl Client {
         Self::connect_within(addresses, options, None, Duration::ZERO).await
     }
 
-    /// As [`connect`](Self::connect), to a secured cluster, as the user of a pass.
+    /// As [`connect`](Self::connect), to a secured cluster, with the credentials in `pass`.
     ///
     /// # Errors
     /// As [`connect`](Self::connect).
@@ -93,7 +93,7 @@ impl Client {
         Self::connect_within(&pass.nodes.clone(), options, Some(pass), patience).await
     }
 
-    /// As [`connect_to_running`](Self::connect_to_running), to a secured cluster, as the user of a pass.
+    /// As [`connect_to_running`](Self::connect_to_running), to a secured cluster, with the credentials in `pass`.
     ///
     /// # Errors
     /// As [`connect`](Self::connect).
@@ -101,7 +101,7 @@ impl Client {
         Self::connect_within(&pass.nodes.clone(), options, Some(pass), Duration::ZERO).await
     }
 
-    /// Connects. Retries for `patience` even if every address refuses.
+    /// Connects, retrying for at least `patience` even if every address refuses the connection.
     async fn connect_within(
         addresses: &[String],
         options: Options,
@@ -137,7 +137,7 @@ impl Client {
         Ok(Self { ports, entropy, timeout, unfinished, transient, pass, withdrawal: None })
     }
 
-    /// The same client with another deadline for every call made through this handle.
+    /// A handle on this client whose calls use `timeout`.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
@@ -158,8 +158,8 @@ impl Client {
         Self { withdrawal: Some(withdrawal.clone()), ..self.clone() }
     }
 
-    /// From now on keeps a connection to the leader alone, and hardly pings it while idle. For a process with thousands
-    /// of clients; it takes longer to notice a frozen leader.
+    /// From now on stays connected only to the leader, and pings it rarely while idle. Meant for a process with
+    /// thousands of clients; the client then takes longer to notice a frozen leader.
     #[doc(hidden)]
     pub fn keep_to_leader(&self) {
         self.ports.keeps_to_leader.store(true, Ordering::Relaxed);
@@ -215,7 +215,7 @@ impl Client {
         let (watches, now) = (&self.unfinished.watches, Instant::now());
         let fits =
             |asked: &InFlightRequest<bool>| asked.queue == queue && asked.until <= Some(until);
-        // A cancellable watch is never kept for a later receive to resume.
+        // A later receive may resume a dropped watch (a wait for messages), unless the watch can be cancelled.
         let is_resumable = self.withdrawal.is_none();
         if let Some(asked) = watches.take(now, |asked| is_resumable && fits(asked)) {
             return watches.answer(asked).await;
@@ -261,7 +261,7 @@ impl Client {
         self.ask(|caller| Ask::Transfer { to, asked: None, unanswered: 0, caller }).await
     }
 
-    /// The cluster as it is known at this moment.
+    /// The client's current view of the cluster: its members and leader.
     #[must_use]
     pub fn nodes(&self) -> Cluster {
         self.ports.published.borrow().cluster.clone()
@@ -294,14 +294,14 @@ impl Client {
         self.timeout
     }
 
-    /// Hands an unsequenced request to the driver, and waits for the answer.
+    /// Passes a request that needs no session to the background task, and waits for the answer.
     pub(crate) async fn ask<R>(&self, ask: impl FnOnce(Caller<R>) -> Ask) -> Result<R, CallError> {
         let (caller, answer) = Caller::new(self.timeout, self.withdrawal.clone());
         hand_over(&self.ports.asks, ask(caller), self.timeout).await?;
         answer.await.map_err(closed)?
     }
 
-    /// Hands a send to the driver; `are_minted` means that the client generated all message ids.
+    /// Passes a send command to the background task; `are_minted` means that the client generated all message ids.
     pub(crate) async fn submit_send(
         &self,
         messages: Vec<Message>,
@@ -341,8 +341,8 @@ async fn wait_for(news: &watch::Receiver<Published>, condition: fn(&Published) -
     news.clone().wait_for(condition).await.is_ok()
 }
 
-/// Completes at the connect timeout. A name lookup that is still pending gets extra time, and so does dialling its
-/// result.
+/// Completes when the connect timeout expires. A pending DNS lookup extends the timeout, as does connecting to the
+/// addresses that it returns.
 async fn connect_timed_out(news: &watch::Receiver<Published>, connect_timeout: Duration) {
     tokio::time::sleep(connect_timeout).await;
     if news.borrow().is_resolving {

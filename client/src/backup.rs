@@ -1,9 +1,8 @@
-//! Pulling a backup off a member.
+//! Downloads a backup from a member.
 //!
-//! Owns the order of the pull: first how new the backup must be, then the snapshot, then the records that
-//! the snapshot refers to. Every piece is verified before it is written. Never touches a file: bytes go
-//! to a function that the caller gives. Next: `engine::backup` for the format, and for the check of a
-//! whole file.
+//! First asks the leader for the log index that the backup must include, then downloads the snapshot, then the log
+//! records that the snapshot refers to. Every piece is verified before it is written. Never touches a file: bytes go to
+//! a function that the caller gives. Next: `engine::backup` for the format, and for the check of a whole file.
 
 use crate::api::Client;
 use crate::error::CallError;
@@ -59,7 +58,7 @@ pub enum BackupError {
         /// The member that was serving the backup.
         node: NodeId,
     },
-    /// The member lacks a record.
+    /// The member lacks a log record that the backup needs.
     #[error("node {node} does not have the record of entry {index} at this moment")]
     Absent {
         /// The member that was serving the backup.
@@ -96,7 +95,7 @@ pub enum BackupError {
 pub enum BackupProgress {
     /// The member is saving a snapshot.
     Preparing,
-    /// Bytes of the state received so far, and their total.
+    /// Snapshot bytes received so far, and the snapshot's total size.
     State(u64, u64),
     /// Records received so far, and their total.
     Records(u64, u64),

@@ -24,7 +24,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-/// The size of a quiet connection's read buffer. It grows to twice the longest read.
+/// The minimum size of the read buffer. The buffer grows to twice the size of the largest read.
 const READ_BYTES_MIN: usize = 2 * 1024;
 const READ_BYTES_MAX: usize = 256 * 1024;
 /// Round trips added to a timeout: enough for a TLS handshake or a TCP retransmission.
@@ -41,7 +41,7 @@ pub(crate) struct Connection<S = Watched> {
     is_flushed: bool,
     /// The round-trip time measured while connecting.
     round_trip: Duration,
-    /// Whether any byte has come since [`take_heard`](Self::take_heard).
+    /// Whether data has arrived since the last call of [`take_heard`](Self::take_heard).
     has_heard: bool,
 }
 
@@ -208,7 +208,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         write_question(&mut self.outbound, request, question);
     }
 
-    /// Bytes that wait to be written.
+    /// The number of buffered bytes not yet written to the stream.
     pub(crate) fn outbound_bytes(&self) -> usize {
         self.outbound.len()
     }
@@ -217,12 +217,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         self.round_trip
     }
 
-    /// Whether the node has given a sign of life since the last call.
+    /// Whether data from the node has shown it to be alive since the last call.
     pub(crate) fn take_heard(&mut self) -> bool {
         std::mem::take(&mut self.has_heard)
     }
 
-    /// Whether a frame has begun to arrive, and is not complete.
+    /// Whether a frame has been partially received.
     pub(crate) fn is_within_frame(&self) -> bool {
         !self.inbound.is_empty()
     }

@@ -36,10 +36,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Sleep};
 use unsequenced::{Outgoing, UnsequencedRequests};
 
-/// After this long without a known leader, requests are sent to the nodes in turn.
+/// After this long without a known leader, requests are sent to the nodes round-robin.
 const LEADER_GUESS_DELAY: Duration = Duration::from_millis(60);
 
-/// The driver's state that handles can read.
+/// The part of the background task's state that `Client` handles can read.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Published {
     pub(crate) cluster: Cluster,
@@ -55,7 +55,7 @@ pub(crate) struct Published {
     pub(crate) round_trip: Duration,
 }
 
-/// The handles' ends of the driver's channels.
+/// The channel ends through which `Client` handles talk to the background task.
 #[derive(Clone, Debug)]
 pub(crate) struct Ports {
     pub(crate) commands: mpsc::Sender<CommandCall>,
@@ -67,9 +67,9 @@ pub(crate) struct Ports {
 }
 
 enum Session {
-    /// Not open. `opening` is the number of the request to open it, while that is in flight.
+    /// No session is open. `opening` is the id of the open-session request, while one is in flight.
     Closed { opening: Option<u64> },
-    /// Open, with its unanswered commands.
+    /// The session is open; the window holds its unanswered commands.
     Open(Window<Caller>),
     /// The close request is being written; `until` is its deadline.
     Closing { until: Instant },
@@ -99,18 +99,18 @@ pub(crate) struct Driver {
     requests: u64,
     /// End of the back-off after a refusal. Until then only requests for a specific node are sent.
     paused_until: Option<Instant>,
-    /// Set if the latest response lacked message bodies: the reason, for timeout errors.
+    /// Why the latest response lacked message bodies, if it did; quoted in timeout errors.
     body_trouble: Option<String>,
-    /// When to ask any node, while no leader is known.
+    /// While no leader is known: when to try an arbitrary node instead.
     guess_at: Option<Instant>,
     /// Round-robin counter for reads that any node may answer.
     round_robin: usize,
-    /// A lower bound on the deadlines of all callers.
+    /// The earliest time at which any pending call can time out.
     next_overdue: Option<Instant>,
     sleep: Option<Pin<Box<Sleep>>>,
     intake: Vec<CommandCall>,
     needs_publish: bool,
-    /// A node has answered since the start.
+    /// Whether any node has answered since the client was created.
     has_answer: bool,
     handles_gone: bool,
 }
@@ -369,7 +369,8 @@ impl Driver {
             next = window.callers().map(|caller| caller.deadline).chain(next).min();
         }
         self.next_overdue = next;
-        // Reported now; the next response sets it again if the body is still missing.
+        // The timeout errors above have reported the missing body. The next response sets this again if it is still
+        // missing.
         self.body_trouble = None;
     }
 
@@ -395,7 +396,7 @@ impl Driver {
         self.peers.link_to(self.leadership.candidate()?)
     }
 
-    /// Switches to the leader's connection. If no leader is known for a while, tries the nodes in turn.
+    /// Switches to the leader's connection. If no leader is known for a while, tries the nodes round-robin.
     fn follow_leader(&mut self, now: Instant) {
         let is_lost = self.leadership.leader().is_none() && self.leader_link().is_none();
         if is_lost && self.is_work_left() {
@@ -442,7 +443,7 @@ impl Driver {
         for (link, outgoing) in self.asks.take_outbound() {
             match outgoing {
                 Outgoing::Frame(frame, tail) => peers.write(link, &frame, &[tail]),
-                // A node whose build cannot cancel a watch keeps it until it times out.
+                // A node too old to support cancellation keeps the watch until it times out.
                 Outgoing::Unwatch(request) => {
                     peers.write_question(link, request, &AdminRequest::Unwatch { request });
                 }

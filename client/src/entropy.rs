@@ -1,8 +1,8 @@
 //! Randomness: message ids and jitter.
 //!
-//! Owns the one place that may ask the operating system, and only when no seed is given: with a
-//! seed, equal calls give equal numbers, which is what a simulation replays. The generator is
-//! SplitMix64 (Steele, Lea, Flood 2014) in counter mode.
+//! Only this module reads the operating system's entropy, and only when no seed is given. With a seed the output is
+//! deterministic, so that a simulation can be replayed. The generator is SplitMix64 (Steele, Lea, Flood 2014) in
+//! counter mode.
 //!
 //! Without a seed the keys are refreshed continually, because a process may be copied with its memory (virtual machine
 //! snapshots, CRIU). The copies must not mint the same ids: the second message with an id is dropped as a duplicate.
@@ -14,8 +14,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
-/// Lifetime of keys from the operating system. Fetching them takes up to a microsecond, half of a busy client's CPU
-/// time per message. A mostly idle client fetches them for every id.
+/// How long the generator uses its random keys before it fetches new ones from the operating system. That takes up to a
+/// microsecond, half of a busy client's CPU time per message. A mostly idle client fetches them for every id.
 const KEYS_LIFETIME: Duration = Duration::from_millis(1);
 
 /// A source of ids and jitter. One per client.
@@ -31,7 +31,7 @@ enum Source {
     System(Mutex<OsKeys>),
 }
 
-/// Keys from the operating system.
+/// The generator's random keys, fetched from the operating system.
 #[derive(Clone, Copy, Debug)]
 struct OsKeys {
     keys: [u64; 2],
@@ -58,7 +58,7 @@ impl OsKeys {
 }
 
 impl Entropy {
-    /// From `seed`, or from the operating system if there is none.
+    /// Creates a generator keyed by `seed`, or by the operating system's entropy if there is no seed.
     ///
     /// # Errors
     /// The operating system has no entropy to give.
@@ -70,7 +70,7 @@ impl Entropy {
         Ok(Self { source, counter: AtomicU64::new(0) })
     }
 
-    /// The current keys and their age in nanoseconds, which is always 0 with a seed.
+    /// The generator's current keys, and their age in nanoseconds, which is always 0 with a seed.
     fn keys(&self) -> ([u64; 2], u64) {
         match &self.source {
             Source::Seeded(keys) => (*keys, 0),

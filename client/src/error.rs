@@ -1,4 +1,4 @@
-//! How a call can end when it is not acknowledged.
+//! The errors of a call.
 //!
 //! There are two cases, because callers react in two ways: after [`Rejected`] nothing happened and nothing will; after
 //! [`Unknown`] the caller must check the outcome or retry idempotently.
@@ -44,7 +44,7 @@ pub enum Rejected {
     /// The request is not a valid queue operation.
     #[error("{0}")]
     Invalid(Invalid),
-    /// The command does not fit into one block.
+    /// The command exceeds the size limit of a block, the batch in which commands are sent.
     #[error("the messages of this send take {bytes} bytes together, one send takes {max}")]
     TooLarge {
         /// Upper bound on the encoded size, in bytes.
@@ -62,8 +62,7 @@ pub enum Rejected {
     /// Too many of the cluster's disks are nearly full for anything to be added.
     #[error("{0}")]
     NoSpace(Shortage),
-    /// The deadline passed before a leader could be given the call, or, for a read, before one
-    /// answered.
+    /// The call timed out before it could be sent to a leader or, for a read, before a leader answered.
     #[error("no answer within {} ms: {trouble}", timeout.as_millis())]
     Deadline {
         /// The call's timeout.
@@ -71,7 +70,7 @@ pub enum Rejected {
         /// The likely cause.
         trouble: String,
     },
-    /// A message in the answer is lost: no node has its entry.
+    /// A message in the answer is lost: no node has the log entry that holds it.
     #[error(
         "entry {entry} of the log, which holds a message of the answer, is on no node any more"
     )]
@@ -201,7 +200,7 @@ pub(crate) fn invalid(invalid: Invalid) -> CallError {
     Rejected::Invalid(invalid).into()
 }
 
-/// The error in the reply to a command that adds to the state, if it is not the usual one.
+/// Converts an unsuccessful reply to a command that stores data into an error: either "full" or "unexpected reply".
 pub(crate) fn full_or_unexpected(reply: &Reply) -> CallError {
     match Outcome::of(reply) {
         Some(Outcome::Full(full)) => rejected_as_full(&full).into(),

@@ -9,7 +9,8 @@ pub enum ReadFrom {
     /// The leader. The read sees everything acknowledged before it began.
     #[default]
     Leader,
-    /// Any node, after it gets a read index from the leader. Equally fresh, with less load on the leader.
+    /// Any node, after it gets a read index from the leader. As fresh as a read from the leader, with less load on the
+    /// leader.
     Anywhere,
     /// Any node, at once, from its applied state, however old. Works without a leader.
     Stale,
@@ -22,7 +23,7 @@ pub struct Read<T> {
     pub value: T,
     /// The index of the last entry that the result reflects.
     pub at: LogIndex,
-    /// For a stale read, that entry's stamp. On a busy cluster it shows the age of the result.
+    /// For a stale read, the timestamp of the log entry at `at`. On a busy cluster it shows the age of the result.
     pub log_time: Option<Hlc>,
     /// The node that answered.
     pub node: NodeId,

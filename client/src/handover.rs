@@ -1,4 +1,5 @@
-//! Calls that a handle passes to the driver: the request, its deadline, and the channel for its answer.
+//! Calls that a `Client` passes to its background task, the driver: the request, its deadline, and the channel for its
+//! answer.
 
 use crate::error::{CallError, Rejected, Unknown, denied};
 use crate::freshness::{Read, ReadFrom};
@@ -16,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// A reply with the bodies that it refers to.
+/// A state machine's reply, with the message bodies that it refers to.
 pub(crate) type ReplyWithBodies = (Reply, Vec<Bytes>);
 
 /// A waiting caller: its answer channel and deadline.
@@ -45,7 +46,7 @@ impl<R> Caller<R> {
         self.withdrawal.as_ref().is_some_and(Withdrawal::is_withdrawn)
     }
 
-    /// How long it has waited, at most its timeout.
+    /// How long the caller has waited, capped at its timeout.
     fn waited(&self) -> Duration {
         self.timeout.saturating_sub(self.deadline.saturating_duration_since(Instant::now()))
     }
@@ -55,7 +56,7 @@ impl<R> Caller<R> {
         let _caller_gone = self.done.send(answer);
     }
 
-    /// Rejects a call that timed out before it reached a leader, or that is read-only.
+    /// Rejects a timed-out call that had no effect: it never reached a leader, or it is read-only.
     pub(crate) fn reject_as_timed_out(self, trouble: &str) {
         let timeout = self.waited();
         self.end(Err(Rejected::Deadline { timeout, trouble: trouble.to_owned() }.into()));
@@ -83,14 +84,14 @@ impl<R> Caller<R> {
     }
 }
 
-/// A command on its way into a block.
+/// A command and its caller, waiting to be batched into a block.
 #[derive(Debug)]
 pub(crate) struct CommandCall {
     pub(crate) payload: Payload,
     /// Upper bound on the encoded size.
     pub(crate) bytes_max: usize,
-    /// The maximum number of items in its reply. They take space in the frame head of the block's answer; see
-    /// `BLOCK_ITEMS_MAX`.
+    /// The maximum number of items in the command's reply. Items count towards the size limit of the response frame's
+    /// head; see `BLOCK_ITEMS_MAX`.
     pub(crate) reply_items: usize,
     pub(crate) caller: Caller,
 }
@@ -99,43 +100,45 @@ pub(crate) struct CommandCall {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReplySize {
     Items(usize),
-    /// The items of a receive, which come with bodies.
+    /// The maximum number of messages that a receive delivers; each comes with a body.
     Deliveries(usize),
 }
 
-/// A command, encoded or not yet.
+/// A command's payload, before or after encoding.
 #[derive(Debug)]
 pub(crate) enum Payload {
     Fresh(Command),
-    /// A send whose generated ids no sender can reuse; see `transient`.
+    /// A send whose ids the client generated and will never resend, so the cluster need not remember them; see
+    /// `transient`.
     Transient(Vec<Message>),
     /// A send with options, whose messages have no `sent_at` stamp yet.
     Unstamped(Box<Operation>),
-    /// Any other operation, or a command from the block of an expired session.
+    /// An already encoded command: any other operation, or a command taken over from an expired session.
     Encoded(Bytes),
 }
 
 /// An idempotent request, which needs no session or sequence number.
 #[derive(Debug)]
 pub(crate) enum Ask {
-    /// Answered by a node that `from` selects.
+    /// A read-only query, answered by a node that `from` selects.
     Query { query: Bytes, from: ReadFrom, caller: Caller<Read<ReplyWithBodies>> },
-    /// Answered by the leader: true once a message is available, false at `until`.
+    /// A long poll, answered by the leader: true once a message is available, false at `until`.
     Watch { query: Query, until: Instant, caller: Caller<bool> },
-    /// Answered from local state by `node`, or by the leader if `None`.
+    /// A status request, answered from local state by `node`, or by the leader if `None`.
     Status { node: Option<NodeId>, caller: Caller<NodeStatus> },
-    /// A step of a backup, answered by this node.
+    /// One request of a backup download, answered by `node`.
     Backup { node: NodeId, request: BackupRequest, caller: Caller<(BackupAnswer, Vec<Bytes>)> },
     /// A membership change, answered by the leader once it is committed.
     Change { change: ChangeRequest, unanswered: u32, caller: Caller<Changed> },
-    /// An operator request that needs a level above the first. Goes to `node`, or to the leader if `None`.
+    /// An admin request that needs a cluster feature level above 1. Goes to `node`, or to the leader if `None`.
     Operate {
         question: AdminRequest,
         node: Option<NodeId>,
         unanswered: u32,
         caller: Caller<AdminOutcome>,
     },
-    /// Done when the leader answers, or when leadership is seen to have moved away from `asked`.
+    /// A leadership transfer. Completes when the leader answers, or when leadership is seen to have moved away from the
+    /// node `asked`.
     Transfer { to: Option<NodeId>, asked: Option<NodeId>, unanswered: u32, caller: Caller<NodeId> },
 }
 
@@ -159,7 +162,7 @@ impl Ask {
         with_caller!(self, |caller| caller.deadline)
     }
 
-    /// Whether its deadline has passed, or it was withdrawn.
+    /// Whether the request has timed out or was cancelled.
     pub(crate) fn is_over(&self, now: Instant) -> bool {
         with_caller!(self, |caller| caller.is_withdrawn() || caller.deadline <= now)
     }
@@ -206,7 +209,7 @@ impl Ask {
         }
     }
 
-    /// Records a retryable refusal: that transmission had no effect.
+    /// Records that one transmission of the request was refused, and so had no effect; the request may be retried.
     pub(crate) fn on_refused(&mut self) {
         match self {
             Self::Query { .. } | Self::Watch { .. } | Self::Status { .. } | Self::Backup { .. } => {
@@ -244,7 +247,7 @@ pub(crate) enum Route {
     Anybody,
 }
 
-/// Converts to the protocol's unit, saturating.
+/// Converts a duration to microseconds, saturating.
 pub(crate) fn micros(span: Duration) -> Micros {
     Micros(u64::try_from(span.as_micros()).unwrap_or(u64::MAX))
 }

@@ -1,7 +1,7 @@
 //! The client's belief about which node leads.
 //!
-//! Pure: learns from the views that nodes push and from refusals. The belief only selects the node to ask first; that
-//! node checks for itself whether it leads.
+//! Does no I/O: it is updated from the cluster views that nodes push and from "not the leader" responses. The belief
+//! only selects the node to ask first; that node checks for itself whether it leads.
 
 use engine::api::Rejection;
 use engine::ids::{NodeId, Term};
@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Pause after a node answered that it is not the leader, so that two nodes that redirect to each other cause no busy
 /// loop.
 pub(crate) const REFUSED_PAUSE: Duration = Duration::from_millis(5);
-/// Pause after a leader said that it is full.
+/// Delay before a retry after the leader rejected a request as overloaded.
 const FULL_PAUSE: Duration = Duration::from_millis(20);
 
 /// Which node the client presumes to be the leader.
@@ -24,17 +24,17 @@ pub(crate) struct Leadership {
 }
 
 impl Leadership {
-    /// The reported leader.
+    /// The leader according to the nodes' reports, if known.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         self.leader
     }
 
-    /// The node to ask: the leader, or else the guess.
+    /// The node to send requests to: the known leader, or else the guessed one.
     pub(crate) fn candidate(&self) -> Option<NodeId> {
         self.leader.or(self.guess)
     }
 
-    /// The newest term heard of.
+    /// The highest Raft term seen.
     pub(crate) fn term(&self) -> Term {
         self.term
     }
@@ -64,8 +64,8 @@ impl Leadership {
         Some(REFUSED_PAUSE)
     }
 
-    /// `from` said that it does not lead, and perhaps who does. The hint carries no term, so it
-    /// only replaces a belief in `from` itself.
+    /// Handles a "not the leader" response from `from`. Its leader `hint` carries no term, so it is used only if `from`
+    /// was the presumed leader or no leader is known.
     pub(crate) fn on_refusal(&mut self, from: NodeId, hint: Option<NodeId>) {
         if self.leader == Some(from) || self.leader.is_none() {
             self.leader = hint.filter(|hinted| *hinted != from);
@@ -73,7 +73,8 @@ impl Leadership {
         self.guess = self.guess.filter(|guess| *guess != from);
     }
 
-    /// Tries `node` while no leader is known; it knows at least as much as this client.
+    /// Picks `node` as the one to try while no leader is known; its knowledge of the leader is at least as good as this
+    /// client's.
     pub(crate) fn guess(&mut self, node: NodeId) {
         self.guess = Some(node);
     }

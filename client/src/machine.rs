@@ -46,7 +46,7 @@ pub enum MachineError<R: fmt::Debug> {
         /// The reason, from [`StateMachine::validate`].
         reply: R,
     },
-    /// The commands do not fit into one call. Nothing was sent.
+    /// The commands exceed the count or size limit of one call. Nothing was sent.
     #[error(
         "{count} commands take {bytes} bytes; one call takes {COMMANDS_PER_BLOCK_MAX} commands and {BLOCK_BYTES_MAX} \
          bytes: make several calls"
@@ -54,10 +54,10 @@ pub enum MachineError<R: fmt::Debug> {
     TooLarge {
         /// The number of commands in the call.
         count: usize,
-        /// Their encoded size, in bytes.
+        /// The encoded size of the commands, in bytes.
         bytes: usize,
     },
-    /// Too many disks are nearly full for commands that add something. Nothing took effect.
+    /// Too many disks are nearly full to accept commands that store data. Nothing took effect.
     #[error(
         "{} of {} voters are short of disk space, so nothing can be added; take something away or give them space, \
          and call again",
@@ -72,7 +72,7 @@ pub enum MachineError<R: fmt::Debug> {
         /// The reason given by the node.
         reason: String,
     },
-    /// No leader got the call in time. Nothing took effect.
+    /// The call timed out before it reached a leader. Nothing took effect.
     #[error(
         "no leader got the call within {} ms: {trouble}; check that a majority of the nodes runs, and call again",
         timeout.as_millis()
@@ -99,7 +99,7 @@ pub enum MachineError<R: fmt::Debug> {
         /// The size limit, in bytes.
         max: u64,
     },
-    /// The entry that the reply refers to is lost. A command still took effect.
+    /// The log entry that the reply refers to is lost. A command still took effect.
     #[error(
         "no node has entry {entry} any more, to which the reply refers; see `posthaste nodes` for its disks"
     )]
@@ -144,7 +144,7 @@ enum Session {
     Doubtful(SessionId),
 }
 
-/// A client of a cluster that replicates an `M`, as `node::run_machine` serves it.
+/// A client of a cluster that replicates the custom state machine `M`, served by `node::run_machine`.
 ///
 /// Makes one call at a time, each with a timeout, initially [`Options::timeout`]. Whatever happens to nodes and
 /// connections, a command takes effect at most once. For throughput, batch commands in one call or use several clients.
@@ -244,7 +244,7 @@ impl<M: StateMachine> MachineClient<M> {
         }
     }
 
-    /// The node that leads, as far as this client has heard.
+    /// The current leader, as far as this client knows.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         self.conversation.leader()
@@ -271,7 +271,7 @@ impl<M: StateMachine> MachineClient<M> {
         Ok(())
     }
 
-    /// The session, and the sequence of its next command.
+    /// Opens a session if needed; returns its id and the sequence number of its next command.
     async fn open_session(&mut self, until: Instant) -> Outcome<M, (SessionId, Sequence)> {
         if let Session::Open { id, next } = self.session {
             return Ok((id, next));
@@ -286,7 +286,7 @@ impl<M: StateMachine> MachineClient<M> {
         }
     }
 
-    /// Proposes commands under their sequences; `None` if the session is gone and none of them was applied.
+    /// Proposes commands with their sequence numbers; `None` if the session has expired and none of them was applied.
     async fn propose(
         &mut self,
         session: SessionId,

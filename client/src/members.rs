@@ -11,7 +11,7 @@ use std::time::Duration;
 /// A member counts as reachable if it has answered its leader within this time.
 const REACHABLE_SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// A membership change that is done.
+/// The result of a completed membership change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Changed {
     /// The entry that completed the change; for a repeated request, the entry that set the membership.
@@ -34,7 +34,7 @@ impl Changed {
     }
 }
 
-/// The members, as their leader sees them.
+/// The cluster's members and their replication status, as reported by the leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Members {
     /// The leader that reported this view.
@@ -45,7 +45,7 @@ pub struct Members {
     pub commit_index: LogIndex,
     /// The newest membership in the leader's log.
     pub membership: Membership,
-    /// The index of that membership's entry; 0 for the founding membership.
+    /// The log index of the entry that set `membership`; 0 for the cluster's initial membership.
     pub membership_index: LogIndex,
     /// The target of a leadership transfer in progress.
     pub transfer: Option<NodeId>,
@@ -56,13 +56,13 @@ pub struct Members {
 /// A member's role in the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum MemberRole {
-    /// Counts for majorities.
+    /// Votes, and counts towards quorums.
     Voter,
     /// Receives the log and does not vote.
     Learner,
     /// A learner that becomes a voter as soon as it has caught up.
     Joining,
-    /// Votes until the change in progress is done.
+    /// A voter only until the membership change in progress completes.
     Outgoing,
 }
 
@@ -83,13 +83,13 @@ pub struct MemberStatus {
     pub match_index: LogIndex,
     /// The replication mode; `None` for the leader.
     pub flow: Option<FlowStatus>,
-    /// Whether its disk, its clock and its state machine keep up, so that it may lead.
+    /// Whether the member is healthy enough to lead: its disk, clock and state machine all keep up.
     pub is_fit: bool,
-    /// Whether the member has every record that its state refers to, except lost ones.
+    /// Whether the member stores every log record that its state refers to, apart from those that no member has.
     pub is_complete: bool,
     /// The member with the highest priority is preferred as leader.
     pub priority: u8,
-    /// Whether its disk is short of space.
+    /// Whether the member is low on disk space.
     pub is_short: bool,
 }
 
@@ -106,7 +106,7 @@ impl MemberRole {
         }
     }
 
-    /// Its name: `voter`, `learner`, `joining` or `outgoing`.
+    /// The role's name: `voter`, `learner`, `joining` or `outgoing`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -183,7 +183,7 @@ impl Members {
         })
     }
 
-    /// The share of the log that a member has, from 0 to 1, and a description.
+    /// A member's catch-up progress: the fraction of the log that it has, from 0 to 1, and a description.
     #[must_use]
     pub fn progress_of(&self, node: NodeId) -> Option<(f64, String)> {
         let member = self.member(node)?;

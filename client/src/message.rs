@@ -1,7 +1,7 @@
 //! The types of sent and received messages.
 //!
-//! Owns what a caller fills in ([`NewMessage`]) and what it gets ([`Delivery`], [`Stored`]), and the
-//! checks that need no node. Never decides a limit: those are the engine's.
+//! Owns what a caller fills in ([`NewMessage`]) and what it gets ([`Delivery`], [`Stored`]), and the checks that need
+//! no node. The limits themselves are defined by the engine.
 
 use crate::error::{CallError, Unknown};
 use engine::access::VerifiedSenders;
@@ -116,14 +116,14 @@ pub(crate) fn check_count(count: usize, max: usize) -> Result<(), Invalid> {
 
 /// Upper bound on a message's encoded size.
 pub(crate) fn encoded_bytes_max(message: &Message) -> usize {
-    // The id, the stamp, and at most nine bytes for each of the lengths.
+    // The id, the timestamp, and at most nine bytes for each length prefix.
     const FIXED_BYTES: usize = 16 + 9 + 4 * 9;
     let headers: usize =
         message.headers.iter().map(|(key, value)| key.len() + value.len() + 2 * 9).sum();
     FIXED_BYTES + message.from.len() + message.to.len() + message.body.len() + headers
 }
 
-/// How to receive.
+/// Options of a receive: how many messages, in which mode, and how long to wait.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReceiveOptions {
     /// Maximum number of messages, 1 to 4,096. Default 1.
@@ -144,7 +144,7 @@ impl Default for ReceiveOptions {
     }
 }
 
-/// In which order a queue delivers.
+/// The order in which a queue delivers its messages.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub enum Order {
@@ -154,7 +154,8 @@ pub enum Order {
     /// The order of sending, in cluster time. Each message is held back until `window` after it was sent, so that
     /// earlier messages can arrive.
     SentAt {
-        /// 1 ms to 1 minute. Choose a little more than the slowest sender's latency.
+        /// How long each message is held back, 1 ms to 1 minute. Choose a little more than the slowest sender's
+        /// latency.
         window: Duration,
     },
 }
@@ -162,13 +163,13 @@ pub enum Order {
 /// A message that was received.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Delivery {
-    /// Names this delivery in ack, nack and extend.
+    /// Identifies this delivery when it is acked or nacked, or its lease is extended.
     pub handle: Handle,
     /// The message. For a dead letter, `to` still names the original queue.
     pub message: Message,
     /// The number of deliveries, including this one. For a dead letter, summed over all its queues.
     pub attempt: u32,
-    /// When the lease ends, in log time; of no meaning after a take.
+    /// When the lease ends, by the log's clock. Meaningless if the message was removed on delivery.
     pub leased_until: Hlc,
 }
 
@@ -181,10 +182,10 @@ impl Delivery {
     }
 }
 
-/// A message seen without receiving it.
+/// A message that was looked up or browsed, without being received.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stored {
-    /// Where and when it was stored.
+    /// The log position and time at which the message was stored.
     pub receipt: Receipt,
     /// The message. For a dead letter, `to` still names the original queue.
     pub message: Message,
@@ -214,7 +215,7 @@ impl fmt::Display for Handle {
     }
 }
 
-/// A text that is not a handle.
+/// The error for a string that cannot be parsed as a [`Handle`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("`{text}` is not a handle; a handle looks like 42.0.7 and is printed by receive")]
 pub struct HandleError {

@@ -1,4 +1,4 @@
-//! Operator requests that later releases added. The cluster must be new enough to support them.
+//! Admin requests that were added after the first release. The cluster must be new enough to support them.
 //!
 //! Next: `engine::agreement` for what the members agree on.
 
@@ -32,7 +32,7 @@ pub enum OperateError {
     /// The call was rejected, or its outcome is unknown.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The cluster cannot do it, or not now. Nothing has changed.
+    /// The cluster refused the request, permanently or for now. Nothing has changed.
     #[error("{0}")]
     Refused(AskError),
     /// The node runs a release that does not support the request.
@@ -46,7 +46,8 @@ pub enum OperateError {
 }
 
 impl Client {
-    /// The agreed level and settings, and the members that hold back the next level.
+    /// The feature level and settings that the members have agreed on, and the members that prevent an upgrade to the
+    /// next level.
     ///
     /// # Errors
     /// See [`CallError`]. Also, the leader's release may be too old.
@@ -68,8 +69,8 @@ impl Client {
         }
     }
 
-    /// Sets the bound on the bytes of state, from 64 KiB to 128 GiB. `None` restores the default, which is derived from
-    /// the members' memory.
+    /// Sets the size limit of the replicated state, from 64 KiB to 128 GiB. `None` restores the default, which is
+    /// derived from the members' memory.
     ///
     /// # Errors
     /// As [`change_settings`](Self::change_settings).
@@ -88,7 +89,7 @@ impl Client {
         }
     }
 
-    /// What `node`, or else the leader, knows of leaps of log time and of its own time servers.
+    /// The jumps of the log's clock and the status of the time servers, as known to `node`, or to the leader if `None`.
     /// [`Timeline::utc`](engine::timekeeping::Timeline::utc) turns stamps into UTC.
     ///
     /// # Errors
@@ -100,8 +101,8 @@ impl Client {
         }
     }
 
-    /// Ends the suspension of age limits that follows a leap of log time, or sets log time. Repeating a request does no
-    /// harm.
+    /// Sets the log's clock, or resumes the expiry of messages by age, which is suspended after that clock jumps.
+    /// Idempotent.
     ///
     /// # Errors
     /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or for a
@@ -110,8 +111,8 @@ impl Client {
         self.done(AdminRequest::Ask(Ask::Time(request))).await
     }
 
-    /// The stamps of received messages, in the same order: when each was stored, in cluster time. `None` for a message
-    /// that is no longer held or was taken. Accepts at most as many deliveries as one receive returns.
+    /// For each delivery, in order: when its message was stored, in cluster time. `None` for a message that is no
+    /// longer held, or was removed on delivery. Accepts at most as many deliveries as one receive returns.
     ///
     /// # Errors
     /// See [`CallError`]. Also, the leader's release may be too old.
@@ -123,8 +124,8 @@ impl Client {
         }
     }
 
-    /// Who received these leases, at most 4,096, in the same order. `None` where the leader does not know: an earlier
-    /// leader answered the receive, or too many receives have followed it. Needs the right to observe.
+    /// The consumer that received each of these leases (at most 4,096), in order. `None` where the leader does not
+    /// know: an earlier leader answered the receive, or too many receives have followed it. Needs the right to observe.
     ///
     /// # Errors
     /// See [`CallError`]. Also, the leader's release may be too old.

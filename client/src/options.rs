@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// How a client is set up.
+/// A client's configuration.
 #[derive(Clone)]
 pub struct Options {
     /// Deadline of every call that sets none of its own. Default 10 s.
@@ -15,9 +15,9 @@ pub struct Options {
     /// How long [`Client::connect`](crate::Client::connect) looks for a node. Default 5 s. Raise it to wait for a
     /// cluster that is starting: `connect` retries even while every address refuses the connection.
     pub connect_timeout: Duration,
-    /// Commands that may be unanswered at once, 1 to 4,096. Default 1,024. Further ones wait.
+    /// The maximum number of commands in flight, 1 to 4,096. Default 1,024. Further ones wait.
     pub window: usize,
-    /// The only cluster to talk to; `None` takes whichever answers.
+    /// The only cluster to talk to; `None` accepts whichever cluster answers first.
     pub cluster: Option<ClusterId>,
     /// Seeds ids and jitter. `None`, the default, asks the operating system; only a simulation
     /// gives a seed, as two clients with one seed mint the same message ids.
@@ -71,9 +71,9 @@ pub struct Cluster {
     pub cluster: Option<ClusterId>,
     /// The leader, if one is known.
     pub leader: Option<NodeId>,
-    /// The newest term heard of.
+    /// The highest Raft term that the client has seen.
     pub term: Term,
-    /// Every member, in the order of their numbers.
+    /// Every member, ordered by node number.
     pub nodes: Vec<Node>,
 }
 

@@ -17,18 +17,19 @@ use std::{fmt, io};
 use tokio::net::TcpStream;
 use zeroize::Zeroizing;
 
-/// A user's credentials, the authority to trust, and the nodes' addresses. Anyone with the file can act as that user.
+/// A user's credentials, the certificate authority to trust, and the nodes' addresses. Anyone with the file can act as
+/// that user.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Pass {
-    /// Nodes to ask, `host:port`; one that answers is enough.
+    /// Seed addresses, as `host:port`; one that answers is enough.
     pub nodes: Vec<String>,
     /// The user's name.
     pub user: String,
     token: Zeroizing<[u8; 32]>,
     /// A client certificate and its key, in PEM, if they replace the token.
     certificate: Option<(String, Zeroizing<String>)>,
-    /// The certificate of the authority, as text.
+    /// The CA certificate, in PEM.
     authority: String,
     config: Arc<ClientConfig>,
     name: ServerName<'static>,
@@ -82,7 +83,8 @@ fn is_empty(text: &Zeroizing<String>) -> bool {
 /// A TLS configuration that lacks only the client's authentication.
 type TlsConfigBuilder = ConfigBuilder<ClientConfig, WantsClientCert>;
 
-/// Trusts only this authority, a certificate in PEM. Also returns the name that its nodes present.
+/// Starts a TLS configuration that trusts only this CA certificate, in PEM. Also returns the server name that the
+/// cluster's nodes present.
 fn tls_config_for_authority(
     authority: &str,
 ) -> Result<(TlsConfigBuilder, ServerName<'static>), String> {
@@ -185,7 +187,7 @@ impl Pass {
         Zeroizing::new(format!("# Whoever has this file is the user that it names.\n{text}"))
     }
 
-    /// A pass with the same credentials, and these nodes and this authority.
+    /// A copy of this pass with the same credentials, but new node addresses and a new CA certificate.
     ///
     /// # Errors
     /// `authority` is not a valid CA certificate.
@@ -213,7 +215,7 @@ impl Pass {
         &self.authority
     }
 
-    /// Starts TLS with any listener of a node of this pass's cluster.
+    /// Performs the TLS handshake on a connection to any port of a node in this pass's cluster.
     #[doc(hidden)]
     pub async fn encrypt(&self, stream: TcpStream) -> io::Result<Wire> {
         Wire::connect(self.config.clone(), self.name.clone(), stream).await

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 /// Longest pause before an address is dialled again.
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
-/// A second address of a node that is connected already is tried again after this.
+/// Delay before redialling an address whose node is already connected through another address.
 const ALIAS_PAUSE: Duration = Duration::from_secs(10);
 /// The timeout for connecting and the handshake at each address of a node; the handshake's round trips are added.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,10 +34,10 @@ pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 const REDIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection is pinged after this much silence.
 const PING_AFTER: Duration = Duration::from_millis(250);
-/// The silence before a ping on a connection that has carried no call, such as one to a follower. It is half the
-/// silence after which a full node evicts a client.
+/// Idle time before a ping on a connection that has carried no call, such as one to a follower. It is half the idle
+/// time after which a node at its connection limit evicts a client.
 const PING_AFTER_UNUSED: Duration = Duration::from_secs(1);
-/// The silence before a ping, for an idle client that connects only to the leader. A node drops a client that is silent
+/// Idle time before a ping, for an idle client that connects only to the leader. A node drops a client that is silent
 /// for three times as long.
 const PING_AFTER_IDLE: Duration = Duration::from_secs(10);
 /// A connection is dead if it stays silent this long after a ping, plus some round trips.
@@ -47,7 +47,7 @@ const PING_TIMEOUT: Duration = Duration::from_millis(750);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct LinkId(u64);
 
-/// What happens on the connections.
+/// An event on one of the connections.
 #[derive(Debug)]
 pub(crate) enum PeerEvent {
     /// A handshake with a node has completed.
@@ -65,7 +65,7 @@ enum State {
     Down { retry_at: Instant },
     /// Not dialled until it is needed.
     Parked,
-    /// Its addresses are being looked up.
+    /// The DNS lookup of the peer's name is in progress.
     Resolving { since: Instant },
     /// Connecting, or in the handshake.
     Dialling(Box<Attempt>),
@@ -77,7 +77,7 @@ enum State {
 struct Attempt {
     address: String,
     dialling: Dialling,
-    /// The timeout at each address.
+    /// The connect timeout for each address.
     patience: Duration,
     /// The addresses still to try.
     rest: std::vec::IntoIter<String>,
@@ -91,17 +91,17 @@ struct Link {
     /// The negotiated protocol version.
     protocol: u16,
     heard_at: Instant,
-    /// The silence after which it is pinged.
+    /// The idle time after which this connection is pinged.
     quiet: Duration,
     pinged_at: Option<Instant>,
-    /// When a ping is next due while a long answer arrives.
+    /// When the next keepalive ping is due while a large frame is being received.
     keepalive_at: Instant,
 }
 
 struct Peer {
     address: String,
     resolver: Resolver,
-    /// Given by the user, so never forgotten.
+    /// Whether the user supplied this address; such an address is never removed.
     is_seed: bool,
     /// The node last seen at this address, or listed for it by the cluster.
     node: Option<NodeId>,
@@ -110,26 +110,26 @@ struct Peer {
     trouble: Option<DialError>,
     /// When the latest dial began.
     dialled_at: Instant,
-    /// The start of the dial that failed with `trouble`.
+    /// When the last failed connection attempt, whose error is `trouble`, began.
     troubled_since: Instant,
 }
 
 /// The cluster's refusal to admit this client.
 pub(crate) struct Denial<'a> {
     pub(crate) words: &'a str,
-    /// When the denied dials began. The denial applies only to calls made up to this time.
+    /// When the denied connection attempts began. The denial applies only to calls made up to this time.
     pub(crate) since: Instant,
 }
 
 /// All known addresses of the cluster, and their connections.
 pub(crate) struct Peers {
     list: Vec<Peer>,
-    /// The cluster that the user wants, or that answered first, and the pass for it.
+    /// The expected cluster id (configured, or else that of the first node to answer) and the client's credentials.
     handshake: Handshake,
     links_opened: u64,
     frames: Vec<Frame>,
     events: VecDeque<PeerEvent>,
-    /// The newest view that names any member.
+    /// The newest cluster view with a non-empty member list.
     view: ClusterView,
     /// Round-robin counter of `next_in_turn`.
     turns: usize,
@@ -177,7 +177,7 @@ impl Peers {
         self.list.iter().filter(|peer| peer.link().is_some()).filter_map(|peer| peer.node)
     }
 
-    /// Another connected node each time, to ask while no leader is known.
+    /// The next connected node in round-robin order, to try while no leader is known.
     pub(crate) fn next_in_turn(&mut self) -> Option<NodeId> {
         self.turns = self.turns.wrapping_add(1);
         self.connected().nth(self.turns % self.connected().count().max(1))
@@ -199,7 +199,7 @@ impl Peers {
         &self.view.nodes
     }
 
-    /// What polling has found, oldest first; the owner takes it from here.
+    /// The connection events that polling has queued, oldest first, for the caller to drain.
     pub(crate) fn events(&mut self) -> &mut VecDeque<PeerEvent> {
         &mut self.events
     }
@@ -285,8 +285,8 @@ impl Peers {
         !self.list.is_empty() && self.list.iter().all(is_empty)
     }
 
-    /// The denial, if every address has failed and at least half of them denied access. A single denial is not enough:
-    /// that address may belong to another cluster.
+    /// The access denial, if every address has failed and at least half of them denied access. A single denial is not
+    /// enough: that address may belong to another cluster.
     pub(crate) fn denial(&self) -> Option<Denial<'_>> {
         let words = self.list.iter().find_map(Peer::denial)?.words;
         let since = self.list.iter().map(|peer| peer.troubled_since).min()?;
@@ -296,7 +296,7 @@ impl Peers {
         is_final.then_some(Denial { words, since })
     }
 
-    /// The denial of one node.
+    /// The access denial from `node`, if it refused this client.
     pub(crate) fn denial_by(&self, node: NodeId) -> Option<Denial<'_>> {
         let mut its = self.list.iter().filter(|peer| peer.node == Some(node));
         its.find_map(Peer::denial).filter(|_| self.link_to(node).is_none())
@@ -307,7 +307,7 @@ impl Peers {
         self.list.iter().any(|peer| matches!(peer.state, State::Resolving { .. }))
     }
 
-    /// Adopts a view unless it is outdated: nodes that lag or were removed push theirs as well.
+    /// Adopts a cluster view unless it is outdated: nodes that lag or were removed push theirs as well.
     pub(crate) fn on_view(&mut self, view: ClusterView, now: Instant) {
         let age = |view: &ClusterView| (view.term, view.membership_index);
         if !view.nodes.is_empty() && age(&view) >= age(&self.view) {
@@ -334,7 +334,7 @@ impl Peers {
         }
     }
 
-    /// Closes all connections but the `leader`'s. Without a leader, dials all nodes for as long as there is work.
+    /// Closes all connections but the `leader`'s. Without a leader, dials all nodes for as long as calls are pending.
     pub(crate) fn keep_only(&mut self, leader: Option<LinkId>, has_work: bool, now: Instant) {
         for peer in &mut self.list {
             match &mut peer.state {
@@ -353,7 +353,7 @@ impl Peers {
         }
     }
 
-    /// Dials, reads and pings; what happens goes to `events`.
+    /// Dials, reads and pings, and appends the resulting events to `events`.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, now: Instant) {
         for at in 0..self.list.len() {
             if matches!(&self.list[at].state, State::Down { retry_at } if *retry_at <= now) {
@@ -366,7 +366,7 @@ impl Peers {
         }
     }
 
-    /// Writes what was queued.
+    /// Writes the queued frames of all connections.
     pub(crate) fn poll_write(&mut self, cx: &mut Context<'_>, now: Instant) {
         for peer in &mut self.list {
             let State::Up(link) = &mut peer.state else { continue };
@@ -377,7 +377,7 @@ impl Peers {
         }
     }
 
-    /// The deadline for the next call of [`poll`](Self::poll).
+    /// The latest time at which [`poll`](Self::poll) must be called again.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.list.iter().filter_map(Peer::next_deadline).min()
     }
@@ -573,7 +573,7 @@ impl Peer {
     fn next_deadline(&self) -> Option<Instant> {
         match &self.state {
             State::Down { retry_at } => Some(*retry_at),
-            // A dial has its own timer.
+            // A connection attempt has its own timer, and a parked peer needs none.
             State::Parked | State::Dialling(_) => None,
             State::Resolving { since } => self.resolver.next_deadline(*since),
             State::Up(link) => Some(match link.pinged_at {
@@ -602,7 +602,7 @@ fn combine_dial_errors(mut troubles: Vec<(String, DialError)>) -> DialError {
     if troubles.len() == 1 {
         return troubles.remove(0).1;
     }
-    // Report a denial alone: the errors at the name's other addresses would not help.
+    // Report only the access denial: the errors at the name's other addresses would not help.
     if let Some(at) = troubles.iter().position(|(_, trouble)| trouble.is_denial) {
         return troubles.swap_remove(at).1;
     }

@@ -20,7 +20,7 @@ type Lookup = Pin<Box<dyn Future<Output = io::Result<Vec<String>>> + Send>>;
 pub(crate) struct Resolver {
     look_up: fn(String) -> Lookup,
     name: String,
-    /// Keeps running after a fallback to the cache; the next attempt uses its result.
+    /// The DNS lookup in progress. It keeps running after a fallback to the cache; the next attempt uses its result.
     under_way: Option<Lookup>,
     /// The cached addresses; the one that worked last comes first.
     known: Vec<String>,
@@ -78,14 +78,14 @@ impl Resolver {
         }
     }
 
-    /// This address works: it is tried first from now on.
+    /// Records that `address` works, so that it is tried first from now on.
     pub(crate) fn prefer(&mut self, address: &str) {
         if let Some(at) = self.known.iter().position(|known| known == address) {
             self.known[..=at].rotate_right(1);
         }
     }
 
-    /// The deadline for the next call of [`poll`](Self::poll).
+    /// The latest time at which [`poll`](Self::poll) must be called again.
     pub(crate) fn next_deadline(&self, since: Instant) -> Option<Instant> {
         (!self.known.is_empty()).then(|| since + FRESH_ANSWER_WAIT)
     }

@@ -9,11 +9,11 @@ use engine::time::{Micros, Now};
 use engine::timekeeping::{Claim, Rate};
 
 const ASK_EVERY: Micros = Micros::from_secs(30);
-/// Retry interval: a node that has just started does not know the time yet.
+/// Retry interval of the time request: a node that has just started does not know the time yet.
 const ASK_AGAIN_AFTER: Micros = Micros::from_secs(1);
-/// Bound on how much time daemons slew the monotonic clock.
+/// The assumed maximum drift of the monotonic clock, which time daemons such as NTP may slew.
 const RATE: Rate = Rate::unknown(1_000);
-/// If the monotonic and wall clocks diverge by more, the machine was suspended or a clock was set.
+/// If the monotonic and wall clocks diverge by more than this, the machine was suspended or a clock was set.
 const CLOCK_DIVERGENCE_MAX: Micros = Micros::from_secs(1);
 
 /// A reported cluster time, and the local clocks when it arrived.
@@ -30,12 +30,12 @@ pub(crate) struct SendingClock {
     /// The number of the latest time request, and when it was sent.
     asked: Option<(u64, Micros)>,
     ask_at: Micros,
-    /// The latest stamp in cluster time.
+    /// The last timestamp issued from cluster time.
     last: Hlc,
 }
 
 impl SendingClock {
-    /// Whether to request the time now.
+    /// Whether a new request for the cluster time is due.
     pub(crate) fn is_due(&self, now: Now) -> bool {
         now.monotonic >= self.ask_at || self.told.is_some() && self.claim(now).is_none()
     }
@@ -71,8 +71,8 @@ impl SendingClock {
         is_sound.then(|| claim.aged(measured, &RATE))
     }
 
-    /// The next stamp, later than all earlier ones in cluster time. It may precede a stamp of a local clock that was
-    /// ahead: following that one would keep the sender wrong for as long as its clock is off.
+    /// The next `sent_at` timestamp, later than all earlier ones that came from cluster time. It may precede one that
+    /// came from a fast local clock: staying above that would keep timestamps wrong for as long as the clock is off.
     pub(crate) fn stamp(&mut self, now: Now) -> Hlc {
         self.last = self.last.next();
         let Some(claim) = self.claim(now) else { return self.own.stamp(now).max(self.last) };
@@ -85,7 +85,7 @@ impl SendingClock {
 mod tests {
     use super::*;
 
-    /// This machine's clock is an hour ahead.
+    /// The local clocks after `millis`; the wall clock is an hour ahead of cluster time.
     fn at(millis: u64) -> Now {
         let wall = Micros::from_millis(1_003_600_000 + millis);
         Now { monotonic: Micros::from_millis(millis), wall, wall_error: Micros::ZERO }

@@ -1,9 +1,9 @@
-//! The window of a session: which commands are unanswered, and what to send next.
+//! A session's sliding window: which commands are unanswered, and what to send next.
 //!
-//! Pure: no clock, no socket, no task. A [`Window`] numbers commands, keeps their blocks until they
-//! are answered, and hands the blocks out again, in order and with the same sequences, whenever the
-//! leader they were sent to is lost (Ongaro's thesis, §6.3). It never lets a command overtake an
-//! earlier one: what is sent is always a prefix of what is unanswered. Next: `driver` for who calls.
+//! Does no I/O and reads no clock. A [`Window`] numbers commands, keeps their blocks (batches) until they are answered,
+//! and resends the blocks, in order and with the same sequence numbers, whenever the leader they were sent to is lost
+//! (Ongaro's thesis, §6.3). It never lets a command overtake an earlier one: what is sent is always a prefix of what is
+//! unanswered. Next: `driver`, which uses the window.
 //!
 //! ```text
 //!   answered, gone |  sent to this leader   |  to be sent      | not yet numbered
@@ -28,12 +28,12 @@ use std::collections::VecDeque;
 #[derive(Debug)]
 pub(crate) struct Window<T> {
     session: SessionId,
-    /// An encoded command that is valid and has no effect.
+    /// An encoded no-op command, sent in place of a command that was abandoned or refused.
     placeholder: Vec<u8>,
     next: Sequence,
     blocks: VecDeque<InFlight<T>>,
-    /// The first `sent` blocks were sent to the current leader or are answered. Later blocks may have been answered by
-    /// a previous leader, or await their answers behind one that was split.
+    /// The first `sent` blocks were sent to the current leader or are answered. A later block is not always unsent: a
+    /// previous leader may have answered it, or it may be in flight behind a block that was split.
     sent: usize,
 }
 
@@ -41,10 +41,10 @@ pub(crate) struct Window<T> {
 struct InFlight<T> {
     first: Sequence,
     bytes: Bytes,
-    /// One for each command; empty once answered.
+    /// One slot per command in the block; empty once the block is answered.
     slots: Vec<Slot<T>>,
     count: u64,
-    /// The number of the latest transmission, while its answer may come.
+    /// The request number of the block's latest transmission, while an answer is still expected.
     request: Option<u64>,
     transmissions: u32,
 }
@@ -52,20 +52,20 @@ struct InFlight<T> {
 #[derive(Debug)]
 struct Slot<T> {
     caller: Option<T>,
-    /// The command was replaced by the placeholder.
+    /// Whether the command was replaced by a no-op.
     placeholder: bool,
-    /// The command is not to be sent again, though its caller waits.
+    /// Whether the command was cancelled: it is never resent, but its caller still waits for the outcome.
     is_withdrawn: bool,
     /// Why a leader refused the command, if one did.
     refusal: Option<Box<Ended>>,
 }
 
-/// How a command of the window ended.
+/// The outcome of a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Ended {
-    /// Applied; the bodies that the reply refers to, in order.
+    /// The command was applied: its reply, and the message bodies that the reply refers to, in order.
     Applied(Reply, Vec<Bytes>),
-    /// Refused; it has no effect.
+    /// The command was refused with this reply, and has no effect.
     Refused(Reply),
     /// Refused because disks are nearly full; it has no effect.
     NoSpace(Shortage),
@@ -75,11 +75,11 @@ pub(crate) enum Ended {
     Withdrawn,
     /// Applied, but the reply is no longer cached.
     Forgotten,
-    /// Applied, but the answer lacks bodies.
+    /// The command was applied, but message bodies are missing from the answer.
     BodiesMissing,
 }
 
-/// What an answer did to the window.
+/// The effect of a node's response on the window of unanswered commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Progress {
     /// Commands were answered.
@@ -97,11 +97,11 @@ pub(crate) enum Progress {
 /// What became of a command when its session expired.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Fate {
-    /// It was never applied; its encoding, for another session.
+    /// The command was never applied; holds its encoding, to be resent in a new session.
     NeverApplied(Bytes),
-    /// It was refused, and never applied.
+    /// The command was refused, and never applied.
     Refused(Ended),
-    /// It may or may not have been applied.
+    /// The command may or may not have been applied.
     Unknown,
 }
 
@@ -116,23 +116,23 @@ impl<T> Window<T> {
         self.session
     }
 
-    /// All lower sequences are answered.
+    /// The sequence number below which all commands are answered.
     pub(crate) fn acked_below(&self) -> Sequence {
         self.blocks.front().map_or(self.next, |block| block.first)
     }
 
-    /// The number of sequences from the lowest unanswered to the newest. The window bounds this span, because the node
-    /// caches its replies.
+    /// The count of sequence numbers from the lowest unanswered to the newest. This span is limited, because the node
+    /// caches a reply for each.
     pub(crate) fn span(&self) -> usize {
         usize::try_from(self.next.0 - self.acked_below().0).expect("bounded by the window")
     }
 
-    /// Blocks that are not answered.
+    /// The number of unanswered blocks, sent or not.
     pub(crate) fn unanswered_blocks(&self) -> usize {
         self.blocks.iter().filter(|block| !block.is_answered()).count()
     }
 
-    /// Blocks that were sent, and whose answers may come.
+    /// The number of blocks in flight: sent, with an answer still expected.
     pub(crate) fn awaited_blocks(&self) -> usize {
         self.blocks.iter().filter(|block| block.request.is_some()).count()
     }
@@ -250,7 +250,8 @@ impl<T> Window<T> {
         self.position_of(request).map_or(Progress::Stale, |at| self.split(at, 2))
     }
 
-    /// Replaces a block that was applied with parts that are to be sent. Later blocks stay as they are.
+    /// Splits an already applied block into smaller ones, which are resent to fetch its replies. Later blocks stay as
+    /// they are.
     fn split(&mut self, at: usize, parts: usize) -> Progress {
         if self.blocks[at].slots.iter().all(|slot| slot.caller.is_none()) {
             return self.end_block(at);
@@ -285,8 +286,8 @@ impl<T> Window<T> {
     }
 
     fn on_gap(&mut self, at: usize, expected: Sequence) -> Progress {
-        // A real gap lies between the start of the window and the failed block. Any other contradicts this session's
-        // history.
+        // The sequence number that the leader expects must lie between the start of the window and the failed block.
+        // Any other value contradicts this session's history.
         if expected < self.acked_below() || expected >= self.blocks[at].first {
             return Progress::Contradiction;
         }
@@ -301,7 +302,7 @@ impl<T> Window<T> {
         Progress::Rewound
     }
 
-    /// The leader is lost: everything unanswered is to be sent again.
+    /// Marks all unanswered blocks for resending, after the leader is lost.
     pub(crate) fn rewind(&mut self) {
         self.rewind_to(Sequence::ZERO);
     }
@@ -313,8 +314,8 @@ impl<T> Window<T> {
         self.on_refused(request, command, Ended::Refused(refusal))
     }
 
-    /// As `on_invalid`, for lack of rights. An earlier transmission may have been permitted and applied; then the
-    /// caller gets that reply.
+    /// Like `on_invalid`, for a command that was refused for lack of rights. An earlier transmission may have been
+    /// permitted and applied; then the caller gets that reply.
     pub(crate) fn on_denied(&mut self, request: u64, denied: Denied) -> Progress {
         let command = denied.command.map_or(usize::MAX, |command| command as usize);
         self.on_refused(request, command, Ended::Denied(denied))
@@ -361,7 +362,7 @@ impl<T> Window<T> {
         Progress::Rewound
     }
 
-    /// Removes the callers that match `is_over` and passes them to `ended`. Their commands stay.
+    /// Removes the callers that match `is_over` and passes them to `ended`. Their commands stay in the window.
     pub(crate) fn abandon(
         &mut self,
         mut is_over: impl FnMut(&T) -> bool,
@@ -461,7 +462,8 @@ impl<T> InFlight<T> {
 impl<T> Slot<T> {
     fn end(self, how: Ended, ended: &mut impl FnMut(T, Ended)) {
         let Some(caller) = self.caller else { return };
-        // A placeholder deletes nothing. Any other reply is the original command's, from an earlier transmission.
+        // The no-op placeholder is a delete that finds nothing. Any other reply belongs to the original command,
+        // applied from an earlier transmission.
         let has_no_effect =
             matches!(&how, Ended::Applied(Reply::Deleted(found), _) if !found.contains(&true));
         match self.refusal {

@@ -15,7 +15,7 @@ struct Log {
     sessions: Sessions<Reply>,
     /// The commands that took effect, in order.
     applied: Vec<Vec<u8>>,
-    /// Commands that nodes refuse.
+    /// Selects the commands that nodes refuse.
     refused: fn(&[u8]) -> bool,
 }
 
@@ -109,12 +109,12 @@ fn a_withdrawn_command_is_not_sent_again_and_its_caller_learns_whether_it_was_ap
     }
 }
 
-/// What can happen next.
+/// One event of a random test schedule.
 #[derive(Clone, Debug)]
 enum Step {
     /// New commands join the window.
     Push(u64),
-    /// The next block goes out and waits in the leader's queue.
+    /// The client sends the next block, which waits in the leader's queue.
     Send,
     /// The leader applies the next queued block and sends the answer.
     Serve,
@@ -124,7 +124,7 @@ enum Step {
     Arrive(usize),
     /// The leader applies some queued blocks, then is lost with everything in flight.
     LoseLeader { served_first: usize },
-    /// The callers of all commands divisible by this give up.
+    /// The callers give up on all commands whose number is divisible by this value.
     Abandon(u64),
 }
 
@@ -141,7 +141,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..200)
 }
 
-/// A window, a leader's queue, and answers that overtake each other.
+/// The simulated system: the client's window, the leader's request queue, and answers in flight, which may be
+/// reordered.
 struct World {
     log: Log,
     window: Window<u64>,

@@ -28,12 +28,12 @@ use tokio_rustls::{TlsConnector, TlsStream};
 
 /// Size of the read buffer. `rustls` itself reads only 4 KiB at a time.
 const READ_BYTES: usize = 64 * 1024;
-/// Bytes that may wait to be encrypted or sent.
+/// The maximum number of bytes buffered for encryption or sending.
 const BUFFER_BYTES_MAX: usize = 256 * 1024;
 /// Size of an Ed25519 public key, which is the tail of a certificate's SubjectPublicKeyInfo.
 const KEY_BYTES: usize = 32;
 
-/// The algorithms. Every cluster issues its own certificates, so no others are needed for interoperability.
+/// The TLS algorithms in use. Every cluster issues its own certificates, so no others are needed for interoperability.
 #[must_use]
 #[allow(
     deprecated,
@@ -55,7 +55,7 @@ pub fn provider() -> Arc<CryptoProvider> {
     })
 }
 
-/// A short hash of an authority's public key: the first label of its unique server name.
+/// A short hash of a CA's public key: the first label of its unique server name.
 #[must_use]
 pub fn fingerprint(public_key: &[u8]) -> String {
     let key = &public_key[public_key.len().saturating_sub(KEY_BYTES)..];
@@ -75,7 +75,7 @@ pub fn trust(
     Ok((Arc::new(roots), name))
 }
 
-/// The server name that the nodes of an authority present to clients.
+/// The server name that nodes present to clients, derived from their CA's public key.
 #[must_use]
 pub fn client_facing_name(public_key: &[u8]) -> ServerName<'static> {
     let name = format!("{}.posthaste", fingerprint(public_key));
@@ -149,7 +149,7 @@ pub use TlsError as Trouble;
 pub enum TlsError {
     /// The peer does not speak TLS.
     NoTls,
-    /// The peer's certificate is from another authority.
+    /// The peer's certificate was issued by another CA.
     OtherAuthority,
     /// Any other TLS or I/O error.
     Other,

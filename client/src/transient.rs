@@ -1,8 +1,8 @@
 //! Whether the cluster accepts *transient* ids: those that it forgets as soon as their message leaves its queue.
 //!
 //! An id that [`Queue::push`](crate::Queue::push) mints is never shown to its caller, and the library repeats a send
-//! only within its session. So no sender can repeat it. A cluster accepts such sends from level 8 on, and a level never
-//! falls.
+//! only within its session. So no sender can repeat it. A cluster accepts such sends from feature level 8 on, and its
+//! level never decreases.
 
 use crate::error::CallError;
 use crate::handover::{AdminOutcome, Ask, Caller};
@@ -13,11 +13,12 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// The client requests the cluster's level once per this many generated ids, so a client that sends few messages never
-/// does.
+/// The client requests the cluster's feature level once per this many generated ids, so a client that sends few
+/// messages never does.
 const IDS_PER_LEVEL_REQUEST: usize = 1_024;
 
-/// Whether the cluster is known to accept transient ids; shared by a client and its clones.
+/// Whether the cluster is known to accept transient message ids, which it need not remember for deduplication; shared
+/// by a client and its clones.
 #[derive(Default, Debug)]
 pub(crate) struct Transient {
     is_taken: AtomicBool,
@@ -26,13 +27,14 @@ pub(crate) struct Transient {
 
 #[derive(Default, Debug)]
 struct LevelProbe {
-    /// Ids generated since the level was last requested.
+    /// The number of message ids generated since the cluster's feature level was last requested.
     minted: usize,
     answer: Option<oneshot::Receiver<Result<AdminOutcome, CallError>>>,
 }
 
 impl Transient {
-    /// Whether a send whose `count` ids are all minted now may be transient. Never waits.
+    /// Whether the cluster is known to accept transient ids. If not, counts `count` newly generated ids and
+    /// occasionally requests the cluster's feature level, without waiting for the answer.
     pub(crate) fn is_taken(
         &self,
         count: usize,

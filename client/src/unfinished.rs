@@ -12,7 +12,8 @@ use std::sync::{Mutex, PoisonError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Maximum requests kept of each kind; the oldest is evicted first.
+/// The maximum number of abandoned receives, and of abandoned watches, kept for resumption; the oldest is evicted
+/// first.
 const KEPT_MAX: usize = 64;
 
 /// A receive or watch request in flight.
@@ -21,14 +22,14 @@ pub(crate) struct InFlightRequest<T> {
     pub(crate) queue: String,
     /// The receive mode and maximum count; `None` for a watch.
     pub(crate) what: Option<(ReceiveMode, usize)>,
-    /// When the answer stops being useful.
+    /// The time after which a later receive may no longer resume this request.
     pub(crate) until: Option<Instant>,
     /// By this time the request is answered or has timed out.
     pub(crate) deadline: Instant,
     pub(crate) answer: oneshot::Receiver<Result<T, CallError>>,
 }
 
-/// Requests whose receives were dropped.
+/// In-flight requests whose `receive` futures were dropped, kept for a later receive to resume.
 #[derive(Debug)]
 pub(crate) struct Parked<T>(Mutex<Vec<InFlightRequest<T>>>);
 
@@ -77,7 +78,7 @@ struct Waiting<'a, T> {
 }
 
 impl<T> Drop for Waiting<'_, T> {
-    /// Reads no clock: a simulated one may be gone by now.
+    /// Keeps the request for a later receive. Must not read the clock: a simulated runtime may have shut down by now.
     fn drop(&mut self) {
         let Some(asked) = self.asked.take() else { return };
         let mut left = self.shelf.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -77,7 +77,7 @@ impl Client {
         self.change_access(AccessChange::Remove { name: name.to_owned() }).await
     }
 
-    /// Sets for all nodes whether they admit clients without a pass and nodes without the secret.
+    /// Sets for all nodes whether they admit clients without credentials and nodes without the cluster secret.
     ///
     /// # Errors
     /// As [`users`](Self::users).
@@ -120,7 +120,7 @@ impl Client {
         }
     }
 
-    /// The cluster's part of a pass: the current authority's certificate, in PEM, and the nodes' addresses.
+    /// The part of a pass that is the same for all users: the current CA certificate, in PEM, and the nodes' addresses.
     ///
     /// # Errors
     /// See [`CallError`](crate::CallError); also [`OperateError::Refused`] if the cluster is open.
@@ -137,8 +137,8 @@ impl Client {
         }
     }
 
-    /// The certificates that an HTTPS client must trust to reach every node, in PEM: one for each secret that a node
-    /// has, so both while the secret is replaced. Also returns the nodes that did not answer.
+    /// The certificates that an HTTPS client must trust to reach every node, in PEM: one for each cluster secret that a
+    /// node has, so two while the secret is being rotated. Also returns the nodes that did not answer.
     #[doc(hidden)]
     pub async fn https_authorities(&self) -> (Vec<String>, Vec<NodeId>) {
         let (mut trusted, mut silent) = (Vec::new(), Vec::new());
@@ -149,7 +149,8 @@ impl Client {
                 silent.push(node.node);
                 continue;
             };
-            // The authority for passes comes first. The roots that follow have signed it; an older node has none.
+            // The first certificate is the CA that passes trust. Skip it if the root certificates that signed it
+            // follow; an older node sends no roots.
             let told: Vec<_> = told.iter().flat_map(|told| certificates_in(told)).collect();
             for certificate in &told[usize::from(told.len() > 1)..] {
                 if !trusted.iter().any(|known| known == certificate) {

@@ -1,14 +1,15 @@
 //! Cancels calls whose result is no longer wanted, such as the gateway's calls for an HTTP client that has
 //! disconnected.
 //!
-//! A withdrawn call ends as at its deadline: what was not sent never is, and what was sent is not sent again. Only a
+//! A withdrawn call ends as if it had timed out: an unsent request is never sent, and a sent one is not retried. Only a
 //! receive that was sent still gets its answer, so that its messages can be given back. Next: `driver`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 
-/// Ends calls before their deadline; see [`Client::with_withdrawal`](crate::Client::with_withdrawal).
+/// A cancellation token that ends calls before their deadline; see
+/// [`Client::with_withdrawal`](crate::Client::with_withdrawal).
 #[derive(Clone, Debug, Default)]
 pub struct Withdrawal(Arc<Shared>);
 
@@ -20,11 +21,12 @@ struct Shared {
 }
 
 impl Withdrawal {
-    /// Withdraws all present and future calls.
+    /// Cancels all current and future calls that use this token.
     pub fn withdraw(&self) {
         self.0.is_withdrawn.store(true, Ordering::Release);
         for driver in self.drivers().drain(..) {
-            // A full channel has a wake-up already, and a closed one has no calls.
+            // Errors are harmless: a full channel already holds a wake-up, and a closed one means that the driver has
+            // ended.
             let _ = driver.try_send(());
         }
     }

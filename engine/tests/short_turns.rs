@@ -1,4 +1,5 @@
-//! No turn grows with the state: the scenarios of the benchmark `turns`, judged by units of work instead of time.
+//! The work in one turn of a node's event loop does not grow with the size of its state. Runs the scenarios of the
+//! benchmark `turns`, counting units of work instead of time.
 
 #[path = "../benches/rig/mod.rs"]
 mod rig;
@@ -7,7 +8,7 @@ use rig::Recorder;
 use rig::scenarios::SCENARIOS;
 use std::time::Duration;
 
-/// Well above the rations of a turn, so that handling every message at once shows.
+/// Far above the work budget of one event loop turn, so that the test fails if all messages are handled in one turn.
 const MESSAGES: u64 = 120_000;
 
 fn keeps_its_rations(scenario: &str, messages: u64) {

@@ -1,8 +1,9 @@
 //! Three replicas whose network, disks, clock, client and crashes the fuzzer controls.
 //!
 //! Any message may be dropped, duplicated, delayed or reordered, any disk job may be delayed, and any node may lose
-//! power in the middle of a write. Claims: at most one leader per term; all nodes apply the same entry at an index;
-//! equal logs give equal queues; a token is answered at most once; and when the faults end, the cluster answers again.
+//! power in the middle of a write. Properties checked: at most one leader per term; all nodes apply the same entry at
+//! an index; equal logs give equal queues; a request is answered at most once; and when the faults end, the cluster
+//! answers again.
 
 use crate::host::{Host, MEMBERS, assert_running, complete, crash, start};
 use arbitrary::{Arbitrary, Unstructured};
@@ -20,7 +21,7 @@ use engine::time::Micros;
 use sim::disk::{Fate, SimDisk};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The duration of one calm round.
+/// The simulated time per round. A round delivers the messages in flight and completes the disk jobs.
 const ROUND: Micros = Micros::from_millis(10);
 /// Rounds within which a healed cluster must answer: 6 s, twenty times the longest election timeout.
 const ROUNDS_TO_HEAL: usize = 600;
@@ -74,7 +75,7 @@ enum Action {
     },
 }
 
-/// A fault that persists during calm rounds.
+/// A fault that persists over several rounds in which the cluster otherwise runs normally.
 #[derive(Arbitrary, Debug, Clone, Copy)]
 enum LastingFault {
     None,
@@ -82,7 +83,7 @@ enum LastingFault {
     CutOff {
         node: u8,
     },
-    /// This node's disk takes writes and finishes none.
+    /// This node's disk accepts writes but never completes them.
     SlowDisk {
         node: u8,
     },
@@ -119,7 +120,7 @@ enum CommandSpec {
     Nonsense(Vec<u8>),
 }
 
-/// One run over the fuzzer's bytes.
+/// Runs this fuzz target on one input.
 pub fn run(bytes: &[u8]) {
     let mut cluster = Cluster::new();
     cluster.elect();
@@ -340,7 +341,7 @@ impl Cluster {
         }
     }
 
-    /// A session that was opened, or an arbitrary id if there is none.
+    /// The id of the opened session that `which` selects, or an arbitrary id if there is none.
     fn session(&self, which: u8) -> SessionId {
         let opened = usize::from(which).checked_rem(self.sessions.len());
         opened.map_or(SessionId(which.into()), |at| self.sessions[at])

@@ -1,17 +1,17 @@
 //! The parameters of SQS calls, as forms and as JSON.
 //!
-//! Claims: a batch parses to the same value in both protocols, whatever the order of the form's pairs. Any other input
-//! is parsed or refused with a short error, and whatever the JSON parser accepts is valid JSON.
+//! Properties checked: a batch parses to the same value in both protocols, whatever the order of the form's pairs. Any
+//! other input is parsed or refused with a short error, and whatever the JSON parser accepts is valid JSON.
 
 use crate::http::{damage, encode, ok_or_short_error, text};
 use arbitrary::{Result, Unstructured};
 use gateway::fuzzing;
 use serde_json::{Value, json};
 
-/// One run over the fuzzer's bytes.
+/// Runs this fuzz target on one input.
 ///
 /// # Panics
-/// If a claim does not hold.
+/// If a checked property is violated.
 pub fn run(bytes: &[u8]) {
     read_anything(bytes);
     let _exhausted = read_a_batch(&mut Unstructured::new(bytes));

@@ -1,8 +1,8 @@
 //! The `Forwarded` and `X-Forwarded-*` headers, and the settings for proxies.
 //!
-//! Claims: headers from an untrusted peer are ignored. Whatever a caller writes into the headers, it does not get
-//! another address, scheme or host past the trusted proxies that append to them. A public URL survives printing and
-//! parsing.
+//! Properties checked: headers from an untrusted peer are ignored. Whatever a caller writes into the headers, it cannot
+//! spoof its address, scheme or host through the trusted proxies that append to them. A public URL survives printing
+//! and parsing.
 
 use crate::http::{damage, text};
 use arbitrary::{Result, Unstructured};
@@ -14,10 +14,10 @@ use std::net::IpAddr;
 const NAMES: [&str; 4] = ["forwarded", "x-forwarded-for", "x-forwarded-proto", "x-forwarded-host"];
 const FORGED: [&str; 4] = ["for=10.0.0.9;proto=https;host=forged", "10.0.0.9", "https", "forged"];
 
-/// One run over the fuzzer's bytes.
+/// Runs this fuzz target on one input.
 ///
 /// # Panics
-/// If a claim does not hold.
+/// If a checked property is violated.
 pub fn run(bytes: &[u8]) {
     read_settings(bytes);
     let _exhausted = check_forwarded_headers(&mut Unstructured::new(bytes));

@@ -1,13 +1,13 @@
 //! Reads frames from a byte stream that may be split anywhere, damaged anywhere, or plain garbage.
 //!
-//! Claims: frames read back unchanged however the stream is split; a damaged frame is never returned with altered
-//! contents; an incomplete frame always reports at least one missing byte.
+//! Properties checked: frames read back unchanged however the stream is split; a damaged frame is never returned with
+//! altered contents; an incomplete frame always reports at least one missing byte.
 
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::{Bytes, BytesMut};
 use engine::wire::{Frame, TailCheck, encode, missing_bytes, take_frame, write_frame};
 
-/// A frame to write, and what happens to it on the way.
+/// A frame to write, and the corruption that it suffers in transit, if any.
 #[derive(Arbitrary, Debug)]
 struct Sent {
     head: Vec<u8>,
@@ -25,7 +25,7 @@ struct Stream {
     cuts: Vec<u8>,
 }
 
-/// One run over the fuzzer's bytes.
+/// Runs this fuzz target on one input.
 pub fn run(bytes: &[u8]) {
     let Ok(stream) = Stream::arbitrary_take_rest(Unstructured::new(bytes)) else { return };
     let mut wire = Vec::new();

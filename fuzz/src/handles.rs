@@ -1,18 +1,18 @@
 //! Receipt handles of SQS, and the handles of plain HTTP.
 //!
-//! Claims: a receipt handle decodes to its original contents, but only for its queue and only if unchanged. A
-//! settlement gets exactly the handles that it names, in order. Any other input is refused with a short error, or
-//! parsed as handles that survive a round trip.
+//! Properties checked: a receipt handle decodes to its original contents, but only for its queue and only if unchanged.
+//! A request to settle deliveries is parsed into exactly the handles that it lists, in order. Any other input is
+//! refused with a short error, or parsed as handles that survive a round trip.
 
 use crate::http::{damage, ok_or_short_error, request, text};
 use arbitrary::{Result, Unstructured};
 use gateway::fuzzing::{self, open_receipt, seal_receipt};
 use serde_json::json;
 
-/// One run over the fuzzer's bytes.
+/// Runs this fuzz target on one input.
 ///
 /// # Panics
-/// If a claim does not hold.
+/// If a checked property is violated.
 pub fn run(bytes: &[u8]) {
     assert_eq!(ok_or_short_error(open_receipt("orders", &String::from_utf8_lossy(bytes))), None);
     read_anything(b"", bytes);

@@ -1,6 +1,7 @@
 //! The replica of the fuzz targets: its limits, its simulated disk, and how an input picks a disk job.
 //!
-//! Saved inputs depend on all three. Next: `engine::host`, which checks the invariants after every step.
+//! Changing any of these changes the meaning of saved fuzz inputs. Next: `engine::host`, which checks the invariants
+//! after every step.
 
 use engine::engine::Config;
 use engine::host;
@@ -54,7 +55,8 @@ pub(crate) fn crash(host: &mut Host, mut decide: impl FnMut() -> Fate) {
     host.replica.check_invariants();
 }
 
-/// Completes one job of a lane, if there is any; `which` wraps. The lane's last job moves into the gap.
+/// Completes the pending disk job at index `which`, modulo the number of jobs in `lane`, if there is any. The lane's
+/// last job takes its place.
 pub(crate) fn complete(host: &mut Host, lane: Lane, which: usize) -> bool {
     let places = Vec::from_iter((0..host.jobs.len()).filter(|at| host.jobs[*at].lane == lane));
     let Some(&last) = places.last() else { return false };

@@ -1,9 +1,9 @@
 //! One replica whose peers send arbitrary messages.
 //!
 //! Raft guarantees nothing when members lie, and neither do we, but a message that decodes must never crash a node: it
-//! is either rejected or accepted. Claims: no panic, and the replica's invariants hold after every input. Records
-//! satisfy the checks that a leader makes before sealing: the payload consists of whole blocks, and stamps increase
-//! with the index.
+//! is either rejected or accepted. Properties checked: no panic, and the replica's invariants hold after every input.
+//! Records satisfy the checks that a leader makes before sealing: the payload consists of whole blocks, and stamps
+//! increase with the index.
 
 use crate::host::{assert_running, complete, start};
 use arbitrary::{Arbitrary, Unstructured};
@@ -29,7 +29,7 @@ enum Action {
     Read,
 }
 
-/// Usually small, so that terms and indexes often coincide, but any value is possible.
+/// A fuzzed number. Usually small, so that terms and indexes often coincide, but any value is possible.
 #[derive(Arbitrary, Debug, Clone, Copy)]
 enum Number {
     Small(u8),
@@ -62,7 +62,7 @@ struct Place {
     index: Number,
 }
 
-/// A record to seal. Without an `index` it follows the previous record.
+/// A log record to build, with a valid checksum. Without an `index` it follows the previous record.
 #[derive(Arbitrary, Debug)]
 struct RecordSpec {
     index: Option<Number>,
@@ -79,7 +79,7 @@ enum BlockSpec {
     Commands { session: u8, first_sequence: u8, acked_below: Number, commands: Vec<Vec<u8>> },
 }
 
-/// One run over the fuzzer's bytes.
+/// Runs this fuzz target on one input.
 pub fn run(bytes: &[u8]) {
     let mut host = start(1);
     let mut tokens = 0;

@@ -1,4 +1,4 @@
-//! What the targets for the gateway's parsers share.
+//! Helpers shared by the fuzz targets for the HTTP gateway's parsers.
 
 use arbitrary::{Result, Unstructured};
 use bytes::Bytes;

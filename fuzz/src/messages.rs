@@ -1,8 +1,9 @@
 //! Feeds arbitrary bytes to every decoder of network or log data.
 //!
-//! Claims: a decoder never panics; an accepted value survives a round trip; the queues answer any command and any
-//! query, and `validate` rejects exactly the commands that `apply` answers as invalid. Below their level, operations and
-//! sends with transient ids are undecodable to `apply`, as they are to older builds.
+//! Properties checked: a decoder never panics; an accepted value survives a round trip; the queues answer any command
+//! and any query, and `validate` rejects exactly the commands that `apply` answers as invalid. Below the feature level
+//! that introduced them, operations and sends with transient ids are undecodable to `apply`, as they are to older
+//! builds.
 
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::{Bytes, BytesMut};
@@ -40,7 +41,7 @@ enum Case {
     Query(Vec<u8>),
 }
 
-/// A record to seal: arbitrary content under a valid checksum.
+/// A log record to build: arbitrary content under a valid checksum.
 #[derive(Arbitrary, Debug)]
 struct Entry {
     index: u64,
@@ -50,7 +51,7 @@ struct Entry {
     payload: Vec<u8>,
 }
 
-/// One run over the fuzzer's bytes.
+/// Runs this fuzz target on one input.
 pub fn run(bytes: &[u8]) {
     let Ok(case) = Case::arbitrary_take_rest(Unstructured::new(bytes)) else { return };
     match case {
@@ -136,7 +137,7 @@ fn peer(head: Vec<u8>, records: &[Entry], garbage: &[u8]) {
 
 fn sealed(entry: &Entry) -> Record {
     let mut builder = RecordBuilder::with_capacity(entry.payload.len()).paged(entry.kind >= 128);
-    // Only a long payload gets a page table, and the fuzzer's are short.
+    // Sometimes repeat the payload: only long payloads get a page table, and the fuzzer generates short ones.
     let copies = if entry.kind >= 192 { 64 } else { 1 };
     builder.payload_mut().extend(entry.payload.repeat(copies));
     let kind = match entry.kind % 3 {

@@ -1,8 +1,8 @@
 //! The query strings and JSON bodies of plain HTTP.
 //!
-//! Claims: parameters, settings and batches are read as they were written; of a repeated option the last counts, and an
-//! unknown one is refused. Any other input is parsed or refused with a short error, and printed settings can be parsed
-//! again.
+//! Properties checked: parameters, settings and batches are read as they were written; of a repeated option the last
+//! counts, and an unknown one is refused. Any other input is parsed or refused with a short error, and printed settings
+//! can be parsed again.
 
 use crate::http::{damage, encode, ok_or_short_error, request, text};
 use arbitrary::{Result, Unstructured};
@@ -11,10 +11,10 @@ use serde_json::json;
 
 const KNOWN: [&str; 2] = ["header", "key"];
 
-/// One run over the fuzzer's bytes.
+/// Runs this fuzz target on one input.
 ///
 /// # Panics
-/// If a claim does not hold.
+/// If a checked property is violated.
 pub fn run(bytes: &[u8]) {
     read_anything(bytes);
     let input = &mut Unstructured::new(bytes);

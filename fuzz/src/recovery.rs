@@ -1,6 +1,7 @@
 //! A log on a disk that loses power and damages data.
 //!
-//! The log is written through the store, while a model records the state that each flush made durable. Claims:
+//! The log is written through the store, while a model records the state that each flush made durable. Properties
+//! checked:
 //!
 //! - After a power failure the log opens as of the last synced flush or of the flush in progress.
 //! - After a flipped bit it opens as of the last flush or the one before.
@@ -35,10 +36,10 @@ struct Case {
     end: End,
 }
 
-/// A persist, and whether a flush follows it.
+/// One atomic write to the log (a persist), and whether a flush follows it.
 #[derive(Arbitrary, Debug)]
 struct PersistSpec {
-    /// How many entries are replaced.
+    /// How many entries at the end of the log this write overwrites.
     replaced: u8,
     payloads: Vec<u8>,
     is_new_term: bool,
@@ -46,11 +47,12 @@ struct PersistSpec {
     then: AfterPersist,
 }
 
-/// An extra action after a persist.
+/// An extra action after a write to the log.
 #[derive(Arbitrary, Debug)]
 enum AfterPersist {
     Nothing,
-    /// Saves a snapshot that ends `back` entries before the log's end and needs `kept` entries before that.
+    /// Saves a snapshot that ends `back` entries before the log's end and keeps the last `kept` entries that it covers
+    /// in the log.
     Save {
         back: u8,
         kept: u8,
@@ -82,7 +84,7 @@ enum Damage {
     Copy { from: u8, to: u8 },
 }
 
-/// The log as it was at some time.
+/// The model's copy of the log at one point in time.
 #[derive(Clone, PartialEq, Debug, Default)]
 struct State {
     hard_state: HardState,
@@ -108,7 +110,7 @@ impl State {
     }
 }
 
-/// One run over the fuzzer's bytes.
+/// Runs this fuzz target on one input.
 pub fn run(bytes: &[u8]) {
     let Ok(case) = Case::arbitrary_take_rest(Unstructured::new(bytes)) else { return };
     let mut log = Log::new();
@@ -159,7 +161,7 @@ struct Log {
     jobs: u64,
     term: Term,
     present: State,
-    /// The state after each persist that is not flushed yet.
+    /// The log's state after each write that is not flushed yet.
     waiting: VecDeque<(IoId, State)>,
     /// The state after each flush.
     states: Vec<State>,
@@ -218,7 +220,7 @@ impl Log {
         self.present.records.extend(new.iter().cloned());
         self.jobs += 1;
         self.store.fill_ahead(self.jobs % 8 >= 4);
-        // A unique vote identifies each persist.
+        // Each write has a different vote, so the recovered vote shows which write survived.
         let voted_for = Some(NodeId(self.jobs));
         self.present.hard_state =
             HardState { term: self.term, voted_for, commit: LogIndex(commit) };
@@ -268,7 +270,7 @@ impl Log {
         }
     }
 
-    /// The last entry that is never replaced.
+    /// The index of the last entry that a snapshot covers; entries up to it are never replaced.
     fn settled(&self) -> u64 {
         self.settled.len() as u64
     }
@@ -285,7 +287,7 @@ impl Log {
 
     fn seal(&self, index: u64, payload: u8) -> Record {
         let mut builder = RecordBuilder::default().paged(true);
-        // The longest payload gets a page table.
+        // The highest value selects a payload long enough to get a page table.
         let bytes = if payload == u8::MAX { 3_100 } else { payload.into() };
         builder.payload_mut().extend(std::iter::repeat_n(payload, bytes));
         let seed = ChecksumSeed::of(CLUSTER, GROUP);
@@ -328,7 +330,7 @@ impl Log {
     }
 }
 
-/// The snapshot that a node with this log makes, which needs `kept` entries before its end.
+/// A snapshot of `log` up to the index `last`. The last `kept` entries that it covers stay in the log.
 fn snapshot(log: &State, last: u64, kept: u64) -> Snapshot {
     let base = LogIndex(last.saturating_sub(kept).max(log.base.index.0));
     let position = |index| log.position(index).expect("within the log");
@@ -485,13 +487,13 @@ fn is_hard_state_of(states: &[State], recovered: &Recovered) -> bool {
     (is_silent || states[0].hard_state.commit == commit) && (is_own || states.iter().any(is_vote))
 }
 
-/// Whether the recovered log is `state` with entries missing: the node has no other entries, and knows where the log
-/// ended.
+/// Whether the recovered log equals `state` apart from missing entries, and the node still knows where the log used to
+/// end.
 fn is_part_of(state: &State, recovered: &Recovered, records: &[Option<Record>]) -> bool {
     let last = state.position(LogIndex(state.last_index())).unwrap_or_default();
     let has_snapshot_only =
         records.is_empty() && recovered.snapshot.as_ref().is_some_and(|it| it.meta.last >= last);
-    // A missing first segment or snapshot leaves no trace except `vouched`.
+    // A missing first segment or snapshot shows only in `vouched`, the recorded former end of the log.
     (!recovered.damaged.is_empty()
         || recovered.vouched > LogPosition::default()
         || has_snapshot_only)

@@ -1,7 +1,7 @@
 //! Restores the queues and the sessions from arbitrary bytes.
 //!
-//! Claims: the bytes are rejected, or they yield a state that satisfies its invariants, survives a round trip through a
-//! snapshot, and handles further commands without a panic.
+//! Properties checked: the bytes are rejected, or they yield a state that satisfies its invariants, survives a round
+//! trip through a snapshot, and handles further commands without a panic.
 
 use arbitrary::{Arbitrary, Unstructured};
 use engine::agreement::Agreement;
@@ -23,7 +23,8 @@ enum Case {
     Sessions {
         snapshot: Vec<u8>,
     },
-    /// `before` builds a valid snapshot, which random bytes seldom are; `after` runs once it is restored.
+    /// The steps in `before` build a valid snapshot, since random bytes are seldom valid; those in `after` run once it
+    /// is restored.
     Built {
         before: Vec<Step>,
         after: Vec<Step>,
@@ -66,7 +67,7 @@ fn name(which: bool) -> String {
     if which { "a" } else { "b" }.into()
 }
 
-/// One run over the fuzzer's bytes.
+/// Runs this fuzz target on one input.
 pub fn run(bytes: &[u8]) {
     let Ok(case) = Case::arbitrary_take_rest(Unstructured::new(bytes)) else { return };
     match case {
@@ -146,7 +147,7 @@ fn perform(queues: &mut Queues, context: CommandContext, step: &Step) -> Option<
         Step::Wait { .. } => return None,
         Step::Operation { queue, action } => {
             Operation::new(name(*queue), Action::Purge).encode_into(&mut bytes);
-            // The action follows tag and version.
+            // Replace the encoded action, which follows the tag byte and the version byte.
             bytes.splice(2..3, action.iter().copied());
             return Some(queues.apply(context, &bytes));
         }

@@ -1,8 +1,8 @@
 //! Signature Version 4, against a signer that shares no code with the gateway.
 //!
-//! Claims: a signed request is accepted, in a header and as a presigned URL. It is refused under another key, outside
-//! its validity period, and after any change to its effect. No other `Authorization` header or query string passes as a
-//! signature.
+//! Properties checked: a signed request is accepted, in a header and as a presigned URL. It is refused under another
+//! key, outside its validity period, and after any change that alters what it does. No other `Authorization` header or
+//! query string passes as a signature.
 
 use crate::http::{damage, encode, escape, request, text};
 use arbitrary::{Result, Unstructured};
@@ -29,10 +29,10 @@ struct Call {
     body: String,
 }
 
-/// One run over the fuzzer's bytes.
+/// Runs this fuzz target on one input.
 ///
 /// # Panics
-/// If a claim does not hold.
+/// If a checked property is violated.
 pub fn run(bytes: &[u8]) {
     if let Some(request) = request(bytes, b"") {
         assert!(!is_signed_by(&request, SECRET, TIME_SECONDS));

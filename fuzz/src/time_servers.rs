@@ -1,7 +1,7 @@
 //! One replica whose time servers send arbitrary responses.
 //!
-//! Claims: no panic, and the replica's time claim is a valid range, however wide. Many responses echo the request's
-//! timestamp, because the replica ignores those that do not.
+//! Properties checked: no panic, and the replica's estimate of the time is a valid interval, however wide. Many
+//! responses echo the request's timestamp, because the replica ignores those that do not.
 
 use crate::host::{assert_running, start};
 use arbitrary::{Arbitrary, Unstructured};
@@ -19,10 +19,10 @@ enum Step {
     Answer { server: u8, packet: [u8; PACKET_BYTES], repeats_question: bool, len: u8 },
 }
 
-/// One run over the fuzzer's bytes.
+/// Runs this fuzz target on one input.
 ///
 /// # Panics
-/// If a claim does not hold.
+/// If a checked property is violated.
 pub fn run(bytes: &[u8]) {
     let mut steps = Unstructured::new(bytes);
     let mut host = start(1);

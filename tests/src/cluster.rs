@@ -81,7 +81,7 @@ fn mark(number: u64) -> Vec<u8> {
 }
 
 impl Cluster {
-    /// Three members that have a leader, and an open session.
+    /// A three-node cluster with an elected leader and an open client session.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self::of(seed, 3, small_limits())
@@ -141,24 +141,25 @@ impl Cluster {
         node
     }
 
-    /// Announces to all members that `node` speaks `level`.
+    /// Tells all members that `node` supports the feature level `level`.
     pub fn speak(&mut self, node: u64, level: u16) {
         self.nodes.hosts.values_mut().for_each(|host| host.replica.note_level(NodeId(node), level));
     }
 
-    /// Lets all three founders speak `level`, and waits until they have agreed on it.
+    /// Announces that the three initial members support the feature level `level`, and waits until they have agreed on
+    /// it.
     pub fn raise_level(&mut self, level: u16) {
         (1..=3).for_each(|node| self.speak(node, level));
         self.run_until("they agree", |cluster| cluster.levels() == [level; 3]);
     }
 
-    /// Each member's agreed level, as of its applied index.
+    /// Each member's agreed feature level, as of its applied index.
     #[must_use]
     pub fn levels(&self) -> Vec<u16> {
         self.nodes.replicas().map(|replica| replica.agreement().level).collect()
     }
 
-    /// Submits `ask` to the leader and waits for the response.
+    /// Submits the admin request `ask` to the leader and waits for the response.
     ///
     /// # Errors
     /// If the leader rejects the request.
@@ -210,7 +211,7 @@ impl Cluster {
         self.nodes.cut_off.insert(NodeId(node));
     }
 
-    /// What a member has reported, over all its restarts.
+    /// A summary of the events that a member has reported, across all its restarts.
     #[must_use]
     pub fn reports(&self, node: u64) -> Reports {
         let mut reports = Reports::default();
@@ -226,7 +227,7 @@ impl Cluster {
         reports
     }
 
-    /// Hands a member an input.
+    /// Feeds one input to a member's replica.
     pub fn step(&mut self, node: u64, input: Input) {
         self.nodes.with(NodeId(node), |host| host.step(input));
     }
@@ -264,7 +265,7 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass.
+    /// Runs the cluster for `span` of simulated time.
     pub fn wait(&mut self, span: Micros) {
         (0..span.0.div_ceil(STEP.0)).for_each(|_| self.pass());
     }
@@ -326,7 +327,7 @@ impl Cluster {
         self.ask_leader(&request)
     }
 
-    /// Sends messages of these numbers, each answered before the next.
+    /// Sends one message per number, waiting for each response before the next send.
     ///
     /// # Panics
     /// If one is refused.
@@ -336,7 +337,7 @@ impl Cluster {
         }
     }
 
-    /// Sends messages of these numbers with one command, so that one entry has them all.
+    /// Sends one message per number in a single command, so that all are in one log entry.
     ///
     /// # Panics
     /// If they are refused.
@@ -353,7 +354,7 @@ impl Cluster {
         applied(self.command(&delete("q", numbers)));
     }
 
-    /// Takes a message.
+    /// Receives one message and removes it from the queue.
     pub fn take(&mut self) -> Response<Reply> {
         self.command(&take("q", 1))
     }

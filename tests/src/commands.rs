@@ -1,4 +1,4 @@
-//! Short constructors for what clients ask of the queues, beyond those of `engine::host`.
+//! Short constructors for client commands on queues, beyond those of `engine::host`.
 
 use engine::api::{Request, Response};
 use engine::block::BlockBuilder;
@@ -12,7 +12,7 @@ pub fn send(queue: &str, number: u64, body_bytes: usize) -> Command {
     host::send(queue, number..number + 1, body_bytes)
 }
 
-/// Takes up to `max` messages.
+/// A command that receives and removes up to `max` messages.
 #[must_use]
 pub fn take(queue: &str, max: u32) -> Command {
     Command::Receive { queue: queue.into(), max, mode: ReceiveMode::Take }

@@ -22,9 +22,9 @@ pub struct Member {
     pub raft: Raft,
     /// The durable contents of the member's disk.
     pub disk: RaftDisk,
-    /// Persists in flight, oldest first.
+    /// Disk writes that are not durable yet, oldest first.
     pub unsynced: Vec<Persist>,
-    /// The disk including unsynced persists; fetches read from it.
+    /// The disk's contents including unsynced writes; log reads for followers use it.
     shadow: RaftDisk,
     /// Confirmed reads: the token, and the index that must be applied first.
     pub reads: Vec<(u64, LogIndex)>,
@@ -32,7 +32,8 @@ pub struct Member {
     pub reads_failed: Vec<u64>,
     /// The error of each failed leadership transfer.
     pub transfers_ended: Vec<TransferError>,
-    /// An entry beyond the member's log that, according to a leader, it once acknowledged.
+    /// Set if the member's disk was rolled back: an entry that it lacks although, according to a leader, it once
+    /// acknowledged it.
     pub older_than: Option<LogPosition>,
     /// Whether the member has crashed and not restarted; it then ignores all input.
     pub is_down: bool,
@@ -83,14 +84,14 @@ pub struct Group {
     pub now: Micros,
     /// The maximum number of entries that one fetch for a follower returns.
     pub read_back_records: usize,
-    /// Whether deadlines that have passed wait for [`Group::time_out`].
+    /// Whether expired timers fire only when the test calls [`Group::time_out`].
     has_manual_timers: bool,
     /// Members 1 to `founders` form the initial membership.
     founders: u64,
     proposals: u64,
     restarts: u64,
     leaders: BTreeMap<Term, NodeId>,
-    /// The last entry that the leader of each term was seen with.
+    /// For each term, the last log index observed on its leader.
     leader_ends: BTreeMap<Term, LogIndex>,
     /// For every entry that was ever in a log, the term of the entry before it.
     previous_terms: BTreeMap<LogPosition, Term>,
@@ -100,8 +101,7 @@ pub struct Group {
     read_floors: BTreeMap<Token, LogIndex>,
 }
 
-/// How the members of every test are set up: elections after 100 to 200 ms, heartbeats each 10 ms,
-/// and bounds that are reached soon.
+/// The Raft settings of all tests: an election timeout of 100 to 200 ms, heartbeats every 10 ms, and low limits.
 #[must_use]
 pub fn settings(node: u64, members: u64, seed: u64) -> Settings {
     Settings {
@@ -159,7 +159,7 @@ impl Group {
         self
     }
 
-    /// Elects `node`, everybody answering; nothing is in flight afterwards.
+    /// Elects `node` with all members reachable; no message is in flight afterwards.
     #[must_use]
     pub fn led_by(mut self, node: u64) -> Self {
         self.elect(node);
@@ -264,7 +264,7 @@ impl Group {
         }
     }
 
-    /// Calls the member and takes its outputs, without ending a turn.
+    /// Runs `act` on the member's Raft core and handles its outputs, without the end-of-turn processing.
     fn feed(&mut self, node: u64, act: impl FnOnce(&mut Raft, Micros, &mut Vec<Output>)) {
         let (mut out, now) = (Vec::new(), self.now);
         act(&mut self.member(node).raft, now, &mut out);
@@ -273,8 +273,9 @@ impl Group {
         }
     }
 
-    /// Checks that a promise in the member's current term is durable (Figure 2: "updated on stable storage before
-    /// responding"). A promise from an earlier term may have been superseded.
+    /// Checks that a vote, vote request or acknowledgement sent in the member's current term claims only what is
+    /// durable (Figure 2: "updated on stable storage before responding"). One from an earlier term may have been
+    /// superseded.
     fn check_promise(&mut self, node: u64, to: NodeId, message: &Message) {
         let member = self.member(node);
         if message.term != member.raft.term() {
@@ -373,7 +374,7 @@ impl Group {
             return;
         }
         let stamp = shadow.read(last, 1).first().map_or(Hlc::ZERO, Record::hlc);
-        // Equal on all members that snapshot at the same entry.
+        // The state's bytes are equal on all members that snapshot at the same entry.
         let state = vec![last.0 as u8; bytes];
         let snapshot = raft.make_snapshot(last, stamp, state);
         disk.snapshot = Some(snapshot.clone());
@@ -391,7 +392,7 @@ impl Group {
         }
     }
 
-    /// The member takes a read, which must see everything that is committed by now.
+    /// Starts a linearizable read on the member; it must see everything that is committed by now.
     pub fn read(&mut self, node: u64, token: u64) {
         let floor = LogIndex(self.committed.len() as u64);
         self.read_floors.insert(Token(token), floor);
@@ -427,11 +428,11 @@ impl Group {
         self.act(node, |_, _, _| {});
     }
 
-    /// The `packet`th message in flight arrives; at a member that is down it is lost.
+    /// Delivers the in-flight message at index `packet`, or drops it if its recipient is down.
     pub fn deliver(&mut self, packet: usize) {
         let Packet { from, to, message } = self.network.remove(packet);
         if to.0 > self.members.len() as u64 {
-            // An id that was given out to a node that has not started.
+            // The recipient's id is assigned, but its node has not started: drop the message.
             return;
         }
         self.act(to.0, |raft, now, out| raft.on_message(from, message, now, out));
@@ -443,14 +444,14 @@ impl Group {
         self.deliver(0);
     }
 
-    /// The network makes a second copy of the `packet`th message in flight.
+    /// Duplicates the in-flight message at index `packet`.
     pub fn duplicate(&mut self, packet: usize) {
         let Packet { from, to, message } = &self.network[packet];
         let copy = Packet { from: *from, to: *to, message: message.clone() };
         self.network.push(copy);
     }
 
-    /// The first `count` persists in flight become durable and are reported as one.
+    /// Makes the oldest `count` unsynced writes durable, and reports them with a single completion.
     pub fn flush(&mut self, node: u64, count: usize) {
         let member = self.member(node);
         let count = count.min(member.unsynced.len());
@@ -464,13 +465,13 @@ impl Group {
         }
     }
 
-    /// Crashes and restarts the member; the first `kept` unsynced persists survive.
+    /// Crashes and restarts the member; the first `kept` unsynced writes survive.
     pub fn crash(&mut self, node: u64, kept: usize) {
         self.kill(node, kept);
         self.restart(node);
     }
 
-    /// Crashes the member; the first `kept` unsynced persists survive.
+    /// Crashes the member; the first `kept` unsynced writes survive.
     pub fn kill(&mut self, node: u64, kept: usize) {
         let member = self.member(node);
         let kept = kept.min(member.unsynced.len());
@@ -557,7 +558,7 @@ impl Group {
         self.members.iter().map(|member| member.raft.term().0).collect()
     }
 
-    /// Makes `node` campaign and win, everybody answering.
+    /// Makes `node` campaign and win, with all members reachable.
     pub fn elect(&mut self, node: u64) {
         let everybody: Vec<u64> = (1..=self.members.len() as u64).collect();
         self.now = self.now + Micros::from_millis(150);
@@ -565,8 +566,8 @@ impl Group {
         self.settle();
     }
 
-    /// Makes `node` campaign and win with the votes of `reachable` members, and stops as soon as it
-    /// leads. A member that heard a leader lately refuses, so time must have passed.
+    /// Makes `node` campaign and win with the votes of `reachable` members, and stops as soon as it leads. A member
+    /// that recently heard from a leader refuses to vote, so the test must advance time first.
     pub fn elect_among(&mut self, node: u64, reachable: &[u64]) {
         self.time_out(node);
         for _ in 0..1_000 {
@@ -585,7 +586,7 @@ impl Group {
         panic!("member {node} is not elected among {reachable:?}: {:?}", self.roles());
     }
 
-    /// Log matching and leader append-only, for the member that has just acted.
+    /// Checks Raft's Log Matching and Leader Append-Only properties for the member that has just acted.
     fn check_log(&mut self, node: u64) {
         let raft = &self.members[node as usize - 1].raft;
         // If an entry has the same predecessor in every log, then by induction it has the same prefix.
@@ -596,7 +597,7 @@ impl Group {
             assert_eq!(previous.term, first_seen, "log matching: before {entry:?} on {node}");
             previous = entry;
         }
-        // A leader's last entry is of its own term. While that entry stays, so does its prefix.
+        // A leader's last entry is of its own term. If that entry is still in its log, so are all entries before it.
         if raft.is_leader()
             && let Some(end) = self.leader_ends.insert(raft.term(), raft.last_index())
             && end >= raft.base().index
@@ -605,7 +606,7 @@ impl Group {
         }
     }
 
-    /// Election safety, state machine safety and leader completeness.
+    /// Checks Raft's Election Safety, State Machine Safety and Leader Completeness properties.
     fn check_safety(&mut self) {
         for member in &self.members {
             let (node, term) = (member.raft.node(), member.raft.term());

@@ -42,13 +42,13 @@ pub fn append(term: u64, previous: LogPosition, commit: u64, records: Vec<Record
     Message { term: Term(term), body }
 }
 
-/// A follower has everything up to `index`.
+/// A successful append response: the follower's log matches up to `index`.
 #[must_use]
 pub fn matched(term: u64, index: u64) -> Message {
     append_response(term, AppendOutcome::Matched { match_index: LogIndex(index) })
 }
 
-/// A follower lacks the entry at `previous`; its own log may agree up to `hint`.
+/// An append rejection: the follower lacks the entry at `previous`, and its log may match up to `hint`.
 #[must_use]
 pub fn rejected(term: u64, previous: u64, hint: LogPosition) -> Message {
     let outcome = AppendOutcome::Rejected { previous_index: LogIndex(previous), hint };
@@ -68,7 +68,7 @@ pub fn matched_in_round(term: u64, index: u64, round: u64) -> Message {
     Message { term: Term(term), body }
 }
 
-/// Like [`matched`], from a follower that reports `standing`.
+/// Like [`matched`], from a follower that reports its health as `standing`.
 #[must_use]
 pub fn matched_by(term: u64, index: u64, standing: Standing) -> Message {
     let outcome = AppendOutcome::Matched { match_index: LogIndex(index) };
@@ -81,13 +81,13 @@ pub fn stale_term(term: u64) -> Message {
     append_response(term, AppendOutcome::StaleTerm)
 }
 
-/// A follower needs a snapshot of at least `at_least`.
+/// An append response that requests a snapshot up to the index `at_least` or later.
 #[must_use]
 pub fn wants_snapshot(term: u64, at_least: u64) -> Message {
     append_response(term, AppendOutcome::WantsSnapshot { at_least: LogIndex(at_least) })
 }
 
-/// A follower lacks the entry at `previous`; the entries that it had after `hint` are missing.
+/// An append rejection from a follower that lacks the entry at `previous` and has lost its entries after `hint`.
 #[must_use]
 pub fn lost(term: u64, previous: u64, hint: LogPosition) -> Message {
     let outcome = AppendOutcome::Lost { previous_index: LogIndex(previous), hint };
@@ -124,7 +124,7 @@ pub fn removed(term: u64, index: u64) -> Message {
     Message { term: Term(term), body: Body::Removed { membership_index: LogIndex(index) } }
 }
 
-/// `len` bytes of a snapshot's state from `offset` on.
+/// A snapshot chunk: `len` bytes of the state, starting at `offset`.
 #[must_use]
 pub fn piece(term: u64, snapshot: &Snapshot, offset: usize, len: usize) -> Message {
     let chunk = snapshot.bytes.slice(offset..offset + len);
@@ -132,7 +132,7 @@ pub fn piece(term: u64, snapshot: &Snapshot, offset: usize, len: usize) -> Messa
     Message { term: Term(term), body: Body::Snapshot { round: 0, meta, offset, chunk } }
 }
 
-/// A follower lacks the state from `next_offset` on.
+/// The response to a snapshot chunk: the follower needs the bytes from `next_offset` on.
 #[must_use]
 pub fn piece_response(term: u64, last: LogPosition, next_offset: u64) -> Message {
     let body = Body::SnapshotResponse { round: 0, standing: STANDING, last, next_offset };

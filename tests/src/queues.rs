@@ -1,4 +1,4 @@
-//! The queue machine alone, fed one command for each entry. Its invariants are checked after each.
+//! The queue state machine without Raft, fed one command per log entry. Its invariants are checked after each entry.
 
 use engine::agreement::{Agreement, LEVEL_MAX};
 use engine::hlc::Hlc;
@@ -12,7 +12,7 @@ use engine::queue::{
 use engine::state_machine::{RestoreProgress, StateMachine};
 use std::ops::Range;
 
-/// Restores `machine` a step at a time, from bytes that come a few at a time.
+/// Restores `machine` incrementally, feeding it the snapshot a few bytes at a time.
 ///
 /// # Panics
 /// If the snapshot is invalid.
@@ -34,15 +34,15 @@ pub fn restore_in_pieces(machine: &mut Queues, snapshot: &[u8]) {
     }
 }
 
-/// Queues whose entries are a millisecond apart. Every method panics on a reply of the wrong kind.
+/// The queue state machine, fed log entries one millisecond apart. Every method panics on a reply of the wrong kind.
 pub struct CheckedQueues {
-    /// The machine under test, and its place in the log.
+    /// The state machine under test, and its current log position.
     pub feeder: Feeder<Queues>,
     limits: Limits,
 }
 
 impl CheckedQueues {
-    /// Empty queues, before any agreement.
+    /// An empty state machine, before the members have agreed on a feature level.
     pub fn new(limits: Limits) -> Self {
         Self { feeder: Feeder::new(Queues::new(&limits)), limits }
     }
@@ -69,12 +69,12 @@ impl CheckedQueues {
         self.feeder.machine.check_invariants();
     }
 
-    /// Applies the agreement on the newest level.
+    /// Upgrades the state machine to the newest feature level.
     pub fn agree(&mut self) {
         self.agree_on(LEVEL_MAX);
     }
 
-    /// Applies the agreement on a level.
+    /// Upgrades the state machine to the feature level `level`.
     pub fn agree_on(&mut self, level: u16) {
         self.wait(1);
         let mut agreement = Agreement::newest(&self.limits);
@@ -122,14 +122,14 @@ impl CheckedQueues {
         }
     }
 
-    /// Gives leased messages back; all leases must still hold.
+    /// Nacks leased messages; all leases must still be valid.
     pub fn nack(&mut self, queue: &str, held: Vec<LeaseRef>, delay_millis: u64) {
         let count = held.len();
         let reply = self.apply(&Command::Nack { queue: queue.into(), held, delay_millis });
         assert_eq!(reply, Reply::Settled(vec![true; count]));
     }
 
-    /// One page of a queue.
+    /// Browses up to `max` messages of a queue, starting after `after`.
     pub fn browse(&self, queue: &str, after: Option<Position>, max: u32) -> Vec<Browsed> {
         match self.feeder.machine.query(&Query::Browse { queue: queue.into(), after, max }.encode())
         {
@@ -179,7 +179,7 @@ impl CheckedQueues {
         }
     }
 
-    /// The number of wake-ups since the last call.
+    /// The number of wake-ups for waiting receivers since the last call.
     pub fn woken(&mut self) -> usize {
         let mut keys = Vec::new();
         self.feeder.machine.take_woken(&mut keys);

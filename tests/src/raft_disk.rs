@@ -1,4 +1,4 @@
-//! A disk as Raft sees it: a hard state and a log, and the records to fill it with.
+//! An in-memory disk for Raft tests, with a hard state and a log, and constructors for log records.
 
 use engine::hlc::Hlc;
 use engine::host::{CLUSTER, GROUP};
@@ -30,7 +30,7 @@ impl RaftDisk {
         Self { hard_state, log: records(1, terms), ..Self::default() }
     }
 
-    /// Applies a persist that has become durable.
+    /// Applies a write that has become durable.
     pub fn take(&mut self, persist: &Persist) {
         self.hard_state = persist.hard_state;
         if let Some(reset) = &persist.reset {
@@ -46,7 +46,7 @@ impl RaftDisk {
         }
     }
 
-    /// The disk has damaged the entries from `first` on, and the store has noticed.
+    /// Simulates detected corruption of the entries from `first` on.
     pub fn rot(&mut self, first: LogIndex) {
         self.vouched = self.vouched.max(self.last());
         self.log.truncate(self.offset(first));

@@ -1,6 +1,6 @@
 //! Runs scenarios that must pass, and prints how to reproduce a failure.
 //!
-//! Owns the regression directories beside the tests, one per simulated world: every file in them is run. Next:
+//! Owns the regression directories beside the tests, one per simulator backend: every file in them is run. Next:
 //! `sim::scenario` for the file format.
 
 use engine::agreement::LEVEL_MAX;
@@ -14,7 +14,7 @@ use sim::sweep::{guarded, run_guarded};
 use sim::trace::Trace;
 use std::path::{Path, PathBuf};
 
-/// A mix without any operation, to which a test adds its own.
+/// A workload mix with all weights zero; a test sets those that it needs.
 pub const NOTHING: Mix = Mix {
     send: 0,
     lease: 0,
@@ -31,7 +31,8 @@ pub const NOTHING: Mix = Mix {
     configure: 0,
 };
 
-/// Three nodes for four seconds, with default settings and no faults but these, each at its time in milliseconds.
+/// A four-second scenario with three nodes, default settings and only these faults, each with its start time in
+/// milliseconds.
 #[must_use]
 pub fn calm(seed: u64, faults: Vec<(u64, Fault)>) -> Scenario {
     let text = format!("seed = {seed}\nnodes = 3\nfaults_ms = 4000\nhealing_ms = 26000\n");
@@ -39,7 +40,8 @@ pub fn calm(seed: u64, faults: Vec<(u64, Fault)>) -> Scenario {
     Scenario { faults, ..Scenario::parse(&text).expect("a scenario") }
 }
 
-/// Busy clients that mostly make operations, with frequent snapshots and a power failure of all nodes.
+/// A scenario whose busy clients mostly send queue `Operation`s, with frequent snapshots and a power failure of all
+/// nodes.
 #[must_use]
 pub fn with_operations(seed: u64) -> Scenario {
     let restarts = (1..=3).map(|node| (2_100, Fault::Restart { node }));
@@ -50,7 +52,8 @@ pub fn with_operations(seed: u64) -> Scenario {
     scenario
 }
 
-/// Scenarios [`with_operations`]. Those at the newest level are repeated once per pool, with that pool's bound lowered.
+/// Scenarios from [`with_operations`]. Those at the newest feature level are repeated once per resource pool, with that
+/// pool's limit lowered.
 pub fn with_all_outcomes() -> impl Iterator<Item = Scenario> {
     let pools = [
         ("STATE_BYTES_MAX", 24 * 1024),
@@ -71,7 +74,8 @@ pub fn with_all_outcomes() -> impl Iterator<Item = Scenario> {
     })
 }
 
-/// The outcomes of operations that no client of these runs saw. Makes four runs, and more while any is missing.
+/// The kinds of operation outcome that no client saw in `runs`. Consumes four runs, and more while any kind is still
+/// unseen.
 pub fn unseen(runs: impl Iterator<Item = Outcome>) -> Vec<&'static str> {
     let mut coverage = Coverage::default();
     for (count, run) in (1..).zip(runs) {
@@ -83,7 +87,7 @@ pub fn unseen(runs: impl Iterator<Item = Outcome>) -> Vec<&'static str> {
     coverage.outcomes().filter(|(_, is_seen)| !is_seen).map(|(name, _)| name).collect()
 }
 
-/// Runs a scenario in the lockstep world, as [`run_well`] does.
+/// Runs a scenario in the lockstep simulator, as [`run_well`] does.
 pub fn run_lockstep(scenario: &Scenario) -> Run {
     let run = |scenario: &Scenario| run_traced(scenario, Trace::hash_only());
     run_well(scenario, World::Lockstep, run, |run| &run.outcome.verdict)

@@ -1,5 +1,5 @@
-//! One Raft member that gets its messages directly, on a disk whose speed the test controls. For claims about one
-//! member's responses; `group` is for the interplay of several.
+//! One Raft member that gets its messages directly, on a disk whose speed the test controls. For tests of one member's
+//! responses; `group` is for the interplay of several.
 
 use crate::group::settings;
 use crate::messages::{append, append_of, matched, position, pre_vote_response, vote_response};
@@ -15,17 +15,17 @@ use engine::record::Record;
 use engine::storage::{HardState, IoId, Persist};
 use engine::time::Micros;
 
-/// Member 1 of a group whose other members the test plays.
+/// Member 1 of a group whose other members are scripted by the test.
 pub struct SingleRaft {
     /// The Raft core under test.
     pub raft: Raft,
     /// The current monotonic time.
     pub now: Micros,
-    /// Whether persists wait for [`SingleRaft::flush`]; otherwise they are durable at once.
+    /// Whether disk writes wait for [`SingleRaft::flush`]; otherwise they are durable at once.
     pub is_disk_slow: bool,
     /// Messages sent since [`SingleRaft::take_sent`], each with its recipient.
     pub sent: Vec<(u64, Message)>,
-    /// Persists in flight, oldest first.
+    /// Disk writes that are not durable yet, oldest first.
     pub unsynced: Vec<Persist>,
     /// The durable contents of the member's disk.
     pub disk: RaftDisk,
@@ -41,11 +41,12 @@ pub struct SingleRaft {
     pub transfers_ended: Vec<TransferError>,
     /// The size in bytes of each snapshot that was rejected as too large.
     pub too_large: Vec<u64>,
-    /// An entry beyond the member's log that, according to a leader, it once acknowledged.
+    /// Set if the member's disk was rolled back: an entry that it lacks although, according to a leader, it once
+    /// acknowledged it.
     pub older_than: Option<LogPosition>,
     /// Pending snapshot reads: follower, last entry, offset and length.
     pub pieces: Vec<(u64, u64, u64, usize)>,
-    /// The minimum index of each snapshot that the member asked to have made.
+    /// For each snapshot that the member requested: the index that it must at least cover.
     pub wanted: Vec<u64>,
     /// Snapshots installed from a leader.
     pub installed: Vec<Snapshot>,
@@ -204,7 +205,7 @@ impl SingleRaft {
                 self.pieces.push((follower.0, index.0, offset, len));
             }
             Output::WantSnapshot { at_least } => self.wanted.push(at_least.0),
-            // The snapshot is durable before the persist that depends on it.
+            // The snapshot becomes durable before the log write that depends on it.
             Output::Install(snapshot) => {
                 self.disk.snapshot = Some(Snapshot::clone(&snapshot));
                 self.installed.push(*snapshot);
@@ -312,7 +313,7 @@ impl SingleRaft {
         entries.map(|(_, _, indexes)| indexes).filter(|indexes| !indexes.is_empty()).collect()
     }
 
-    /// The first `count` persists in flight become durable and are reported as one.
+    /// Makes the oldest `count` unsynced writes durable, and reports them with a single completion.
     pub fn flush(&mut self, count: usize) {
         let count = count.min(self.unsynced.len());
         let done: Vec<Persist> = self.unsynced.drain(..count).collect();
@@ -324,7 +325,7 @@ impl SingleRaft {
         }
     }
 
-    /// Reports all persists up to `io` as durable.
+    /// Reports all writes up to `io` as durable.
     pub fn report(&mut self, io: IoId) {
         self.act(|raft, now, out| raft.on_persisted(io, now, out));
     }
@@ -357,14 +358,14 @@ impl SingleRaft {
         self.act(|_, _, _| {});
     }
 
-    /// Appends without a turn of the loop.
+    /// Appends an entry of `payload_bytes` without running a turn of the event loop.
     pub fn append_sized(&mut self, payload_bytes: usize) {
         let (index, term) = (self.raft.next_index().0, self.raft.term().0);
         let stamp = Hlc(index * 100 + term).max(self.raft.last_stamp().next());
         self.raft.append(sized_record(index, term, stamp, payload_bytes));
     }
 
-    /// Crashes the member, discarding unsynced persists, and restarts it from its disk.
+    /// Crashes the member, discarding unsynced writes, and restarts it from its disk.
     #[must_use]
     pub fn restarted(self, settings: Settings) -> Self {
         Self::started(settings, self.disk, self.now)
@@ -377,7 +378,7 @@ impl SingleRaft {
         (self.raft.base().index.next().0..=self.raft.last_index().0).map(term).collect()
     }
 
-    /// Role, term and vote.
+    /// The member's current role, term and vote.
     #[must_use]
     pub fn standing(&self) -> (RoleName, u64, Option<u64>) {
         (self.raft.role(), self.raft.term().0, self.raft.voted_for().map(|node| node.0))

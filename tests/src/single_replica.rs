@@ -1,4 +1,4 @@
-//! One replica, leader or follower, whose peers the test plays. For claims about responses to clients.
+//! One replica, leader or follower, whose peers are scripted by the test. For tests of responses to clients.
 
 use crate::messages::{matched_by, pre_vote_response, vote_response};
 use engine::api::{Request, Response, Token};
@@ -11,7 +11,7 @@ use engine::raft::{Message, Raft, Standing};
 use engine::replica::Input;
 use engine::time::Micros;
 
-/// Member 1 of a group. Its disk is instant.
+/// Member 1 of a group, on a disk that completes every job at once.
 pub struct SingleReplica {
     /// The replica under test, with the messages and responses that it sent.
     pub host: Host<Queues>,
@@ -72,7 +72,7 @@ impl SingleReplica {
         (2..=self.members).for_each(|follower| self.acknowledge(follower, STANDING));
     }
 
-    /// A follower acknowledges the leader's whole log, and reports `standing`.
+    /// A follower acknowledges the leader's whole log, and reports its health as `standing`.
     pub fn acknowledge(&mut self, follower: u64, standing: Standing) {
         self.hear(follower, matched_by(self.raft().term().0, self.raft().last_index().0, standing));
     }

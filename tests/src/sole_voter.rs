@@ -14,7 +14,7 @@ use engine::storage::disk::DiskOp;
 use engine::time::{Micros, Now};
 use sim::disk::SimDisk;
 
-/// The identity of a cluster's only founder; the cluster id is derived from `random`.
+/// The identity of the only node of a new cluster; the cluster id is derived from `random`.
 #[must_use]
 pub fn identity(random: u8, node: u64) -> Identity {
     let members = vec![(NodeId(node), format!("localhost:{node}"))];

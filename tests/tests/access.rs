@@ -1,4 +1,5 @@
-//! Users are known to every member, whatever happens to leaders and disks, and no right outlives its withdrawal.
+//! Access control: every member knows all users despite leader changes and disk faults, and a revoked right is never
+//! honoured.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use engine::access::{AccessChange, Denied, Rights, TokenHash, Who};
@@ -12,7 +13,7 @@ use engine::time::Micros;
 use tests::cluster::Cluster;
 use tests::commands::proposal;
 
-/// A cluster whose level supports users, and a user who may send to `q`.
+/// A cluster whose feature level supports users, and a user who may send to `q`.
 fn with_shop(seed: u64) -> (Cluster, Who) {
     let mut cluster = Cluster::new(seed);
     cluster.raise_level(LEVEL_MAX);
@@ -30,7 +31,7 @@ fn to_send(queue: &str) -> Rights {
 fn change(cluster: &mut Cluster, change: AccessChange) {
     let ask = Ask::Access(change);
     let mut changed = cluster.agree(&ask);
-    // A new leader has yet to hear from the others.
+    // Retry: a new leader refuses the change until it has heard from the other members.
     while changed == Err(AskError::Pending) {
         cluster.pass();
         changed = cluster.agree(&ask);
@@ -224,14 +225,15 @@ fn nothing_of_a_stranger_comes_behind_the_entry_that_sends_strangers_away() {
             cluster.request_of(leader, Who::Anybody, send(session, sequence));
             if sequence >= 30 {
                 let away = Ask::Access(AccessChange::AdmitStrangers(false));
-                // A new leader has yet to hear from the others, and is asked again.
+                // Ignore a refusal: a new leader may not have heard from its peers yet, and the next iteration asks
+                // again.
                 let _asked = cluster.begin_to_agree(leader, &away);
                 cluster.request_of(leader, Who::Anybody, send(session, sequence + 1_000));
             }
             if sequence == 32 && seed % 2 == 0 {
                 cluster.cut_off(leader);
             }
-            // Some requests arrive in the same turn.
+            // Advance time only now and then, so that some requests arrive in the same event loop turn.
             if sequence % (1 + seed % 4) == 0 {
                 cluster.pass();
             }
@@ -257,7 +259,7 @@ fn since_when_senders_are_known_outlives_snapshots_and_ends_when_strangers_come_
     let (mut cluster, _) = with_shop(8);
     change(&mut cluster, AccessChange::AdmitStrangers(false));
     let since = verified_since(&cluster)[0].unwrap();
-    // Repeating the change does not move `since`.
+    // Repeating the change must not move the point from which senders count as verified.
     change(&mut cluster, AccessChange::AdmitStrangers(false));
     cluster.send(1..=60);
     let learner = cluster.join();

@@ -1,5 +1,5 @@
-//! The members' agreement: the level rises once all members are reachable and support it, and the settings that affect
-//! the state machine are equal on all nodes, however a node was started.
+//! Cluster-wide configuration: the feature level rises once all members are reachable and support it, and the settings
+//! that affect the state machine are equal on all nodes, however a node was started.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use engine::agreement::{Agreement, LEVEL_MAX, LEVEL_MIN, LEVEL_SETTINGS, SettingsChange};
@@ -14,7 +14,7 @@ use sim::scenario::Scenario;
 use sim::trace::Trace;
 use tests::cluster::{Cluster, small_limits};
 
-/// A cluster that has agreed on this build's highest level.
+/// A cluster that has agreed on this build's highest feature level.
 fn agreed(seed: u64, limits: Limits) -> Cluster {
     let mut cluster = Cluster::of(seed, 3, limits);
     cluster.raise_level(LEVEL_MAX);
@@ -131,7 +131,8 @@ fn a_member_that_comes_after_the_first_agreement_gets_the_state_and_not_the_log_
     assert_eq!(cluster.browse(learner), [1, 2, 3, 4, 5]);
 }
 
-/// A build cannot interpret an agreement on a higher level, and must not ignore it.
+/// A node must stop if the cluster agrees on a feature level above its own: it can neither interpret nor ignore that
+/// entry.
 #[test]
 fn a_build_stops_at_an_agreement_on_more_than_it_speaks() {
     let mut cluster = Cluster::new(7);
@@ -184,7 +185,7 @@ fn the_bound_on_the_state_follows_the_smallest_member_unless_an_operator_sets_it
     tell(&mut cluster, 2, 800 * MIB);
     expect(&mut cluster, 100 * MIB);
     tell(&mut cluster, 1, 1_600 * MIB);
-    // The bound does not rise: node 3 has not reported its memory, and may have the least.
+    // The limit on the state's size does not rise: node 3 has not reported its memory, and may have the least.
     expect(&mut cluster, 100 * MIB);
     tell(&mut cluster, 3, 1_600 * MIB);
     expect(&mut cluster, 200 * MIB);
@@ -198,7 +199,7 @@ fn the_bound_on_the_state_follows_the_smallest_member_unless_an_operator_sets_it
     cluster.agree(&Ask::StateBytesMax(None)).unwrap();
     expect(&mut cluster, 200 * MIB);
 
-    // A new leader that has no memory reports yet keeps the bound.
+    // A new leader that has no memory reports yet keeps the limit on the state's size.
     cluster.send(0..50);
     (1..=3).for_each(|node| cluster.crash(node));
     cluster.send(50..51);

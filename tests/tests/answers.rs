@@ -30,7 +30,8 @@ impl SlowReads {
         Self { node, held: Vec::new() }
     }
 
-    /// Proposes `count` takes with sequence numbers from `first` on, acknowledging no earlier reply.
+    /// Proposes `count` receive-and-remove commands with sequence numbers from `first` on, acknowledging no earlier
+    /// reply.
     fn take(&mut self, first: u64, count: u64) -> Option<Response<Reply>> {
         let takes = vec![take("big", 1); count as usize];
         let request = proposal(self.node.session.id, first, 1, &takes);

@@ -16,7 +16,7 @@ use tests::messages::{append, position};
 use tests::raft_disk::{record, records, sealed, sized_record};
 use tests::single_replica::SingleReplica;
 
-/// A new member of three.
+/// A new follower in a three-node cluster.
 fn follower() -> Host<Queues> {
     SingleReplica::new(3, Limits::default()).host
 }
@@ -30,7 +30,7 @@ fn restarted_with(records: Vec<Record>) -> Host<Queues> {
     host
 }
 
-/// Gives the replica one turn with this message. Its disk jobs wait.
+/// Delivers the message and runs one turn of the event loop. Disk jobs stay pending.
 fn hear(host: &mut Host<Queues>, from: u64, message: Message) {
     host.step(Input::Peer { from: NodeId(from), message });
     host.turn();
@@ -83,7 +83,7 @@ fn a_long_log_is_applied_in_turns_that_let_heartbeats_in() {
 
 #[test]
 fn nothing_is_applied_at_or_after_an_entry_that_cannot_be() {
-    // Only a newer build could have sealed this.
+    // An entry that this build cannot decode, as if a newer build had written it.
     let unknown = sealed(2, 1, record(2, 1).hlc(), EntryKind::Commands, &[1, 0, 0, 0, 99]);
     let mut host = restarted_with(vec![record(1, 1), unknown, record(3, 1)]);
     hear(&mut host, 2, append(1, position(1, 3), 3, Vec::new()));

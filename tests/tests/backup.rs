@@ -116,7 +116,7 @@ fn check_bytes(file: &[u8]) -> Result<Contents, FormatError> {
     })
 }
 
-/// A node whose slack is so small that it relocates the few live bodies of old entries.
+/// A node that tolerates so little dead disk space that it copies the few live message bodies out of old log entries.
 fn thinned() -> SoleVoter {
     let mut node = SoleVoter::new(&Limits { slack_bytes: 4_096, ..small_limits() });
     for first in (0..800).step_by(10) {
@@ -212,7 +212,7 @@ fn bodies_that_were_moved_are_in_a_backup_where_they_lie() {
 fn what_an_old_client_repeats_is_answered_as_it_was_before_the_backup() {
     let mut old = loaded();
     let mut node = SoleVoter { session: old.session.clone(), ..restored(&file_of(&mut old)) };
-    // The last call before the backup took 30 messages: it takes no others when it is repeated.
+    // The last call before the backup received 30 messages. Its retry must return the same ones and remove no others.
     node.session.rewind();
     let (reply, taken) = node.command(&take("q", 30));
     assert!(matches!(reply, Reply::Received { .. }));

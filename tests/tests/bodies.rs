@@ -1,5 +1,5 @@
-//! A body is read without the rest of its entry where that saves much I/O, and is verified as thoroughly as a whole
-//! entry.
+//! A message body is read without the rest of its log entry where that saves much I/O, and is verified as thoroughly as
+//! a whole entry.
 
 use engine::agreement::LEVEL_PAGES;
 use engine::api::Token;
@@ -17,7 +17,7 @@ use tests::commands::{applied, take};
 use tests::sole_voter::{SoleVoter, identity};
 
 const BODY_BYTES: usize = 1_024;
-/// The messages of one entry, which then has the size of a full batch.
+/// The number of messages per log entry; enough to make the entry as large as a full batch.
 const BATCH: u64 = 1_000;
 
 /// A node whose messages are on the disk only. Message `n` is in queue `n % queues`.

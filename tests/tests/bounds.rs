@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// The constants that stay as they are in every simulated run.
+/// The limits that no simulated run lowers, each with the reason.
 const FIXED: &[(&str, &str)] = &[
     (
         "the range of a format or a protocol: another value would be another format",

@@ -1,4 +1,4 @@
-//! Claims about messages that reach their delivery limit; `queue_model` covers random histories.
+//! Tests of messages that reach their delivery limit; `queue_model` covers random histories.
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
@@ -9,7 +9,7 @@ use tests::queues::{CheckedQueues, message};
 
 const LEASE_MILLIS: u64 = 100;
 
-/// Queues in which `orders` gives a message up after two deliveries.
+/// Queues in which `orders` has a limit of two deliveries per message.
 fn with_limit(dead_letter: Option<&str>) -> CheckedQueues {
     let mut queues = CheckedQueues::new(Limits::default());
     assert_eq!(queues.set("orders", after_two(dead_letter)), Reply::Configured);
@@ -44,7 +44,7 @@ fn a_message_given_back_after_its_last_delivery_goes_to_the_end_of_the_dead_lett
     let (orders, dead) = (queues.info("orders"), queues.info("dead"));
     assert_eq!((orders.dead_lettered_total, orders.dropped_total), (1, 0));
     assert_eq!((dead.available, dead.sent_total), (2, 2));
-    // It is the same message, and was delivered twice before.
+    // The dead letter is the original message, with its two earlier deliveries counted.
     let (_, deliveries) = queues.lease("dead", 100, LEASE_MILLIS);
     assert_eq!(deliveries[1].position, sent.position);
     assert_eq!((deliveries[0].attempt, deliveries[1].attempt), (1, 3));
@@ -200,8 +200,8 @@ fn a_snapshot_tells_where_a_dead_letter_was_sent_to() {
     queues.send("orders", 1);
     fail(&mut queues, "orders", 2);
     let sound = queues.snapshot();
-    // The last bytes: two earlier deliveries; sent to the second queue (numbered from 0); failed in that same queue
-    // (numbered from 1).
+    // The snapshot's last three bytes are the dead letter's earlier deliveries (2), the queue that it was sent to (1,
+    // zero-based), and the queue in which it failed (2, one-based: the same queue).
     assert!(sound.ends_with(&[2, 1, 2]), "{sound:?}");
     for (back, what) in [(2, "where a dead letter was sent to"), (1, "where a dead letter failed")]
     {
@@ -225,9 +225,9 @@ fn a_dead_letter_in_a_snapshot_is_pinned() {
         &[6, b'o', b'r', b'd', b'e', b'r', b's', 1, 0, 1, 0, 0, 0, 2, 4, b'd', b'e', b'a', b'd'],
         &[1, 0b0110_1101, 1],
         &[0; 15],
-        // Entry 2 of term 1 at 3 ms, byte 46;
+        // The message was stored in entry 2 of term 1, at 3 ms, at byte offset 46.
         &[2, 1, 252, 0, 0, 3, 0, 46, len],
-        // not delivered since it became a dead letter: in entry 6, 4 ms later, after two deliveries.
+        // It became a dead letter in entry 6, 4 ms later, after two deliveries, and has not been delivered since.
         &[1, 4, 40, 252, 0, 0, 4, 0, 2],
     ];
     assert_eq!(bytes[1..], expected.concat(), "whatever the version");

@@ -1,4 +1,4 @@
-//! The faults of the lockstep world: each one takes effect, and the cluster tolerates it.
+//! The faults of the lockstep simulator: each one takes effect, and the cluster tolerates it.
 
 use sim::cli::World;
 use sim::corpus::Corpus;
@@ -105,7 +105,7 @@ fn every_injection_point_changes_the_run_and_breaks_nothing() {
     };
     let without: Vec<_> = (0..8).map(|seed| run(&calm(seed, Vec::new())).trace_hash).collect();
     for point in Point::ALL {
-        // A calm run may have no two simultaneous inputs whose order is observable.
+        // Try several seeds: a fault-free run may have no simultaneous inputs whose order affects the trace.
         let differs = |(seed, without): (u64, &u64)| hash(seed, point, 300_000) != *without;
         assert!((0..).zip(&without).any(differs), "{point:?}");
         assert_eq!(hash(0, point, 0), without[0], "{point:?} is off");
@@ -126,7 +126,8 @@ fn what_a_running_node_cannot_read_it_gets_from_the_others() {
     }
 }
 
-/// Each run has a different seed, and thus different random draws and different files.
+/// The recorded choices (the tape) fix where a disk is damaged, although each run has a different seed, and thus
+/// different random draws and different files.
 #[test]
 fn a_disk_is_struck_where_the_tape_says() {
     let rot = |at_ms, how| (at_ms, Fault::DiskRot { node: 2, how });
@@ -134,7 +135,7 @@ fn a_disk_is_struck_where_the_tape_says() {
     let misdirect = (2_500, Fault::DiskMisdirect { node: 2 });
     let faults = vec![misdirect, rot(3_000, Decay::Bit), rot(3_500, Decay::Page)];
     let mut scenario = calm(1, faults);
-    // Node 2 must not lead: a leader's writes have no other copy yet, so they are spared.
+    // Node 2 must not lead: a leader's writes have no other copy yet, so the simulator does not damage them.
     scenario.engine.priorities = vec![1, 0, 0];
     let struck = |scenario: &Scenario| {
         let read = Scenario::parse(&scenario.to_text()).expect("a scenario");
@@ -176,7 +177,8 @@ fn recovered(scenario: &Scenario) -> u64 {
     found.iter().next().expect("it starts again")
 }
 
-/// Each run has a different seed, which without the tape would give a different crash state.
+/// The recorded choices (the tape) fix what a power failure leaves on disk. Without them, each run's seed would give a
+/// different crash state.
 #[test]
 fn a_power_failure_leaves_what_the_tape_says() {
     let fault = Fault::CrashAtWrite { node: 2, operations: 1, for_ms: 300 };

@@ -1,6 +1,6 @@
 //! Full disks: at any byte of any write, and on a quorum of a cluster. Service resumes when space is freed. A failed
-//! sync is never followed by another, which would report the dropped page as durable. The sweeps of both worlds fill
-//! disks as well.
+//! sync is never followed by another, which would report the dropped page as durable. The seed sweeps of both
+//! simulators fill disks as well.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use engine::api::{Rejection, Response, Shortage, Token};
@@ -20,10 +20,11 @@ use tests::messages::matched_by;
 use tests::single_replica::SingleReplica;
 use tests::sole_voter::{SoleVoter, boot, identity};
 
-/// Commands of the script, each answered before the next.
+/// The number of commands in the test workload; each is answered before the next is sent.
 const COMMANDS: u64 = 40;
 
-/// So small that the script makes several segments and snapshots. No reserve: nothing is refused.
+/// Limits so small that the workload creates several segments and snapshots. No disk space is reserved, so no command
+/// is refused early.
 fn small() -> Limits {
     Limits {
         segment_bytes_max: 2_048,
@@ -34,7 +35,7 @@ fn small() -> Limits {
     }
 }
 
-/// The only voter of a cluster, running a script that a full disk may hold up.
+/// The only voter of a cluster, running a fixed workload that a full disk may block.
 struct Node {
     host: Host<Queues, SimDisk>,
     session: Session,
@@ -48,7 +49,7 @@ impl Node {
         Self { host, session: Session::default(), syncs_after_failure: 0 }
     }
 
-    /// Steps until nothing is left to do at this time.
+    /// Feeds `input` to the node, and runs it until it is idle at the current time.
     fn step(&mut self, input: Input) {
         let is_sync = |op: &&DiskOp| matches!(op, DiskOp::Sync { .. });
         self.host.run_with(input, |host| {
@@ -89,7 +90,8 @@ impl Node {
         self.host.responses.len() as u64
     }
 
-    /// The number of messages that a restart would find if every unsynced operation met this fate now.
+    /// The number of messages that a restart would find after a power failure now, with `fate` applied to every
+    /// unsynced disk operation.
     fn messages_after(&self, fate: &Fate) -> u64 {
         let mut disk = self.host.disk.clone();
         disk.crash_with(|_, _| fate.clone());
@@ -204,7 +206,7 @@ fn leading() -> SingleReplica {
 const ROOMY: Standing = STANDING;
 const SHORT: Standing = Standing { is_short: true, ..STANDING };
 
-/// For `millis`, both followers acknowledge the whole log and report these standings.
+/// For `millis`, both followers acknowledge the whole log and report their health as `standings`.
 fn hear(node: &mut SingleReplica, standings: [Standing; 2], millis: u64) {
     for _ in 0..millis / 20 {
         for (follower, standing) in (2..).zip(standings) {
@@ -269,7 +271,7 @@ fn a_quorum_that_needs_short_nodes_refuses_sends_and_nothing_else_until_there_is
 fn a_follower_that_is_away_leaves_a_short_one_needed() {
     let mut node = leading();
     let session = node.open_session();
-    // Member 3 says nothing.
+    // Member 3 does not respond.
     for _ in 0..50 {
         node.acknowledge(2, SHORT);
         node.wait(20);
@@ -309,7 +311,7 @@ fn disks_that_are_all_full_refuse_sends_though_the_fact_cannot_be_stored() {
     assert_eq!(refused, Some(Response::Rejected(Rejection::NoSpace(shortage))));
 }
 
-/// With all disks down to their reserve, everything except sends still works, on real logs.
+/// When all disks have only their reserved space left, everything except sends still works, on real logs.
 #[test]
 fn on_full_disks_everything_but_sends_works_and_then_sends_too() {
     let reserve_bytes = 200_000;
@@ -374,7 +376,8 @@ fn a_purge_frees_the_disk_without_further_sends() {
     assert!(after < before / 2, "{after} of {before} bytes are left");
 }
 
-/// The log is too short for any regular snapshot, so no entry is archived yet.
+/// Purging the queue must free disk space even though the log is too short for a regular snapshot, so that no entry is
+/// archived yet.
 #[test]
 fn a_purge_ends_a_shortage() {
     let (data_bytes_max, snapshot_log_bytes) = (200_000, 1_000_000);
@@ -435,7 +438,7 @@ fn a_lone_node_takes_sends_again_at_twice_its_reserve() {
         let reserve_bytes = node.host.replica.status().room.reserve_bytes;
         (node.ask(101, proposal(session, 1, 1, &[send(1)])), reserve_bytes)
     };
-    // The shortage triggers a snapshot, whose size raises the reserve.
+    // Low disk space triggers a snapshot, whose size increases the space that the node reserves.
     let (_, reserve_bytes) = with_free(999);
     for free_bytes in [10, 2 * reserve_bytes - 1] {
         let (answer, _) = with_free(free_bytes);

@@ -1,4 +1,4 @@
-//! The real gateway on simulated nodes, judged by what its HTTP clients were told.
+//! The real gateway on simulated nodes, checked against the responses that its HTTP clients received.
 //!
 //! The rules are those of `sim::madsim::gateway`. Nothing waits for real time, and every failure is reproducible.
 
@@ -45,7 +45,8 @@ fn calls_at_a_node_that_is_cut_off_take_no_effect_after_their_answer() {
     assert!(counts.answered > 20, "only {} calls were answered", counts.answered);
 }
 
-/// In these seeds a restarted leader went on from the stamp on its disk, and log time leapt later.
+/// Regression seeds: a restarted leader resumed the log's clock from the last timestamp on its disk, and the clock
+/// jumped forward later.
 #[test]
 fn no_lease_or_age_ends_early_after_a_restart() {
     for seed in [119, 1444] {

@@ -1,17 +1,18 @@
-//! Stamps rise and log time keeps the monotonic clock's pace, whatever the wall clock says.
+//! The hybrid logical clock: timestamps increase, and advance at the monotonic clock's rate whatever the wall clock
+//! reads.
 
 use engine::hlc::{Clock, Guide, Hlc};
 use engine::time::{Micros, Now};
 use proptest::prelude::*;
 
-/// One use of the clock, some time after the last.
+/// One reading of the clock, some time after the previous one.
 #[derive(Clone, Debug)]
 struct Use {
     /// Monotonic microseconds since the last use.
     elapsed: u64,
-    /// The wall clock's milliseconds: anything.
+    /// An arbitrary wall clock reading, in milliseconds.
     wall_millis: u64,
-    /// A stamp observed beforehand, if any, as its distance from the last stamp.
+    /// A timestamp that the clock observes before this reading, if any, as an offset from its last timestamp.
     observed: Option<u64>,
 }
 
@@ -50,8 +51,8 @@ proptest! {
         }
     }
 
-    /// Leases and dedup windows are thus off by at most an eighth, however a leader's wall clock jumps. The rounding
-    /// error is at most 1 ms, however many stamps are made.
+    /// The durations of leases and dedup windows are off by at most an eighth, however a leader's wall clock jumps. The
+    /// rounding error is at most 1 ms, however many stamps are made.
     #[test]
     fn log_time_keeps_the_monotonic_pace_however_the_wall_clock_jumps(uses in uses()) {
         let mut clock = Clock::default();

@@ -1,6 +1,7 @@
-//! The layers of each crate, read from the `crate::`, `super::` and `use` paths in its sources.
+//! Checks the module layering of each crate, using the `crate::`, `super::` and `use` paths in its sources.
 //!
-//! A name counts for the file that defines it, wherever it is re-exported. Unit tests and comments do not count.
+//! An import is attributed to the file that defines the name, even if it goes through a re-export. Unit tests and
+//! comments do not count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -58,7 +59,7 @@ fn paths(code: &str) -> Vec<String> {
     found
 }
 
-/// The module that defines `path`, which stands in `module`; `module` itself for paths into other crates.
+/// The module that defines `path`, as written in `module`; `module` itself for paths into other crates.
 fn resolve(module: &str, path: &str, sources: &BTreeMap<String, String>) -> String {
     let mut at = module.to_owned();
     for name in path.split("::") {
@@ -91,7 +92,7 @@ fn imports(package: &str) -> Graph {
     sources.iter().map(of).collect()
 }
 
-/// The sets of modules that all reach each other.
+/// The import cycles: the sets of modules that all depend on each other, directly or not.
 fn circles(graph: &Graph) -> BTreeSet<Vec<String>> {
     let mut reach = graph.clone();
     for via in graph.keys() {

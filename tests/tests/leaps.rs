@@ -1,4 +1,5 @@
-//! A leap of time destroys no data, and can be undone. Tested on one node, whose wall clock is the cluster time.
+//! A large jump of the clock destroys no data, and can be undone. Tested on one node, whose wall clock is the cluster
+//! time.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use crate::backup::{file_of, reader};
@@ -23,7 +24,7 @@ const DAY: u64 = 24 * 60 * MINUTE;
 const MAX_AGE: u64 = 2 * MINUTE;
 const START: u64 = 1_767_225_600;
 
-/// Starts a node that keeps time, as a driver does, and lets it elect itself.
+/// Starts a node with timekeeping set up as in a real server, and lets it elect itself.
 fn boot(disk: SimDisk, identity: &Identity, level: u16, wall: u64) -> SoleVoter {
     let limits = small_limits();
     let now = Now { wall: Micros::from_secs(wall), ..Now::default() };
@@ -115,7 +116,7 @@ fn a_restart_at_a_wrong_time_spares_messages_last_deliveries_ids_and_unused_queu
     wait(&mut node, 2 * MAX_AGE);
     assert_eq!((messages(&node), node.host.replica.machine().queue_count()), (9, 2));
 
-    // The hold on age-based drops survives a snapshot and a restart.
+    // The suspension of expiry by age, which follows a clock jump, survives a snapshot and a restart.
     for number in 0..100 {
         sent(&mut node, "other", number);
     }

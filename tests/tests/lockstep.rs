@@ -1,5 +1,5 @@
-//! The lockstep world: a short sweep, equal runs of equal seeds, oracles that agree with each other
-//! and that can fail.
+//! Tests of the lockstep simulator: a short seed sweep passes, equal seeds give equal runs, and the oracles agree with
+//! each other and detect violations.
 
 use engine::record::EntryKind;
 use sim::cli::World;
@@ -28,7 +28,7 @@ fn operations_keep_every_rule_and_have_every_outcome() {
     assert_eq!(unseen(runs), [""; 0]);
 }
 
-/// Large sends of which few messages stay live, and many snapshots.
+/// The workload has large sends of which few messages stay queued, and many snapshots, so that bodies are relocated.
 #[test]
 fn what_little_is_left_of_old_entries_is_moved_while_everything_breaks() {
     let moves = |seed| {
@@ -105,7 +105,8 @@ fn a_failure_comes_down_to_a_few_events() {
     assert!(target.is_hit(&run_guarded(&read, run_scenario).verdict), "{}", shrink::script(&short));
 }
 
-/// The last step of `sim shrink`. One disk is damaged while still empty, and all disks lie about syncs.
+/// Tests the last step of `sim shrink`, which records the disk damage and crash states in the scenario. One disk is
+/// damaged while still empty, and all disks lie about syncs.
 #[test]
 fn what_was_made_short_says_what_becomes_of_disks() {
     let rot = Fault::DiskRot { node: 2, how: Decay::IdentityBit };
@@ -232,7 +233,7 @@ fn deliver_twice(history: &mut History) -> bool {
         let operation = &history.operations[*ordinal];
         let is_command = matches!(&operation.action, Action::Command(command)
             if matches!(command, engine::queue::Command::Receive { .. }));
-        // The probe uses a separate queue.
+        // Exclude the simulator's probe client, which uses a separate queue.
         is_command && operation.client < 3
     };
     let takes: Vec<usize> = (0..history.operations.len()).filter(is_take).collect();

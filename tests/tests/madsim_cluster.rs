@@ -20,7 +20,7 @@ use tests::scenarios::{
     NOTHING, calm, run_regressions, run_well, unseen, with_all_outcomes, with_operations,
 };
 
-/// Three nodes under a busy workload of `mix`; faults are (milliseconds, what).
+/// Three nodes under a busy workload of `mix`; each fault comes with its start time in milliseconds.
 fn scenario(seed: u64, mix: Mix, faults: Vec<(u64, Fault)>) -> Scenario {
     let workload = Workload { pause_us: 10_000, mix, ..Workload::default() };
     Scenario { faults_ms: 6_000, healing_ms: 30_000, workload, ..calm(seed, faults) }
@@ -74,7 +74,8 @@ fn answered(history: &History, is_it: fn(&Action) -> bool) -> usize {
     operations.filter(|operation| operation.reply().is_some() && is_it(&operation.action)).count()
 }
 
-/// With clients that only send, whatever was acknowledged must come out of the drain, once.
+/// For a send-only workload: checks that draining the queues at the end returns every acknowledged message exactly
+/// once.
 fn assert_every_acknowledged_message_came_out_once(run: &Run) {
     let (acknowledged, taken) = (acknowledged(&run.history), taken(&run.history));
     let distinct: BTreeSet<Position> = taken.iter().copied().collect();
@@ -146,7 +147,7 @@ fn readers_that_stand_still_or_never_read_hold_up_nobody_else() {
     assert!(waits > 10, "nodes had to wait for their readers only {waits} times");
 }
 
-/// A frame with a wrong checksum ends its connection, and the next one carries on.
+/// A frame with a wrong checksum ends its connection, and traffic resumes on a new connection.
 #[test]
 fn bits_that_flip_on_the_way_lose_double_and_change_nothing() {
     let mut scenario = scenario(21, Mix { send: 1, ..NOTHING }, Vec::new());

@@ -1,5 +1,5 @@
 //! The tests that span crates, as one program: it is linked once, and its tests run in parallel. Each module is a suite
-//! whose header states its claims; `cargo test --test suites recovery::` runs one of them.
+//! whose header says what it checks; `cargo test --test suites recovery::` runs one of them.
 //!
 //! Shared fixtures are in this package's library.
 

@@ -23,7 +23,7 @@ fn wait_for(cluster: &mut Cluster, expected: &[&str]) {
         .run_until("all know", |cluster| (1..=3).all(|node| addresses(cluster, node) == expected));
 }
 
-/// For one second, every driver reports that it found these members at these addresses.
+/// For one second, tells every replica that these members were discovered at these addresses.
 fn find(cluster: &mut Cluster, places: &[(u64, &str)]) {
     let places: Vec<_> =
         places.iter().map(|(node, place)| (NodeId(*node), (*place).to_owned())).collect();
@@ -63,7 +63,7 @@ fn a_move_that_makes_no_sense_is_refused_with_the_reason() {
     assert_eq!(refused(&to(7, "g:7000")), ChangeError::Unknown { node: NodeId(7) });
     let empty = cluster.agree(&to(2, "")).unwrap_err().to_string();
     assert!(empty.contains("an address has 1 to 300 bytes"), "{empty}");
-    // Repeating a move is neither a change nor an error.
+    // Repeating an address change is neither a change nor an error.
     for _ in 0..2 {
         assert!(matches!(cluster.agree(&to(2, "b:7000")), Ok(Response::Changed { .. })));
     }

@@ -1,4 +1,4 @@
-//! The promises of operations on queues, one case each. Random mixes are compared with the reference model elsewhere.
+//! The guarantees of queue operations, one test each. Random mixes are compared with the reference model elsewhere.
 
 mod calls;
 mod full;
@@ -43,7 +43,7 @@ fn plain() -> SendOptions {
 }
 
 impl Subject {
-    /// With a queue `q`.
+    /// A fixture with one queue, `q`, whose settings `change` adjusts.
     fn with(change: impl FnOnce(&mut QueueSettings)) -> Self {
         Self::at(LEVEL_MAX, change)
     }
@@ -56,7 +56,7 @@ impl Subject {
         subject
     }
 
-    /// With `count` messages that went from `q` to `dead`.
+    /// A fixture with `count` messages that were dead-lettered from `q` to `dead`.
     fn with_dead_letters(count: u32) -> Self {
         Self::with_dead_letters_at(LEVEL_MAX, count)
     }
@@ -102,7 +102,7 @@ impl Subject {
         all.into_iter().for_each(|options| assert!(!self.send(options).sent.duplicate));
     }
 
-    /// The numbers of the messages, their leases, and the handouts.
+    /// Leases up to `max` messages from `q`; returns their numbers, leases and delivery details.
     fn receive(&mut self, max: u32) -> (Vec<usize>, Vec<LeaseRef>, Vec<DeliveryInfo>) {
         let outcome =
             self.act("q", Action::Receive { max, mode: ReceiveMode::Lease { millis: LEASE } });
@@ -362,7 +362,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
 }
 
-/// Logs and snapshots hold these bytes: a snapshot, then each operation and its remembered reply.
+/// Pins the on-disk encodings: a snapshot, then each operation and the reply that its session caches.
 #[test]
 fn the_formats_stay_as_they_were_released() {
     let mut queues = one_of_each(LEVEL_OPERATIONS).queues;
@@ -391,7 +391,7 @@ fn a_damaged_snapshot_is_refused_or_gives_a_state_that_works() {
         let mut queues = CheckedQueues::new(Limits::default());
         if queues.feeder.machine.restore(&bytes).is_ok() {
             accepted += 1;
-            // Later than all that a snapshot may contain.
+            // Move the log position past any that the snapshot may contain.
             let context = &mut queues.feeder.context;
             (context.index.0, context.term.0, context.log_time) = (1 << 63, 1 << 63, Hlc(1 << 63));
             for operation in [calls::every_action(), every_action()].concat() {

@@ -1,5 +1,5 @@
-//! Limited bandwidth, latency and CPU time slow a cluster down and do no other harm. The rules that check this fail
-//! where they should.
+//! Limited bandwidth, latency and CPU time slow a cluster down and do no other harm. The oracles that check this detect
+//! violations.
 
 use sim::cli::World;
 use sim::coverage::Coverage;
@@ -18,7 +18,7 @@ const fn peers(round_trip_ms: u64, bytes_per_second: u64) -> Fault {
     Fault::PeerLinks { round_trip_ms, bytes_per_second, node: None }
 }
 
-/// The rule that a scenario breaks in each world of this build that has the scenario's workload.
+/// For each simulator in this build, the name of the oracle that the scenario violates; empty if none.
 fn broken(scenario: &Scenario) -> Vec<String> {
     let runners = [World::Lockstep, World::Madsim].into_iter().filter_map(|it| it.runner().ok());
     runners.map(|run| run(scenario).verdict.oracle().unwrap_or_default()).collect()

@@ -1,5 +1,5 @@
-//! The few live bodies of old entries are relocated to new entries, which bounds disk usage. A relocated body is as
-//! available as any other, whatever happens to its node.
+//! The few message bodies still needed from old log entries are copied to new entries (relocated), which bounds disk
+//! usage. A relocated body is as available as any other, whatever happens to its node.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -13,7 +13,7 @@ use tests::commands::delete;
 use tests::sole_voter::{SoleVoter, boot, identity};
 
 const SEGMENT_BYTES: u64 = 16 * 1024;
-/// Messages per entry; one of them stays live.
+/// Messages per log entry; all but one of them are deleted.
 const BATCH: u64 = 20;
 const BODY_BYTES: usize = 200;
 
@@ -92,7 +92,7 @@ fn one_message_that_stays_of_each_entry_does_not_keep_the_entry() {
         beyond_max = beyond_max.max(loaded.disk_bytes().saturating_sub(2 * live_bytes));
     }
     println!("{beyond_max} bytes beyond twice the live ones at most");
-    // The bound covers the slack, two snapshot intervals of log, and the snapshots.
+    // The bound covers the tolerated dead space, two snapshot intervals of log, and the snapshots.
     assert!(beyond_max <= 20 * SEGMENT_BYTES, "{beyond_max} bytes beyond twice the live ones");
     loaded.check();
 }

@@ -24,7 +24,7 @@ fn page_of(scenario: &Scenario) -> (Outcome, String) {
     report(scenario, &caption, |scenario, trace| run_traced(scenario, trace).outcome)
 }
 
-/// A run in which all disks lie, and all power fails: a rule is violated.
+/// A run that violates an invariant: all disks ignore syncs, and then all nodes lose power.
 fn failing() -> (Outcome, String) {
     let runs = (0..20).map(|seed| {
         let mut scenario = Scenario { faults: Vec::new(), nodes: 3, ..Scenario::from_seed(seed) };
@@ -103,7 +103,7 @@ fn a_page_tells_the_broken_rule_and_what_nodes_did_before() {
     let shown = rendered(&browser, "failure", &page, "");
     assert!(shown.contains("data-shown="), "the page's script did not finish");
     assert!(shown.contains(&format!("{} is violated", violation.rule)), "no headline");
-    // The power of all three fails at 2 s: this is the state of that moment.
+    // Render the state at 2 s, when all three nodes lose power.
     let shown = rendered(&browser, "failure", &page, "2.000000");
     assert_eq!(shown.matches("role down").count(), 3, "not the state at the step");
     assert!(shown.contains("2.000000 s"), "not the step that was asked for");

@@ -20,7 +20,8 @@ use sim::disk::{Fate, SimDisk};
 use tests::commands::{applied, proposal, send, take};
 use tests::sole_voter::{SoleVoter, identity, small_limits};
 
-/// The first `GONE` commands leave nothing behind; the replies to the next `KEPT` stay remembered.
+/// The number of initial commands whose replies are no longer cached; the replies to the next `KEPT` commands stay
+/// cached.
 const GONE: u64 = 60;
 const KEPT: u64 = 60;
 
@@ -123,7 +124,7 @@ fn nothing_of_the_old_cluster_passes_in_the_new_one_and_the_other_way_round() {
             assert!(matches!(error, StorageError::Foreign { .. }), "{error}");
         }
     }
-    // A record of an old member, as it would come in an append.
+    // A log record from the old cluster, as an append would deliver it.
     let (old, _) =
         Store::open(&mut disk, identity(1, 1).cluster, GROUP, NodeId(1), &small_limits())
             .expect("it is whole");

@@ -1,6 +1,6 @@
-//! Failures of real, released systems, replayed in the lockstep world.
+//! Failures of real, released systems, reproduced in the lockstep simulator.
 //!
-//! All oracles check every run, and each test adds claims of its own. Other suites cover similar failures:
+//! All oracles check every run, and each test adds assertions of its own. Other suites cover similar failures:
 //!
 //! | what broke | suite |
 //! |---|---|
@@ -38,7 +38,7 @@ fn answered(run: &Run, from_ms: u64, to_ms: u64) -> usize {
     operations.filter(|one| is_answered(&one.outcome) && times.contains(&one.returned_us)).count()
 }
 
-/// Clients are served all the time, and terms don't run away.
+/// Checks that clients are served in every second, and that at most four leaders are elected.
 fn assert_calm(run: &Run, seed: u64) {
     for from_ms in (1_000..FAULTS_MS - 1_000).step_by(1_000) {
         let count = answered(run, from_ms, from_ms + 1_000);
@@ -139,7 +139,7 @@ fn a_leader_whose_disk_stalls_hands_leadership_over() {
             assert!(late > 10, "seed {seed}, node {node}: {late} answers in the last seconds");
             leaders[node as usize - 1] = run.outcome.counts.leaders;
         }
-        // One of the three leads when its disk stalls; the others change nothing.
+        // Only the run that stalls the leader's disk sees a second leader; stalling a follower's disk changes nothing.
         leaders.sort_unstable();
         assert_eq!(leaders, [1, 1, 2], "seed {seed}: a leader with a healthy disk stays");
     }
@@ -216,7 +216,7 @@ fn assert_heals(decays: &[Decay], seeds: Range<u64>, damaged_min: u64) {
     assert!(damaged >= damaged_min, "{damaged} disks were damaged");
 }
 
-/// Bits flip, pages become zeros and segments are cut, at any place.
+/// Bits flip, pages are zeroed and log segments are truncated, at any offset.
 #[test]
 fn a_log_that_decays_on_a_minority_heals_from_the_others() {
     assert_heals(&[Decay::Bit, Decay::Page, Decay::Truncation], 0..8, 20);
@@ -245,8 +245,8 @@ fn a_node_whose_disk_vanished_does_not_come_back_under_its_name() {
                     vec![(at_ms, Fault::DiskVanish { node }), restart(2_000), restart(3_000)];
                 run(&scenario(seed, 3, faults))
             };
-            // The simulator spares a disk while the others lack some of its entries, so try several times until the
-            // fault takes effect.
+            // The simulator does not wipe a disk while other nodes lack some of its entries, so try several times until
+            // the fault takes effect.
             let mut runs = (1_500..2_000).step_by(25).map(vanishing);
             let run = runs.find(|run| run.outcome.counts.damaged == 1).expect("the disk vanishes");
             assert_eq!(run.outcome.counts.excused, 1, "seed {seed}, node {node}");

@@ -1,4 +1,4 @@
-//! The scrub: how soon it finds damage, and how much it reads.
+//! The background disk scrub: how soon it finds damage, and how much it reads.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use engine::host::{self, Host, Session};
@@ -94,7 +94,7 @@ fn what_is_damaged_is_found_within_a_round_however_far_apart_records_lie() {
 
 #[test]
 fn a_round_takes_its_time_and_no_more_is_read_than_was_said() {
-    // One rate limit so low that a round overruns, and one that never applies.
+    // Two rate limits: one too low to finish a scrub pass in its period, and one too high to matter.
     for bytes_per_second in [1, 1_000_000] {
         let limits = Limits { scrub_bytes_per_second: bytes_per_second, ..small_limits() };
         let mut node = node(limits, 600, 1);

@@ -1,5 +1,5 @@
-//! Sessions against a model that is too simple to be wrong: a list in the order of activity, each
-//! with every reply ever given. Now and then the sessions are restored from their snapshot.
+//! Compares the session table with a simple reference model: a list of sessions ordered by last activity, each with
+//! every reply ever given. Now and then the sessions are restored from their snapshot.
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
@@ -375,7 +375,7 @@ fn the_snapshot_of_sessions_is_pinned() {
 
 #[test]
 fn every_contradiction_between_sessions_is_named() {
-    // A counter that no cluster reaches.
+    // The encoding of a counter too large for any real cluster to reach.
     let beyond = [253, 1, 0, 0, 0, 0, 0, 0, 64];
     let refused: [(&[&[u8]], &str); 9] = [
         (&[&[1], &beyond, &[0]], "the last session's id"),

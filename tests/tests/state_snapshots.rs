@@ -1,4 +1,4 @@
-//! Claims about the queues' snapshots that random histories do not reach; `queue_model` has the rest.
+//! Tests of queue snapshots for cases that random histories do not reach; `queue_model` has the rest.
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
@@ -216,15 +216,15 @@ fn the_snapshot_of_queues_is_pinned() {
         &[0b0101_1001],
         &id(2),
         &[1, 0, 252, 0, 0, 1, 0, 46, 1, 4],
-        // Entry 5 brought a message that is gone,
+        // Entry 5 stored four messages. The first has left its queue.
         &[0b0000_1100],
         &id(3),
         &[3, 0, 252, 0, 0, 235, 3, 46],
-        // one in the first queue that is leased until 301 ms after,
+        // The second message of entry 5 is in the first queue, leased until 301 ms after that entry.
         &[0b1101_0110],
         &id(4),
         &[4 + len, 0, 4, 252, 0, 0, 45, 1, 2],
-        // and two that wait.
+        // The last two messages of entry 5 are waiting.
         &[0b0000_0101],
         &id(5),
         &[4 + len],
@@ -249,11 +249,11 @@ fn the_snapshot_of_queues_with_ids_of_their_own_is_pinned() {
         &[1, b'q', 0, 0, 0, 0, 0, 0, 0, 0],
         &[1, b'r', 0, 0, 0, 0, 0, 0, 0, 0],
         &[2],
-        // Sent before the agreement: the plain id.
+        // A message sent before ids were scoped per queue: its id is stored as is.
         &[0b0010_1101],
         &id,
         &[1, 3, 252, 0, 0, 2, 0, 46, len],
-        // Sent after the agreement: the id under this queue's mask.
+        // A message sent after ids were scoped per queue: its id is stored with the queue's mask applied.
         &[0b0001_1101],
         &[194, 172, 32, 141, 37, 252, 77, 150, 169, 53, 115, 195, 164, 249, 7, 225],
         &[2, 0, 252, 0, 0, 2, 0, 46, 1],
@@ -288,7 +288,7 @@ fn a_snapshot_that_is_cut_anywhere_is_refused() {
     assert!(Queues::new(&limits()).restore(&longer).is_err());
 }
 
-/// A counter that no cluster reaches.
+/// The encoding of a counter too large for any real cluster to reach.
 const BEYOND: [u8; 9] = [253, 1, 0, 0, 0, 0, 0, 0, 64];
 
 #[test]

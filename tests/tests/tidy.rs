@@ -1,4 +1,5 @@
-//! Repository checks beyond the compiler's: links to and in the documentation resolve, and planted bugs apply.
+//! Repository checks beyond the compiler's: links to and in the documentation resolve, and the mutation patches still
+//! apply.
 
 use std::path::{Path, PathBuf};
 
@@ -73,7 +74,8 @@ fn no_source_names_a_page_or_a_heading_that_is_not_there() {
         let text = read(&source);
         for rest in text.split("docs/").skip(1) {
             let name = rest.split(|c| !is_of_link(c)).next().unwrap_or_default();
-            // A full stop may end the sentence. Other folders are called docs, too.
+            // Strip a sentence's final full stop from the path. Check only `.md` files, since other folders are called
+            // docs too.
             let name = name.trim_end_matches('.');
             if name.split('#').next().is_some_and(|file| file.ends_with(".md")) {
                 follow(name, &root().join("docs"), &source);
@@ -82,7 +84,7 @@ fn no_source_names_a_page_or_a_heading_that_is_not_there() {
     }
 }
 
-/// A build plants only a few of the bugs, so the others could go stale unnoticed.
+/// Each build applies only a few of the mutation patches, so the others could stop applying unnoticed.
 #[test]
 fn every_planted_bug_still_finds_its_lines() {
     let mut patches = Vec::new();

@@ -1,5 +1,5 @@
-//! A leader that is not fit: its followers are a quorum, so its clients need not notice, and soon one of
-//! them leads.
+//! An unhealthy leader: its followers form a quorum, so clients need not notice, and one of the followers soon takes
+//! over.
 
 use engine::host::{Cluster, Session};
 use engine::ids::NodeId;
@@ -15,9 +15,9 @@ const TWO_TIMEOUTS: Micros = Micros(2 * ELECTION_TIMEOUT_DEFAULT.0);
 /// What is wrong with the leader.
 #[derive(Clone, Copy, PartialEq)]
 enum Fault {
-    /// Its disk jobs of this lane never complete.
+    /// The leader's disk jobs in this lane (reads or writes) never complete.
     Stalled(Lane),
-    /// Its wall clock stands still.
+    /// The leader's wall clock is frozen.
     FrozenClock,
 }
 
@@ -84,7 +84,7 @@ fn a_leader_with_a_stalled_disk_still_commits_what_its_followers_store() {
     assert_eq!(group.leader().raft().durable_index(), durable);
 }
 
-/// The longest allowed transfer: the detection time, plus a heartbeat and one test step.
+/// The longest time allowed until leadership has moved: the detection time, plus a heartbeat and one test step.
 fn hand_over_max(noticed: Micros) -> Micros {
     noticed + HEARTBEAT_INTERVAL_DEFAULT + STEP
 }
@@ -109,7 +109,8 @@ fn a_leader_that_stops_applying_hands_over_within_two_election_timeouts_and_a_he
     assert!(took <= hand_over_max(TWO_TIMEOUTS), "{took:?}");
 }
 
-/// Detection takes two one-second windows, plus the tolerated tenth of the window in progress.
+/// Detecting a frozen clock takes two one-second measurement windows, plus up to 100 ms of the current window, which is
+/// within the drift tolerance.
 #[test]
 fn a_leader_whose_clock_stands_still_hands_over_within_two_windows_and_a_heartbeat() {
     let mut group = Group::new(&Limits::default(), Fault::FrozenClock);

@@ -1,4 +1,5 @@
-//! Compatibility with released programs and with clusters at older levels. For the error types, see `error::compat`.
+//! Compatibility with released programs and with clusters at older feature levels. For the error types, see
+//! `error::compat`.
 
 mod deprecated;
 mod order;

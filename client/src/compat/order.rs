@@ -1,4 +1,4 @@
-//! Sets and lists the order of delivery, which has no command of its own.
+//! Sets and lists the delivery order of queues. The protocol has no dedicated command for this.
 //!
 //! Next: `engine::queue::order_by_sent_at` for how it is done.
 
@@ -43,7 +43,7 @@ impl Client {
         Ok(self.configure_v1(&buffer, retention).await?)
     }
 
-    /// The queues that deliver in the order of sending, each with its window.
+    /// The queues that deliver in the order of sending, each with its reordering window.
     ///
     /// # Errors
     /// See [`CallError`].

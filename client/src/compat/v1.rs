@@ -1,4 +1,5 @@
-//! The calls that use the first release's commands, which clusters of every level accept. Next: `queue::everyday`.
+//! The calls that use the first release's commands, which clusters of every feature level accept. Next:
+//! `queue::everyday`.
 
 use crate::api::{Answer, Client, Pending, millis};
 use crate::error::{CallError, closed, full_or_unexpected, invalid, unexpected};
@@ -17,7 +18,7 @@ use tokio::time::Instant;
 /// Maximum bytes of one handle or id in a command.
 const ITEM_BYTES_MAX: usize = 32;
 
-/// Maximum bytes of a queue's limits in a command.
+/// Upper bound on the encoded size of a queue's retention limits.
 const RETENTION_BYTES_MAX: usize = 4 * 10 + 1 + 9;
 
 /// A waiting receive polls the queue again after at most this long.
@@ -72,7 +73,7 @@ impl Client {
             match receives.answer(asked).await.and_then(read_received) {
                 Ok(deliveries) if !deliveries.is_empty() => return Ok(deliveries),
                 Err(error) if !has_ended => return Err(error),
-                // The dropped receive found nothing, or its error is stale.
+                // The resumed receive found nothing, or its error is stale: send a new one.
                 Ok(_) | Err(_) => {}
             }
         }

@@ -1,8 +1,8 @@
 //! Ends the calls of a client that is denied access to the cluster, instead of retrying them until their deadline.
 //!
-//! The client goes on dialling, since an administrator may change their mind. So a call fails only on a denial from a
-//! dial that began after the call. A command that may already have reached a leader ends with an unknown outcome. Next:
-//! `peers` for denials.
+//! The client keeps reconnecting, since an administrator may restore its access. So a call fails only if a connection
+//! attempt that began after the call is denied. A command that may already have reached a leader ends with an unknown
+//! outcome. Next: `peers` for denials.
 
 use super::{Driver, Session};
 use crate::handover::{Ask, Caller, Route};

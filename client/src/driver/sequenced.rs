@@ -50,8 +50,8 @@ impl Driver {
     fn send_blocks(&mut self, link: LinkId) {
         let Session::Open(mut window) = self.take_session() else { return };
         loop {
-            // The parts of a split block count as blocks in flight too: a node disconnects a client that has too many
-            // pending answers.
+            // A block (a batch of commands) that was split counts as one block in flight per part: a node disconnects a
+            // client that has too many pending answers.
             while window.awaited_blocks() < BLOCKS_IN_FLIGHT_MAX.get()
                 && let Some(block) = window.transmit(self.requests + 1)
             {
@@ -69,7 +69,7 @@ impl Driver {
         self.session = Session::Open(window);
     }
 
-    /// Moves waiting commands, in order, into one block.
+    /// Batches queued commands, in order, into one block.
     fn build_block(&mut self, window: &mut Window<Caller>, count_max: usize) {
         assert!(window.is_all_sent());
         let now = self.now();
@@ -144,7 +144,7 @@ impl Driver {
             return self.on_opened(response);
         }
         let Session::Open(window) = &mut self.session else { return Ok(()) };
-        // A late answer to a read that has ended, or to a superseded transmission, says nothing about the session.
+        // A late answer to a read that has ended, or to a superseded transmission, is irrelevant to the session.
         if !window.awaits(request) {
             return Ok(());
         }
@@ -160,8 +160,8 @@ impl Driver {
                     answer_command(caller, ended);
                 });
                 if let Some(largest) = largest {
-                    // The estimate rises at once but at most halves, so that one small answer among large ones does not
-                    // reset it.
+                    // The estimated size of a receive rises at once, but falls by at most half per answer, so that one
+                    // small answer among large ones does not reset it.
                     self.receive_bytes = largest.max(self.receive_bytes / 2);
                 }
                 progress
@@ -221,8 +221,8 @@ impl Driver {
         }
     }
 
-    /// A node cannot parse a block, so this transmission had no effect. The faulty command is unknown, so the whole
-    /// session is dropped.
+    /// Handles a node's report that it cannot parse a block; that transmission had no effect. The faulty command is
+    /// unknown, so the whole session is dropped.
     fn on_malformed(&mut self, request: u64, reason: &str) -> Result<(), String> {
         let Session::Open(window) = self.take_session() else { return Ok(()) };
         window.expire(Some(request), |caller, fate| match fate {

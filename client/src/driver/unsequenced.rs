@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Pause before retrying a change that was refused temporarily.
+/// Delay before retrying a membership or settings change that was refused temporarily.
 const CHANGE_PAUSE: Duration = Duration::from_millis(50);
 /// Pause before retrying after a node answered that it is not the leader.
 const LEADER_PAUSE: Duration = Duration::from_millis(20);
@@ -30,7 +30,7 @@ pub(super) struct UnsequencedRequests {
     waiting: VecDeque<Ask>,
     /// Requests in back-off, each with its retry time.
     held: Vec<(Instant, Ask)>,
-    /// By request number.
+    /// Requests in flight with their connections, keyed by request number.
     sent: BTreeMap<u64, (LinkId, Ask)>,
     outbound: Vec<(LinkId, Outgoing)>,
 }
@@ -259,14 +259,14 @@ impl UnsequencedRequests {
         self.waiting.iter().map(Ask::deadline).chain(held).chain(sent)
     }
 
-    /// The earliest retry time of a held request.
+    /// The earliest retry time of any request in back-off.
     pub(super) fn next_release(&self) -> Option<Instant> {
         self.held.iter().map(|(at, _)| *at).min()
     }
 }
 
-/// Completes a sent transfer if leadership has moved as requested: the old leader's answer would add nothing. Otherwise
-/// returns `ask`, which must still be sent.
+/// Completes an already sent leadership transfer request if leadership has moved as requested, without waiting for the
+/// old leader's answer. Otherwise returns `ask`, which must still be sent.
 fn complete_if_transferred(ask: Ask, leader: Option<NodeId>) -> Option<Ask> {
     match (ask, leader) {
         (Ask::Transfer { to, asked: Some(asked), caller, .. }, Some(leader))

@@ -1,8 +1,8 @@
 //! Encodes newer errors within the error types that released programs match on.
 //!
-//! [`Rejected`] cannot get a variant. So a denial travels as the text of [`Rejected::Malformed`], and so does a refusal for
-//! a full pool: a readable message, followed by the refusal in hexadecimal. A cluster whose level is too low rejects a
-//! request as undecodable.
+//! Adding a variant to [`Rejected`] would break them. So an access denial is encoded in the text of
+//! [`Rejected::Malformed`], and so is a refusal because a resource is full: a readable message, followed by the refusal
+//! in hexadecimal. A cluster whose level is too low rejects a request as undecodable.
 
 use super::{CallError, ConnectError, Rejected};
 use engine::access::Denied;
@@ -61,7 +61,7 @@ pub(crate) fn denied(why: &str) -> Rejected {
     rejected_as_denied(&Denied::new(why.to_owned()))
 }
 
-/// Marks the attempts that ended in `denial`, for [`ConnectError::denied`].
+/// Marks the connection attempts whose error text is `denial`, so that [`ConnectError::denied`] recognises them.
 pub(crate) fn mark_denial(attempts: &mut [(String, String)], denial: &str) {
     for (_, trouble) in attempts.iter_mut().filter(|(_, trouble)| trouble == denial) {
         *trouble = Denied::new(denial.to_owned()).to_text();
@@ -80,7 +80,7 @@ pub(crate) fn rejected_as_full(full: &Full) -> Rejected {
     Rejected::Malformed { reason: format!("{full}{FULL}{}]", hex::encode(wire::encode(full))) }
 }
 
-/// The inverse of [`rejected_as_full`], given the reason.
+/// Parses the [`Full`] that [`rejected_as_full`] encoded into a rejection's `reason`.
 fn full_in(reason: &str) -> Option<Full> {
     let (_, encoded) = reason.strip_suffix(']')?.rsplit_once(FULL)?;
     wire::decode("a refusal", &hex::decode(encoded).ok()?).ok()

@@ -34,7 +34,7 @@ struct Sent {
     request: u64,
 }
 
-/// A client's side of all its connections.
+/// A `MachineClient`'s connections to all nodes, and its presumed leader.
 pub(super) struct Conversation {
     peers: Peers,
     entropy: Arc<Entropy>,
@@ -109,7 +109,7 @@ impl Conversation {
         self.peers.describe_leader_failure(self.leader()) + &self.peers.describe_dial_errors()
     }
 
-    /// Sends to the leader, or to the nodes in turn if no leader is known.
+    /// Sends to the leader, or to the nodes round-robin if no leader is known.
     fn send(&mut self, call: &Call, tail: &Bytes) -> Option<Sent> {
         if self.leadership.candidate().is_none() {
             self.leadership.guess(self.peers.next_in_turn()?);

@@ -1,4 +1,4 @@
-//! The calls without options. They work with clusters of every level, and cost the least.
+//! The basic queue calls, without per-message options. They are the cheapest, and work at every cluster feature level.
 
 use super::{Queue, QueueError};
 use crate::api::{Client, Pending};
@@ -11,14 +11,14 @@ use engine::queue::{CallOptions, Precondition, Retention, Sent};
 use std::time::Duration;
 
 impl Queue {
-    /// Sends a message to this queue, whatever its `to` says, and waits until it is stored. [`send`](Self::send) takes a
-    /// delay, a group or a key.
+    /// Sends a message to this queue, whatever its `to` says, and waits until it is stored. [`send`](Self::send) also
+    /// accepts a delay, a message group or a deduplication key.
     pub async fn push(&self, message: NewMessage) -> Result<Sent, QueueError> {
         self.start_push(message).await?.await.map_err(to_queue_error)
     }
 
-    /// Like [`push`](Self::push), but returns once the message is queued after this client's earlier calls, which is at
-    /// once unless a full window of them is unanswered. Await the [`Pending`] for the result.
+    /// Like [`push`](Self::push), but returns once the message is queued after this client's earlier calls, which
+    /// happens at once unless the limit of commands in flight is reached. Await the [`Pending`] for the result.
     pub async fn start_push(&self, mut message: NewMessage) -> Result<Pending<Sent>, QueueError> {
         message.to.clone_from(&self.name);
         Ok(self.unconditional("push")?.enqueue_v1(message).await?)
@@ -83,9 +83,9 @@ impl Queue {
         Ok(self.client.reader(ReadFrom::Leader).browse(&self.name, after, max).await?.value)
     }
 
-    /// Replaces the limits, and leaves the other settings. The queue and its dead-letter queue are created if they do not
-    /// exist. A limit of 0, an age beyond 100 years, a queue that would be its own dead-letter queue, and a dead-letter
-    /// queue without a limit of deliveries are rejected as invalid.
+    /// Replaces the queue's retention limits, and leaves its other settings unchanged. The queue and its dead-letter
+    /// queue are created if they do not exist. A limit of 0, an age beyond 100 years, a queue that would be its own
+    /// dead-letter queue, and a dead-letter queue without a limit of deliveries are rejected as invalid.
     pub async fn set_retention(&self, retention: Retention) -> Result<(), QueueError> {
         self.unconditional("set_retention")?
             .configure_v1(&self.name, retention)

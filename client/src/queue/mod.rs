@@ -23,14 +23,15 @@ use engine::usage::Full;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Maximum bytes of a message's options in an operation, without its group and key.
+/// Upper bound on the encoded size of a message's send options, excluding its group and deduplication key.
 const OPTIONS_FIXED_BYTES: usize = 4 * 9 + 2;
-/// Reply items counted per message: a receipt and an id, or a delivery and its stamps.
+/// For estimating a reply's size: the items per message, which are a receipt and an id, or a delivery and its
+/// timestamps.
 const REPLY_ITEMS_PER_MESSAGE: usize = 2;
-/// Reply items counted for an outcome that may contain a queue's name.
+/// For estimating a reply's size: the number of items that a result counts as if it may contain a queue's name.
 const REPLY_ITEMS_WITH_QUEUE_NAME: usize = 10;
 
-/// The least time before a waiting client marks its queue as in use, and between repetitions.
+/// The minimum delay before, and between, the keepalives with which a waiting client marks its queue as in use.
 const TOUCH_PAUSE_MIN: Duration = Duration::from_millis(100);
 
 /// Why a call on a [`Queue`] failed.
@@ -54,14 +55,14 @@ pub enum QueueError {
     /// A value is too long or empty. Nothing has changed.
     #[error("{what}: {found}; it must be 1 to {max}")]
     Bounds {
-        /// What was counted.
+        /// The quantity that is out of bounds, such as "headers of a message".
         what: &'static str,
-        /// The count.
+        /// The actual size or count.
         found: usize,
         /// The greatest count allowed.
         max: usize,
     },
-    /// The members have not agreed on the level that this call needs. Nothing has changed.
+    /// The cluster's feature level is too low for this call. Nothing has changed.
     #[error(
         "this needs a higher cluster level; upgrade all nodes, and start the members that `posthaste doctor` names"
     )]
@@ -82,7 +83,7 @@ impl From<CallError> for QueueError {
     }
 }
 
-/// A delivery with its times.
+/// A delivered message, with the times when it was stored and first delivered.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Received {
@@ -94,7 +95,7 @@ pub struct Received {
     pub first_delivered: Hlc,
     /// For a dead letter, the queue in which it last failed. Always `None` in a cluster below level 8.
     pub source: Option<String>,
-    /// Whether an earlier attempt of the same call got it too; see [`Queue::once`].
+    /// Whether an earlier attempt of the same call also received this message; see [`Queue::once`].
     #[doc(hidden)]
     pub is_repeated: bool,
 }
@@ -180,7 +181,7 @@ impl Queue {
     /// Reads the queue's counters and settings, linearizably; refused if it does not exist.
     pub async fn describe(&self) -> Result<Description, QueueError> {
         match self.describe_by(Inquiry::DescribeInDetail { queue: self.name.clone() }).await {
-            // A cluster below level 8 has no details.
+            // A cluster below feature level 8 supports only the basic description.
             Err(QueueError::TooOld) => {
                 self.describe_by(Inquiry::Describe { queue: self.name.clone() }).await
             }
@@ -188,7 +189,7 @@ impl Queue {
         }
     }
 
-    /// How far the log is committed now, for [`as_of`](Self::as_of). The queue need not exist.
+    /// The log's current commit index, for use with [`as_of`](Self::as_of). The queue need not exist.
     #[doc(hidden)]
     pub async fn read_index(&self) -> Result<LogIndex, QueueError> {
         check_queue(&self.name).map_err(invalid)?;
@@ -223,14 +224,16 @@ impl Queue {
         }
     }
 
-    /// Replaces all settings; refused if the queue does not exist. A setting that came with level 8 or later, such as
-    /// the share, stays if `settings` has its default: only [`update`](Self::update) resets it.
+    /// Replaces all settings; refused if the queue does not exist. A setting introduced at feature level 8 or later,
+    /// such as the queue's share of the state, is left unchanged if `settings` has its default value: only
+    /// [`update`](Self::update) resets it.
     pub async fn set(&self, settings: QueueSettings) -> Result<(), QueueError> {
         check_labels(&settings)?;
         self.perform(Action::Update(Box::new(settings))).await.map(drop)
     }
 
-    /// Changes some settings and returns all. If another client changes them meanwhile, `change` is called again.
+    /// Changes some settings and returns the complete new settings. If another client changes them meanwhile, `change`
+    /// is called again.
     pub async fn update(
         &self,
         mut change: impl FnMut(&mut QueueSettings),
@@ -247,7 +250,8 @@ impl Queue {
             let unchanged = unchanged.resetting(set_before & !settings.set_tags());
             match unchanged.set(settings.clone()).await {
                 Err(QueueError::Refused { refusal: Refusal::Changed, .. })
-                    // A retry keeps `as_of`, so with `as_of` it helps only if the revision has changed.
+                    // Retry after a conflict. With `as_of` set, a retry can succeed only if the queue's revision has
+                    // changed.
                     if Instant::now() < deadline && (self.options.as_of.is_none() || self.describe().await?.revision != revision) => {}
                 done => return done.map(|()| settings),
             }
@@ -274,8 +278,8 @@ impl Queue {
         Ok(self.send_many(vec![(message, options)]).await?[0])
     }
 
-    /// Sends messages to this queue, whatever their `to` says, all or none. Each may have 64 headers of 2 MiB together.
-    /// A group is added to them as a header; see [`Message::group`].
+    /// Atomically sends messages to this queue, ignoring their `to`. Each may have up to 64 headers, 2 MiB in total. A
+    /// message's group is added as a header; see [`Message::group`].
     pub async fn send_many(
         &self,
         messages: Vec<(NewMessage, SendOptions)>,
@@ -391,8 +395,8 @@ impl Queue {
         Ok(all)
     }
 
-    /// Settles deliveries of any receive. Unless the queue is grouped, a handle stays valid after its lease has ended,
-    /// as long as nobody else got the message.
+    /// Settles deliveries (acks, nacks or extends them), whichever call received them. Unless the queue is grouped, a
+    /// handle stays valid after its lease has ended, as long as nobody else got the message.
     pub async fn settle(
         &self,
         deliveries: &[(Handle, Settlement)],

@@ -6,7 +6,8 @@ use rustls::crypto::{
 };
 use rustls::{Error, NamedGroup};
 
-/// From the private-use range, so that it cannot be mistaken for a real group.
+/// The TLS group id of the fake key exchange. It is in the private-use range, so that it cannot be mistaken for a real
+/// group.
 const GROUP: NamedGroup = NamedGroup::Unknown(0xFE01);
 const PUBLIC_KEY: [u8; 32] = [1; 32];
 

@@ -7,13 +7,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 
-/// While a length field is not yet verified by a checksum, arriving bytes count as a sign of life only in steps of this
-/// size. After a corrupt length, heartbeats and pongs look like parts of a long message, but arrive too slowly to keep
+/// While a length field is not yet verified by a checksum, arriving bytes prove the peer alive only once per this many
+/// bytes. After a corrupt length, heartbeats and pongs look like parts of a long message, but arrive too slowly to keep
 /// the connection alive.
 pub(crate) const UNVERIFIED_STEP_BYTES: usize = 512;
 
-/// A connection whose read ends with [`ErrorKind::Interrupted`] if a part of a long record has come, and no plaintext
-/// yet. The caller just reads again.
+/// A connection whose read ends with [`ErrorKind::Interrupted`] when part of a long TLS record has arrived but no
+/// plaintext is available yet. The caller just reads again.
 #[derive(Debug)]
 pub struct Watched {
     wire: Wire,

@@ -79,8 +79,8 @@ fn a_vote_request_is_ignored_while_a_leader_is_heard() {
     }
 }
 
-/// Case: a superseding leader. A candidate gets nowhere while the others hear their leader; once they
-/// do not, it is elected, and the old leader follows.
+/// Case: a superseding leader. A candidate gets no votes while the others hear from their leader; once they no longer
+/// do, it is elected, and the old leader follows.
 #[test]
 fn a_leader_is_superseded_once_it_is_not_heard() {
     let mut group = Group::new(3).with_manual_timers().led_by(1);
@@ -107,7 +107,7 @@ fn a_stuck_candidate_is_freed_by_the_leaders_own_heartbeat() {
     group.say(2, 3, pre_vote_response(2, true));
     assert_eq!(group.member(3).raft.role(), RoleName::Candidate);
     group.flush(3, 9);
-    // Its requests for votes are not even answered.
+    // The candidate's vote requests are not even answered.
     while let Some(at) = group.network.iter().position(|packet| packet.from.0 == 3) {
         group.deliver(at);
     }

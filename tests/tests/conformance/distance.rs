@@ -1,5 +1,5 @@
-//! Far and slow links: the election timeout follows the round trip (§5.6), and a partly transferred message counts as a
-//! sign of life.
+//! High-latency and slow links: the election timeout follows the round trip (§5.6), and a partly transferred message
+//! counts as a sign of life.
 
 use engine::host::STANDING;
 use engine::ids::{LogIndex, NodeId, Term};
@@ -29,7 +29,7 @@ fn follower() -> SingleRaft {
     solo
 }
 
-/// For ten election timeouts nothing comes but parts of a long message.
+/// For ten election timeouts, delivers only fragments of one long message from `node`.
 fn trickle(solo: &mut SingleRaft, node: u64) {
     for _ in 0..20 {
         let mut out = Vec::new();
@@ -138,7 +138,8 @@ fn a_far_learner_gets_time_to_catch_up_and_slows_no_voter() {
     assert_eq!(solo.raft.election_timeout().as_millis(), 900);
 }
 
-/// Thesis §6.4.1: a follower's timeout may shrink at any time, and a restart forgets it.
+/// Thesis §6.4.1: read leases use the configured election timeout, since a follower's latency-adjusted one may shrink
+/// at any time and is lost on restart.
 #[test]
 fn leases_and_promises_last_the_configured_timeout_however_far_the_members_are() {
     let leased = || Settings { lease_drift_ppm: Some(0), ..settings(1, 3, 1) };
@@ -214,7 +215,8 @@ fn a_leader_stays_while_its_bytes_reach_a_quorum_and_they_confirm_nothing() {
 
 #[test]
 fn after_a_stall_a_leader_waits_longer_for_its_quorum_for_a_minute() {
-    // How long node 3 was silent, how long ago that ended, and how long the leader then stays without any response.
+    // How long node 3 was silent, how long ago that ended, and how long the leader then stays in office without any
+    // response.
     for (silence_ms, since_ms, stays_ms) in
         [(50, 0, 100), (250, 0, 600), (250, 60_000, 100), (2_000, 0, 100)]
     {

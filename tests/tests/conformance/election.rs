@@ -47,8 +47,8 @@ fn a_leader_sends_a_heartbeat_to_everybody_at_every_interval() {
     }
 }
 
-/// §5.2: "if a follower receives no communication over ... the election timeout, then it assumes
-/// there is no viable leader"; so does a candidate. Here they first ask whether they could win.
+/// §5.2: "if a follower receives no communication over ... the election timeout, then it assumes there is no viable
+/// leader"; so does a candidate. Here both start with a pre-vote.
 #[test]
 fn a_follower_and_a_candidate_start_a_new_election_when_their_time_is_over() {
     for role in [RoleName::Follower, RoleName::PreCandidate, RoleName::Candidate] {
@@ -111,7 +111,7 @@ fn an_election_takes_one_round_trip_of_votes() {
     }
 }
 
-/// §5.2: each voter counts once, whatever the network repeats.
+/// §5.2: each voter counts once, even if the network duplicates its vote.
 #[test]
 fn a_repeated_vote_counts_once() {
     let mut solo = SingleRaft::in_role(RoleName::Candidate, 5, 1, &[]);
@@ -157,13 +157,13 @@ fn a_member_votes_for_one_candidate_a_term() {
     }
 }
 
-/// §5.2: a follower that grants a vote waits a whole election timeout for the winner before it campaigns
-/// itself; one that refuses does not wait for the loser.
+/// §5.2: a follower that grants a vote waits a whole election timeout for the winner before it campaigns itself;
+/// refusing a vote does not reset its election timer.
 #[test]
 fn granting_a_vote_puts_the_own_election_off_and_refusing_does_not() {
     for (last, is_granted) in [(position(1, 1), true), (position(0, 0), false)] {
         let mut solo = SingleRaft::with_log(3, 1, &[1]);
-        // The term is known already, so that nothing but the vote moves the deadline.
+        // Raise the term first, so that only the vote can move the election deadline.
         solo.hear(2, vote_response(2, false));
         solo.wait(TIMEOUT_MS - 1);
         let before = solo.raft.next_deadline();
@@ -288,8 +288,8 @@ fn duelling_pre_candidates_spend_no_term() {
     assert_eq!((group.leader(), group.terms()), (Some(1), vec![2, 2, 2]));
 }
 
-/// §5.2: a member in any role may adopt the candidate's term and vote for it. Deviates for a leader, which counts as
-/// hearing from a leader (thesis §4.2.3) and ignores the request.
+/// §5.2: a member in any role may adopt the candidate's term and vote for it. The exception is a leader: it ignores the
+/// request, like any member in contact with a current leader (thesis §4.2.3).
 #[test]
 fn a_vote_is_given_from_every_role_but_a_leaders() {
     for role in ROLES {
@@ -313,7 +313,7 @@ fn a_vote_is_given_from_every_role_but_a_leaders() {
     }
 }
 
-/// §5.2: a candidate concedes to the leader of its term and takes the leader's log for its own.
+/// §5.2: a candidate concedes to the leader of its term and adopts that leader's log.
 #[test]
 fn a_candidate_concedes_and_takes_the_winners_log() {
     let mut group = Group::new(3).with_manual_timers().led_by(1);

@@ -10,15 +10,15 @@ use tests::messages::{append, append_of, matched, position, rejected};
 use tests::single_raft::SingleRaft;
 use tests::single_replica::SingleReplica;
 
-/// The window of the tests' settings, in entries.
+/// The maximum number of entries in flight to one follower, in the tests' settings.
 const WINDOW: u64 = 4;
 
 fn flow(solo: &SingleRaft, follower: usize) -> FlowStatus {
     solo.raft.followers()[follower - 2].flow
 }
 
-/// Case: progress probe and replicate. A follower begins in probe; a match makes it replicate, and a
-/// refusal of what was sent makes it probe again.
+/// Case: progress probe and replicate. The leader starts by probing a follower, switches to streaming entries once
+/// their logs match, and returns to probing after a rejection.
 #[test]
 fn a_match_starts_the_flow_of_entries_and_a_refusal_stops_it() {
     let mut solo = SingleRaft::in_role(RoleName::Leader, 3, 2, &[1]);
@@ -30,7 +30,7 @@ fn a_match_starts_the_flow_of_entries_and_a_refusal_stops_it() {
     assert_eq!(append_of(&answer[0].1), Some((position(1, 1), 0, vec![])), "it asks at once");
 }
 
-/// On a transport that reorders, whole windows that are sent again would cause ever more rejections.
+/// If the transport reorders messages, resending a full window after each rejection would cause ever more rejections.
 #[test]
 fn a_rejection_halves_the_appends_under_way_and_acknowledgements_add_to_them() {
     let mut solo = SingleRaft::leader(narrow_settings(1_000_000), 3);
@@ -101,7 +101,7 @@ fn a_full_window_holds_up_its_own_follower_only() {
     assert_eq!(solo.entries_sent_to(3).concat(), Vec::from_iter(2..20));
 }
 
-/// Case: in-flight window. If the answers are lost, a heartbeat's answer opens the window.
+/// Case: in-flight window. If acknowledgements are lost, a heartbeat response frees the full window.
 #[test]
 fn a_heartbeats_answer_opens_a_full_window() {
     let mut solo = SingleRaft::replicating(3, 1, &[]);
@@ -164,7 +164,7 @@ fn a_refusal_forgets_what_was_under_way() {
 fn a_leader_refuses_what_exceeds_the_uncommitted_bytes_it_may_have() {
     let limits = Limits { uncommitted_bytes_max: 320, ..Limits::default() };
     let mut node = SingleReplica::leading(3, limits);
-    // Each block has 28 bytes and 4 of length.
+    // Each proposal takes 28 bytes plus a 4-byte length prefix, so ten reach the limit.
     for token in 0..10 {
         assert_eq!(node.propose(token), None, "{token}");
     }
@@ -229,7 +229,7 @@ fn whoever_does_not_lead_names_the_leader() {
     assert_eq!(node.ask(3, Request::Query(bytes::Bytes::new())), refused(Some(NodeId(3))));
     node.hear(2, append(2, position(0, 0), 0, Vec::new()));
     assert_eq!(node.propose(4), refused(Some(NodeId(2))));
-    // While it campaigns nobody leads.
+    // While the node campaigns, it knows no leader to name.
     node.time_out();
     assert_eq!(node.propose(5), refused(None));
 }

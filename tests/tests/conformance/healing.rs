@@ -1,5 +1,6 @@
 //! Members whose disks have damaged acknowledged entries (Alagappan et al., "Protocol-Aware Recovery for
-//! Consensus-Based Storage", FAST 2018): they keep every promise, and their logs are repaired.
+//! Consensus-Based Storage", FAST 2018): they still honour their votes and acknowledgements, and their logs are
+//! repaired.
 
 use engine::ids::{LogIndex, Term};
 use engine::raft::{AppendOutcome, Body, LogPosition, RoleName};
@@ -122,7 +123,7 @@ fn what_was_committed_by_the_word_of_a_damaged_member_is_not_lost_with_the_leade
     assert_eq!(group.log(leader)[..4], [1, 1, 1, 1]);
 }
 
-/// A group of three after a random sequence of steps.
+/// A three-member group after a random sequence of steps drawn from `seed`.
 fn history(seed: u64) -> Group {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let mut group = Group::new(3);
@@ -334,8 +335,8 @@ fn a_member_that_gets_a_snapshot_while_the_leader_changes_is_not_taken_for_an_ol
     assert_eq!(group.member(2).raft.last_index(), group.member(3).raft.last_index());
 }
 
-/// Members lag, crash, lead, drop uncommitted tails, install snapshots and are repaired. Each runs on its current
-/// directory, so none may be kept from catching up.
+/// Members lag, crash, lead, drop uncommitted tails, install snapshots and are repaired. No data directory is rolled
+/// back, so no member may be mistaken for an older copy and kept from catching up.
 #[test]
 fn whatever_happens_nobody_on_the_newest_directory_is_taken_for_an_older_copy() {
     for seed in 0..200 {

@@ -68,7 +68,7 @@ fn all_match(solo: &mut SingleRaft, followers: &[u64]) {
     }
 }
 
-/// A leader of four members of which 4 is a learner that keeps up.
+/// The leader of a four-member group in which node 4 is a caught-up learner.
 fn with_learner() -> SingleRaft {
     let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.change(&automatic(vec![add("four")])).expect("legal");
@@ -123,7 +123,7 @@ fn a_learner_that_no_longer_answers_is_not_promoted() {
     assert!(matches!(outcome, Err(ChangeError::NotCaughtUp { .. })), "{outcome:?}");
 }
 
-/// A learner that keeps up with the log but is missing archived records would be an incomplete voter.
+/// A learner that keeps up with the log but is missing archived records must not become a voter yet.
 #[test]
 fn a_learner_that_lacks_records_is_not_promoted() {
     for is_complete in [false, true] {
@@ -169,7 +169,7 @@ fn a_joint_membership_commits_with_both_majorities_and_is_left() {
     assert_eq!(solo.commit(), index);
     solo.wait(0);
     assert_eq!(parts(solo.raft.membership()), (vec![1, 4], vec![], vec![]));
-    // The last entry needs the new voters only.
+    // The entry that ends the joint phase needs a majority of the new voters only.
     solo.hear(2, matched(1, index + 1));
     solo.hear(3, matched(1, index + 1));
     assert_eq!(solo.commit(), index);
@@ -177,8 +177,7 @@ fn a_joint_membership_commits_with_both_majorities_and_is_left() {
     assert_eq!(solo.commit(), index + 1);
 }
 
-/// Case: joint with explicit leave. It stays until the operator ends it, with the new voters or with the
-/// old.
+/// Case: joint with explicit leave. The joint membership stays until the operator completes the change or cancels it.
 #[test]
 fn an_explicit_joint_membership_stays_until_it_is_left_or_cancelled() {
     for (ending, voters) in
@@ -203,8 +202,8 @@ fn an_explicit_joint_membership_stays_until_it_is_left_or_cancelled() {
     }
 }
 
-/// Cancelling. While its own joint entry is uncommitted, a leader reverts directly, since no member can have left the
-/// joint phase. After the commit one may have, so reverting needs both majorities again.
+/// Cancelling a change: while its own joint entry is uncommitted, a leader reverts directly, since no member can have
+/// left the joint phase. After the commit one may have, so reverting needs both majorities again.
 #[test]
 fn a_change_is_cancelled_straight_only_before_it_is_committed() {
     let mut solo = SingleRaft::replicating(3, 1, &[]);
@@ -228,8 +227,8 @@ fn a_change_is_cancelled_straight_only_before_it_is_committed() {
     assert_eq!(solo.change(&ChangeRequest::Cancel), Err(ChangeError::LeaderTooNew));
 }
 
-/// An address change affects no vote, so it is allowed while a membership change is pending, perhaps on that very
-/// member. How the change is cancelled still depends on the joint entry, not on the address entry after it.
+/// An address change affects no vote, so it is allowed while a membership change is pending, even one that waits for
+/// the moved member. How the change is cancelled still depends on the joint entry, not on the address entry after it.
 #[test]
 fn a_member_moves_while_a_change_is_under_way_and_that_can_be_cancelled_as_before() {
     let mut solo = SingleRaft::replicating(3, 1, &[]);
@@ -349,7 +348,7 @@ fn a_leader_that_is_removed_leads_until_that_is_committed_and_does_not_count() {
         assert_eq!((solo.commit(), solo.raft.role()), (last, RoleName::Follower), "{step:?}");
         let is_out = matches!(step, Step::Remove(_));
         assert_eq!(solo.raft.is_removed(), is_out);
-        // It no longer campaigns.
+        // The removed leader no longer campaigns.
         for _ in 0..3 {
             solo.wait(300);
             assert_eq!(solo.raft.role(), RoleName::Follower);
@@ -446,7 +445,7 @@ fn a_learner_never_campaigns_and_votes_when_it_is_asked() {
     assert_eq!(answer, [(2, vote_response(2, true))]);
     let answer = solo.ask(3, vote_request(2, position(1, 1)));
     assert_eq!(answer, [(3, vote_response(2, false))], "one vote a term, like everybody");
-    // The candidate's side:
+    // A candidate does not count a learner's vote.
     let founding = Membership::new([1, 2, 3].map(NodeId).to_vec());
     let founding = founding.with_learners(vec![NodeId(4), NodeId(5)]);
     let mut solo =
@@ -545,7 +544,7 @@ fn the_news_of_a_removal_is_believed_unless_a_newer_membership_is_committed() {
         solo.hear(3, removed(1, told));
         assert_eq!(solo.raft.is_removed(), is_removed, "committed; told of {told}");
     }
-    // Not committed: another leader's entry replaced it and removed this member.
+    // The membership entry is not committed: another leader's entry replaced it and removed this member.
     let mut solo = with_entries(1);
     solo.hear(3, removed(2, 2));
     assert!(solo.raft.is_removed());
@@ -580,7 +579,7 @@ fn a_removed_member_still_learns_that_it_is_removed() {
     assert!(!sends_to_three(&mut solo), "it knows");
 }
 
-/// A group grows and shrinks by joint consensus until three new members have replaced the three founders.
+/// A group grows and shrinks by joint consensus until three new members have replaced the three original ones.
 #[test]
 fn a_group_can_be_replaced_member_by_member() {
     let mut group = Group::new(3).with_manual_timers().led_by(1);

@@ -5,8 +5,8 @@
 //! readers (Figure 7, Figure 8, joint consensus, duelling candidates), `unfit_leader` stalled disks,
 //! `apply_after_restart` committed entries that are read back in parts.
 //!
-//! Not claimed: forwarding of proposals. A follower rejects a command and names the leader, and the client contacts the
-//! leader itself, so that no request has two senders.
+//! Not supported: forwarding of proposals. A follower rejects a command and names the leader, and the client contacts
+//! the leader itself, so that no request has two senders.
 
 mod check_quorum;
 mod disconnection;
@@ -26,6 +26,6 @@ mod transfer;
 
 use engine::raft::RoleName;
 
-/// Every role, for claims that hold in all of them.
+/// Every Raft role, for properties that must hold in all of them.
 const ROLES: [RoleName; 4] =
     [RoleName::Follower, RoleName::PreCandidate, RoleName::Candidate, RoleName::Leader];

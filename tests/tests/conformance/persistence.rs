@@ -48,8 +48,8 @@ fn a_follower_acknowledges_what_is_durable_as_it_becomes_durable() {
     assert_eq!(acknowledged(&mut solo), [4], "two at once are one answer");
 }
 
-/// Case: coalesced and repeated completions. A completion covers all earlier persists. Late and repeated completions
-/// change nothing, and none covers a persist that is not issued yet.
+/// Case: coalesced and repeated completions. A disk completion covers all earlier writes. Late and repeated completions
+/// change nothing, and none covers a write that is not issued yet.
 #[test]
 fn completions_may_be_coalesced_repeated_and_out_of_order() {
     let mut solo = slow_follower();
@@ -65,7 +65,7 @@ fn completions_may_be_coalesced_repeated_and_out_of_order() {
     }
     solo.report(IoId(ios[2].0 + 99));
     assert_eq!((acknowledged(&mut solo), solo.raft.durable_index()), (vec![4], LogIndex(4)));
-    // That completion does not cover persists issued later.
+    // The completion above, although its id is too high, does not cover writes issued after it.
     solo.hear(2, append(1, position(1, 4), 1, records(5, &[1])));
     assert_eq!((acknowledged(&mut solo), solo.raft.durable_index()), (vec![], LogIndex(4)));
 }
@@ -86,9 +86,8 @@ fn a_late_completion_counts_only_for_what_was_not_replaced() {
     assert_eq!(acknowledged(&mut solo), [2, 3], "one after the other, as the disk had them");
 }
 
-/// Case: the append ABA race. Entries are replaced and then put back by a later leader while all of it
-/// is on its way to the disk. The first completion must not vouch for the third write: in between the
-/// disk holds the second.
+/// Case: the append ABA race. Entries are replaced and then put back by a later leader while all three writes are in
+/// flight. The first write's completion must not count for the third: in between the disk holds the second.
 #[test]
 fn a_completion_does_not_vouch_for_equal_entries_that_were_written_again() {
     let mut solo = slow_follower();
@@ -204,8 +203,8 @@ fn a_candidate_with_an_unpersisted_tail_asks_when_it_is_durable() {
     assert_eq!((solo.raft.role(), solo.raft.durable_index()), (RoleName::Leader, LogIndex(3)));
 }
 
-/// Case: a new leader with an unpersisted tail. It does not count towards the quorum for its first entry until that
-/// entry is durable.
+/// Case: a new leader with an unpersisted tail. The leader does not count itself towards the quorum for its first entry
+/// until that entry is durable.
 #[test]
 fn a_new_leader_commits_its_first_entry_when_a_majority_has_it_durably() {
     let mut solo = SingleRaft::in_role(RoleName::Candidate, 3, 2, &[1]);

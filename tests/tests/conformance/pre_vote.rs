@@ -25,8 +25,8 @@ fn elect_somebody(group: &mut Group, reachable: &[u64]) -> u64 {
     panic!("no leader: {:?} in {:?}", group.roles(), group.terms());
 }
 
-/// Case: split vote. A pre-vote that half the group answers decides nothing and raises no term; the
-/// next one does.
+/// Case: split vote. A pre-vote round that only half the group grants starts no election and raises no term; the next
+/// round succeeds.
 #[test]
 fn a_split_pre_vote_raises_no_term_and_is_resolved() {
     let mut group = Group::new(4).with_manual_timers();
@@ -151,7 +151,7 @@ fn a_stuck_pre_candidate_is_freed() {
     }
     group.settle();
     assert_eq!((group.leader(), group.terms()), (Some(1), vec![1, 1, 7]));
-    // The leader's heartbeat frees the pre-candidate.
+    // The rejected heartbeat tells the leader the higher term, so that the pre-candidate can rejoin.
     group.time_out(1);
     group.settle();
     assert_eq!(group.terms()[0], 7);

@@ -15,7 +15,7 @@ use tests::messages::{
 use tests::raft_disk::RaftDisk;
 use tests::single_raft::SingleRaft;
 
-/// The round in each append that was sent to `to`.
+/// The read-confirmation round number in each append that was sent to `to`.
 fn rounds(solo: &mut SingleRaft, to: u64) -> Vec<u64> {
     let round = |(receiver, message): (u64, Message)| match message.body {
         Body::Append { round, .. } if receiver == to => Some(round),
@@ -44,7 +44,7 @@ fn a_read_is_answered_once_a_quorum_has_confirmed_its_round() {
     assert_eq!(solo.reads, [], "two of five");
     solo.hear(2, matched_in_round(1, 1, 1));
     assert_eq!(solo.reads, [], "an answer that comes twice counts once");
-    // A refusal confirms the leader as well.
+    // An append rejection also confirms leadership.
     solo.hear(3, in_round(1, rejected(1, 9, position(0, 0))));
     assert_eq!(solo.reads, [(7, 1)]);
 }
@@ -98,8 +98,8 @@ fn a_single_member_answers_reads_at_once() {
     assert_eq!(solo.reads, [(1, 1)]);
 }
 
-/// Case: with learners. They get the round and confirm nothing (thesis §4.2.1: "not counted towards
-/// majorities").
+/// Case: with learners. Learners get the round's heartbeats, but their responses confirm no read (thesis §4.2.1: "not
+/// counted towards majorities").
 #[test]
 fn learners_do_not_confirm_reads() {
     let founding = Membership::new([1, 2, 3].map(NodeId).to_vec());
@@ -181,9 +181,8 @@ fn request_id(solo: &mut SingleRaft) -> u64 {
     }
 }
 
-/// Thesis §6.4: "followers can ... issue a request to the leader that just asks for its current
-/// readIndex": asked once for all reads that wait, again if no answer comes, and only the answer to
-/// that very request counts.
+/// Thesis §6.4: "followers can ... issue a request to the leader that just asks for its current readIndex": one request
+/// serves all waiting reads, it is retried if unanswered, and only the response with its id counts.
 #[test]
 fn a_follower_asks_the_leader_from_where_on_it_may_answer() {
     let mut solo = follower();
@@ -205,7 +204,8 @@ fn a_follower_asks_the_leader_from_where_on_it_may_answer() {
     assert_eq!(solo.reads, [(1, 4), (2, 5)]);
 }
 
-/// The leader's side: a follower's request waits for a round like any read, and a duplicated request is answered once.
+/// The leader's side: a follower's request waits for a heartbeat round like any read, and a duplicated request is
+/// answered once.
 #[test]
 fn a_leader_answers_a_follower_after_a_round() {
     let mut solo = SingleRaft::replicating(3, 1, &[]);
@@ -272,7 +272,7 @@ fn promising(promise_ms: u32, round: u64) -> Message {
     Message { term: Term(1), body: Body::AppendResponse { round, standing, outcome } }
 }
 
-/// A leader with leases whose first entry is committed and whose lease began just now.
+/// A leader with read leases enabled, whose first entry is committed and whose lease began just now.
 fn leaseholder(drift_ppm: u32) -> SingleRaft {
     let mut solo = SingleRaft::leader(lease_settings(drift_ppm), 3);
     solo.hear(2, matched(1, 1));
@@ -282,8 +282,8 @@ fn leaseholder(drift_ppm: u32) -> SingleRaft {
     solo
 }
 
-/// Thesis §6.4.1: under a lease no round is needed. The lease lasts one election timeout, minus clock drift, from the
-/// sending of a heartbeat that a quorum confirmed.
+/// Thesis §6.4.1: under a read lease no heartbeat round is needed. The lease lasts one election timeout, minus clock
+/// drift, from the sending of a heartbeat that a quorum confirmed.
 #[test]
 fn under_a_lease_a_read_is_answered_at_once() {
     for (drift_ppm, waited_ms, is_held) in
@@ -312,7 +312,7 @@ fn a_lease_is_given_up_with_a_transfer_or_a_bad_clock() {
     assert_eq!((solo.transfers_ended.len(), solo.reads.len()), (1, 1));
     solo.read(2);
     assert_eq!(solo.reads.len(), 1, "member 2 may still be told late");
-    // Even before `TimeoutNow` is sent.
+    // The lease is given up as soon as a transfer starts, even before `TimeoutNow` is sent.
     let mut solo = leaseholder(0);
     solo.propose();
     assert_eq!(solo.transfer(Some(2)), Ok(Some(2)));
@@ -324,8 +324,8 @@ fn a_lease_is_given_up_with_a_transfer_or_a_bad_clock() {
     assert_eq!(solo.reads, []);
 }
 
-/// Thesis §6.4.1 relies on a quorum's promises. During a rolling change that enables leases or alters the election
-/// timeout, some nodes promise nothing, or a shorter time.
+/// Thesis §6.4.1 relies on a quorum's promises to elect no other leader for a while. During a rolling change that
+/// enables leases or alters the election timeout, some nodes promise nothing, or a shorter time.
 #[test]
 fn a_lease_rests_on_those_who_promised_as_much() {
     for (promise_ms, is_held) in [(0, false), (99, false), (100, true), (150, true)] {
@@ -350,7 +350,7 @@ fn a_voter_keeps_its_word_to_a_leader_that_reads_under_a_lease() {
     };
     let refuses = |solo: &mut SingleRaft| {
         let term = solo.raft.term().0;
-        // Also in its current term, in which another member may be a candidate.
+        // The voter must refuse in its current term too, in which another member may be a candidate.
         for asked in [term, term + 1] {
             let promise = solo.ask(3, pre_vote_request(asked, position(9, 9)));
             let vote = solo.ask(3, vote_request(asked, position(9, 9)));

@@ -47,8 +47,8 @@ fn an_entry_is_committed_once_a_majority_has_it() {
     }
 }
 
-/// §5.3: after every answer and every flush, in whatever order they come, the leader has committed what a
-/// majority stores, and nothing else.
+/// §5.3: after every answer and every flush, in whatever order they come, the leader has committed exactly the entries
+/// that a majority stores.
 #[test]
 fn the_commit_index_is_what_brute_force_finds_after_any_order_of_answers_and_flushes() {
     for (members, steps) in [(3, 5), (5, 4)] {
@@ -170,7 +170,7 @@ fn only_entries_that_conflict_are_replaced() {
     }
 }
 
-/// Figure 7: what a follower may hold when the leader of term 8 comes to power.
+/// Figure 7 of the Raft paper: the terms in each follower's log when the leader of term 8 is elected.
 const FIGURE_7: [&[u64]; 6] = [
     &[1, 1, 1, 4, 4, 5, 5, 6, 6],
     &[1, 1, 1, 4],
@@ -218,8 +218,8 @@ fn follower_with(log: &[u64], term: u64) -> SingleRaft {
     SingleRaft::on_disk(settings(2, 3, 2), RaftDisk::with_log(term, log))
 }
 
-/// Figure 7, (a) to (f), as the new leader meets them: probing finds the last entry in common with at
-/// most one refusal each, and the follower's log becomes the leader's.
+/// Figure 7, (a) to (f), with a newly elected leader: probing finds the last common entry with at most one rejection
+/// per follower, and each follower's log converges to the leader's.
 #[test]
 fn every_follower_of_figure_7_is_brought_to_the_leaders_log_by_probing() {
     for (name, log) in ('a'..).zip(FIGURE_7) {
@@ -239,8 +239,8 @@ fn every_follower_of_figure_7_is_brought_to_the_leaders_log_by_probing() {
     }
 }
 
-/// Figure 7, (a) to (f), replicating: the leader knows that the first three entries are equal and sends
-/// what follows without asking; each follower keeps what is equal and replaces the rest.
+/// Figure 7, (a) to (f), replicating: the leader knows that the first three entries are equal and sends the later ones
+/// without probing; each follower keeps the matching entries and replaces the rest.
 #[test]
 fn every_follower_of_figure_7_is_brought_to_the_leaders_log_by_replicating() {
     for (name, log) in ('a'..).zip(FIGURE_7) {
@@ -276,7 +276,7 @@ fn the_whole_of_figure_7_elects_the_leader_and_converges() {
     }
 }
 
-/// All logs of up to `len` entries with terms from 1 to `terms`, rising.
+/// All logs of up to `len` entries with non-decreasing terms from 1 to `terms`.
 fn logs(len: usize, terms: u64) -> Vec<Vec<u64>> {
     let mut all = vec![vec![]];
     let mut longest = all.clone();
@@ -322,7 +322,7 @@ fn a_refusal_bypasses_a_whole_term_at_once() {
     assert!(pairs > 1_000);
 }
 
-/// §5.3: long runs of one term cost one refusal, not one for each entry.
+/// §5.3: a long run of conflicting entries from one term costs one rejection, not one for each entry.
 #[test]
 fn the_length_of_a_conflict_does_not_matter() {
     let ours = [&[1; 3][..], &[4; 500]].concat();
@@ -368,8 +368,8 @@ fn replication_pauses_while_probing_and_resumes_with_the_answer() {
     assert_eq!(solo.entries_sent_to(3), [[0; 0]; 0], "3 has not answered");
 }
 
-/// §5.3 and §5.5: messages may overtake one another. Appends that arrive in any order, and twice, end
-/// in the leader's log.
+/// §5.3 and §5.5: messages may overtake one another. Even if appends are reordered and duplicated, the follower's log
+/// converges to the leader's.
 #[test]
 fn appends_in_any_order_end_in_the_leaders_log() {
     let orders = [0, 1, 2, 3].map(|first| [0, 1, 2, 3].map(|at| (at + first) % 4));
@@ -431,8 +431,8 @@ fn an_append_of_a_deposed_leader_changes_nothing() {
     assert_eq!((group.leader(), group.terms()), (Some(1), vec![3, 3, 3]));
 }
 
-/// Case: a heartbeat response recovers from probing. A probe or its answer may be lost; every heartbeat
-/// asks again, and its answer starts the flow of entries.
+/// Case: a heartbeat response recovers from probing. A probe or its answer may be lost; every heartbeat probes again,
+/// and its response resumes replication.
 #[test]
 fn a_lost_probe_is_made_good_by_the_next_heartbeat() {
     let mut solo = SingleRaft::in_role(RoleName::Leader, 3, 2, &[1]);
@@ -446,8 +446,8 @@ fn a_lost_probe_is_made_good_by_the_next_heartbeat() {
     assert_eq!(solo.entries_sent_to(2), [[2]]);
 }
 
-/// Case: reordered and lost messages. A lost append shows in the refusal of the next heartbeat, and is
-/// sent again.
+/// Case: reordered and lost messages. The follower's rejection of the next heartbeat reveals a lost append, which is
+/// then resent.
 #[test]
 fn a_lost_append_is_found_by_the_next_heartbeat() {
     let mut leader = SingleRaft::replicating(3, 2, &[1]);
@@ -474,8 +474,8 @@ fn a_commit_is_announced_though_no_entry_follows() {
     assert_eq!(follower.commit(), 2);
 }
 
-/// Case: slow follower. Entries that have left the leader's memory are read from its disk, once, and
-/// go out like all others; a read that failed is tried again.
+/// Case: slow follower. Entries that have left the leader's memory are read from its disk, once, and are sent like any
+/// others; a read that failed is tried again.
 #[test]
 fn entries_that_left_the_memory_are_read_back_for_a_slow_follower() {
     let mut solo = SingleRaft::in_role(RoleName::Leader, 3, 2, &[1, 1, 1, 1]);
@@ -506,7 +506,7 @@ fn a_late_flush_of_an_earlier_term_does_not_acknowledge_a_new_entry() {
     let mut solo = SingleRaft::replicating(3, 2, &[1]);
     solo.is_disk_slow = true;
     solo.propose_many(2);
-    // Deposed: the leader of term 3 has other entries in their place.
+    // The leader of term 3 deposes this one and overwrites its two unsynced entries.
     solo.hear(3, append(3, position(2, 2), 2, records(3, &[3])));
     assert_eq!(solo.log(), [1, 2, 3]);
     let old = solo.unsynced.len();
@@ -574,7 +574,7 @@ proptest! {
         ours.sort_unstable();
         theirs.sort_unstable();
         let equal = ours.iter().zip(&theirs).take_while(|(a, b)| a == b).count();
-        // Log Matching holds to begin with.
+        // The two generated logs must satisfy Log Matching from the start.
         let clash = ours.iter().zip(&theirs).skip(equal).position(|(a, b)| a == b);
         theirs.truncate(clash.map_or(theirs.len(), |at| equal + at));
         let mut follower = follower_with(&theirs, 3);

@@ -76,7 +76,7 @@ fn a_member_that_lacks_a_committed_entry_is_never_elected() {
     assert_eq!(group.log(4), group.log(3));
 }
 
-/// Figure 8 as it stands at (c): S1, S2 and S5 differ at index 2, S1 leads term 4 and has appended its
+/// The state in Figure 8 (c) of the Raft paper: S1, S2 and S5 differ at index 2, S1 leads term 4 and has appended its
 /// entry of the term at index 3.
 fn figure_8_at_c() -> Group {
     let logs: [(u64, &[u64]); 5] = [(3, &[1, 2]), (2, &[1, 2]), (3, &[1]), (3, &[1]), (3, &[1, 3])];
@@ -200,8 +200,8 @@ fn a_committed_entry_is_never_replaced() {
     assert_eq!(solo.log(), [1, 1, 2]);
 }
 
-/// Leader Completeness (§5.4.3, Figure 9): an entry committed in one term is in the log of every later
-/// leader, whoever of the majority that is.
+/// Leader Completeness (§5.4.3, Figure 9): an entry committed in one term is in the log of every later leader,
+/// whichever member is elected.
 #[test]
 fn every_later_leader_has_what_was_committed() {
     for successor in [2, 3] {

@@ -12,7 +12,7 @@ use tests::messages::{
 use tests::raft_disk::records;
 use tests::single_raft::SingleRaft;
 
-/// Bytes of state in the snapshots here; a piece has at most 100.
+/// The size of the test snapshots' state, in bytes; one chunk carries at most 100.
 const BYTES: usize = 250;
 
 /// A snapshot that a leader of term 2 made after entries of terms 1, 1, 2, 2, of which the log keeps
@@ -44,7 +44,7 @@ fn follower(terms: &[u64]) -> SingleRaft {
     solo
 }
 
-/// All pieces of a snapshot arrive.
+/// Delivers all chunks of a snapshot to the member.
 fn hear_all(solo: &mut SingleRaft, snapshot: &Snapshot) {
     for (offset, len) in [(0, 100), (100, 100), (200, 50)] {
         solo.hear(2, piece(2, snapshot, offset, len));
@@ -92,8 +92,7 @@ fn a_snapshot_that_is_too_large_is_refused_aloud() {
     assert_eq!(solo.too_large, [SNAPSHOT_BYTES_MAX + 1]);
 }
 
-/// Case: restore with learners and with outgoing voters. The membership of the snapshot counts, whatever
-/// the log said before.
+/// Case: restore with learners and with outgoing voters. The snapshot's membership replaces any membership in the log.
 #[test]
 fn the_membership_of_the_snapshot_counts() {
     let three = [1, 2, 3].map(NodeId).to_vec();
@@ -127,7 +126,7 @@ fn a_snapshot_of_what_the_log_holds_already_is_not_taken() {
     solo.hear(2, append(2, position(2, 5), 5, Vec::new()));
     hear_all(&mut solo, &snapshot);
     assert_eq!((solo.commit(), solo.log(), solo.installed.len()), (5, vec![1, 1, 2, 2, 2], 0));
-    // And a newer one that was installed is not replaced by an older one.
+    // An installed snapshot is not replaced by an older one.
     let mut solo = follower(&[]);
     let newer = snapshot_at(6, 2);
     hear_all(&mut solo, &newer);
@@ -135,8 +134,8 @@ fn a_snapshot_of_what_the_log_holds_already_is_not_taken() {
     assert_eq!((solo.installed.len(), solo.commit()), (1, 6));
 }
 
-/// Case: several snapshots. The second arrives, from the same leader or the next, while a slow disk writes the first.
-/// No entry is acknowledged until the second is durable.
+/// Case: several snapshots. A second snapshot arrives, from the same leader or the next, while a slow disk writes the
+/// first. No entry is acknowledged until the second is durable.
 #[test]
 fn two_snapshots_in_quick_succession_count_for_nothing_until_the_second_is_durable() {
     let (first, second) = (snapshot_at(4, 2), snapshot_at(9, 7));
@@ -218,7 +217,7 @@ fn a_transfer_of_a_snapshot_goes_on_under_the_next_leader() {
     let snapshot = snapshot();
     let mut solo = follower(&[]);
     solo.hear(2, piece(2, &snapshot, 0, 100));
-    // The next leader keeps more of the log.
+    // The next leader has purged less of its log, so its snapshot has an earlier base.
     let mut other = snapshot.clone();
     other.meta.base = position(1, 1);
     let sent = solo.ask(3, piece(5, &other, 0, 100));
@@ -270,7 +269,7 @@ fn flow(solo: &SingleRaft) -> FlowStatus {
     solo.raft.followers()[0].flow
 }
 
-/// The pieces that were sent: offset and length.
+/// The offset and length of each snapshot chunk that was sent.
 fn sent_pieces(solo: &mut SingleRaft) -> Vec<(u64, usize)> {
     let pieces = solo.take_sent().into_iter().filter_map(|(_, message)| match message.body {
         engine::raft::Body::Snapshot { offset, chunk, .. } => Some((offset, chunk.len())),
@@ -279,8 +278,8 @@ fn sent_pieces(solo: &mut SingleRaft) -> Vec<(u64, usize)> {
     pieces.collect()
 }
 
-/// Case: sending a snapshot to a follower that is behind. A follower whose next entry is gone gets the snapshot, piece
-/// by piece, and no entries meanwhile; success shows as an answer to an append.
+/// Case: sending a snapshot to a follower that is behind. A follower whose next entry is purged gets the snapshot in
+/// chunks, and no entries meanwhile; it reports success with an append response.
 #[test]
 fn a_follower_whose_next_entry_is_gone_gets_the_snapshot_and_then_entries() {
     let mut solo = leader();
@@ -299,8 +298,7 @@ fn a_follower_whose_next_entry_is_gone_gets_the_snapshot_and_then_entries() {
     assert_eq!((flow(&solo), solo.entries_sent_to(2)), (FlowStatus::Replicate, vec![vec![7]]));
 }
 
-/// Case: abort. A follower that turns out to have what it needs gets entries, whatever is left of the
-/// snapshot.
+/// Case: abort. If the follower turns out not to need the snapshot, the leader abandons the transfer and sends entries.
 #[test]
 fn a_snapshot_is_given_up_when_the_follower_does_without() {
     let mut solo = leader();
@@ -319,7 +317,7 @@ fn a_snapshot_is_given_up_when_the_follower_does_without() {
     assert_eq!((solo.pieces.clone(), sent_pieces(&mut solo)), (vec![], vec![]));
 }
 
-/// A leader that has sent all pieces to node 2, and has then heard nothing of them for a second.
+/// A leader that has sent all snapshot chunks to node 2, and has had no acknowledgement of them for a second.
 fn leader_after_a_silence() -> SingleRaft {
     let mut solo = leader();
     solo.hear(2, rejected(2, 4, position(1, 1)));
@@ -334,7 +332,8 @@ fn leader_after_a_silence() -> SingleRaft {
     solo
 }
 
-/// Silence does not mean loss: pieces may be slow. The leader only probes for the follower's offset, with empty pieces.
+/// Unacknowledged snapshot chunks may just be slow. Instead of resending them, the leader asks for the follower's
+/// offset with empty chunks.
 #[test]
 fn slow_pieces_do_not_go_again() {
     let mut solo = leader_after_a_silence();
@@ -363,8 +362,7 @@ fn lost_pieces_go_again() {
     }
 }
 
-/// Case: failure. If the snapshot is gone when its next piece is to be read, a newer one has taken its
-/// place: sending begins anew with that.
+/// Case: failure. If a newer snapshot has replaced the one being sent, the transfer restarts with the newer one.
 #[test]
 fn a_snapshot_that_is_gone_is_replaced_by_the_newest() {
     let mut solo = leader();
@@ -381,7 +379,7 @@ fn a_snapshot_that_is_gone_is_replaced_by_the_newest() {
     assert_eq!(solo.pieces.first(), Some(&(2, 7, 0, 100)));
 }
 
-/// Case: sending a snapshot. A window bounds the pieces in flight.
+/// Case: sending a snapshot. The number of chunks in flight is limited.
 #[test]
 fn pieces_are_sent_ahead_of_the_answers_within_the_window() {
     let mut settings = settings(1, 3, 1);
@@ -504,7 +502,7 @@ fn a_member_that_was_away_catches_up_by_a_snapshot() {
             group.settle_among(&others);
         }
         assert!(group.member(1).raft.base().index > LogIndex(20));
-        // The pieces that it missed are resent after an election timeout.
+        // The snapshot chunks that the member missed are resent after an election timeout.
         for _ in 0..15 {
             group.time_out(1);
             group.settle();
@@ -519,7 +517,7 @@ fn a_member_that_was_away_catches_up_by_a_snapshot() {
     }
 }
 
-/// Case: snapshot in flight while leadership changes, in a group; the follower crashes besides.
+/// Case: snapshot in flight while leadership changes, in a group; the follower also crashes.
 #[test]
 fn a_snapshot_arrives_through_changes_of_leadership_and_crashes() {
     let mut group = Group::new(3).with_manual_timers().led_by(1);
@@ -536,7 +534,7 @@ fn a_snapshot_arrives_through_changes_of_leadership_and_crashes() {
         group.snapshot(2, 1_000);
     }
     group.time_out(1);
-    // Some pieces arrive, and then 2 leads.
+    // Some snapshot chunks arrive, and then member 2 becomes leader.
     for _ in 0..8 {
         group.deliver(0);
         for node in 1..=3 {
@@ -560,7 +558,7 @@ fn a_snapshot_arrives_through_changes_of_leadership_and_crashes() {
     assert_eq!(raft(&group, 3), raft(&group, 2));
 }
 
-/// Probing stops at the base: earlier entries are committed, so they match.
+/// Probing for a matching entry stops at the snapshot's base: earlier entries are committed, so they match.
 #[test]
 fn a_refusal_never_leads_before_the_base() {
     let mut solo = follower(&[]);

@@ -35,8 +35,8 @@ fn every_role_adopts_a_higher_term_and_follows() {
     }
 }
 
-/// Thesis §4.2.3: a leader counts as hearing from a leader, so a vote request does not depose it. All other roles adopt
-/// the candidate's term (Terms: adopt a higher term).
+/// Thesis §4.2.3: a member in contact with a current leader ignores vote requests, and so does the leader itself. All
+/// other roles adopt the candidate's term (Terms: adopt a higher term).
 #[test]
 fn a_vote_request_raises_the_term_of_all_but_a_leader() {
     for role in ROLES {

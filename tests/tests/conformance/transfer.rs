@@ -23,7 +23,7 @@ fn timeout_now_targets(solo: &mut SingleRaft) -> Vec<u64> {
     orders.map(|(to, _)| to).collect()
 }
 
-/// Case: to an up-to-date node: it is told to campaign at once.
+/// Case: transfer to an up-to-date node, which is sent `TimeoutNow` at once.
 #[test]
 fn a_follower_that_has_everything_is_told_at_once() {
     let mut solo = SingleRaft::replicating(3, 1, &[]);
@@ -35,7 +35,7 @@ fn a_follower_that_has_everything_is_told_at_once() {
     assert!(solo.raft.is_leader(), "until another is");
 }
 
-/// Case: to a slow node, which first gets all entries. `TimeoutNow` is repeated, since it may be dropped.
+/// Case: transfer to a lagging node, which first gets all entries. `TimeoutNow` is repeated, since it may be dropped.
 #[test]
 fn a_follower_that_lags_is_told_when_it_has_everything() {
     let mut solo = SingleRaft::replicating(3, 1, &[]);
@@ -61,7 +61,7 @@ fn the_target_campaigns_at_once_and_the_others_do_not_stay_true() {
     let asks = transfer_vote_request(2, position(1, 1));
     assert_eq!(sent, [(2, asks.clone()), (3, asks)]);
     assert_eq!(solo.standing(), (RoleName::Candidate, 2, Some(1)));
-    // The voter's side:
+    // A voter grants this vote even while it hears from its leader.
     let mut solo = SingleRaft::following();
     let answer = solo.ask(3, transfer_vote_request(2, position(1, 1)));
     assert_eq!(answer, [(3, vote_response(2, true))]);
@@ -85,7 +85,7 @@ fn only_the_leader_gives_the_order() {
     assert!(solo.raft.is_leader());
 }
 
-/// Cases: to self, to a stranger, to a learner.
+/// Cases: transfer to the leader itself, to a non-member, and to a learner.
 #[test]
 fn only_another_voter_can_be_handed_over_to() {
     let founding = Membership::new([1, 2, 3].map(NodeId).to_vec()).with_learners(vec![NodeId(4)]);
@@ -165,7 +165,7 @@ fn a_transfer_ends_when_its_target_votes_no_more() {
     }
 }
 
-/// Case: a higher term arriving. Leadership is gone, and the transfer with it.
+/// Case: a message with a higher term arrives. The leader steps down, which ends the transfer.
 #[test]
 fn a_transfer_ends_with_the_term() {
     let mut solo = SingleRaft::replicating(3, 1, &[]);
@@ -177,7 +177,7 @@ fn a_transfer_ends_with_the_term() {
     assert_eq!(timeout_now_targets(&mut solo), [0; 0]);
 }
 
-/// Without a target, the leader picks the fit, reachable follower with the highest priority, then the longest log.
+/// Without a target, the leader picks the healthy, reachable follower with the highest priority, then the longest log.
 #[test]
 fn the_best_of_those_that_can_lead_is_chosen() {
     let standing = |priority, is_fit| Standing { priority, is_fit, ..STANDING };
@@ -202,8 +202,8 @@ fn the_best_of_those_that_can_lead_is_chosen() {
     assert_eq!(solo.transfer(None), Err(TransferError::NoCandidate));
 }
 
-/// A leader transfers automatically to a fit, caught-up follower with a higher priority, and backs off if the transfer
-/// fails.
+/// A leader transfers automatically to a healthy, caught-up follower with a higher priority, and backs off if the
+/// transfer fails.
 #[test]
 fn leadership_goes_to_the_highest_priority_by_itself() {
     let preferred = Standing { priority: 7, ..STANDING };
@@ -227,7 +227,7 @@ fn leadership_goes_to_the_highest_priority_by_itself() {
     assert_eq!(attempts, 1, "one in ten election timeouts");
 }
 
-/// Cases: there and back again, in a group.
+/// Cases: in a full group, leadership is transferred to another member and then back.
 #[test]
 fn leadership_can_be_handed_there_and_back_again() {
     let mut group = Group::new(3).with_manual_timers().led_by(1);
@@ -259,7 +259,7 @@ fn a_target_that_needs_a_snapshot_gets_it_first() {
         group.settle_among(&[1, 2]);
         group.snapshot(1, 500);
     }
-    // The target missed the pieces sent so far; wait until they are resent.
+    // The target missed the snapshot chunks sent so far; wait until they are resent.
     for _ in 0..12 {
         group.time_out(1);
         group.settle_among(&[1, 2]);
@@ -298,8 +298,8 @@ fn proposals_during_a_transfer_are_refused_with_its_target() {
     assert_eq!(node.answer(5), Some(Response::Transferred { leader: NodeId(3) }));
 }
 
-/// The next leader ends a lease that expires during a transfer. Each tick from the old leader would have to reach the
-/// target first, so ticks could delay the transfer forever.
+/// A message lease that expires during a transfer is left to the next leader. Each expiry entry from the old leader
+/// would have to be replicated to the target first, which could delay the transfer forever.
 #[test]
 fn a_lease_that_ends_during_a_transfer_waits_for_the_next_leader() {
     let mut node = SingleReplica::leading(3, Limits::default());

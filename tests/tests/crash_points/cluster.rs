@@ -43,7 +43,7 @@ pub(crate) fn open(disk: SimDisk, node: NodeId, now: Now) -> Node {
     opened.unwrap_or_else(|error| panic!("node {node} cannot be opened: {error}"))
 }
 
-/// Promises of the watched member and of the cluster, which must survive a crash.
+/// What the member under test and the cluster have acknowledged, and must therefore remember after a crash.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Promises {
     /// The highest term in any message from the watched member.
@@ -61,7 +61,7 @@ pub(crate) struct Promises {
 }
 
 impl Promises {
-    /// Notes what a message of the watched member promises.
+    /// Records what the member under test commits to by sending this message.
     fn note_sent(&mut self, packet: &Packet) {
         let term = packet.message.term;
         match packet.message.body {
@@ -81,7 +81,7 @@ impl Promises {
     }
 }
 
-/// The records that an operation writes.
+/// The log records that a disk operation writes.
 fn records_in(op: &DiskOp) -> Vec<Record> {
     let DiskOp::Write { parts, .. } = op else { return Vec::new() };
     let seed = ChecksumSeed::of(CLUSTER, GROUP);
@@ -109,7 +109,7 @@ impl<'w> Cluster<'w> {
         Self { watch: Some(watch), ..Self::on(disks, Promises::default(), now) }
     }
 
-    /// Members that start on what their disks hold.
+    /// Starts three members from these disks.
     pub(crate) fn on(disks: [SimDisk; 3], promises: Promises, now: Now) -> Self {
         let nodes =
             Nodes::new(disks.into_iter().zip(MEMBERS).map(|(disk, id)| open(disk, id, now)));
@@ -153,13 +153,13 @@ impl<'w> Cluster<'w> {
         self.run_until("agreement", Nodes::is_settled);
     }
 
-    /// Lets time pass.
+    /// Runs the cluster for `millis` of simulated time.
     pub(crate) fn idle(&mut self, millis: u64) {
         let end = self.nodes.elapsed() + Micros::from_millis(millis);
         self.run_until("time to pass", |nodes| nodes.elapsed() >= end);
     }
 
-    /// A bit flips on a member's disk, in the oldest message that waits in a queue.
+    /// Flips a bit on a member's disk, in the oldest message that waits in `queue`.
     pub(crate) fn damage(&mut self, node: NodeId, queue: &str) {
         let mut waiting = self.promises.waiting.iter().filter(|(name, _)| name == queue);
         let id = waiting.next().expect("a message waits").1.0;
@@ -212,7 +212,8 @@ impl<'w> Cluster<'w> {
         self.session.rewind();
     }
 
-    /// Deletes the selected messages. They leave `waiting` first, since the outcome is unknown until the response.
+    /// Deletes the selected messages. They are removed from `waiting` beforehand, since the outcome is unknown until
+    /// the response.
     pub(crate) fn delete(&mut self, queue: &str, is_selected: impl Fn(usize) -> bool) {
         let of_queue = self.promises.waiting.iter().filter(|(name, _)| name == queue);
         let ids = of_queue.enumerate().filter(|(at, _)| is_selected(*at)).map(|(_, (_, id))| *id);

@@ -1,5 +1,6 @@
 //! A cluster-wide power failure after every disk operation of one member, with every legal outcome for unsynced writes.
-//! Each resulting disk must open with nothing forgotten or invented, and the cluster must resume.
+//! Each resulting disk must recover with no acknowledged data missing and no data that was never written, and the
+//! cluster must resume.
 //!
 //! The watched member leads, is deposed and has its entries replaced, makes snapshots, falls behind and installs one,
 //! fetches missing records, repairs damaged ones, and cleans its segments. `recovery` does the same to a store alone,
@@ -22,19 +23,19 @@ use std::collections::BTreeSet;
 const QUEUES: [&str; 2] = ["old", "new"];
 /// The maximum number of crash states opened per operation, unless `CRASH_POINTS_EVERY` is set.
 const STATES_PER_OPERATION: usize = 200;
-/// By default, a whole cluster resumes from one in this many opened states.
+/// By default, a whole cluster is restarted from one in this many checked crash states.
 const RESUME_EVERY: usize = 25;
 
-/// Statistics of the enumeration.
+/// Counts of the crash states that were enumerated and checked.
 #[derive(Default, Debug)]
 struct Count {
     /// Disk operations of the watched member.
     operations: usize,
-    /// Disk states that a power failure after one of those operations may leave.
+    /// The number of disk states that a power failure may leave, summed over all disk operations.
     legal: usize,
-    /// Legal states that were opened.
+    /// How many of the possible crash states were recovered and checked.
     opened: usize,
-    /// Opened states from which a whole cluster resumed.
+    /// How many of the checked crash states were also used to restart a whole cluster.
     resumed: usize,
     torn: usize,
     snapshots: usize,
@@ -110,7 +111,7 @@ fn run_workload(cluster: &mut Cluster<'_>) {
         cluster.send(QUEUES[1], &[150, 90 * (round % 8), 20]);
         cluster.delete(QUEUES[1], |at| at % 4 != 1);
     }
-    // It falls behind again, and now needs old messages, too.
+    // The watched member falls behind again, and now also needs archived entries.
     cluster.nodes.cut_off.insert(WATCHED);
     for round in 0..12 {
         cluster.send(QUEUES[1], &[350, 200, 10 * round]);
@@ -119,7 +120,7 @@ fn run_workload(cluster: &mut Cluster<'_>) {
     cluster.settle();
     cluster.idle(3_000);
     repair(cluster);
-    // It makes snapshots of its own while most remaining messages are deleted.
+    // The watched member makes snapshots of its own while most remaining messages are deleted.
     for _ in 0..16 {
         cluster.send(QUEUES[1], &[300, 100]);
         cluster.delete(QUEUES[1], |at| at % 5 != 1);
@@ -163,7 +164,7 @@ fn lead(cluster: &mut Cluster<'_>) {
     cluster.open_session();
 }
 
-/// Opens the watched member's crash state and checks that it keeps its promises.
+/// Recovers the watched member from a crash state, and checks that it remembers everything that it acknowledged.
 fn check_alone(before: &Node, left: SimDisk, promises: &Promises, count: &mut Count) {
     let after = open(left, WATCHED, before.now).replica;
     after.check_invariants();
@@ -202,7 +203,8 @@ fn check_alone(before: &Node, left: SimDisk, promises: &Promises, count: &mut Co
     }
 }
 
-/// Restarts all members after a power failure; checks that promises hold and the cluster makes progress.
+/// Restarts all members after a power failure; checks that nothing acknowledged is lost and that the cluster makes
+/// progress.
 fn check_cluster_resumes(nodes: &Nodes, left: &SimDisk, promises: &Promises) {
     let disks = MEMBERS.map(|id| {
         let mut disk = if id == WATCHED { left } else { &nodes.hosts[&id].disk }.clone();
@@ -234,7 +236,7 @@ fn check_cluster_resumes(nodes: &Nodes, left: &SimDisk, promises: &Promises) {
     assert_eq!(digests.len(), 1, "equal state at equal index");
 }
 
-/// A member's queues hold all that was promised and nothing else, every byte of it.
+/// Checks that a member's queues hold every acknowledged message, byte for byte, and none that was never sent.
 fn check_messages(cluster: &mut Cluster<'_>, id: NodeId) {
     let mut found = BTreeSet::new();
     for queue in QUEUES {

@@ -38,7 +38,7 @@ impl Subject {
         self.queues.feeder.context.index
     }
 
-    /// The leases, the attempts and the details of a receive.
+    /// Applies a receive operation; returns its leases, each message's delivery count, and the reply's details.
     fn receive_by(&mut self, operation: &Operation) -> (Vec<LeaseRef>, Vec<u32>, Vec<Detail>) {
         let (outcome, details) =
             Outcome::with_details_of(&self.reply(operation)).expect("an outcome");
@@ -269,7 +269,7 @@ fn a_dead_letter_whose_source_is_gone_stops_no_other() {
     assert!(it.queues.get("there", 2).is_some());
 }
 
-/// Clients of level 7 refuse any byte after an outcome.
+/// Details are sent only on request, since clients of feature level 7 reject trailing bytes after an outcome.
 #[test]
 fn details_go_only_to_those_who_ask() {
     let mut it = Subject::with_dead_letters(1);
@@ -327,7 +327,7 @@ pub(super) fn every_action() -> Vec<Vec<u8>> {
     settle.iter().chain(&others).map(encoded).collect()
 }
 
-/// Logs and snapshots hold these bytes: a snapshot, then each operation and its remembered reply.
+/// Pins the on-disk encodings: a snapshot, then each operation and the reply that its session caches.
 #[test]
 fn the_formats_of_level_8_are_pinned() {
     let mut queues = one_of_each().queues;

@@ -1,4 +1,5 @@
-//! A full cluster and a full queue: what is refused, what goes on, and that nothing is forgotten early.
+//! A full cluster and a full queue: which operations are refused, which still work, and that nothing is evicted early
+//! to make room.
 
 use super::{Subject, encoded, plain, settings};
 use engine::agreement::{LEVEL_CALLS, LEVEL_OPERATIONS};
@@ -14,7 +15,7 @@ use tests::queues::message;
 
 const DAY: u64 = 86_400_000;
 const TAKE: Action = Action::Receive { max: 9, mode: ReceiveMode::Take };
-/// The bytes of state that the empty queue `q` counts for.
+/// The bytes that the empty queue `q` counts towards the limit on the state's size.
 const EMPTY: u64 = weight::QUEUE + 1;
 
 fn keyed(key: impl ToString) -> SendOptions {
@@ -37,7 +38,7 @@ impl Subject {
         self.act(queue, Action::Send(vec![(message(queue, number), options)]))
     }
 
-    /// Whether the message is stored now, and not known already.
+    /// Sends the message; returns whether it was stored rather than dropped as a duplicate.
     fn stores(&mut self, queue: &str, number: u64, options: SendOptions) -> bool {
         let outcome = self.offer(queue, number, options);
         let Outcome::Sent(sent) = outcome else { panic!("{outcome:?}") };
@@ -127,7 +128,8 @@ fn a_share_refuses_sends_to_its_queue_alone_and_drops_nothing() {
     assert_eq!((it.queues.info("q").available, it.queues.info("q").dropped_total), (2, 0));
     assert!(it.stores("other", 7, plain()));
 
-    // An update from an older client, which does not know about shares, leaves the share in place.
+    // An update from an older client, which does not know the setting, leaves the queue's size quota (its share)
+    // unchanged.
     it.act("q", Action::Update(Box::default()));
     full(it.offer("q", 7, plain()));
     let mut options = CallOptions::default();

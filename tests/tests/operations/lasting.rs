@@ -1,4 +1,5 @@
-//! How long messages and queues last: from level 8 on, and at level 7, whose logs must replay as they were applied.
+//! When messages and queues expire: from feature level 8 on, and at level 7, whose behaviour must stay so that old logs
+//! replay identically.
 
 use super::{LEASE, Subject, plain, settings};
 use engine::agreement::{LEVEL_CALLS, LEVEL_OPERATIONS};

@@ -37,15 +37,16 @@ fn limits() -> Limits {
 struct Body {
     id: MessageId,
     sent: Hlc,
-    /// Where it is now: at the message's position, unless it was relocated.
+    /// The body's current log position: that of its message, unless it was relocated.
     position: Position,
     encoded: Vec<u8>,
 }
 
-/// The reference model, and what it leaves out because no client sees it: places of bodies, and deadlines.
+/// The reference model, plus the internal state that it omits because no client sees it: the log positions of bodies,
+/// and deadlines.
 struct Model {
     queues: QueueModel,
-    /// By the position of their message.
+    /// Message bodies, keyed by the log position of their message.
     bodies: BTreeMap<Position, Body>,
     /// Whether any queue was ever given limits.
     is_configured: bool,
@@ -171,7 +172,7 @@ enum Step {
     /// The members agree on the dedup window; the first agreement also scopes ids per queue.
     Agree {
         window_millis: u64,
-        /// Ignored if a higher level was agreed before.
+        /// The feature level; ignored if a higher one was agreed before.
         level: u16,
     },
     /// An operation, or a change of a reorder buffer, drawn from this seed.
@@ -238,7 +239,7 @@ struct Run {
     /// The live entries of `machine` and of `twin`, accumulated from their body changes.
     live: [BTreeSet<LogIndex>; 2],
     context: CommandContext,
-    /// The last entry has no commands.
+    /// Whether the current log entry is of a kind that holds no commands, such as a relocation.
     is_of_another_kind: bool,
     received: Vec<LeaseRef>,
     agreement: Option<Agreement>,
@@ -360,7 +361,7 @@ impl Run {
         self.next_entry(0);
         self.is_of_another_kind = true;
         let (queued, now) = (self.model.queued(), self.context.log_time);
-        // Messages that are gone remain candidates for a while.
+        // Keep the bodies of removed messages for a while, so that steps also try to relocate dead bodies.
         self.model.bodies.retain(|first, body| {
             queued.contains(first) || body.sent.after_millis(WINDOW_MILLIS) >= now
         });
@@ -548,7 +549,7 @@ fn check_pieces(before: &[Step], during: &[Step], pieces: Vec<usize>, restored: 
     let mut written = Vec::new();
     run.machine.begin_snapshot();
     let mut is_whole = false;
-    // The first piece may be small, but comes before anything changes.
+    // The snapshot's first chunk may be small, but is always written before the first step changes the state.
     for (step, bytes_max) in during.iter().zip(pieces) {
         is_whole = is_whole || run.machine.snapshot_piece(bytes_max, &mut written);
         let is_restored = matches!(step, Step::Restore);
@@ -601,7 +602,7 @@ proptest! {
             run.perform(step, new_entry);
             run.compare();
             run.compare_lookups();
-            // Sometimes the changes of several steps, even within one entry, accumulate first.
+            // Check only after some steps, so that the body changes of several steps accumulate, even within one entry.
             if new_entry {
                 run.follow_body_changes();
             }

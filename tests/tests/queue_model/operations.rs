@@ -170,7 +170,7 @@ fn rising() -> impl Strategy<Value = Vec<Step>> {
     })
 }
 
-/// What a watcher of each queue waits on.
+/// For each queue, the key under which its waiting receivers are woken.
 static WATCHES: LazyLock<[Watched; 3]> = LazyLock::new(|| {
     QUEUES
         .map(|name| Queues::new(&limits()).watch(&Query::Available { queue: name.into() }.encode()))

@@ -76,7 +76,7 @@ fn an_acknowledgement_waits_for_the_followers_disk() {
         })
     };
     assert!(!acknowledged(&group, 2));
-    // A heartbeat response does not run ahead of the disk either.
+    // A heartbeat response must not acknowledge entries that are not durable either.
     group.time_out(1);
     group.drop_packets_of(3);
     while let Some(to_two) = group.network.iter().position(|packet| packet.to.0 == 2) {
@@ -133,7 +133,7 @@ fn an_entry_of_an_older_term_is_not_committed_by_counting() {
     let old = raft.term_at(LogIndex(2)).expect("it has the old entry");
     let term = raft.term();
     assert!(old < term);
-    // It replicates the old entry to a quorum, and not yet its own: nothing is committed by that.
+    // The leader replicates the earlier term's entry to a quorum, but not yet its own entry, so nothing is committed.
     for follower in [1, 3, 4] {
         group.say(follower, 2, matched(term.0, 2));
     }
@@ -302,7 +302,7 @@ enum Step {
     Change(u64, ChangeRequest),
 }
 
-/// A change of one or two steps, legal or not.
+/// A random membership change of one or two steps, valid or not.
 fn change(members: u64) -> impl Strategy<Value = ChangeRequest> {
     let node = move || (1..=members).prop_map(NodeId);
     let step = prop_oneof![

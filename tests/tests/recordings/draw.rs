@@ -1,4 +1,4 @@
-//! Draws the steps of a new recording.
+//! Generates the random steps of a new recording.
 
 use super::replay::{Player, SEPARATOR, hex};
 use engine::agreement::{LEVEL_CALLS, LEVEL_MIN, LEVEL_OPERATIONS};
@@ -90,7 +90,7 @@ impl Recorder {
         self.pick(&[ReceiveMode::Take, leases[0], leases[1], leases[2]])
     }
 
-    /// Some leases of one of the last receives.
+    /// Picks a recent receive; returns its queue and some of its leases.
     fn leases(&mut self) -> (String, Vec<LeaseRef>) {
         let back = 1 + self.below(3) as usize;
         let found = self.leases.get(self.leases.len().saturating_sub(back)).cloned();

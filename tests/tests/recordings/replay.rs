@@ -45,7 +45,7 @@ impl Player {
         Self { machine: Queues::new(&limits()), agreement: None, context, reply: Reply::Configured }
     }
 
-    /// Takes a step, and returns its answer.
+    /// Executes one step of a recording, and returns its output.
     pub(crate) fn play(&mut self, step: &str) -> String {
         let words: Vec<&str> = step.split(' ').collect();
         let number = |at: usize| words[at].parse::<u64>().expect("a number");

@@ -21,11 +21,11 @@ struct World {
     next_io: u64,
     /// The log's last entry, including queued persists.
     last: u64,
-    /// The last entry of each persist that is not durable, by its id.
+    /// For each write that is not durable yet, keyed by its id: the index of its last entry.
     waiting: BTreeMap<IoId, u64>,
     /// The last durable entry.
     durable: u64,
-    /// The last entry before the log's first.
+    /// The index just before the log's first entry.
     base: u64,
     /// The last entries of the two newest snapshots that are durable.
     snapshots: (u64, u64),
@@ -89,7 +89,7 @@ impl World {
         self.persist(None, self.last, records);
     }
 
-    /// Releases the `at`th live entry, if there is any; `at` wraps.
+    /// Releases the live entry at position `at`, modulo their number, if there is any.
     fn end(&mut self, at: usize) {
         let at = at % self.live.len().max(1);
         if let Some(index) = self.live.iter().nth(at).copied() {
@@ -126,7 +126,7 @@ impl World {
         self.append(end - base);
     }
 
-    /// Passes the live entries up to the base to the store, and notes which are missing.
+    /// Tells the store which entries before the log's start are still referenced, and records which of them it lacks.
     fn settle(&mut self) {
         self.ended.clear();
         let live: Vec<LogIndex> = self.live.range(..=self.base).copied().map(LogIndex).collect();
@@ -296,7 +296,7 @@ impl World {
         self.check();
     }
 
-    /// Makes two snapshots, so that all current entries fall behind the base.
+    /// Makes two snapshots, so that all current entries are purged from the log, and the live ones archived.
     fn leave_behind(&mut self) {
         for _ in 0..2 {
             self.append(1);
@@ -554,7 +554,7 @@ fn each_flush_repeats_what_the_one_before_left_at_the_logs_end() {
 }
 
 /// Appends five entries and releases those picked by `choose` until at most `live_max` are live. Runs one cleaning read
-/// and one write job. Returns the bytes on disk beyond twice the live bytes.
+/// and one write job. Returns by how many bytes the disk usage exceeds twice the live bytes.
 fn load(world: &mut World, live_max: usize, mut choose: impl FnMut() -> usize) -> u64 {
     world.append_with(5, |index| record(index, TERM.0, 20_000));
     while world.live.len() > live_max {

@@ -1,9 +1,9 @@
-//! Flushes that overwrite filler: old bytes are never taken for new ones, nor new ones for old.
+//! Flushes that overwrite a segment's preallocated filler: recovery never mistakes filler for data, or data for filler.
 
 use super::log::assert_recovers_between;
 use super::*;
 
-/// Holds a few flushes, and filler after the last that fits.
+/// A segment size that holds a few flushes, with filler left after the last one.
 const SEGMENT_BYTES: u64 = 1_000;
 
 fn filling(sector_bytes: u64, segment_bytes_max: u64) -> Writer {

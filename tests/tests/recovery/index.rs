@@ -1,4 +1,4 @@
-//! Segment indices: they save reads, and never change the result of recovery.
+//! Segments' index files: they save reads, and never change the result of recovery.
 
 use super::*;
 
@@ -92,8 +92,8 @@ impl Log {
     }
 }
 
-/// Entries 1 to 200: snapshots up to 170 and up to 180, which needs those from 161 on, and an archive of
-/// every other entry before.
+/// A log of entries 1 to 200 with snapshots at 170 and 180. It keeps the entries from 161 on; every second earlier
+/// entry is archived.
 fn log_of(node: NodeId) -> Log {
     let mut log = Log::of(node);
     log.append(1..=170);
@@ -248,7 +248,8 @@ fn a_look_over_the_store_and_an_inspection_find_every_flipped_bit_of_an_index() 
     }
 }
 
-/// This can happen when an operator restores single files from a copy of the directory.
+/// An index file can have valid checksums and still not match its segment, when an operator restores single files from
+/// a copy of the directory.
 #[test]
 fn an_index_of_another_time_is_whole_and_still_not_believed() {
     let log = log_of(NODE);

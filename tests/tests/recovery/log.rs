@@ -1,4 +1,5 @@
-//! A log without snapshots: every cut, every power failure and every flipped bit, and random workloads.
+//! A log without snapshots: recovery after every possible truncation, power failure and bit flip, and after random
+//! workloads.
 
 use super::*;
 
@@ -47,8 +48,8 @@ fn only_the_last_segment_may_end_torn_and_every_other_that_is_cut_short_has_a_ho
     }
 }
 
-/// Whatever the disk holds, it recovers to one of the states between `durable` and `begun`; and what
-/// was recovered once survives a further power failure, and can be written to.
+/// Checks that the disk recovers to one of the states between `durable` and `begun`, and that the recovered log
+/// survives a further power failure and accepts writes.
 pub(super) fn assert_recovers_between(
     disk: &SimDisk,
     states: &[State],
@@ -339,7 +340,7 @@ fn a_directory_of_another_node_cluster_or_group_is_refused() {
             }
         };
         assert_eq!(open(&mut disk), FileName::Identity);
-        // The identity is right, but somebody copied a segment here.
+        // The identity file is right, but a segment was copied in from another data directory.
         let mut other = SimDisk::new();
         Store::format(&mut other, &Identity { cluster, group, node, ..identity() }).unwrap();
         let file = FileName::Segment(1);
@@ -482,7 +483,7 @@ fn a_bit_that_flips_under_a_running_node_is_not_served() {
         let error = plan.decode(writer.store.record_seed(), &reads).unwrap_err();
         assert_eq!(error, StorageError::Unreadable { index: LogIndex(2), file, offset });
     }
-    // A whole record, but not the one that was asked for.
+    // An intact record, but not the one that was asked for.
     let other = record(1, 1, 40).bytes().clone();
     assert!(plan.decode(writer.store.record_seed(), &[other]).is_err());
     assert!(plan.decode(writer.store.record_seed(), &[]).is_err());
@@ -549,7 +550,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..60)
 }
 
-/// A random workload beside its reference.
+/// A store under a random workload, with the reference model that it is compared to.
 struct Model {
     writer: Writer,
     segment_bytes_max: u64,
@@ -601,7 +602,7 @@ impl Model {
         is_whole
     }
 
-    /// The process ends and starts again.
+    /// Simulates a process restart by reopening the store.
     fn reopen(&mut self) {
         let state = recover(&mut self.writer.disk).unwrap();
         let is_known = self.candidates.iter().any(|(_, candidate)| *candidate == state);

@@ -1,9 +1,8 @@
 //! The store's guarantees for a data directory, checked against a faulty disk.
 //!
-//! Owns the claims about recovery: every cut, every power failure and every flipped bit of small
-//! logs, and random workloads against a reference. Never looks into the store: it compares what was
-//! written with what is read back. This file holds the reference for logs without snapshots, and the imports of all
-//! the others. Next: `support`, `log`.
+//! Tests recovery after every possible truncation, power failure and bit flip of small logs, and compares random
+//! workloads with a reference model. Never looks into the store: it compares what was written with what is read back.
+//! This file holds the reference for logs without snapshots, and the imports of all the others. Next: `support`, `log`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod agreement;
@@ -133,11 +132,11 @@ struct Writer {
     disk: SimDisk,
     store: Store,
     next_io: u64,
-    /// The state including all queued persists.
+    /// The log's expected state, including all queued writes.
     latest: State,
     /// `states[n]` is the state after `n` flushes.
     states: Vec<State>,
-    /// Where flush `n`, counted from 0, begins.
+    /// The file and offset at which each flush begins.
     places: Vec<(FileName, u64)>,
 }
 
@@ -154,7 +153,7 @@ impl Writer {
         let hard_state = HardState {
             term: Term(term),
             voted_for: term.is_multiple_of(2).then_some(NodeId(term)),
-            // Committed entries are never replaced, and these tests replace almost any entry.
+            // The commit index stays 0: committed entries are never replaced, and these tests replace almost any entry.
             commit: LogIndex::ZERO,
         };
         let indexes = first..;
@@ -197,7 +196,7 @@ impl Writer {
         self.flush();
     }
 
-    /// Damage there cannot be told from a torn write.
+    /// Whether the offset lies in the last flush's header, where damage is indistinguishable from a torn write.
     fn is_in_last_header(&self, file: FileName, offset: u64) -> bool {
         let (last_file, last_start) = *self.places.last().unwrap();
         file == last_file && (last_start..last_start + FLUSH_HEADER_BYTES as u64).contains(&offset)

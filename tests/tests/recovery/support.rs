@@ -1,4 +1,4 @@
-//! What all recovery tests do with a store and its disk.
+//! Helpers that all recovery tests use to drive a store and its disk.
 
 use super::*;
 
@@ -7,13 +7,13 @@ pub(super) const GROUP: GroupId = GroupId(0);
 pub(super) const NODE: NodeId = NodeId(1);
 /// Segments so small that a few flushes fill one.
 pub(super) const SEGMENT_BYTES_SMALL: u64 = 400;
-/// Segments that no test here fills.
+/// A segment size that no recovery test reaches.
 pub(super) const SEGMENT_BYTES_LARGE: u64 = 1 << 20;
 /// Sectors so small that the flushes of a few bytes tear.
 pub(super) const SECTOR_BYTES_SMALL: u64 = 32;
-/// Segments that a few entries fill.
+/// A segment size that holds only a few entries.
 pub(super) const SEGMENT_BYTES: u64 = 2_048;
-/// The term of logs that have only one.
+/// The Raft term of all entries in single-term test logs.
 pub(super) const TERM: Term = Term(1);
 
 pub(super) fn identity() -> Identity {
@@ -132,7 +132,7 @@ pub(super) fn bits(len: u64) -> impl Iterator<Item = (u64, u32)> {
     (0..len).flat_map(|offset| (0..8).map(move |bit| (offset, bit)))
 }
 
-/// Looks at a directory, and damages it.
+/// Test helpers to inspect and corrupt a simulated data directory.
 pub(super) trait Directory {
     fn bytes_of(&self, file: FileName) -> Vec<u8>;
     fn size(&self, file: FileName) -> u64;

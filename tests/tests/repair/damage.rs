@@ -131,7 +131,7 @@ fn a_leader_that_cannot_get_what_it_lacks_hands_over_to_one_that_lacks_nothing()
     cluster.session.rewind();
     cluster.take_all(7..=12);
     assert_ne!(cluster.leader(), Some(leader));
-    // The taken message is no longer needed, so the old leader is fit again.
+    // The damaged message was consumed and its record is no longer needed, so the old leader is healthy again.
     cluster.run_until("it lacks nothing", |cluster| cluster.is_complete(leader));
     cluster.is_dropped = |_| false;
     cluster.hand_over(leader);
@@ -230,7 +230,7 @@ fn a_follower_that_can_get_an_entry_nowhere_takes_a_snapshot_instead() {
         let (mut cluster, follower, number) = with_restarted_follower(seed);
         assert!((1..=3).all(|node| cluster.rot(node, number) > 0));
         cluster.run_until("it has asked everybody", |cluster| cluster.status(follower).missing > 0);
-        // The snapshot is made with the next entry.
+        // Append one more entry: the leader makes the requested snapshot only then.
         cluster.send([number + 5]);
         cluster.run_until("it has what the leader has", |cluster| {
             let commit = cluster.leader().map(|leader| cluster.status(leader).commit_index);

@@ -46,13 +46,13 @@ const DELIVERIES_MAX: usize = 10_000;
 
 type Outcome<T> = Result<T, String>;
 
-/// A group, and what the script decided about its network and disks.
+/// A group, and the network partitions and disk speeds that the script has set.
 #[derive(Default)]
 pub(crate) struct World {
     group: Option<Group>,
     disks: BTreeMap<u64, RaftDisk>,
     slow: BTreeSet<u64>,
-    /// Members of different sides do not hear one another.
+    /// The sides of the network partition; messages between different sides are dropped.
     sides: Vec<Vec<u64>>,
 }
 
@@ -64,14 +64,14 @@ fn numbers(words: &[&str]) -> Outcome<Vec<u64>> {
     words.iter().map(|word| number(word)).collect()
 }
 
-/// One direction between two members.
+/// A one-way network link between two members.
 #[derive(Clone, Copy, PartialEq)]
 struct Link {
     from: u64,
     to: u64,
 }
 
-/// `A->B`.
+/// Parses a link written as `A->B`.
 fn link(word: &str) -> Outcome<Link> {
     let (from, to) = word.split_once("->").ok_or(format!("{word:?} is not a link like 1->2"))?;
     Ok(Link { from: number(from)?, to: number(to)? })
@@ -328,7 +328,7 @@ fn request(steps: &[&str], leave: Leave) -> Outcome<ChangeRequest> {
     Ok(ChangeRequest::Change(Change { steps, leave }))
 }
 
-/// A member in one line.
+/// Formats a member's state as one line.
 fn line(group: &Group, node: u64) -> String {
     let member = &group.members[node as usize - 1];
     let raft = &member.raft;
@@ -357,7 +357,7 @@ fn place(position: LogPosition) -> String {
     format!("{} of term {}", position.index, position.term)
 }
 
-/// A message in one line.
+/// Formats a message as one line.
 fn describe(packet: &Packet) -> String {
     let answer = |granted: bool| if granted { "yes" } else { "no" };
     let what = match &packet.message.body {

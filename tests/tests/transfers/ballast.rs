@@ -1,4 +1,4 @@
-//! A state of any size that takes no memory, and a disk on which its snapshots take none either.
+//! A fake state machine whose snapshots can have any size without using memory, and a sparse disk that stores them.
 
 use bytes::Bytes;
 use engine::host::MemoryDisk;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 pub(super) struct Ballast {
     zeros: Cell<u64>,
     pub(super) count: u64,
-    /// The zeros left to write or to read, and the count to write.
+    /// Snapshot progress: the number of zero bytes left to write or read, and the command count to write after them.
     left: (u64, u64),
     /// The largest buffer, in bytes, that was passed to `restore_piece`.
     pub(super) held_bytes_max: usize,

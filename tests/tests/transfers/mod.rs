@@ -1,5 +1,5 @@
-//! Snapshots between replicas: each crosses a slow link once, a member joins under load, no snapshot is whole in memory
-//! or too large, and a member answers heartbeats while it installs one.
+//! Snapshots between replicas: each crosses a slow link once, a member joins under load, no snapshot is held in memory
+//! at once or is too large to send, and a member answers heartbeats while it installs one.
 
 mod ballast;
 
@@ -20,7 +20,8 @@ const STEP: Micros = Micros::from_millis(10);
 const CHUNK_BYTES: usize = 1_000;
 const SNAPSHOT_BYTES: u64 = 100_000;
 
-/// Three members, of which one has missed so much that it needs a snapshot, and is behind a link of its own.
+/// Three members, of which one has missed so much that it needs a snapshot, and is connected through a separate,
+/// rate-limited link.
 struct Joining<S: StateMachine> {
     cluster: Cluster<S, SparseDisk>,
     limits: Limits,
@@ -235,7 +236,7 @@ fn the_log_that_is_kept_for_a_member_has_a_bound() {
         let raft = joining.host(leader).replica.raft();
         entries_max = entries_max.max(raft.last_index().0 - raft.base().index.0);
     }
-    // A snapshot comes every hundred entries.
+    // The leader takes a snapshot every hundred entries.
     assert!((400..700).contains(&entries_max), "{entries_max}");
     joining.catch_up(10 * CHUNK_BYTES);
 }

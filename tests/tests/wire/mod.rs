@@ -175,7 +175,8 @@ proptest! {
         match take_frame(&mut damaged) {
             // With a larger length the reader waits for bytes that never come, until pings end the connection.
             Err(_) | Ok(None) => {}
-            // Records in a tail carry their own checksums; the frame's is 0 for them.
+            // A frame does not checksum a tail of log records, which carry their own checksums, so damage there must
+            // show on decoding.
             Ok(Some(taken)) => {
                 prop_assert_eq!(&taken.head, &whole.head);
                 if let Ok(message) = read_message(seed(), GROUP, &whole) {

@@ -1,4 +1,4 @@
-//! Single cases of snapshots, purges and resets: what is kept, and what damage to it costs.
+//! Single cases of snapshots, purges and resets: which data is kept, and what is lost when it is damaged.
 
 use super::*;
 
@@ -185,7 +185,7 @@ fn a_log_that_was_committed_goes_on_behind_a_snapshot_whose_last_record_is_damag
     writer.append_durably(2, 5, &[8]);
     let (file, offset, _) = place_of(&writer.store, LogIndex(3));
     assert!(writer.disk.flip_bit(file, offset, 0));
-    // With its index the segment would not be read, so the damage would go unnoticed.
+    // With its index file present, recovery would not read the segment, so the damage would go unnoticed.
     let FileName::Segment(segment) = file else { panic!("{file:?}") };
     writer.disk.lose_file(FileName::Index(segment));
     let (_, recovered) = open(&mut writer.disk).unwrap();
@@ -223,7 +223,7 @@ fn an_older_snapshot_is_no_substitute_for_one_that_stands_for_more_than_the_log_
     let recovered = open(&mut rotten).unwrap().1;
     assert_eq!(recovered.snapshot.map(|it| it.meta.last.index), Some(LogIndex(8)));
     assert_eq!(recovered.vouched, leader.position(LogIndex(20)));
-    // Once the log has all of it again, nothing is missing.
+    // Once the lost entries are appended again, nothing is missing.
     writer.persist(None, 8, leader.records[9..20].to_vec());
     writer.write_all();
     assert!(writer.disk.flip_bit(FileName::Snapshot(LogIndex(20)), 100, 0));

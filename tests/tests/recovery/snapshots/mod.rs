@@ -4,7 +4,7 @@ mod cases;
 
 use super::*;
 
-/// Pieces so small that every snapshot here takes several.
+/// A chunk size so small that every test snapshot takes several chunks.
 const PIECE_BYTES_SMALL: usize = 80;
 
 fn open(disk: &mut SimDisk) -> Result<(Store, Recovered), StorageError> {
@@ -25,7 +25,7 @@ struct Log {
     hard_state: HardState,
     /// The position before the first record.
     base: LogPosition,
-    /// The snapshot of the latest reset, if there was one.
+    /// The index of the installed snapshot that last reset the log, if any.
     began_with: Option<LogIndex>,
     records: Vec<Record>,
 }
@@ -163,7 +163,7 @@ impl Writer {
 
     fn persist(&mut self, reset: Option<Reset>, term: u64, records: Vec<Record>) {
         let commit = records.first().map_or(self.latest.last_index(), |r| r.index().previous());
-        // A unique vote identifies each persist.
+        // Each write has a different vote, so the recovered vote shows which write survived.
         self.votes += 1;
         let voted_for = Some(NodeId(self.votes));
         let hard_state = HardState { term: Term(term), voted_for, commit };
@@ -251,7 +251,7 @@ impl Writer {
     }
 }
 
-/// A leader's log: of other terms, and far longer.
+/// A leader's log, which is far longer than the test node's and has different terms.
 fn leader_log() -> Log {
     let records = (1..=24).map(|index| record(index, 4 + index / 7, 4)).collect();
     Log { records, ..Log::default() }
@@ -350,7 +350,7 @@ fn assert_belongs_together<'a>(
     let recovered_last = recovered.snapshot.as_ref().map_or(LogIndex::ZERO, |s| s.meta.last.index);
     disk.lose_power();
     let (mut store, again) = open(&mut disk).expect("it opened before");
-    // The vote may have been torn, too.
+    // The first recovery repairs a torn tail and a torn vote file, so the second reports neither.
     let mut expected = Recovered { torn_bytes: 0, ..recovered };
     expected.damaged.retain(|damaged| damaged.file != FileName::Vote);
     assert_eq!(again, expected, "what was recovered is durable");
@@ -408,13 +408,13 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..60)
 }
 
-/// A random workload beside its reference.
+/// A store under a random workload, with the reference model that it is compared to.
 struct Model {
     writer: Writer,
     term: u64,
-    /// The last entry of the newest snapshot that was handed over: nothing up to it is ever replaced.
+    /// The last entry of the newest snapshot passed to the store: no entry up to it is ever replaced.
     settled: u64,
-    /// The logs that leaders made snapshots of.
+    /// The leaders' logs from which the installed snapshots were made.
     leaders: Vec<(LogPosition, Log)>,
 }
 
