@@ -9,13 +9,13 @@ use crate::entropy::Entropy;
 use crate::error::{
     CallError, ConnectError, Rejected, closed, full_or_unexpected, invalid, no_entropy,
 };
-use crate::handover::{Ask, Caller, CommandCall, Payload, ReplySize, ReplyWithBodies};
+use crate::handover::{IdempotentRequest, Caller, CommandCall, Payload, ReplySize, ReplyWithBodies};
 use crate::members::{Changed, Members};
 use crate::message::{NewMessage, check_count, encoded_bytes_max};
 use crate::options::{Cluster, Options};
 use crate::pass::Pass;
 use crate::peers::DIAL_TIMEOUT;
-use crate::transient::Transient;
+use crate::transient::TransientIdSupport;
 use crate::unfinished::{InFlightRequest, Unfinished};
 use crate::withdrawal::Withdrawal;
 use engine::block::{BLOCK_HEADER_BYTES, LENGTH_BYTES};
@@ -51,7 +51,7 @@ pub struct Client {
     entropy: Arc<Entropy>,
     timeout: Duration,
     pub(crate) unfinished: Arc<Unfinished>,
-    transient: Arc<Transient>,
+    transient: Arc<TransientIdSupport>,
     /// The client's credentials, in a secured cluster.
     pass: Option<Arc<Pass>>,
     withdrawal: Option<Withdrawal>,
@@ -224,7 +224,7 @@ impl Client {
         let query = Query::Available { queue: queue.clone() };
         let timeout = until.saturating_duration_since(now) + self.timeout;
         let (caller, answer) = Caller::new(timeout, self.withdrawal.clone());
-        hand_over(&self.ports.asks, Ask::Watch { query, until, caller }, self.timeout).await?;
+        hand_over(&self.ports.asks, IdempotentRequest::Watch { query, until, caller }, self.timeout).await?;
         if !is_resumable {
             return answer.await.map_err(closed)?;
         }
@@ -239,7 +239,7 @@ impl Client {
     /// # Errors
     /// As [`list`](Self::list).
     pub async fn members(&self) -> Result<Members, CallError> {
-        let status = self.ask(|caller| Ask::Status { node: None, caller }).await?;
+        let status = self.ask(|caller| IdempotentRequest::Status { node: None, caller }).await?;
         Ok(Members::of(&status))
     }
 
@@ -250,7 +250,7 @@ impl Client {
     /// See [`CallError`]. A change that cannot be made, or not now, is rejected with
     /// [`Rejected::Change`].
     pub async fn change_membership(&self, change: ChangeRequest) -> Result<Changed, CallError> {
-        self.ask(|caller| Ask::Change { change, unanswered: 0, caller }).await
+        self.ask(|caller| IdempotentRequest::Change { change, unanswered: 0, caller }).await
     }
 
     /// Transfers leadership to the voter `to`, or to the best voter, and returns the new leader.
@@ -258,7 +258,7 @@ impl Client {
     /// # Errors
     /// See [`CallError`]. Leadership that cannot be handed over is rejected with [`Rejected::Transfer`].
     pub async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, CallError> {
-        self.ask(|caller| Ask::Transfer { to, asked: None, unanswered: 0, caller }).await
+        self.ask(|caller| IdempotentRequest::Transfer { to, asked: None, unanswered: 0, caller }).await
     }
 
     /// The client's current view of the cluster: its members and leader.
@@ -287,7 +287,7 @@ impl Client {
             let known: Vec<String> = cluster.nodes.iter().map(|n| n.node.to_string()).collect();
             return Err(Rejected::NoSuchNode { node: node.0, known: known.join(", ") }.into());
         }
-        self.ask(|caller| Ask::Status { node: Some(node), caller }).await
+        self.ask(|caller| IdempotentRequest::Status { node: Some(node), caller }).await
     }
 
     pub(crate) fn timeout(&self) -> Duration {
@@ -295,7 +295,7 @@ impl Client {
     }
 
     /// Passes a request that needs no session to the background task, and waits for the answer.
-    pub(crate) async fn ask<R>(&self, ask: impl FnOnce(Caller<R>) -> Ask) -> Result<R, CallError> {
+    pub(crate) async fn ask<R>(&self, ask: impl FnOnce(Caller<R>) -> IdempotentRequest) -> Result<R, CallError> {
         let (caller, answer) = Caller::new(self.timeout, self.withdrawal.clone());
         hand_over(&self.ports.asks, ask(caller), self.timeout).await?;
         answer.await.map_err(closed)?

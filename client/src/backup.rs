@@ -7,7 +7,7 @@
 use crate::api::Client;
 use crate::error::CallError;
 use crate::freshness::ReadFrom;
-use crate::handover::Ask;
+use crate::handover::IdempotentRequest;
 use bytes::Bytes;
 use engine::api::{BackupAnswer, BackupRequest};
 use engine::backup::{Encoder, Header, StateReader};
@@ -122,7 +122,7 @@ impl Client {
     ) -> Result<Header, BackupError> {
         let query = Query::List { after: None, max: 1 }.encode().into();
         let wanted =
-            self.ask(|caller| Ask::Query { query, from: ReadFrom::Leader, caller }).await?;
+            self.ask(|caller| IdempotentRequest::Query { query, from: ReadFrom::Leader, caller }).await?;
         let name = self.mint_id().0[..8].try_into().expect("eight bytes of sixteen");
         let pull = Pull { client: self, node, backup: u64::from_le_bytes(name) };
         let done = pull.run(wanted.at, &mut write, &mut tell).await;
@@ -249,7 +249,7 @@ impl Pull<'_> {
     }
 
     async fn ask(&self, request: BackupRequest) -> Result<(BackupAnswer, Vec<Bytes>), BackupError> {
-        Ok(self.client.ask(|caller| Ask::Backup { node: self.node, request, caller }).await?)
+        Ok(self.client.ask(|caller| IdempotentRequest::Backup { node: self.node, request, caller }).await?)
     }
 
     fn wrong(&self, what: String) -> BackupError {

@@ -12,7 +12,7 @@ mod sequenced;
 mod unsequenced;
 
 use crate::entropy::Entropy;
-use crate::handover::{Ask, Caller, CommandCall, Route, micros};
+use crate::handover::{IdempotentRequest, Caller, CommandCall, Route, micros};
 use crate::leadership::{Leadership, REFUSED_PAUSE};
 use crate::options::{Cluster, Node, Options};
 use crate::pass::Pass;
@@ -59,7 +59,7 @@ pub(crate) struct Published {
 #[derive(Clone, Debug)]
 pub(crate) struct Ports {
     pub(crate) commands: mpsc::Sender<CommandCall>,
-    pub(crate) asks: mpsc::Sender<Ask>,
+    pub(crate) asks: mpsc::Sender<IdempotentRequest>,
     /// Tells the driver that calls were withdrawn.
     pub(crate) withdrawals: mpsc::Sender<()>,
     pub(crate) keeps_to_leader: Arc<AtomicBool>,
@@ -79,7 +79,7 @@ pub(crate) struct Driver {
     options: Options,
     entropy: Arc<Entropy>,
     commands: mpsc::Receiver<CommandCall>,
-    asks_intake: mpsc::Receiver<Ask>,
+    asks_intake: mpsc::Receiver<IdempotentRequest>,
     withdrawals: mpsc::Receiver<()>,
     keeps_to_leader: Arc<AtomicBool>,
     published: watch::Sender<Published>,

@@ -119,7 +119,7 @@ pub(crate) enum Payload {
 
 /// An idempotent request, which needs no session or sequence number.
 #[derive(Debug)]
-pub(crate) enum Ask {
+pub(crate) enum IdempotentRequest {
     /// A read-only query, answered by a node that `from` selects.
     Query { query: Bytes, from: ReadFrom, caller: Caller<Read<ReplyWithBodies>> },
     /// A long poll, answered by the leader: true once a message is available, false at `until`.
@@ -146,18 +146,18 @@ pub(crate) enum Ask {
 macro_rules! with_caller {
     ($ask:expr, |$caller:ident| $then:expr) => {
         match $ask {
-            Ask::Query { caller: $caller, .. } => $then,
-            Ask::Watch { caller: $caller, .. } => $then,
-            Ask::Status { caller: $caller, .. } => $then,
-            Ask::Backup { caller: $caller, .. } => $then,
-            Ask::Change { caller: $caller, .. } => $then,
-            Ask::Operate { caller: $caller, .. } => $then,
-            Ask::Transfer { caller: $caller, .. } => $then,
+            IdempotentRequest::Query { caller: $caller, .. } => $then,
+            IdempotentRequest::Watch { caller: $caller, .. } => $then,
+            IdempotentRequest::Status { caller: $caller, .. } => $then,
+            IdempotentRequest::Backup { caller: $caller, .. } => $then,
+            IdempotentRequest::Change { caller: $caller, .. } => $then,
+            IdempotentRequest::Operate { caller: $caller, .. } => $then,
+            IdempotentRequest::Transfer { caller: $caller, .. } => $then,
         }
     };
 }
 
-impl Ask {
+impl IdempotentRequest {
     pub(crate) fn deadline(&self) -> Instant {
         with_caller!(self, |caller| caller.deadline)
     }

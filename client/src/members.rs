@@ -149,7 +149,7 @@ impl Members {
         } else if self.membership_index > self.commit_index {
             "the membership changes".to_owned()
         } else {
-            return self.joining();
+            return self.describe_joining_member();
         };
         let index = self.membership_index;
         let voters =
@@ -171,7 +171,7 @@ impl Members {
         Some(format!("{what}; {why}"))
     }
 
-    fn joining(&self) -> Option<String> {
+    fn describe_joining_member(&self) -> Option<String> {
         let joining = self.list.iter().find(|member| member.role == MemberRole::Joining)?;
         let node = joining.node;
         Some(match joining.is_taken {

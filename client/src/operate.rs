@@ -4,7 +4,7 @@
 
 use crate::api::Client;
 use crate::error::{CallError, Unknown, unexpected};
-use crate::handover::{AdminOutcome, Ask as Call};
+use crate::handover::{AdminOutcome, IdempotentRequest};
 use crate::members::Changed;
 use crate::message::Delivery;
 use engine::agreement::{AgreementStatus, SettingsChange};
@@ -238,7 +238,7 @@ impl Client {
         question: AdminRequest,
         node: Option<NodeId>,
     ) -> Result<AdminOutcome, OperateError> {
-        match self.ask(|caller| Call::Operate { question, node, unanswered: 0, caller }).await? {
+        match self.ask(|caller| IdempotentRequest::Operate { question, node, unanswered: 0, caller }).await? {
             AdminOutcome::Refused(error) => Err(OperateError::Refused(error)),
             AdminOutcome::TooOld(node) => {
                 let release = self.status(node).await?.version;

@@ -58,7 +58,7 @@ pub(crate) enum PeerEvent {
     Frame { link: LinkId, node: NodeId, frame: Frame },
 }
 
-type Dialling = Pin<Box<dyn Future<Output = Result<(Connection, Welcome), DialError>> + Send>>;
+type DialFuture = Pin<Box<dyn Future<Output = Result<(Connection, Welcome), DialError>> + Send>>;
 
 enum State {
     /// Waiting to be dialled.
@@ -76,7 +76,7 @@ enum State {
 /// Dials the addresses of one name in turn, until a node answers.
 struct Attempt {
     address: String,
-    dialling: Dialling,
+    dialling: DialFuture,
     /// The connect timeout for each address.
     patience: Duration,
     /// The addresses still to try.
@@ -511,7 +511,7 @@ impl Peer {
             Poll::Pending => {}
             Poll::Ready(Ok(addresses)) => {
                 let patience = if self.trouble.is_some() { REDIAL_TIMEOUT } else { DIAL_TIMEOUT };
-                match Attempt::first(addresses.into_iter(), Vec::new(), patience, handshake) {
+                match Attempt::dial_next_address(addresses.into_iter(), Vec::new(), patience, handshake) {
                     Ok(attempt) => self.state = State::Dialling(Box::new(attempt)),
                     Err(trouble) => self.fail(trouble, now, entropy),
                 }
@@ -544,7 +544,7 @@ impl Peer {
             let Attempt { address, rest, troubles, patience, .. } = &mut **attempt;
             let mut troubles = std::mem::take(troubles);
             troubles.push((std::mem::take(address), trouble));
-            match Attempt::first(std::mem::take(rest), troubles, *patience, handshake) {
+            match Attempt::dial_next_address(std::mem::take(rest), troubles, *patience, handshake) {
                 Ok(next) => **attempt = next,
                 Err(trouble) => {
                     self.fail(trouble, now, entropy);
@@ -586,7 +586,7 @@ impl Peer {
 
 impl Attempt {
     /// Dials the first address of `rest`. If none is left, returns the combined errors.
-    fn first(
+    fn dial_next_address(
         mut rest: std::vec::IntoIter<String>,
         troubles: Vec<(String, DialError)>,
         patience: Duration,

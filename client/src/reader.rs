@@ -6,7 +6,7 @@
 use crate::api::Client;
 use crate::error::{CallError, invalid, unexpected};
 use crate::freshness::{Read, ReadFrom};
-use crate::handover::{Ask, ReplyWithBodies};
+use crate::handover::{IdempotentRequest, ReplyWithBodies};
 use crate::message::{Stored, check_count, check_queue, decode};
 use bytes::Bytes;
 use engine::ids::{MessageId, Position};
@@ -130,7 +130,7 @@ impl Reader {
 
     async fn query(&self, query: Query) -> Result<Read<ReplyWithBodies>, CallError> {
         let query = query.encode().into();
-        self.client.ask(|caller| Ask::Query { query, from: self.from, caller }).await
+        self.client.ask(|caller| IdempotentRequest::Query { query, from: self.from, caller }).await
     }
 }
 

@@ -5,7 +5,7 @@
 //! level never decreases.
 
 use crate::error::CallError;
-use crate::handover::{AdminOutcome, Ask, Caller};
+use crate::handover::{AdminOutcome, IdempotentRequest, Caller};
 use engine::agreement::LEVEL_CALLS;
 use engine::wire::operator::{AdminRequest, AdminResponse};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -20,7 +20,7 @@ const IDS_PER_LEVEL_REQUEST: usize = 1_024;
 /// Whether the cluster is known to accept transient message ids, which it need not remember for deduplication; shared
 /// by a client and its clones.
 #[derive(Default, Debug)]
-pub(crate) struct Transient {
+pub(crate) struct TransientIdSupport {
     is_taken: AtomicBool,
     asking: Mutex<LevelProbe>,
 }
@@ -32,13 +32,13 @@ struct LevelProbe {
     answer: Option<oneshot::Receiver<Result<AdminOutcome, CallError>>>,
 }
 
-impl Transient {
+impl TransientIdSupport {
     /// Whether the cluster is known to accept transient ids. If not, counts `count` newly generated ids and
     /// occasionally requests the cluster's feature level, without waiting for the answer.
     pub(crate) fn is_taken(
         &self,
         count: usize,
-        asks: &mpsc::Sender<Ask>,
+        asks: &mpsc::Sender<IdempotentRequest>,
         timeout: Duration,
     ) -> bool {
         if self.is_taken.load(Relaxed) {
@@ -57,7 +57,7 @@ impl Transient {
             asking.answer = None;
         } else if asking.minted >= IDS_PER_LEVEL_REQUEST {
             let (caller, answer) = Caller::new(timeout, None);
-            let ask = Ask::Operate {
+            let ask = IdempotentRequest::Operate {
                 question: AdminRequest::Agreement,
                 node: None,
                 unanswered: 0,

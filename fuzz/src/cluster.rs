@@ -179,9 +179,9 @@ impl Cluster {
                     self.nodes.network.remove(at);
                 }
             }
-            Action::Write { node } => self.with(node, |host| _ = complete(host, Lane::Write, 0)),
+            Action::Write { node } => self.with_host(node, |host| _ = complete(host, Lane::Write, 0)),
             Action::Read { node, which } => {
-                self.with(node, |host| _ = complete(host, Lane::Read, which.into()));
+                self.with_host(node, |host| _ = complete(host, Lane::Read, which.into()));
             }
             Action::Turn { node } => self.input(node, Input::Turn),
             Action::Pass { millis } => self.nodes.advance(Micros::from_millis(millis.into())),
@@ -226,7 +226,7 @@ impl Cluster {
     }
 
     fn input(&mut self, node: u8, input: Input) {
-        self.with(node, |host| host.step(input));
+        self.with_host(node, |host| host.step(input));
     }
 
     fn crash(&mut self, node: u8, fates: [u8; 4]) {
@@ -236,11 +236,11 @@ impl Cluster {
             2 => Fate::Prefix(fate.into()),
             _ => Fate::Sectors((0..8).map(|sector| fate >> sector & 1 == 1).collect()),
         });
-        self.with(node, |host| crash(host, || fates.next().expect("a cycle does not end")));
+        self.with_host(node, |host| crash(host, || fates.next().expect("a cycle does not end")));
     }
 
     /// Runs `act` on a host, then collects and checks its output.
-    fn with(&mut self, node: u8, act: impl FnOnce(&mut Host)) {
+    fn with_host(&mut self, node: u8, act: impl FnOnce(&mut Host)) {
         self.nodes.with(member(node), act);
         self.check(member(node));
     }
@@ -290,7 +290,7 @@ impl Cluster {
         self.nodes.cut_off.clear();
         for node in 0..MEMBERS as u8 {
             if Some(member(node)) != slow {
-                self.with(node, |host| {
+                self.with_host(node, |host| {
                     while complete(host, Lane::Write, 0) || complete(host, Lane::Read, 0) {}
                 });
             }

@@ -55,13 +55,13 @@ struct Entry {
 pub fn run(bytes: &[u8]) {
     let Ok(case) = Case::arbitrary_take_rest(Unstructured::new(bytes)) else { return };
     match case {
-        Case::Handshake(head) => handshake(&head),
-        Case::Client { head, tail } => client(head, tail),
-        Case::Server { head, tail } => server(head, tail),
-        Case::Peer { head, records, garbage } => peer(head, &records, &garbage),
-        Case::Record { entry, flipped_bit } => record(entry, flipped_bit),
-        Case::Block(bytes) => block(&bytes),
-        Case::Message(bytes) => message(&bytes),
+        Case::Handshake(head) => check_handshake(&head),
+        Case::Client { head, tail } => check_client_frame(head, tail),
+        Case::Server { head, tail } => check_server_frame(head, tail),
+        Case::Peer { head, records, garbage } => check_peer_message(head, &records, &garbage),
+        Case::Record { entry, flipped_bit } => check_record(entry, flipped_bit),
+        Case::Block(bytes) => check_block(&bytes),
+        Case::Message(bytes) => check_message(&bytes),
         Case::Commands(commands) => {
             queue_commands(&commands, LEVEL_MIN);
             queue_commands(&commands, LEVEL_MAX);
@@ -81,7 +81,7 @@ fn only_frame(mut wire: BytesMut) -> Frame {
     frame
 }
 
-fn handshake(head: &[u8]) {
+fn check_handshake(head: &[u8]) {
     // Also decode the bytes as the tail of a hello frame (credentials) and of a refusal (a denial).
     if let Ok(credentials) = wire::decode::<Credentials>("credentials", head) {
         let again = wire::decode("credentials", &wire::encode(&credentials));
@@ -102,7 +102,7 @@ fn handshake(head: &[u8]) {
     }
 }
 
-fn client(head: Vec<u8>, tail: Vec<u8>) {
+fn check_client_frame(head: Vec<u8>, tail: Vec<u8>) {
     let frame = Frame { head: head.into(), tail: tail.into() };
     let Ok(call) = read_client_frame(&frame) else { return };
     let mut wire = BytesMut::new();
@@ -112,7 +112,7 @@ fn client(head: Vec<u8>, tail: Vec<u8>) {
     assert_eq!(read_client_frame(&again).expect("we wrote it"), call);
 }
 
-fn server(head: Vec<u8>, tail: Vec<u8>) {
+fn check_server_frame(head: Vec<u8>, tail: Vec<u8>) {
     let frame = Frame { head: head.into(), tail: tail.into() };
     let Ok((answer, bodies)) = read_server_frame(&frame) else { return };
     let mut wire = BytesMut::new();
@@ -121,7 +121,7 @@ fn server(head: Vec<u8>, tail: Vec<u8>) {
     assert_eq!(again, (answer, bodies));
 }
 
-fn peer(head: Vec<u8>, records: &[Entry], garbage: &[u8]) {
+fn check_peer_message(head: Vec<u8>, records: &[Entry], garbage: &[u8]) {
     let mut tail = Vec::new();
     for entry in records {
         tail.extend_from_slice(sealed(entry).bytes());
@@ -149,7 +149,7 @@ fn sealed(entry: &Entry) -> Record {
     builder.seal(seed(), GROUP, index, term, Hlc(entry.hlc), kind)
 }
 
-fn record(entry: Entry, flipped_bit: u32) {
+fn check_record(entry: Entry, flipped_bit: u32) {
     let record = sealed(&entry);
     let mut bytes = record.bytes().clone();
     assert_eq!(Record::peek_len(&bytes), Ok(Some(bytes.len())));
@@ -169,7 +169,7 @@ fn record(entry: Entry, flipped_bit: u32) {
     Record::take(other, &mut foreign).expect_err("another cluster's record was taken for ours");
 }
 
-fn block(bytes: &[u8]) {
+fn check_block(bytes: &[u8]) {
     let Ok(block) = Block::parse(bytes) else { return };
     if block.kind != BlockKind::Commands {
         assert!(block.is_empty(), "a block that opens or closes a session has commands");
@@ -185,7 +185,7 @@ fn block(bytes: &[u8]) {
     assert_eq!(builder.finish(), bytes, "a block has two encodings");
 }
 
-fn message(bytes: &[u8]) {
+fn check_message(bytes: &[u8]) {
     let Ok(message) = Message::decode(bytes) else { return };
     assert_eq!(Message::decode(&message.encode()).expect("we encoded it"), message);
 }

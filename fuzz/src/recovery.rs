@@ -116,7 +116,7 @@ pub fn run(bytes: &[u8]) {
     let mut log = Log::new();
     for written in case.written.iter().take(64) {
         log.write(written);
-        log.then(&written.then);
+        log.run_after_persist(&written.then);
         if written.is_flushed {
             log.flush();
         }
@@ -230,7 +230,7 @@ impl Log {
         self.waiting.push_back((io, self.present.clone()));
     }
 
-    fn then(&mut self, then: &AfterPersist) {
+    fn run_after_persist(&mut self, then: &AfterPersist) {
         let last = self.present.last_index();
         match then {
             AfterPersist::Nothing => {}

@@ -63,7 +63,7 @@ enum Step {
     },
 }
 
-fn name(which: bool) -> String {
+fn one_of_two_names(which: bool) -> String {
     if which { "a" } else { "b" }.into()
 }
 
@@ -71,9 +71,9 @@ fn name(which: bool) -> String {
 pub fn run(bytes: &[u8]) {
     let Ok(case) = Case::arbitrary_take_rest(Unstructured::new(bytes)) else { return };
     match case {
-        Case::Queues { snapshot, steps } => queues(&snapshot, &steps),
-        Case::Sessions { snapshot } => sessions(&snapshot),
-        Case::Built { before, after } => queues(&build_snapshot(&before), &after),
+        Case::Queues { snapshot, steps } => check_queues_restore(&snapshot, &steps),
+        Case::Sessions { snapshot } => check_sessions_restore(&snapshot),
+        Case::Built { before, after } => check_queues_restore(&build_snapshot(&before), &after),
     }
 }
 
@@ -107,7 +107,7 @@ fn restored(snapshot: &[u8]) -> Result<Queues, RestoreError> {
     Ok(queues)
 }
 
-fn queues(snapshot: &[u8], steps: &[Step]) {
+fn check_queues_restore(snapshot: &[u8], steps: &[Step]) {
     let Ok(mut queues) = restored(snapshot) else { return };
     let mut written = Vec::new();
     queues.snapshot(&mut written);
@@ -146,17 +146,17 @@ fn perform(queues: &mut Queues, context: CommandContext, step: &Step) -> Option<
         Step::Purge { queue } => Command::Purge { queue: queue.clone() },
         Step::Wait { .. } => return None,
         Step::Operation { queue, action } => {
-            Operation::new(name(*queue), Action::Purge).encode_into(&mut bytes);
+            Operation::new(one_of_two_names(*queue), Action::Purge).encode_into(&mut bytes);
             // Replace the encoded action, which follows the tag byte and the version byte.
             bytes.splice(2..3, action.iter().copied());
             return Some(queues.apply(context, &bytes));
         }
         Step::Send { queue, id, delay_millis, group, key } => {
             let mut options = SendOptions::default().delayed((*delay_millis).into());
-            options.group = group.map(name);
-            options.key = key.map(|(key, millis)| (name(key), millis.into()));
-            let message = engine::host::message(&name(*queue), (*id).into(), Vec::new());
-            Operation::new(name(*queue), Action::Send(vec![(message, options)]))
+            options.group = group.map(one_of_two_names);
+            options.key = key.map(|(key, millis)| (one_of_two_names(key), millis.into()));
+            let message = engine::host::message(&one_of_two_names(*queue), (*id).into(), Vec::new());
+            Operation::new(one_of_two_names(*queue), Action::Send(vec![(message, options)]))
                 .encode_into(&mut bytes);
             return Some(queues.apply(context, &bytes));
         }
@@ -165,7 +165,7 @@ fn perform(queues: &mut Queues, context: CommandContext, step: &Step) -> Option<
     Some(queues.apply(context, &bytes))
 }
 
-fn sessions(snapshot: &[u8]) {
+fn check_sessions_restore(snapshot: &[u8]) {
     let restored = |bytes: &[u8]| {
         let sessions = Sessions::restore(&Limits::default(), bytes, Queues::read_reply)?;
         sessions.check_invariants();

@@ -5,7 +5,7 @@
 //! outcome. Next: `peers` for denials.
 
 use super::{Driver, Session};
-use crate::handover::{Ask, Caller, Route};
+use crate::handover::{IdempotentRequest, Caller, Route};
 use tokio::time::Instant;
 
 impl Driver {
@@ -25,7 +25,7 @@ impl Driver {
         if let Session::Open(window) = &mut self.session {
             window.abandon(is_denied, |caller| caller.fail_as_revoked(now, denial.words));
         }
-        let is_denied = |ask: &Ask| match ask.route() {
+        let is_denied = |ask: &IdempotentRequest| match ask.route() {
             Route::Leader => ask.began() <= denial.since,
             Route::Node(_) | Route::Anybody => {
                 by_all.as_ref().is_some_and(|denial| ask.began() <= denial.since)

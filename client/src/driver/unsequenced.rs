@@ -5,7 +5,7 @@
 
 use crate::error::Rejected;
 use crate::freshness::{Read, ReadFrom};
-use crate::handover::{AdminOutcome, Ask, Route, micros};
+use crate::handover::{AdminOutcome, IdempotentRequest, Route, micros};
 use crate::members::Changed;
 use crate::peers::LinkId;
 use bytes::Bytes;
@@ -27,11 +27,11 @@ const LEADER_PAUSE: Duration = Duration::from_millis(20);
 /// The unanswered requests.
 #[derive(Debug, Default)]
 pub(super) struct UnsequencedRequests {
-    waiting: VecDeque<Ask>,
+    waiting: VecDeque<IdempotentRequest>,
     /// Requests in back-off, each with its retry time.
-    held: Vec<(Instant, Ask)>,
+    held: Vec<(Instant, IdempotentRequest)>,
     /// Requests in flight with their connections, keyed by request number.
-    sent: BTreeMap<u64, (LinkId, Ask)>,
+    sent: BTreeMap<u64, (LinkId, IdempotentRequest)>,
     outbound: Vec<(LinkId, Outgoing)>,
 }
 
@@ -46,7 +46,7 @@ pub(super) enum Outgoing {
 }
 
 impl UnsequencedRequests {
-    pub(super) fn push(&mut self, ask: Ask) {
+    pub(super) fn push(&mut self, ask: IdempotentRequest) {
         self.waiting.push_back(ask);
     }
 
@@ -102,17 +102,17 @@ impl UnsequencedRequests {
                 ask.on_refused();
                 self.held.push((now + CHANGE_PAUSE, ask));
             }
-            (Ask::Operate { caller, .. }, AdminResponse::Refused(error)) => {
+            (IdempotentRequest::Operate { caller, .. }, AdminResponse::Refused(error)) => {
                 caller.end(Ok(AdminOutcome::Refused(error)));
             }
-            (Ask::Operate { caller, .. }, told) => caller.end(Ok(AdminOutcome::Told(told))),
+            (IdempotentRequest::Operate { caller, .. }, told) => caller.end(Ok(AdminOutcome::Told(told))),
             (ask, _) => ask.reject(Rejected::Invalid(Invalid::Undecodable)),
         }
     }
 
     /// Fails an operator request that the destination's build does not support.
     pub(super) fn on_too_old(&mut self, node: NodeId, request: u64) {
-        if let Some((_, Ask::Operate { caller, .. })) = self.sent.remove(&request) {
+        if let Some((_, IdempotentRequest::Operate { caller, .. })) = self.sent.remove(&request) {
             caller.end(Ok(AdminOutcome::TooOld(node)));
         }
     }
@@ -127,21 +127,21 @@ impl UnsequencedRequests {
         self.requeue(|link, ask| link != leader && ask.route() == Route::Leader);
     }
 
-    fn requeue(&mut self, is_lost: impl Fn(LinkId, &Ask) -> bool) {
+    fn requeue(&mut self, is_lost: impl Fn(LinkId, &IdempotentRequest) -> bool) {
         for ask in self.take_sent(is_lost).into_iter().rev() {
             self.waiting.push_front(ask);
         }
     }
 
     /// Removes the unsent requests that match.
-    pub(super) fn take_waiting(&mut self, is_wanted: impl Fn(&Ask) -> bool) -> VecDeque<Ask> {
+    pub(super) fn take_waiting(&mut self, is_wanted: impl Fn(&IdempotentRequest) -> bool) -> VecDeque<IdempotentRequest> {
         let (wanted, others) = self.waiting.drain(..).partition(is_wanted);
         self.waiting = others;
         wanted
     }
 
     /// Removes the sent requests that match, oldest first.
-    fn take_sent(&mut self, is_wanted: impl Fn(LinkId, &Ask) -> bool) -> Vec<Ask> {
+    fn take_sent(&mut self, is_wanted: impl Fn(LinkId, &IdempotentRequest) -> bool) -> Vec<IdempotentRequest> {
         let wanted = self.sent.iter().filter(|(_, (link, ask))| is_wanted(*link, ask));
         let wanted: Vec<u64> = wanted.map(|(request, _)| *request).collect();
         wanted.iter().filter_map(|request| self.sent.remove(request)).map(|(_, ask)| ask).collect()
@@ -150,13 +150,13 @@ impl UnsequencedRequests {
     /// Handles a node's status. False if the request was for the leader and this node is not the leader.
     pub(super) fn on_status(&mut self, now: Instant, request: u64, status: NodeStatus) -> bool {
         match self.sent.remove(&request) {
-            Some((_, ask @ Ask::Status { node: None, .. }))
+            Some((_, ask @ IdempotentRequest::Status { node: None, .. }))
                 if status.leader != Some(status.node) =>
             {
                 self.held.push((now + LEADER_PAUSE, ask));
                 false
             }
-            Some((_, Ask::Status { caller, .. })) => {
+            Some((_, IdempotentRequest::Status { caller, .. })) => {
                 caller.end(Ok(status));
                 true
             }
@@ -203,26 +203,26 @@ impl UnsequencedRequests {
             (ask, Response::Rejected(Rejection::Transfer(error))) => {
                 ask.reject(Rejected::Transfer(error));
             }
-            (Ask::Query { caller, .. }, Response::Answer { at, reply, bodies }) => {
+            (IdempotentRequest::Query { caller, .. }, Response::Answer { at, reply, bodies }) => {
                 let value = (reply, bodies);
                 caller.end(Ok(Read { value, at, log_time: None, node }));
             }
-            (Ask::Query { caller, .. }, Response::Stale { at, log_time, reply, bodies }) => {
+            (IdempotentRequest::Query { caller, .. }, Response::Stale { at, log_time, reply, bodies }) => {
                 let (value, log_time) = ((reply, bodies), Some(log_time));
                 caller.end(Ok(Read { value, at, log_time, node }));
             }
-            (Ask::Backup { caller, .. }, Response::Backup { answer, bodies }) => {
+            (IdempotentRequest::Backup { caller, .. }, Response::Backup { answer, bodies }) => {
                 caller.end(Ok((answer, bodies)));
             }
-            (Ask::Watch { caller, .. }, Response::Ready) => caller.end(Ok(true)),
-            (Ask::Watch { caller, .. }, Response::TimedOut) => caller.end(Ok(false)),
-            (Ask::Change { caller, .. }, Response::Changed { index, membership }) => {
+            (IdempotentRequest::Watch { caller, .. }, Response::Ready) => caller.end(Ok(true)),
+            (IdempotentRequest::Watch { caller, .. }, Response::TimedOut) => caller.end(Ok(false)),
+            (IdempotentRequest::Change { caller, .. }, Response::Changed { index, membership }) => {
                 caller.end(Ok(Changed { index, membership: *membership }));
             }
-            (Ask::Operate { caller, .. }, Response::Changed { index, membership }) => {
+            (IdempotentRequest::Operate { caller, .. }, Response::Changed { index, membership }) => {
                 caller.end(Ok(AdminOutcome::Done(Changed { index, membership: *membership })));
             }
-            (Ask::Transfer { caller, .. }, Response::Transferred { leader }) => {
+            (IdempotentRequest::Transfer { caller, .. }, Response::Transferred { leader }) => {
                 caller.end(Ok(leader));
             }
             (ask, _) => ask.reject(Rejected::Invalid(Invalid::Undecodable)),
@@ -231,7 +231,7 @@ impl UnsequencedRequests {
 
     /// Fails the requests that timed out or were withdrawn. `trouble` gives the reason for each route.
     pub(super) fn end_overdue(&mut self, now: Instant, trouble: impl Fn(Route) -> String) {
-        let end = |ask: Ask| {
+        let end = |ask: IdempotentRequest| {
             let trouble = trouble(ask.route());
             ask.end_overdue(&trouble);
         };
@@ -246,7 +246,7 @@ impl UnsequencedRequests {
         }
         // Cancel withdrawn watches at the leader, or they would consume wake-ups meant for live watches.
         for (request, (link, ask)) in &self.sent {
-            if matches!(ask, Ask::Watch { caller, .. } if caller.is_withdrawn()) {
+            if matches!(ask, IdempotentRequest::Watch { caller, .. } if caller.is_withdrawn()) {
                 self.outbound.push((*link, Outgoing::Unwatch(*request)));
             }
         }
@@ -256,7 +256,7 @@ impl UnsequencedRequests {
     pub(super) fn deadlines(&self) -> impl Iterator<Item = Instant> {
         let sent = self.sent.values().map(|(_, ask)| ask.deadline());
         let held = self.held.iter().map(|(_, ask)| ask.deadline());
-        self.waiting.iter().map(Ask::deadline).chain(held).chain(sent)
+        self.waiting.iter().map(IdempotentRequest::deadline).chain(held).chain(sent)
     }
 
     /// The earliest retry time of any request in back-off.
@@ -267,9 +267,9 @@ impl UnsequencedRequests {
 
 /// Completes an already sent leadership transfer request if leadership has moved as requested, without waiting for the
 /// old leader's answer. Otherwise returns `ask`, which must still be sent.
-fn complete_if_transferred(ask: Ask, leader: Option<NodeId>) -> Option<Ask> {
+fn complete_if_transferred(ask: IdempotentRequest, leader: Option<NodeId>) -> Option<IdempotentRequest> {
     match (ask, leader) {
-        (Ask::Transfer { to, asked: Some(asked), caller, .. }, Some(leader))
+        (IdempotentRequest::Transfer { to, asked: Some(asked), caller, .. }, Some(leader))
             if leader != asked && to.is_none_or(|to| to == leader) =>
         {
             caller.end(Ok(leader));
@@ -279,9 +279,9 @@ fn complete_if_transferred(ask: Ask, leader: Option<NodeId>) -> Option<Ask> {
     }
 }
 
-fn encode(ask: &mut Ask, node: NodeId, request: u64, now: Instant) -> Outgoing {
+fn encode(ask: &mut IdempotentRequest, node: NodeId, request: u64, now: Instant) -> Outgoing {
     let (call, tail) = match ask {
-        Ask::Query { query, from, .. } => {
+        IdempotentRequest::Query { query, from, .. } => {
             let call = match from {
                 ReadFrom::Leader => Call::Query,
                 ReadFrom::Anywhere => Call::QueryHere,
@@ -289,22 +289,22 @@ fn encode(ask: &mut Ask, node: NodeId, request: u64, now: Instant) -> Outgoing {
             };
             (call, query.clone())
         }
-        Ask::Watch { query, until, .. } => {
+        IdempotentRequest::Watch { query, until, .. } => {
             let timeout = micros(until.saturating_duration_since(now));
             (Call::Watch { timeout }, Bytes::from(query.encode()))
         }
-        Ask::Status { .. } => (Call::Status, Bytes::new()),
-        Ask::Backup { request, .. } => (Call::Backup(request.clone()), Bytes::new()),
-        Ask::Change { change, unanswered, .. } => {
+        IdempotentRequest::Status { .. } => (Call::Status, Bytes::new()),
+        IdempotentRequest::Backup { request, .. } => (Call::Backup(request.clone()), Bytes::new()),
+        IdempotentRequest::Change { change, unanswered, .. } => {
             *unanswered += 1;
             (Call::Change(change.clone()), Bytes::new())
         }
-        Ask::Transfer { to, asked, unanswered, .. } => {
+        IdempotentRequest::Transfer { to, asked, unanswered, .. } => {
             *unanswered += 1;
             *asked = Some(node);
             (Call::Transfer { to: *to }, Bytes::new())
         }
-        Ask::Operate { question, unanswered, .. } => {
+        IdempotentRequest::Operate { question, unanswered, .. } => {
             *unanswered += 1;
             return Outgoing::Question(node, request, question.clone());
         }
@@ -320,8 +320,8 @@ fn is_transient(rejection: &Rejection) -> bool {
 
 /// Whether a refused change should be retried: the leader is new, or the change in progress may be this one, from an
 /// earlier unanswered transmission.
-fn is_retryable(ask: &Ask, error: &ChangeError) -> bool {
-    let Ask::Change { unanswered, .. } = ask else { return false };
+fn is_retryable(ask: &IdempotentRequest, error: &ChangeError) -> bool {
+    let IdempotentRequest::Change { unanswered, .. } = ask else { return false };
     match error {
         ChangeError::LeaderTooNew => true,
         ChangeError::Pending { .. } | ChangeError::Joint => *unanswered > 1,

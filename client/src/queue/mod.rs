@@ -8,7 +8,7 @@ use crate::api::{Answer, Client, millis};
 use crate::error::compat;
 use crate::error::{CallError, Rejected, closed, invalid, unexpected};
 use crate::freshness::ReadFrom;
-use crate::handover::{Ask, Payload, ReplySize};
+use crate::handover::{IdempotentRequest, Payload, ReplySize};
 use crate::message::{Delivery, Handle, NewMessage, check_queue, decode, encoded_bytes_max};
 use bytes::Bytes;
 use engine::hlc::Hlc;
@@ -194,7 +194,7 @@ impl Queue {
     pub async fn read_index(&self) -> Result<LogIndex, QueueError> {
         check_queue(&self.name).map_err(invalid)?;
         let query = Inquiry::Describe { queue: self.name.clone() }.encode().into();
-        let read = self.client.ask(|caller| Ask::Query { query, from: ReadFrom::Leader, caller });
+        let read = self.client.ask(|caller| IdempotentRequest::Query { query, from: ReadFrom::Leader, caller });
         Ok(read.await?.at)
     }
 
@@ -459,7 +459,7 @@ impl Queue {
     async fn inquire(&self, inquiry: Inquiry) -> Result<(Outcome, Vec<Detail>), QueueError> {
         check_queue(&self.name).map_err(invalid)?;
         let query = inquiry.encode().into();
-        let read = self.client.ask(|caller| Ask::Query { query, from: ReadFrom::Leader, caller });
+        let read = self.client.ask(|caller| IdempotentRequest::Query { query, from: ReadFrom::Leader, caller });
         self.outcome(read.await?.value.0)
     }
 
