@@ -3,20 +3,22 @@
 //! Validates a call locally, hands it to the driver, and converts the reply to the call's result type. Never talks to a
 //! node itself. Next: `driver`.
 
-use crate::connection::ROUND_TRIPS_ALLOWED;
-use crate::driver::{Driver, Ports, Published};
+use crate::connection::TIMEOUT_EXTRA_ROUND_TRIPS;
+use crate::driver::{Driver, DriverChannels, DriverStatus};
 use crate::entropy::Entropy;
 use crate::error::{
-    CallError, ConnectError, Rejected, closed, full_or_unexpected, invalid, no_entropy,
+    CallError, ConnectError, Rejected, closed, full_or_unexpected_error, invalid, no_entropy,
 };
-use crate::handover::{IdempotentRequest, Caller, CommandCall, Payload, ReplySize, ReplyWithBodies};
+use crate::handover::{
+    Caller, CommandCall, IdempotentRequest, Payload, ReplySize, ReplyWithBodies,
+};
 use crate::members::{Changed, Members};
 use crate::message::{NewMessage, check_count, encoded_bytes_max};
 use crate::options::{Cluster, Options};
 use crate::pass::Pass;
 use crate::peers::DIAL_TIMEOUT;
 use crate::transient::TransientIdSupport;
-use crate::unfinished::{InFlightRequest, Unfinished};
+use crate::unfinished::{InFlightRequest, ResumableRequests};
 use crate::withdrawal::Withdrawal;
 use engine::block::{BLOCK_HEADER_BYTES, LENGTH_BYTES};
 use engine::ids::{MessageId, NodeId};
@@ -47,10 +49,10 @@ const RESOLVER_EXTRA_TIMEOUT: Duration = Duration::from_secs(10);
 /// copy, or copy before the first call that changes state.
 #[derive(Clone, Debug)]
 pub struct Client {
-    ports: Arc<Ports>,
+    ports: Arc<DriverChannels>,
     entropy: Arc<Entropy>,
     timeout: Duration,
-    pub(crate) unfinished: Arc<Unfinished>,
+    pub(crate) unfinished: Arc<ResumableRequests>,
     transient: Arc<TransientIdSupport>,
     /// The client's credentials, in a secured cluster.
     pass: Option<Arc<Pass>>,
@@ -123,7 +125,7 @@ impl Client {
             () = all_addresses_failed(published, patience) => false,
         };
         if !is_up {
-            let Published { troubles: mut attempts, denial, .. } = published.borrow().clone();
+            let DriverStatus { troubles: mut attempts, denial, .. } = published.borrow().clone();
             if let Some(denial) = denial {
                 crate::error::mark_denial(&mut attempts, &denial);
             }
@@ -147,7 +149,7 @@ impl Client {
     #[doc(hidden)]
     #[must_use]
     pub fn allow_for_distance(&self, timeout: Duration) -> Duration {
-        timeout + self.ports.published.borrow().round_trip * ROUND_TRIPS_ALLOWED
+        timeout + self.ports.published.borrow().round_trip * TIMEOUT_EXTRA_ROUND_TRIPS
     }
 
     /// A handle on this client whose calls are cancelled when `withdrawal` is withdrawn.
@@ -207,7 +209,7 @@ impl Client {
         match self.submit_send(messages?, are_minted).await?.await.map_err(closed)??.0 {
             Reply::SentOne(sent) => Ok(vec![sent]),
             Reply::SentMany(sent) => Ok(sent),
-            other => Err(full_or_unexpected(&other)),
+            other => Err(full_or_unexpected_error(&other)),
         }
     }
 
@@ -224,7 +226,12 @@ impl Client {
         let query = Query::Available { queue: queue.clone() };
         let timeout = until.saturating_duration_since(now) + self.timeout;
         let (caller, answer) = Caller::new(timeout, self.withdrawal.clone());
-        hand_over(&self.ports.asks, IdempotentRequest::Watch { query, until, caller }, self.timeout).await?;
+        send_to_driver(
+            &self.ports.asks,
+            IdempotentRequest::Watch { query, until, caller },
+            self.timeout,
+        )
+        .await?;
         if !is_resumable {
             return answer.await.map_err(closed)?;
         }
@@ -258,7 +265,8 @@ impl Client {
     /// # Errors
     /// See [`CallError`]. Leadership that cannot be handed over is rejected with [`Rejected::Transfer`].
     pub async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, CallError> {
-        self.ask(|caller| IdempotentRequest::Transfer { to, asked: None, unanswered: 0, caller }).await
+        self.ask(|caller| IdempotentRequest::Transfer { to, asked: None, unanswered: 0, caller })
+            .await
     }
 
     /// The client's current view of the cluster: its members and leader.
@@ -295,9 +303,12 @@ impl Client {
     }
 
     /// Passes a request that needs no session to the background task, and waits for the answer.
-    pub(crate) async fn ask<R>(&self, ask: impl FnOnce(Caller<R>) -> IdempotentRequest) -> Result<R, CallError> {
+    pub(crate) async fn ask<R>(
+        &self,
+        ask: impl FnOnce(Caller<R>) -> IdempotentRequest,
+    ) -> Result<R, CallError> {
         let (caller, answer) = Caller::new(self.timeout, self.withdrawal.clone());
-        hand_over(&self.ports.asks, ask(caller), self.timeout).await?;
+        send_to_driver(&self.ports.asks, ask(caller), self.timeout).await?;
         answer.await.map_err(closed)?
     }
 
@@ -308,11 +319,12 @@ impl Client {
         are_minted: bool,
     ) -> Result<Answer, CallError> {
         let (count, bytes_max) = (messages.len(), messages.iter().map(encoded_bytes_max).sum());
-        let payload =
-            match are_minted && self.transient.is_taken(count, &self.ports.asks, self.timeout) {
-                true => Payload::Transient(messages),
-                false => Payload::Fresh(Command::Send { messages }),
-            };
+        let payload = match are_minted
+            && self.transient.poll_cluster_support(count, &self.ports.asks, self.timeout)
+        {
+            true => Payload::Transient(messages),
+            false => Payload::Fresh(Command::Send { messages }),
+        };
         self.submit_payload(payload, bytes_max, ReplySize::Items(count)).await
     }
 
@@ -331,19 +343,22 @@ impl Client {
         let (ReplySize::Items(reply_items) | ReplySize::Deliveries(reply_items)) = reply;
         let bytes_max = LENGTH_BYTES + COMMAND_FIXED_BYTES + bytes_max;
         let call = CommandCall { payload, bytes_max, reply_items, caller };
-        hand_over(&self.ports.commands, call, self.timeout).await?;
+        send_to_driver(&self.ports.commands, call, self.timeout).await?;
         Ok(answer)
     }
 }
 
 /// Waits until the driver's published state meets the condition; false if the driver ends first.
-async fn wait_for(news: &watch::Receiver<Published>, condition: fn(&Published) -> bool) -> bool {
+async fn wait_for(
+    news: &watch::Receiver<DriverStatus>,
+    condition: fn(&DriverStatus) -> bool,
+) -> bool {
     news.clone().wait_for(condition).await.is_ok()
 }
 
 /// Completes when the connect timeout expires. A pending DNS lookup extends the timeout, as does connecting to the
 /// addresses that it returns.
-async fn connect_timed_out(news: &watch::Receiver<Published>, connect_timeout: Duration) {
+async fn connect_timed_out(news: &watch::Receiver<DriverStatus>, connect_timeout: Duration) {
     tokio::time::sleep(connect_timeout).await;
     if news.borrow().is_resolving {
         let resolved = wait_for(news, |news| !news.is_resolving);
@@ -353,14 +368,18 @@ async fn connect_timed_out(news: &watch::Receiver<Published>, connect_timeout: D
 }
 
 /// Completes once `patience` has elapsed and every address has failed definitively.
-async fn all_addresses_failed(news: &watch::Receiver<Published>, patience: Duration) {
+async fn all_addresses_failed(news: &watch::Receiver<DriverStatus>, patience: Duration) {
     tokio::time::sleep(patience).await;
     wait_for(news, |news| news.is_nobody_there).await;
 }
 
 pub(crate) type Answer = oneshot::Receiver<Result<ReplyWithBodies, CallError>>;
 
-async fn hand_over<T>(port: &mpsc::Sender<T>, call: T, timeout: Duration) -> Result<(), CallError> {
+async fn send_to_driver<T>(
+    port: &mpsc::Sender<T>,
+    call: T,
+    timeout: Duration,
+) -> Result<(), CallError> {
     let call = match port.try_send(call) {
         Ok(()) => return Ok(()),
         Err(mpsc::error::TrySendError::Closed(_)) => return Err(Rejected::Closed.into()),

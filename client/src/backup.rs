@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Pause before a member is asked again whether its snapshot is ready.
-const READY_PAUSE: Duration = Duration::from_millis(50);
+const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a member may take to save its snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -102,7 +102,7 @@ pub enum BackupProgress {
 }
 
 /// A backup that is being pulled from one member.
-struct Pull<'a> {
+struct BackupDownload<'a> {
     client: &'a Client,
     node: NodeId,
     backup: u64,
@@ -121,10 +121,11 @@ impl Client {
         mut tell: impl FnMut(BackupProgress),
     ) -> Result<Header, BackupError> {
         let query = Query::List { after: None, max: 1 }.encode().into();
-        let wanted =
-            self.ask(|caller| IdempotentRequest::Query { query, from: ReadFrom::Leader, caller }).await?;
+        let wanted = self
+            .ask(|caller| IdempotentRequest::Query { query, from: ReadFrom::Leader, caller })
+            .await?;
         let name = self.mint_id().0[..8].try_into().expect("eight bytes of sixteen");
-        let pull = Pull { client: self, node, backup: u64::from_le_bytes(name) };
+        let pull = BackupDownload { client: self, node, backup: u64::from_le_bytes(name) };
         let done = pull.run(wanted.at, &mut write, &mut tell).await;
         // If this request is lost, the member releases the backup after a timeout.
         let _ended = pull.ask(BackupRequest::End { backup: pull.backup }).await;
@@ -132,7 +133,7 @@ impl Client {
     }
 }
 
-impl Pull<'_> {
+impl BackupDownload<'_> {
     async fn run(
         &self,
         wanted: LogIndex,
@@ -145,7 +146,7 @@ impl Pull<'_> {
         let (mut encoder, bytes) = Encoder::new(&header);
         write(&bytes)?;
         let state = self.pull_state(&header.meta, &mut encoder, write, tell).await?;
-        let state = state.finish().map_err(|error| self.wrong(error.to_string()))?;
+        let state = state.finish().map_err(|error| self.invalid_response(error.to_string()))?;
         let live = state.live_entries();
         // Free the snapshot early: pulling the records, which may be many, needs only their list.
         drop(state);
@@ -184,7 +185,7 @@ impl Pull<'_> {
             if now >= begun_at + SNAPSHOT_TIMEOUT {
                 return Err(BackupError::NotReady { node, after: SNAPSHOT_TIMEOUT });
             }
-            tokio::time::sleep(READY_PAUSE).await;
+            tokio::time::sleep(SNAPSHOT_POLL_INTERVAL).await;
         }
     }
 
@@ -237,7 +238,9 @@ impl Pull<'_> {
                 let is_it = record.as_ref().is_ok_and(|record| record.index() == *index);
                 if !is_it || !rest.is_empty() {
                     let found = record.map_or_else(|error| error.to_string(), |_| "another".into());
-                    return Err(self.wrong(format!("a wrong record for entry {index}: {found}")));
+                    return Err(
+                        self.invalid_response(format!("a wrong record for entry {index}: {found}"))
+                    );
                 }
             }
             write(&encoder.records(&bodies))?;
@@ -249,10 +252,13 @@ impl Pull<'_> {
     }
 
     async fn ask(&self, request: BackupRequest) -> Result<(BackupAnswer, Vec<Bytes>), BackupError> {
-        Ok(self.client.ask(|caller| IdempotentRequest::Backup { node: self.node, request, caller }).await?)
+        Ok(self
+            .client
+            .ask(|caller| IdempotentRequest::Backup { node: self.node, request, caller })
+            .await?)
     }
 
-    fn wrong(&self, what: String) -> BackupError {
+    fn invalid_response(&self, what: String) -> BackupError {
         BackupError::Wrong { node: self.node, what }
     }
 
@@ -266,7 +272,9 @@ impl Pull<'_> {
             | BackupAnswer::Ready { .. }
             | BackupAnswer::State
             | BackupAnswer::Records
-            | BackupAnswer::Ended => self.wrong("an answer to something else".to_owned()),
+            | BackupAnswer::Ended => {
+                self.invalid_response("an answer to something else".to_owned())
+            }
         }
     }
 }

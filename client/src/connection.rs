@@ -5,7 +5,7 @@
 //! ends the connection. Next: `peers` for who dials again and when.
 
 use crate::pass::Pass;
-use crate::tls::{UNVERIFIED_STEP_BYTES, Watched, Wire};
+use crate::tls::{LIVENESS_PROOF_BYTES, Watched, Wire};
 use bytes::{Buf, Bytes, BytesMut};
 use engine::ids::ClusterId;
 use engine::limits::bounds::network as bounds;
@@ -28,7 +28,7 @@ use tokio::time::{Instant, timeout};
 const READ_BYTES_MIN: usize = 2 * 1024;
 const READ_BYTES_MAX: usize = 256 * 1024;
 /// Round trips added to a timeout: enough for a TLS handshake or a TCP retransmission.
-pub(crate) const ROUND_TRIPS_ALLOWED: u32 = 4;
+pub(crate) const TIMEOUT_EXTRA_ROUND_TRIPS: u32 = 4;
 
 /// A connection after its handshake.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub(crate) struct Connection<S = Watched> {
     is_flushed: bool,
     /// The round-trip time measured while connecting.
     round_trip: Duration,
-    /// Whether data has arrived since the last call of [`take_heard`](Self::take_heard).
+    /// Whether data has arrived since the last call of [`take_received_flag`](Self::take_received_flag).
     has_heard: bool,
 }
 
@@ -65,7 +65,7 @@ impl DialError {
         Self { words, is_nobody_there: true, is_denial: true }
     }
 
-    fn silence(waited: Duration) -> Self {
+    fn timed_out(waited: Duration) -> Self {
         format!("no answer within {} ms", waited.as_millis()).into()
     }
 
@@ -119,31 +119,32 @@ pub(crate) async fn dial(
 ) -> Result<(Connection, Welcome), DialError> {
     let begun_at = Instant::now();
     let stream = timeout(patience, TcpStream::connect(address.as_str())).await;
-    let stream = stream.map_err(|_| DialError::silence(patience))?.map_err(|error| DialError {
-        words: format!("cannot connect: {error}"),
-        is_nobody_there: error.kind() == io::ErrorKind::ConnectionRefused,
-        is_denial: false,
-    })?;
+    let stream =
+        stream.map_err(|_| DialError::timed_out(patience))?.map_err(|error| DialError {
+            words: format!("cannot connect: {error}"),
+            is_nobody_there: error.kind() == io::ErrorKind::ConnectionRefused,
+            is_denial: false,
+        })?;
     let connected_in = begun_at.elapsed();
     // Disable Nagle's algorithm, so that small frames do not wait for the acknowledgement of earlier ones.
     stream.set_nodelay(true).map_err(|error| format!("cannot set up the socket: {error}"))?;
     let Handshake { cluster, pass } = handshake;
-    let patience = patience + connected_in * ROUND_TRIPS_ALLOWED;
+    let patience = patience + connected_in * TIMEOUT_EXTRA_ROUND_TRIPS;
     let greeted = timeout(patience.saturating_sub(connected_in), async {
         let Some(pass) = pass else {
-            return greet(Wire::Plain(stream), cluster, Bytes::new()).await;
+            return perform_handshake(Wire::Plain(stream), cluster, Bytes::new()).await;
         };
-        let wire = pass.secure(&address, stream).await?;
-        greet(wire, cluster, encode(&pass.credentials()).into()).await
+        let wire = pass.tls_handshake(&address, stream).await?;
+        perform_handshake(wire, cluster, encode(&pass.credentials()).into()).await
     });
-    let (mut connection, welcome) = greeted.await.map_err(|_| DialError::silence(patience))??;
+    let (mut connection, welcome) = greeted.await.map_err(|_| DialError::timed_out(patience))??;
     // Take the shorter of the TCP connect and the handshake: packet loss or a busy node delays only one of them.
     connection.round_trip = connection.round_trip.min(connected_in);
     Ok((connection, welcome))
 }
 
 /// Performs the handshake on an open stream. `credentials` are empty for an anonymous client.
-async fn greet(
+async fn perform_handshake(
     mut stream: Wire,
     cluster: Option<ClusterId>,
     credentials: Bytes,
@@ -218,12 +219,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     /// Whether data from the node has shown it to be alive since the last call.
-    pub(crate) fn take_heard(&mut self) -> bool {
+    pub(crate) fn take_received_flag(&mut self) -> bool {
         std::mem::take(&mut self.has_heard)
     }
 
     /// Whether a frame has been partially received.
-    pub(crate) fn is_within_frame(&self) -> bool {
+    pub(crate) fn has_partial_frame(&self) -> bool {
         !self.inbound.is_empty()
     }
 
@@ -246,7 +247,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             self.reserve_read_buffer();
             let before = self.inbound.len();
             let read = pin!(self.stream.read_buf(&mut self.inbound)).poll(cx);
-            self.has_heard |= is_sign_of_life(before, &self.inbound);
+            self.has_heard |= read_proves_liveness(before, &self.inbound);
             match read {
                 Poll::Pending => return Ok(()),
                 Poll::Ready(Ok(0)) => return Err("closed by the node".to_owned()),
@@ -309,8 +310,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 }
 
 /// Whether a read that has grown `inbound` from `before` bytes shows that the node is alive.
-fn is_sign_of_life(before: usize, inbound: &[u8]) -> bool {
-    let has_stepped = inbound.len() / UNVERIFIED_STEP_BYTES > before / UNVERIFIED_STEP_BYTES;
+fn read_proves_liveness(before: usize, inbound: &[u8]) -> bool {
+    let has_stepped = inbound.len() / LIVENESS_PROOF_BYTES > before / LIVENESS_PROOF_BYTES;
     has_stepped || inbound.len() > before && wire::has_head(inbound)
 }
 
@@ -329,7 +330,7 @@ mod tests {
             far.write(&ClientFrame::Ping(number), &[]);
             far.outbound[2] ^= u8::from(number == 1);
             assert_eq!((far.poll_write(cx), near.poll_frames(cx, &mut frames)), (Ok(()), Ok(())));
-            assert_eq!(near.take_heard(), number == 0);
+            assert_eq!(near.take_received_flag(), number == 0);
         }
     }
 

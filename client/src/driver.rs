@@ -12,8 +12,8 @@ mod sequenced;
 mod unsequenced;
 
 use crate::entropy::Entropy;
-use crate::handover::{IdempotentRequest, Caller, CommandCall, Route, micros};
-use crate::leadership::{Leadership, REFUSED_PAUSE};
+use crate::handover::{Caller, CommandCall, IdempotentRequest, Route, micros};
+use crate::leadership::{Leadership, REDIRECT_RETRY_DELAY};
 use crate::options::{Cluster, Node, Options};
 use crate::pass::Pass;
 use crate::peers::{LinkId, PeerEvent, Peers};
@@ -41,7 +41,7 @@ const LEADER_GUESS_DELAY: Duration = Duration::from_millis(60);
 
 /// The part of the background task's state that `Client` handles can read.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Published {
+pub(crate) struct DriverStatus {
     pub(crate) cluster: Cluster,
     /// Each failing address with its last error.
     pub(crate) troubles: Vec<(String, String)>,
@@ -57,13 +57,13 @@ pub(crate) struct Published {
 
 /// The channel ends through which `Client` handles talk to the background task.
 #[derive(Clone, Debug)]
-pub(crate) struct Ports {
+pub(crate) struct DriverChannels {
     pub(crate) commands: mpsc::Sender<CommandCall>,
     pub(crate) asks: mpsc::Sender<IdempotentRequest>,
     /// Tells the driver that calls were withdrawn.
     pub(crate) withdrawals: mpsc::Sender<()>,
     pub(crate) keeps_to_leader: Arc<AtomicBool>,
-    pub(crate) published: watch::Receiver<Published>,
+    pub(crate) published: watch::Receiver<DriverStatus>,
 }
 
 enum Session {
@@ -82,7 +82,7 @@ pub(crate) struct Driver {
     asks_intake: mpsc::Receiver<IdempotentRequest>,
     withdrawals: mpsc::Receiver<()>,
     keeps_to_leader: Arc<AtomicBool>,
-    published: watch::Sender<Published>,
+    published: watch::Sender<DriverStatus>,
     peers: Peers,
     leadership: Leadership,
     /// The connection last used for the session's blocks and for requests to the leader.
@@ -121,12 +121,12 @@ impl Driver {
         options: Options,
         pass: Option<Arc<Pass>>,
         entropy: Arc<Entropy>,
-    ) -> (Self, Ports) {
+    ) -> (Self, DriverChannels) {
         let (commands_in, commands) = mpsc::channel(options.window_clamped());
         let (asks_in, asks_intake) = mpsc::channel(options.window_clamped());
-        let (published, published_out) = watch::channel(Published::default());
+        let (published, published_out) = watch::channel(DriverStatus::default());
         let (withdrawals_in, withdrawals) = mpsc::channel(1);
-        let ports = Ports {
+        let ports = DriverChannels {
             commands: commands_in,
             asks: asks_in,
             withdrawals: withdrawals_in,
@@ -170,19 +170,19 @@ impl Driver {
         while let Some(event) = self.peers.events().pop_front() {
             self.on_event(now, event);
         }
-        self.take_calls(cx, now);
-        self.end_overdue(now);
+        self.receive_new_calls(cx, now);
+        self.fail_timed_out(now);
         if self.keeps_to_leader.load(Ordering::Relaxed) {
             let leader = self.leadership.leader().and_then(|leader| self.peers.link_to(leader));
-            self.peers.keep_only(leader, self.is_work_left(), now);
+            self.peers.keep_only_leader_connection(leader, self.is_work_left(), now);
         }
         self.follow_leader(now);
         if self.paused_until.is_none_or(|until| until <= now) {
             self.paused_until = None;
-            self.send_session(now);
+            self.send_session_requests(now);
         }
         self.send_unsequenced(now);
-        self.end_denied(now);
+        self.fail_as_denied(now);
         self.peers.poll_write(cx, now);
         if !self.peers.events().is_empty() {
             cx.waker().wake_by_ref();
@@ -229,7 +229,7 @@ impl Driver {
     fn on_down(&mut self, now: Instant, link: LinkId) {
         self.needs_publish = true;
         self.body_trouble = None;
-        self.asks.on_lost(link);
+        self.asks.on_connection_lost(link);
         if self.target == Some(link) {
             self.forget_target();
         }
@@ -268,7 +268,7 @@ impl Driver {
             ServerFrame::Status { request, status } => {
                 let leader = status.leader;
                 if !self.asks.on_status(now, request, *status) {
-                    self.leadership.on_refusal(node, leader);
+                    self.leadership.on_not_leader(node, leader);
                 }
             }
             ServerFrame::Response { request, answer, .. } => {
@@ -276,7 +276,7 @@ impl Driver {
                 self.body_trouble = None;
                 match &response {
                     Response::Rejected(rejection) => self.on_rejection(now, node, rejection),
-                    Response::Unknown { leader } => self.leadership.on_refusal(node, *leader),
+                    Response::Unknown { leader } => self.leadership.on_not_leader(node, *leader),
                     Response::BodyMissing { entry, is_lost } => {
                         self.on_body_missing(now, node, *entry, *is_lost)
                     }
@@ -303,10 +303,10 @@ impl Driver {
                 "node {node} is still getting entry {entry} of the log, which holds a message of the answer"
             )
         });
-        self.paused_until = Some(now + self.entropy.jittered(REFUSED_PAUSE));
+        self.paused_until = Some(now + self.entropy.jittered(REDIRECT_RETRY_DELAY));
     }
 
-    fn take_calls(&mut self, cx: &mut Context<'_>, now: Instant) {
+    fn receive_new_calls(&mut self, cx: &mut Context<'_>, now: Instant) {
         while self.withdrawals.poll_recv(cx) == Poll::Ready(Some(())) {
             self.next_overdue = Some(now);
         }
@@ -319,7 +319,7 @@ impl Driver {
             }
             for call in self.intake.drain(..) {
                 let end = if call.caller.is_withdrawn() { now } else { call.caller.deadline };
-                self.next_overdue = Some(earlier(self.next_overdue, end));
+                self.next_overdue = Some(earlier_deadline(self.next_overdue, end));
                 self.waiting.push_back(call);
             }
         }
@@ -332,8 +332,8 @@ impl Driver {
                     break;
                 }
                 Poll::Ready(Some(call)) => {
-                    let end = if call.is_over(now) { now } else { call.deadline() };
-                    self.next_overdue = Some(earlier(self.next_overdue, end));
+                    let end = if call.is_expired_or_withdrawn(now) { now } else { call.deadline() };
+                    self.next_overdue = Some(earlier_deadline(self.next_overdue, end));
                     self.asks.push(call);
                 }
             }
@@ -342,11 +342,11 @@ impl Driver {
     }
 
     /// Fails the calls whose deadline has passed, or that were withdrawn.
-    fn end_overdue(&mut self, now: Instant) {
+    fn fail_timed_out(&mut self, now: Instant) {
         if self.next_overdue.is_none_or(|at| at > now) {
             return;
         }
-        let trouble = self.trouble();
+        let trouble = self.timeout_reason();
         for call in std::mem::take(&mut self.waiting) {
             if call.caller.deadline <= now || call.caller.is_withdrawn() {
                 call.caller.reject_as_timed_out(&trouble);
@@ -354,7 +354,7 @@ impl Driver {
                 self.waiting.push_back(call);
             }
         }
-        self.asks.end_overdue(now, |route| match route {
+        self.asks.fail_timed_out(now, |route| match route {
             Route::Node(node) => self.peers.describe_node_failure(node),
             Route::Leader | Route::Anybody => trouble.clone(),
         });
@@ -364,7 +364,7 @@ impl Driver {
             let is_over = |caller: &Caller| {
                 caller.deadline <= now || caller.is_withdrawn() && !caller.is_receiver
             };
-            window.abandon(is_over, |caller| caller.end_unknown(&trouble));
+            window.remove_callers(is_over, |caller| caller.fail_as_unknown(&trouble));
             window.withdraw(Caller::is_withdrawn);
             next = window.callers().map(|caller| caller.deadline).chain(next).min();
         }
@@ -375,7 +375,7 @@ impl Driver {
     }
 
     /// The likely reason why calls are unanswered, for error messages.
-    fn trouble(&self) -> String {
+    fn timeout_reason(&self) -> String {
         let trouble = match &self.body_trouble {
             Some(body_trouble) => body_trouble.clone(),
             None => self.peers.describe_leader_failure(self.leadership.leader()),
@@ -393,7 +393,7 @@ impl Driver {
     }
 
     fn leader_link(&self) -> Option<LinkId> {
-        self.peers.link_to(self.leadership.candidate()?)
+        self.peers.link_to(self.leadership.presumed_leader()?)
     }
 
     /// Switches to the leader's connection. If no leader is known for a while, tries the nodes round-robin.
@@ -405,7 +405,7 @@ impl Driver {
                 .get_or_insert_with(|| now + self.entropy.jittered(LEADER_GUESS_DELAY));
             if guess_at <= now {
                 self.guess_at = None;
-                if let Some(node) = self.peers.next_in_turn() {
+                if let Some(node) = self.peers.next_round_robin() {
                     self.leadership.guess(node);
                 }
             }
@@ -417,13 +417,13 @@ impl Driver {
             && self.target != Some(link)
         {
             self.forget_target();
-            self.asks.on_leader(link);
+            self.asks.on_leader_change(link);
             self.target = Some(link);
         }
     }
 
     fn send_unsequenced(&mut self, now: Instant) {
-        let (candidate, leader) = (self.leadership.candidate(), self.leadership.leader());
+        let (candidate, leader) = (self.leadership.presumed_leader(), self.leadership.leader());
         let ready = self.paused_until.is_none();
         let (peers, round_robin) = (&mut self.peers, &mut self.round_robin);
         let link_to = |peers: &Peers, node| Some((node, peers.link_to(node)?));
@@ -449,7 +449,7 @@ impl Driver {
                 }
                 Outgoing::Question(node, request, question) => {
                     if !peers.write_question(link, request, &question) {
-                        self.asks.on_too_old(node, request);
+                        self.asks.on_unsupported_by_node(node, request);
                     }
                 }
             }
@@ -485,7 +485,7 @@ impl Driver {
                 window.callers().next().is_none() && self.leader_link().is_none()
             }
             Session::Closing { until } => {
-                now >= *until || self.target.is_none_or(|link| self.peers.is_written(link))
+                now >= *until || self.target.is_none_or(|link| self.peers.is_flushed(link))
             }
         }
     }
@@ -505,7 +505,7 @@ impl Driver {
         };
         let mut nodes: Vec<Node> = self.peers.members().iter().map(node).collect();
         nodes.sort_by_key(|node| node.node);
-        let news = Published {
+        let news = DriverStatus {
             cluster: Cluster {
                 // A configured cluster id is published only once a node has answered.
                 cluster: self.peers.cluster().filter(|_| self.has_answer),
@@ -513,8 +513,8 @@ impl Driver {
                 term: self.leadership.term(),
                 nodes,
             },
-            troubles: self.peers.troubles().collect(),
-            is_nobody_there: self.peers.is_nobody_there(),
+            troubles: self.peers.dial_errors().collect(),
+            is_nobody_there: self.peers.all_failed_permanently(),
             is_resolving: self.peers.is_resolving(),
             denial: self.peers.denial().map(|denial| denial.words.to_owned()),
             round_trip: self.peers.round_trip(),
@@ -529,13 +529,13 @@ impl Driver {
             Session::Closing { until } => Some(*until),
             Session::Open(_) | Session::Closed { .. } => None,
         };
-        let release = self.asks.next_release();
+        let release = self.asks.next_retry_time();
         let own = [self.paused_until, self.guess_at, self.next_overdue, closing, release];
         own.into_iter().flatten().chain(self.peers.next_deadline()).min()
     }
 
     /// Arms the timer for the next deadline.
-    fn arm(&mut self, cx: &mut Context<'_>) {
+    fn arm_timer(&mut self, cx: &mut Context<'_>) {
         let Some(deadline) = self.next_deadline() else { return };
         let sleep = match &mut self.sleep {
             // An armed timer keeps its waker. An occasional early wake-up is cheaper than resetting the timer on every
@@ -562,11 +562,11 @@ impl Future for Driver {
         if self.is_finished(now) {
             return Poll::Ready(());
         }
-        self.arm(cx);
+        self.arm_timer(cx);
         Poll::Pending
     }
 }
 
-fn earlier(known: Option<Instant>, other: Instant) -> Instant {
+fn earlier_deadline(known: Option<Instant>, other: Instant) -> Instant {
     known.map_or(other, |known| known.min(other))
 }

@@ -201,7 +201,7 @@ pub(crate) fn invalid(invalid: Invalid) -> CallError {
 }
 
 /// Converts an unsuccessful reply to a command that stores data into an error: either "full" or "unexpected reply".
-pub(crate) fn full_or_unexpected(reply: &Reply) -> CallError {
+pub(crate) fn full_or_unexpected_error(reply: &Reply) -> CallError {
     match Outcome::of(reply) {
         Some(Outcome::Full(full)) => rejected_as_full(&full).into(),
         _ => unexpected(reply),

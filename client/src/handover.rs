@@ -47,7 +47,7 @@ impl<R> Caller<R> {
     }
 
     /// How long the caller has waited, capped at its timeout.
-    fn waited(&self) -> Duration {
+    fn elapsed_wait(&self) -> Duration {
         self.timeout.saturating_sub(self.deadline.saturating_duration_since(Instant::now()))
     }
 
@@ -58,28 +58,28 @@ impl<R> Caller<R> {
 
     /// Rejects a timed-out call that had no effect: it never reached a leader, or it is read-only.
     pub(crate) fn reject_as_timed_out(self, trouble: &str) {
-        let timeout = self.waited();
+        let timeout = self.elapsed_wait();
         self.end(Err(Rejected::Deadline { timeout, trouble: trouble.to_owned() }.into()));
     }
 
-    pub(crate) fn began(&self) -> Instant {
+    pub(crate) fn started_at(&self) -> Instant {
         self.deadline - self.timeout
     }
 
     /// Rejects a call that had no effect, because the cluster denies this client access.
-    pub(crate) fn end_denied(self, why: &str) {
+    pub(crate) fn fail_as_denied(self, why: &str) {
         self.end(Err(denied(why).into()));
     }
 
     /// Reports an unknown outcome: access was revoked, but a leader may already have applied the call.
     pub(crate) fn fail_as_revoked(self, now: Instant, why: &str) {
-        let timeout = now - self.began();
+        let timeout = now - self.started_at();
         self.end(Err(Unknown::Deadline { timeout, trouble: why.to_owned() }.into()));
     }
 
     /// Reports an unknown outcome: the call timed out, but a leader may have applied it.
-    pub(crate) fn end_unknown(self, trouble: &str) {
-        let timeout = self.waited();
+    pub(crate) fn fail_as_unknown(self, trouble: &str) {
+        let timeout = self.elapsed_wait();
         self.end(Err(Unknown::Deadline { timeout, trouble: trouble.to_owned() }.into()));
     }
 }
@@ -163,7 +163,7 @@ impl IdempotentRequest {
     }
 
     /// Whether the request has timed out or was cancelled.
-    pub(crate) fn is_over(&self, now: Instant) -> bool {
+    pub(crate) fn is_expired_or_withdrawn(&self, now: Instant) -> bool {
         with_caller!(self, |caller| caller.is_withdrawn() || caller.deadline <= now)
     }
 
@@ -184,21 +184,21 @@ impl IdempotentRequest {
     }
 
     /// Fails the request because its deadline has passed.
-    pub(crate) fn end_overdue(self, trouble: &str) {
+    pub(crate) fn fail_timed_out(self, trouble: &str) {
         match self {
-            Self::Change { caller, unanswered: 1.., .. } => caller.end_unknown(trouble),
-            Self::Operate { caller, unanswered: 1.., .. } => caller.end_unknown(trouble),
-            Self::Transfer { caller, unanswered: 1.., .. } => caller.end_unknown(trouble),
+            Self::Change { caller, unanswered: 1.., .. } => caller.fail_as_unknown(trouble),
+            Self::Operate { caller, unanswered: 1.., .. } => caller.fail_as_unknown(trouble),
+            Self::Transfer { caller, unanswered: 1.., .. } => caller.fail_as_unknown(trouble),
             ask => with_caller!(ask, |caller| caller.reject_as_timed_out(trouble)),
         }
     }
 
-    pub(crate) fn began(&self) -> Instant {
-        with_caller!(self, |caller| caller.began())
+    pub(crate) fn started_at(&self) -> Instant {
+        with_caller!(self, |caller| caller.started_at())
     }
 
     /// Fails the request because the cluster denies this client access.
-    pub(crate) fn end_denied(self, now: Instant, why: &str) {
+    pub(crate) fn fail_as_denied(self, now: Instant, why: &str) {
         match self {
             Self::Change { caller, unanswered: 1.., .. } => caller.fail_as_revoked(now, why),
             Self::Operate { caller, unanswered: 1.., question: AdminRequest::Ask(_), .. } => {

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 /// Pause after a node answered that it is not the leader, so that two nodes that redirect to each other cause no busy
 /// loop.
-pub(crate) const REFUSED_PAUSE: Duration = Duration::from_millis(5);
+pub(crate) const REDIRECT_RETRY_DELAY: Duration = Duration::from_millis(5);
 /// Delay before a retry after the leader rejected a request as overloaded.
-const FULL_PAUSE: Duration = Duration::from_millis(20);
+const OVERLOAD_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Which node the client presumes to be the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -30,7 +30,7 @@ impl Leadership {
     }
 
     /// The node to send requests to: the known leader, or else the guessed one.
-    pub(crate) fn candidate(&self) -> Option<NodeId> {
+    pub(crate) fn presumed_leader(&self) -> Option<NodeId> {
         self.leader.or(self.guess)
     }
 
@@ -52,21 +52,21 @@ impl Leadership {
     /// Handles a rejection by `from`. Returns the pause before a retry, or `None` if a retry is pointless.
     pub(crate) fn on_rejection(&mut self, from: NodeId, rejection: &Rejection) -> Option<Duration> {
         match rejection {
-            Rejection::NotLeader { leader } => self.on_refusal(from, *leader),
-            Rejection::ShuttingDown => self.on_refusal(from, None),
-            Rejection::Transferring { to } => self.on_refusal(from, Some(*to)),
-            Rejection::Full { .. } => return Some(FULL_PAUSE),
+            Rejection::NotLeader { leader } => self.on_not_leader(from, *leader),
+            Rejection::ShuttingDown => self.on_not_leader(from, None),
+            Rejection::Transferring { to } => self.on_not_leader(from, Some(*to)),
+            Rejection::Full { .. } => return Some(OVERLOAD_RETRY_DELAY),
             Rejection::Malformed { .. }
             | Rejection::NoSpace(_)
             | Rejection::Change(_)
             | Rejection::Transfer(_) => return None,
         }
-        Some(REFUSED_PAUSE)
+        Some(REDIRECT_RETRY_DELAY)
     }
 
     /// Handles a "not the leader" response from `from`. Its leader `hint` carries no term, so it is used only if `from`
     /// was the presumed leader or no leader is known.
-    pub(crate) fn on_refusal(&mut self, from: NodeId, hint: Option<NodeId>) {
+    pub(crate) fn on_not_leader(&mut self, from: NodeId, hint: Option<NodeId>) {
         if self.leader == Some(from) || self.leader.is_none() {
             self.leader = hint.filter(|hinted| *hinted != from);
         }
@@ -112,11 +112,11 @@ mod tests {
     fn a_refusal_by_somebody_else_does_not_shake_the_belief() {
         let mut belief = Leadership::default();
         belief.on_view(&view(4, Some(2)));
-        belief.on_refusal(NodeId(1), Some(NodeId(3)));
+        belief.on_not_leader(NodeId(1), Some(NodeId(3)));
         assert_eq!(belief.leader(), Some(NodeId(2)));
-        belief.on_refusal(NodeId(2), Some(NodeId(3)));
+        belief.on_not_leader(NodeId(2), Some(NodeId(3)));
         assert_eq!(belief.leader(), Some(NodeId(3)));
-        belief.on_refusal(NodeId(3), Some(NodeId(3)));
+        belief.on_not_leader(NodeId(3), Some(NodeId(3)));
         assert_eq!(belief.leader(), None);
     }
 
@@ -124,11 +124,11 @@ mod tests {
     fn a_guess_is_asked_and_never_told_until_it_refuses_or_somebody_is_known() {
         let mut belief = Leadership::default();
         belief.guess(NodeId(1));
-        assert_eq!((belief.candidate(), belief.leader()), (Some(NodeId(1)), None));
-        belief.on_refusal(NodeId(1), None);
-        assert_eq!(belief.candidate(), None);
+        assert_eq!((belief.presumed_leader(), belief.leader()), (Some(NodeId(1)), None));
+        belief.on_not_leader(NodeId(1), None);
+        assert_eq!(belief.presumed_leader(), None);
         belief.guess(NodeId(1));
         belief.on_view(&view(0, Some(2)));
-        assert_eq!(belief.candidate(), Some(NodeId(2)));
+        assert_eq!(belief.presumed_leader(), Some(NodeId(2)));
     }
 }

@@ -9,7 +9,7 @@ mod conversation;
 use crate::error::ConnectError;
 use crate::options::Options;
 use bytes::Bytes;
-use conversation::Conversation;
+use conversation::LeaderRequester;
 use engine::api::{CommandError, Rejection, Shortage};
 use engine::block::{BLOCK_HEADER_BYTES, BlockBuilder, LENGTH_BYTES};
 use engine::ids::{LogIndex, NodeId, Sequence, SessionId};
@@ -152,7 +152,7 @@ enum Session {
 /// For cluster operations (`nodes`, `members`, `status` and `transfer`), connect a [`Client`](crate::Client) to the
 /// same cluster.
 pub struct MachineClient<M> {
-    conversation: Conversation,
+    conversation: LeaderRequester,
     session: Session,
     timeout: Duration,
     machine: PhantomData<fn() -> M>,
@@ -170,7 +170,7 @@ impl<M: StateMachine> MachineClient<M> {
     /// # Errors
     /// Nobody answered within [`Options::connect_timeout`].
     pub async fn connect(addresses: &[String], options: Options) -> Result<Self, ConnectError> {
-        let conversation = Conversation::begin(addresses, &options).await?;
+        let conversation = LeaderRequester::begin(addresses, &options).await?;
         let (session, timeout) = (Session::Closed, options.timeout);
         Ok(Self { conversation, session, timeout, machine: PhantomData })
     }
@@ -240,7 +240,7 @@ impl<M: StateMachine> MachineClient<M> {
             Some((Answer::Answer { reply, .. }, bodies)) => {
                 read::<M>(&reply, &mut bodies.into_iter())
             }
-            answer => Err(self.failure(answer, false)),
+            answer => Err(self.to_machine_error(answer, false)),
         }
     }
 
@@ -266,7 +266,7 @@ impl<M: StateMachine> MachineClient<M> {
         let block = Bytes::from(BlockBuilder::close_session(id));
         match self.conversation.ask(&Call::Propose, &block, until).await.answer {
             Some((Answer::SessionClosed, _)) => self.session = Session::Closed,
-            answer => return Err(self.failure(answer, false)),
+            answer => return Err(self.to_machine_error(answer, false)),
         }
         Ok(())
     }
@@ -282,7 +282,7 @@ impl<M: StateMachine> MachineClient<M> {
         let block = Bytes::from(BlockBuilder::open_session());
         match self.conversation.ask(&Call::Propose, &block, until).await.answer {
             Some((Answer::SessionOpened(id), _)) => Ok((id, Sequence(1))),
-            answer => Err(self.failure(answer, false)),
+            answer => Err(self.to_machine_error(answer, false)),
         }
     }
 
@@ -326,14 +326,14 @@ impl<M: StateMachine> MachineClient<M> {
                 Some((Answer::TooLarge { .. }, _)) if part.len() > 1 => {
                     (at_a_time, is_doubtful) = (part.len() / 2, true);
                 }
-                answer => return Err(self.failure(answer, is_doubtful)),
+                answer => return Err(self.to_machine_error(answer, is_doubtful)),
             }
         }
         Ok(Some(answers))
     }
 
     /// Converts an unsuccessful answer, or a timeout (`None`), to an error.
-    fn failure(
+    fn to_machine_error(
         &self,
         answer: Option<(Answer, Vec<Bytes>)>,
         is_doubtful: bool,
@@ -348,10 +348,10 @@ impl<M: StateMachine> MachineClient<M> {
                 MachineError::Malformed { reason: rejection.to_string() }
             }
             None if !is_doubtful => {
-                let (timeout, trouble) = (self.timeout, self.conversation.trouble());
+                let (timeout, trouble) = (self.timeout, self.conversation.timeout_reason());
                 MachineError::Unreached { timeout, trouble }
             }
-            None => MachineError::Unknown { trouble: self.conversation.trouble() },
+            None => MachineError::Unknown { trouble: self.conversation.timeout_reason() },
             Some(answer) => {
                 let answer: String = format!("{answer:?}").chars().take(80).collect();
                 MachineError::Unknown { trouble: format!("at last a node answered {answer}") }

@@ -144,7 +144,8 @@ impl Members {
     pub fn under_way(&self) -> Option<String> {
         let membership = &self.membership;
         let what = if membership.is_joint() {
-            let (from, to) = (names(membership.outgoing()), names(membership.incoming()));
+            let (from, to) =
+                (format_node_list(membership.outgoing()), format_node_list(membership.incoming()));
             format!("the voters change from {from} to {to}")
         } else if self.membership_index > self.commit_index {
             "the membership changes".to_owned()
@@ -198,8 +199,11 @@ impl Members {
         let share = if of == 0 { 1.0 } else { has as f64 / of as f64 };
         // Rounded down, so that 100% means complete.
         let percent = (share * 100.0).floor();
-        let mut words =
-            format!("{percent}% of the log ({what} {} of {})", grouped(has), grouped(of));
+        let mut words = format!(
+            "{percent}% of the log ({what} {} of {})",
+            with_thousands_separators(has),
+            with_thousands_separators(of)
+        );
         if !member.is_taken && member.match_index == LogIndex::ZERO {
             words.push_str(", and nobody has taken its place yet");
         } else if !member.is_in_touch() {
@@ -238,7 +242,7 @@ impl MemberStatus {
     }
 }
 
-fn names(nodes: &[NodeId]) -> String {
+fn format_node_list(nodes: &[NodeId]) -> String {
     let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     names.join(", ")
 }
@@ -246,12 +250,12 @@ fn names(nodes: &[NodeId]) -> String {
 fn nodes_with_verb(nodes: &[NodeId]) -> String {
     match nodes {
         [node] => format!("node {node} is"),
-        nodes => format!("nodes {} are", names(nodes)),
+        nodes => format!("nodes {} are", format_node_list(nodes)),
     }
 }
 
 /// Formats a number with thousands separators.
-fn grouped(number: u64) -> String {
+fn with_thousands_separators(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() * 4 / 3);
     for (at, digit) in digits.chars().enumerate() {

@@ -52,7 +52,7 @@ impl Client {
     /// # Errors
     /// See [`CallError`]. Also, the leader's release may be too old.
     pub async fn agreement(&self) -> Result<AgreementStatus, OperateError> {
-        match self.told(AdminRequest::Agreement, None).await? {
+        match self.admin_query(AdminRequest::Agreement, None).await? {
             AdminResponse::Agreement(status) => Ok(*status),
             other => Err(OperateError::unexpected(&other)),
         }
@@ -63,7 +63,7 @@ impl Client {
     /// # Errors
     /// See [`CallError`]. Also, the leader's release may be too old.
     pub async fn usage(&self) -> Result<Usage, OperateError> {
-        match self.told(AdminRequest::Usage, None).await? {
+        match self.admin_query(AdminRequest::Usage, None).await? {
             AdminResponse::Usage(usage) => Ok(*usage),
             other => Err(OperateError::unexpected(&other)),
         }
@@ -75,7 +75,7 @@ impl Client {
     /// # Errors
     /// As [`change_settings`](Self::change_settings).
     pub async fn set_state_bytes_max(&self, bytes: Option<u64>) -> Result<Changed, OperateError> {
-        self.done(AdminRequest::Ask(Ask::StateBytesMax(bytes))).await
+        self.admin_change(AdminRequest::Ask(Ask::StateBytesMax(bytes))).await
     }
 
     /// The cluster time, its error bound, each member's time interval, and the accuracy of message stamps.
@@ -83,7 +83,7 @@ impl Client {
     /// # Errors
     /// See [`CallError`]. Also, the leader's release may be too old.
     pub async fn time(&self) -> Result<TimeStatus, OperateError> {
-        match self.told(AdminRequest::Time, None).await? {
+        match self.admin_query(AdminRequest::Time, None).await? {
             AdminResponse::Time(status) => Ok(*status),
             other => Err(OperateError::unexpected(&other)),
         }
@@ -95,7 +95,7 @@ impl Client {
     /// # Errors
     /// See [`CallError`]. Also, the node's release may be too old.
     pub async fn timeline(&self, node: Option<NodeId>) -> Result<TimelineStatus, OperateError> {
-        match self.told(AdminRequest::Timeline, node).await? {
+        match self.admin_query(AdminRequest::Timeline, node).await? {
             AdminResponse::Timeline(status) => Ok(*status),
             other => Err(OperateError::unexpected(&other)),
         }
@@ -108,7 +108,7 @@ impl Client {
     /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or for a
     /// step while the nodes do not agree on the time.
     pub async fn change_time(&self, request: TimeRequest) -> Result<Changed, OperateError> {
-        self.done(AdminRequest::Ask(Ask::Time(request))).await
+        self.admin_change(AdminRequest::Ask(Ask::Time(request))).await
     }
 
     /// For each delivery, in order: when its message was stored, in cluster time. `None` for a message that is no
@@ -118,7 +118,7 @@ impl Client {
     /// See [`CallError`]. Also, the leader's release may be too old.
     pub async fn stamps(&self, deliveries: &[Delivery]) -> Result<Vec<Option<Hlc>>, OperateError> {
         let positions = deliveries.iter().map(|delivery| delivery.handle.0.position).collect();
-        match self.told(AdminRequest::Stamps(positions), None).await? {
+        match self.admin_query(AdminRequest::Stamps(positions), None).await? {
             AdminResponse::Stamps(stamps) if stamps.len() == deliveries.len() => Ok(stamps),
             other => Err(OperateError::unexpected(&other)),
         }
@@ -133,7 +133,7 @@ impl Client {
         &self,
         tokens: &[LeaseToken],
     ) -> Result<Vec<Option<Holder>>, OperateError> {
-        match self.told(AdminRequest::Holders(tokens.to_vec()), None).await? {
+        match self.admin_query(AdminRequest::Holders(tokens.to_vec()), None).await? {
             AdminResponse::Holders(holders) if holders.len() == tokens.len() => Ok(holders),
             other => Err(OperateError::unexpected(&other)),
         }
@@ -144,7 +144,7 @@ impl Client {
     /// # Errors
     /// See [`CallError`]. Also, the node's release may be too old.
     pub async fn http_url(&self, node: NodeId) -> Result<Option<String>, OperateError> {
-        match self.told(AdminRequest::Http, Some(node)).await? {
+        match self.admin_query(AdminRequest::Http, Some(node)).await? {
             AdminResponse::Http(url) => Ok(url),
             other => Err(OperateError::unexpected(&other)),
         }
@@ -155,7 +155,7 @@ impl Client {
     /// # Errors
     /// See [`CallError`]. Also, the node's release may be too old.
     pub async fn timeout_status(&self, node: NodeId) -> Result<TimeoutStatus, OperateError> {
-        match self.told(AdminRequest::Timeout, Some(node)).await? {
+        match self.admin_query(AdminRequest::Timeout, Some(node)).await? {
             AdminResponse::Timeout(status) => Ok(status),
             other => Err(OperateError::unexpected(&other)),
         }
@@ -175,7 +175,7 @@ impl Client {
         };
         let passed = Micros::from_millis(stamp.millis() + 1);
         while start.elapsed() < timeout {
-            let now = match self.told(AdminRequest::Now, None).await? {
+            let now = match self.admin_query(AdminRequest::Now, None).await? {
                 AdminResponse::Now(now) => now,
                 other => return Err(OperateError::unexpected(&other)),
             };
@@ -196,7 +196,7 @@ impl Client {
     /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or if a value
     /// is outside its range.
     pub async fn change_settings(&self, change: SettingsChange) -> Result<Changed, OperateError> {
-        self.done(AdminRequest::Ask(Ask::Settings(change))).await
+        self.admin_change(AdminRequest::Ask(Ask::Settings(change))).await
     }
 
     /// Sets a member's address. A node started with a new address announces it itself; use this if it cannot, or to set
@@ -210,11 +210,11 @@ impl Client {
         address: impl Into<String>,
     ) -> Result<Changed, OperateError> {
         let address = address.into();
-        self.done(AdminRequest::Ask(Ask::Move { node, address })).await
+        self.admin_change(AdminRequest::Ask(Ask::Move { node, address })).await
     }
 
     /// Sends a read-only request to `node`, or to the leader if `None`.
-    pub(crate) async fn told(
+    pub(crate) async fn admin_query(
         &self,
         question: AdminRequest,
         node: Option<NodeId>,
@@ -226,7 +226,10 @@ impl Client {
     }
 
     /// Asks the leader for a change and returns the result.
-    pub(crate) async fn done(&self, question: AdminRequest) -> Result<Changed, OperateError> {
+    pub(crate) async fn admin_change(
+        &self,
+        question: AdminRequest,
+    ) -> Result<Changed, OperateError> {
         match self.operate(question, None).await? {
             AdminOutcome::Done(changed) => Ok(changed),
             other => Err(OperateError::unexpected(&other)),
@@ -238,7 +241,10 @@ impl Client {
         question: AdminRequest,
         node: Option<NodeId>,
     ) -> Result<AdminOutcome, OperateError> {
-        match self.ask(|caller| IdempotentRequest::Operate { question, node, unanswered: 0, caller }).await? {
+        match self
+            .ask(|caller| IdempotentRequest::Operate { question, node, unanswered: 0, caller })
+            .await?
+        {
             AdminOutcome::Refused(error) => Err(OperateError::Refused(error)),
             AdminOutcome::TooOld(node) => {
                 let release = self.status(node).await?.version;

@@ -226,7 +226,11 @@ impl Pass {
     }
 
     /// Encrypts a connection to a node of this pass's cluster.
-    pub(crate) async fn secure(&self, address: &str, stream: TcpStream) -> Result<Wire, DialError> {
+    pub(crate) async fn tls_handshake(
+        &self,
+        address: &str,
+        stream: TcpStream,
+    ) -> Result<Wire, DialError> {
         self.encrypt(stream).await.map_err(|error| match tls::TlsError::of(&error) {
             tls::TlsError::NoTls => DialError::permanent(format!(
                 "{address} speaks no TLS, and a pass is shown only to nodes that do; check the address, or leave the \

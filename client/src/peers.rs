@@ -4,7 +4,7 @@
 //! connections with exponential back-off. The addresses of a name are tried in turn, each with a timeout. Detects dead
 //! connections with pings; any byte that arrives counts as an answer. Never inspects calls. Next: `driver`, which owns this.
 
-use crate::connection::{Connection, DialError, Handshake, ROUND_TRIPS_ALLOWED, dial};
+use crate::connection::{Connection, DialError, Handshake, TIMEOUT_EXTRA_ROUND_TRIPS, dial};
 use crate::entropy::Entropy;
 use crate::options::Options;
 use crate::pass::Pass;
@@ -26,7 +26,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(10);
 /// Longest pause before an address is dialled again.
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// Delay before redialling an address whose node is already connected through another address.
-const ALIAS_PAUSE: Duration = Duration::from_secs(10);
+const DUPLICATE_ADDRESS_REDIAL_DELAY: Duration = Duration::from_secs(10);
 /// The timeout for connecting and the handshake at each address of a node; the handshake's round trips are added.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The dial timeout after a failure, which may be due to a high-latency link. With a longer one, TCP would back off for
@@ -68,13 +68,13 @@ enum State {
     /// The DNS lookup of the peer's name is in progress.
     Resolving { since: Instant },
     /// Connecting, or in the handshake.
-    Dialling(Box<Attempt>),
+    Dialling(Box<DialAttempt>),
     /// Connected; the handshake is complete.
     Up(Box<Link>),
 }
 
 /// Dials the addresses of one name in turn, until a node answers.
-struct Attempt {
+struct DialAttempt {
     address: String,
     dialling: DialFuture,
     /// The connect timeout for each address.
@@ -131,7 +131,7 @@ pub(crate) struct Peers {
     events: VecDeque<PeerEvent>,
     /// The newest cluster view with a non-empty member list.
     view: ClusterView,
-    /// Round-robin counter of `next_in_turn`.
+    /// Round-robin counter of `next_round_robin`.
     turns: usize,
     entropy: Arc<Entropy>,
 }
@@ -178,7 +178,7 @@ impl Peers {
     }
 
     /// The next connected node in round-robin order, to try while no leader is known.
-    pub(crate) fn next_in_turn(&mut self) -> Option<NodeId> {
+    pub(crate) fn next_round_robin(&mut self) -> Option<NodeId> {
         self.turns = self.turns.wrapping_add(1);
         self.connected().nth(self.turns % self.connected().count().max(1))
     }
@@ -231,7 +231,7 @@ impl Peers {
     }
 
     /// Whether everything queued on a connection was written, or never will be.
-    pub(crate) fn is_written(&self, link: LinkId) -> bool {
+    pub(crate) fn is_flushed(&self, link: LinkId) -> bool {
         self.list.iter().all(|peer| match &peer.state {
             State::Up(up) => up.id != link || up.connection.outbound_bytes() == 0,
             State::Down { .. } | State::Parked | State::Resolving { .. } | State::Dialling(_) => {
@@ -241,7 +241,7 @@ impl Peers {
     }
 
     /// Each failing address with its last error.
-    pub(crate) fn troubles(&self) -> impl Iterator<Item = (String, String)> {
+    pub(crate) fn dial_errors(&self) -> impl Iterator<Item = (String, String)> {
         let of = |peer: &Peer| Some((peer.address.clone(), peer.trouble.as_ref()?.words.clone()));
         self.list.iter().filter_map(of)
     }
@@ -259,7 +259,7 @@ impl Peers {
 
     /// The failing addresses and their errors, as a suffix for an error message.
     pub(crate) fn describe_dial_errors(&self) -> String {
-        self.troubles().map(|(address, why)| format!("; {address}: {why}")).collect()
+        self.dial_errors().map(|(address, why)| format!("; {address}: {why}")).collect()
     }
 
     /// Why a node does not answer.
@@ -280,7 +280,7 @@ impl Peers {
     }
 
     /// Whether every address has failed in a way that an immediate retry will not fix.
-    pub(crate) fn is_nobody_there(&self) -> bool {
+    pub(crate) fn all_failed_permanently(&self) -> bool {
         let is_empty = |peer: &Peer| peer.trouble.as_ref().is_some_and(|t| t.is_nobody_there);
         !self.list.is_empty() && self.list.iter().all(is_empty)
     }
@@ -335,7 +335,12 @@ impl Peers {
     }
 
     /// Closes all connections but the `leader`'s. Without a leader, dials all nodes for as long as calls are pending.
-    pub(crate) fn keep_only(&mut self, leader: Option<LinkId>, has_work: bool, now: Instant) {
+    pub(crate) fn keep_only_leader_connection(
+        &mut self,
+        leader: Option<LinkId>,
+        has_work: bool,
+        now: Instant,
+    ) {
         for peer in &mut self.list {
             match &mut peer.state {
                 State::Up(link) if Some(link.id) == leader => {
@@ -405,7 +410,7 @@ impl Peers {
         peer.trouble = None;
         peer.backoff = BACKOFF_MIN;
         if self.link_to(welcome.node).is_some() {
-            self.list[at].state = State::Down { retry_at: now + ALIAS_PAUSE };
+            self.list[at].state = State::Down { retry_at: now + DUPLICATE_ADDRESS_REDIAL_DELAY };
             return;
         }
         self.links_opened += 1;
@@ -422,8 +427,8 @@ impl Peers {
         let peer = &mut self.list[at];
         let (State::Up(link), Some(node)) = (&mut peer.state, peer.node) else { return };
         let read = link.connection.poll_frames(cx, &mut self.frames);
-        if link.connection.take_heard() {
-            link.on_heard(now);
+        if link.connection.take_received_flag() {
+            link.on_data_received(now);
         }
         let id = link.id;
         let event = |frame| PeerEvent::Frame { link: id, node, frame };
@@ -446,19 +451,19 @@ impl Peers {
 }
 
 impl Link {
-    fn on_heard(&mut self, now: Instant) {
+    fn on_data_received(&mut self, now: Instant) {
         self.heard_at = now;
         self.pinged_at = None;
         // Ping during a long answer too: the connection is never idle then, but a node drops a client that sends
         // nothing.
-        if self.connection.is_within_frame() && now >= self.keepalive_at {
+        if self.connection.has_partial_frame() && now >= self.keepalive_at {
             self.keepalive_at = now + PING_AFTER_UNUSED;
             self.connection.write(&ClientFrame::Ping(self.id.0), &[]);
         }
     }
 
     fn ping_timeout(&self) -> Duration {
-        PING_TIMEOUT + self.connection.round_trip() * ROUND_TRIPS_ALLOWED
+        PING_TIMEOUT + self.connection.round_trip() * TIMEOUT_EXTRA_ROUND_TRIPS
     }
 
     fn check_health(&mut self, now: Instant) -> Result<(), String> {
@@ -511,7 +516,12 @@ impl Peer {
             Poll::Pending => {}
             Poll::Ready(Ok(addresses)) => {
                 let patience = if self.trouble.is_some() { REDIAL_TIMEOUT } else { DIAL_TIMEOUT };
-                match Attempt::dial_next_address(addresses.into_iter(), Vec::new(), patience, handshake) {
+                match DialAttempt::dial_next_address(
+                    addresses.into_iter(),
+                    Vec::new(),
+                    patience,
+                    handshake,
+                ) {
                     Ok(attempt) => self.state = State::Dialling(Box::new(attempt)),
                     Err(trouble) => self.fail(trouble, now, entropy),
                 }
@@ -541,10 +551,15 @@ impl Peer {
                 Poll::Ready(Err(trouble)) => trouble,
                 Poll::Pending => return None,
             };
-            let Attempt { address, rest, troubles, patience, .. } = &mut **attempt;
+            let DialAttempt { address, rest, troubles, patience, .. } = &mut **attempt;
             let mut troubles = std::mem::take(troubles);
             troubles.push((std::mem::take(address), trouble));
-            match Attempt::dial_next_address(std::mem::take(rest), troubles, *patience, handshake) {
+            match DialAttempt::dial_next_address(
+                std::mem::take(rest),
+                troubles,
+                *patience,
+                handshake,
+            ) {
                 Ok(next) => **attempt = next,
                 Err(trouble) => {
                     self.fail(trouble, now, entropy);
@@ -584,7 +599,7 @@ impl Peer {
     }
 }
 
-impl Attempt {
+impl DialAttempt {
     /// Dials the first address of `rest`. If none is left, returns the combined errors.
     fn dial_next_address(
         mut rest: std::vec::IntoIter<String>,
@@ -647,7 +662,7 @@ mod tests {
         peers.list[0].resolver =
             Resolver::with_cached_addresses(known.iter().map(ToString::to_string).collect());
         while peers.events.is_empty() {
-            assert_eq!(peers.troubles().next(), None);
+            assert_eq!(peers.dial_errors().next(), None);
             let deadline = peers.next_deadline().unwrap_or(Instant::now() + DIAL_TIMEOUT);
             let something = std::future::poll_fn(|cx| {
                 peers.poll(cx, Instant::now());

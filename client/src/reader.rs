@@ -15,8 +15,8 @@ use engine::queue::{Browsed, Query, QueueInfo, Reply};
 
 /// The maximum number of queues that one call lists: their names, 255 bytes each at most, must fit into one frame's
 /// head.
-const LIST_PAGE: u32 = 1_024;
-const _: () = assert!(LIST_PAGE as usize * 512 <= limits::FRAME_HEAD_BYTES_MAX);
+const QUEUES_PER_PAGE: u32 = 1_024;
+const _: () = assert!(QUEUES_PER_PAGE as usize * 512 <= limits::FRAME_HEAD_BYTES_MAX);
 
 impl<T> Read<T> {
     fn map<U>(self, map: impl FnOnce(T) -> Result<U, CallError>) -> Result<Read<U>, CallError> {
@@ -57,9 +57,10 @@ impl Reader {
         check_queue(queue).map_err(invalid)?;
         let read = self.query(Query::Get { queue: queue.to_owned(), id }).await?;
         read.map(|(reply, bodies)| match reply {
-            Reply::Got(found) => {
-                found.zip(bodies.first()).map(|(found, body)| stored(*found, body)).transpose()
-            }
+            Reply::Got(found) => found
+                .zip(bodies.first())
+                .map(|(found, body)| to_stored_message(*found, body))
+                .transpose(),
             other => Err(unexpected(&other)),
         })
     }
@@ -80,9 +81,11 @@ impl Reader {
         let max = u32::try_from(max).expect("checked above");
         let read = self.query(Query::Browse { queue: queue.to_owned(), after, max }).await?;
         read.map(|(reply, bodies)| match reply {
-            Reply::Browsed(found) => {
-                found.into_iter().zip(&bodies).map(|(found, body)| stored(found, body)).collect()
-            }
+            Reply::Browsed(found) => found
+                .into_iter()
+                .zip(&bodies)
+                .map(|(found, body)| to_stored_message(found, body))
+                .collect(),
             other => Err(unexpected(&other)),
         })
     }
@@ -102,7 +105,7 @@ impl Reader {
     ) -> Result<Read<Vec<QueueInfo>>, CallError> {
         let mut all = self.list_page(first).await?;
         let mut page_len = all.value.len();
-        while page_len >= LIST_PAGE as usize {
+        while page_len >= QUEUES_PER_PAGE as usize {
             let page = self.list_page(all.value.last().map(|queue| queue.name.clone())).await?;
             page_len = page.value.len();
             all.value.extend(page.value);
@@ -121,7 +124,7 @@ impl Reader {
         &self,
         after: Option<String>,
     ) -> Result<Read<Vec<QueueInfo>>, CallError> {
-        let page = self.query(Query::List { after, max: LIST_PAGE }).await?;
+        let page = self.query(Query::List { after, max: QUEUES_PER_PAGE }).await?;
         page.map(|(reply, _)| match reply {
             Reply::Queues(page) => Ok(page),
             other => Err(unexpected(&other)),
@@ -134,7 +137,7 @@ impl Reader {
     }
 }
 
-fn stored(found: Browsed, body: &Bytes) -> Result<Stored, CallError> {
+fn to_stored_message(found: Browsed, body: &Bytes) -> Result<Stored, CallError> {
     let Browsed { receipt, len: _, attempts, unavailable_until, place } = found;
     Ok(Stored { receipt, message: decode(body)?, attempts, unavailable_until, place })
 }

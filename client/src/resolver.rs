@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long to wait for a lookup before falling back to the cached addresses.
-const FRESH_ANSWER_WAIT: Duration = Duration::from_millis(500);
+const CACHE_FALLBACK_DELAY: Duration = Duration::from_millis(500);
 
 type Lookup = Pin<Box<dyn Future<Output = io::Result<Vec<String>>> + Send>>;
 
@@ -46,14 +46,14 @@ impl Resolver {
         let lookup = self.under_way.get_or_insert_with(|| (self.look_up)(self.name.clone()));
         let answer = match lookup.as_mut().poll(cx) {
             Poll::Ready(answer) => answer,
-            Poll::Pending if self.known.is_empty() || now < since + FRESH_ANSWER_WAIT => {
+            Poll::Pending if self.known.is_empty() || now < since + CACHE_FALLBACK_DELAY => {
                 return Poll::Pending;
             }
             Poll::Pending => return Poll::Ready(Ok(self.known.clone())),
         };
         self.under_way = None;
         match answer {
-            Ok(addresses) => self.learn(addresses),
+            Ok(addresses) => self.cache_addresses(addresses),
             Err(error) if self.known.is_empty() => return Poll::Ready(Err(error)),
             Err(error) => {
                 // Keep this log target: users' log filters for earlier releases refer to it.
@@ -70,7 +70,7 @@ impl Resolver {
         Self { known, ..Self::with(String::new(), silent) }
     }
 
-    fn learn(&mut self, addresses: Vec<String>) {
+    fn cache_addresses(&mut self, addresses: Vec<String>) {
         let best = self.known.first().cloned();
         self.known = addresses;
         if let Some(best) = best {
@@ -87,7 +87,7 @@ impl Resolver {
 
     /// The latest time at which [`poll`](Self::poll) must be called again.
     pub(crate) fn next_deadline(&self, since: Instant) -> Option<Instant> {
-        (!self.known.is_empty()).then(|| since + FRESH_ANSWER_WAIT)
+        (!self.known.is_empty()).then(|| since + CACHE_FALLBACK_DELAY)
     }
 }
 
@@ -161,7 +161,7 @@ mod tests {
         );
         resolver.look_up = silent;
         assert!(poll(&mut resolver, Duration::ZERO).is_pending());
-        let late = poll(&mut resolver, FRESH_ANSWER_WAIT);
+        let late = poll(&mut resolver, CACHE_FALLBACK_DELAY);
         assert!(matches!(late, Poll::Ready(Ok(again)) if again == first));
     }
 

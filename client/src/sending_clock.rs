@@ -8,17 +8,17 @@ use engine::hlc::{Clock, Hlc};
 use engine::time::{Micros, Now};
 use engine::timekeeping::{Claim, Rate};
 
-const ASK_EVERY: Micros = Micros::from_secs(30);
+const TIME_REFRESH_INTERVAL: Micros = Micros::from_secs(30);
 /// Retry interval of the time request: a node that has just started does not know the time yet.
-const ASK_AGAIN_AFTER: Micros = Micros::from_secs(1);
+const TIME_RETRY_DELAY: Micros = Micros::from_secs(1);
 /// The assumed maximum drift of the monotonic clock, which time daemons such as NTP may slew.
-const RATE: Rate = Rate::unknown(1_000);
+const MONOTONIC_CLOCK_DRIFT: Rate = Rate::unknown(1_000);
 /// If the monotonic and wall clocks diverge by more than this, the machine was suspended or a clock was set.
 const CLOCK_DIVERGENCE_MAX: Micros = Micros::from_secs(1);
 
 /// A reported cluster time, and the local clocks when it arrived.
 #[derive(Clone, Copy, Debug)]
-struct Sample {
+struct ClusterTimeSample {
     claim: Claim,
     at: Now,
 }
@@ -26,7 +26,7 @@ struct Sample {
 #[derive(Debug, Default)]
 pub(crate) struct SendingClock {
     own: Clock,
-    told: Option<Sample>,
+    told: Option<ClusterTimeSample>,
     /// The number of the latest time request, and when it was sent.
     asked: Option<(u64, Micros)>,
     ask_at: Micros,
@@ -36,14 +36,15 @@ pub(crate) struct SendingClock {
 
 impl SendingClock {
     /// Whether a new request for the cluster time is due.
-    pub(crate) fn is_due(&self, now: Now) -> bool {
-        now.monotonic >= self.ask_at || self.told.is_some() && self.claim(now).is_none()
+    pub(crate) fn is_refresh_due(&self, now: Now) -> bool {
+        now.monotonic >= self.ask_at
+            || self.told.is_some() && self.estimated_time_range(now).is_none()
     }
 
-    pub(crate) fn on_asked(&mut self, now: Now, request: u64) {
+    pub(crate) fn on_time_requested(&mut self, now: Now, request: u64) {
         self.asked = Some((request, now.monotonic));
-        self.ask_at = now.monotonic + ASK_AGAIN_AFTER;
-        self.told = self.told.filter(|_| self.claim(now).is_some());
+        self.ask_at = now.monotonic + TIME_RETRY_DELAY;
+        self.told = self.told.filter(|_| self.estimated_time_range(now).is_some());
     }
 
     /// Handles the answer to `request`. Returns false if that is not the latest time request.
@@ -58,24 +59,26 @@ impl SendingClock {
         };
         if let Some(Claim { earliest, latest, .. }) = claim {
             let claim = Claim::between(earliest, latest + now.monotonic.since(asked_at));
-            self.told = Some(Sample { claim, at: now });
-            self.ask_at = now.monotonic + ASK_EVERY;
+            self.told = Some(ClusterTimeSample { claim, at: now });
+            self.ask_at = now.monotonic + TIME_REFRESH_INTERVAL;
         }
         true
     }
 
-    fn claim(&self, now: Now) -> Option<Claim> {
-        let Sample { claim, at } = self.told?;
+    fn estimated_time_range(&self, now: Now) -> Option<Claim> {
+        let ClusterTimeSample { claim, at } = self.told?;
         let (measured, by_wall) = (now.monotonic.since(at.monotonic), now.wall.since(at.wall));
         let is_sound = measured.0.abs_diff(by_wall.0) <= CLOCK_DIVERGENCE_MAX.0;
-        is_sound.then(|| claim.aged(measured, &RATE))
+        is_sound.then(|| claim.aged(measured, &MONOTONIC_CLOCK_DRIFT))
     }
 
     /// The next `sent_at` timestamp, later than all earlier ones that came from cluster time. It may precede one that
     /// came from a fast local clock: staying above that would keep timestamps wrong for as long as the clock is off.
     pub(crate) fn stamp(&mut self, now: Now) -> Hlc {
         self.last = self.last.next();
-        let Some(claim) = self.claim(now) else { return self.own.stamp(now).max(self.last) };
+        let Some(claim) = self.estimated_time_range(now) else {
+            return self.own.stamp(now).max(self.last);
+        };
         self.last = self.last.max(Hlc::from_millis(claim.middle().as_millis()));
         self.last
     }
@@ -93,10 +96,10 @@ mod tests {
 
     fn told() -> SendingClock {
         let mut clock = SendingClock::default();
-        assert!(clock.is_due(at(0)));
+        assert!(clock.is_refresh_due(at(0)));
         assert_eq!(clock.stamp(at(0)).millis(), 1_003_600_000);
-        clock.on_asked(at(0), 7);
-        assert!(!clock.is_due(at(1)));
+        clock.on_time_requested(at(0), 7);
+        assert!(!clock.is_refresh_due(at(1)));
         let claim = Claim::around(Micros::from_millis(1_000_000_000), Micros(2_000));
         assert!(!clock.on_admin_response(at(10), 8, Some(claim)));
         assert!(clock.on_admin_response(at(10), 7, Some(claim)));
@@ -110,22 +113,22 @@ mod tests {
         assert!((1_000_000_000..=1_000_000_010).contains(&first.millis()), "{first}");
         assert!(clock.stamp(at(10)) > first);
         assert!(clock.stamp(at(1_010)).millis() >= 1_000_001_000);
-        assert!(!clock.is_due(at(30_009)) && clock.is_due(at(30_010)));
+        assert!(!clock.is_refresh_due(at(30_009)) && clock.is_refresh_due(at(30_010)));
     }
 
     #[test]
     fn a_node_that_does_not_know_the_time_is_asked_again_soon() {
         let mut clock = SendingClock::default();
-        clock.on_asked(at(0), 7);
+        clock.on_time_requested(at(0), 7);
         assert!(clock.on_admin_response(at(10), 7, None));
-        assert!(!clock.is_due(at(999)) && clock.is_due(at(1_000)));
+        assert!(!clock.is_refresh_due(at(999)) && clock.is_refresh_due(at(1_000)));
     }
 
     #[test]
     fn after_a_sleep_the_cluster_is_asked_again() {
         let clock = told();
         let woken = Now { wall: at(5_000_000).wall, ..at(20) };
-        assert!(clock.is_due(woken) && clock.claim(woken).is_none());
+        assert!(clock.is_refresh_due(woken) && clock.estimated_time_range(woken).is_none());
     }
 
     #[test]

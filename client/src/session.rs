@@ -31,14 +31,14 @@ pub(crate) struct Window<T> {
     /// An encoded no-op command, sent in place of a command that was abandoned or refused.
     placeholder: Vec<u8>,
     next: Sequence,
-    blocks: VecDeque<InFlight<T>>,
+    blocks: VecDeque<InFlightBlock<T>>,
     /// The first `sent` blocks were sent to the current leader or are answered. A later block is not always unsent: a
     /// previous leader may have answered it, or it may be in flight behind a block that was split.
     sent: usize,
 }
 
 #[derive(Debug)]
-struct InFlight<T> {
+struct InFlightBlock<T> {
     first: Sequence,
     bytes: Bytes,
     /// One slot per command in the block; empty once the block is answered.
@@ -57,12 +57,12 @@ struct Slot<T> {
     /// Whether the command was cancelled: it is never resent, but its caller still waits for the outcome.
     is_withdrawn: bool,
     /// Why a leader refused the command, if one did.
-    refusal: Option<Box<Ended>>,
+    refusal: Option<Box<CommandOutcome>>,
 }
 
 /// The outcome of a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Ended {
+pub(crate) enum CommandOutcome {
     /// The command was applied: its reply, and the message bodies that the reply refers to, in order.
     Applied(Reply, Vec<Bytes>),
     /// The command was refused with this reply, and has no effect.
@@ -81,7 +81,7 @@ pub(crate) enum Ended {
 
 /// The effect of a node's response on the window of unanswered commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Progress {
+pub(crate) enum ResponseEffect {
     /// Commands were answered.
     Answered,
     /// The window was rewound: commands must be resent.
@@ -96,11 +96,11 @@ pub(crate) enum Progress {
 
 /// What became of a command when its session expired.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Fate {
+pub(crate) enum OutcomeAtExpiry {
     /// The command was never applied; holds its encoding, to be resent in a new session.
     NeverApplied(Bytes),
     /// The command was refused, and never applied.
-    Refused(Ended),
+    Refused(CommandOutcome),
     /// The command may or may not have been applied.
     Unknown,
 }
@@ -164,7 +164,7 @@ impl<T> Window<T> {
         let first = self.next;
         self.next = Sequence(first.0 + count);
         let bytes = Bytes::from(builder.finish());
-        self.blocks.push_back(InFlight {
+        self.blocks.push_back(InFlightBlock {
             first,
             bytes,
             slots,
@@ -177,7 +177,7 @@ impl<T> Window<T> {
     /// Takes the next block to send and marks it as sent under the number `request`, which must be
     /// greater than all before it.
     pub(crate) fn transmit(&mut self, request: u64) -> Option<Bytes> {
-        let is_sent = |block: &InFlight<T>| block.is_answered() || block.request.is_some();
+        let is_sent = |block: &InFlightBlock<T>| block.is_answered() || block.request.is_some();
         while self.blocks.get(self.sent).is_some_and(is_sent) {
             self.sent += 1;
         }
@@ -193,7 +193,7 @@ impl<T> Window<T> {
 
     /// Whether `request` is the latest transmission of an unanswered block.
     pub(crate) fn awaits(&self, request: u64) -> bool {
-        self.position_of(request).is_some()
+        self.block_index_of_request(request).is_some()
     }
 
     /// Handles the results of a block.
@@ -202,15 +202,15 @@ impl<T> Window<T> {
         request: u64,
         results: Vec<Result<Reply, CommandError>>,
         bodies: Vec<Bytes>,
-        mut ended: impl FnMut(T, Ended),
-    ) -> Progress {
-        let Some(at) = self.position_of(request) else { return Progress::Stale };
+        mut ended: impl FnMut(T, CommandOutcome),
+    ) -> ResponseEffect {
+        let Some(at) = self.block_index_of_request(request) else { return ResponseEffect::Stale };
         let block = &mut self.blocks[at];
         if results.len() as u64 != block.count {
-            return Progress::Contradiction;
+            return ResponseEffect::Contradiction;
         }
         if results.contains(&Err(CommandError::SessionExpired)) {
-            return Progress::Expired;
+            return ResponseEffect::Expired;
         }
         for result in &results {
             if let Err(CommandError::SequenceGap { expected }) = result {
@@ -220,13 +220,16 @@ impl<T> Window<T> {
         let mut bodies = bodies.into_iter();
         for (slot, result) in std::mem::take(&mut block.slots).into_iter().zip(results) {
             let Ok(reply) = result else {
-                slot.end(Ended::Forgotten, &mut ended);
+                slot.end(CommandOutcome::Forgotten, &mut ended);
                 continue;
             };
             let wanted = reply.body_count();
             let own: Vec<Bytes> = bodies.by_ref().take(wanted).collect();
-            let how =
-                if own.len() == wanted { Ended::Applied(reply, own) } else { Ended::BodiesMissing };
+            let how = if own.len() == wanted {
+                CommandOutcome::Applied(reply, own)
+            } else {
+                CommandOutcome::BodiesMissing
+            };
             slot.end(how, &mut ended);
         }
         self.end_block(at)
@@ -234,11 +237,11 @@ impl<T> Window<T> {
 
     /// The block of `request` was applied, but its answer is too large: splits the block into about `parts` parts, to
     /// fetch the replies separately.
-    pub(crate) fn on_too_large(&mut self, request: u64, parts: usize) -> Progress {
-        let Some(at) = self.position_of(request) else { return Progress::Stale };
+    pub(crate) fn on_too_large(&mut self, request: u64, parts: usize) -> ResponseEffect {
+        let Some(at) = self.block_index_of_request(request) else { return ResponseEffect::Stale };
         // The reply to a single command always fits.
         if self.blocks[at].count == 1 {
-            Progress::Contradiction
+            ResponseEffect::Contradiction
         } else {
             self.split(at, parts.max(2))
         }
@@ -246,13 +249,13 @@ impl<T> Window<T> {
 
     /// The block of `request` was applied, but a body of its answer cannot be read. Splits the block in two, so that in
     /// the end only the command that needs this body waits for it.
-    pub(crate) fn on_body_missing(&mut self, request: u64) -> Progress {
-        self.position_of(request).map_or(Progress::Stale, |at| self.split(at, 2))
+    pub(crate) fn on_body_missing(&mut self, request: u64) -> ResponseEffect {
+        self.block_index_of_request(request).map_or(ResponseEffect::Stale, |at| self.split(at, 2))
     }
 
     /// Splits an already applied block into smaller ones, which are resent to fetch its replies. Later blocks stay as
     /// they are.
-    fn split(&mut self, at: usize, parts: usize) -> Progress {
+    fn split(&mut self, at: usize, parts: usize) -> ResponseEffect {
         if self.blocks[at].slots.iter().all(|slot| slot.caller.is_none()) {
             return self.end_block(at);
         }
@@ -265,41 +268,41 @@ impl<T> Window<T> {
             commands.iter().for_each(|command| builder.push(command));
             let (bytes, count) = (Bytes::from(builder.finish()), commands.len() as u64);
             let slots = slots.by_ref().take(commands.len()).collect();
-            let block = InFlight { first, bytes, slots, count, request: None, transmissions };
+            let block = InFlightBlock { first, bytes, slots, count, request: None, transmissions };
             self.blocks.insert(at + part, block);
             first = Sequence(first.0 + count);
         }
         self.sent = self.sent.min(at);
-        Progress::Rewound
+        ResponseEffect::Rewound
     }
 
     /// Marks a block as answered, and drops the answered blocks at the front of the window.
-    fn end_block(&mut self, at: usize) -> Progress {
+    fn end_block(&mut self, at: usize) -> ResponseEffect {
         let block = &mut self.blocks[at];
         (block.slots, block.bytes, block.request) = (Vec::new(), Bytes::new(), None);
-        while self.blocks.front().is_some_and(InFlight::is_answered) {
+        while self.blocks.front().is_some_and(InFlightBlock::is_answered) {
             self.blocks.pop_front();
             // Saturating: after a rewind, an answered block may lie beyond the first `sent` blocks.
             self.sent = self.sent.saturating_sub(1);
         }
-        Progress::Answered
+        ResponseEffect::Answered
     }
 
-    fn on_gap(&mut self, at: usize, expected: Sequence) -> Progress {
+    fn on_gap(&mut self, at: usize, expected: Sequence) -> ResponseEffect {
         // The sequence number that the leader expects must lie between the start of the window and the failed block.
         // Any other value contradicts this session's history.
         if expected < self.acked_below() || expected >= self.blocks[at].first {
-            return Progress::Contradiction;
+            return ResponseEffect::Contradiction;
         }
         self.rewind_to(expected);
-        Progress::Rewound
+        ResponseEffect::Rewound
     }
 
     /// Rewinds to the block of a transmission that was refused or has an unknown outcome.
-    pub(crate) fn rewind_to_request(&mut self, request: u64) -> Progress {
-        let Some(at) = self.position_of(request) else { return Progress::Stale };
+    pub(crate) fn rewind_to_request(&mut self, request: u64) -> ResponseEffect {
+        let Some(at) = self.block_index_of_request(request) else { return ResponseEffect::Stale };
         self.rewind_to(self.blocks[at].first);
-        Progress::Rewound
+        ResponseEffect::Rewound
     }
 
     /// Marks all unanswered blocks for resending, after the leader is lost.
@@ -310,29 +313,39 @@ impl<T> Window<T> {
     /// The leader refused the block of `request` because of its `command`th command. The placeholder replaces that
     /// command. The caller is answered once the placeholder is applied, which proves that no earlier leader applied the
     /// command.
-    pub(crate) fn on_invalid(&mut self, request: u64, command: usize, refusal: Reply) -> Progress {
-        self.on_refused(request, command, Ended::Refused(refusal))
+    pub(crate) fn on_invalid(
+        &mut self,
+        request: u64,
+        command: usize,
+        refusal: Reply,
+    ) -> ResponseEffect {
+        self.on_refused(request, command, CommandOutcome::Refused(refusal))
     }
 
     /// Like `on_invalid`, for a command that was refused for lack of rights. An earlier transmission may have been
     /// permitted and applied; then the caller gets that reply.
-    pub(crate) fn on_denied(&mut self, request: u64, denied: Denied) -> Progress {
+    pub(crate) fn on_denied(&mut self, request: u64, denied: Denied) -> ResponseEffect {
         let command = denied.command.map_or(usize::MAX, |command| command as usize);
-        self.on_refused(request, command, Ended::Denied(denied))
+        self.on_refused(request, command, CommandOutcome::Denied(denied))
     }
 
-    fn on_refused(&mut self, request: u64, command: usize, refusal: Ended) -> Progress {
-        let Some(at) = self.position_of(request) else { return Progress::Stale };
+    fn on_refused(
+        &mut self,
+        request: u64,
+        command: usize,
+        refusal: CommandOutcome,
+    ) -> ResponseEffect {
+        let Some(at) = self.block_index_of_request(request) else { return ResponseEffect::Stale };
         let block = &mut self.blocks[at];
-        let Some(slot) = block.slots.get_mut(command) else { return Progress::Contradiction };
+        let Some(slot) = block.slots.get_mut(command) else { return ResponseEffect::Contradiction };
         if slot.placeholder {
-            return Progress::Contradiction;
+            return ResponseEffect::Contradiction;
         }
         slot.placeholder = true;
         slot.refusal = Some(Box::new(refusal));
         block.rebuild(&self.placeholder);
         self.rewind_to(self.blocks[at].first);
-        Progress::Rewound
+        ResponseEffect::Rewound
     }
 
     /// The leader refused the block of `request` because space is short. From that block on, placeholders replace the
@@ -343,15 +356,15 @@ impl<T> Window<T> {
         request: u64,
         shortage: &Shortage,
         refused: impl Fn(&[u8]) -> bool,
-    ) -> Progress {
-        let Some(at) = self.position_of(request) else { return Progress::Stale };
+    ) -> ResponseEffect {
+        let Some(at) = self.block_index_of_request(request) else { return ResponseEffect::Stale };
         let first = self.blocks[at].first;
         for block in self.blocks.range_mut(at..) {
             let commands = block.commands();
             for (slot, command) in block.slots.iter_mut().zip(commands) {
                 if !slot.placeholder && refused(&command) {
                     slot.placeholder = true;
-                    slot.refusal = Some(Box::new(Ended::NoSpace(shortage.clone())));
+                    slot.refusal = Some(Box::new(CommandOutcome::NoSpace(shortage.clone())));
                 }
             }
             if !block.is_answered() {
@@ -359,11 +372,11 @@ impl<T> Window<T> {
             }
         }
         self.rewind_to(first);
-        Progress::Rewound
+        ResponseEffect::Rewound
     }
 
     /// Removes the callers that match `is_over` and passes them to `ended`. Their commands stay in the window.
-    pub(crate) fn abandon(
+    pub(crate) fn remove_callers(
         &mut self,
         mut is_over: impl FnMut(&T) -> bool,
         mut ended: impl FnMut(T),
@@ -391,8 +404,9 @@ impl<T> Window<T> {
     /// Resolves all commands after the answer to `request` reported the session expired. Expiry is final, so that block
     /// and later ones were not applied unless they were transmitted before `request`. The fate of all others is
     /// unknown.
-    pub(crate) fn expire(self, request: Option<u64>, mut ended: impl FnMut(T, Fate)) {
-        let dead_from = request.and_then(|request| self.position_of(request)).unwrap_or(usize::MAX);
+    pub(crate) fn expire(self, request: Option<u64>, mut ended: impl FnMut(T, OutcomeAtExpiry)) {
+        let dead_from =
+            request.and_then(|request| self.block_index_of_request(request)).unwrap_or(usize::MAX);
         for (at, block) in self.blocks.into_iter().enumerate() {
             let is_late = block.transmissions == 1 && block.request >= request;
             let never_applied = at >= dead_from && (block.transmissions == 0 || is_late);
@@ -400,9 +414,9 @@ impl<T> Window<T> {
             for (slot, command) in block.slots.into_iter().zip(commands) {
                 let Some(caller) = slot.caller else { continue };
                 let fate = match slot.refusal {
-                    Some(refusal) if never_applied => Fate::Refused(*refusal),
-                    None if never_applied => Fate::NeverApplied(command),
-                    Some(_) | None => Fate::Unknown,
+                    Some(refusal) if never_applied => OutcomeAtExpiry::Refused(*refusal),
+                    None if never_applied => OutcomeAtExpiry::NeverApplied(command),
+                    Some(_) | None => OutcomeAtExpiry::Unknown,
                 };
                 ended(caller, fate);
             }
@@ -417,12 +431,12 @@ impl<T> Window<T> {
         }
     }
 
-    fn position_of(&self, request: u64) -> Option<usize> {
+    fn block_index_of_request(&self, request: u64) -> Option<usize> {
         self.blocks.iter().position(|block| block.request == Some(request))
     }
 }
 
-impl<T> InFlight<T> {
+impl<T> InFlightBlock<T> {
     fn is_answered(&self) -> bool {
         self.slots.is_empty()
     }
@@ -432,7 +446,7 @@ impl<T> InFlight<T> {
         for slot in self.slots.iter_mut().filter(|slot| !slot.placeholder) {
             if slot.caller.is_none() || slot.is_withdrawn {
                 slot.placeholder = true;
-                slot.refusal = Some(Box::new(Ended::Withdrawn));
+                slot.refusal = Some(Box::new(CommandOutcome::Withdrawn));
                 changed = true;
             }
         }
@@ -460,12 +474,11 @@ impl<T> InFlight<T> {
 }
 
 impl<T> Slot<T> {
-    fn end(self, how: Ended, ended: &mut impl FnMut(T, Ended)) {
+    fn end(self, how: CommandOutcome, ended: &mut impl FnMut(T, CommandOutcome)) {
         let Some(caller) = self.caller else { return };
         // The no-op placeholder is a delete that finds nothing. Any other reply belongs to the original command,
         // applied from an earlier transmission.
-        let has_no_effect =
-            matches!(&how, Ended::Applied(Reply::Deleted(found), _) if !found.contains(&true));
+        let has_no_effect = matches!(&how, CommandOutcome::Applied(Reply::Deleted(found), _) if !found.contains(&true));
         match self.refusal {
             Some(refusal) if has_no_effect => ended(caller, *refusal),
             Some(_) | None => ended(caller, how),

@@ -75,8 +75,8 @@ fn answer(
     window: &mut Window<u64>,
     request: u64,
     answer: Answer,
-    ended: &mut Vec<(u64, Ended)>,
-) -> Progress {
+    ended: &mut Vec<(u64, CommandOutcome)>,
+) -> ResponseEffect {
     match answer {
         Answer::Applied(results) => {
             window.on_applied(request, results, Vec::new(), |caller, end| {
@@ -91,9 +91,10 @@ fn answer(
 
 #[test]
 fn a_withdrawn_command_is_not_sent_again_and_its_caller_learns_whether_it_was_applied() {
-    for (has_arrived, expected) in
-        [(true, Ended::Applied(Reply::Purged(0), Vec::new())), (false, Ended::Withdrawn)]
-    {
+    for (has_arrived, expected) in [
+        (true, CommandOutcome::Applied(Reply::Purged(0), Vec::new())),
+        (false, CommandOutcome::Withdrawn),
+    ] {
         let (mut log, mut window) = Log::new(|_| false);
         push(&mut window, 0..2);
         let first = window.transmit(1).unwrap();
@@ -104,7 +105,10 @@ fn a_withdrawn_command_is_not_sent_again_and_its_caller_learns_whether_it_was_ap
         window.rewind();
         let (again, mut ended) = (window.transmit(2).unwrap(), Vec::new());
         answer(&mut window, 2, log.propose(&again), &mut ended);
-        assert_eq!(ended, [(0, expected), (1, Ended::Applied(Reply::Purged(1), Vec::new()))]);
+        assert_eq!(
+            ended,
+            [(0, expected), (1, CommandOutcome::Applied(Reply::Purged(1), Vec::new()))]
+        );
         assert_eq!(log.applied.len(), 1 + usize::from(has_arrived));
     }
 }
@@ -143,18 +147,18 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 /// The simulated system: the client's window, the leader's request queue, and answers in flight, which may be
 /// reordered.
-struct World {
+struct SimulatedSession {
     log: Log,
     window: Window<u64>,
     queue: VecDeque<(u64, Bytes)>,
     answers: Vec<(u64, Option<Answer>)>,
-    ended: Vec<(u64, Ended)>,
+    ended: Vec<(u64, CommandOutcome)>,
     abandoned: Vec<u64>,
     requests: u64,
     pushed: u64,
 }
 
-impl World {
+impl SimulatedSession {
     fn new(refused: fn(&[u8]) -> bool) -> Self {
         let (log, window) = Log::new(refused);
         let (queue, answers) = (VecDeque::new(), Vec::new());
@@ -184,7 +188,8 @@ impl World {
             }
             Step::Abandon(divisor) => {
                 let abandoned = &mut self.abandoned;
-                self.window.abandon(|c| c.is_multiple_of(divisor), |caller| abandoned.push(caller));
+                self.window
+                    .remove_callers(|c| c.is_multiple_of(divisor), |caller| abandoned.push(caller));
             }
         }
     }
@@ -211,7 +216,10 @@ impl World {
             Some(came) => answer(&mut self.window, request, came, &mut self.ended),
             None => self.window.rewind_to_request(request),
         };
-        assert!(!matches!(progress, Progress::Expired | Progress::Contradiction), "{progress:?}");
+        assert!(
+            !matches!(progress, ResponseEffect::Expired | ResponseEffect::Contradiction),
+            "{progress:?}"
+        );
     }
 
     /// Runs without faults until every command is answered.
@@ -237,11 +245,11 @@ impl World {
             let is_refused = (self.log.refused)(&caller.to_le_bytes());
             let is_applied = applied.binary_search(caller).is_ok();
             match ended {
-                Ended::Applied(Reply::Purged(number), _) => {
+                CommandOutcome::Applied(Reply::Purged(number), _) => {
                     assert_eq!(number, caller, "its own reply");
                     assert!(is_applied && !is_refused);
                 }
-                Ended::Refused(_) => assert!(is_refused && !is_applied),
+                CommandOutcome::Refused(_) => assert!(is_refused && !is_applied),
                 other => panic!("caller {caller} ended as {other:?}"),
             }
         }
@@ -251,7 +259,7 @@ impl World {
 proptest! {
     #[test]
     fn whatever_happens_each_command_takes_effect_once_and_in_order(steps in steps()) {
-        let mut world = World::new(|_| false);
+        let mut world = SimulatedSession::new(|_| false);
         steps.into_iter().for_each(|step| world.step(step));
         world.settle();
         world.check();
@@ -259,7 +267,7 @@ proptest! {
 
     #[test]
     fn refused_commands_have_no_effect_and_hold_nothing_up(steps in steps()) {
-        let mut world = World::new(|command| command != PLACEHOLDER && number_of(command) % 5 == 3);
+        let mut world = SimulatedSession::new(|command| command != PLACEHOLDER && number_of(command) % 5 == 3);
         steps.into_iter().for_each(|step| world.step(step));
         world.settle();
         world.check();
@@ -288,8 +296,8 @@ fn a_gap_is_filled_from_the_block_that_the_leader_misses() {
     let first = log.propose(&blocks[0]);
     // The second block is lost.
     let third = log.propose(&blocks[2]);
-    assert_eq!(answer(&mut window, 3, third, &mut ended), Progress::Rewound);
-    assert_eq!(answer(&mut window, 1, first, &mut ended), Progress::Answered);
+    assert_eq!(answer(&mut window, 3, third, &mut ended), ResponseEffect::Rewound);
+    assert_eq!(answer(&mut window, 1, first, &mut ended), ResponseEffect::Answered);
     assert_eq!(window.transmit(4), Some(blocks[1].clone()));
     assert_eq!(window.transmit(5), Some(blocks[2].clone()));
     assert_eq!(window.transmit(6), None);
@@ -303,10 +311,10 @@ fn a_block_that_was_answered_before_the_leader_was_lost_is_not_sent_again() {
     let blocks: Vec<Bytes> = (1..=2).filter_map(|n| window.transmit(n)).collect();
     let (first, second) = (log.propose(&blocks[0]), log.propose(&blocks[1]));
     let mut ended = Vec::new();
-    assert_eq!(answer(&mut window, 2, second, &mut ended), Progress::Answered);
+    assert_eq!(answer(&mut window, 2, second, &mut ended), ResponseEffect::Answered);
     window.rewind();
     assert_eq!(window.transmit(3), Some(blocks[0].clone()));
-    assert_eq!(answer(&mut window, 3, first, &mut ended), Progress::Answered);
+    assert_eq!(answer(&mut window, 3, first, &mut ended), ResponseEffect::Answered);
     assert_eq!(window.transmit(4), None);
     assert_eq!(window.span(), 0);
 }
@@ -320,9 +328,9 @@ fn acknowledged_below_follows_the_lowest_unanswered_command() {
     let blocks: Vec<Bytes> = (1..=2).filter_map(|n| window.transmit(n)).collect();
     let (first, second) = (log.propose(&blocks[0]), log.propose(&blocks[1]));
     let mut ended = Vec::new();
-    assert_eq!(answer(&mut window, 2, second, &mut ended), Progress::Answered);
+    assert_eq!(answer(&mut window, 2, second, &mut ended), ResponseEffect::Answered);
     assert_eq!(window.acked_below(), Sequence(1), "the first block still holds the window");
-    assert_eq!(answer(&mut window, 1, first, &mut ended), Progress::Answered);
+    assert_eq!(answer(&mut window, 1, first, &mut ended), ResponseEffect::Answered);
     assert_eq!(window.acked_below(), Sequence(6));
     assert_eq!(window.span(), 0);
     let next = window.start_block().finish();
@@ -339,12 +347,13 @@ fn commands_sent_once_to_an_expired_session_may_be_sent_in_another() {
     log.sessions.close(window.session());
     let second = log.propose(&blocks[1]);
     let mut ended = Vec::new();
-    assert_eq!(answer(&mut window, 3, second, &mut ended), Progress::Expired);
+    assert_eq!(answer(&mut window, 3, second, &mut ended), ResponseEffect::Expired);
     let mut fates = Vec::new();
     window.expire(Some(3), |caller, fate| fates.push((caller, fate)));
     // The first block was sent twice, and its first transmission may have been applied before the session expired.
-    let again = |number: u64| Fate::NeverApplied(Bytes::from(number.to_le_bytes().to_vec()));
-    assert_eq!(fates, [(0, Fate::Unknown), (1, again(1)), (2, again(2))]);
+    let again =
+        |number: u64| OutcomeAtExpiry::NeverApplied(Bytes::from(number.to_le_bytes().to_vec()));
+    assert_eq!(fates, [(0, OutcomeAtExpiry::Unknown), (1, again(1)), (2, again(2))]);
 }
 
 /// Transmits all unsent blocks, with request numbers from `first` on, and answers them.
@@ -352,8 +361,15 @@ fn answer_all(log: &mut Log, window: &mut Window<u64>, first: u64) -> Vec<Vec<u6
     let blocks: Vec<_> = (first..).map_while(|it| Some((it, window.transmit(it)?))).collect();
     let each = blocks.into_iter().map(|(request, block)| {
         let mut ended = Vec::new();
-        assert_eq!(answer(window, request, log.propose(&block), &mut ended), Progress::Answered);
-        assert!(ended.iter().all(|(it, how)| *how == Ended::Applied(Reply::Purged(*it), vec![])));
+        assert_eq!(
+            answer(window, request, log.propose(&block), &mut ended),
+            ResponseEffect::Answered
+        );
+        assert!(
+            ended
+                .iter()
+                .all(|(it, how)| *how == CommandOutcome::Applied(Reply::Purged(*it), vec![]))
+        );
         ended.into_iter().map(|(caller, _)| caller).collect()
     });
     each.collect()
@@ -366,10 +382,10 @@ fn an_answer_that_is_too_large_is_fetched_in_parts_and_later_blocks_are_not_sent
     push(&mut window, 5..6);
     let [_, later] = [1, 2].map(|request| log.propose(&window.transmit(request).unwrap()));
     window.withdraw(|caller| *caller == 1);
-    assert_eq!(window.on_too_large(1, 3), Progress::Rewound);
+    assert_eq!(window.on_too_large(1, 3), ResponseEffect::Rewound);
     assert_eq!(answer_all(&mut log, &mut window, 3), [vec![0, 1], vec![2, 3], vec![4]]);
-    assert_eq!(window.on_too_large(2, 3), Progress::Contradiction, "it has only one command");
-    assert_eq!(answer(&mut window, 2, later, &mut Vec::new()), Progress::Answered);
+    assert_eq!(window.on_too_large(2, 3), ResponseEffect::Contradiction, "it has only one command");
+    assert_eq!(answer(&mut window, 2, later, &mut Vec::new()), ResponseEffect::Answered);
     assert_eq!((log.applied.len(), window.span()), (6, 0));
 }
 
@@ -378,13 +394,13 @@ fn a_missing_body_holds_up_only_its_own_command_and_only_while_its_caller_waits(
     let (mut log, mut window) = Log::new(|_| false);
     push(&mut window, 0..2);
     log.propose(&window.transmit(1).unwrap());
-    assert_eq!(window.on_body_missing(1), Progress::Rewound);
+    assert_eq!(window.on_body_missing(1), ResponseEffect::Rewound);
     window.transmit(2);
     assert_eq!(answer_all(&mut log, &mut window, 3), [[1]]);
-    assert_eq!(window.on_body_missing(2), Progress::Rewound);
+    assert_eq!(window.on_body_missing(2), ResponseEffect::Rewound);
     window.transmit(4);
-    window.abandon(|_| true, drop);
-    assert_eq!((window.on_body_missing(4), window.span()), (Progress::Answered, 0));
+    window.remove_callers(|_| true, drop);
+    assert_eq!((window.on_body_missing(4), window.span()), (ResponseEffect::Answered, 0));
 }
 
 #[test]
@@ -397,7 +413,10 @@ fn what_was_sent_before_a_part_that_met_an_expired_session_may_have_been_applied
     window.transmit(3);
     let mut fates = Vec::new();
     window.expire(Some(3), |_, fate| fates.push(fate));
-    assert_eq!(fates, [Fate::Unknown, Fate::Unknown, Fate::Unknown]);
+    assert_eq!(
+        fates,
+        [OutcomeAtExpiry::Unknown, OutcomeAtExpiry::Unknown, OutcomeAtExpiry::Unknown]
+    );
 }
 
 #[test]
@@ -413,8 +432,8 @@ fn a_reply_without_its_bodies_is_not_passed_off_as_whole() {
     };
     let mut ended = Vec::new();
     let came = Answer::Applied(vec![Ok(reply)]);
-    assert_eq!(answer(&mut window, 1, came, &mut ended), Progress::Answered);
-    assert_eq!(ended, [(0, Ended::BodiesMissing)]);
+    assert_eq!(answer(&mut window, 1, came, &mut ended), ResponseEffect::Answered);
+    assert_eq!(ended, [(0, CommandOutcome::BodiesMissing)]);
 }
 
 #[test]
@@ -427,5 +446,5 @@ fn a_delete_that_took_effect_is_not_reported_as_refused() {
     window.transmit(2);
     // The session remembers this reply from an earlier leader.
     answer(&mut window, 2, Answer::Applied(vec![Ok(deleted.clone())]), &mut ended);
-    assert_eq!(ended, [(0, Ended::Applied(deleted, Vec::new()))]);
+    assert_eq!(ended, [(0, CommandOutcome::Applied(deleted, Vec::new()))]);
 }

@@ -5,8 +5,8 @@
 //! level never decreases.
 
 use crate::error::CallError;
-use crate::handover::{AdminOutcome, IdempotentRequest, Caller};
-use engine::agreement::LEVEL_CALLS;
+use crate::handover::{AdminOutcome, Caller, IdempotentRequest};
+use engine::agreement::LEVEL_IDEMPOTENT_CALLS;
 use engine::wire::operator::{AdminRequest, AdminResponse};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
@@ -35,7 +35,7 @@ struct LevelProbe {
 impl TransientIdSupport {
     /// Whether the cluster is known to accept transient ids. If not, counts `count` newly generated ids and
     /// occasionally requests the cluster's feature level, without waiting for the answer.
-    pub(crate) fn is_taken(
+    pub(crate) fn poll_cluster_support(
         &self,
         count: usize,
         asks: &mpsc::Sender<IdempotentRequest>,
@@ -50,7 +50,7 @@ impl TransientIdSupport {
             match answer.try_recv() {
                 Err(oneshot::error::TryRecvError::Empty) => return false,
                 Ok(Ok(AdminOutcome::Told(AdminResponse::Agreement(status)))) => {
-                    self.is_taken.store(status.agreement.level >= LEVEL_CALLS, Relaxed);
+                    self.is_taken.store(status.agreement.level >= LEVEL_IDEMPOTENT_CALLS, Relaxed);
                 }
                 Ok(_) | Err(oneshot::error::TryRecvError::Closed) => {}
             }

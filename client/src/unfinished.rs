@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// The maximum number of abandoned receives, and of abandoned watches, kept for resumption; the oldest is evicted
 /// first.
-const KEPT_MAX: usize = 64;
+const ABANDONED_REQUESTS_MAX: usize = 64;
 
 /// A receive or watch request in flight.
 #[derive(Debug)]
@@ -31,22 +31,22 @@ pub(crate) struct InFlightRequest<T> {
 
 /// In-flight requests whose `receive` futures were dropped, kept for a later receive to resume.
 #[derive(Debug)]
-pub(crate) struct Parked<T>(Mutex<Vec<InFlightRequest<T>>>);
+pub(crate) struct AbandonedRequests<T>(Mutex<Vec<InFlightRequest<T>>>);
 
 /// All unfinished requests of a client and its clones.
 #[derive(Default, Debug)]
-pub(crate) struct Unfinished {
-    pub(crate) receives: Parked<ReplyWithBodies>,
-    pub(crate) watches: Parked<bool>,
+pub(crate) struct ResumableRequests {
+    pub(crate) receives: AbandonedRequests<ReplyWithBodies>,
+    pub(crate) watches: AbandonedRequests<bool>,
 }
 
-impl<T> Default for Parked<T> {
+impl<T> Default for AbandonedRequests<T> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<T> Parked<T> {
+impl<T> AbandonedRequests<T> {
     /// Removes and returns the oldest unexpired request that matches.
     pub(crate) fn take(
         &self,
@@ -61,7 +61,7 @@ impl<T> Parked<T> {
 
     /// Waits for the answer. If this future is dropped first, the request is kept for a later receive.
     pub(crate) async fn answer(&self, asked: InFlightRequest<T>) -> Result<T, CallError> {
-        let mut waiting = Waiting { shelf: self, asked: Some(asked) };
+        let mut waiting = KeepOnDropGuard { shelf: self, asked: Some(asked) };
         let answer = poll_fn(|cx| {
             let asked = waiting.asked.as_mut().expect("cleared only after the answer or on drop");
             Pin::new(&mut asked.answer).poll(cx)
@@ -72,17 +72,17 @@ impl<T> Parked<T> {
     }
 }
 
-struct Waiting<'a, T> {
-    shelf: &'a Parked<T>,
+struct KeepOnDropGuard<'a, T> {
+    shelf: &'a AbandonedRequests<T>,
     asked: Option<InFlightRequest<T>>,
 }
 
-impl<T> Drop for Waiting<'_, T> {
+impl<T> Drop for KeepOnDropGuard<'_, T> {
     /// Keeps the request for a later receive. Must not read the clock: a simulated runtime may have shut down by now.
     fn drop(&mut self) {
         let Some(asked) = self.asked.take() else { return };
         let mut left = self.shelf.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if left.len() == KEPT_MAX {
+        if left.len() == ABANDONED_REQUESTS_MAX {
             left.remove(0);
         }
         left.push(asked);

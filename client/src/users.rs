@@ -21,7 +21,7 @@ impl Client {
     /// # Errors
     /// See [`CallError`](crate::CallError). Also, the leader's release may be too old.
     pub async fn whoami(&self) -> Result<Option<User>, OperateError> {
-        match self.told(AdminRequest::Me, None).await? {
+        match self.admin_query(AdminRequest::Me, None).await? {
             AdminResponse::Me(user) => Ok(user.map(|user| *user)),
             other => Err(OperateError::unexpected(&other)),
         }
@@ -32,7 +32,7 @@ impl Client {
     /// # Errors
     /// See [`CallError`](crate::CallError); also [`OperateError::Refused`] for non-administrators and in open clusters.
     pub async fn users(&self) -> Result<Vec<User>, OperateError> {
-        match self.told(AdminRequest::Users, None).await? {
+        match self.admin_query(AdminRequest::Users, None).await? {
             AdminResponse::Users(users) => Ok(users),
             other => Err(OperateError::unexpected(&other)),
         }
@@ -90,7 +90,7 @@ impl Client {
     /// # Errors
     /// See [`CallError`](crate::CallError). Also, the node's release may be too old.
     pub async fn security(&self, node: NodeId) -> Result<SecurityStatus, OperateError> {
-        match self.told(AdminRequest::Security, Some(node)).await? {
+        match self.admin_query(AdminRequest::Security, Some(node)).await? {
             AdminResponse::Security(status) => Ok(status),
             other => Err(OperateError::unexpected(&other)),
         }
@@ -114,7 +114,7 @@ impl Client {
         if self.pass().is_none() {
             return Ok(VerifiedSenders::default());
         }
-        match self.told(AdminRequest::Senders, None).await? {
+        match self.admin_query(AdminRequest::Senders, None).await? {
             AdminResponse::Senders(senders) => Ok(senders),
             other => Err(OperateError::unexpected(&other)),
         }
@@ -125,7 +125,7 @@ impl Client {
     /// # Errors
     /// See [`CallError`](crate::CallError); also [`OperateError::Refused`] if the cluster is open.
     pub async fn authority(&self) -> Result<(String, Vec<String>), OperateError> {
-        match self.told(AdminRequest::Authority, None).await? {
+        match self.admin_query(AdminRequest::Authority, None).await? {
             AdminResponse::Authority(Some(told)) => {
                 Ok((certificates_in(&told).next().unwrap_or(&told).to_owned(), self.addresses()))
             }
@@ -144,7 +144,7 @@ impl Client {
         let (mut trusted, mut silent) = (Vec::new(), Vec::new());
         for node in self.nodes().nodes {
             let Ok(AdminResponse::Authority(told)) =
-                self.told(AdminRequest::Authority, Some(node.node)).await
+                self.admin_query(AdminRequest::Authority, Some(node.node)).await
             else {
                 silent.push(node.node);
                 continue;
@@ -169,7 +169,7 @@ impl Client {
     pub async fn aws_keys(&self) -> Result<(String, Zeroizing<String>), OperateError> {
         let secret = match self.pass() {
             Some(pass) if pass.user == ADMINISTRATOR => pass.token(),
-            Some(_) | None => match self.told(AdminRequest::SecretKey, None).await? {
+            Some(_) | None => match self.admin_query(AdminRequest::SecretKey, None).await? {
                 AdminResponse::SecretKey(key) => Zeroizing::new(hex::encode(key.0)),
                 other => return Err(OperateError::unexpected(&other)),
             },
@@ -184,7 +184,7 @@ impl Client {
     }
 
     async fn change_access(&self, change: AccessChange) -> Result<Changed, OperateError> {
-        self.done(AdminRequest::Ask(Ask::Access(change))).await
+        self.admin_change(AdminRequest::Ask(Ask::Access(change))).await
     }
 
     fn mint_token(&self) -> Result<(Zeroizing<[u8; 32]>, TokenHash), OperateError> {

@@ -11,10 +11,10 @@ use tokio::sync::mpsc;
 /// A cancellation token that ends calls before their deadline; see
 /// [`Client::with_withdrawal`](crate::Client::with_withdrawal).
 #[derive(Clone, Debug, Default)]
-pub struct Withdrawal(Arc<Shared>);
+pub struct Withdrawal(Arc<WithdrawalState>);
 
 #[derive(Debug, Default)]
-struct Shared {
+struct WithdrawalState {
     is_withdrawn: AtomicBool,
     /// Wakes each driver that may have calls to cancel.
     drivers: Mutex<Vec<mpsc::Sender<()>>>,

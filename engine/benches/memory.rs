@@ -31,13 +31,13 @@ const ENTRIES_PER_MILLI: u64 = 8;
 const SLICE_BYTES: usize = 128 * 1024;
 
 /// A queue machine that applies each command as an entry of its own.
-struct Load {
+struct LoadDriver {
     feeder: Feeder<Queues>,
     sent: usize,
     changes: BodyChanges,
 }
 
-impl Load {
+impl LoadDriver {
     fn new() -> Self {
         Self { feeder: queues::feeder(), sent: 0, changes: BodyChanges::default() }
     }
@@ -89,7 +89,7 @@ fn main() {
 }
 
 fn measure_options(messages: usize, what: &str, with: fn(SendOptions, usize) -> SendOptions) {
-    let (mut load, queue) = (Load::new(), message(0).to);
+    let (mut load, queue) = (LoadDriver::new(), message(0).to);
     let mut settings = QueueSettings::default();
     settings.grouped = with(SendOptions::default(), 0).group.is_some();
     load.perform(&queue, Action::Create(settings.into()));
@@ -103,7 +103,7 @@ fn measure_options(messages: usize, what: &str, with: fn(SendOptions, usize) -> 
 
 /// Asserts that deleted queues give their memory back.
 fn measure_queues(count: usize) {
-    let mut load = Load::new();
+    let mut load = LoadDriver::new();
     let before = allocated();
     let [created, deleted] = [Action::Create(Box::default()), Action::Delete].map(|action| {
         (0..count).for_each(|at| load.perform(&format!("queue-{at}"), action.clone()));
@@ -119,7 +119,7 @@ fn measure_queues(count: usize) {
 
 fn measure_memory(messages: usize, each: usize) {
     let before = allocated();
-    let mut load = Load::new();
+    let mut load = LoadDriver::new();
     (0..messages / each).for_each(|_| load.send(each));
     let count = (messages / each * each) as f64;
     let waiting = (allocated() - before) as f64 / count;
@@ -140,11 +140,11 @@ fn measure_memory(messages: usize, each: usize) {
 /// Times an incremental snapshot under load. Each turn sends 64 messages, receives 64, and writes one slice of the
 /// snapshot.
 fn measure_snapshot(messages: usize) {
-    let mut load = Load::new();
+    let mut load = LoadDriver::new();
     (0..messages.div_ceil(64)).for_each(|_| load.send(64));
     let lease = receive(64, ReceiveMode::Lease { millis: 30_000 });
     let turns = (messages / 3_000).max(100);
-    let turn = |load: &mut Load| {
+    let turn = |load: &mut LoadDriver| {
         let start = Instant::now();
         load.send(64);
         drop(load.apply(&lease));

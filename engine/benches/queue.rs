@@ -21,12 +21,12 @@ fn main() {
 const MESSAGES: usize = 200_000;
 
 /// A queue machine that begins a new entry after every 64 commands.
-struct Load {
+struct LoadDriver {
     feeder: Feeder<Queues>,
     commands: usize,
 }
 
-impl Load {
+impl LoadDriver {
     fn new() -> Self {
         Self { feeder: queues::feeder(), commands: 0 }
     }
@@ -74,8 +74,8 @@ fn sends(each: usize) -> Commands {
     commands
 }
 
-fn filled<'a>(commands: impl Iterator<Item = &'a [u8]>) -> Load {
-    let mut load = Load::new();
+fn load_after_commands<'a>(commands: impl Iterator<Item = &'a [u8]>) -> LoadDriver {
+    let mut load = LoadDriver::new();
     commands.for_each(|command| drop(load.apply(command)));
     load
 }
@@ -95,7 +95,7 @@ fn apply_send(bencher: Bencher<'_, '_>, each: usize) {
     let commands = sends(each);
     bencher
         .counter(ItemsCount::new(MESSAGES))
-        .with_inputs(Load::new)
+        .with_inputs(LoadDriver::new)
         .bench_refs(|load| commands.iter().for_each(|command| drop(load.apply(command))));
 }
 
@@ -104,7 +104,7 @@ fn apply_duplicate_send(bencher: Bencher<'_, '_>, each: usize) {
     let commands = sends(each);
     bencher
         .counter(ItemsCount::new(MESSAGES))
-        .with_inputs(|| filled(commands.iter()))
+        .with_inputs(|| load_after_commands(commands.iter()))
         .bench_refs(|load| commands.iter().for_each(|command| drop(load.apply(command))));
 }
 
@@ -112,13 +112,14 @@ fn apply_duplicate_send(bencher: Bencher<'_, '_>, each: usize) {
 fn apply_take(bencher: Bencher<'_, '_>, max: u32) {
     let commands = sends(64);
     let take = receive(max, ReceiveMode::Take);
-    bencher.counter(ItemsCount::new(MESSAGES)).with_inputs(|| filled(commands.iter())).bench_refs(
-        |load| {
+    bencher
+        .counter(ItemsCount::new(MESSAGES))
+        .with_inputs(|| load_after_commands(commands.iter()))
+        .bench_refs(|load| {
             while load.feeder.machine.message_count() > 0 {
                 load.apply(&take);
             }
-        },
-    );
+        });
 }
 
 /// Lease and acknowledge; the encoding of the acknowledgement is included in the time.
@@ -126,8 +127,10 @@ fn apply_take(bencher: Bencher<'_, '_>, max: u32) {
 fn apply_lease_and_acknowledge(bencher: Bencher<'_, '_>, max: u32) {
     let commands = sends(64);
     let lease = receive(max, ReceiveMode::Lease { millis: 30_000 });
-    bencher.counter(ItemsCount::new(MESSAGES)).with_inputs(|| filled(commands.iter())).bench_refs(
-        |load| {
+    bencher
+        .counter(ItemsCount::new(MESSAGES))
+        .with_inputs(|| load_after_commands(commands.iter()))
+        .bench_refs(|load| {
             let mut bytes = Vec::new();
             while let Reply::Received { token, deliveries, .. } = load.apply(&lease)
                 && !deliveries.is_empty()
@@ -138,8 +141,7 @@ fn apply_lease_and_acknowledge(bencher: Bencher<'_, '_>, max: u32) {
                 Command::Acknowledge { queue: "orders".into(), held }.encode_into(&mut bytes);
                 load.apply(&bytes);
             }
-        },
-    );
+        });
 }
 
 /// Leases all 200,000 messages without acknowledging any, so that many leases are outstanding.
@@ -147,27 +149,30 @@ fn apply_lease_and_acknowledge(bencher: Bencher<'_, '_>, max: u32) {
 fn apply_lease_with_many_outstanding(bencher: Bencher<'_, '_>, max: u32) {
     let commands = sends(64);
     let lease = receive(max, ReceiveMode::Lease { millis: 30_000 });
-    bencher.counter(ItemsCount::new(MESSAGES)).with_inputs(|| filled(commands.iter())).bench_refs(
-        |load| {
+    bencher
+        .counter(ItemsCount::new(MESSAGES))
+        .with_inputs(|| load_after_commands(commands.iter()))
+        .bench_refs(|load| {
             while let Reply::Received { deliveries, .. } = load.apply(&lease)
                 && !deliveries.is_empty()
             {}
-        },
-    );
+        });
 }
 
 /// The contents of a snapshot: queued messages, and remembered ids of removed ones.
 #[derive(Clone, Copy, Debug)]
-struct Counts {
+struct SnapshotContents {
     waiting: usize,
     gone: usize,
 }
 
-const IN_SNAPSHOT: [Counts; 2] =
-    [Counts { waiting: 100_000, gone: 0 }, Counts { waiting: 0, gone: 100_000 }];
+const SNAPSHOT_CASES: [SnapshotContents; 2] = [
+    SnapshotContents { waiting: 100_000, gone: 0 },
+    SnapshotContents { waiting: 0, gone: 100_000 },
+];
 
-fn filled_with(Counts { waiting, gone }: Counts) -> (Queues, Vec<u8>) {
-    let mut load = filled(sends(64).iter().take((waiting + gone).div_ceil(64)));
+fn machine_and_snapshot(SnapshotContents { waiting, gone }: SnapshotContents) -> (Queues, Vec<u8>) {
+    let mut load = load_after_commands(sends(64).iter().take((waiting + gone).div_ceil(64)));
     let take = receive(256, ReceiveMode::Take);
     while load.feeder.machine.message_count() > waiting.next_multiple_of(64) as u64 {
         load.apply(&take);
@@ -177,9 +182,9 @@ fn filled_with(Counts { waiting, gone }: Counts) -> (Queues, Vec<u8>) {
     (load.feeder.machine, bytes)
 }
 
-#[divan::bench(sample_count = 10, args = IN_SNAPSHOT)]
-fn snapshot(bencher: Bencher<'_, '_>, counts: Counts) {
-    let (machine, bytes) = filled_with(counts);
+#[divan::bench(sample_count = 10, args = SNAPSHOT_CASES)]
+fn snapshot(bencher: Bencher<'_, '_>, counts: SnapshotContents) {
+    let (machine, bytes) = machine_and_snapshot(counts);
     bencher
         .counter(ItemsCount::new(counts.waiting + counts.gone))
         .counter(BytesCount::new(bytes.len()))
@@ -187,9 +192,9 @@ fn snapshot(bencher: Bencher<'_, '_>, counts: Counts) {
         .bench_refs(|out| machine.snapshot(out));
 }
 
-#[divan::bench(sample_count = 10, args = IN_SNAPSHOT)]
-fn restore(bencher: Bencher<'_, '_>, counts: Counts) {
-    let (_, bytes) = filled_with(counts);
+#[divan::bench(sample_count = 10, args = SNAPSHOT_CASES)]
+fn restore(bencher: Bencher<'_, '_>, counts: SnapshotContents) {
+    let (_, bytes) = machine_and_snapshot(counts);
     bencher
         .counter(ItemsCount::new(counts.waiting + counts.gone))
         .counter(BytesCount::new(bytes.len()))

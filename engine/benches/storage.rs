@@ -71,7 +71,7 @@ fn flush(store: &mut Store, disk: &mut impl Disk, io: u64, records: Vec<Record>)
 }
 
 /// A log of a million messages, `batch` per entry and one entry per flush: the worst case for header overhead.
-fn log_of_a_million(batch: usize) -> MemoryDisk {
+fn disk_with_a_million_messages(batch: usize) -> MemoryDisk {
     let mut disk = empty();
     let mut store = open(&mut disk);
     for index in 1..=MESSAGES / batch as u64 {
@@ -83,7 +83,7 @@ fn log_of_a_million(batch: usize) -> MemoryDisk {
 /// Opens a log of a million messages of 256 bytes.
 #[divan::bench(args = [1, 100], sample_count = 10, sample_size = 1)]
 fn open_a_million_messages(bencher: divan::Bencher<'_, '_>, batch: usize) {
-    let mut disk = log_of_a_million(batch);
+    let mut disk = disk_with_a_million_messages(batch);
     let bytes: usize = disk.files.values().map(Vec::len).sum();
     bencher.counter(BytesCount::new(bytes)).bench_local(|| open(&mut disk));
 }

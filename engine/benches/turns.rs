@@ -15,10 +15,10 @@ use std::ffi::c_long;
 use std::process::ExitCode;
 use std::time::Duration;
 
-const GOAL: Duration = Duration::from_micros(ELECTION_TIMEOUT_DEFAULT.0 / 6);
+const TURN_DURATION_MAX: Duration = Duration::from_micros(ELECTION_TIMEOUT_DEFAULT.0 / 6);
 /// Categories of work, each with the keywords that select its phases by name. Results are judged per category, because
 /// cache effects dominate a single millisecond-long phase.
-const KINDS: [(&str, &[&str]); 3] = [
+const PHASE_CATEGORIES: [(&str, &[&str]); 3] = [
     ("all purges and deletions", &["purge", "deletion"]),
     ("all snapshots", &["snapshots"]),
     ("all catching up", &["follower"]),
@@ -54,14 +54,14 @@ fn main() -> ExitCode {
         "worst",
         "units"
     );
-    let mut longest_of_kind = KINDS.map(|_| [Duration::ZERO; 3]);
+    let mut longest_of_kind = PHASE_CATEGORIES.map(|_| [Duration::ZERO; 3]);
     for scenario in SCENARIOS.iter().filter(|it| names.is_empty() || names.contains(&it.0.into())) {
         let (smalls, larges) = (measure(scenario, size / 10), measure(scenario, size));
         for ((small, _), (large, worst)) in smalls.iter().zip(larges) {
             let units = large.turns.iter().map(|it| it.1.units).max().unwrap_or_default();
             let times = [longest(small), longest(&large), worst];
             println!("{} {units:>8}", row(&large.name, times));
-            for ((_, words), all) in KINDS.iter().zip(&mut longest_of_kind) {
+            for ((_, words), all) in PHASE_CATEGORIES.iter().zip(&mut longest_of_kind) {
                 if words.iter().any(|word| large.name.contains(word)) {
                     *all = std::array::from_fn(|column| all[column].max(times[column]));
                 }
@@ -70,8 +70,8 @@ fn main() -> ExitCode {
     }
     let mut code = ExitCode::SUCCESS;
     println!();
-    for ((kind, _), times @ [small, large, worst]) in KINDS.iter().zip(longest_of_kind) {
-        let is_long = worst > GOAL || large > 2 * small;
+    for ((kind, _), times @ [small, large, worst]) in PHASE_CATEGORIES.iter().zip(longest_of_kind) {
+        let is_long = worst > TURN_DURATION_MAX || large > 2 * small;
         if !large.is_zero() {
             println!("{}{}", row(kind, times), if is_long { "  too long" } else { "" });
         }

@@ -52,11 +52,11 @@ pub const LEVEL_LASTING_ROOMS: u16 = 6;
 pub const LEVEL_OPERATIONS: u16 = 7;
 /// The first cluster level at which an operation is safe to repeat or to arrive late: it can carry a call id, and the
 /// last log position that it may affect.
-pub const LEVEL_CALLS: u16 = 8;
+pub const LEVEL_IDEMPOTENT_CALLS: u16 = 8;
 /// The first level with a [`Timeline`](crate::timekeeping::Timeline).
 pub const LEVEL_TIMELINE: u16 = 8;
 /// The first level at which long records have a checksum for each page; see [`record`](crate::record).
-pub const LEVEL_PAGES: u16 = 8;
+pub const LEVEL_PAGE_CHECKSUMS: u16 = 8;
 
 /// Settings that affect the behaviour of the replicated state machine, and so must be equal on every member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
@@ -101,18 +101,19 @@ impl ReplicatedSettings {
             _ => Ok(new.unwrap_or(old)),
         };
         let (new, old) = (change.dedup_window_millis, self.dedup_window_millis);
-        let dedup_window_millis = checked("dedup_window_millis", new, old, DEDUP_WINDOW_MILLIS)?;
+        let dedup_window_millis =
+            checked("dedup_window_millis", new, old, DEDUP_WINDOW_MILLIS_RANGE)?;
         let (new, old) = (change.sessions_max, self.sessions_max);
-        let sessions_max = checked("sessions_max", new, old, SESSIONS)?;
+        let sessions_max = checked("sessions_max", new, old, SESSIONS_MAX_RANGE)?;
         let (new, old) = (change.remembered_ids_max, self.remembered_ids_max);
-        let remembered_ids_max = checked("remembered_ids_max", new, old, REMEMBERED_IDS)?;
+        let remembered_ids_max = checked("remembered_ids_max", new, old, REMEMBERED_IDS_MAX_RANGE)?;
         Ok(Self { dedup_window_millis, sessions_max, remembered_ids_max })
     }
 }
 
-const DEDUP_WINDOW_MILLIS: RangeInclusive<u64> = 1_000..=7 * 24 * 60 * 60 * 1_000;
-const SESSIONS: RangeInclusive<u64> = 1..=limits::SESSIONS_MAX as u64;
-const REMEMBERED_IDS: RangeInclusive<u64> = 1..=u32::MAX as u64;
+const DEDUP_WINDOW_MILLIS_RANGE: RangeInclusive<u64> = 1_000..=7 * 24 * 60 * 60 * 1_000;
+const SESSIONS_MAX_RANGE: RangeInclusive<u64> = 1..=limits::SESSIONS_MAX as u64;
+const REMEMBERED_IDS_MAX_RANGE: RangeInclusive<u64> = 1..=u32::MAX as u64;
 
 /// New values for some of the [`ReplicatedSettings`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
@@ -153,7 +154,7 @@ pub struct StateBound {
 }
 
 impl StateBound {
-    /// No bound, as on levels below [`LEVEL_CALLS`].
+    /// No bound, as on levels below [`LEVEL_IDEMPOTENT_CALLS`].
     const NONE: Self = Self { bytes_max: u64::MAX, is_set: false };
 }
 
@@ -179,7 +180,7 @@ pub struct Agreement {
 type BaseFields = (u16, LogIndex, ReplicatedSettings, u64);
 
 impl Agreement {
-    fn released(&self) -> BaseFields {
+    fn base_fields(&self) -> BaseFields {
         (self.level, self.since, self.settings, self.id_secret)
     }
 
@@ -190,8 +191,8 @@ impl Agreement {
 
 impl Encode for Agreement {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        self.released().encode(encoder)?;
-        let has_bound = (LEVEL_CALLS..=LEVEL_MAX).contains(&self.level);
+        self.base_fields().encode(encoder)?;
+        let has_bound = (LEVEL_IDEMPOTENT_CALLS..=LEVEL_MAX).contains(&self.level);
         if has_bound { self.state.encode(encoder) } else { Ok(()) }
     }
 }
@@ -201,7 +202,7 @@ impl<Context> Decode<Context> for Agreement {
         let mut agreement = Self::from_base_fields(Decode::decode(decoder)?);
         // Above `LEVEL_MAX` the remaining fields have an unknown format. Skip them: the caller rejects such a level
         // anyway.
-        if (LEVEL_CALLS..=LEVEL_MAX).contains(&agreement.level) {
+        if (LEVEL_IDEMPOTENT_CALLS..=LEVEL_MAX).contains(&agreement.level) {
             agreement.state = Decode::decode(decoder)?;
         }
         Ok(agreement)
@@ -267,7 +268,7 @@ pub struct AgreementStatus {
 
 impl Encode for AgreementStatus {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        (self.agreement.released(), self.level_max, &self.members).encode(encoder)
+        (self.agreement.base_fields(), self.level_max, &self.members).encode(encoder)
     }
 }
 

@@ -145,7 +145,7 @@ impl<'a> Block<'a> {
         let mut at = 0;
         for _ in 0..self.count {
             let short = BlockError::Short { at: BLOCK_HEADER_BYTES + at };
-            at += LENGTH_BYTES + part_at(self.commands, at).ok_or(short)?.len();
+            at += LENGTH_BYTES + length_prefixed_item_at(self.commands, at).ok_or(short)?.len();
         }
         match self.commands.len() - at {
             0 => Ok(()),
@@ -176,7 +176,7 @@ impl<'a> Block<'a> {
         let commands = self.commands;
         let mut at = 0;
         core::iter::from_fn(move || {
-            let (start, command) = (at + LENGTH_BYTES, part_at(commands, at)?);
+            let (start, command) = (at + LENGTH_BYTES, length_prefixed_item_at(commands, at)?);
             at = start + command.len();
             Some((BLOCK_HEADER_BYTES + start, command))
         })
@@ -191,7 +191,7 @@ pub fn in_payload(payload: &[u8]) -> impl Iterator<Item = Result<(usize, Block<'
         if at == payload.len() {
             return None;
         }
-        let (start, part) = (at + LENGTH_BYTES, part_at(payload, at));
+        let (start, part) = (at + LENGTH_BYTES, length_prefixed_item_at(payload, at));
         let block = part.ok_or(BlockError::Short { at }).and_then(Block::parse);
         at = part.filter(|_| block.is_ok()).map_or(payload.len(), |part| start + part.len());
         Some(block.map(|block| (start, block)))
@@ -201,13 +201,15 @@ pub fn in_payload(payload: &[u8]) -> impl Iterator<Item = Result<(usize, Block<'
 /// Iterates over the commands of all blocks in a payload, without validation. Truncated blocks and commands are
 /// skipped.
 pub(crate) fn commands_in_payload(payload: &[u8]) -> impl Iterator<Item = &[u8]> {
-    parts(payload).flat_map(|block| parts(block.get(BLOCK_HEADER_BYTES..).unwrap_or_default()))
+    length_prefixed_items(payload).flat_map(|block| {
+        length_prefixed_items(block.get(BLOCK_HEADER_BYTES..).unwrap_or_default())
+    })
 }
 
 /// Iterates over the length-prefixed items (blocks or commands) in `bytes`.
-fn parts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn length_prefixed_items(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     core::iter::from_fn(move || {
-        let part = part_at(bytes, 0)?;
+        let part = length_prefixed_item_at(bytes, 0)?;
         bytes = &bytes[LENGTH_BYTES + part.len()..];
         Some(part)
     })
@@ -215,7 +217,7 @@ fn parts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// The block or command whose length prefix is at offset `at`; `None` if it is cut short.
 #[inline]
-fn part_at(bytes: &[u8], at: usize) -> Option<&[u8]> {
+fn length_prefixed_item_at(bytes: &[u8], at: usize) -> Option<&[u8]> {
     let (len, rest) = bytes.get(at..)?.split_first_chunk::<LENGTH_BYTES>()?;
     rest.get(..u32::from_le_bytes(*len) as usize)
 }

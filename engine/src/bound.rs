@@ -18,7 +18,7 @@ pub struct Bound<T> {
 
 /// The name, default and lowest value of one bound declared with [`bounds!`](crate::bounds).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Declared {
+pub struct BoundDeclaration {
     /// The name of the constant.
     pub name: &'static str,
     /// The value in real builds.
@@ -94,8 +94,8 @@ macro_rules! bounds {
         )*
 
         /// All bounds that this macro invocation declares.
-        pub const DECLARED: &[$crate::bound::Declared] = &[$(
-            $crate::bound::Declared {
+        pub const DECLARED: &[$crate::bound::BoundDeclaration] = &[$(
+            $crate::bound::BoundDeclaration {
                 name: stringify!($name),
                 default: { let default: $type = $default; default as u64 },
                 lowest: { let all: &[$type] = &[$($lowest,)? $default]; all[0] as u64 },

@@ -103,7 +103,7 @@ pub(crate) fn month_end(time: Micros) -> Micros {
 const FAST_SLEW_DIVISOR: u64 = 8;
 /// The rate at which log time is corrected while it is within the time source's error interval: 500 parts per million.
 const SLOW_SLEW_DIVISOR: u64 = 2_000;
-/// How long the clock keeps its `Reference` before renewing it. Renewing it for every timestamp would round the gradual
+/// How long the clock keeps its `ReferencePoint` before renewing it. Renewing it for every timestamp would round the gradual
 /// correction to zero, as timestamps are often only microseconds apart.
 const REFERENCE_AGE_MAX: Micros = Micros::from_millis(10);
 
@@ -127,13 +127,13 @@ pub enum Guide {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Clock {
     last: Hlc,
-    reference: Option<Reference>,
+    reference: Option<ReferencePoint>,
 }
 
 /// A reading of the monotonic clock and the log time at that moment, in microseconds. Later log times are extrapolated
 /// from it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Reference {
+struct ReferencePoint {
     clock: Micros,
     log: Micros,
     /// Whether `log` is based on a timestamp of unknown age from the disk, so that it may still jump forward to the
@@ -172,7 +172,7 @@ impl Clock {
     pub fn log_time(&self, clock: Micros, guide: &Guide) -> Micros {
         let last = Micros::from_millis(self.last.millis());
         let wall_max = Micros::from_millis(WALL_MILLIS_MAX);
-        let Some(Reference { clock: since, log, is_guess }) = self.reference else {
+        let Some(ReferencePoint { clock: since, log, is_guess }) = self.reference else {
             return match guide {
                 Guide::Wall(wall) => last.max((*wall).min(wall_max)),
                 Guide::Time(claim) => last.max(claim.middle().min(wall_max)),
@@ -219,7 +219,7 @@ impl Clock {
             clock.since(reference.clock) >= REFERENCE_AGE_MAX || reference.is_guess != is_guess
         });
         if is_due || carried > log {
-            self.reference = Some(Reference { clock, log: log.max(carried), is_guess });
+            self.reference = Some(ReferencePoint { clock, log: log.max(carried), is_guess });
         }
         self.last
     }
@@ -238,13 +238,13 @@ impl Clock {
         // elapsed fraction of a millisecond.
         if stamp.millis() != self.last.millis() || self.reference.is_none() {
             let log = Micros::from_millis(stamp.millis());
-            self.reference = Some(Reference { clock, log, is_guess: false });
+            self.reference = Some(ReferencePoint { clock, log, is_guess: false });
         }
         self.last = stamp;
     }
 
     /// Like [`observe_at`](Self::observe_at), but a timestamp that was delayed in transit does not set log time back.
-    pub(crate) fn follow(&mut self, stamp: Hlc, clock: Micros, guide: &Guide) {
+    pub(crate) fn observe_without_going_back(&mut self, stamp: Hlc, clock: Micros, guide: &Guide) {
         let (before, own) = (self.reference, self.log_time(clock, guide));
         self.observe_at(stamp, clock);
         let (Some(before), Some(reference)) = (before, &mut self.reference) else { return };
@@ -264,7 +264,7 @@ impl Clock {
     pub(crate) fn set(&mut self, clock: Micros, log: Micros) {
         let log = log.min(Micros::from_millis(WALL_MILLIS_MAX));
         let log = log.max(Micros::from_millis(self.last.millis()));
-        self.reference = Some(Reference { clock, log, is_guess: false });
+        self.reference = Some(ReferencePoint { clock, log, is_guess: false });
     }
 }
 
@@ -346,7 +346,7 @@ mod tests {
         assert!(clock.stamp(at(0, 1)) > Hlc::from_millis(5_000));
     }
     /// Issues a timestamp every 3 ms for `minutes`, on a clock without drift. Returns the final log time and true time.
-    fn led(clock: &mut Clock, minutes: u64, off: i64) -> (u64, u64) {
+    fn run_with_cluster_time(clock: &mut Clock, minutes: u64, off: i64) -> (u64, u64) {
         let (mut last, start) = (Hlc::ZERO, 1_000_000_000);
         let mut truth = start;
         for millis in (0..minutes * 60_000).step_by(3) {
@@ -363,11 +363,11 @@ mod tests {
             let mut clock = Clock::default();
             let first = Hlc::from_millis(1_000_000_u64.wrapping_add_signed(ahead));
             clock.observe_at(first, Micros::ZERO);
-            let (log, truth) = led(&mut clock, 7, 0);
+            let (log, truth) = run_with_cluster_time(&mut clock, 7, 0);
             assert!(log.abs_diff(truth) > 2_000, "an eighth of seven minutes is less than one");
             let mut clock = Clock::default();
             clock.observe_at(first, Micros::ZERO);
-            let (log, truth) = led(&mut clock, 9, 0);
+            let (log, truth) = run_with_cluster_time(&mut clock, 9, 0);
             assert!(log.abs_diff(truth) <= 3, "{log} and {truth}");
         }
     }
@@ -402,14 +402,14 @@ mod tests {
     #[test]
     fn a_stamp_that_comes_late_is_not_taken_for_the_present() {
         let (mut clock, pace) = (Clock::default(), Guide::Pace(Micros::ZERO));
-        clock.follow(Hlc::from_millis(100_000), Micros::ZERO, &pace);
+        clock.observe_without_going_back(Hlc::from_millis(100_000), Micros::ZERO, &pace);
         let mut wrong = clock;
         let late = Micros::from_secs(5);
-        clock.follow(Hlc::from_millis(100_010), late, &pace);
+        clock.observe_without_going_back(Hlc::from_millis(100_010), late, &pace);
         assert_eq!(clock.log_time(late, &pace).as_millis(), 104_997);
         // Cluster time shows that this member's own clock ran too fast.
         let time = Guide::Time(Claim::around(Micros::from_millis(100_010), Micros(1_000)));
-        wrong.follow(Hlc::from_millis(100_010), late, &time);
+        wrong.observe_without_going_back(Hlc::from_millis(100_010), late, &time);
         assert_eq!(wrong.log_time(late, &pace).as_millis(), 100_011);
     }
 

@@ -131,7 +131,7 @@ pub enum OpenError {
 }
 
 /// The delay from startup to the first scrub read.
-const SCRUB_AFTER: Micros = Micros::from_millis(10);
+const SCRUB_START_DELAY: Micros = Micros::from_millis(10);
 
 /// An engine and its store.
 ///
@@ -215,7 +215,7 @@ impl<S: StateMachine> Replica<S> {
         let data_bytes_max = config.limits.data_bytes_max;
         let scrub_bytes_per_second = config.limits.scrub_bytes_per_second;
         let seal_at = (!store.is_sealed()).then(|| now.monotonic + SEAL_AFTER);
-        let mut engine = Engine::without_state(config, machine, &recovered, now);
+        let mut engine = Engine::new_without_snapshot(config, machine, &recovered, now);
         engine.stream_snapshots();
         if let Some(snapshot) = &recovered.snapshot {
             snapshots::load(&mut engine, &store, disk, &snapshot.meta, tell)?;
@@ -224,7 +224,7 @@ impl<S: StateMachine> Replica<S> {
             engine,
             store,
             seal_at,
-            scrub_at: (scrub_bytes_per_second > 0).then_some(now.monotonic + SCRUB_AFTER),
+            scrub_at: (scrub_bytes_per_second > 0).then_some(now.monotonic + SCRUB_START_DELAY),
             scrub_bytes_per_second,
             last_job: JobId(0),
             write: None,
@@ -264,7 +264,7 @@ impl<S: StateMachine> Replica<S> {
                     self.store.seal();
                 }
                 self.begin_scrub(now, effects);
-                self.continue_settling();
+                self.continue_missing_entry_check();
                 self.step_engine(now, engine::Input::Turn, effects);
                 self.store.pin_snapshots(self.engine.snapshots_in_transfer());
                 // Write only now, so that all inputs of a turn share one write.
@@ -301,8 +301,8 @@ impl<S: StateMachine> Replica<S> {
     /// entry is applied over several turns.
     #[doc(hidden)]
     #[must_use]
-    pub fn is_within_entry(&self) -> bool {
-        self.engine.is_within_entry()
+    pub fn is_entry_partly_applied(&self) -> bool {
+        self.engine.is_entry_partly_applied()
     }
 
     /// Whether the [`machine`](Self::machine) is exactly as of the applied index: no entry is partly applied, and no
@@ -562,7 +562,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn begin_write(&mut self, effects: &mut Effects<S>) {
-        let is_busy = self.write.is_some() || self.room.is_refused();
+        let is_busy = self.write.is_some() || self.room.is_blocked_by_full_disk();
         if is_busy || self.engine.failure().is_some() {
             return;
         }
@@ -570,7 +570,7 @@ impl<S: StateMachine> Replica<S> {
         if let Some(job) = self.store.next_write(id) {
             self.write = Some(id);
             self.seal_at = None;
-            self.engine.note_unwritten(self.store.unwritten_snapshot_bytes());
+            self.engine.note_unwritten_snapshot_bytes(self.store.unwritten_snapshot_bytes());
             effects.push(Effect::Disk(job));
         }
     }
@@ -579,7 +579,7 @@ impl<S: StateMachine> Replica<S> {
         if self.write == Some(done.id) {
             return match done.result {
                 Ok(_) => self.on_written(now, effects),
-                Err(error) if error.may_be_repeated() => self.on_refused(now, done.rest),
+                Err(error) if error.may_be_repeated() => self.on_disk_full(now, done.rest),
                 Err(error) => self.fail(error.to_string(), effects),
             };
         }
@@ -593,7 +593,7 @@ impl<S: StateMachine> Replica<S> {
 
     fn on_written(&mut self, now: Now, effects: &mut Effects<S>) {
         self.write = None;
-        self.on_accepted();
+        self.on_write_succeeded();
         let written = self.store.write_done();
         if let Some(io) = written.io {
             self.step_engine(now, engine::Input::Persisted(io), effects);

@@ -10,7 +10,9 @@ use crate::ids::LogIndex;
 use crate::limits::Limits;
 use crate::raft::SnapshotMeta;
 use crate::session::{RestoringSessions, Sessions};
-use crate::snapshot_state::{Agreed, LENGTH_BYTES, LENGTH_DAMAGED, read_agreed, read_shortage};
+use crate::snapshot_state::{
+    Agreed, LENGTH_BYTES, LENGTH_FIELD_DESCRIPTION, read_agreed, read_shortage,
+};
 use crate::state_machine::{RestoreError, RestoreProgress, SnapshotReader, StateMachine};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -54,7 +56,7 @@ enum Stage {
 
 /// The restored parts of a snapshot other than the state machine.
 #[derive(Debug)]
-pub(crate) struct Restored<R> {
+pub(crate) struct RestoredSections<R> {
     pub(crate) shortage: Option<Shortage>,
     pub(crate) agreed: Agreed,
     pub(crate) sessions: Sessions<R>,
@@ -64,7 +66,7 @@ pub(crate) struct Restored<R> {
 
 /// Why a restore has failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Unrestorable {
+pub(crate) enum RestoreFailure {
     /// The file's length or checksum is wrong.
     Damaged,
     /// The file is intact, but this build cannot read it.
@@ -99,7 +101,7 @@ impl<R: Clone> Restorer<R> {
 
     /// The offset and length of the chunk to [`feed`](Self::feed) next; `None` if the buffer is full or nothing is left
     /// to read.
-    pub(crate) fn wanted(&self) -> Option<(u64, usize)> {
+    pub(crate) fn next_chunk_range(&self) -> Option<(u64, usize)> {
         let piece_bytes = self.limits.snapshot_chunk_bytes_max.max(1);
         let has_room = self.is_starved || self.buffer.len() - self.start < piece_bytes;
         if self.stage == Stage::Damaged {
@@ -118,7 +120,7 @@ impl<R: Clone> Restorer<R> {
         !self.is_in_pieces && self.tail_bytes.is_none() && self.bytes >= LENGTH_BYTES as u64
     }
 
-    /// Takes the result of reading `len` [`wanted`](Self::wanted) bytes. A machine that is restored in pieces is always
+    /// Takes the result of reading `len` [`next_chunk_range`](Self::wanted) bytes. A machine that is restored in pieces is always
     /// fed sequentially, with any `len`.
     pub(crate) fn feed(&mut self, len: usize, piece: &[u8]) {
         self.is_starved = false;
@@ -135,8 +137,8 @@ impl<R: Clone> Restorer<R> {
     }
 
     /// Whether the restore is blocked until the next chunk is fed.
-    pub(crate) fn is_starved(&self) -> bool {
-        self.is_starved && self.wanted().is_some()
+    pub(crate) fn needs_input(&self) -> bool {
+        self.is_starved && self.next_chunk_range().is_some()
     }
 
     /// The number of snapshot bytes consumed so far.
@@ -156,10 +158,10 @@ impl<R: Clone> Restorer<R> {
         machine: &mut S,
         steps_max: usize,
         tell: &mut dyn FnMut(usize),
-    ) -> Result<Option<Box<Restored<R>>>, Unrestorable> {
+    ) -> Result<Option<Box<RestoredSections<R>>>, RestoreFailure> {
         loop {
             let next = match self.stage {
-                Stage::Damaged => return Err(Unrestorable::Damaged),
+                Stage::Damaged => return Err(RestoreFailure::Damaged),
                 Stage::Verifying(error) => return self.verify(error),
                 Stage::Shortage => Stage::Machine,
                 Stage::Machine => Stage::Agreed,
@@ -185,7 +187,8 @@ impl<R: Clone> Restorer<R> {
         tell: &mut dyn FnMut(usize),
     ) -> Result<RestoreProgress, RestoreError> {
         let sessions_end = self.bytes.saturating_sub(LENGTH_BYTES as u64);
-        let damaged = RestoreError::Damaged { what: LENGTH_DAMAGED, at: sessions_end as usize };
+        let damaged =
+            RestoreError::Damaged { what: LENGTH_FIELD_DESCRIPTION, at: sessions_end as usize };
         let end = match self.stage {
             Stage::Shortage | Stage::Machine if self.needs_tail_length() => {
                 return Ok(RestoreProgress::NeedsBytes);
@@ -199,7 +202,9 @@ impl<R: Clone> Restorer<R> {
         let len = (end.min(self.fed) - self.position()) as usize;
         let (mut bytes, is_end) = (&self.buffer[self.start..][..len], self.fed >= end);
         let progress = match self.stage {
-            Stage::Shortage => read_small(&mut bytes, is_end, read_shortage, &mut self.shortage)?,
+            Stage::Shortage => {
+                read_small_section(&mut bytes, is_end, read_shortage, &mut self.shortage)?
+            }
             Stage::Machine if self.is_in_pieces => {
                 machine.restore_piece(&mut bytes, is_end, steps_max)?
             }
@@ -207,7 +212,7 @@ impl<R: Clone> Restorer<R> {
                 machine.restore_telling(core::mem::take(&mut bytes), tell)?;
                 RestoreProgress::Done
             }
-            Stage::Agreed => read_small(&mut bytes, is_end, read_agreed, &mut self.agreed)?,
+            Stage::Agreed => read_small_section(&mut bytes, is_end, read_agreed, &mut self.agreed)?,
             Stage::Sessions => {
                 let limits = || self.agreed.limits(&self.limits);
                 let sessions =
@@ -239,18 +244,18 @@ impl<R: Clone> Restorer<R> {
     fn verify(
         &mut self,
         error: Option<RestoreError>,
-    ) -> Result<Option<Box<Restored<R>>>, Unrestorable> {
+    ) -> Result<Option<Box<RestoredSections<R>>>, RestoreFailure> {
         (self.start, self.is_starved) = (self.buffer.len(), true);
         if self.fed < self.bytes {
             return Ok(None);
         }
         if self.fed_checksum.value() != self.checksum {
-            return Err(Unrestorable::Damaged);
+            return Err(RestoreFailure::Damaged);
         }
         if let Some(error) = error {
-            return Err(Unrestorable::Invalid(error));
+            return Err(RestoreFailure::Invalid(error));
         }
-        Ok(Some(Box::new(Restored {
+        Ok(Some(Box::new(RestoredSections {
             shortage: self.shortage.take(),
             agreed: core::mem::take(&mut self.agreed),
             sessions: self.sessions.take().expect("the sessions were read").into_sessions(),
@@ -260,14 +265,14 @@ impl<R: Clone> Restorer<R> {
 }
 
 /// Decodes a small section in one go. If its bytes are incomplete, nothing is consumed, and the next call starts over.
-fn read_small<T>(
+fn read_small_section<T>(
     bytes: &mut &[u8],
     is_end: bool,
     read: fn(&mut &[u8]) -> Result<T, RestoreError>,
     value: &mut T,
 ) -> Result<RestoreProgress, RestoreError> {
     let mut reader = SnapshotReader::resumed(bytes, 0);
-    let Some(read) = reader.attempt(is_end, |reader| reader.with(read))? else {
+    let Some(read) = reader.try_read(is_end, |reader| reader.with(read))? else {
         return Ok(RestoreProgress::NeedsBytes);
     };
     (*value, *bytes) = (read, reader.rest());

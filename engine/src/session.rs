@@ -46,10 +46,10 @@ pub struct Session<R> {
     replies: VecDeque<R>,
     /// How many of `replies` are counted in [`Sessions::replies_len`].
     counted: usize,
-    /// The next less recently active session, or [`NONE`].
-    older: Number,
+    /// The next less recently active session, or [`NO_SLOT`].
+    older: SlotIndex,
     /// The next more recently active session; in a free slot, the next free slot.
-    newer: Number,
+    newer: SlotIndex,
     /// The position in the LRU order: higher for a more recently active session. The values differ between members.
     rank: u64,
 }
@@ -64,8 +64,8 @@ impl<R: Clone> Session<R> {
             expected,
             replies,
             counted: 0,
-            older: NONE,
-            newer: NONE,
+            older: NO_SLOT,
+            newer: NO_SLOT,
             rank: 0,
         }
     }
@@ -152,67 +152,67 @@ const SNAPSHOT_VERSION_OWNED: u8 = 2;
 /// No counter reaches this in a cluster's lifetime; a greater value means a damaged snapshot.
 const COUNTER_MAX: u64 = 1 << 62;
 
-/// An index into the session table's slots, or [`NONE`].
-type Number = u32;
-const NONE: Number = u32::MAX;
+/// An index into the session table's slots, or [`NO_SLOT`].
+type SlotIndex = u32;
+const NO_SLOT: SlotIndex = u32::MAX;
 
 /// All open sessions, in the order of their last activity.
 #[derive(Debug)]
 pub struct Sessions<R> {
     slots: Vec<Session<R>>,
-    free: Number,
+    free: SlotIndex,
     /// Maps session ids to slot indices. Never iterated, so its order cannot affect determinism.
-    table: HashTable<Number>,
-    least_recent: Number,
-    most_recent: Number,
+    table: HashTable<SlotIndex>,
+    least_recent: SlotIndex,
+    most_recent: SlotIndex,
     rank_next: u64,
     /// The number of sessions that have an owner.
     owned: usize,
     id_last: SessionId,
     idle_millis_max: u64,
     sessions_max: usize,
-    /// The total number of cached replies in all sessions, as of the last `count_latest_replies`.
+    /// The total number of cached replies in all sessions, as of the last `update_reply_total`.
     replies_len: usize,
-    snapshot: Option<Writing<R>>,
+    snapshot: Option<SessionSnapshotProgress<R>>,
 }
 
 /// The progress of an incremental snapshot of the sessions.
 #[derive(Debug)]
-struct Writing<R> {
+struct SessionSnapshotProgress<R> {
     version: u8,
     /// The last session id and the number of sessions, until they are written as the snapshot's header.
     header: Option<(SessionId, u64)>,
     /// The LRU ranks of the sessions that were open when the snapshot began, and are not written yet.
     unwritten: Range<u64>,
-    /// The slot of the first unwritten session that has not moved in the activity order since, or [`NONE`].
-    next: Number,
+    /// The slot of the first unwritten session that has not moved in the activity order since, or [`NO_SLOT`].
+    next: SlotIndex,
     /// The last-activity time of the previously written session. The next session's time is encoded as a delta from it.
     active_at: Hlc,
     /// Copy-on-write store: the original state of sessions that changed before the snapshot wrote them, by LRU rank.
-    saved: BTreeMap<u64, Saved>,
+    saved: BTreeMap<u64, EncodedSession>,
     write_reply: fn(&R, &mut Vec<u8>),
 }
 
-impl<R> Writing<R> {
-    fn next_in<'a>(&self, slots: &'a [Session<R>]) -> Option<&'a Session<R>> {
+impl<R> SessionSnapshotProgress<R> {
+    fn next_unwritten_session<'a>(&self, slots: &'a [Session<R>]) -> Option<&'a Session<R>> {
         slots.get(self.next as usize).filter(|session| self.unwritten.contains(&session.rank))
     }
 
     /// The least recently active session that is not written yet, as it was when the snapshot began.
-    fn take_next(&mut self, slots: &[Session<R>]) -> Option<Saved> {
-        let in_place = self.next_in(slots);
+    fn take_next(&mut self, slots: &[Session<R>]) -> Option<EncodedSession> {
+        let in_place = self.next_unwritten_session(slots);
         let changed = self.saved.first_key_value().map(|(rank, _)| *rank);
         let rank = changed.into_iter().chain(in_place.map(|session| session.rank)).min()?;
         self.unwritten.start = rank + 1;
         let in_place = in_place.filter(|session| session.rank == rank);
         self.next = in_place.map_or(self.next, |session| session.newer);
-        self.saved.remove(&rank).or_else(|| Some(Saved::new(in_place?, self.write_reply)))
+        self.saved.remove(&rank).or_else(|| Some(EncodedSession::new(in_place?, self.write_reply)))
     }
 }
 
 /// A session with its replies encoded for a snapshot.
 #[derive(Debug)]
-struct Saved {
+struct EncodedSession {
     active_at: Hlc,
     id: SessionId,
     owner: UserId,
@@ -221,7 +221,7 @@ struct Saved {
     replies: Vec<u8>,
 }
 
-impl Saved {
+impl EncodedSession {
     fn new<R>(session: &Session<R>, write_reply: impl Fn(&R, &mut Vec<u8>)) -> Self {
         let Session { active_at, id, owner, expected, .. } = *session;
         let mut replies = Vec::new();
@@ -253,10 +253,10 @@ impl<R: Clone> Sessions<R> {
     pub fn new(limits: &Limits) -> Self {
         Self {
             slots: Vec::new(),
-            free: NONE,
+            free: NO_SLOT,
             table: HashTable::new(),
-            least_recent: NONE,
-            most_recent: NONE,
+            least_recent: NO_SLOT,
+            most_recent: NO_SLOT,
             rank_next: 0,
             owned: 0,
             id_last: SessionId::ZERO,
@@ -298,7 +298,7 @@ impl<R: Clone> Sessions<R> {
         }
         let id = session.id;
         self.owned += usize::from(session.owner != UserId::ZERO);
-        let number = if self.free == NONE {
+        let number = if self.free == NO_SLOT {
             self.slots.push(session);
             u32::try_from(self.slots.len() - 1).expect("no more slots than SESSIONS_MAX")
         } else {
@@ -311,12 +311,12 @@ impl<R: Clone> Sessions<R> {
         let slots = &self.slots;
         self.table.insert_unique(hash(id), number, |number| hash(slots[*number as usize].id));
         self.link(number);
-        self.count_latest_replies();
+        self.update_reply_total();
     }
 
     /// Updates the total of cached replies for the most recently active session. Call it once that session's block is
     /// applied.
-    pub(crate) fn count_latest_replies(&mut self) {
+    pub(crate) fn update_reply_total(&mut self) {
         if let Some(session) = self.slots.get_mut(self.most_recent as usize) {
             self.replies_len = self.replies_len - session.counted + session.replies.len();
             session.counted = session.replies.len();
@@ -433,7 +433,7 @@ impl<R: Clone> Sessions<R> {
         encoding::encode_into(&(self.id_last, self.len() as u64), out);
         let mut active_at = Hlc::ZERO;
         for session in self.least_recent_first() {
-            Saved::new(session, &write_reply).write(version, &mut active_at, out);
+            EncodedSession::new(session, &write_reply).write(version, &mut active_at, out);
         }
     }
 
@@ -444,7 +444,7 @@ impl<R: Clone> Sessions<R> {
     /// Begins a [`snapshot`](Self::snapshot) of the current sessions, to be written in pieces, and abandons any
     /// unfinished one.
     pub fn begin_snapshot(&mut self, write_reply: fn(&R, &mut Vec<u8>)) {
-        self.snapshot = Some(Writing {
+        self.snapshot = Some(SessionSnapshotProgress {
             version: self.snapshot_version(),
             header: Some((self.id_last, self.len() as u64)),
             unwritten: 0..self.rank_next,
@@ -470,7 +470,8 @@ impl<R: Clone> Sessions<R> {
                 break;
             }
         }
-        let is_whole = writing.saved.is_empty() && writing.next_in(&self.slots).is_none();
+        let is_whole =
+            writing.saved.is_empty() && writing.next_unwritten_session(&self.slots).is_none();
         if is_whole {
             self.snapshot = None;
         }
@@ -478,11 +479,11 @@ impl<R: Clone> Sessions<R> {
     }
 
     /// Copy on write: saves a session before it changes, if the open snapshot has not written it yet.
-    fn save_before_change(&mut self, number: Number) {
+    fn save_before_change(&mut self, number: SlotIndex) {
         let Some(writing) = &mut self.snapshot else { return };
         let session = &self.slots[number as usize];
         if writing.unwritten.contains(&session.rank) {
-            let save = || Saved::new(session, writing.write_reply);
+            let save = || EncodedSession::new(session, writing.write_reply);
             writing.saved.entry(session.rank).or_insert_with(save);
         }
     }
@@ -539,28 +540,28 @@ impl<R: Clone> Sessions<R> {
     }
 
     fn least_recent_first(&self) -> impl Iterator<Item = &Session<R>> {
-        let slot = |number: Number| self.slots.get(number as usize);
+        let slot = |number: SlotIndex| self.slots.get(number as usize);
         core::iter::successors(slot(self.least_recent), move |session| slot(session.newer))
     }
 
-    fn find(&self, id: SessionId) -> Option<Number> {
-        let is_it = |number: &Number| self.slots[*number as usize].id == id;
+    fn find(&self, id: SessionId) -> Option<SlotIndex> {
+        let is_it = |number: &SlotIndex| self.slots[*number as usize].id == id;
         self.table.find(hash(id), is_it).copied()
     }
 
     /// Links a session into the list as the most recently active.
-    fn link(&mut self, number: Number) {
+    fn link(&mut self, number: SlotIndex) {
         let older = core::mem::replace(&mut self.most_recent, number);
         match self.slots.get_mut(older as usize) {
             Some(session) => session.newer = number,
             None => self.least_recent = number,
         }
         let session = &mut self.slots[number as usize];
-        (session.older, session.newer, session.rank) = (older, NONE, self.rank_next);
+        (session.older, session.newer, session.rank) = (older, NO_SLOT, self.rank_next);
         self.rank_next += 1;
     }
 
-    fn unlink(&mut self, number: Number) {
+    fn unlink(&mut self, number: SlotIndex) {
         let Session { older, newer, .. } = self.slots[number as usize];
         if let Some(writing) = self.snapshot.as_mut().filter(|writing| writing.next == number) {
             writing.next = newer;
@@ -575,7 +576,7 @@ impl<R: Clone> Sessions<R> {
         }
     }
 
-    fn remove(&mut self, number: Number) {
+    fn remove(&mut self, number: SlotIndex) {
         self.save_before_change(number);
         self.unlink(number);
         let id = self.slots[number as usize].id;

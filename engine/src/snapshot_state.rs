@@ -28,7 +28,7 @@ use alloc::vec::Vec;
 /// The size of the trailing length field.
 pub(crate) const LENGTH_BYTES: usize = 8;
 /// The description of the trailing length field in the `RestoreError::Damaged` for an invalid length.
-pub(crate) const LENGTH_DAMAGED: &str = "the length of its sessions";
+pub(crate) const LENGTH_FIELD_DESCRIPTION: &str = "the length of its sessions";
 /// The snapshot format version that adds the agreement. This byte is where level 1 builds expect the sessions' version,
 /// so they reject the snapshot.
 const AGREEMENT_VERSION: u8 = 2;
@@ -42,7 +42,7 @@ const SENDERS_VERSION: u8 = 5;
 const TIMELINE_VERSION: u8 = 6;
 
 /// The sections of a snapshot.
-pub(crate) struct Parts<'a> {
+pub(crate) struct SnapshotSections<'a> {
     /// The cluster's shortage of disk space, if any.
     pub(crate) shortage: Option<Shortage>,
     /// The serialised state machine.
@@ -82,15 +82,15 @@ impl Agreed {
 }
 
 /// Splits the bytes of a snapshot into its sections.
-pub(crate) fn split(mut bytes: &[u8]) -> Result<Parts<'_>, RestoreError> {
+pub(crate) fn split_sections(mut bytes: &[u8]) -> Result<SnapshotSections<'_>, RestoreError> {
     let shortage = read_shortage(&mut bytes)?;
-    let damaged = RestoreError::Damaged { what: LENGTH_DAMAGED, at: bytes.len() };
+    let damaged = RestoreError::Damaged { what: LENGTH_FIELD_DESCRIPTION, at: bytes.len() };
     let (rest, len) = bytes.split_last_chunk::<LENGTH_BYTES>().ok_or(damaged)?;
     let len = usize::try_from(u64::from_le_bytes(*len)).unwrap_or(usize::MAX);
     let machine_len = rest.len().checked_sub(len).ok_or(damaged)?;
     let (machine, mut sessions) = rest.split_at(machine_len);
     let agreed = read_agreed(&mut sessions)?;
-    Ok(Parts { shortage, machine, agreed, sessions })
+    Ok(SnapshotSections { shortage, machine, agreed, sessions })
 }
 
 /// Decodes the snapshot's first section, the disk space shortage, and advances `bytes` past it.

@@ -247,7 +247,7 @@ impl Usage {
 
     /// The members whose memory is less than twice an operator's limit on the state's size, each with its memory in
     /// bytes.
-    pub fn too_small(&self) -> impl Iterator<Item = (NodeId, u64)> {
+    pub fn members_with_too_little_memory(&self) -> impl Iterator<Item = (NodeId, u64)> {
         let max = self.pool(Pool::State).filter(|_| self.is_bound_set).map_or(0, |it| it.max);
         self.memory.iter().copied().filter(move |(_, bytes)| bytes / 2 < max)
     }

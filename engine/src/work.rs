@@ -35,7 +35,7 @@ impl Work {
     /// The most units that a turn with this work's allowance may take: `allowed` plus the per-turn budget.
     #[must_use]
     pub fn max(self) -> u64 {
-        self.allowed + turn_ration()
+        self.allowed + turn_work_budget()
     }
 }
 
@@ -48,7 +48,7 @@ impl AddAssign for Work {
 
 /// The work units that a turn may take beyond its allowance: two budgets for applying entries, and one for queries.
 #[must_use]
-pub fn turn_ration() -> u64 {
+pub fn turn_work_budget() -> u64 {
     3 * APPLY_WORK_PER_TURN.get()
 }
 
@@ -76,7 +76,7 @@ impl Meter {
 
     /// Counts the work of a loop over `items` items, and raises the permitted work for at most `ration` of them.
     #[inline]
-    pub(crate) fn charge_rationed(&self, items: u64, ration: u64) {
+    pub(crate) fn charge_with_limit(&self, items: u64, ration: u64) {
         self.charge(items);
         self.allow(items.min(ration));
     }

@@ -22,7 +22,7 @@ use sim::disk::{Fate, SimDisk};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The simulated time per round. A round delivers the messages in flight and completes the disk jobs.
-const ROUND: Micros = Micros::from_millis(10);
+const ROUND_DURATION: Micros = Micros::from_millis(10);
 /// Rounds within which a healed cluster must answer: 6 s, twenty times the longest election timeout.
 const ROUNDS_TO_HEAL: usize = 600;
 
@@ -159,7 +159,7 @@ impl Cluster {
             if let Some(leader) = self.nodes.leader().filter(|_| self.tokens == 0) {
                 self.request(leader.0 as u8 - 1, Session::open_request());
             }
-            self.calm_round(LastingFault::None);
+            self.run_round(LastingFault::None);
             !self.sessions.is_empty()
         });
         assert!(answered, "answers_without_faults");
@@ -168,18 +168,20 @@ impl Cluster {
     fn act(&mut self, action: Action) {
         match action {
             Action::Deliver { which, again } => {
-                if let Some(at) = self.on_wire(which) {
+                if let Some(at) = self.in_flight_index(which) {
                     let network = &mut self.nodes.network;
                     let packet = if again { network[at].clone() } else { network.remove(at) };
                     self.deliver(packet);
                 }
             }
             Action::Lose { which } => {
-                if let Some(at) = self.on_wire(which) {
+                if let Some(at) = self.in_flight_index(which) {
                     self.nodes.network.remove(at);
                 }
             }
-            Action::Write { node } => self.with_host(node, |host| _ = complete(host, Lane::Write, 0)),
+            Action::Write { node } => {
+                self.with_host(node, |host| _ = complete(host, Lane::Write, 0))
+            }
             Action::Read { node, which } => {
                 self.with_host(node, |host| _ = complete(host, Lane::Read, which.into()));
             }
@@ -204,12 +206,12 @@ impl Cluster {
                 self.input(node, Input::Forget { token });
             }
             Action::Calm { rounds, trouble } => {
-                (0..rounds % 32).for_each(|_| self.calm_round(trouble));
+                (0..rounds % 32).for_each(|_| self.run_round(trouble));
             }
         }
     }
 
-    fn on_wire(&self, which: u16) -> Option<usize> {
+    fn in_flight_index(&self, which: u16) -> Option<usize> {
         usize::from(which).checked_rem(self.nodes.network.len())
     }
 
@@ -275,14 +277,14 @@ impl Cluster {
     }
 
     /// Delivers all messages in flight and completes all disk jobs, except where `trouble` prevents it.
-    fn calm_round(&mut self, trouble: LastingFault) {
+    fn run_round(&mut self, trouble: LastingFault) {
         let (cut_off, slow) = match trouble {
             LastingFault::None => (None, None),
             LastingFault::CutOff { node } => (Some(member(node)), None),
             LastingFault::SlowDisk { node } => (None, Some(member(node))),
             LastingFault::Both { cut_off, slow } => (Some(member(cut_off)), Some(member(slow))),
         };
-        self.nodes.advance(ROUND);
+        self.nodes.advance(ROUND_DURATION);
         self.nodes.cut_off.extend(cut_off);
         for packet in std::mem::take(&mut self.nodes.network) {
             self.deliver(packet);
@@ -307,12 +309,12 @@ impl Cluster {
                 }
             }
             let sessions = self.sessions.len();
-            self.calm_round(LastingFault::None);
+            self.run_round(LastingFault::None);
             self.sessions.len() > sessions
         });
         assert!(answered, "answers_when_healed: no session opened in {ROUNDS_TO_HEAL} calm rounds");
         let agreed = (0..ROUNDS_TO_HEAL).any(|_| {
-            self.calm_round(LastingFault::None);
+            self.run_round(LastingFault::None);
             let mut applied = self.nodes.replicas().map(|replica| replica.status().applied_index);
             let first = applied.next();
             applied.all(|index| Some(index) == first)
@@ -353,7 +355,7 @@ fn member(which: u8) -> NodeId {
     NodeId(u64::from(which) % MEMBERS + 1)
 }
 
-fn held(index: u8, offset: u8, token: u8) -> Vec<LeaseRef> {
+fn lease_refs(index: u8, offset: u8, token: u8) -> Vec<LeaseRef> {
     let position = Position { index: LogIndex(index.into()), offset: offset.into() };
     vec![LeaseRef { position, token: LeaseToken(token.into()) }]
 }
@@ -377,11 +379,11 @@ fn write_command(spec: &CommandSpec, out: &mut Vec<u8>) {
             mode: ReceiveMode::Lease { millis: (*millis).into() },
         },
         CommandSpec::Acknowledge { index, offset, token } => {
-            Command::Acknowledge { queue: queue(), held: held(*index, *offset, *token) }
+            Command::Acknowledge { queue: queue(), held: lease_refs(*index, *offset, *token) }
         }
         CommandSpec::Nack { index, offset, token, millis } => Command::Nack {
             queue: queue(),
-            held: held(*index, *offset, *token),
+            held: lease_refs(*index, *offset, *token),
             delay_millis: (*millis).into(),
         },
         CommandSpec::Purge => Command::Purge { queue: queue() },

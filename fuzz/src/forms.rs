@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 /// # Panics
 /// If a checked property is violated.
 pub fn run(bytes: &[u8]) {
-    read_anything(bytes);
-    let _exhausted = read_a_batch(&mut Unstructured::new(bytes));
+    parse_arbitrary_input(bytes);
+    let _exhausted = check_batch_parsing(&mut Unstructured::new(bytes));
 }
 
-fn read_anything(bytes: &[u8]) {
+fn parse_arbitrary_input(bytes: &[u8]) {
     ok_or_short_error(fuzzing::form(bytes));
     if let Some(read) = ok_or_short_error(fuzzing::json(bytes)) {
         assert!(bytes.is_empty() || serde_json::from_slice::<Value>(bytes).is_ok());
@@ -25,7 +25,7 @@ fn read_anything(bytes: &[u8]) {
     }
 }
 
-fn read_a_batch(input: &mut Unstructured<'_>) -> Result<()> {
+fn check_batch_parsing(input: &mut Unstructured<'_>) -> Result<()> {
     let (mut pairs, mut entries) = (Vec::new(), Vec::new());
     // More than nine entries, so that numeric and lexicographic order differ.
     for number in 1..=input.int_in_range(1..=12)? {
@@ -51,7 +51,7 @@ fn read_a_batch(input: &mut Unstructured<'_>) -> Result<()> {
         "{form}"
     );
     assert_eq!(fuzzing::json(expected.to_string().as_bytes()).as_ref(), Ok(&expected));
-    read_anything(&damage(input, &form)?);
-    read_anything(&damage(input, &expected.to_string())?);
+    parse_arbitrary_input(&damage(input, &form)?);
+    parse_arbitrary_input(&damage(input, &expected.to_string())?);
     Ok(())
 }

@@ -11,19 +11,21 @@ use gateway::{Network, PublicUrl};
 use hyper::header::{HeaderMap, HeaderValue};
 use std::net::IpAddr;
 
-const NAMES: [&str; 4] = ["forwarded", "x-forwarded-for", "x-forwarded-proto", "x-forwarded-host"];
-const FORGED: [&str; 4] = ["for=10.0.0.9;proto=https;host=forged", "10.0.0.9", "https", "forged"];
+const FORWARDING_HEADERS: [&str; 4] =
+    ["forwarded", "x-forwarded-for", "x-forwarded-proto", "x-forwarded-host"];
+const FORGED_HEADER_VALUES: [&str; 4] =
+    ["for=10.0.0.9;proto=https;host=forged", "10.0.0.9", "https", "forged"];
 
 /// Runs this fuzz target on one input.
 ///
 /// # Panics
 /// If a checked property is violated.
 pub fn run(bytes: &[u8]) {
-    read_settings(bytes);
+    check_settings_parsing(bytes);
     let _exhausted = check_forwarded_headers(&mut Unstructured::new(bytes));
 }
 
-fn read_settings(bytes: &[u8]) {
+fn check_settings_parsing(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let _ = text.parse::<Network>();
     if let Ok(url) = text.parse::<PublicUrl>() {
@@ -41,7 +43,7 @@ fn check_forwarded_headers(input: &mut Unstructured<'_>) -> Result<()> {
     };
     let (is_standard, inner_proxies) = (input.arbitrary::<bool>()?, input.int_in_range(0..=2)?);
     let (mut headers, mut has_other_kind) = (HeaderMap::new(), false);
-    for (name, forged) in NAMES.into_iter().zip(FORGED) {
+    for (name, forged) in FORWARDING_HEADERS.into_iter().zip(FORGED_HEADER_VALUES) {
         if let (true, Ok(value)) =
             (input.arbitrary()?, HeaderValue::from_bytes(&damage(input, forged)?))
         {
@@ -62,8 +64,10 @@ fn check_forwarded_headers(input: &mut Unstructured<'_>) -> Result<()> {
             scheme.into(),
             host.into(),
         ];
-        for (name, entry) in
-            NAMES.into_iter().zip(entries).filter(|it| (it.0 == "forwarded") == is_standard)
+        for (name, entry) in FORWARDING_HEADERS
+            .into_iter()
+            .zip(entries)
+            .filter(|it| (it.0 == "forwarded") == is_standard)
         {
             let before = if is_joined { headers.remove(name) } else { None };
             let line = before.map_or(entry.clone().into_bytes(), |it| {
@@ -78,7 +82,7 @@ fn check_forwarded_headers(input: &mut Unstructured<'_>) -> Result<()> {
         [client.map(|it| it == caller), is_https.map(|it| !it), host.map(|it| it == "mq.test")];
     assert!(is_true.iter().all(|it| it.unwrap_or(has_other_kind)), "{is_true:?} from {headers:?}");
 
-    read_settings(&damage(input, "https://[::1]:8443/mq/a")?);
-    read_settings(format!("http://a{}", text(input)?).as_bytes());
+    check_settings_parsing(&damage(input, "https://[::1]:8443/mq/a")?);
+    check_settings_parsing(format!("http://a{}", text(input)?).as_bytes());
     Ok(())
 }

@@ -9,7 +9,7 @@ use engine::wire::{Frame, TailCheck, encode, missing_bytes, take_frame, write_fr
 
 /// A frame to write, and the corruption that it suffers in transit, if any.
 #[derive(Arbitrary, Debug)]
-struct Sent {
+struct FrameSpec {
     head: Vec<u8>,
     tail: Vec<Vec<u8>>,
     /// A bit to flip, counted from the start of the frame and wrapping at its end.
@@ -18,7 +18,7 @@ struct Sent {
 
 #[derive(Arbitrary, Debug)]
 struct Stream {
-    sent: Vec<Sent>,
+    sent: Vec<FrameSpec>,
     /// Arbitrary bytes after the last frame.
     garbage: Vec<u8>,
     /// The lengths of the pieces in which the stream arrives, used in turn.
@@ -48,7 +48,7 @@ pub fn run(bytes: &[u8]) {
 }
 
 /// Appends the frame to the wire, with its bit flipped if any, and returns the undamaged frame.
-fn write(sent: &Sent, wire: &mut Vec<u8>) -> Frame {
+fn write(sent: &FrameSpec, wire: &mut Vec<u8>) -> Frame {
     let tail: Vec<Bytes> = sent.tail.iter().cloned().map(Bytes::from).collect();
     let mut out = BytesMut::new();
     write_frame(&mut out, &sent.head, &tail, TailCheck::Frame);

@@ -15,11 +15,11 @@ use serde_json::json;
 /// If a checked property is violated.
 pub fn run(bytes: &[u8]) {
     assert_eq!(ok_or_short_error(open_receipt("orders", &String::from_utf8_lossy(bytes))), None);
-    read_anything(b"", bytes);
-    let _exhausted = read_handles(&mut Unstructured::new(bytes));
+    parse_arbitrary_input(b"", bytes);
+    let _exhausted = check_handle_parsing(&mut Unstructured::new(bytes));
 }
 
-fn read_anything(query: &[u8], body: &[u8]) {
+fn parse_arbitrary_input(query: &[u8], body: &[u8]) {
     let Some(read) = request(query, body).and_then(|it| ok_or_short_error(fuzzing::handles(&it)))
     else {
         return;
@@ -28,7 +28,7 @@ fn read_anything(query: &[u8], body: &[u8]) {
     assert!(read.iter().all(|handle| handle.to_string().parse() == Ok(*handle)));
 }
 
-fn read_handles(input: &mut Unstructured<'_>) -> Result<()> {
+fn check_handle_parsing(input: &mut Unstructured<'_>) -> Result<()> {
     let mut draw = || {
         let (index, offset, token) = input.arbitrary::<(u64, u32, u64)>()?;
         Ok(format!("{index}.{offset}.{token}"))
@@ -39,8 +39,8 @@ fn read_handles(input: &mut Unstructured<'_>) -> Result<()> {
     let named = request(query.as_bytes(), body.as_bytes()).expect("digits need no escapes");
     let handles = fuzzing::handles(&named).expect("they are valid");
     assert_eq!(Vec::from_iter(handles.iter().map(ToString::to_string)), texts);
-    read_anything(&damage(input, &query)?, body.as_bytes());
-    read_anything(query.as_bytes(), &damage(input, &body)?);
+    parse_arbitrary_input(&damage(input, &query)?, body.as_bytes());
+    parse_arbitrary_input(query.as_bytes(), &damage(input, &body)?);
 
     let (queue, received_millis) = (text(input)?, input.arbitrary()?);
     let sealed = seal_receipt(&queue, handles[0], received_millis);

@@ -20,7 +20,7 @@ use engine::time::Micros;
 
 #[derive(Arbitrary, Debug)]
 enum Action {
-    Peer { from: u8, term: Number, spec: PeerBody },
+    Peer { from: u8, term: MostlySmallNumber, spec: PeerBody },
     Propose(Vec<u8>),
     Query(Vec<u8>),
     Watch { query: Vec<u8>, millis: u8 },
@@ -31,12 +31,12 @@ enum Action {
 
 /// A fuzzed number. Usually small, so that terms and indexes often coincide, but any value is possible.
 #[derive(Arbitrary, Debug, Clone, Copy)]
-enum Number {
+enum MostlySmallNumber {
     Small(u8),
     Any(u64),
 }
 
-impl Number {
+impl MostlySmallNumber {
     const fn value(self) -> u64 {
         match self {
             Self::Small(number) => (number % 16) as u64,
@@ -47,26 +47,38 @@ impl Number {
 
 #[derive(Arbitrary, Debug)]
 enum PeerBody {
-    PreVoteRequest(Place),
+    PreVoteRequest(LogPositionSpec),
     PreVoteResponse(bool),
-    VoteRequest(Place),
+    VoteRequest(LogPositionSpec),
     VoteResponse(bool),
-    Append { previous: Place, commit: Number, round: Number, records: Vec<RecordSpec> },
-    Matched { round: Number, match_index: Number },
-    Rejected { round: Number, previous_index: Number, hint: Place },
+    Append {
+        previous: LogPositionSpec,
+        commit: MostlySmallNumber,
+        round: MostlySmallNumber,
+        records: Vec<RecordSpec>,
+    },
+    Matched {
+        round: MostlySmallNumber,
+        match_index: MostlySmallNumber,
+    },
+    Rejected {
+        round: MostlySmallNumber,
+        previous_index: MostlySmallNumber,
+        hint: LogPositionSpec,
+    },
 }
 
 #[derive(Arbitrary, Debug)]
-struct Place {
-    term: Number,
-    index: Number,
+struct LogPositionSpec {
+    term: MostlySmallNumber,
+    index: MostlySmallNumber,
 }
 
 /// A log record to build, with a valid checksum. Without an `index` it follows the previous record.
 #[derive(Arbitrary, Debug)]
 struct RecordSpec {
-    index: Option<Number>,
-    term: Number,
+    index: Option<MostlySmallNumber>,
+    term: MostlySmallNumber,
     is_commands: bool,
     blocks: Vec<BlockSpec>,
 }
@@ -75,8 +87,15 @@ struct RecordSpec {
 #[derive(Arbitrary, Debug)]
 enum BlockSpec {
     Open,
-    Close { session: u8 },
-    Commands { session: u8, first_sequence: u8, acked_below: Number, commands: Vec<Vec<u8>> },
+    Close {
+        session: u8,
+    },
+    Commands {
+        session: u8,
+        first_sequence: u8,
+        acked_below: MostlySmallNumber,
+        commands: Vec<Vec<u8>>,
+    },
 }
 
 /// Runs this fuzz target on one input.
@@ -117,15 +136,17 @@ pub fn run(bytes: &[u8]) {
 
 fn body(spec: PeerBody) -> Body {
     match spec {
-        PeerBody::PreVoteRequest(last) => Body::PreVoteRequest { last: place(&last) },
+        PeerBody::PreVoteRequest(last) => Body::PreVoteRequest { last: build_position(&last) },
         PeerBody::PreVoteResponse(granted) => Body::PreVoteResponse { granted },
-        PeerBody::VoteRequest(last) => Body::VoteRequest { last: place(&last), is_transfer: false },
+        PeerBody::VoteRequest(last) => {
+            Body::VoteRequest { last: build_position(&last), is_transfer: false }
+        }
         PeerBody::VoteResponse(granted) => Body::VoteResponse { granted },
         PeerBody::Append { previous, commit, round, records } => Body::Append {
-            previous: place(&previous),
+            previous: build_position(&previous),
             commit: LogIndex(commit.value()),
             round: round.value(),
-            records: sealed(previous.index.value(), &records),
+            records: build_records(previous.index.value(), &records),
         },
         PeerBody::Matched { round, match_index } => Body::AppendResponse {
             standing: STANDING,
@@ -137,20 +158,20 @@ fn body(spec: PeerBody) -> Body {
             round: round.value(),
             outcome: AppendOutcome::Rejected {
                 previous_index: LogIndex(previous_index.value()),
-                hint: place(&hint),
+                hint: build_position(&hint),
             },
         },
     }
 }
 
-fn place(place: &Place) -> LogPosition {
+fn build_position(place: &LogPositionSpec) -> LogPosition {
     LogPosition { term: Term(place.term.value()), index: LogIndex(place.index.value()) }
 }
 
-fn sealed(mut index: u64, records: &[RecordSpec]) -> Vec<Record> {
+fn build_records(mut index: u64, records: &[RecordSpec]) -> Vec<Record> {
     let seed = ChecksumSeed::of(CLUSTER, GROUP);
     let seal = |spec: &RecordSpec| {
-        index = spec.index.map_or(index.wrapping_add(1), Number::value);
+        index = spec.index.map_or(index.wrapping_add(1), MostlySmallNumber::value);
         let mut builder = RecordBuilder::default();
         if spec.is_commands {
             for block in spec.blocks.iter().take(4).map(block) {

@@ -7,7 +7,7 @@ use hyper::Request;
 /// The longest allowed error message: a few hundred bytes of quoted input, plus the explanation.
 const ERROR_BYTES_MAX: usize = 700;
 /// Fragments that have a special meaning to one of the parsers.
-const PIECES: [&str; 24] = [
+const SPECIAL_FRAGMENTS: [&str; 24] = [
     "%",
     "%2",
     "%41",
@@ -34,11 +34,11 @@ const PIECES: [&str; 24] = [
     "\u{10000}",
 ];
 
-/// A short text, of random characters or of fragments from `PIECES`.
+/// A short text, of random characters or of fragments from `SPECIAL_FRAGMENTS`.
 pub(crate) fn text(input: &mut Unstructured<'_>) -> Result<String> {
     let piece = |input: &mut Unstructured<'_>| match input.ratio(1, 4)? {
         true => input.arbitrary::<char>().map(String::from),
-        false => input.choose(&PIECES).map(|piece| (*piece).to_owned()),
+        false => input.choose(&SPECIAL_FRAGMENTS).map(|piece| (*piece).to_owned()),
     };
     (0..input.int_in_range(0..=6)?).map(|_| piece(input)).collect()
 }

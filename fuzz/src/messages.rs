@@ -7,7 +7,9 @@
 
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::{Bytes, BytesMut};
-use engine::agreement::{Agreement, LEVEL_CALLS, LEVEL_MAX, LEVEL_MIN, LEVEL_OPERATIONS};
+use engine::agreement::{
+    Agreement, LEVEL_IDEMPOTENT_CALLS, LEVEL_MAX, LEVEL_MIN, LEVEL_OPERATIONS,
+};
 use engine::block::{Block, BlockBuilder, BlockKind};
 use engine::hlc::Hlc;
 use engine::ids::{ClusterId, GroupId, LogIndex, Term};
@@ -33,8 +35,8 @@ enum Case {
     Handshake(Vec<u8>),
     Client { head: Vec<u8>, tail: Vec<u8> },
     Server { head: Vec<u8>, tail: Vec<u8> },
-    Peer { head: Vec<u8>, records: Vec<Entry>, garbage: Vec<u8> },
-    Record { entry: Entry, flipped_bit: u32 },
+    Peer { head: Vec<u8>, records: Vec<RecordSpec>, garbage: Vec<u8> },
+    Record { entry: RecordSpec, flipped_bit: u32 },
     Block(Vec<u8>),
     Message(Vec<u8>),
     Commands(Vec<Vec<u8>>),
@@ -43,7 +45,7 @@ enum Case {
 
 /// A log record to build: arbitrary content under a valid checksum.
 #[derive(Arbitrary, Debug)]
-struct Entry {
+struct RecordSpec {
     index: u64,
     term: u64,
     hlc: u64,
@@ -63,10 +65,10 @@ pub fn run(bytes: &[u8]) {
         Case::Block(bytes) => check_block(&bytes),
         Case::Message(bytes) => check_message(&bytes),
         Case::Commands(commands) => {
-            queue_commands(&commands, LEVEL_MIN);
-            queue_commands(&commands, LEVEL_MAX);
+            check_queue_commands(&commands, LEVEL_MIN);
+            check_queue_commands(&commands, LEVEL_MAX);
         }
-        Case::Query(query) => queue_query(&query),
+        Case::Query(query) => check_queue_query(&query),
     }
 }
 
@@ -121,10 +123,10 @@ fn check_server_frame(head: Vec<u8>, tail: Vec<u8>) {
     assert_eq!(again, (answer, bodies));
 }
 
-fn check_peer_message(head: Vec<u8>, records: &[Entry], garbage: &[u8]) {
+fn check_peer_message(head: Vec<u8>, records: &[RecordSpec], garbage: &[u8]) {
     let mut tail = Vec::new();
     for entry in records {
-        tail.extend_from_slice(sealed(entry).bytes());
+        tail.extend_from_slice(build_record(entry).bytes());
     }
     tail.extend_from_slice(garbage);
     let frame = Frame { head: head.into(), tail: tail.into() };
@@ -135,7 +137,7 @@ fn check_peer_message(head: Vec<u8>, records: &[Entry], garbage: &[u8]) {
     assert_eq!(again, message);
 }
 
-fn sealed(entry: &Entry) -> Record {
+fn build_record(entry: &RecordSpec) -> Record {
     let mut builder = RecordBuilder::with_capacity(entry.payload.len()).paged(entry.kind >= 128);
     // Sometimes repeat the payload: only long payloads get a page table, and the fuzzer generates short ones.
     let copies = if entry.kind >= 192 { 64 } else { 1 };
@@ -149,8 +151,8 @@ fn sealed(entry: &Entry) -> Record {
     builder.seal(seed(), GROUP, index, term, Hlc(entry.hlc), kind)
 }
 
-fn check_record(entry: Entry, flipped_bit: u32) {
-    let record = sealed(&entry);
+fn check_record(entry: RecordSpec, flipped_bit: u32) {
+    let record = build_record(&entry);
     let mut bytes = record.bytes().clone();
     assert_eq!(Record::peek_len(&bytes), Ok(Some(bytes.len())));
     let taken = Record::take(seed(), &mut bytes).expect("it was just sealed");
@@ -191,7 +193,7 @@ fn check_message(bytes: &[u8]) {
 }
 
 /// Arbitrary commands, one per entry: `validate` and `apply` must agree on them.
-fn queue_commands(commands: &[Vec<u8>], level: u16) {
+fn check_queue_commands(commands: &[Vec<u8>], level: u16) {
     let mut queues = Queues::new(&Limits::default());
     let mut agreement = Agreement::newest(&Limits::default());
     agreement.level = level;
@@ -204,7 +206,7 @@ fn queue_commands(commands: &[Vec<u8>], level: u16) {
         let context = CommandContext { term: Term(1), index, log_time, offset: 0 };
         let is_too_early = match command.first() {
             Some(&TAG_OPERATION) => level < LEVEL_OPERATIONS,
-            Some(&TAG_TRANSIENT) => level < LEVEL_CALLS,
+            Some(&TAG_TRANSIENT) => level < LEVEL_IDEMPOTENT_CALLS,
             _ => false,
         };
         let too_early = is_too_early.then_some(Reply::Invalid(Invalid::Undecodable));
@@ -220,7 +222,7 @@ fn queue_commands(commands: &[Vec<u8>], level: u16) {
     }
 }
 
-fn queue_query(query: &[u8]) {
+fn check_queue_query(query: &[u8]) {
     let queues = Queues::new(&Limits::default());
     let before = queues.digest();
     let reply = queues.query(query);

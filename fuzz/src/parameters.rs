@@ -9,22 +9,23 @@ use arbitrary::{Result, Unstructured};
 use gateway::fuzzing;
 use serde_json::json;
 
-const KNOWN: [&str; 2] = ["header", "key"];
+const KNOWN_PARAMETERS: [&str; 2] = ["header", "key"];
 
 /// Runs this fuzz target on one input.
 ///
 /// # Panics
 /// If a checked property is violated.
 pub fn run(bytes: &[u8]) {
-    read_anything(bytes);
+    parse_arbitrary_input(bytes);
     let input = &mut Unstructured::new(bytes);
-    let _exhausted =
-        read_a_query(input).and_then(|()| read_settings(input)).and_then(|()| read_a_batch(input));
+    let _exhausted = check_query_parsing(input)
+        .and_then(|()| check_settings_parsing(input))
+        .and_then(|()| check_batch_parsing(input));
 }
 
-fn read_anything(bytes: &[u8]) {
-    if let Some(values) =
-        request(bytes, b"").and_then(|it| ok_or_short_error(fuzzing::parameters(&it, &KNOWN)))
+fn parse_arbitrary_input(bytes: &[u8]) {
+    if let Some(values) = request(bytes, b"")
+        .and_then(|it| ok_or_short_error(fuzzing::parameters(&it, &KNOWN_PARAMETERS)))
     {
         assert!(values[1].len() <= 1);
     }
@@ -34,25 +35,28 @@ fn read_anything(bytes: &[u8]) {
     ok_or_short_error(fuzzing::batch(bytes));
 }
 
-fn read_a_query(input: &mut Unstructured<'_>) -> Result<()> {
+fn check_query_parsing(input: &mut Unstructured<'_>) -> Result<()> {
     let pairs = (0..input.int_in_range(0..=5)?)
-        .map(|_| Ok(((*input.choose(&KNOWN)?).to_owned(), text(input)?)));
+        .map(|_| Ok(((*input.choose(&KNOWN_PARAMETERS)?).to_owned(), text(input)?)));
     let mut pairs: Vec<_> = pairs.collect::<Result<_>>()?;
     let read = |pairs: &[_]| {
-        ok_or_short_error(fuzzing::parameters(&request(encode(pairs).as_bytes(), b"")?, &KNOWN))
+        ok_or_short_error(fuzzing::parameters(
+            &request(encode(pairs).as_bytes(), b"")?,
+            &KNOWN_PARAMETERS,
+        ))
     };
     let values = |name| pairs.iter().filter(move |pair| pair.0 == name).map(|pair| pair.1.clone());
     assert_eq!(
         read(&pairs),
         Some(vec![values("header").collect(), Vec::from_iter(values("key").next_back())])
     );
-    read_anything(&damage(input, &encode(&pairs))?);
+    parse_arbitrary_input(&damage(input, &encode(&pairs))?);
     pairs.push((format!("x{}", text(input)?), String::new()));
     assert_eq!(read(&pairs), None);
     Ok(())
 }
 
-fn read_settings(input: &mut Unstructured<'_>) -> Result<()> {
+fn check_settings_parsing(input: &mut Unstructured<'_>) -> Result<()> {
     let (age, bytes, tags) =
         (input.arbitrary::<u32>()?, input.arbitrary::<u64>()?, json!({text(input)?: text(input)?}));
     let written =
@@ -66,11 +70,11 @@ fn read_settings(input: &mut Unstructured<'_>) -> Result<()> {
         fuzzing::settings(json!({"max_age_ms": f64::from(age) + 0.5}).to_string().as_bytes())
             .is_err()
     );
-    read_anything(&damage(input, &written)?);
+    parse_arbitrary_input(&damage(input, &written)?);
     Ok(())
 }
 
-fn read_a_batch(input: &mut Unstructured<'_>) -> Result<()> {
+fn check_batch_parsing(input: &mut Unstructured<'_>) -> Result<()> {
     let (body, headers) =
         (text(input)?, vec![(text(input)?, text(input)?); input.int_in_range(0..=66)?]);
     let written =
@@ -81,6 +85,6 @@ fn read_a_batch(input: &mut Unstructured<'_>) -> Result<()> {
         read.map(|it| (it.body, it.headers)),
         (headers.len() <= 64).then(|| (body.into_bytes(), headers))
     );
-    read_anything(&damage(input, &written)?);
+    parse_arbitrary_input(&damage(input, &written)?);
     Ok(())
 }

@@ -33,7 +33,7 @@ struct Case {
     written: Vec<PersistSpec>,
     /// How many disk operations of the last flush are performed before `end`.
     operations: u8,
-    end: End,
+    end: FinalFault,
 }
 
 /// One atomic write to the log (a persist), and whether a flush follows it.
@@ -69,7 +69,7 @@ enum AfterPersist {
 }
 
 #[derive(Arbitrary, Debug)]
-enum End {
+enum FinalFault {
     Crash { fates: Vec<u8> },
     Flip { file: u8, bit: u16 },
     Damage(Vec<Damage>),
@@ -124,31 +124,31 @@ pub fn run(bytes: &[u8]) {
     let reached = log.flush_partly(case.operations.into());
     let Log { mut disk, states, snapshots, .. } = log;
     match case.end {
-        End::Crash { fates } => {
+        FinalFault::Crash { fates } => {
             let mut fates = fates.iter().copied();
-            disk.crash_with(|_, _| fate(fates.next().unwrap_or(0)));
+            disk.crash_with(|_, _| unsynced_write_fate(fates.next().unwrap_or(0)));
             let (store, recovered) =
                 open(&mut disk).expect("a power failure makes no log unusable");
             let records = read_all(&store, &recovered, &disk);
             assert!(records.iter().all(Option::is_some), "a record is missing");
             let last_synced = states.len() - if reached { 2 } else { 1 };
-            check_is_one_of(&store, &recovered, &states[last_synced..], &snapshots, &disk);
+            check_recovered_state(&store, &recovered, &states[last_synced..], &snapshots, &disk);
         }
-        End::Flip { file, bit } => {
-            // Only durable data is damaged here; `End::Crash` covers torn flushes.
+        FinalFault::Flip { file, bit } => {
+            // Only durable data is damaged here; `FinalFault::Crash` covers torn flushes.
             damage(&mut disk, &Damage::Flip { file, bit });
             if let Ok((store, recovered)) = open(&mut disk) {
                 let lost_at_most = if reached { 3 } else { 2 };
                 let allowed = &states[states.len().saturating_sub(lost_at_most)..];
-                check_is_one_of(&store, &recovered, allowed, &snapshots, &disk);
+                check_recovered_state(&store, &recovered, allowed, &snapshots, &disk);
             }
         }
-        End::Damage(damages) => {
+        FinalFault::Damage(damages) => {
             for damaged in damages.iter().take(8) {
                 damage(&mut disk, damaged);
             }
             if let Ok((store, recovered)) = open(&mut disk) {
-                check_is_one_of(&store, &recovered, &states, &snapshots, &disk);
+                check_recovered_state(&store, &recovered, &states, &snapshots, &disk);
             }
         }
     }
@@ -198,13 +198,14 @@ impl Log {
             self.term = self.term.next();
         }
         let last = self.present.last_index();
-        let replaced_from = last.saturating_sub(written.replaced.into()).max(self.settled());
+        let replaced_from =
+            last.saturating_sub(written.replaced.into()).max(self.last_snapshotted_index());
         let kept = if written.payloads.is_empty() { last } else { replaced_from.min(last) };
         if kept < last && self.present.records.last().is_some_and(|it| it.term() == self.term) {
             // A leader never replaces its own entries, nor any before them (§5.4).
             self.term = self.term.next();
         }
-        let new: Vec<Record> = if last < self.settled() {
+        let new: Vec<Record> = if last < self.last_snapshotted_index() {
             // Entries that the snapshot covers are resent unchanged.
             self.settled.get(last as usize).into_iter().cloned().collect()
         } else {
@@ -236,7 +237,7 @@ impl Log {
             AfterPersist::Nothing => {}
             AfterPersist::Save { back, kept } => {
                 let index = last.saturating_sub(u64::from(back % 8));
-                let unsettled = self.settled() + 1..=index;
+                let unsettled = self.last_snapshotted_index() + 1..=index;
                 if !unsettled.is_empty() {
                     let snapshot = snapshot(&self.present, index, (*kept % 8).into());
                     let records = unsettled.map(|index| self.present.at(index));
@@ -247,8 +248,8 @@ impl Log {
             }
             AfterPersist::Install { ahead, kept, sent } => {
                 self.term = self.term.next();
-                let end = last.max(self.settled()) + 1 + u64::from(ahead % 8);
-                let unsettled = self.settled() + 1..=end;
+                let end = last.max(self.last_snapshotted_index()) + 1 + u64::from(ahead % 8);
+                let unsettled = self.last_snapshotted_index() + 1..=end;
                 let records: Vec<Record> = unsettled.map(|index| self.seal(index, 3)).collect();
                 self.settled.extend(records);
                 let leader = State { records: self.settled.clone(), ..State::default() };
@@ -263,7 +264,7 @@ impl Log {
                 self.persist(Some(reset), base.index.0, sent);
             }
             AfterPersist::Purge { back } => {
-                let first = self.settled().saturating_sub((*back).into()) + 1;
+                let first = self.last_snapshotted_index().saturating_sub((*back).into()) + 1;
                 self.store.purge(LogIndex(first), &[], &[]);
                 self.store.check_invariants();
             }
@@ -271,14 +272,14 @@ impl Log {
     }
 
     /// The index of the last entry that a snapshot covers; entries up to it are never replaced.
-    fn settled(&self) -> u64 {
+    fn last_snapshotted_index(&self) -> u64 {
         self.settled.len() as u64
     }
 
     fn save(&mut self, snapshot: Snapshot) {
         assert_eq!(
             snapshot.meta.last.index.0,
-            self.settled(),
+            self.last_snapshotted_index(),
             "the snapshot ends at the last settled entry"
         );
         self.snapshots.push(snapshot.clone());
@@ -304,7 +305,7 @@ impl Log {
     fn flush(&mut self) {
         while let Some(job) = self.next_flush() {
             job.perform(&mut self.disk).result.expect("the disk works");
-            self.note_flush();
+            self.record_completed_flush();
         }
     }
 
@@ -315,10 +316,10 @@ impl Log {
         for op in job.ops.iter().take(operations) {
             self.disk.perform(op).expect("the disk works");
         }
-        self.note_flush()
+        self.record_completed_flush()
     }
 
-    fn note_flush(&mut self) -> bool {
+    fn record_completed_flush(&mut self) -> bool {
         let written = self.store.write_done();
         self.store.check_invariants();
         let Some(io) = written.io else { return false };
@@ -363,7 +364,7 @@ fn open(disk: &mut SimDisk) -> Result<(Store, Recovered), StorageError> {
     Store::open(disk, CLUSTER, GROUP, NODE, &limits)
 }
 
-fn fate(byte: u8) -> Fate {
+fn unsynced_write_fate(byte: u8) -> Fate {
     match byte % 4 {
         0 => Fate::Lost,
         1 => Fate::Kept,
@@ -375,19 +376,21 @@ fn fate(byte: u8) -> Fate {
 fn damage(disk: &mut SimDisk, damage: &Damage) {
     match damage {
         Damage::Flip { file, bit } => {
-            if let Some((file, bytes)) = pick(disk, *file).filter(|(_, bytes)| !bytes.is_empty()) {
+            if let Some((file, bytes)) =
+                pick_file(disk, *file).filter(|(_, bytes)| !bytes.is_empty())
+            {
                 let bit = usize::from(*bit) % (bytes.len() * 8);
                 assert!(disk.flip_bit(file, (bit / 8) as u64, (bit % 8) as u32));
             }
         }
         Damage::Cut { file, len } => {
-            if let Some((file, mut bytes)) = pick(disk, *file) {
+            if let Some((file, mut bytes)) = pick_file(disk, *file) {
                 bytes.truncate((*len).into());
                 disk.set_contents(file, bytes);
             }
         }
         Damage::Overwrite { file, offset, bytes: garbage } => {
-            if let Some((file, mut bytes)) = pick(disk, *file) {
+            if let Some((file, mut bytes)) = pick_file(disk, *file) {
                 let start = usize::from(*offset).min(bytes.len());
                 let end = (start + garbage.len()).min(bytes.len());
                 bytes.splice(start..end, garbage.iter().copied());
@@ -395,12 +398,14 @@ fn damage(disk: &mut SimDisk, damage: &Damage) {
             }
         }
         Damage::Remove { file } => {
-            if let Some((file, _)) = pick(disk, *file) {
+            if let Some((file, _)) = pick_file(disk, *file) {
                 disk.perform(&DiskOp::Delete { file }).expect("the disk works");
             }
         }
         Damage::Copy { from, to } => {
-            if let (Some((_, bytes)), Some((to, _))) = (pick(disk, *from), pick(disk, *to)) {
+            if let (Some((_, bytes)), Some((to, _))) =
+                (pick_file(disk, *from), pick_file(disk, *to))
+            {
                 disk.set_contents(to, bytes);
             }
         }
@@ -408,7 +413,7 @@ fn damage(disk: &mut SimDisk, damage: &Damage) {
 }
 
 /// Picks an existing file; returns its name and contents.
-fn pick(disk: &mut SimDisk, which: u8) -> Option<(FileName, Vec<u8>)> {
+fn pick_file(disk: &mut SimDisk, which: u8) -> Option<(FileName, Vec<u8>)> {
     let files = disk.list().expect("the disk works");
     let (file, _) = files[usize::from(which).checked_rem(files.len())?];
     disk.contents(file).map(|bytes| (file, bytes.to_vec()))
@@ -416,7 +421,7 @@ fn pick(disk: &mut SimDisk, which: u8) -> Option<(FileName, Vec<u8>)> {
 
 /// Checks that the log opened in an `allowed` state, reads back byte for byte, and reopens. For entries that the
 /// snapshot covers, recovery reads only index files, so damage there shows when the record is read.
-fn check_is_one_of(
+fn check_recovered_state(
     store: &Store,
     recovered: &Recovered,
     allowed: &[State],
@@ -432,13 +437,16 @@ fn check_is_one_of(
         state.position(base) == Some(recovered.base)
             && kept.and_then(|kept| state.records.get(kept..)).is_some_and(|kept| {
                 kept.len() == records.len()
-                    && kept.iter().zip(&records).all(|(kept, read)| is_same(kept, read.as_ref()))
+                    && kept
+                        .iter()
+                        .zip(&records)
+                        .all(|(kept, read)| matches_or_is_damaged(kept, read.as_ref()))
             })
     };
     let found = (0..allowed.len()).any(|at| {
         let state = &allowed[at];
         is_hard_state_of(&allowed[at..], recovered)
-            && (is_it(state) || is_part_of(state, recovered, &records))
+            && (is_it(state) || matches_except_missing_entries(state, recovered, &records))
     });
     assert!(found, "recovered a state that the log never had: {recovered:?}");
     match &recovered.snapshot {
@@ -489,7 +497,11 @@ fn is_hard_state_of(states: &[State], recovered: &Recovered) -> bool {
 
 /// Whether the recovered log equals `state` apart from missing entries, and the node still knows where the log used to
 /// end.
-fn is_part_of(state: &State, recovered: &Recovered, records: &[Option<Record>]) -> bool {
+fn matches_except_missing_entries(
+    state: &State,
+    recovered: &Recovered,
+    records: &[Option<Record>],
+) -> bool {
     let last = state.position(LogIndex(state.last_index())).unwrap_or_default();
     let has_snapshot_only =
         records.is_empty() && recovered.snapshot.as_ref().is_some_and(|it| it.meta.last >= last);
@@ -505,7 +517,7 @@ fn is_part_of(state: &State, recovered: &Recovered, records: &[Option<Record>]) 
 }
 
 /// Whether `read` equals `record`; a damaged record (`None`) matches anything.
-fn is_same(record: &Record, read: Option<&Record>) -> bool {
+fn matches_or_is_damaged(record: &Record, read: Option<&Record>) -> bool {
     read.is_none_or(|read| read == record)
 }
 

@@ -155,7 +155,8 @@ fn perform(queues: &mut Queues, context: CommandContext, step: &Step) -> Option<
             let mut options = SendOptions::default().delayed((*delay_millis).into());
             options.group = group.map(one_of_two_names);
             options.key = key.map(|(key, millis)| (one_of_two_names(key), millis.into()));
-            let message = engine::host::message(&one_of_two_names(*queue), (*id).into(), Vec::new());
+            let message =
+                engine::host::message(&one_of_two_names(*queue), (*id).into(), Vec::new());
             Operation::new(one_of_two_names(*queue), Action::Send(vec![(message, options)]))
                 .encode_into(&mut bytes);
             return Some(queues.apply(context, &bytes));

@@ -37,10 +37,10 @@ pub fn run(bytes: &[u8]) {
     if let Some(request) = request(bytes, b"") {
         assert!(!is_signed_by(&request, SECRET, TIME_SECONDS));
     }
-    let _exhausted = sign_and_change(&mut Unstructured::new(bytes));
+    let _exhausted = check_signing_and_tampering(&mut Unstructured::new(bytes));
 }
 
-fn sign_and_change(input: &mut Unstructured<'_>) -> Result<()> {
+fn check_signing_and_tampering(input: &mut Unstructured<'_>) -> Result<()> {
     let is_presigned = input.arbitrary()?;
     let pairs =
         (0..input.int_in_range(0..=3)?).map(|_| Ok((format!("p{}", text(input)?), text(input)?)));

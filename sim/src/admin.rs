@@ -69,7 +69,7 @@ impl Operator {
     /// Draws the next request; `None` if the drawn change is impossible in this membership.
     pub fn draw(&mut self, membership: &Membership) -> Option<Deed> {
         if membership.is_joint() {
-            return Some(Deed::Change(self.draw_end()));
+            return Some(Deed::Change(self.draw_joint_exit()));
         }
         let steps = match self.stream.weighted(&[4, 2, 3, 3, 3, 3, 3, 6]) {
             0 => self.add(true),
@@ -78,14 +78,14 @@ impl Operator {
             3 => self.demote(membership),
             4 => self.remove(membership),
             5 => self.replace(membership),
-            6 => self.several(membership),
+            6 => self.add_promote_and_demote(membership),
             _ => return Some(Deed::Transfer(self.draw_successor(membership))),
         };
         let leave = if self.stream.one_in(3) { Leave::Explicit } else { Leave::Automatic };
         (!steps.is_empty()).then_some(Deed::Change(ChangeRequest::Change(Change { steps, leave })))
     }
 
-    fn draw_end(&mut self) -> ChangeRequest {
+    fn draw_joint_exit(&mut self) -> ChangeRequest {
         if self.stream.one_in(3) { ChangeRequest::Cancel } else { ChangeRequest::Leave }
     }
 
@@ -136,7 +136,7 @@ impl Operator {
         vec![Step::Promote(self.stream.pick(&learners)), out]
     }
 
-    fn several(&mut self, membership: &Membership) -> Vec<Step> {
+    fn add_promote_and_demote(&mut self, membership: &Membership) -> Vec<Step> {
         let mut steps = self.add(true);
         steps.extend(self.promote(membership));
         steps.extend(self.demote(membership));

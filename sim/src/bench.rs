@@ -75,7 +75,7 @@ impl Sample {
 /// # Panics
 /// If the node gives an unexpected response.
 pub fn space(load: Load, mut tell: impl FnMut(Sample)) {
-    let mut node = Node::new();
+    let mut node = BenchNode::new();
     while node.cold < load.cold {
         node.host.advance(ROUND);
         node.send(COLD_QUEUE, &load);
@@ -90,7 +90,7 @@ pub fn space(load: Load, mut tell: impl FnMut(Sample)) {
 }
 
 /// The benchmarked node with its disk, and the message counts of its only client.
-struct Node {
+struct BenchNode {
     host: Host<Queues, SimDisk>,
     /// A background write, held back until the client's next request.
     held: Vec<Job>,
@@ -105,7 +105,7 @@ struct Node {
     message_bytes: u64,
 }
 
-impl Node {
+impl BenchNode {
     fn new() -> Self {
         let (identity, limits) = (host::founder(1, 1), Limits::default());
         let config = host::config(&identity, &limits);
@@ -124,7 +124,7 @@ impl Node {
         };
         node.host.checks_invariants = false;
         node.host.wait(ROUND);
-        node.session = Session::from_response(&node.ask(Session::open_request()));
+        node.session = Session::from_response(&node.serve_request(Session::open_request()));
         node
     }
 
@@ -171,7 +171,7 @@ impl Node {
 
     fn command(&mut self, command: &Command) -> Reply {
         let request = self.session.request(&host::encode(command));
-        match self.ask(request) {
+        match self.serve_request(request) {
             Response::Applied { mut results, .. } => {
                 results.pop().expect("one for each command").expect("a session that is open")
             }
@@ -181,7 +181,7 @@ impl Node {
 
     /// Performs the deferred background write, then serves a request. A write issued after the response is deferred
     /// until the next request.
-    fn ask(&mut self, request: Request) -> Response<Reply> {
+    fn serve_request(&mut self, request: Request) -> Response<Reply> {
         self.host.jobs.append(&mut self.held);
         self.host.perform_jobs();
         self.host.run_with(Input::Client { token: Token(1), request }, |host| {

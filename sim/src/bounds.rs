@@ -2,17 +2,17 @@
 //!
 //! Next: `scenario::bounds` for how seeds lower them, `coverage` for which were reached.
 
-use engine::bound::Declared;
+use engine::bound::BoundDeclaration;
 
 pub(crate) use engine::limits::bounds::DECLARED as OF_ENGINE;
 pub(crate) use engine::limits::bounds::gateway::DECLARED as OF_GATEWAY;
 pub(crate) use engine::limits::bounds::network::DECLARED as OF_NETWORK;
 
-pub(crate) fn all() -> impl Iterator<Item = &'static Declared> {
+pub(crate) fn all() -> impl Iterator<Item = &'static BoundDeclaration> {
     [OF_ENGINE, OF_NETWORK, OF_GATEWAY].into_iter().flatten()
 }
 
-pub(crate) fn named(name: &str) -> Option<&'static Declared> {
+pub(crate) fn named(name: &str) -> Option<&'static BoundDeclaration> {
     all().find(|bound| bound.name == name)
 }
 

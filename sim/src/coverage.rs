@@ -15,7 +15,7 @@ use crate::bounds;
 use crate::clocks::Clocks;
 use crate::history::History;
 use core::fmt;
-use engine::bound::Declared;
+use engine::bound::BoundDeclaration;
 use engine::engine::RoleName;
 use engine::raft::{AppendOutcome, Body, Message, Raft};
 use std::collections::BTreeSet;
@@ -294,7 +294,7 @@ impl Coverage {
     }
 
     /// The names of the bounds in `table` that no run has reached.
-    pub(crate) fn unreached_bounds(&self, table: &[Declared]) -> Vec<&'static str> {
+    pub(crate) fn unreached_bounds(&self, table: &[BoundDeclaration]) -> Vec<&'static str> {
         table.iter().map(|bound| bound.name).filter(|name| !self.bounds.contains(name)).collect()
     }
 

@@ -37,7 +37,7 @@ impl Copy {
     }
 
     fn open(disk: &SimDisk, config: Config, fate: &Fate) -> Option<Self> {
-        let replica = start(disk, config, fate)?;
+        let replica = start_after_crash(disk, config, fate)?;
         let status = replica.status();
         let is_whole = status.missing == 0 && status.lost == 0 && !replica.raft().is_healing();
         is_whole.then_some(Self { replica })
@@ -77,8 +77,8 @@ impl Promises {
         // Without unsynced writes, a power failure and a kill leave the same disk.
         let fates = if disk.is_durable() { 1 } else { 2 };
         [Fate::Lost, Fate::Kept][..fates].iter().all(|fate| {
-            let known = Self::known(disk, config, fate);
-            known.is_some() && known == Self::known(damaged, config, fate)
+            let known = Self::recover_from_disk(disk, config, fate);
+            known.is_some() && known == Self::recover_from_disk(damaged, config, fate)
         })
     }
 
@@ -86,24 +86,24 @@ impl Promises {
     /// it has sent; `None` if it could not restart.
     #[must_use]
     pub fn claimed(disk: &SimDisk, config: &Config) -> Option<Self> {
-        Self::known(disk, config, &Fate::Kept)
+        Self::recover_from_disk(disk, config, &Fate::Kept)
     }
 
-    fn known(disk: &SimDisk, config: &Config, fate: &Fate) -> Option<Self> {
-        start(disk, config.clone(), fate).map(|replica| Self::of(&replica))
+    fn recover_from_disk(disk: &SimDisk, config: &Config, fate: &Fate) -> Option<Self> {
+        start_after_crash(disk, config.clone(), fate).map(|replica| Self::of(&replica))
     }
 
     /// Reads the term, the vote and the last acknowledged entry from a replica.
     #[must_use]
     pub fn of(replica: &Replica<Queues>) -> Self {
         let raft = replica.raft();
-        let vouched = raft.vouched().max(last(replica));
+        let vouched = raft.vouched().max(last_position(replica));
         Self { term: raft.term(), voted_for: raft.voted_for(), vouched }
     }
 }
 
 /// Starts a replica on a copy of the disk as a crash would leave it.
-fn start(disk: &SimDisk, config: Config, fate: &Fate) -> Option<Replica<Queues>> {
+fn start_after_crash(disk: &SimDisk, config: Config, fate: &Fate) -> Option<Replica<Queues>> {
     let mut disk = disk.clone();
     disk.crash_with(|_, _| fate.clone());
     let (queues, now) = (Queues::new(&config.limits), Now::default());
@@ -114,7 +114,7 @@ fn start(disk: &SimDisk, config: Config, fate: &Fate) -> Option<Replica<Queues>>
 }
 
 /// The last entry in a log.
-fn last(replica: &Replica<Queues>) -> LogPosition {
+fn last_position(replica: &Replica<Queues>) -> LogPosition {
     let (raft, index) = (replica.raft(), replica.raft().last_index());
     LogPosition { term: raft.term_at(index).unwrap_or_default(), index }
 }

@@ -11,11 +11,11 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 
 /// One run is at most this many events ahead of the other.
-const AHEAD_MAX: usize = 1_024;
+const EVENTS_AHEAD_MAX: usize = 1_024;
 /// Lines shown from before the divergence.
-const BEFORE_MAX: usize = 8;
+const LINES_BEFORE_MAX: usize = 8;
 /// Lines shown of each run after the divergence.
-const AFTER_MAX: usize = 4;
+const LINES_AFTER_MAX: usize = 4;
 
 /// The point where two runs diverge.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -79,7 +79,7 @@ pub fn side_by_side<T: Send>(
 
 /// A trace and the receiver of its output. Once the receiver is dropped, the run continues without blocking.
 fn trace_channel() -> (Trace, Receiver<TraceItem>) {
-    let (events, told) = sync_channel(AHEAD_MAX);
+    let (events, told) = sync_channel(EVENTS_AHEAD_MAX);
     let steps = events.clone();
     let trace = Trace::read_by(Box::new(move |step| {
         let _ = steps.send(TraceItem::Step(step));
@@ -98,7 +98,11 @@ fn compare(told: [Receiver<TraceItem>; 2], read: &mut dyn FnMut(Step)) -> Option
             let mut run = told.iter();
             let after = next.map(|next| {
                 let rest = run.next().into_iter().flatten();
-                next.into_iter().chain(rest).take(AFTER_MAX).map(|told| told.to_string()).collect()
+                next.into_iter()
+                    .chain(rest)
+                    .take(LINES_AFTER_MAX)
+                    .map(|told| told.to_string())
+                    .collect()
             });
             return Some(Parting { events, before: before.into(), after });
         }
@@ -107,7 +111,7 @@ fn compare(told: [Receiver<TraceItem>; 2], read: &mut dyn FnMut(Step)) -> Option
             TraceItem::Event(_) => events += 1,
             TraceItem::Step(step) => {
                 before.extend(step.words().map(|_| step.to_string()));
-                if before.len() > BEFORE_MAX {
+                if before.len() > LINES_BEFORE_MAX {
                     before.pop_front();
                 }
                 read(step);
@@ -148,7 +152,7 @@ mod tests {
         assert_ne!(one, other);
         let parting = parting.expect("one event is not the same");
         assert_eq!(parting.events, 7_000);
-        assert_eq!(parting.before.len(), BEFORE_MAX);
+        assert_eq!(parting.before.len(), LINES_BEFORE_MAX);
         assert!(parting.before.last().is_some_and(|line| line.ends_with("event 6999")));
         assert_ne!(parting.after[0][0], parting.after[1][0]);
         assert_eq!(parting.after[0][1], parting.after[1][1]);

@@ -98,7 +98,7 @@ enum Undo {
 }
 
 impl Undo {
-    fn is_of_directory(&self) -> bool {
+    fn is_directory_operation(&self) -> bool {
         match self {
             Self::Write { .. } | Self::Truncate { .. } => false,
             Self::Create | Self::Rename { .. } | Self::Delete => true,
@@ -324,7 +324,7 @@ impl SimDisk {
         self.make_durable(file);
         if let Some(inode) = self.names.remove(&file) {
             self.pending.retain(|entry| entry.inode != inode);
-            self.forget_nameless_files();
+            self.free_unreferenced_inodes();
             self.injuries.insert((file, Injury::Existence));
         }
     }
@@ -505,7 +505,7 @@ impl SimDisk {
         for ((entry, fate), written) in entries.iter().zip(&fates).zip(&written) {
             self.redo(entry, fate, written);
         }
-        self.forget_nameless_files();
+        self.free_unreferenced_inodes();
     }
 
     /// Every disk state that a power failure may leave now: all combinations of each pending operation lost, kept, cut
@@ -524,7 +524,8 @@ impl SimDisk {
     /// How many [`crash_states`](Self::crash_states) there are.
     #[must_use]
     pub fn crash_state_count(&self) -> usize {
-        let fates = self.pending().iter().map(|operation| self.fates(operation).len()).collect();
+        let fates =
+            self.pending().iter().map(|operation| self.possible_fates(operation).len()).collect();
         let fates: Vec<usize> = fates;
         fates.into_iter().fold(1, usize::saturating_mul)
     }
@@ -538,7 +539,7 @@ impl SimDisk {
             .pending()
             .iter()
             .map(|operation| {
-                let fates = self.fates(operation);
+                let fates = self.possible_fates(operation);
                 let fate = fates[combination % fates.len()].clone();
                 combination /= fates.len();
                 fate
@@ -549,7 +550,7 @@ impl SimDisk {
         disk
     }
 
-    fn fates(&self, operation: &Pending) -> Vec<Fate> {
+    fn possible_fates(&self, operation: &Pending) -> Vec<Fate> {
         let mut fates = vec![Fate::Lost, Fate::Kept];
         if let Pending::Write { offset, len, .. } = operation {
             let sectors = self.sectors(operation);
@@ -657,7 +658,7 @@ impl SimDisk {
     }
 
     /// Frees the files that no name and no pending operation refers to.
-    fn forget_nameless_files(&mut self) {
+    fn free_unreferenced_inodes(&mut self) {
         let mut reachable: BTreeSet<u64> = self.names.values().copied().collect();
         for entry in &self.pending {
             reachable.insert(entry.inode);
@@ -679,7 +680,7 @@ impl SimDisk {
         self.names.get(&file).copied().ok_or_else(missing)
     }
 
-    fn remember(&mut self, inode: u64, file: FileName, undo: Undo) {
+    fn push_pending(&mut self, inode: u64, file: FileName, undo: Undo) {
         self.pending.push(Entry { inode, file, undo, is_dropped: false });
     }
 
@@ -690,7 +691,7 @@ impl SimDisk {
                 self.next_inode += 1;
                 self.names.insert(file, self.next_inode);
                 self.files.insert(self.next_inode, Arc::default());
-                self.remember(self.next_inode, file, Undo::Create);
+                self.push_pending(self.next_inode, file, Undo::Create);
                 self.next_inode
             }
         };
@@ -709,7 +710,7 @@ impl SimDisk {
         } else {
             contents.write(offset, parts.collect());
         }
-        self.remember(inode, file, Undo::Write { offset, len, old_len, overwritten });
+        self.push_pending(inode, file, Undo::Write { offset, len, old_len, overwritten });
     }
 
     fn truncate(&mut self, file: FileName, len: u64) -> Result<(), DiskError> {
@@ -719,7 +720,7 @@ impl SimDisk {
         let cut = contents.part(len..usize::MAX);
         contents.truncate(len);
         self.make_readable(inode, &(len as u64..u64::MAX));
-        self.remember(inode, file, Undo::Truncate { cut, len });
+        self.push_pending(inode, file, Undo::Truncate { cut, len });
         Ok(())
     }
 
@@ -730,7 +731,7 @@ impl SimDisk {
             return Ok(());
         }
         let is_synced = |entry: &Entry| {
-            entry.inode == inode && !entry.undo.is_of_directory() && !entry.is_dropped
+            entry.inode == inode && !entry.undo.is_directory_operation() && !entry.is_dropped
         };
         if self.pending.iter().all(is_synced) {
             self.pending.clear();
@@ -759,7 +760,7 @@ impl SimDisk {
         }
         let mut nameless = Vec::new();
         self.pending.retain(|entry| {
-            if !entry.undo.is_of_directory() || entry.is_dropped {
+            if !entry.undo.is_directory_operation() || entry.is_dropped {
                 return true;
             }
             match entry.undo {
@@ -784,13 +785,13 @@ impl SimDisk {
         if self.injuries.contains(&(from, Injury::Bytes)) {
             self.injuries.insert((to, Injury::Bytes));
         }
-        self.remember(inode, to, Undo::Rename { from, replaced });
+        self.push_pending(inode, to, Undo::Rename { from, replaced });
         Ok(())
     }
 
     fn delete(&mut self, file: FileName) {
         if let Some(inode) = self.names.remove(&file) {
-            self.remember(inode, file, Undo::Delete);
+            self.push_pending(inode, file, Undo::Delete);
         }
     }
 
@@ -806,17 +807,17 @@ impl SimDisk {
         if let DiskOp::Sync { file } = op {
             let inode = self.inode("sync", *file)?;
             for entry in &mut self.pending {
-                entry.is_dropped |= entry.inode == inode && !entry.undo.is_of_directory();
+                entry.is_dropped |= entry.inode == inode && !entry.undo.is_directory_operation();
             }
         }
-        let error = refused(op, is_full);
+        let error = disk_error(op, is_full);
         self.made_to_fail = Some(error.clone());
         Err(error)
     }
 }
 
 /// The error for a full disk or an injected fault.
-fn refused(op: &DiskOp, is_full: bool) -> DiskError {
+fn disk_error(op: &DiskOp, is_full: bool) -> DiskError {
     let (operation, file) = match op {
         DiskOp::Read { file, .. } => ("read", Some(*file)),
         DiskOp::Write { file, .. } => ("write", Some(*file)),
@@ -837,7 +838,7 @@ fn refused(op: &DiskOp, is_full: bool) -> DiskError {
 }
 
 /// The first `len` bytes of the parts of a write.
-fn beginning(parts: &[Bytes], len: u64) -> Vec<Bytes> {
+fn prefix_of_parts(parts: &[Bytes], len: u64) -> Vec<Bytes> {
     let mut left = usize::try_from(len).expect("simulated files fit into memory");
     let mut beginning = Vec::new();
     for part in parts {
@@ -864,7 +865,7 @@ impl Disk for SimDisk {
                 let end = start.saturating_add(*len).min(contents.len());
                 if self.is_unreadable(inode, &(start as u64..end as u64)) {
                     let reason = "input/output error".to_owned();
-                    return Err(DiskError { reason, is_medium: true, ..refused(op, false) });
+                    return Err(DiskError { reason, is_medium: true, ..disk_error(op, false) });
                 }
                 return Ok(contents.read(start..end));
             }
@@ -872,8 +873,8 @@ impl Disk for SimDisk {
                 let len = parts.iter().map(|part| part.len() as u64).sum();
                 let fitting = self.fitting_bytes(*file, *offset, len);
                 if fitting < len {
-                    self.write(*file, *offset, &beginning(parts, fitting));
-                    return Err(refused(op, true));
+                    self.write(*file, *offset, &prefix_of_parts(parts, fitting));
+                    return Err(disk_error(op, true));
                 }
                 self.write(*file, *offset, parts);
             }

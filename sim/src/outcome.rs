@@ -39,7 +39,7 @@ impl Verdict {
         match self {
             Self::Ok => None,
             Self::Safety(violation) | Self::Liveness(violation) => Some(violation.rule.to_string()),
-            Self::Crash { message } => Some(panicked(message)),
+            Self::Crash { message } => Some(panic_label(message)),
         }
     }
 
@@ -52,8 +52,8 @@ impl Verdict {
 
 /// The invariant named at the end of a panic's first line of text, or else that whole line.
 ///
-/// The message is `panicked at FILE:LINE:COLUMN:`, and what was asserted on the lines after it.
-fn panicked(message: &str) -> String {
+/// The message is `panic_label at FILE:LINE:COLUMN:`, and what was asserted on the lines after it.
+fn panic_label(message: &str) -> String {
     let said = message.lines().nth(1).unwrap_or(message);
     let last = said.rsplit(' ').next().unwrap_or_default();
     let is_name = last.contains('_') && last.chars().all(|c| c.is_ascii_lowercase() || c == '_');

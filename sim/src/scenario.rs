@@ -340,7 +340,7 @@ impl Scenario {
         let mut usual = table(&Self::parse(&least).expect("nothing else is needed"));
         usual.retain(|key, _| !essentials.contains(&key));
         let mut own = table(self);
-        leave_out(&mut own, &usual);
+        remove_defaults(&mut own, &usual);
         toml::to_string_pretty(&own).expect("as in `to_text`")
     }
 
@@ -351,37 +351,42 @@ impl Scenario {
     pub fn check(&self) -> Result<(), ScenarioError> {
         let (workload, network, disk) = (&self.workload, &self.network, &self.disk);
         let (voters_max, members_max) = (limits::VOTERS_MAX as u64, limits::MEMBERS_MAX as u64);
-        within("nodes", self.nodes, 1..=voters_max, "1 to 7")?;
-        within("nodes and spares", self.machines(), 1..=members_max, "1 to 14 together")?;
-        within("faults_ms", self.faults_ms, 1..=86_400_000, "1 to 86400000 (a day)")?;
-        within("healing_ms", self.healing_ms, 1..=86_400_000, "1 to 86400000 (a day)")?;
-        within("workload.clients", workload.clients, 0..=1_000, "0 to 1000")?;
-        within("workload.queues", workload.queues, 1..=1_000, "1 to 1000")?;
-        within("workload.window", workload.window as u64, 1..=4_096, "1 to 4096")?;
+        check_range("nodes", self.nodes, 1..=voters_max, "1 to 7")?;
+        check_range("nodes and spares", self.machines(), 1..=members_max, "1 to 14 together")?;
+        check_range("faults_ms", self.faults_ms, 1..=86_400_000, "1 to 86400000 (a day)")?;
+        check_range("healing_ms", self.healing_ms, 1..=86_400_000, "1 to 86400000 (a day)")?;
+        check_range("workload.clients", workload.clients, 0..=1_000, "0 to 1000")?;
+        check_range("workload.queues", workload.queues, 1..=1_000, "1 to 1000")?;
+        check_range("workload.window", workload.window as u64, 1..=4_096, "1 to 4096")?;
         let commands = workload.block_commands_max as u64;
-        within("workload.block_commands_max", commands, 1..=4_096, "1 to 4096")?;
+        check_range("workload.block_commands_max", commands, 1..=4_096, "1 to 4096")?;
         let (bytes, limit) = (workload.body_bytes_max, u64::from(self.engine.body_bytes_max));
-        within("workload.body_bytes_max", bytes, 0..=limit, "at most engine.body_bytes_max")?;
+        check_range("workload.body_bytes_max", bytes, 0..=limit, "at most engine.body_bytes_max")?;
         let percent = workload.mix.operations_percent().into();
-        within("workload.mix.operations_percent", percent, 0..=100, "0 to 100")?;
-        within("network.loss_ppm", network.loss_ppm.into(), 0..=999_999, "0 to 999999")?;
+        check_range("workload.mix.operations_percent", percent, 0..=100, "0 to 100")?;
+        check_range("network.loss_ppm", network.loss_ppm.into(), 0..=999_999, "0 to 999999")?;
         let (min, max) = (network.latency_us_min, network.latency_us_max);
-        within("network.latency_us_max", max, min.., "at least network.latency_us_min")?;
+        check_range("network.latency_us_max", max, min.., "at least network.latency_us_min")?;
         let (min, max) = (disk.latency_us_min, disk.latency_us_max);
-        within("disk.latency_us_max", max, min.., "at least disk.latency_us_min")?;
+        check_range("disk.latency_us_max", max, min.., "at least disk.latency_us_min")?;
         let ppm = 0..=u64::from(MILLION);
-        within("disk.stall_ppm", disk.stall_ppm.into(), ppm, "0 to 1000000 (parts of a million)")?;
+        check_range(
+            "disk.stall_ppm",
+            disk.stall_ppm.into(),
+            ppm,
+            "0 to 1000000 (parts of a million)",
+        )?;
 
         let a_node = "a node of the scenario, 1 to `nodes` + `spares`";
         for node in self.faults.iter().flat_map(|timed| timed.fault.nodes()) {
-            within("faults.node", node, 1..=self.machines(), a_node)?;
+            check_range("faults.node", node, 1..=self.machines(), a_node)?;
         }
         self.check_bounds()?;
         for operation in self.tape.iter().flat_map(|tape| &tape.operations) {
             let (client, clients) = (operation.client, 0..workload.clients);
-            within("the client of an operation", client, clients, "below `workload.clients`")?;
+            check_range("the client of an operation", client, clients, "below `workload.clients`")?;
             if let Some(node) = operation.place.node() {
-                within("the node of a read", node, 1..=self.machines(), a_node)?;
+                check_range("the node of a read", node, 1..=self.machines(), a_node)?;
             }
         }
         Ok(())
@@ -461,7 +466,7 @@ impl Scenario {
 }
 
 /// Checks the value of a field; `range` is `allowed` in words.
-fn within(
+fn check_range(
     field: &'static str,
     value: u64,
     allowed: impl RangeBounds<u64>,
@@ -471,10 +476,10 @@ fn within(
 }
 
 /// Removes from `own` the values that equal those in `usual`.
-fn leave_out(own: &mut toml::Table, usual: &toml::Table) {
+fn remove_defaults(own: &mut toml::Table, usual: &toml::Table) {
     own.retain(|key, value| match (value, usual.get(key)) {
         (toml::Value::Table(own), Some(toml::Value::Table(usual))) => {
-            leave_out(own, usual);
+            remove_defaults(own, usual);
             !own.is_empty()
         }
         (value, usual) => Some(&*value) != usual,

@@ -101,7 +101,7 @@ impl core::fmt::Debug for Search<'_> {
 #[must_use]
 pub fn events(scenario: &Scenario, outcome: &Outcome) -> u64 {
     let asked = if scenario.tape.is_some() { 0 } else { outcome.counts.operations };
-    lines::weight(scenario) + asked
+    lines::event_count(scenario) + asked
 }
 
 /// Runs the scenario and returns it with its events recorded as an explicit list (a tape). `None` if it already has a
@@ -147,8 +147,8 @@ impl<'a> Search<'a> {
     /// number of runs.
     #[must_use]
     pub fn run(mut self) -> (Scenario, Outcome, u64) {
-        self.cut();
-        while !self.is_over() {
+        self.shorten_fault_phase();
+        while !self.is_past_deadline() {
             if self.round() {
                 self.throws = 0..1;
             } else if self.throws.end >= SEEDS_PER_CANDIDATE_MAX {
@@ -161,7 +161,7 @@ impl<'a> Search<'a> {
         (scenario, outcome, self.runs)
     }
 
-    fn is_over(&self) -> bool {
+    fn is_past_deadline(&self) -> bool {
         Instant::now() >= self.until
     }
 
@@ -170,7 +170,7 @@ impl<'a> Search<'a> {
     }
 
     /// Whether a candidate reproduces the failure. If so, it becomes the best scenario.
-    fn tries(&mut self, candidate: Scenario) -> bool {
+    fn try_candidate(&mut self, candidate: Scenario) -> bool {
         // Skip a candidate that differs from the best scenario only in its seed.
         let is_new = Scenario { seed: self.best().seed, ..candidate.clone() } != *self.best();
         is_new && self.throws.clone().any(|throw| self.try_with_seed(&candidate, throw))
@@ -179,7 +179,7 @@ impl<'a> Search<'a> {
     fn try_with_seed(&mut self, candidate: &Scenario, throw: u64) -> bool {
         let seed = if throw == 0 { candidate.seed } else { throw };
         let candidate = Scenario { seed, ..candidate.clone() };
-        if self.is_over() {
+        if self.is_past_deadline() {
             return false;
         }
         let outcome = outcome_of(seed, || (self.runner)(&candidate));

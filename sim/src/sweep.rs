@@ -159,7 +159,7 @@ pub fn sweep(
 }
 
 /// The trace for a run of a user's test. It is printed only when a failing seed from [`SEED_VARIABLE`] is rerun.
-pub(crate) fn users_trace() -> Trace {
+pub(crate) fn trace_for_user_test() -> Trace {
     if PRINTS_TRACE.get() {
         Trace::readable(Box::new(|line| println!("{line}")))
     } else {
@@ -247,7 +247,7 @@ mod tests {
     fn a_failure_that_is_asked_for_by_name_runs_again_and_is_told() {
         let is_told = RefCell::new(Vec::new());
         let unlucky = |seed| {
-            is_told.borrow_mut().push((seed, users_trace().is_read()));
+            is_told.borrow_mut().push((seed, trace_for_user_test().is_read()));
             run_guarded(&Scenario::from_seed(seed), world)
         };
         let message = guarded(|| run_seeds(2..9, None, unlucky)).expect_err("seed 3 fails");

@@ -32,6 +32,6 @@ pub(crate) fn spinner(template: &str) -> ProgressBar {
 }
 
 /// Rounds to two decimal places, for JSON output.
-pub(crate) fn hundredths(value: f64) -> f64 {
+pub(crate) fn round_to_hundredths(value: f64) -> f64 {
     (value * 100.0).round() / 100.0
 }

@@ -41,7 +41,7 @@ pub enum Intent {
 
 /// Limit on the deliveries that a client remembers in order to acknowledge, nack or extend them; the oldest are
 /// forgotten.
-const HELD_MAX: usize = 64;
+const HELD_LEASES_MAX: usize = 64;
 /// The page size with which a client lists queues.
 const QUEUES_PER_PAGE: u32 = 100;
 /// The longest wait for a message, in milliseconds.
@@ -237,15 +237,15 @@ impl Generator {
             }
             Ask::Receive(receive) => receive.command(),
             Ask::Acknowledge { max } => {
-                let (queue, held) = self.holds(max)?;
+                let (queue, held) = self.oldest_leases(max)?;
                 Command::Acknowledge { queue, held }
             }
             Ask::Nack { max, delay_ms: delay_millis } => {
-                let (queue, held) = self.holds(max)?;
+                let (queue, held) = self.oldest_leases(max)?;
                 Command::Nack { queue, held, delay_millis }
             }
             Ask::Extend { max, lease_ms: lease_millis } => {
-                let (queue, held) = self.holds(max)?;
+                let (queue, held) = self.oldest_leases(max)?;
                 Command::Extend { queue, held, lease_millis }
             }
             Ask::Delete { queue, id } => {
@@ -284,7 +284,7 @@ impl Generator {
     }
 
     /// The queue of the client's oldest lease, and up to `max` of its leases in that queue.
-    fn holds(&self, max: u32) -> Option<(String, Vec<LeaseRef>)> {
+    fn oldest_leases(&self, max: u32) -> Option<(String, Vec<LeaseRef>)> {
         let (queue, _) = self.held.front()?;
         let same = self.held.iter().filter(|(other, _)| other == queue);
         Some((queue.clone(), same.take(max as usize).map(|(_, held)| *held).collect()))
@@ -299,7 +299,7 @@ impl Generator {
             (Command::Receive { queue, .. }, Reply::Received { token, deliveries, .. }) => {
                 deliveries
                     .iter()
-                    .for_each(|delivered| self.hold(queue, delivered.position, *token));
+                    .for_each(|delivered| self.remember_lease(queue, delivered.position, *token));
             }
             (Command::Acknowledge { held, .. } | Command::Nack { held, .. }, Reply::Settled(_)) => {
                 self.forget_settled_leases(held);
@@ -308,11 +308,11 @@ impl Generator {
         }
     }
 
-    fn hold(&mut self, queue: &str, position: Position, token: LeaseToken) {
+    fn remember_lease(&mut self, queue: &str, position: Position, token: LeaseToken) {
         if token != LeaseToken::ZERO {
             self.held.push_back((queue.to_owned(), LeaseRef { position, token }));
         }
-        if self.held.len() > HELD_MAX {
+        if self.held.len() > HELD_LEASES_MAX {
             self.held.pop_front();
         }
     }
@@ -334,15 +334,15 @@ impl Generator {
 
     fn send(&mut self) -> Ask {
         let count = self.stream.skewed(1, self.workload.send_messages_max.max(1));
-        Ask::Send((0..count).map(|_| self.letter()).collect())
+        Ask::Send((0..count).map(|_| self.draw_message()).collect())
     }
 
-    fn letter(&mut self) -> Letter {
+    fn draw_message(&mut self) -> Letter {
         let queue = self.queue();
-        self.letter_to(queue)
+        self.draw_message_to(queue)
     }
 
-    fn letter_to(&mut self, queue: u64) -> Letter {
+    fn draw_message_to(&mut self, queue: u64) -> Letter {
         let bytes = self.stream.skewed(0, self.workload.body_bytes_max);
         let id = if self.stream.chance(self.workload.duplicate_id_ppm) {
             // Pick an id from any client's range, this one's included; its owner may not have used it yet.

@@ -195,7 +195,14 @@ fn the_bound_on_the_state_follows_the_smallest_member_unless_an_operator_sets_it
     cluster.agree(&Ask::StateBytesMax(Some(500 * MIB))).unwrap();
     cluster.agree(&window(60)).unwrap();
     expect(&mut cluster, 500 * MIB);
-    assert!(cluster.member(1).replica.usage().too_small().eq([(NodeId(2), 800 * MIB)]));
+    assert!(
+        cluster
+            .member(1)
+            .replica
+            .usage()
+            .members_with_too_little_memory()
+            .eq([(NodeId(2), 800 * MIB)])
+    );
     cluster.agree(&Ask::StateBytesMax(None)).unwrap();
     expect(&mut cluster, 200 * MIB);
 

@@ -165,7 +165,7 @@ fn restored(file: &[u8]) -> SoleVoter {
 #[test]
 fn a_restored_entry_has_page_checksums_of_its_new_cluster() {
     let mut node = SoleVoter::new(&small_limits());
-    node.host.replica.note_level(NodeId(1), engine::agreement::LEVEL_PAGES);
+    node.host.replica.note_level(NodeId(1), engine::agreement::LEVEL_PAGE_CHECKSUMS);
     node.wait(Micros::from_millis(1));
     node.command(&host::send("q", 0..200, BODY_BYTES));
     let mut node = restored(&file_of(&mut node));

@@ -1,7 +1,7 @@
 //! A message body is read without the rest of its log entry where that saves much I/O, and is verified as thoroughly as
 //! a whole entry.
 
-use engine::agreement::LEVEL_PAGES;
+use engine::agreement::LEVEL_PAGE_CHECKSUMS;
 use engine::api::Token;
 use engine::host::{self, Host};
 use engine::ids::NodeId;
@@ -112,7 +112,7 @@ impl Backlog {
 
 #[test]
 fn with_a_backlog_over_1_000_queues_a_receive_reads_at_most_8_times_what_it_delivers() {
-    let mut backlog = Backlog::new(1_000, LEVEL_PAGES);
+    let mut backlog = Backlog::new(1_000, LEVEL_PAGE_CHECKSUMS);
     backlog.send(8);
     for first_queue in [0, 1] {
         for queue in (first_queue..1_000).step_by(100) {
@@ -128,7 +128,7 @@ fn with_a_backlog_over_1_000_queues_a_receive_reads_at_most_8_times_what_it_deli
 #[test]
 fn whatever_the_number_of_queues_working_off_one_reads_at_most_8_times_what_it_delivers() {
     for queues in [1, 3, 10, 100] {
-        let mut backlog = Backlog::new(queues, LEVEL_PAGES);
+        let mut backlog = Backlog::new(queues, LEVEL_PAGE_CHECKSUMS);
         backlog.send(3);
         (0..3 * BATCH).step_by(10 * queues as usize).for_each(|first| backlog.take(first, 10));
         backlog.assert_reads_little();
@@ -137,7 +137,7 @@ fn whatever_the_number_of_queues_working_off_one_reads_at_most_8_times_what_it_d
 
 #[test]
 fn a_queue_that_is_worked_off_in_the_order_of_the_log_is_read_in_whole_entries() {
-    let mut backlog = Backlog::new(1, LEVEL_PAGES);
+    let mut backlog = Backlog::new(1, LEVEL_PAGE_CHECKSUMS);
     backlog.send(5);
     (0..BATCH).step_by(10).for_each(|first| backlog.take(first, 10));
     backlog.reads = Reads::default();
@@ -147,11 +147,11 @@ fn a_queue_that_is_worked_off_in_the_order_of_the_log_is_read_in_whole_entries()
 
 #[test]
 fn entries_from_before_the_level_of_pages_are_read_whole_beside_later_ones() {
-    let mut backlog = Backlog::new(1_000, LEVEL_PAGES - 1);
+    let mut backlog = Backlog::new(1_000, LEVEL_PAGE_CHECKSUMS - 1);
     backlog.send(1);
     backlog.take(0, 1);
     assert!(backlog.reads.count == 1 && backlog.reads.bytes > 1_000 * BODY_BYTES);
-    backlog.raise(LEVEL_PAGES);
+    backlog.raise(LEVEL_PAGE_CHECKSUMS);
     backlog.send(1);
     backlog.restart();
     backlog.take(1, 2);
@@ -162,7 +162,7 @@ fn entries_from_before_the_level_of_pages_are_read_whole_beside_later_ones() {
 
 #[test]
 fn an_answer_that_comes_while_other_pages_of_its_entry_are_read_gets_its_own() {
-    let mut backlog = Backlog::new(1_000, LEVEL_PAGES);
+    let mut backlog = Backlog::new(1_000, LEVEL_PAGE_CHECKSUMS);
     backlog.send(1);
     let (mut held, queues) = (Vec::new(), [3, 4, 700]);
     for queue in queues {
@@ -183,7 +183,7 @@ fn a_damaged_unreadable_or_stale_page_is_repaired_and_never_delivered() {
     for damage in [Cluster::rot, Cluster::make_unreadable, Cluster::lose_overwrite] {
         let quiet = Limits { scrub_bytes_per_second: 0, ..small_limits() };
         let mut cluster = Cluster::of(1, 3, Limits { snapshot_log_bytes: 1 << 20, ..quiet });
-        cluster.raise_level(LEVEL_PAGES);
+        cluster.raise_level(LEVEL_PAGE_CHECKSUMS);
         cluster.send_together(1..=100);
         cluster.send(101..=110);
         let leader = cluster.elect();

@@ -7,13 +7,13 @@
 mod service;
 
 use client::{NewMessage, ReceiveOptions};
-use service::{Care, Payments, bill, story};
+use service::{DedupStrategy, Payments, bill, story};
 use sim::app::{Cluster, Simulation, each_seed, find_failure};
 use sim::outcome::{Outcome, Verdict};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-fn order_service(seed: u64, care: Care) -> Outcome {
+fn order_service(seed: u64, care: DedupStrategy) -> Outcome {
     let payments = Payments::default();
     let ledger = payments.clone();
     Simulation::from_seed(seed)
@@ -23,12 +23,12 @@ fn order_service(seed: u64, care: Care) -> Outcome {
 
 #[test]
 fn an_order_service_that_gives_the_id_charges_nobody_twice() {
-    each_seed(0..20, |seed| order_service(seed, Care::GivesTheId));
+    each_seed(0..20, |seed| order_service(seed, DedupStrategy::GivesTheId));
 }
 
 #[test]
 fn an_order_service_that_only_remembers_is_found_to_charge_twice() {
-    let found = find_failure(0..20, |seed| order_service(seed, Care::Remembers));
+    let found = find_failure(0..20, |seed| order_service(seed, DedupStrategy::Remembers));
     let (_, verdict) = found.expect("one of these seeds kills billing at the wrong moment");
     assert!(verdict.to_string().contains("was charged 2 times"), "{verdict}");
 }

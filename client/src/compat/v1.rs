@@ -2,7 +2,7 @@
 //! `queue::everyday`.
 
 use crate::api::{Answer, Client, Pending, millis};
-use crate::error::{CallError, closed, full_or_unexpected, invalid, unexpected};
+use crate::error::{CallError, closed, full_or_unexpected_error, invalid, unexpected};
 use crate::handover::{Payload, ReplySize, ReplyWithBodies};
 use crate::message::{
     Delivery, Handle, NewMessage, ReceiveOptions, check_count, check_queue, decode,
@@ -16,13 +16,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Maximum bytes of one handle or id in a command.
-const ITEM_BYTES_MAX: usize = 32;
+const HANDLE_OR_ID_BYTES_MAX: usize = 32;
 
 /// Upper bound on the encoded size of a queue's retention limits.
 const RETENTION_BYTES_MAX: usize = 4 * 10 + 1 + 9;
 
 /// A waiting receive polls the queue again after at most this long.
-const WATCH_MAX: Duration = Duration::from_secs(30);
+const WATCH_DURATION_MAX: Duration = Duration::from_secs(30);
 
 impl Client {
     pub(crate) async fn enqueue_v1(
@@ -50,7 +50,7 @@ impl Client {
                 return Ok(deliveries);
             }
             let is_ready =
-                self.queue(queue).watch_with_keepalive(until.min(now + WATCH_MAX)).await?;
+                self.queue(queue).watch_with_keepalive(until.min(now + WATCH_DURATION_MAX)).await?;
             if !is_ready && Instant::now() >= until {
                 return Ok(Vec::new());
             }
@@ -132,7 +132,7 @@ impl Client {
         check_queue(queue).map_err(invalid)?;
         check_count(handles.len(), limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
         let held = handles.iter().map(|handle| handle.0).collect();
-        let bytes = queue.len() + handles.len() * ITEM_BYTES_MAX;
+        let bytes = queue.len() + handles.len() * HANDLE_OR_ID_BYTES_MAX;
         match self.apply(command(queue.to_owned(), held), bytes).await? {
             Reply::Settled(held) => Ok(held),
             other => Err(unexpected(&other)),
@@ -146,7 +146,7 @@ impl Client {
     ) -> Result<Vec<bool>, CallError> {
         check_queue(queue).map_err(invalid)?;
         check_count(ids.len(), limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
-        let bytes = queue.len() + ids.len() * ITEM_BYTES_MAX;
+        let bytes = queue.len() + ids.len() * HANDLE_OR_ID_BYTES_MAX;
         let command = Command::Delete { queue: queue.to_owned(), ids: ids.to_vec() };
         match self.apply(command, bytes).await? {
             Reply::Deleted(found) => Ok(found),
@@ -176,7 +176,7 @@ impl Client {
         let bytes = name_bytes + RETENTION_BYTES_MAX;
         match self.apply(command, bytes).await? {
             Reply::Configured => Ok(()),
-            other => Err(full_or_unexpected(&other)),
+            other => Err(full_or_unexpected_error(&other)),
         }
     }
 
@@ -205,7 +205,7 @@ fn reply_size(command: &Command) -> ReplySize {
 fn read_sent(reply: Reply) -> Result<Sent, CallError> {
     match reply {
         Reply::SentOne(sent) => Ok(sent),
-        other => Err(full_or_unexpected(&other)),
+        other => Err(full_or_unexpected_error(&other)),
     }
 }
 

@@ -5,35 +5,36 @@
 //! outcome. Next: `peers` for denials.
 
 use super::{Driver, Session};
-use crate::handover::{IdempotentRequest, Caller, Route};
+use crate::handover::{Caller, IdempotentRequest, Route};
 use tokio::time::Instant;
 
 impl Driver {
-    pub(super) fn end_denied(&mut self, now: Instant) {
+    pub(super) fn fail_as_denied(&mut self, now: Instant) {
         // The leader's denial is enough: a lagging follower may not have disconnected this client yet.
-        let by_leader = self.leadership.candidate().and_then(|node| self.peers.denial_by(node));
+        let by_leader =
+            self.leadership.presumed_leader().and_then(|node| self.peers.denial_by(node));
         let by_all = self.peers.denial();
         let Some(denial) = by_leader.as_ref().or(by_all.as_ref()) else { return };
-        let is_denied = |caller: &Caller| caller.began() <= denial.since;
+        let is_denied = |caller: &Caller| caller.started_at() <= denial.since;
         while let Some(call) = self.waiting.pop_front() {
             if !is_denied(&call.caller) {
                 self.waiting.push_front(call);
                 break;
             }
-            call.caller.end_denied(denial.words);
+            call.caller.fail_as_denied(denial.words);
         }
         if let Session::Open(window) = &mut self.session {
-            window.abandon(is_denied, |caller| caller.fail_as_revoked(now, denial.words));
+            window.remove_callers(is_denied, |caller| caller.fail_as_revoked(now, denial.words));
         }
         let is_denied = |ask: &IdempotentRequest| match ask.route() {
-            Route::Leader => ask.began() <= denial.since,
+            Route::Leader => ask.started_at() <= denial.since,
             Route::Node(_) | Route::Anybody => {
-                by_all.as_ref().is_some_and(|denial| ask.began() <= denial.since)
+                by_all.as_ref().is_some_and(|denial| ask.started_at() <= denial.since)
             }
         };
         self.asks
             .take_waiting(is_denied)
             .into_iter()
-            .for_each(|ask| ask.end_denied(now, denial.words));
+            .for_each(|ask| ask.fail_as_denied(now, denial.words));
     }
 }

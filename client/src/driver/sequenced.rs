@@ -9,7 +9,7 @@ use crate::error::compat::rejected_as_denied;
 use crate::error::{Rejected, Unknown};
 use crate::handover::{Caller, CommandCall, Payload};
 use crate::peers::LinkId;
-use crate::session::{Ended, Fate, Progress, Window};
+use crate::session::{CommandOutcome, OutcomeAtExpiry, ResponseEffect, Window};
 use bytes::Bytes;
 use engine::api::{Rejection, Response};
 use engine::block::{BlockBuilder, LENGTH_BYTES};
@@ -27,7 +27,7 @@ use tokio::time::Instant;
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 impl Driver {
-    pub(super) fn send_session(&mut self, now: Instant) {
+    pub(super) fn send_session_requests(&mut self, now: Instant) {
         let Some(link) = self.leader_link() else { return };
         if !self.waiting.is_empty() {
             self.ask_for_time(link);
@@ -121,10 +121,10 @@ impl Driver {
     /// Requests the cluster time along with a call, if a refresh is due and the node's build supports it.
     fn ask_for_time(&mut self, link: LinkId) {
         let now = self.now();
-        if self.clock.is_due(now) {
+        if self.clock.is_refresh_due(now) {
             self.requests += 1;
             self.peers.write_question(link, self.requests, &AdminRequest::Now);
-            self.clock.on_asked(now, self.requests);
+            self.clock.on_time_requested(now, self.requests);
         }
     }
 
@@ -153,7 +153,7 @@ impl Driver {
                 let mut largest = None;
                 let progress = window.on_applied(request, results, bodies, |caller, ended| {
                     if caller.is_receiver
-                        && let Ended::Applied(_, bodies) = &ended
+                        && let CommandOutcome::Applied(_, bodies) = &ended
                     {
                         largest = largest.max(Some(bodies.iter().map(Bytes::len).sum::<usize>()));
                     }
@@ -192,15 +192,15 @@ impl Driver {
             | Response::Transferred { .. }
             | Response::Backup { .. }
             | Response::Ready
-            | Response::TimedOut => Progress::Contradiction,
+            | Response::TimedOut => ResponseEffect::Contradiction,
         };
         match progress {
-            Progress::Answered | Progress::Rewound | Progress::Stale => Ok(()),
-            Progress::Expired => {
+            ResponseEffect::Answered | ResponseEffect::Rewound | ResponseEffect::Stale => Ok(()),
+            ResponseEffect::Expired => {
                 self.expire_session(Some(request));
                 Ok(())
             }
-            Progress::Contradiction => {
+            ResponseEffect::Contradiction => {
                 self.expire_session(None);
                 Err(format!("answer to request {request} contradicts the protocol"))
             }
@@ -226,11 +226,11 @@ impl Driver {
     fn on_malformed(&mut self, request: u64, reason: &str) -> Result<(), String> {
         let Session::Open(window) = self.take_session() else { return Ok(()) };
         window.expire(Some(request), |caller, fate| match fate {
-            Fate::NeverApplied(_) => {
+            OutcomeAtExpiry::NeverApplied(_) => {
                 caller.end(Err(Rejected::Malformed { reason: reason.to_owned() }.into()));
             }
-            Fate::Refused(ended) => answer_command(caller, ended),
-            Fate::Unknown => caller.end(Err(Unknown::SessionExpired.into())),
+            OutcomeAtExpiry::Refused(ended) => answer_command(caller, ended),
+            OutcomeAtExpiry::Unknown => caller.end(Err(Unknown::SessionExpired.into())),
         });
         Ok(())
     }
@@ -241,18 +241,18 @@ impl Driver {
         tracing::debug!(target: "client::driver", session = %window.session(), "session expired");
         let mut again = Vec::new();
         window.expire(request, |caller, fate| match fate {
-            Fate::NeverApplied(_) if caller.is_withdrawn() => {
-                answer_command(caller, Ended::Withdrawn)
+            OutcomeAtExpiry::NeverApplied(_) if caller.is_withdrawn() => {
+                answer_command(caller, CommandOutcome::Withdrawn)
             }
-            Fate::NeverApplied(command) => again.push(CommandCall {
+            OutcomeAtExpiry::NeverApplied(command) => again.push(CommandCall {
                 bytes_max: LENGTH_BYTES + command.len(),
                 // The command's kind is no longer known, so assume a large reply.
                 reply_items: limits::MESSAGES_PER_RECEIVE_MAX,
                 payload: Payload::Encoded(command),
                 caller,
             }),
-            Fate::Refused(ended) => answer_command(caller, ended),
-            Fate::Unknown => caller.end(Err(Unknown::SessionExpired.into())),
+            OutcomeAtExpiry::Refused(ended) => answer_command(caller, ended),
+            OutcomeAtExpiry::Unknown => caller.end(Err(Unknown::SessionExpired.into())),
         });
         for call in again.into_iter().rev() {
             self.waiting.push_front(call);
@@ -264,18 +264,19 @@ impl Driver {
     }
 }
 
-fn answer_command(caller: Caller, ended: Ended) {
+fn answer_command(caller: Caller, ended: CommandOutcome) {
     let answer = match ended {
-        Ended::Applied(Reply::Invalid(invalid), _) | Ended::Refused(Reply::Invalid(invalid)) => {
+        CommandOutcome::Applied(Reply::Invalid(invalid), _)
+        | CommandOutcome::Refused(Reply::Invalid(invalid)) => {
             Err(Rejected::Invalid(invalid).into())
         }
-        Ended::Applied(reply, bodies) => Ok((reply, bodies)),
-        Ended::Refused(_) => Err(Rejected::Invalid(Invalid::Undecodable).into()),
-        Ended::NoSpace(shortage) => Err(Rejected::NoSpace(shortage).into()),
-        Ended::Denied(denied) => Err(rejected_as_denied(&denied).into()),
-        Ended::Withdrawn => return caller.reject_as_timed_out("the call was withdrawn"),
-        Ended::Forgotten => Err(Unknown::ReplyForgotten.into()),
-        Ended::BodiesMissing => {
+        CommandOutcome::Applied(reply, bodies) => Ok((reply, bodies)),
+        CommandOutcome::Refused(_) => Err(Rejected::Invalid(Invalid::Undecodable).into()),
+        CommandOutcome::NoSpace(shortage) => Err(Rejected::NoSpace(shortage).into()),
+        CommandOutcome::Denied(denied) => Err(rejected_as_denied(&denied).into()),
+        CommandOutcome::Withdrawn => return caller.reject_as_timed_out("the call was withdrawn"),
+        CommandOutcome::Forgotten => Err(Unknown::ReplyForgotten.into()),
+        CommandOutcome::BodiesMissing => {
             let reason = "it lacks message bodies".to_owned();
             Err(Unknown::Reply { reason }.into())
         }

@@ -20,9 +20,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Delay before retrying a membership or settings change that was refused temporarily.
-const CHANGE_PAUSE: Duration = Duration::from_millis(50);
+const CHANGE_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Pause before retrying after a node answered that it is not the leader.
-const LEADER_PAUSE: Duration = Duration::from_millis(20);
+const NOT_LEADER_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// The unanswered requests.
 #[derive(Debug, Default)]
@@ -96,34 +96,36 @@ impl UnsequencedRequests {
         match (ask, told) {
             (mut ask, AdminResponse::Refused(AskError::Rejected(why))) if is_transient(&why) => {
                 ask.on_refused();
-                self.held.push((now + LEADER_PAUSE, ask));
+                self.held.push((now + NOT_LEADER_RETRY_DELAY, ask));
             }
             (mut ask, AdminResponse::Refused(AskError::Pending)) => {
                 ask.on_refused();
-                self.held.push((now + CHANGE_PAUSE, ask));
+                self.held.push((now + CHANGE_RETRY_DELAY, ask));
             }
             (IdempotentRequest::Operate { caller, .. }, AdminResponse::Refused(error)) => {
                 caller.end(Ok(AdminOutcome::Refused(error)));
             }
-            (IdempotentRequest::Operate { caller, .. }, told) => caller.end(Ok(AdminOutcome::Told(told))),
+            (IdempotentRequest::Operate { caller, .. }, told) => {
+                caller.end(Ok(AdminOutcome::Told(told)))
+            }
             (ask, _) => ask.reject(Rejected::Invalid(Invalid::Undecodable)),
         }
     }
 
     /// Fails an operator request that the destination's build does not support.
-    pub(super) fn on_too_old(&mut self, node: NodeId, request: u64) {
+    pub(super) fn on_unsupported_by_node(&mut self, node: NodeId, request: u64) {
         if let Some((_, IdempotentRequest::Operate { caller, .. })) = self.sent.remove(&request) {
             caller.end(Ok(AdminOutcome::TooOld(node)));
         }
     }
 
     /// Requeues the requests that were sent on a lost connection.
-    pub(super) fn on_lost(&mut self, lost: LinkId) {
+    pub(super) fn on_connection_lost(&mut self, lost: LinkId) {
         self.requeue(|link, _| link == lost);
     }
 
     /// Requeues the leader-only requests that were sent on any connection other than `leader`.
-    pub(super) fn on_leader(&mut self, leader: LinkId) {
+    pub(super) fn on_leader_change(&mut self, leader: LinkId) {
         self.requeue(|link, ask| link != leader && ask.route() == Route::Leader);
     }
 
@@ -134,14 +136,20 @@ impl UnsequencedRequests {
     }
 
     /// Removes the unsent requests that match.
-    pub(super) fn take_waiting(&mut self, is_wanted: impl Fn(&IdempotentRequest) -> bool) -> VecDeque<IdempotentRequest> {
+    pub(super) fn take_waiting(
+        &mut self,
+        is_wanted: impl Fn(&IdempotentRequest) -> bool,
+    ) -> VecDeque<IdempotentRequest> {
         let (wanted, others) = self.waiting.drain(..).partition(is_wanted);
         self.waiting = others;
         wanted
     }
 
     /// Removes the sent requests that match, oldest first.
-    fn take_sent(&mut self, is_wanted: impl Fn(LinkId, &IdempotentRequest) -> bool) -> Vec<IdempotentRequest> {
+    fn take_sent(
+        &mut self,
+        is_wanted: impl Fn(LinkId, &IdempotentRequest) -> bool,
+    ) -> Vec<IdempotentRequest> {
         let wanted = self.sent.iter().filter(|(_, (link, ask))| is_wanted(*link, ask));
         let wanted: Vec<u64> = wanted.map(|(request, _)| *request).collect();
         wanted.iter().filter_map(|request| self.sent.remove(request)).map(|(_, ask)| ask).collect()
@@ -153,7 +161,7 @@ impl UnsequencedRequests {
             Some((_, ask @ IdempotentRequest::Status { node: None, .. }))
                 if status.leader != Some(status.node) =>
             {
-                self.held.push((now + LEADER_PAUSE, ask));
+                self.held.push((now + NOT_LEADER_RETRY_DELAY, ask));
                 false
             }
             Some((_, IdempotentRequest::Status { caller, .. })) => {
@@ -195,7 +203,7 @@ impl UnsequencedRequests {
             (mut ask, Response::Rejected(Rejection::Change(error))) => {
                 if is_retryable(&ask, &error) {
                     ask.on_refused();
-                    self.held.push((now + CHANGE_PAUSE, ask));
+                    self.held.push((now + CHANGE_RETRY_DELAY, ask));
                 } else {
                     ask.reject(Rejected::Change(error));
                 }
@@ -207,7 +215,10 @@ impl UnsequencedRequests {
                 let value = (reply, bodies);
                 caller.end(Ok(Read { value, at, log_time: None, node }));
             }
-            (IdempotentRequest::Query { caller, .. }, Response::Stale { at, log_time, reply, bodies }) => {
+            (
+                IdempotentRequest::Query { caller, .. },
+                Response::Stale { at, log_time, reply, bodies },
+            ) => {
                 let (value, log_time) = ((reply, bodies), Some(log_time));
                 caller.end(Ok(Read { value, at, log_time, node }));
             }
@@ -219,7 +230,10 @@ impl UnsequencedRequests {
             (IdempotentRequest::Change { caller, .. }, Response::Changed { index, membership }) => {
                 caller.end(Ok(Changed { index, membership: *membership }));
             }
-            (IdempotentRequest::Operate { caller, .. }, Response::Changed { index, membership }) => {
+            (
+                IdempotentRequest::Operate { caller, .. },
+                Response::Changed { index, membership },
+            ) => {
                 caller.end(Ok(AdminOutcome::Done(Changed { index, membership: *membership })));
             }
             (IdempotentRequest::Transfer { caller, .. }, Response::Transferred { leader }) => {
@@ -230,15 +244,15 @@ impl UnsequencedRequests {
     }
 
     /// Fails the requests that timed out or were withdrawn. `trouble` gives the reason for each route.
-    pub(super) fn end_overdue(&mut self, now: Instant, trouble: impl Fn(Route) -> String) {
+    pub(super) fn fail_timed_out(&mut self, now: Instant, trouble: impl Fn(Route) -> String) {
         let end = |ask: IdempotentRequest| {
             let trouble = trouble(ask.route());
-            ask.end_overdue(&trouble);
+            ask.fail_timed_out(&trouble);
         };
-        let held = self.held.extract_if(.., |(_, ask)| ask.is_over(now));
+        let held = self.held.extract_if(.., |(_, ask)| ask.is_expired_or_withdrawn(now));
         held.for_each(|(_, ask)| end(ask));
         for ask in std::mem::take(&mut self.waiting) {
-            if ask.is_over(now) {
+            if ask.is_expired_or_withdrawn(now) {
                 end(ask);
             } else {
                 self.waiting.push_back(ask);
@@ -250,7 +264,7 @@ impl UnsequencedRequests {
                 self.outbound.push((*link, Outgoing::Unwatch(*request)));
             }
         }
-        self.take_sent(|_, ask| ask.is_over(now)).into_iter().for_each(end);
+        self.take_sent(|_, ask| ask.is_expired_or_withdrawn(now)).into_iter().for_each(end);
     }
 
     pub(super) fn deadlines(&self) -> impl Iterator<Item = Instant> {
@@ -260,14 +274,17 @@ impl UnsequencedRequests {
     }
 
     /// The earliest retry time of any request in back-off.
-    pub(super) fn next_release(&self) -> Option<Instant> {
+    pub(super) fn next_retry_time(&self) -> Option<Instant> {
         self.held.iter().map(|(at, _)| *at).min()
     }
 }
 
 /// Completes an already sent leadership transfer request if leadership has moved as requested, without waiting for the
 /// old leader's answer. Otherwise returns `ask`, which must still be sent.
-fn complete_if_transferred(ask: IdempotentRequest, leader: Option<NodeId>) -> Option<IdempotentRequest> {
+fn complete_if_transferred(
+    ask: IdempotentRequest,
+    leader: Option<NodeId>,
+) -> Option<IdempotentRequest> {
     match (ask, leader) {
         (IdempotentRequest::Transfer { to, asked: Some(asked), caller, .. }, Some(leader))
             if leader != asked && to.is_none_or(|to| to == leader) =>

@@ -10,7 +10,7 @@ use engine::queue::Invalid;
 use engine::usage::Full;
 use engine::wire;
 
-const FULL: &str = " [posthaste:full:";
+const FULL_ERROR_MARKER: &str = " [posthaste:full:";
 
 impl CallError {
     /// The reason for the denial, if the call was rejected for lack of rights, or because the pass is no longer
@@ -29,7 +29,7 @@ impl CallError {
     #[must_use]
     pub fn full(&self) -> Option<Full> {
         let Self::Rejected(Rejected::Malformed { reason }) = self else { return None };
-        full_in(reason)
+        parse_full_error(reason)
     }
 }
 
@@ -42,7 +42,7 @@ impl ConnectError {
 }
 
 pub(super) fn malformed_error_text(reason: &str) -> String {
-    match (Denied::of_text(reason), full_in(reason)) {
+    match (Denied::of_text(reason), parse_full_error(reason)) {
         (Some(denied), _) => denied.reason,
         (None, Some(full)) => full.to_string(),
         (None, None) => format!("the leader could not read the request: {reason}"),
@@ -50,7 +50,7 @@ pub(super) fn malformed_error_text(reason: &str) -> String {
 }
 
 pub(super) fn remedy_of_malformed(reason: &str) -> &'static str {
-    match (Denied::of_text(reason), full_in(reason)) {
+    match (Denied::of_text(reason), parse_full_error(reason)) {
         (Some(_), _) => "`posthaste whoami` shows what this user may do",
         (None, Some(full)) => full.usage.pool.remedy(),
         (None, None) => "check that client and nodes are of compatible versions",
@@ -77,12 +77,14 @@ pub(crate) fn rejected_as_denied(denied: &Denied) -> Rejected {
 }
 
 pub(crate) fn rejected_as_full(full: &Full) -> Rejected {
-    Rejected::Malformed { reason: format!("{full}{FULL}{}]", hex::encode(wire::encode(full))) }
+    Rejected::Malformed {
+        reason: format!("{full}{FULL_ERROR_MARKER}{}]", hex::encode(wire::encode(full))),
+    }
 }
 
 /// Parses the [`Full`] that [`rejected_as_full`] encoded into a rejection's `reason`.
-fn full_in(reason: &str) -> Option<Full> {
-    let (_, encoded) = reason.strip_suffix(']')?.rsplit_once(FULL)?;
+fn parse_full_error(reason: &str) -> Option<Full> {
+    let (_, encoded) = reason.strip_suffix(']')?.rsplit_once(FULL_ERROR_MARKER)?;
     wire::decode("a refusal", &hex::decode(encoded).ok()?).ok()
 }
 
@@ -93,7 +95,7 @@ mod tests {
 
     #[test]
     fn a_full_cluster_is_told_with_its_largest_queue_and_the_way_out_whatever_the_name() {
-        let name = format!("orders{FULL}00]");
+        let name = format!("orders{FULL_ERROR_MARKER}00]");
         let full = Full::new(PoolUse::new(Pool::State, 9, 8), Some(QueueUse::new(&name, 7)));
         let error = CallError::from(rejected_as_full(&full));
         assert_eq!((error.full(), error.denied()), (Some(full), None));

@@ -5,7 +5,7 @@
 
 use crate::entropy::Entropy;
 use crate::error::{ConnectError, no_entropy};
-use crate::leadership::{Leadership, REFUSED_PAUSE};
+use crate::leadership::{Leadership, REDIRECT_RETRY_DELAY};
 use crate::options::Options;
 use crate::peers::{LinkId, PeerEvent, Peers};
 use bytes::Bytes;
@@ -29,20 +29,20 @@ pub(super) struct RequestOutcome {
 
 /// A request in flight.
 #[derive(Clone, Copy)]
-struct Sent {
+struct InFlightCall {
     link: LinkId,
     request: u64,
 }
 
 /// A `MachineClient`'s connections to all nodes, and its presumed leader.
-pub(super) struct Conversation {
+pub(super) struct LeaderRequester {
     peers: Peers,
     entropy: Arc<Entropy>,
     leadership: Leadership,
     requests: u64,
 }
 
-impl Conversation {
+impl LeaderRequester {
     pub(super) async fn begin(
         addresses: &[String],
         options: &Options,
@@ -55,10 +55,10 @@ impl Conversation {
         let until = begun + options.connect_timeout;
         while conversation.peers.connected().next().is_none() {
             if Instant::now() >= until {
-                let attempts = conversation.peers.troubles().collect();
+                let attempts = conversation.peers.dial_errors().collect();
                 return Err(ConnectError { waited: begun.elapsed(), attempts });
             }
-            conversation.work(until).await;
+            conversation.poll_connections(until).await;
             conversation.handle_events(&mut None);
         }
         Ok(conversation)
@@ -75,14 +75,14 @@ impl Conversation {
         let mut is_doubtful = false;
         let mut paused_until = Instant::now();
         // Connections may have closed since the last request.
-        self.work(paused_until).await;
+        self.poll_connections(paused_until).await;
         loop {
             let was_sent = sent.is_some();
             let answer = self.handle_events(&mut sent);
             is_doubtful |= was_sent && sent.is_none() && answer.is_none();
             let now = Instant::now();
             if let Some((node, answer, bodies)) = answer {
-                let Some(pause) = self.pause_after(node, &answer) else {
+                let Some(pause) = self.retry_delay_after(node, &answer) else {
                     return RequestOutcome { answer: Some((answer, bodies)), is_doubtful };
                 };
                 is_doubtful |= !matches!(answer, Answer::Rejected(_));
@@ -95,7 +95,7 @@ impl Conversation {
                 sent = self.send(call, tail);
             }
             let is_paused = sent.is_none() && paused_until > now;
-            self.work(if is_paused { until.min(paused_until) } else { until }).await;
+            self.poll_connections(if is_paused { until.min(paused_until) } else { until }).await;
         }
     }
 
@@ -105,38 +105,38 @@ impl Conversation {
     }
 
     /// The likely reason why a request is unanswered, for error messages.
-    pub(super) fn trouble(&self) -> String {
+    pub(super) fn timeout_reason(&self) -> String {
         self.peers.describe_leader_failure(self.leader()) + &self.peers.describe_dial_errors()
     }
 
     /// Sends to the leader, or to the nodes round-robin if no leader is known.
-    fn send(&mut self, call: &Call, tail: &Bytes) -> Option<Sent> {
-        if self.leadership.candidate().is_none() {
-            self.leadership.guess(self.peers.next_in_turn()?);
+    fn send(&mut self, call: &Call, tail: &Bytes) -> Option<InFlightCall> {
+        if self.leadership.presumed_leader().is_none() {
+            self.leadership.guess(self.peers.next_round_robin()?);
         }
-        let link = self.peers.link_to(self.leadership.candidate()?)?;
+        let link = self.peers.link_to(self.leadership.presumed_leader()?)?;
         self.requests += 1;
         let request = self.requests;
         let frame = ClientFrame::Call { request, call: call.clone() };
         self.peers.write(link, &frame, std::slice::from_ref(tail));
-        Some(Sent { link, request })
+        Some(InFlightCall { link, request })
     }
 
     /// The pause before a retry; `None` if this answer is final.
-    fn pause_after(&mut self, node: NodeId, answer: &Answer) -> Option<Duration> {
+    fn retry_delay_after(&mut self, node: NodeId, answer: &Answer) -> Option<Duration> {
         match answer {
             Answer::Rejected(rejection) => self.leadership.on_rejection(node, rejection),
             Answer::Unknown { leader } => {
-                self.leadership.on_refusal(node, *leader);
-                Some(REFUSED_PAUSE)
+                self.leadership.on_not_leader(node, *leader);
+                Some(REDIRECT_RETRY_DELAY)
             }
-            Answer::BodyMissing { is_lost: false, .. } => Some(REFUSED_PAUSE),
+            Answer::BodyMissing { is_lost: false, .. } => Some(REDIRECT_RETRY_DELAY),
             _ => None,
         }
     }
 
     /// Polls the connections until an event occurs, a timer is due or `until` passes.
-    async fn work(&mut self, until: Instant) {
+    async fn poll_connections(&mut self, until: Instant) {
         let peers = &mut self.peers;
         let wake_at = peers.next_deadline().map_or(until, |deadline| deadline.min(until));
         let worked = poll_fn(|cx| {
@@ -156,7 +156,10 @@ impl Conversation {
 
     /// Handles pending events. Clears `sent` if it was answered or its connection was lost. Returns the answer, if any,
     /// with its node and bodies.
-    fn handle_events(&mut self, sent: &mut Option<Sent>) -> Option<(NodeId, Answer, Vec<Bytes>)> {
+    fn handle_events(
+        &mut self,
+        sent: &mut Option<InFlightCall>,
+    ) -> Option<(NodeId, Answer, Vec<Bytes>)> {
         let mut found = None;
         while let Some(event) = self.peers.events().pop_front() {
             match event {
@@ -180,7 +183,7 @@ impl Conversation {
         found
     }
 
-    fn on_down(&mut self, link: LinkId, sent: &mut Option<Sent>) {
+    fn on_down(&mut self, link: LinkId, sent: &mut Option<InFlightCall>) {
         sent.take_if(|sent| sent.link == link);
         self.peers.sync_member_addresses(Instant::now());
     }

@@ -21,7 +21,7 @@ impl Queue {
     /// happens at once unless the limit of commands in flight is reached. Await the [`Pending`] for the result.
     pub async fn start_push(&self, mut message: NewMessage) -> Result<Pending<Sent>, QueueError> {
         message.to.clone_from(&self.name);
-        Ok(self.unconditional("push")?.enqueue_v1(message).await?)
+        Ok(self.require_no_precondition("push")?.enqueue_v1(message).await?)
     }
 
     /// Receives messages, oldest first; none if there are none within `options.wait`. After an unknown outcome messages
@@ -31,19 +31,19 @@ impl Queue {
     /// client or a clone, if that has the same mode, no smaller `max`, and starts within half their lease. Otherwise
     /// leased messages become available again when their lease ends, and taken messages are lost.
     pub async fn pull(&self, options: ReceiveOptions) -> Result<Vec<Delivery>, QueueError> {
-        Ok(self.unconditional("pull")?.receive_v1(&self.name, options).await?)
+        Ok(self.require_no_precondition("pull")?.receive_v1(&self.name, options).await?)
     }
 
     /// Acknowledges deliveries, which removes the messages. Returns for each whether its lease was still held; if not,
     /// the message may be redelivered, or already has been. [`settle`](Self::settle) accepts a lease after its end.
     pub async fn ack(&self, handles: &[Handle]) -> Result<Vec<bool>, QueueError> {
-        Ok(self.unconditional("ack")?.ack_v1(&self.name, handles).await?)
+        Ok(self.require_no_precondition("ack")?.ack_v1(&self.name, handles).await?)
     }
 
     /// Gives deliveries back, to become available after `delay` (at most 12 h). Returns for each whether its lease was
     /// still held.
     pub async fn nack(&self, handles: &[Handle], delay: Duration) -> Result<Vec<bool>, QueueError> {
-        Ok(self.unconditional("nack")?.nack_v1(&self.name, handles, delay).await?)
+        Ok(self.require_no_precondition("nack")?.nack_v1(&self.name, handles, delay).await?)
     }
 
     /// Sets leases to end `lease` from now (1 ms to 12 h). Returns for each whether it was still held.
@@ -52,17 +52,17 @@ impl Queue {
         handles: &[Handle],
         lease: Duration,
     ) -> Result<Vec<bool>, QueueError> {
-        Ok(self.unconditional("extend")?.extend_v1(&self.name, handles, lease).await?)
+        Ok(self.require_no_precondition("extend")?.extend_v1(&self.name, handles, lease).await?)
     }
 
     /// Removes messages by id, waiting or leased. Returns for each whether it was found.
     pub async fn remove(&self, ids: &[MessageId]) -> Result<Vec<bool>, QueueError> {
-        Ok(self.unconditional("remove")?.delete_v1(&self.name, ids).await?)
+        Ok(self.require_no_precondition("remove")?.delete_v1(&self.name, ids).await?)
     }
 
     /// Removes all messages, including leased ones, and returns their number.
     pub async fn purge(&self) -> Result<u64, QueueError> {
-        match self.unconditional("purge") {
+        match self.require_no_precondition("purge") {
             Ok(client) => Ok(client.purge_v1(&self.name).await?),
             Err(_) => self.purge_by_operation().await,
         }
@@ -87,7 +87,7 @@ impl Queue {
     /// queue are created if they do not exist. A limit of 0, an age beyond 100 years, a queue that would be its own
     /// dead-letter queue, and a dead-letter queue without a limit of deliveries are rejected as invalid.
     pub async fn set_retention(&self, retention: Retention) -> Result<(), QueueError> {
-        self.unconditional("set_retention")?
+        self.require_no_precondition("set_retention")?
             .configure_v1(&self.name, retention)
             .await
             .map_err(to_queue_error)
@@ -96,16 +96,16 @@ impl Queue {
     /// Sets the order of delivery, and creates the queue if it does not exist. Needs cluster level 3. A window outside its
     /// range and a name of more than 246 bytes are rejected as invalid.
     pub async fn set_order(&self, order: Order) -> Result<(), QueueError> {
-        self.unconditional("set_order")?.set_order_v1(&self.name, order).await.map_err(|error| {
-            match error {
+        self.require_no_precondition("set_order")?.set_order_v1(&self.name, order).await.map_err(
+            |error| match error {
                 OperateError::Call(error) => to_queue_error(error),
                 _ => QueueError::TooOld,
-            }
-        })
+            },
+        )
     }
 
     /// Returns the client for a call that cannot carry a precondition; fails if this handle has one.
-    fn unconditional(&self, call: &'static str) -> Result<&Client, QueueError> {
+    fn require_no_precondition(&self, call: &'static str) -> Result<&Client, QueueError> {
         let is_plain =
             self.precondition == Precondition::None && self.options == CallOptions::default();
         if is_plain { Ok(&self.client) } else { Err(QueueError::NoPrecondition { call }) }

@@ -32,7 +32,7 @@ const REPLY_ITEMS_PER_MESSAGE: usize = 2;
 const REPLY_ITEMS_WITH_QUEUE_NAME: usize = 10;
 
 /// The minimum delay before, and between, the keepalives with which a waiting client marks its queue as in use.
-const TOUCH_PAUSE_MIN: Duration = Duration::from_millis(100);
+const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// Why a call on a [`Queue`] failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -194,12 +194,16 @@ impl Queue {
     pub async fn read_index(&self) -> Result<LogIndex, QueueError> {
         check_queue(&self.name).map_err(invalid)?;
         let query = Inquiry::Describe { queue: self.name.clone() }.encode().into();
-        let read = self.client.ask(|caller| IdempotentRequest::Query { query, from: ReadFrom::Leader, caller });
+        let read = self.client.ask(|caller| IdempotentRequest::Query {
+            query,
+            from: ReadFrom::Leader,
+            caller,
+        });
         Ok(read.await?.at)
     }
 
     async fn describe_by(&self, inquiry: Inquiry) -> Result<Description, QueueError> {
-        let (outcome, details) = self.inquire(inquiry).await?;
+        let (outcome, details) = self.run_inquiry(inquiry).await?;
         let Outcome::Described(mut description) = outcome else {
             return Err(unexpected(&outcome).into());
         };
@@ -216,9 +220,9 @@ impl Queue {
 
     /// The leases on the messages with these positions, at most 4,096. A lease's token and position form a [`Handle`].
     pub async fn leases(&self, positions: &[Position]) -> Result<Vec<Option<Lease>>, QueueError> {
-        check("positions", positions.len().max(1), limits::MESSAGES_PER_RECEIVE_MAX)?;
+        check_bounds("positions", positions.len().max(1), limits::MESSAGES_PER_RECEIVE_MAX)?;
         let (queue, positions) = (self.name.clone(), positions.to_vec());
-        match self.inquire(Inquiry::Leases { queue, positions }).await?.0 {
+        match self.run_inquiry(Inquiry::Leases { queue, positions }).await?.0 {
             Outcome::Leases(leases) => Ok(leases),
             other => Err(unexpected(&other).into()),
         }
@@ -300,7 +304,7 @@ impl Queue {
         let send = Action::Send(each.collect::<Result<_, QueueError>>()?);
         let answer = self.submit(send, CallOptions::default()).await?;
         Ok(async move {
-            match self.outcome(answer.await.map_err(closed)??.0)? {
+            match self.decode_outcome(answer.await.map_err(closed)??.0)? {
                 (Outcome::Sent(accepted), _) if accepted.len() == count => Ok(accepted),
                 (other, _) => Err(unexpected(&other).into()),
             }
@@ -319,7 +323,7 @@ impl Queue {
     pub(crate) async fn watch_with_keepalive(&self, until: Instant) -> Result<bool, CallError> {
         let keep = async {
             // Sleep first: on a busy queue most watches end meanwhile, which saves reading the queue's settings.
-            tokio::time::sleep(TOUCH_PAUSE_MIN).await;
+            tokio::time::sleep(KEEPALIVE_INTERVAL_MIN).await;
             while let Some(pause) = Box::pin(self.touch_if_auto_deleted()).await {
                 tokio::time::sleep(pause).await;
             }
@@ -344,10 +348,10 @@ impl Queue {
             Ok(unused_millis_max)
         };
         match touched.await {
-            Ok(millis) => Some(Duration::from_millis(millis? / 3).max(TOUCH_PAUSE_MIN)),
+            Ok(millis) => Some(Duration::from_millis(millis? / 3).max(KEEPALIVE_INTERVAL_MIN)),
             Err(QueueError::Call(
                 CallError::Unknown(_) | CallError::Rejected(Rejected::Deadline { .. }),
-            )) => Some(TOUCH_PAUSE_MIN),
+            )) => Some(KEEPALIVE_INTERVAL_MIN),
             Err(_) => None,
         }
     }
@@ -360,7 +364,7 @@ impl Queue {
         let receive = |options| async move {
             let answer = self.submit(Action::Receive { max, mode }, options).await?;
             let (reply, bodies) = answer.await.map_err(closed)??;
-            Ok::<_, QueueError>((self.outcome(reply)?, bodies))
+            Ok::<_, QueueError>((self.decode_outcome(reply)?, bodies))
         };
         let ((outcome, details), bodies) = match receive(options).await {
             Err(QueueError::TooOld) if options.once.is_none() => {
@@ -442,29 +446,37 @@ impl Queue {
     fn message(&self, mut new: NewMessage, options: &SendOptions) -> Result<Message, QueueError> {
         let headers = std::mem::take(&mut new.headers);
         if let Some(group) = &options.group {
-            check("bytes of a group's name", group.len(), limits::KEY_BYTES_MAX)?;
+            check_bounds("bytes of a group's name", group.len(), limits::KEY_BYTES_MAX)?;
         }
         if let Some((key, _)) = &options.key {
-            check("bytes of a deduplication key", key.len(), limits::KEY_BYTES_MAX)?;
+            check_bounds("bytes of a deduplication key", key.len(), limits::KEY_BYTES_MAX)?;
         }
         new.to.clone_from(&self.name);
         let mut message = Message { headers, ..self.client.message(new)? };
         options.group.iter().for_each(|group| message.set_group(group));
-        check("headers of a message", message.headers.len().max(1), limits::OPERATION_HEADERS_MAX)?;
+        check_bounds(
+            "headers of a message",
+            message.headers.len().max(1),
+            limits::OPERATION_HEADERS_MAX,
+        )?;
         let bytes = encoded_bytes_max(&message) - message.body.len();
-        check("bytes of a message's headers", bytes, limits::OPERATION_HEADERS_BYTES_MAX)?;
+        check_bounds("bytes of a message's headers", bytes, limits::OPERATION_HEADERS_BYTES_MAX)?;
         Ok(message)
     }
 
-    async fn inquire(&self, inquiry: Inquiry) -> Result<(Outcome, Vec<Detail>), QueueError> {
+    async fn run_inquiry(&self, inquiry: Inquiry) -> Result<(Outcome, Vec<Detail>), QueueError> {
         check_queue(&self.name).map_err(invalid)?;
         let query = inquiry.encode().into();
-        let read = self.client.ask(|caller| IdempotentRequest::Query { query, from: ReadFrom::Leader, caller });
-        self.outcome(read.await?.value.0)
+        let read = self.client.ask(|caller| IdempotentRequest::Query {
+            query,
+            from: ReadFrom::Leader,
+            caller,
+        });
+        self.decode_outcome(read.await?.value.0)
     }
 
     async fn perform(&self, action: Action) -> Result<(Outcome, Vec<Detail>), QueueError> {
-        self.outcome(self.submit(action, self.options).await?.await.map_err(closed)??.0)
+        self.decode_outcome(self.submit(action, self.options).await?.await.map_err(closed)??.0)
     }
 
     async fn submit(&self, action: Action, options: CallOptions) -> Result<Answer, QueueError> {
@@ -480,7 +492,8 @@ impl Queue {
         let operation =
             Operation::new(&self.name, action).provided(self.precondition).with(options);
         let (bytes_max, payload) = if let Action::Send(messages) = &operation.action {
-            let bytes_max = self.name.len() + messages.iter().map(sent_bytes_max).sum::<usize>();
+            let bytes_max =
+                self.name.len() + messages.iter().map(encoded_send_bytes_max).sum::<usize>();
             (bytes_max, Payload::Unstamped(Box::new(operation)))
         } else {
             let mut bytes = Vec::new();
@@ -490,7 +503,7 @@ impl Queue {
         Ok(self.client.submit_payload(payload, bytes_max, reply).await?)
     }
 
-    fn outcome(&self, reply: Reply) -> Result<(Outcome, Vec<Detail>), QueueError> {
+    fn decode_outcome(&self, reply: Reply) -> Result<(Outcome, Vec<Detail>), QueueError> {
         match (Outcome::with_details_of(&reply), reply) {
             (Some((Outcome::Refused(refusal), _)), _) => Err(self.refused(refusal)),
             (Some((Outcome::Full(full), _)), _) => Err(QueueError::Full(full)),
@@ -505,7 +518,7 @@ impl Queue {
     }
 }
 
-fn sent_bytes_max((message, options): &(Message, SendOptions)) -> usize {
+fn encoded_send_bytes_max((message, options): &(Message, SendOptions)) -> usize {
     let group = options.group.as_ref().map_or(0, String::len);
     let key = options.key.as_ref().map_or(0, |(key, _)| key.len());
     encoded_bytes_max(message) + OPTIONS_FIXED_BYTES + group + key
@@ -514,9 +527,13 @@ fn sent_bytes_max((message, options): &(Message, SendOptions)) -> usize {
 fn check_labels(settings: &QueueSettings) -> Result<(), QueueError> {
     let pairs = settings.attributes.iter().chain(&settings.tags);
     let bytes: usize = pairs.map(|(name, value)| name.len() + value.len()).sum();
-    check("bytes of a queue's attributes and tags", bytes.max(1), limits::QUEUE_LABELS_BYTES_MAX)
+    check_bounds(
+        "bytes of a queue's attributes and tags",
+        bytes.max(1),
+        limits::QUEUE_LABELS_BYTES_MAX,
+    )
 }
 
-fn check(what: &'static str, found: usize, max: usize) -> Result<(), QueueError> {
+fn check_bounds(what: &'static str, found: usize, max: usize) -> Result<(), QueueError> {
     if (1..=max).contains(&found) { Ok(()) } else { Err(QueueError::Bounds { what, found, max }) }
 }

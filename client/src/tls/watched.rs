@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 /// While a length field is not yet verified by a checksum, arriving bytes prove the peer alive only once per this many
 /// bytes. After a corrupt length, heartbeats and pongs look like parts of a long message, but arrive too slowly to keep
 /// the connection alive.
-pub(crate) const UNVERIFIED_STEP_BYTES: usize = 512;
+pub(crate) const LIVENESS_PROOF_BYTES: usize = 512;
 
 /// A connection whose read ends with [`ErrorKind::Interrupted`] when part of a long TLS record has arrived but no
 /// plaintext is available yet. The caller just reads again.
@@ -42,7 +42,7 @@ impl AsyncRead for Watched {
         }
         let read = Pin::new(&mut self.wire).poll_read(cx, into);
         self.hidden_bytes = if read.is_ready() { 0 } else { self.hidden_bytes + arrived };
-        if self.hidden_bytes >= UNVERIFIED_STEP_BYTES {
+        if self.hidden_bytes >= LIVENESS_PROOF_BYTES {
             self.hidden_bytes = 0;
             return Poll::Ready(Err(ErrorKind::Interrupted.into()));
         }

@@ -15,14 +15,14 @@ use std::ops::Range;
 pub(crate) type Scenario = (&'static str, fn(&mut Recorder, u64));
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
-    ("plain", |recorder, size| backlog(recorder, size, Kind::Plain)),
-    ("delayed", |recorder, size| backlog(recorder, size, Kind::Delayed)),
-    ("grouped", |recorder, size| backlog(recorder, size, Kind::Grouped)),
-    ("keyed", |recorder, size| backlog(recorder, size / 2, Kind::Keyed)),
-    ("entries", |recorder, size| lone_messages(recorder, size / 10)),
+    ("plain", |recorder, size| backlog(recorder, size, MessageKind::Plain)),
+    ("delayed", |recorder, size| backlog(recorder, size, MessageKind::Delayed)),
+    ("grouped", |recorder, size| backlog(recorder, size, MessageKind::Grouped)),
+    ("keyed", |recorder, size| backlog(recorder, size / 2, MessageKind::Keyed)),
+    ("entries", |recorder, size| one_message_per_entry(recorder, size / 10)),
     ("queues", |recorder, size| queues(recorder, size / 10)),
     ("sessions", |recorder, size| sessions(recorder, (size / 50).min(99_000))),
-    ("gap", gap),
+    ("gap", receive_across_delayed),
     ("log", catch_up_by_log),
     ("install", catch_up_by_snapshot),
 ];
@@ -33,7 +33,7 @@ const HOUR_MILLIS: u64 = 3_600_000;
 const SECOND: Micros = Micros::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Debug)]
-enum Kind {
+enum MessageKind {
     Plain,
     Delayed,
     Grouped,
@@ -69,15 +69,15 @@ impl Rig<'_> {
         Outcome::of(&self.apply([encoded(operation)])[0]).expect("an operation has an outcome")
     }
 
-    fn send(&mut self, numbers: Range<u64>, kind: Kind) {
+    fn send(&mut self, numbers: Range<u64>, kind: MessageKind) {
         let mut settings = QueueSettings::default();
-        settings.grouped = kind == Kind::Grouped;
+        settings.grouped = kind == MessageKind::Grouped;
         self.perform(&Operation::new(QUEUE, Action::Create(Box::new(settings))));
         let options = |number: u64| match kind {
-            Kind::Plain => SendOptions::default(),
-            Kind::Delayed => SendOptions::default().delayed(HOUR_MILLIS + number % 1_000),
-            Kind::Grouped => SendOptions::default().in_group((number % 100_000).to_string()),
-            Kind::Keyed => SendOptions::default().keyed(number.to_string(), HOUR_MILLIS),
+            MessageKind::Plain => SendOptions::default(),
+            MessageKind::Delayed => SendOptions::default().delayed(HOUR_MILLIS + number % 1_000),
+            MessageKind::Grouped => SendOptions::default().in_group((number % 100_000).to_string()),
+            MessageKind::Keyed => SendOptions::default().keyed(number.to_string(), HOUR_MILLIS),
         };
         for batch in batches(numbers) {
             let all = batch.map(|number| (message(QUEUE, number), options(number))).collect();
@@ -117,7 +117,7 @@ impl Rig<'_> {
     }
 }
 
-fn backlog(recorder: &mut Recorder, size: u64, kind: Kind) {
+fn backlog(recorder: &mut Recorder, size: u64, kind: MessageKind) {
     let name = |phase| format!("{kind:?} messages: {phase}").to_lowercase();
     let mut rig = Rig::new(recorder, 1, &frequent_snapshot_limits());
     rig.begin(name("sends"));
@@ -140,7 +140,7 @@ fn backlog(recorder: &mut Recorder, size: u64, kind: Kind) {
 }
 
 /// Scenario with one message per log entry, so that the store must retain, and later release, many entries.
-fn lone_messages(recorder: &mut Recorder, count: u64) {
+fn one_message_per_entry(recorder: &mut Recorder, count: u64) {
     let mut rig = Rig::new(recorder, 1, &frequent_snapshot_limits());
     for number in 0..count {
         rig.apply([host::encode(&Command::Send { messages: vec![message(QUEUE, number)] })]);
@@ -182,7 +182,7 @@ fn queues(recorder: &mut Recorder, count: u64) {
 /// Many sessions, each with the cached reply to a receive, expire in the same entry.
 fn sessions(recorder: &mut Recorder, count: u64) {
     let mut rig = Rig::new(recorder, 1, &frequent_snapshot_limits());
-    rig.send(0..count * 10, Kind::Plain);
+    rig.send(0..count * 10, MessageKind::Plain);
     for batch in batches(0..count) {
         let mut session =
             Session::from_response(&rig.ask(batch.clone().map(|_| Session::open_request())));
@@ -200,11 +200,11 @@ fn sessions(recorder: &mut Recorder, count: u64) {
 }
 
 /// A queue with many delayed messages between two available ones.
-fn gap(recorder: &mut Recorder, size: u64) {
+fn receive_across_delayed(recorder: &mut Recorder, size: u64) {
     let mut rig = Rig::new(recorder, 1, &Limits::default());
-    rig.send(0..1, Kind::Plain);
-    rig.send(1..size, Kind::Delayed);
-    rig.send(size..size + 1, Kind::Plain);
+    rig.send(0..1, MessageKind::Plain);
+    rig.send(1..size, MessageKind::Delayed);
+    rig.send(size..size + 1, MessageKind::Plain);
     rig.wait(SECOND);
     rig.begin("a receive across delayed messages".into());
     rig.apply([receive(2, ReceiveMode::Take)]);
@@ -217,7 +217,7 @@ fn catch_up_by_log(recorder: &mut Recorder, size: u64) {
     let limits = Limits { snapshot_log_bytes: u64::MAX / 4, ..Limits::default() };
     let mut rig = Rig::new(recorder, 3, &limits);
     let follower = rig.cut_off_a_follower();
-    rig.send(0..size, Kind::Plain);
+    rig.send(0..size, MessageKind::Plain);
     for _ in 0..size.div_ceil(32 * 4_096) {
         rig.apply(vec![receive(4_096, ReceiveMode::Lease { millis: 5_000 }); 32]);
     }
@@ -228,7 +228,7 @@ fn catch_up_by_log(recorder: &mut Recorder, size: u64) {
 }
 
 fn catch_up_by_snapshot(recorder: &mut Recorder, size: u64) {
-    for kind in [Kind::Plain, Kind::Grouped] {
+    for kind in [MessageKind::Plain, MessageKind::Grouped] {
         let mut rig = Rig::new(recorder, 3, &frequent_snapshot_limits());
         rig.send(0..size / 2, kind);
         let follower = rig.cut_off_a_follower();

@@ -158,7 +158,7 @@ impl Rights {
 
 impl Access {
     /// Validates a change and computes the outcome to log.
-    pub(crate) fn decide(&self, change: &AccessChange) -> Result<Decided, AccessError> {
+    pub(crate) fn resolve_change(&self, change: &AccessChange) -> Result<Decided, AccessError> {
         let known = |name: &String| {
             self.named(name).cloned().ok_or_else(|| AccessError::NoSuchUser { name: name.clone() })
         };
@@ -229,7 +229,7 @@ mod tests {
     use alloc::vec;
 
     fn change(access: &mut Access, change: AccessChange) -> Result<(), AccessError> {
-        let decided = access.decide(&change)?;
+        let decided = access.resolve_change(&change)?;
         let index = access.changed_at.next();
         access.apply(index, decided);
         Ok(())

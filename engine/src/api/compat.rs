@@ -7,7 +7,7 @@ use alloc::format;
 use alloc::string::String;
 
 /// The prefix of a [`Denied`] that is carried as the text of another error.
-const DENIED: &str = "denied";
+const DENIAL_PREFIX: &str = "denied";
 
 impl Denied {
     /// Encodes the denial as text, to be carried in another error.
@@ -15,15 +15,15 @@ impl Denied {
     pub fn to_text(&self) -> String {
         let reason = &self.reason;
         match self.command {
-            Some(command) => format!("{DENIED} {command}: {reason}"),
-            None => format!("{DENIED}: {reason}"),
+            Some(command) => format!("{DENIAL_PREFIX} {command}: {reason}"),
+            None => format!("{DENIAL_PREFIX}: {reason}"),
         }
     }
 
     /// Parses the output of [`to_text`](Self::to_text); `None` for any other text.
     #[must_use]
     pub fn of_text(text: &str) -> Option<Self> {
-        let (command, reason) = text.strip_prefix(DENIED)?.split_once(": ")?;
+        let (command, reason) = text.strip_prefix(DENIAL_PREFIX)?.split_once(": ")?;
         let command = match command.strip_prefix(' ') {
             Some(command) => Some(command.parse().ok()?),
             None if command.is_empty() => None,

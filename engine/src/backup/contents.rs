@@ -9,7 +9,7 @@ use crate::limits::{self, Limits};
 use crate::queue::{Query, QueueInfo, Queues, Reply};
 use crate::raft::SnapshotMeta;
 use crate::record::Record;
-use crate::restorer::{Restored, Restorer, Unrestorable};
+use crate::restorer::{RestoreFailure, RestoredSections, Restorer};
 use crate::session::Sessions;
 use crate::state_machine::{RestoreError, StateMachine};
 use crate::timekeeping::Timeline;
@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// Page size for listing the queues.
-const QUEUES_PAGE: u32 = 1_024;
+const QUEUE_LIST_PAGE_SIZE: u32 = 1_024;
 
 /// The replicated state, deserialised from a backup.
 #[derive(Debug)]
@@ -79,9 +79,9 @@ impl State {
         let mut all: Vec<QueueInfo> = Vec::new();
         loop {
             let after: Option<String> = all.last().map(|queue| queue.name.clone());
-            let query = Query::List { after, max: QUEUES_PAGE };
+            let query = Query::List { after, max: QUEUE_LIST_PAGE_SIZE };
             let Reply::Queues(page) = self.queues.query(&query.encode()) else { return all };
-            let is_last = page.len() < QUEUES_PAGE as usize;
+            let is_last = page.len() < QUEUE_LIST_PAGE_SIZE as usize;
             all.extend(page);
             if is_last {
                 return all;
@@ -96,7 +96,7 @@ impl State {
 pub struct StateReader {
     queues: Queues,
     restorer: Restorer<Reply>,
-    outcome: Option<Result<Box<Restored<Reply>>, Unrestorable>>,
+    outcome: Option<Result<Box<RestoredSections<Reply>>, RestoreFailure>>,
 }
 
 impl StateReader {
@@ -112,10 +112,10 @@ impl StateReader {
     /// Feeds the next chunk of the snapshot. Any error is reported later, by [`finish`](Self::finish).
     pub fn push(&mut self, piece: &[u8]) {
         if self.outcome.is_some() && !piece.is_empty() {
-            self.outcome = Some(Err(Unrestorable::Damaged));
+            self.outcome = Some(Err(RestoreFailure::Damaged));
         }
         self.restorer.feed(piece.len(), piece);
-        while self.outcome.is_none() && !self.restorer.is_starved() {
+        while self.outcome.is_none() && !self.restorer.needs_input() {
             self.outcome =
                 self.restorer.advance(&mut self.queues, usize::MAX, &mut |_| ()).transpose();
         }
@@ -128,14 +128,14 @@ impl StateReader {
     pub fn finish(self) -> Result<State, RestoreError> {
         match self.outcome {
             Some(Ok(restored)) => {
-                let Restored { agreed, sessions, .. } = *restored;
+                let RestoredSections { agreed, sessions, .. } = *restored;
                 let access = agreed.access;
                 let has_users =
                     access.admits_strangers.is_some() || access.users().next().is_some();
                 Ok(State { queues: self.queues, sessions, has_users, timeline: agreed.timeline })
             }
-            Some(Err(Unrestorable::Invalid(error))) => Err(error),
-            Some(Err(Unrestorable::Damaged)) | None => {
+            Some(Err(RestoreFailure::Invalid(error))) => Err(error),
+            Some(Err(RestoreFailure::Damaged)) | None => {
                 let what = "it does not have the checksum that its description says";
                 Err(RestoreError::Damaged { what, at: self.restorer.position() as usize })
             }
@@ -196,7 +196,7 @@ pub fn check_with_state<E: core::error::Error + 'static>(
             }
             Some(Section::Records(found)) => {
                 if let Some(state) = state.take() {
-                    expected = Some(Expected::of(state, at)?);
+                    expected = Some(ExpectedRecords::of(state, at)?);
                 }
                 let expected = expected.as_mut().expect("set above");
                 found.iter().try_for_each(|record| expected.take(record, at))?;
@@ -206,7 +206,7 @@ pub fn check_with_state<E: core::error::Error + 'static>(
             None => break at,
         }
     };
-    let expected = state.map(|state| Expected::of(state, end)).transpose()?.or(expected);
+    let expected = state.map(|state| ExpectedRecords::of(state, end)).transpose()?.or(expected);
     let state =
         expected.expect("the state is read before the records, or at the end").finish(end)?;
     let (queues, file_bytes) = (state.queues(), reader.at());
@@ -215,13 +215,13 @@ pub fn check_with_state<E: core::error::Error + 'static>(
 }
 
 /// The records that the state refers to, and how many of them were found so far.
-struct Expected {
+struct ExpectedRecords {
     state: State,
     live: Vec<LogIndex>,
     found: usize,
 }
 
-impl Expected {
+impl ExpectedRecords {
     fn of(state: StateReader, at: u64) -> Result<Self, FormatError> {
         let damaged = |what| FormatError::Damaged { at, what };
         let state = state.finish().map_err(|error| match error {

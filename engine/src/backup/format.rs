@@ -88,7 +88,7 @@ impl SectionKind {
 
 /// Totals over all sections, stored in the trailer.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Encode, Decode)]
-struct Counts {
+struct TrailerTotals {
     state_bytes: u64,
     records: u64,
     record_bytes: u64,
@@ -138,7 +138,7 @@ pub enum ReadError<E: core::error::Error + 'static> {
 pub struct Encoder {
     seed: u64,
     number: u64,
-    counts: Counts,
+    counts: TrailerTotals,
 }
 
 impl Encoder {
@@ -153,7 +153,7 @@ impl Encoder {
         bytes[12..16].copy_from_slice(&len.to_le_bytes());
         let seed = xxh3_64(&bytes[CHECKSUM_BYTES..]);
         bytes[..CHECKSUM_BYTES].copy_from_slice(&seed.to_le_bytes());
-        (Self { seed, number: 0, counts: Counts::default() }, bytes)
+        (Self { seed, number: 0, counts: TrailerTotals::default() }, bytes)
     }
 
     /// Returns the section header for the next chunk of the state. The caller writes the chunk after it.
@@ -218,7 +218,7 @@ pub struct Reader<F> {
     seed: u64,
     record_seed: ChecksumSeed,
     number: u64,
-    counts: Counts,
+    counts: TrailerTotals,
     is_ended: bool,
 }
 
@@ -262,7 +262,7 @@ impl<E: core::error::Error + 'static, F: FnMut(usize) -> Result<Bytes, E>> Reade
         }
         let at = (FILE_HEAD_BYTES + len) as u64;
         let record_seed = header.record_seed();
-        let (number, counts, is_ended) = (0, Counts::default(), false);
+        let (number, counts, is_ended) = (0, TrailerTotals::default(), false);
         Ok((Self { read, at, seed, record_seed, number, counts, is_ended }, header))
     }
 
@@ -334,7 +334,7 @@ impl<E: core::error::Error + 'static, F: FnMut(usize) -> Result<Bytes, E>> Reade
 
     fn end(&mut self, trailer: &[u8], start: u64) -> Result<(), ReadError<E>> {
         let damaged = |at, what| Err(FormatError::Damaged { at, what }.into());
-        let counts: Result<Counts, _> = wire::decode("a backup's trailer", trailer);
+        let counts: Result<TrailerTotals, _> = wire::decode("a backup's trailer", trailer);
         if counts.ok() != Some(self.counts) {
             return damaged(start, "there is not as much in it as its trailer says");
         }

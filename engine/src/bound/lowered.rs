@@ -23,11 +23,11 @@ std::thread_local! {
 
 /// Keeps bounds lowered on this thread until it is dropped.
 #[must_use]
-pub struct Lowered {
+pub struct LoweredBoundsGuard {
     outer: Option<Run>,
 }
 
-impl Lowered {
+impl LoweredBoundsGuard {
     /// Gives the named bounds these values, and all others their defaults.
     pub fn new(values: impl IntoIterator<Item = (&'static str, u64)>) -> Self {
         IS_SIMULATOR.store(true, Ordering::Relaxed);
@@ -36,7 +36,7 @@ impl Lowered {
     }
 }
 
-impl Drop for Lowered {
+impl Drop for LoweredBoundsGuard {
     fn drop(&mut self) {
         RUN.set(self.outer.take());
     }

@@ -105,11 +105,11 @@ pub fn decode_prefix<'a, T: BorrowDecode<'a, ()>>(
     what: &'static str,
     bytes: &'a [u8],
 ) -> Result<(T, usize), WireError> {
-    bincode::borrow_decode_from_slice(bytes, CONFIG).map_err(|error| undecodable(what, error))
+    bincode::borrow_decode_from_slice(bytes, CONFIG).map_err(|error| decode_error(what, error))
 }
 
 #[cold]
-fn undecodable(what: &'static str, error: DecodeError) -> WireError {
+fn decode_error(what: &'static str, error: DecodeError) -> WireError {
     WireError::Decode { what, reason: alloc::format!("{error:?}") }
 }
 

@@ -11,7 +11,7 @@
 //!
 //! Next: `crate::access` for the values, `apply` for the entry, `snapshots` for their place in a snapshot.
 
-use super::{Effect, Engine, Served};
+use super::{Effect, Engine, ServeResult};
 use crate::access::{Access, AccessChange, Decided, Denied, User, VerifiedSenders, Who};
 use crate::agreement::{LEVEL_ACCESS, LEVEL_SENDERS};
 use crate::api::{AskError, CommandError, Request, Response, Token};
@@ -71,17 +71,17 @@ impl<S: StateMachine> Engine<S> {
         effects: &mut Vec<Effect<S::Reply>>,
     ) {
         let (token, request) = asked;
-        let refusal = match self.judge(who, &request) {
+        let refusal = match self.authorise_request(who, &request) {
             AccessDecision::Allowed => return self.on_request(now, who, token, request, effects),
             AccessDecision::Owned(block) => {
                 return self.on_request(now, who, token, Request::Propose(block), effects);
             }
-            AccessDecision::NotYet => self.busy(),
+            AccessDecision::NotYet => self.busy_rejection(),
             // Do not deny until leadership is confirmed: a newer leader may have granted the right.
             AccessDecision::Refused(_) => match self.check_capacity() {
                 Ok(()) => {
                     self.await_read_round(who, token, request);
-                    return self.after_raft(now, effects);
+                    return self.process_raft_outputs(now, effects);
                 }
                 Err(rejection) => rejection,
             },
@@ -91,15 +91,15 @@ impl<S: StateMachine> Engine<S> {
 
     /// Rechecks a denied request, now that this member's state is confirmed to be current.
     pub(super) fn reauthorise(&self, who: Who, request: &Request) -> Response<S::Reply> {
-        match self.judge(who, request) {
+        match self.authorise_request(who, request) {
             AccessDecision::Refused(response) => response,
             AccessDecision::Allowed | AccessDecision::Owned(_) | AccessDecision::NotYet => {
-                Response::Rejected(self.busy())
+                Response::Rejected(self.busy_rejection())
             }
         }
     }
 
-    fn judge(&self, who: Who, request: &Request) -> AccessDecision<S::Reply> {
+    fn authorise_request(&self, who: Who, request: &Request) -> AccessDecision<S::Reply> {
         let checked = match request {
             Request::Propose(block) if self.raft.is_leader() => {
                 return self.authorise_block(who, block);
@@ -156,10 +156,10 @@ impl<S: StateMachine> Engine<S> {
         // A malformed block is rejected later, by the usual validation.
         let Ok(block) = Block::parse(bytes) else { return AccessDecision::Allowed };
         let checked = match block.kind {
-            BlockKind::CloseSession if !self.may_use(who, block.session) => {
+            BlockKind::CloseSession if !self.owns_session(who, block.session) => {
                 return AccessDecision::Refused(Response::SessionClosed);
             }
-            BlockKind::Commands if !self.may_use(who, block.session) => {
+            BlockKind::Commands if !self.owns_session(who, block.session) => {
                 let results = alloc::vec![Err(CommandError::SessionExpired); block.len()];
                 let (index, bodies) = (self.applied_index, Vec::new());
                 return AccessDecision::Refused(Response::Applied { index, results, bodies });
@@ -184,13 +184,14 @@ impl<S: StateMachine> Engine<S> {
             // An anonymous caller must wait while an entry that makes credentials mandatory may be pending. Such an
             // entry may also have been applied while the caller's connection is still open.
             Who::Anybody => {
-                self.may_append_agreement() && self.accessing.access.admits_strangers != Some(false)
+                self.may_append_control_entry()
+                    && self.accessing.access.admits_strangers != Some(false)
             }
         }
     }
 
     /// Whether `who` owns the session. An unknown session counts as owned by user id 0, never by a stored user.
-    fn may_use(&self, who: Who, session: SessionId) -> bool {
+    fn owns_session(&self, who: Who, session: SessionId) -> bool {
         match self.sessions.session(session) {
             Some(session) => session.owner() == who.id(),
             None => who.id() == UserId::ZERO,
@@ -198,7 +199,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Checks a query against the rights as of the last applied entry.
-    pub(super) fn check_query(&self, who: Who, query: &[u8]) -> Served<S> {
+    pub(super) fn check_query(&self, who: Who, query: &[u8]) -> ServeResult<S> {
         let checked = self.check(who, |user| S::permits_query(user, query));
         checked.map_err(|denied| Response::Rejected(denied.into()))
     }
@@ -211,10 +212,10 @@ impl<S: StateMachine> Engine<S> {
         change: &AccessChange,
     ) -> Result<(), AskError> {
         self.check_level(now, LEVEL_ACCESS)?;
-        self.check_may_append_agreement()?;
+        self.check_may_append_control_entry()?;
         // Commands already accepted without credentials must precede an entry that makes credentials mandatory.
         self.seal_open_batch(now);
-        let decided = self.accessing.access.decide(change)?;
+        let decided = self.accessing.access.resolve_change(change)?;
         self.append_control_entry(now, Some(token), |payload| decided.write(payload));
         Ok(())
     }

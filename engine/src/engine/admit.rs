@@ -40,7 +40,7 @@ impl<S: StateMachine> Engine<S> {
         }
         // Raft may have immediate outputs, such as failed reads.
         if !self.outputs.is_empty() {
-            self.after_raft(now, effects);
+            self.process_raft_outputs(now, effects);
         }
     }
 
@@ -53,7 +53,7 @@ impl<S: StateMachine> Engine<S> {
         self.check_capacity()?;
         match ask {
             Ask::Settings(change) => self.change_settings(now, token, change),
-            Ask::Move { node, address } => self.move_member(now, token, *node, address),
+            Ask::Move { node, address } => self.change_member_address(now, token, *node, address),
             Ask::StateBytesMax(bytes) => self.set_state_bound(now, token, *bytes),
             Ask::Access(change) => self.change_access(now, token, change),
             Ask::Time(request) => self.change_time(now, token, *request),
@@ -63,7 +63,9 @@ impl<S: StateMachine> Engine<S> {
     /// Checks that this member can serve the request now.
     fn admit(&self, now: Now, request: &Request) -> Result<(), Rejection> {
         match request {
-            Request::Propose(_) if self.raft.is_leader() && self.awaits_time(now) => {
+            Request::Propose(_)
+                if self.raft.is_leader() && self.is_waiting_for_cluster_time(now) =>
+            {
                 return Err(Rejection::NotLeader { leader: None });
             }
             Request::Propose(_) | Request::Change(_) => self.check_may_append()?,
@@ -90,7 +92,7 @@ impl<S: StateMachine> Engine<S> {
 
     pub(super) fn check_capacity(&self) -> Result<(), Rejection> {
         if REQUESTS_MAX.note_if(self.requests().is_full()) {
-            return Err(self.busy());
+            return Err(self.busy_rejection());
         }
         // The byte limit covers both pending queries and responses that wait for disk reads.
         self.check_bytes(self.reads.waiting_bytes() as u64 + self.bodies.waiting_bytes())
@@ -99,7 +101,7 @@ impl<S: StateMachine> Engine<S> {
     fn check_watches(&self) -> Result<(), Rejection> {
         let watches = self.watches();
         if WATCHES_MAX.note_if(watches.is_full()) {
-            return Err(too_many(watches));
+            return Err(too_many_requests(watches));
         }
         self.check_bytes(self.reads.watches_bytes() as u64)
     }
@@ -133,11 +135,11 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// A rejection that makes the client retry shortly.
-    pub(super) fn busy(&self) -> Rejection {
-        too_many(self.requests())
+    pub(super) fn busy_rejection(&self) -> Rejection {
+        too_many_requests(self.requests())
     }
 }
 
-fn too_many(PoolUse { used, max, .. }: PoolUse) -> Rejection {
+fn too_many_requests(PoolUse { used, max, .. }: PoolUse) -> Rejection {
     Rejection::Full { what: Bounded::WaitingRequests, used, max }
 }

@@ -4,7 +4,7 @@
 //! settings request. An entry carries the whole agreement, so only the newest matters.
 //! Next: `crate::agreement` for the values, `apply` for the entry, `snapshots` for its place in a snapshot.
 
-use super::apply::Unappliable;
+use super::apply::ApplyError;
 use super::{Effects, Engine, respond_all};
 use crate::agreement::{
     Agreement, AgreementStatus, LEVEL_MAX, LEVEL_MIN, LEVEL_SETTINGS, MemberLevel, SettingsChange,
@@ -12,7 +12,7 @@ use crate::agreement::{
 use crate::api::{AskError, Response, Token};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::Limits;
-use crate::record::compat::CONTROL;
+use crate::record::compat::CONTROL_ENTRY_KIND;
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
 use alloc::collections::BTreeMap;
@@ -95,7 +95,7 @@ impl<S: StateMachine> Engine<S> {
     /// Raises the cluster level as soon as every member supports a higher one, and updates the limit on the state's
     /// size. An unreachable member prevents a raise, because it may return with an older build.
     #[inline]
-    pub(super) fn append_agreement(&mut self, now: Now) {
+    pub(super) fn append_agreement_if_changed(&mut self, now: Now) {
         if self.agreeing.own_level > Some(self.agreeing.agreed.level) {
             self.raise_level(now);
         }
@@ -104,7 +104,7 @@ impl<S: StateMachine> Engine<S> {
 
     #[cold]
     fn raise_level(&mut self, now: Now) {
-        if !self.may_append_agreement() {
+        if !self.may_append_control_entry() {
             return;
         }
         // Include removed members that still receive the log.
@@ -127,7 +127,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Whether a new agreement entry may be appended. All earlier ones, from any leader, must be applied first, so that
     /// the new one does not overwrite their changes.
-    pub(super) fn may_append_agreement(&self) -> bool {
+    pub(super) fn may_append_control_entry(&self) -> bool {
         let is_under_way = self.agreeing.appended.is_some_and(|index| index > self.applied_index);
         self.has_applied_earlier_terms() && !is_under_way && self.raft.transferring_to().is_none()
     }
@@ -145,7 +145,7 @@ impl<S: StateMachine> Engine<S> {
         token: Option<Token>,
         write: impl FnOnce(&mut Vec<u8>),
     ) {
-        self.agreeing.appended = Some(self.append_with(now, CONTROL, write));
+        self.agreeing.appended = Some(self.append_with(now, CONTROL_ENTRY_KIND, write));
         self.agreeing.waiting = token.or(self.agreeing.waiting);
     }
 
@@ -158,7 +158,7 @@ impl<S: StateMachine> Engine<S> {
     ) -> Result<(), AskError> {
         self.check_level(now, LEVEL_SETTINGS)?;
         let settings = self.agreeing.agreed.settings.changed(change)?;
-        self.check_may_append_agreement()?;
+        self.check_may_append_control_entry()?;
         let next = Agreement { settings, ..self.agreeing.agreed };
         self.append_control_entry(now, Some(token), |payload| next.write(payload));
         Ok(())
@@ -171,7 +171,7 @@ impl<S: StateMachine> Engine<S> {
             return Ok(());
         }
         // A new leader does not know the other members' levels yet, and may raise the level in a moment.
-        let patience = self.patience() + self.patience();
+        let patience = self.double_election_timeout() + self.double_election_timeout();
         if self.agreeing.leads_since.is_none_or(|since| now.monotonic.since(since) < patience) {
             return Err(AskError::Pending);
         }
@@ -181,13 +181,13 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Checks that a new agreement may be proposed now.
-    pub(super) fn check_may_append_agreement(&self) -> Result<(), AskError> {
-        let may = self.agreeing.waiting.is_none() && self.may_append_agreement();
+    pub(super) fn check_may_append_control_entry(&self) -> Result<(), AskError> {
+        let may = self.agreeing.waiting.is_none() && self.may_append_control_entry();
         may.then_some(()).ok_or(AskError::Pending)
     }
 
     /// Checks that this member supports `level`, the cluster level in a committed entry.
-    pub(super) fn check_level_supported(&self, level: u16) -> Result<(), Unappliable> {
+    pub(super) fn check_level_supported(&self, level: u16) -> Result<(), ApplyError> {
         let spoken = self.agreeing.own_level.unwrap_or(LEVEL_MAX);
         if level > spoken {
             let why = format!("the members agree on level {level}, and this build speaks {spoken}");
@@ -212,7 +212,11 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// On loss of leadership: tells the client of a pending settings change that its outcome is unknown.
-    pub(super) fn abandon_settings(&mut self, leader: Option<NodeId>, effects: &mut Effects<S>) {
+    pub(super) fn abandon_control_request(
+        &mut self,
+        leader: Option<NodeId>,
+        effects: &mut Effects<S>,
+    ) {
         (self.agreeing.appended, self.agreeing.leads_since) = (None, None);
         respond_all(self.agreeing.waiting.take(), &Response::Unknown { leader }, effects);
     }

@@ -13,7 +13,7 @@ use crate::agreement::Agreement;
 use crate::api::{CommandError, Response};
 use crate::block::{self, Block, BlockKind};
 use crate::ids::Sequence;
-use crate::record::compat::{CONTROL, Control};
+use crate::record::compat::{CONTROL_ENTRY_KIND, Control};
 use crate::record::{EntryKind, Record};
 use crate::session::Verdict;
 use crate::state_machine::{CommandContext, StateMachine};
@@ -26,15 +26,15 @@ use alloc::format;
 use alloc::vec::Vec;
 
 /// Why an entry cannot be applied. A leader appends only valid entries, so such an entry must come from a newer build.
-pub(super) type Unappliable = Box<dyn core::error::Error>;
+pub(super) type ApplyError = Box<dyn core::error::Error>;
 
 /// The progress of applying entries, kept from one turn to the next.
 #[derive(Debug)]
-pub(super) struct Applying<R> {
+pub(super) struct ApplyState<R> {
     /// Entries that were read from the disk but not applied yet, because the turn's work budget ran out.
     pub(super) fetched: VecDeque<Record>,
     /// A partly applied entry and its progress, if it was too expensive to finish in one turn.
-    paused: Option<(Record, Progress<R>)>,
+    paused: Option<(Record, EntryProgress<R>)>,
     /// The responses to the blocks of one entry, without their bodies. They are sent once the entry is fully applied,
     /// and before the next entry begins.
     responses: VecDeque<Response<R>>,
@@ -42,7 +42,7 @@ pub(super) struct Applying<R> {
 
 /// The position within a partly applied entry.
 #[derive(Debug)]
-struct Progress<R> {
+struct EntryProgress<R> {
     is_advanced: bool,
     /// The number of fully applied blocks; `commands` counts all applied commands.
     blocks: usize,
@@ -54,13 +54,13 @@ struct Progress<R> {
 
 type Results<R> = Vec<Result<R, CommandError>>;
 
-impl<R> Default for Applying<R> {
+impl<R> Default for ApplyState<R> {
     fn default() -> Self {
         Self { fetched: VecDeque::new(), paused: None, responses: VecDeque::new() }
     }
 }
 
-impl<R> Applying<R> {
+impl<R> ApplyState<R> {
     /// Whether responses are unsent, because their entry is not fully applied or the turn's work budget is spent.
     pub(super) fn has_responses(&self) -> bool {
         !self.responses.is_empty()
@@ -80,7 +80,7 @@ impl<S: StateMachine> Engine<S> {
         if self.has_unapplied()
             || self.has_applied
             || self.applying.has_responses()
-            || self.reads.has_due()
+            || self.reads.has_answerable_queries()
         {
             self.apply_and_answer(effects);
         }
@@ -88,7 +88,7 @@ impl<S: StateMachine> Engine<S> {
 
     fn apply_and_answer(&mut self, effects: &mut Effects<S>) {
         self.collect_work();
-        if self.is_within_entry() && !self.turn.applying.is_double_ration_spent() {
+        if self.is_entry_partly_applied() && !self.turn.applying.is_double_budget_spent() {
             let (record, progress) = self.applying.paused.take().expect("an entry is paused");
             self.apply_record(record, progress, effects);
             self.turn.has_resumed = true;
@@ -107,7 +107,8 @@ impl<S: StateMachine> Engine<S> {
             self.turn.applied_bytes += record.bytes().len();
             self.charge_bounded((record.bytes().len() / BYTES_PER_UNIT) as u64);
             self.apply_to_timeline(&record);
-            let progress = Progress { is_advanced: false, blocks: 0, commands: 0, begun: None };
+            let progress =
+                EntryProgress { is_advanced: false, blocks: 0, commands: 0, begun: None };
             self.apply_record(record, progress, effects);
         }
         if self.failure.is_some() {
@@ -125,14 +126,14 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Whether the entry after the applied index is applied in part.
-    pub(crate) fn is_within_entry(&self) -> bool {
+    pub(crate) fn is_entry_partly_applied(&self) -> bool {
         self.applying.paused.is_some()
     }
 
     /// Whether the state is exactly as of the applied index: no entry is partly applied, and no snapshot is being
     /// installed.
     pub(crate) fn is_between_entries(&self) -> bool {
-        !self.is_within_entry() && !self.is_installing() && self.failure.is_none()
+        !self.is_entry_partly_applied() && !self.is_installing() && self.failure.is_none()
     }
 
     /// Whether a snapshot may begin.
@@ -152,7 +153,9 @@ impl<S: StateMachine> Engine<S> {
         // If the next entry is not in memory, a turn with work budget left can start reading it from the disk.
         let next = self.applied_index.next();
         let is_at_hand = || self.next_record().is_some() || self.may_fetch_to_apply(next);
-        self.is_within_entry() || self.applying.has_responses() || self.may_apply() && is_at_hand()
+        self.is_entry_partly_applied()
+            || self.applying.has_responses()
+            || self.may_apply() && is_at_hand()
     }
 
     /// The entry after the applied index, if it is in memory.
@@ -176,13 +179,13 @@ impl<S: StateMachine> Engine<S> {
         let retry_time = self.timeline().retry_time(hlc, window_millis);
         while let Some(replies) = self.sessions.expire_one(retry_time) {
             self.turn.applying.add(Work::bounded(replies as u64));
-            if self.turn.applying.is_double_ration_spent() {
+            if self.turn.applying.is_double_budget_spent() {
                 return false;
             }
         }
         while !self.machine.prepare_advance(hlc) {
             self.turn.applying.add(self.machine.take_work());
-            if self.turn.applying.is_double_ration_spent() {
+            if self.turn.applying.is_double_budget_spent() {
                 return false;
             }
         }
@@ -196,7 +199,7 @@ impl<S: StateMachine> Engine<S> {
     fn apply_record(
         &mut self,
         record: Record,
-        mut progress: Progress<S::Reply>,
+        mut progress: EntryProgress<S::Reply>,
         effects: &mut Effects<S>,
     ) {
         assert_eq!(record.index(), self.applied_index.next());
@@ -207,7 +210,7 @@ impl<S: StateMachine> Engine<S> {
             _ if !progress.is_advanced => Ok(false),
             EntryKind::Noop | EntryKind::Tick | EntryKind::Membership => Ok(true),
             EntryKind::Commands => self.apply_blocks(&record, &mut progress),
-            CONTROL => self.apply_control(&record, effects).map(|()| true),
+            CONTROL_ENTRY_KIND => self.apply_control(&record, effects).map(|()| true),
             EntryKind::Relocation => self.apply_relocation(&record).map(|()| true),
         };
         match is_done {
@@ -235,7 +238,7 @@ impl<S: StateMachine> Engine<S> {
         &mut self,
         record: &Record,
         effects: &mut Effects<S>,
-    ) -> Result<(), Unappliable> {
+    ) -> Result<(), ApplyError> {
         let (kind, index, payload) = (record.kind(), record.index(), record.payload());
         match Control::of(payload) {
             Some(Control::StampBound) => {
@@ -267,14 +270,14 @@ impl<S: StateMachine> Engine<S> {
     fn apply_blocks(
         &mut self,
         record: &Record,
-        progress: &mut Progress<S::Reply>,
-    ) -> Result<bool, Unappliable> {
+        progress: &mut EntryProgress<S::Reply>,
+    ) -> Result<bool, ApplyError> {
         let (index, term, log_time) = (record.index(), record.term(), record.hlc());
         let upcoming = block::commands_in_payload(record.payload()).skip(progress.commands);
         let mut lookahead = Lookahead::new(upcoming);
         for block in block::in_payload(record.payload()).skip(progress.blocks) {
             let (start, block) = block?;
-            if self.turn.applying.is_double_ration_spent() {
+            if self.turn.applying.is_double_budget_spent() {
                 return Ok(false);
             }
             let response = match block.kind {
@@ -308,7 +311,7 @@ impl<S: StateMachine> Engine<S> {
         &mut self,
         start: CommandContext,
         block: &Block<'_>,
-        progress: &mut Progress<S::Reply>,
+        progress: &mut EntryProgress<S::Reply>,
         lookahead: &mut Lookahead<impl Iterator<Item = &'a [u8]>>,
     ) -> Option<Results<S::Reply>> {
         let is_wanted = self.proposals.is_awaited(start.index);
@@ -331,7 +334,7 @@ impl<S: StateMachine> Engine<S> {
             let sequence = Sequence(block.first_sequence.0 + done as u64);
             let offset = start.offset + u32::try_from(offset).expect("within a block");
             let result = loop {
-                if self.turn.applying.is_double_ration_spent() {
+                if self.turn.applying.is_double_budget_spent() {
                     progress.begun = Some((done, results));
                     return None;
                 }
@@ -355,13 +358,13 @@ impl<S: StateMachine> Engine<S> {
             done += 1;
             progress.commands += 1;
         }
-        self.sessions.count_latest_replies();
+        self.sessions.update_reply_total();
         Some(results)
     }
 
     /// Answers the blocks of the last applied entry, until the turn's work budget is spent.
     fn send_responses(&mut self, effects: &mut Effects<S>) {
-        while !self.turn.applying.is_double_ration_spent()
+        while !self.turn.applying.is_double_budget_spent()
             && let Some(mut response) = self.applying.responses.pop_front()
         {
             // No token is left if this leader was deposed: it has already answered with `Response::Unknown`.

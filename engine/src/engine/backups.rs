@@ -7,8 +7,8 @@
 //!
 //! Next: `crate::backup` for the client's side, `fetches` for the reads.
 
-use super::fetches::{Purpose, take_run};
-use super::{Effect, Effects, Engine, Served};
+use super::fetches::{FetchPurpose, take_consecutive_range};
+use super::{Effect, Effects, Engine, ServeResult};
 use crate::api::{BackupAnswer, BackupRequest, Bounded, Rejection, Response, Token};
 use crate::ids::LogIndex;
 use crate::limits;
@@ -23,18 +23,18 @@ use bytes::Bytes;
 
 /// The maximum number of backup reads that wait for the disk. A client makes one at a time, but those of its broken
 /// connections may still be pending.
-const PULLS_MAX: usize = 4;
+const BACKUP_READS_MAX: usize = 4;
 
 /// The state of the backup that a client is downloading, if any.
 #[derive(Debug, Default)]
 pub(super) struct Backups {
-    pin: Option<Pin>,
-    pulls: BTreeMap<u64, Pull>,
+    pin: Option<BackupPin>,
+    pulls: BTreeMap<u64, BackupRead>,
     last_pull: u64,
 }
 
 #[derive(Debug)]
-struct Pin {
+struct BackupPin {
     backup: u64,
     /// The snapshot must cover this entry. It was the applied index when the pin was set, so no record that the
     /// snapshot refers to was released earlier.
@@ -44,7 +44,7 @@ struct Pin {
 
 /// A backup's read request that waits for the disk.
 #[derive(Debug)]
-struct Pull {
+struct BackupRead {
     token: Token,
     /// Records that are not read yet.
     left: VecDeque<LogIndex>,
@@ -52,7 +52,7 @@ struct Pull {
     bytes: usize,
 }
 
-impl Pull {
+impl BackupRead {
     /// Adds the next record, unless the answer would become too large. A single record always fits.
     fn take(&mut self, record: &Record) -> bool {
         let bytes = self.bytes + record.bytes().len();
@@ -72,7 +72,7 @@ const _: () = assert!(
 );
 
 impl Backups {
-    pub(super) fn is_any(&self) -> bool {
+    pub(super) fn is_in_progress(&self) -> bool {
         self.pin.is_some()
     }
 
@@ -99,7 +99,7 @@ impl Backups {
     }
 }
 
-fn answered<R>(answer: BackupAnswer) -> Response<R> {
+fn backup_response<R>(answer: BackupAnswer) -> Response<R> {
     Response::Backup { answer, bodies: Vec::new() }
 }
 
@@ -111,26 +111,31 @@ impl<S: StateMachine> Engine<S> {
         token: Token,
         request: BackupRequest,
         effects: &mut Effects<S>,
-    ) -> Served<S> {
+    ) -> ServeResult<S> {
         let now = now.monotonic;
         self.backups.expire(now);
         match request {
             BackupRequest::Begin { backup, at_least } => {
-                Err(answered(self.begin_backup(now, backup, at_least)))
+                Err(backup_response(self.begin_backup(now, backup, at_least)))
             }
             BackupRequest::End { backup } => {
                 self.backups.pin.take_if(|pin| pin.backup == backup);
-                Err(answered(BackupAnswer::Ended))
+                Err(backup_response(BackupAnswer::Ended))
             }
             BackupRequest::State { backup, offset, len } => {
-                let index = self.backup_index(now, backup).map_err(answered)?;
-                let pull = self.begin_pull(token, VecDeque::new())?;
+                let index = self.backup_snapshot_index(now, backup).map_err(backup_response)?;
+                let pull = self.begin_backup_read(token, VecDeque::new())?;
                 let len = (len as usize).min(limits::SNAPSHOT_CHUNK_BYTES_MAX);
-                effects.push(self.fetches.chunk(Purpose::BackupState(pull), index, offset, len));
+                effects.push(self.fetches.chunk(
+                    FetchPurpose::BackupState(pull),
+                    index,
+                    offset,
+                    len,
+                ));
                 Ok(())
             }
             BackupRequest::Records { backup, indices } => {
-                let last = self.backup_index(now, backup).map_err(answered)?;
+                let last = self.backup_snapshot_index(now, backup).map_err(backup_response)?;
                 let is_in_order = indices.is_sorted_by(|a, b| a < b);
                 let is_within = indices.last().is_some_and(|index| *index <= last);
                 if !is_in_order || !is_within || indices.len() > limits::BACKUP_RECORDS_MAX {
@@ -138,8 +143,8 @@ impl<S: StateMachine> Engine<S> {
                     let rejection = Rejection::Malformed { reason: reason.into() };
                     return Err(Response::Rejected(rejection));
                 }
-                let pull = self.begin_pull(token, indices.into())?;
-                self.continue_pull(pull, effects);
+                let pull = self.begin_backup_read(token, indices.into())?;
+                self.continue_backup_read(pull, effects);
                 Ok(())
             }
         }
@@ -156,7 +161,7 @@ impl<S: StateMachine> Engine<S> {
             return preparing;
         }
         let wanted = self.backups.touch(backup, now).unwrap_or(self.applied_index);
-        self.backups.pin = Some(Pin { backup, wanted, until: now + limits::BACKUP_PATIENCE });
+        self.backups.pin = Some(BackupPin { backup, wanted, until: now + limits::BACKUP_PATIENCE });
         match self.raft.snapshot().filter(|meta| meta.last.index >= wanted) {
             Some(meta) => BackupAnswer::Ready { group: self.group, meta: Box::new(meta.clone()) },
             None => preparing,
@@ -164,25 +169,29 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// The last entry in the snapshot that this backup is pulled from.
-    fn backup_index(&mut self, now: Micros, backup: u64) -> Result<LogIndex, BackupAnswer> {
+    fn backup_snapshot_index(
+        &mut self,
+        now: Micros,
+        backup: u64,
+    ) -> Result<LogIndex, BackupAnswer> {
         let wanted = self.backups.touch(backup, now).ok_or(BackupAnswer::Gone)?;
         let newest = self.raft.snapshot().map(|meta| meta.last.index);
         newest.filter(|newest| *newest >= wanted).ok_or(BackupAnswer::Gone)
     }
 
-    fn begin_pull(&mut self, token: Token, left: VecDeque<LogIndex>) -> Served<S, u64> {
-        if self.backups.pulls.len() >= PULLS_MAX {
-            let (what, max) = (Bounded::WaitingRequests, PULLS_MAX as u64);
+    fn begin_backup_read(&mut self, token: Token, left: VecDeque<LogIndex>) -> ServeResult<S, u64> {
+        if self.backups.pulls.len() >= BACKUP_READS_MAX {
+            let (what, max) = (Bounded::WaitingRequests, BACKUP_READS_MAX as u64);
             return Err(Response::Rejected(Rejection::Full { what, used: max, max }));
         }
         self.backups.last_pull += 1;
-        let pull = Pull { token, left, found: Vec::new(), bytes: 0 };
+        let pull = BackupRead { token, left, found: Vec::new(), bytes: 0 };
         self.backups.pulls.insert(self.backups.last_pull, pull);
         Ok(self.backups.last_pull)
     }
 
     /// Reads the next range of consecutive records for a backup request, or responds with the records found so far.
-    fn continue_pull(&mut self, number: u64, effects: &mut Effects<S>) {
+    fn continue_backup_read(&mut self, number: u64, effects: &mut Effects<S>) {
         let Some(pull) = self.backups.pulls.get_mut(&number) else { return };
         let mut is_full = false;
         while let Some(record) = pull.left.front().and_then(|index| self.raft.cached(*index)) {
@@ -192,9 +201,13 @@ impl<S: StateMachine> Engine<S> {
             }
         }
         let room = limits::DELIVERY_BYTES_TARGET.saturating_sub(pull.bytes);
-        match take_run(&mut pull.left.iter().peekable()).filter(|_| room > 0 && !is_full) {
-            Some(run) => effects.push(self.fetches.entries(Purpose::Backup(number), run, room)),
-            None => self.end_pull(number, BackupAnswer::Records, effects),
+        match take_consecutive_range(&mut pull.left.iter().peekable())
+            .filter(|_| room > 0 && !is_full)
+        {
+            Some(run) => {
+                effects.push(self.fetches.entries(FetchPurpose::Backup(number), run, room))
+            }
+            None => self.finish_backup_read(number, BackupAnswer::Records, effects),
         }
     }
 
@@ -207,18 +220,18 @@ impl<S: StateMachine> Engine<S> {
         let Some(pull) = self.backups.pulls.get_mut(&number) else { return };
         let is_any = !records.is_empty();
         if is_any && records.iter().all(|record| pull.take(record)) {
-            return self.continue_pull(number, effects);
+            return self.continue_backup_read(number, effects);
         }
         // A missing record may still arrive: repair fetches it from another member.
         let absent = pull.left.front().copied().filter(|_| pull.found.is_empty());
         let answer = absent.map_or(BackupAnswer::Records, |index| BackupAnswer::Absent { index });
-        self.end_pull(number, answer, effects);
+        self.finish_backup_read(number, answer, effects);
     }
 
     pub(super) fn on_backup_state(&mut self, number: u64, bytes: Bytes, effects: &mut Effects<S>) {
         if let Some(pull) = self.backups.pulls.get_mut(&number) {
             pull.found = vec![bytes];
-            self.end_pull(number, BackupAnswer::State, effects);
+            self.finish_backup_read(number, BackupAnswer::State, effects);
         }
     }
 
@@ -226,13 +239,14 @@ impl<S: StateMachine> Engine<S> {
     pub(super) fn abandon_backup(&mut self, effects: &mut Effects<S>) {
         self.backups.pin = None;
         for pull in core::mem::take(&mut self.backups.pulls).into_values() {
-            let response = answered(BackupAnswer::Gone);
+            let response = backup_response(BackupAnswer::Gone);
             effects.push(Effect::Respond { token: pull.token, response });
         }
     }
 
-    fn end_pull(&mut self, number: u64, answer: BackupAnswer, effects: &mut Effects<S>) {
-        let Some(Pull { token, found: bodies, .. }) = self.backups.pulls.remove(&number) else {
+    fn finish_backup_read(&mut self, number: u64, answer: BackupAnswer, effects: &mut Effects<S>) {
+        let Some(BackupRead { token, found: bodies, .. }) = self.backups.pulls.remove(&number)
+        else {
             return;
         };
         effects.push(Effect::Respond { token, response: Response::Backup { answer, bodies } });

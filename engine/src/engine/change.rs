@@ -2,7 +2,7 @@
 //!
 //! Owns the tokens of pending requests. `raft` decides which changes are allowed.
 
-use super::{Effect, Effects, Engine, Event, Served, respond_all};
+use super::{Effect, Effects, Engine, Event, ServeResult, respond_all};
 use crate::api::{AskError, Rejection, Response, Token, TransferError};
 use crate::ids::{LogIndex, NodeId};
 use crate::raft::{ChangeError, ChangeRequest, Leave, Membership, Planned, Raft};
@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 
 /// Pending membership changes and leadership transfers, and which membership events were already emitted.
 #[derive(Debug, Default)]
-pub(super) struct Changes {
+pub(super) struct MembershipRequests {
     /// The request for the membership change in progress; there is one at a time.
     waiting: Option<Token>,
     /// Address change requests, each with the entry that it waits for.
@@ -34,7 +34,7 @@ pub(super) struct Changes {
     has_told_removed: bool,
 }
 
-impl Changes {
+impl MembershipRequests {
     pub(super) fn new(raft: &Raft) -> Self {
         let is_member = raft.membership().contains(raft.node());
         Self { told_version: raft.membership_version(), is_member, ..Self::default() }
@@ -66,7 +66,7 @@ impl<S: StateMachine> Engine<S> {
         token: Token,
         request: &ChangeRequest,
         effects: &mut Effects<S>,
-    ) -> Served<S> {
+    ) -> ServeResult<S> {
         let refused = |error| Response::Rejected(Rejection::Change(error));
         match self.raft.plan_change(request, now.monotonic).map_err(refused)? {
             Planned::Done(index) => Err(self.changed(index)),
@@ -94,7 +94,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Handles an operator's request to change a member's address.
-    pub(super) fn move_member(
+    pub(super) fn change_member_address(
         &mut self,
         now: Now,
         token: Token,
@@ -156,7 +156,7 @@ impl<S: StateMachine> Engine<S> {
         Response::Changed { index, membership: Box::new(self.raft.membership().clone()) }
     }
 
-    fn answer_moves(&mut self, effects: &mut Effects<S>) {
+    fn answer_address_changes(&mut self, effects: &mut Effects<S>) {
         let commit_index = self.raft.commit_index();
         let done = self.changes.moves.partition_point(|(index, _)| *index <= commit_index);
         let membership = self.raft.membership();
@@ -168,7 +168,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Answers the pending change once its last entry is committed by the resulting voters.
     pub(super) fn answer_change(&mut self, effects: &mut Effects<S>) {
-        self.answer_moves(effects);
+        self.answer_address_changes(effects);
         if self.changes.waiting.is_none() {
             return;
         }
@@ -186,7 +186,7 @@ impl<S: StateMachine> Engine<S> {
         token: Token,
         to: Option<NodeId>,
         effects: &mut Effects<S>,
-    ) -> Served<S> {
+    ) -> ServeResult<S> {
         let refused = |error| Response::Rejected(Rejection::Transfer(error));
         let begun = self.raft.transfer(to, now.monotonic, &mut self.outputs);
         match begun.map_err(refused)? {
@@ -195,7 +195,7 @@ impl<S: StateMachine> Engine<S> {
                 // If this transfer replaces an earlier one, reject the earlier requests first, so that this request is
                 // not rejected with them.
                 if !self.outputs.is_empty() {
-                    self.after_raft(now, effects);
+                    self.process_raft_outputs(now, effects);
                 }
                 self.changes.transfers.push(token);
                 Ok(())
@@ -221,7 +221,7 @@ impl<S: StateMachine> Engine<S> {
         let tokens = self.changes.waiting.take().into_iter().chain(moves);
         respond_all(tokens, &Response::Unknown { leader }, effects);
         if !self.changes.transfers.is_empty() {
-            self.changes.transfers_until = Some(now.monotonic + self.patience());
+            self.changes.transfers_until = Some(now.monotonic + self.double_election_timeout());
         }
     }
 

@@ -8,7 +8,7 @@
 
 use super::Engine;
 use super::io::Fetch;
-use crate::agreement::{Agreement, LEVEL_PAGES};
+use crate::agreement::{Agreement, LEVEL_PAGE_CHECKSUMS};
 use crate::ids::LogIndex;
 use crate::limits::bounds::READ_CREDIT_BYTES_MAX;
 use crate::state_machine::StateMachine;
@@ -21,9 +21,9 @@ const CREDIT_PER_BYTE: usize = 2;
 
 /// The read-ahead budget: bytes that may be read in addition to those that pending responses need.
 #[derive(Debug, Default)]
-pub(super) struct ReadCredit(usize);
+pub(super) struct ReadAheadCredit(usize);
 
-impl ReadCredit {
+impl ReadAheadCredit {
     /// Adds the credit for delivering bodies from the disk, or from the cache of fetched entries.
     pub(super) fn earn(&mut self, body_bytes: usize) {
         self.0 = READ_CREDIT_BYTES_MAX.cap(self.0 + CREDIT_PER_BYTE * body_bytes);
@@ -32,36 +32,37 @@ impl ReadCredit {
 
 /// How to read the first entries of a fetch. The engine requests the remaining entries in a later fetch.
 #[derive(Debug)]
-pub(crate) enum Reading {
+pub(crate) enum FetchStrategy {
     /// Read whole entries, up to but excluding this index.
     Whole(LogIndex),
     Excerpts(ExcerptPlan),
 }
 
 /// The byte ranges of an entry's payload that pending responses need.
-type Parts<'a> = &'a mut dyn Iterator<Item = Range<usize>>;
+type PayloadRanges<'a> = &'a mut dyn Iterator<Item = Range<usize>>;
 
-/// Whether the entry was appended after the cluster reached [`LEVEL_PAGES`], and so may have a page table.
-fn may_be_paged(agreement: &Agreement, index: LogIndex) -> bool {
-    agreement.level > LEVEL_PAGES || agreement.level == LEVEL_PAGES && index > agreement.since
+/// Whether the entry was appended after the cluster reached [`LEVEL_PAGE_CHECKSUMS`], and so may have a page table.
+fn may_have_page_checksums(agreement: &Agreement, index: LogIndex) -> bool {
+    agreement.level > LEVEL_PAGE_CHECKSUMS
+        || agreement.level == LEVEL_PAGE_CHECKSUMS && index > agreement.since
 }
 
 impl<S: StateMachine> Engine<S> {
     /// Decides whether a fetch reads whole entries or only some pages. `locate` returns the length of an entry's
     /// record, and the pages that cover the given byte ranges.
-    pub(crate) fn plan_reading(
+    pub(crate) fn choose_fetch_strategy(
         &mut self,
         fetch: Fetch,
-        locate: impl Fn(LogIndex, Parts<'_>) -> Option<(usize, Option<Pages>)>,
-    ) -> Reading {
+        locate: impl Fn(LogIndex, PayloadRanges<'_>) -> Option<(usize, Option<Pages>)>,
+    ) -> FetchStrategy {
         if !self.fetches.is_for_bodies(fetch.id) {
-            return Reading::Whole(fetch.end);
+            return FetchStrategy::Whole(fetch.end);
         }
         let agreement = *self.agreement();
         let (bodies, credit) = (&self.bodies, &mut self.read_credit.0);
         let mut entries = (fetch.first.0..fetch.end.0).map(LogIndex).map_while(|index| {
-            let (bytes, pages) = locate(index, &mut bodies.awaited_parts(index))?;
-            Some((bytes, pages.filter(|_| may_be_paged(&agreement, index))))
+            let (bytes, pages) = locate(index, &mut bodies.awaited_byte_ranges(index))?;
+            Some((bytes, pages.filter(|_| may_have_page_checksums(&agreement, index))))
         });
         let (mut end, mut whole_bytes) = (fetch.first, 0);
         while let Some((bytes, pages)) = entries.next() {
@@ -78,13 +79,13 @@ impl<S: StateMachine> Engine<S> {
                         && next.bytes_saved() > *credit
                         && plan.extend(next)
                     {}
-                    return Reading::Excerpts(plan);
+                    return FetchStrategy::Excerpts(plan);
                 }
                 Some(_) => break,
                 None => {}
             }
             end = end.next();
         }
-        Reading::Whole(end)
+        FetchStrategy::Whole(end)
     }
 }

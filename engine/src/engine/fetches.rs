@@ -25,12 +25,12 @@ const REPAIR_TIMEOUT: Micros = Micros::from_secs(5);
 #[derive(Debug, Default)]
 pub(super) struct Fetches {
     last_id: FetchId,
-    under_way: BTreeMap<FetchId, Purpose>,
+    under_way: BTreeMap<FetchId, FetchPurpose>,
     is_applying: bool,
 }
 
 #[derive(Debug)]
-pub(super) enum Purpose {
+pub(super) enum FetchPurpose {
     Apply(LogIndex),
     Follower(NodeId),
     /// Records for another member's repair request.
@@ -50,7 +50,7 @@ pub(super) enum Purpose {
 }
 
 impl Fetches {
-    fn begin(&mut self, purpose: Purpose) -> FetchId {
+    fn begin(&mut self, purpose: FetchPurpose) -> FetchId {
         self.last_id = FetchId(self.last_id.0 + 1);
         self.under_way.insert(self.last_id, purpose);
         self.last_id
@@ -64,7 +64,7 @@ impl Fetches {
     /// Begins a read of `entries`, which may stop after `bytes_max`.
     pub(super) fn entries<R>(
         &mut self,
-        purpose: Purpose,
+        purpose: FetchPurpose,
         entries: Range<LogIndex>,
         bytes_max: usize,
     ) -> Effect<R> {
@@ -73,18 +73,18 @@ impl Fetches {
     }
 
     fn bodies<R>(&mut self, entries: Range<LogIndex>) -> Effect<R> {
-        self.entries(Purpose::Bodies(entries.clone()), entries, limits::DELIVERY_BYTES_TARGET)
+        self.entries(FetchPurpose::Bodies(entries.clone()), entries, limits::DELIVERY_BYTES_TARGET)
     }
 
     pub(super) fn is_for_bodies(&self, id: FetchId) -> bool {
-        matches!(self.under_way.get(&id), Some(Purpose::Bodies(_)))
+        matches!(self.under_way.get(&id), Some(FetchPurpose::Bodies(_)))
     }
 
     /// Begins a read of a chunk of the snapshot whose last entry is `index`.
     #[cold]
     pub(super) fn chunk<R>(
         &mut self,
-        purpose: Purpose,
+        purpose: FetchPurpose,
         index: LogIndex,
         offset: u64,
         len: usize,
@@ -94,7 +94,7 @@ impl Fetches {
 }
 
 /// Removes the first range of consecutive indices from the ascending `indices`, and returns it.
-pub(super) fn take_run<'a>(
+pub(super) fn take_consecutive_range<'a>(
     indices: &mut Peekable<impl Iterator<Item = &'a LogIndex>>,
 ) -> Option<Range<LogIndex>> {
     let first = *indices.next()?;
@@ -109,7 +109,7 @@ pub(super) fn take_run<'a>(
 #[derive(Debug)]
 pub(super) struct Bodies<R> {
     last_answer: u64,
-    waiting: BTreeMap<u64, Waiting<R>>,
+    waiting: BTreeMap<u64, PendingResponse<R>>,
     /// The total size of the message bodies of pending responses.
     bytes: u64,
     /// For each entry being fetched: the ids of the responses that need it, each with the body's index in that
@@ -117,12 +117,12 @@ pub(super) struct Bodies<R> {
     asked: BTreeMap<LogIndex, Vec<(u64, usize)>>,
     /// The ids of responses that wait for a missing entry to be repaired, with their deadlines; oldest first.
     stuck: VecDeque<(Micros, u64)>,
-    recent: Recent,
+    recent: RecordCache,
 }
 
 /// A response that cannot be sent until the rest of its message bodies are read.
 #[derive(Debug)]
-struct Waiting<R> {
+struct PendingResponse<R> {
     token: Token,
     response: Response<R>,
     wanted: Vec<BodyRef>,
@@ -139,7 +139,7 @@ impl<R> Default for Bodies<R> {
             bytes: 0,
             asked: BTreeMap::new(),
             stuck: VecDeque::new(),
-            recent: Recent::default(),
+            recent: RecordCache::default(),
         }
     }
 }
@@ -155,18 +155,21 @@ impl<R> Bodies<R> {
     }
 
     /// The indices of the entries that pending responses need, ascending.
-    pub(super) fn awaited(&self) -> impl Iterator<Item = LogIndex> + '_ {
+    pub(super) fn awaited_entries(&self) -> impl Iterator<Item = LogIndex> + '_ {
         self.asked.keys().copied()
     }
 
     /// The byte ranges of an entry's payload that pending responses need.
-    pub(super) fn awaited_parts(&self, index: LogIndex) -> impl Iterator<Item = Range<usize>> {
+    pub(super) fn awaited_byte_ranges(
+        &self,
+        index: LogIndex,
+    ) -> impl Iterator<Item = Range<usize>> {
         let waiters = self.asked.get(&index).into_iter().flatten();
-        waiters.map(|(answer, slot)| part_of(self.waiting[answer].wanted[*slot]))
+        waiters.map(|(answer, slot)| payload_range_of(self.waiting[answer].wanted[*slot]))
     }
 
     /// A fetched entry, if it is still cached.
-    pub(super) fn recent(&self, index: LogIndex) -> Option<&Record> {
+    pub(super) fn cached_record(&self, index: LogIndex) -> Option<&Record> {
         self.recent.entries.get(&index)
     }
 
@@ -188,7 +191,7 @@ impl<R> Bodies<R> {
     }
 
     /// Removes a pending response. The reads started for it may still complete.
-    fn end(&mut self, answer: u64) -> Option<Waiting<R>> {
+    fn end(&mut self, answer: u64) -> Option<PendingResponse<R>> {
         let waiting = self.waiting.remove(&answer)?;
         self.bytes -= waiting.bytes;
         for body in &waiting.wanted {
@@ -220,7 +223,7 @@ impl<R> Bodies<R> {
             waiting.found[slot] = body;
             waiting.missing -= 1;
             if waiting.missing == 0 {
-                let Waiting { token, response, found, bytes, .. } =
+                let PendingResponse { token, response, found, bytes, .. } =
                     self.waiting.remove(&answer).expect("checked above");
                 self.bytes -= bytes;
                 effects.push(Effect::Respond { token, response: with_bodies(response, found) });
@@ -231,13 +234,13 @@ impl<R> Bodies<R> {
 
 /// A cache of fetched entries, bounded in bytes; evicts the oldest first.
 #[derive(Debug, Default)]
-struct Recent {
+struct RecordCache {
     entries: BTreeMap<LogIndex, Record>,
     ages: VecDeque<LogIndex>,
     bytes: usize,
 }
 
-impl Recent {
+impl RecordCache {
     fn keep(&mut self, record: Record) {
         let (index, bytes) = (record.index(), record.bytes().len());
         if self.entries.insert(index, record).is_none() {
@@ -255,24 +258,24 @@ impl Recent {
 pub(super) fn body_of(record: &Record, body: BodyRef) -> Bytes {
     let slice = record.payload_slice(body.position.offset, body.len);
     let slice = slice.expect("a state machine refers only to what it was given");
-    detached(slice, record.bytes().len())
+    copy_if_small_slice(slice, record.bytes().len())
 }
 
 /// Looks for `body` in the excerpts (verified byte ranges, sorted by offset) that were read from its entry.
 fn body_from_excerpts(excerpts: &[Excerpt], body: BodyRef) -> Option<Bytes> {
-    let part = part_of(body);
+    let part = payload_range_of(body);
     let before = excerpts.partition_point(|excerpt| excerpt.offset <= part.start);
     let Excerpt { offset, bytes, .. } = excerpts[..before].last()?;
     let within = part.start - offset..part.end - offset;
-    (within.end <= bytes.len()).then(|| detached(bytes.slice(within), bytes.len()))
+    (within.end <= bytes.len()).then(|| copy_if_small_slice(bytes.slice(within), bytes.len()))
 }
 
 /// Returns `body` as a slice of its read buffer, or as a copy if the slice would keep a much larger buffer alive.
-fn detached(body: Bytes, read_bytes: usize) -> Bytes {
+fn copy_if_small_slice(body: Bytes, read_bytes: usize) -> Bytes {
     if body.len() * 4 < read_bytes { Bytes::copy_from_slice(&body) } else { body }
 }
 
-fn part_of(body: BodyRef) -> Range<usize> {
+fn payload_range_of(body: BodyRef) -> Range<usize> {
     let start = body.position.offset as usize;
     start..start + body.len as usize
 }
@@ -315,7 +318,7 @@ impl<S: StateMachine> Engine<S> {
             let index = body.position.index;
             let cached = self.raft.cached(index);
             old_bytes += if cached.is_some() { 0 } else { body.len as usize };
-            if let Some(record) = cached.or_else(|| self.bodies.recent(index)) {
+            if let Some(record) = cached.or_else(|| self.bodies.cached_record(index)) {
                 found.push(body_of(record, *body));
                 continue;
             }
@@ -336,30 +339,32 @@ impl<S: StateMachine> Engine<S> {
         }
         self.bodies.last_answer = answer;
         self.bodies.bytes += bytes;
-        let waiting = Waiting { token, response, wanted, found, missing, bytes };
+        let waiting = PendingResponse { token, response, wanted, found, missing, bytes };
         self.bodies.waiting.insert(answer, waiting);
         if is_stuck {
             self.bodies.stuck.push_back((self.turned_at + REPAIR_TIMEOUT, answer));
         }
         let mut to_fetch = to_fetch.iter().peekable();
-        while let Some(run) = take_run(&mut to_fetch) {
+        while let Some(run) = take_consecutive_range(&mut to_fetch) {
             effects.push(self.fetches.bodies(run));
         }
     }
 
     /// An entry from Raft's cache or from the cache of fetched entries.
-    pub(super) fn in_memory(&self, index: LogIndex) -> Option<&Record> {
-        self.raft.cached(index).or_else(|| self.bodies.recent(index))
+    pub(super) fn record_in_memory(&self, index: LogIndex) -> Option<&Record> {
+        self.raft.cached(index).or_else(|| self.bodies.cached_record(index))
     }
 
     /// Fails the answers whose wait for a repair has timed out.
-    pub(super) fn expire_bodies(&mut self, now: Micros, effects: &mut Effects<S>) {
+    pub(super) fn expire_repair_waits(&mut self, now: Micros, effects: &mut Effects<S>) {
         while let Some((until, answer)) = self.bodies.stuck.front().copied() {
             if until > now {
                 break;
             }
             self.bodies.stuck.pop_front();
-            let Some(Waiting { token, wanted, .. }) = self.bodies.end(answer) else { continue };
+            let Some(PendingResponse { token, wanted, .. }) = self.bodies.end(answer) else {
+                continue;
+            };
             let mut entries = wanted.iter().map(|body| body.position.index);
             let entry = entries.find(|index| self.repair.is_missing(*index)).unwrap_or_default();
             let response = Response::BodyMissing { entry, is_lost: false };
@@ -369,7 +374,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Fails the responses that wait for an entry that will not be repaired. `is_lost` is true if the state or a cached
     /// reply still needs the entry; otherwise the clients may retry.
-    pub(super) fn refuse_bodies(
+    pub(super) fn fail_responses_needing(
         &mut self,
         entry: LogIndex,
         is_lost: bool,
@@ -377,7 +382,7 @@ impl<S: StateMachine> Engine<S> {
     ) {
         for (answer, _) in self.bodies.asked.get(&entry).cloned().unwrap_or_default() {
             // A response is listed twice if it needs two bodies of the entry, so it may be removed already.
-            let Some(Waiting { token, .. }) = self.bodies.end(answer) else { continue };
+            let Some(PendingResponse { token, .. }) = self.bodies.end(answer) else { continue };
             let response = Response::BodyMissing { entry, is_lost };
             effects.push(Effect::Respond { token, response });
         }
@@ -396,7 +401,7 @@ impl<S: StateMachine> Engine<S> {
         }
         let last = LogIndex(first.0 + bounds::APPEND_RECORDS_MAX.get() as u64 - 1);
         let end = last.min(self.raft.durable_index()).next();
-        let purpose = Purpose::Follower(follower);
+        let purpose = FetchPurpose::Follower(follower);
         effects.push(self.fetches.entries(purpose, first..end, bounds::APPEND_BYTES_TARGET.get()));
     }
 
@@ -410,7 +415,7 @@ impl<S: StateMachine> Engine<S> {
             self.fetches.is_applying = true;
             let run = first..self.raft.commit_index().next();
             let bytes_max = bounds::APPLY_BYTES_PER_TURN.get();
-            effects.push(self.fetches.entries(Purpose::Apply(first), run, bytes_max));
+            effects.push(self.fetches.entries(FetchPurpose::Apply(first), run, bytes_max));
         }
     }
 
@@ -424,20 +429,20 @@ impl<S: StateMachine> Engine<S> {
         let Some(purpose) = self.fetches.under_way.remove(&id) else { return };
         match purpose {
             // Snapshot reads complete in `on_snapshot_read`.
-            Purpose::Snapshot(..) | Purpose::Install | Purpose::BackupState(_) => {}
-            Purpose::Backup(pull) => self.on_backup_fetched(pull, records, effects),
-            Purpose::Follower(follower) => {
+            FetchPurpose::Snapshot(..) | FetchPurpose::Install | FetchPurpose::BackupState(_) => {}
+            FetchPurpose::Backup(pull) => self.on_backup_fetched(pull, records, effects),
+            FetchPurpose::Follower(follower) => {
                 self.raft.on_fetched(follower, records, &mut self.outputs);
             }
-            Purpose::Member(member) => self.on_fetched_for_member(member, records, effects),
-            Purpose::Apply(first) => self.on_fetched_to_apply(first, records),
-            Purpose::Bodies(run) => self.on_bodies_fetched(run, &records, effects),
-            Purpose::Relocation => self.on_fetched_to_relocate(&records),
+            FetchPurpose::Member(member) => self.on_fetched_for_member(member, records, effects),
+            FetchPurpose::Apply(first) => self.on_fetched_to_apply(first, records),
+            FetchPurpose::Bodies(run) => self.on_bodies_fetched(run, &records, effects),
+            FetchPurpose::Relocation => self.on_fetched_to_relocate(&records),
         }
         if self.failure.is_some() {
             return;
         }
-        self.after_raft(now, effects);
+        self.process_raft_outputs(now, effects);
     }
 
     fn on_fetched_to_apply(&mut self, first: LogIndex, records: Vec<Record>) {
@@ -460,25 +465,28 @@ impl<S: StateMachine> Engine<S> {
         effects: &mut Effects<S>,
     ) {
         match self.fetches.under_way.remove(&id) {
-            Some(Purpose::Snapshot(follower, index, offset)) => {
+            Some(FetchPurpose::Snapshot(follower, index, offset)) => {
                 let out = &mut self.outputs;
                 self.raft.on_snapshot_read(follower, index, offset, bytes, now.monotonic, out);
-                self.after_raft(now, effects);
+                self.process_raft_outputs(now, effects);
             }
-            Some(Purpose::BackupState(pull)) => self.on_backup_state(pull, bytes, effects),
-            Some(Purpose::Install) => self.install.iter_mut().for_each(|it| it.on_read(id, &bytes)),
+            Some(FetchPurpose::BackupState(pull)) => self.on_backup_state(pull, bytes, effects),
+            Some(FetchPurpose::Install) => {
+                self.install.iter_mut().for_each(|it| it.on_read(id, &bytes))
+            }
             Some(other) => drop(self.fetches.under_way.insert(id, other)),
             None => {}
         }
     }
 
     /// Fails all waiting answers: the log is reset, so their entries may be gone.
-    pub(super) fn abandon_bodies(&mut self, effects: &mut Effects<S>) {
+    pub(super) fn abandon_pending_responses(&mut self, effects: &mut Effects<S>) {
         let leader = self.raft.leader();
-        for Waiting { token, .. } in core::mem::take(&mut self.bodies).waiting.into_values() {
+        for PendingResponse { token, .. } in core::mem::take(&mut self.bodies).waiting.into_values()
+        {
             effects.push(Effect::Respond { token, response: Response::Unknown { leader } });
         }
-        self.fetches.under_way.retain(|_, purpose| !matches!(purpose, Purpose::Bodies(_)));
+        self.fetches.under_way.retain(|_, purpose| !matches!(purpose, FetchPurpose::Bodies(_)));
     }
 
     /// Starts a read of entry `index` if a pending response needs it.
@@ -497,7 +505,9 @@ impl<S: StateMachine> Engine<S> {
         excerpts: &[Excerpt],
         effects: &mut Effects<S>,
     ) {
-        let Some(Purpose::Bodies(mut run)) = self.fetches.under_way.remove(&id) else { return };
+        let Some(FetchPurpose::Bodies(mut run)) = self.fetches.under_way.remove(&id) else {
+            return;
+        };
         for of_entry in excerpts.chunk_by(|one, next| one.index == next.index) {
             let index = of_entry[0].index;
             self.bodies.fill_waiting_answers(
@@ -512,7 +522,7 @@ impl<S: StateMachine> Engine<S> {
         if !run.is_empty() {
             effects.push(self.fetches.bodies(run));
         }
-        self.after_raft(now, effects);
+        self.process_raft_outputs(now, effects);
     }
 
     /// Completes a fetch of bodies. `records` is empty if the first entry is missing from the store.

@@ -12,7 +12,7 @@ use crate::time::{Micros, Now};
 use crate::timekeeping::Claim;
 
 /// The duration over which two clocks' rates are compared, measured on the faster of the two.
-const WINDOW: Micros = Micros::from_secs(1);
+const CLOCK_COMPARISON_WINDOW: Micros = Micros::from_secs(1);
 /// How long a faulty monotonic clock must keep pace with cluster time before it is trusted again.
 const CLOCK_RECOVERY_WINDOW: Micros = Micros::from_secs(10);
 
@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Micros = Micros::from_millis(10);
 
 /// The state kept between health checks of this member's clocks and apply progress.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Fitness {
+pub(super) struct HealthMonitor {
     /// Monotonic and wall time at the start of the current window.
     began: Option<(Micros, Micros)>,
     /// Monotonic and cluster time at the start of the current comparison.
@@ -36,7 +36,7 @@ pub(super) struct Fitness {
     is_incomplete: bool,
 }
 
-impl Fitness {
+impl HealthMonitor {
     /// Whether the next check is due.
     pub(super) fn is_due(&self, now: Now, is_incomplete: bool) -> bool {
         now.monotonic >= self.look_at || is_incomplete != self.is_incomplete
@@ -56,8 +56,8 @@ impl Fitness {
         self.look_at = now.monotonic + CHECK_INTERVAL;
         self.is_incomplete = is_incomplete;
         match cluster {
-            Some(claim) => self.compare(now.monotonic, claim),
-            None => self.watch_clocks(now),
+            Some(claim) => self.compare_with_cluster_time(now.monotonic, claim),
+            None => self.compare_with_wall_clock(now),
         }
         if applied_index != self.applied.0 || applied_index >= commit_index {
             self.applied = (applied_index, now.monotonic);
@@ -72,12 +72,12 @@ impl Fitness {
 
     /// Compares the rate of the monotonic clock with cluster time. The tolerance of 1% is far more than a healthy clock
     /// drifts.
-    fn compare(&mut self, now: Micros, claim: Claim) {
+    fn compare_with_cluster_time(&mut self, now: Micros, claim: Claim) {
         let (since, then) = *self.compared.get_or_insert((now, claim));
         let went = now.since(since);
         let least = claim.earliest.since(then.latest);
         let most = claim.latest.since(then.earliest);
-        if went.max(least) < WINDOW {
+        if went.max(least) < CLOCK_COMPARISON_WINDOW {
             return;
         }
         let is_slow = went.0 + went.0 / 100 < least.0;
@@ -93,13 +93,13 @@ impl Fitness {
         self.compared = Some((now, claim));
     }
 
-    fn watch_clocks(&mut self, now: Now) {
+    fn compare_with_wall_clock(&mut self, now: Now) {
         let Some((monotonic, wall)) = self.began else {
             self.began = Some((now.monotonic, now.wall));
             return;
         };
         let (went, wall_went) = (now.monotonic.since(monotonic).0, now.wall.0.abs_diff(wall.0));
-        if went.max(wall_went) < WINDOW.0 {
+        if went.max(wall_went) < CLOCK_COMPARISON_WINDOW.0 {
             return;
         }
         // The tolerance of 10% is far above a healthy clock's drift, and below the error that any limit here tolerates.
@@ -121,13 +121,13 @@ mod tests {
         Now { monotonic, wall, wall_error: Micros::ZERO }
     }
 
-    fn watch(fitness: &mut Fitness, now: Now) -> HealthFlags {
+    fn watch(fitness: &mut HealthMonitor, now: Now) -> HealthFlags {
         fitness.watch(now, LogIndex(1), LogIndex(1), STALL, false, None)
     }
 
     #[test]
     fn a_clock_that_is_set_once_is_not_bad() {
-        let mut fitness = Fitness::default();
+        let mut fitness = HealthMonitor::default();
         for second in 0..10 {
             let wall = second * 1_000 + if second >= 5 { 3_600_000 } else { 0 };
             assert!(!watch(&mut fitness, at(second * 1_000, wall)).is_clock_bad, "{second}");
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn a_clock_that_stands_still_or_races_is_bad_until_it_goes_right_again() {
         for (per_second, is_bad) in [(0, true), (500, true), (990, false), (1_500, true)] {
-            let mut fitness = Fitness::default();
+            let mut fitness = HealthMonitor::default();
             let mut wall = 0;
             for second in 0..5 {
                 wall += per_second;
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn applying_is_stalled_when_something_waits_and_nothing_moves() {
-        let mut fitness = Fitness::default();
+        let mut fitness = HealthMonitor::default();
         let mut watch = |ms, applied, commit| {
             let (applied, commit) = (LogIndex(applied), LogIndex(commit));
             fitness.watch(at(ms, ms), applied, commit, STALL, false, None).is_apply_stalled
@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn the_clusters_time_may_jump_to_and_fro_but_not_run_away() {
         let ever_bad = |ahead_millis: fn(u64) -> u64| {
-            let mut fitness = Fitness::default();
+            let mut fitness = HealthMonitor::default();
             (0..30).any(|second| {
                 let middle = Micros::from_millis(1_000 * second + 100 + ahead_millis(second));
                 let claim = Claim::around(middle, Micros::from_millis(5));
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_clock_that_does_not_go_as_the_clusters_time_is_bad_until_it_has_for_ten_seconds() {
-        let mut fitness = Fitness::default();
+        let mut fitness = HealthMonitor::default();
         let (mut monotonic, mut is_bad) = (0, Vec::new());
         for second in 0..30 {
             // The monotonic clock races for three seconds. The wall clock is irrelevant.

@@ -20,13 +20,13 @@ impl IndexSet {
     }
 
     /// The stored range that contains `index`, as its start and exclusive end.
-    fn run_of(&self, index: LogIndex) -> Option<(LogIndex, LogIndex)> {
+    fn range_containing(&self, index: LogIndex) -> Option<(LogIndex, LogIndex)> {
         let (first, end) = self.runs.range(..=index).next_back()?;
         (index < *end).then_some((*first, *end))
     }
 
     pub(super) fn contains(&self, index: LogIndex) -> bool {
-        self.run_of(index).is_some()
+        self.range_containing(index).is_some()
     }
 
     pub(super) fn insert(&mut self, index: LogIndex) {
@@ -42,7 +42,7 @@ impl IndexSet {
     }
 
     pub(super) fn remove(&mut self, index: LogIndex) {
-        let Some((first, end)) = self.run_of(index) else { return };
+        let Some((first, end)) = self.range_containing(index) else { return };
         self.len -= 1;
         if first == index {
             self.runs.remove(&first);
@@ -56,7 +56,7 @@ impl IndexSet {
 
     /// The entries from `from` on, ascending.
     pub(super) fn iter_from(&self, from: LogIndex) -> impl Iterator<Item = LogIndex> + '_ {
-        let first = self.run_of(from).map_or(from, |(first, _)| first);
+        let first = self.range_containing(from).map_or(from, |(first, _)| first);
         let runs = self.runs.range(first..);
         let indices = runs.flat_map(|(first, end)| (first.0..end.0).map(LogIndex));
         indices.skip_while(move |index| *index < from)

@@ -6,17 +6,17 @@
 //!
 //! Next: `restorer` for the reading, `raft::install` for how the snapshot came, `repair` for the bodies.
 
-use super::fetches::Purpose;
+use super::fetches::FetchPurpose;
 use super::index_set::IndexSet;
-use super::referenced::Referenced;
+use super::referenced::ReferencedEntries;
 use super::{Effect, Effects, Engine, Event, FetchId};
 use crate::api::Shortage;
 use crate::ids::LogIndex;
 use crate::limits::bounds::RESTORE_STEPS_PER_TURN;
 use crate::raft::{Snapshot, SnapshotMeta};
-use crate::restorer::{Restored, Restorer, Unrestorable};
+use crate::restorer::{RestoreFailure, RestoredSections, Restorer};
 use crate::session::Sessions;
-use crate::snapshot_state::{Agreed, Parts, split};
+use crate::snapshot_state::{Agreed, SnapshotSections, split_sections};
 use crate::state_machine::{RestoreError, StateMachine};
 use alloc::boxed::Box;
 use alloc::format;
@@ -25,7 +25,7 @@ use bytes::Bytes;
 use core::ops::Range;
 
 /// A sentinel index: the store has been checked for needed entries over the whole index range.
-const ALL_SETTLED: LogIndex = LogIndex(u64::MAX);
+const ALL_INDICES_CHECKED: LogIndex = LogIndex(u64::MAX);
 
 /// The progress of installing the leader's snapshot, until its state is in use.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ impl<R: Clone> Install<R> {
         match &self.stage {
             _ if !self.discarded.is_empty() => true,
             Stage::Saving(_) | Stage::Failed => false,
-            Stage::Restoring(restorer, read) => !restorer.is_starved() || read.is_none(),
+            Stage::Restoring(restorer, read) => !restorer.needs_input() || read.is_none(),
             Stage::Listing(..) | Stage::Settling(..) => true,
         }
     }
@@ -98,7 +98,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Whether an install is in its last stage, which checks that the store has the entries that the new state needs.
-    pub(super) fn is_settling(&self) -> bool {
+    pub(super) fn is_checking_for_missing_entries(&self) -> bool {
         self.install.as_ref().is_some_and(|install| matches!(install.stage, Stage::Settling(..)))
     }
 
@@ -106,7 +106,7 @@ impl<S: StateMachine> Engine<S> {
     #[cold]
     pub(super) fn begin_install(&mut self, effects: &mut Effects<S>) {
         let meta = self.raft.snapshot().expect("a snapshot has arrived").clone();
-        self.abandon_state(&meta, effects);
+        self.abandon_work_on_old_state(&meta, effects);
         let mut discarded = self.install.take().map_or_else(Vec::new, |mut install| {
             install.stop();
             install.discarded
@@ -117,11 +117,11 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Aborts all work in progress that depends on the state or the log that the snapshot replaces.
-    fn abandon_state(&mut self, meta: &SnapshotMeta, effects: &mut Effects<S>) {
+    fn abandon_work_on_old_state(&mut self, meta: &SnapshotMeta, effects: &mut Effects<S>) {
         self.snapshots.on_installed(meta);
         self.applying.abandon();
         self.live.abandon_purge();
-        self.abandon_bodies(effects);
+        self.abandon_pending_responses(effects);
         self.abandon_backup(effects);
         self.repair.restart_search();
     }
@@ -132,18 +132,18 @@ impl<S: StateMachine> Engine<S> {
         let steps = RESTORE_STEPS_PER_TURN.get();
         match &mut install.stage {
             _ if !install.discarded.is_empty() => {
-                install.discarded.pop_if(|sessions| sessions.free_some(steps));
+                install.discarded.pop_if(|sessions| sessions.free_incrementally(steps));
             }
             Stage::Saving(_) | Stage::Failed => {}
             Stage::Restoring(..) => self.restore_slice(&mut install, effects),
             Stage::Listing(at, live) => {
-                if self.list_live(at, live) {
+                if self.collect_live_entries(at, live) {
                     install.stage = Stage::Settling(LogIndex::ZERO, core::mem::take(live));
                 }
             }
-            Stage::Settling(ALL_SETTLED, _) => {
+            Stage::Settling(ALL_INDICES_CHECKED, _) => {
                 self.raft.on_restored();
-                self.repair.on_settled();
+                self.repair.on_store_checked();
                 return self.end_install(&install.meta, effects);
             }
             Stage::Settling(..) => {}
@@ -156,32 +156,33 @@ impl<S: StateMachine> Engine<S> {
         let index = install.meta.last.index;
         match restorer.advance(&mut self.machine, RESTORE_STEPS_PER_TURN.get(), &mut |_| ()) {
             Ok(None) => {
-                RESTORE_STEPS_PER_TURN.note_if(!restorer.is_starved());
-                if let Some((offset, len)) = restorer.wanted().filter(|_| read.is_none()) {
-                    effects.push(self.fetches.chunk(Purpose::Install, index, offset, len));
+                RESTORE_STEPS_PER_TURN.note_if(!restorer.needs_input());
+                if let Some((offset, len)) = restorer.next_chunk_range().filter(|_| read.is_none())
+                {
+                    effects.push(self.fetches.chunk(FetchPurpose::Install, index, offset, len));
                     *read = Some((self.fetches.last_id(), len));
                 }
             }
             Ok(Some(restored)) => {
-                let Restored { shortage, agreed, sessions, replied } = *restored;
+                let RestoredSections { shortage, agreed, sessions, replied } = *restored;
                 self.adopt_state(index, shortage, agreed, sessions);
-                self.note_body_changes();
-                self.live = Referenced::with_pinned(self.raft.base().index, replied);
+                self.collect_body_changes();
+                self.live = ReferencedEntries::with_pinned(self.raft.base().index, replied);
                 install.stage = Stage::Listing(0, IndexSet::default());
             }
-            Err(Unrestorable::Damaged) => {
+            Err(RestoreFailure::Damaged) => {
                 install.stop();
                 self.raft.on_restore_failed();
                 self.repair.count.mark_pending();
                 effects.push(Effect::Event(Event::Damaged { index, is_snapshot: true }));
             }
-            Err(Unrestorable::Invalid(error)) => self.refuse_snapshot(index, error, effects),
+            Err(RestoreFailure::Invalid(error)) => self.refuse_snapshot(index, error, effects),
         }
     }
 
     /// Marks the live entries in part `at` of the state machine as referenced, and advances `at`. Returns true once no
     /// part is left.
-    fn list_live(&mut self, at: &mut usize, before_log: &mut IndexSet) -> bool {
+    fn collect_live_entries(&mut self, at: &mut usize, before_log: &mut IndexSet) -> bool {
         let (mut weighed, mut entries) = (Vec::new(), Vec::new());
         let is_done = !self.machine.weigh_entries(*at, &mut weighed);
         // A machine without relocation does not list its entries in parts, so ask for all of them at once.
@@ -191,7 +192,7 @@ impl<S: StateMachine> Engine<S> {
         *at += 1;
         self.charge_bounded(weighed.len() as u64);
         for index in entries.into_iter().chain(weighed.into_iter().map(|(index, _)| index)) {
-            self.live.name(index);
+            self.live.mark_referenced(index);
             if index <= self.live.base() {
                 before_log.insert(index);
             }
@@ -200,9 +201,9 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// During an install: the next index from which to check the store for needed entries; `None` in other stages.
-    pub(crate) fn unsettled_from(&self) -> Option<LogIndex> {
+    pub(crate) fn next_index_to_check(&self) -> Option<LogIndex> {
         let Stage::Settling(from, _) = self.install.as_ref()?.stage else { return None };
-        (from != ALL_SETTLED).then_some(from)
+        (from != ALL_INDICES_CHECKED).then_some(from)
     }
 
     /// Checks the store for needed entries in the next range of indices, up to `end` at most, like an
@@ -219,12 +220,13 @@ impl<S: StateMachine> Engine<S> {
         };
         let steps = RESTORE_STEPS_PER_TURN.get();
         let mut needed: Vec<LogIndex> = live.iter_from(*from).take(steps + 1).collect();
-        needed.extend(self.live.only_pinned_from(*from).take(steps + 1));
+        needed.extend(self.live.unreferenced_archived_from(*from).take(steps + 1));
         needed.sort_unstable();
-        let end = needed.get(steps).copied().into_iter().chain(end).fold(ALL_SETTLED, Ord::min);
+        let end =
+            needed.get(steps).copied().into_iter().chain(end).fold(ALL_INDICES_CHECKED, Ord::min);
         needed.retain(|index| *index < end);
         let range = core::mem::replace(from, end)..end;
-        self.work.charge_rationed(needed.len() as u64, steps as u64);
+        self.work.charge_with_limit(needed.len() as u64, steps as u64);
         needed.iter().for_each(|index| live.remove(*index));
         self.repair.note_missing(&settle(range, &needed));
     }
@@ -271,11 +273,11 @@ impl<S: StateMachine> Engine<S> {
         meta: &SnapshotMeta,
         mut read: impl FnMut(u64, usize) -> Result<Bytes, E>,
         tell: &mut dyn FnMut(usize),
-    ) -> Result<Result<(), Unrestorable>, E> {
+    ) -> Result<Result<(), RestoreFailure>, E> {
         let mut restorer = Restorer::begin(meta, &self.limits, &mut self.machine);
         loop {
             let before = restorer.position();
-            if let Some((offset, len)) = restorer.wanted() {
+            if let Some((offset, len)) = restorer.next_chunk_range() {
                 restorer.feed(len, &read(offset, len)?);
             }
             let restored = restorer.advance(&mut self.machine, RESTORE_STEPS_PER_TURN.get(), tell);
@@ -284,7 +286,7 @@ impl<S: StateMachine> Engine<S> {
             }
             if let Some(restored) = restored.transpose() {
                 return Ok(restored.map(|restored| {
-                    let Restored { shortage, agreed, sessions, .. } = *restored;
+                    let RestoredSections { shortage, agreed, sessions, .. } = *restored;
                     self.adopt_state(meta.last.index, shortage, agreed, sessions);
                     self.discard_work();
                 }));
@@ -297,22 +299,27 @@ impl<S: StateMachine> Engine<S> {
 impl<S: StateMachine> Engine<S> {
     /// Saves the leader's complete snapshot, and restores the state from it.
     #[cold]
-    pub(super) fn install_whole(&mut self, snapshot: Snapshot, effects: &mut Effects<S>) {
+    pub(super) fn install_in_memory_snapshot(
+        &mut self,
+        snapshot: Snapshot,
+        effects: &mut Effects<S>,
+    ) {
         effects.push(Effect::SaveSnapshot(Box::new(snapshot.clone())));
-        self.abandon_state(&snapshot.meta, effects);
-        match self.restore_whole(&snapshot, &mut |_| ()) {
+        self.abandon_work_on_old_state(&snapshot.meta, effects);
+        match self.restore_in_memory_snapshot(&snapshot, &mut |_| ()) {
             Ok(()) => self.end_install(&snapshot.meta, effects),
             Err(error) => self.refuse_snapshot(snapshot.meta.last.index, error, effects),
         }
     }
 
     /// Restores the state from a snapshot in memory. Calls `tell` with the number of bytes restored so far.
-    pub(super) fn restore_whole(
+    pub(super) fn restore_in_memory_snapshot(
         &mut self,
         snapshot: &Snapshot,
         tell: &mut dyn FnMut(usize),
     ) -> Result<(), RestoreError> {
-        let Parts { shortage, agreed, machine, sessions } = split(&snapshot.bytes)?;
+        let SnapshotSections { shortage, agreed, machine, sessions } =
+            split_sections(&snapshot.bytes)?;
         // Restore the state machine first: it can distinguish a newer version from damage, and its version also covers
         // the replies cached in the sessions.
         self.machine.restore_telling(machine, tell)?;

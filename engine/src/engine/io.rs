@@ -157,7 +157,7 @@ pub(super) type Effects<S> = Vec<Effect<<S as StateMachine>::Reply>>;
 
 /// The result of accepting a request. `Err` holds a response to send at once; after `Ok` the response is emitted later,
 /// as an effect.
-pub(super) type Served<S, T = ()> = Result<T, Response<<S as StateMachine>::Reply>>;
+pub(super) type ServeResult<S, T = ()> = Result<T, Response<<S as StateMachine>::Reply>>;
 
 /// Gives each of these requests the same response.
 pub(super) fn respond_all<R: Clone>(

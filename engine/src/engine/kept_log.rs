@@ -14,7 +14,7 @@ use alloc::collections::VecDeque;
 /// How many snapshot intervals of log a follower may lag, in addition to [`KEPT_LOG_BYTES_MAX`]. The follower is two
 /// intervals behind when its snapshot transfer begins. A third is written during the transfer, if the link is as fast
 /// as the writes. The fourth covers rounding.
-const INTERVALS_MAX: u64 = 4;
+const LAG_SNAPSHOT_INTERVALS_MAX: u64 = 4;
 
 /// The size of the log, counted per interval between two snapshots.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ impl LogSizes {
     }
 
     /// The total size of the snapshot intervals that contain entries after `index`.
-    fn after(&self, index: LogIndex) -> u64 {
+    fn bytes_after(&self, index: LogIndex) -> u64 {
         self.intervals.iter().filter(|(last, _)| *last > index).map(|(_, bytes)| bytes).sum()
     }
 }
@@ -42,8 +42,12 @@ impl<S: StateMachine> Engine<S> {
     /// The followers for which the log or a snapshot file is retained.
     fn followers_holding_log(&self) -> impl Iterator<Item = Joiner> {
         self.raft.joiners(self.turned_at).filter(|joiner| {
-            let usual = self.snapshots.interval_bytes(&self.limits).saturating_mul(INTERVALS_MAX);
-            let beyond = self.snapshots.log_sizes.after(joiner.needs_after).saturating_sub(usual);
+            let usual = self
+                .snapshots
+                .interval_bytes(&self.limits)
+                .saturating_mul(LAG_SNAPSHOT_INTERVALS_MAX);
+            let beyond =
+                self.snapshots.log_sizes.bytes_after(joiner.needs_after).saturating_sub(usual);
             // If this leader lacks an entry that the follower needs, only a newer snapshot can help the follower.
             !self.repair.is_any_missing_after(joiner.needs_after)
                 && !self.space.is_short()

@@ -11,7 +11,7 @@ use crate::agreement::LEVEL_TIMELINE;
 use crate::api::{AskError, Token};
 use crate::hlc::Hlc;
 use crate::limits::bounds::LEAP_MILLIS_MAX;
-use crate::record::compat::CONTROL;
+use crate::record::compat::CONTROL_ENTRY_KIND;
 use crate::record::{EntryKind, Record};
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
@@ -21,15 +21,15 @@ use crate::timekeeping::{
 
 /// How long a leader refuses commands while it waits for cluster time, counted from when there is a leader and the log
 /// is applied. The voters may never agree on a time.
-const TIME_TIMEOUT: Micros = Micros::from_secs(2);
+const CLUSTER_TIME_WAIT_TIMEOUT: Micros = Micros::from_secs(2);
 /// The interval at which a leader rechecks whether message expiry must stay paused after a jump of log time.
-const HOLD_RECHECK_INTERVAL: Micros = Micros::from_secs(1);
+const EXPIRY_PAUSE_RECHECK_INTERVAL: Micros = Micros::from_secs(1);
 /// An idle leader appends this many ticks per `LEAP_MILLIS_MAX`, so that an idle period is not mistaken for an outage.
-const TICKS_PER_LEAP: u64 = 3;
+const IDLE_TICKS_PER_LEAP_THRESHOLD: u64 = 3;
 
 /// A member's state for making log time (the clock behind entry timestamps) jump forward, as after a restart.
 #[derive(Debug, Default)]
-pub(super) struct Leaps {
+pub(super) struct TimeLeapState {
     pub(super) timeline: Timeline,
     /// Whether this process has initialised its log time since it started.
     is_settled: bool,
@@ -61,7 +61,7 @@ impl<S: StateMachine> Engine<S> {
     #[must_use]
     pub fn timeline_status(&self, now: Now) -> TimelineStatus {
         let dispute = self.time.cluster_time(now).zip(self.time.dissent(now));
-        let is_serving = self.raft.is_leader() && !self.awaits_time(now);
+        let is_serving = self.raft.is_leader() && !self.is_waiting_for_cluster_time(now);
         TimelineStatus {
             timeline: self.leaps.timeline,
             log_ahead_micros: self.log_time_error(now).filter(|_| is_serving),
@@ -107,25 +107,25 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Whether log time is not yet synchronised since startup, so that a leader should not timestamp commands with it.
-    fn is_unsettled(&self) -> bool {
+    fn is_log_time_unsynchronised(&self) -> bool {
         !self.is_settled() && self.time.is_kept() && self.clock.last() != Hlc::ZERO
     }
 
     /// Whether a leader must refuse commands for now, because its log time is about to jump to cluster time.
     #[inline]
-    pub(super) fn awaits_time(&self, now: Now) -> bool {
-        self.is_unsettled()
+    pub(super) fn is_waiting_for_cluster_time(&self, now: Now) -> bool {
+        self.is_log_time_unsynchronised()
             && (self.leaps.waits_until.is_none_or(|until| now.monotonic < until)
                 || self.leap_target(now).is_some())
     }
 
     /// The value that this member's log time should jump to; `None` without a trusted time source.
     fn leap_target(&self, now: Now) -> Option<Micros> {
-        let (log, offset) = (self.log_time(now), self.offset());
+        let (log, offset) = (self.log_time(now), self.utc_offset());
         Some(log.max(self.time.leap_target(now, log - offset)? + offset))
     }
 
-    fn is_large(&self, now: Now, target: Micros) -> bool {
+    fn is_large_leap(&self, now: Now, target: Micros) -> bool {
         target.since(self.log_time(now)).as_millis() > LEAP_MILLIS_MAX.get()
     }
 
@@ -139,13 +139,13 @@ impl<S: StateMachine> Engine<S> {
     /// Synchronises log time before this member becomes leader, if the jump is small, so that a failover need not wait
     /// for it.
     pub(super) fn set_log_time_early(&mut self, now: Now) {
-        if !self.is_unsettled() {
+        if !self.is_log_time_unsynchronised() {
             // A new cluster's first stamp comes from the wall clock, so there is nothing to step.
             self.leaps.is_settled |= self.time.is_kept() && self.raft.is_leader();
             return;
         }
         if self.raft.leader().is_some() && self.has_applied_earlier_terms() {
-            self.leaps.waits_until.get_or_insert(now.monotonic + TIME_TIMEOUT);
+            self.leaps.waits_until.get_or_insert(now.monotonic + CLUSTER_TIME_WAIT_TIMEOUT);
         }
         let has_begun = self.raft.is_leader() && !self.raft.wants_first_entry();
         // An unapplied entry may change the offset, or show that the log was restored from a backup.
@@ -155,7 +155,7 @@ impl<S: StateMachine> Engine<S> {
         if is_informed
             && !has_begun
             && let Some(target) = self.leap_target(now)
-            && !self.is_large(now, target)
+            && !self.is_large_leap(now, target)
         {
             self.set_log_time(now, target);
         }
@@ -166,19 +166,19 @@ impl<S: StateMachine> Engine<S> {
     /// release's backup gets that pause too.
     #[inline]
     pub(super) fn append_time_change(&mut self, now: Now) {
-        if self.is_unsettled() {
+        if self.is_log_time_unsynchronised() {
             self.set_log_time_as_leader(now);
         } else if self.leaps.timeline.hold().is_some() {
-            self.end_unneeded_hold(now);
+            self.resume_expiry_if_safe(now);
         }
     }
 
     #[cold]
     fn set_log_time_as_leader(&mut self, now: Now) {
-        if self.awaits_time(now) {
+        if self.is_waiting_for_cluster_time(now) {
             self.time.hurry(now);
         }
-        if !self.may_append_agreement() {
+        if !self.may_append_control_entry() {
             return;
         }
         let log = self.log_time(now);
@@ -188,7 +188,7 @@ impl<S: StateMachine> Engine<S> {
         };
         let Some(target) = target else { return };
         // If commands were already timestamped, correct a small error gradually: a jump would cut their leases short.
-        let is_late = self.leaps.has_served && !self.is_large(now, target);
+        let is_late = self.leaps.has_served && !self.is_large_leap(now, target);
         self.set_log_time(now, if is_late { log } else { target });
         if self.has_timeline() {
             let step = TimeChange::Step { ahead_millis: self.leaps.timeline.ahead_millis() };
@@ -198,13 +198,13 @@ impl<S: StateMachine> Engine<S> {
     }
 
     #[cold]
-    fn end_unneeded_hold(&mut self, now: Now) {
+    fn resume_expiry_if_safe(&mut self, now: Now) {
         let (part, look_at) = self.leaps.search;
-        if now.monotonic < look_at || !self.may_append_agreement() {
+        if now.monotonic < look_at || !self.may_append_control_entry() {
             return;
         }
         match self.machine.is_holding_back(part) {
-            Some(true) => self.leaps.search.1 = now.monotonic + HOLD_RECHECK_INTERVAL,
+            Some(true) => self.leaps.search.1 = now.monotonic + EXPIRY_PAUSE_RECHECK_INTERVAL,
             Some(false) => self.leaps.search.0 += 1,
             None => self.append_control_entry(now, None, |payload| TimeChange::Keep.write(payload)),
         }
@@ -212,7 +212,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// The log time at which an idle leader must append a tick entry, to record that the cluster was up.
     pub(super) fn idle_tick_due(&self) -> Option<Hlc> {
-        let every = LEAP_MILLIS_MAX.get() / TICKS_PER_LEAP;
+        let every = LEAP_MILLIS_MAX.get() / IDLE_TICKS_PER_LEAP_THRESHOLD;
         self.has_timeline().then(|| self.applied_stamp.after_millis(every))
     }
 
@@ -224,8 +224,8 @@ impl<S: StateMachine> Engine<S> {
         request: TimeRequest,
     ) -> Result<(), AskError> {
         self.check_level(now, LEVEL_TIMELINE)?;
-        self.check_may_append_agreement()?;
-        if self.awaits_time(now) {
+        self.check_may_append_control_entry()?;
+        if self.is_waiting_for_cluster_time(now) {
             return Err(AskError::Pending);
         }
         let change = match request {
@@ -241,7 +241,7 @@ impl<S: StateMachine> Engine<S> {
     /// 0 and steps log time forward by the rest.
     fn step_log_time(&mut self, now: Now) -> Result<TimeChange, AskError> {
         let error = self.log_time_error(now).ok_or(AskError::TimeUnknown)?;
-        let ahead = self.offset().0.cast_signed().saturating_add(error);
+        let ahead = self.utc_offset().0.cast_signed().saturating_add(error);
         self.set_log_time(now, self.log_time(now) + Micros(ahead.min(0).unsigned_abs()));
         Ok(TimeChange::Step { ahead_millis: Micros(ahead.max(0).unsigned_abs()).as_millis() })
     }
@@ -266,7 +266,7 @@ impl<S: StateMachine> Engine<S> {
                 self.adopt_timeline(timeline);
             }
             // A time change that does not decode is skipped here, and stops the engine when the entry is applied.
-            CONTROL => {
+            CONTROL_ENTRY_KIND => {
                 if let Ok(Some(change)) = TimeChange::read(record.kind(), record.payload()) {
                     self.leaps.is_restored = false;
                     timeline.apply(change, from, to);

@@ -56,12 +56,12 @@ mod tests {
 
     /// A test state machine that records, for each applied command, whether it was in the last prefetched group.
     #[derive(Default)]
-    struct Watcher {
+    struct PrefetchRecorder {
         foreseen: RefCell<Vec<u8>>,
         applied: Vec<bool>,
     }
 
-    impl StateMachine for Watcher {
+    impl StateMachine for PrefetchRecorder {
         type Reply = ();
 
         fn foresee_all(&self, commands: &[&[u8]]) {
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn single_commands_of_many_clients_are_foreseen_even_behind_an_expired_session() {
         let clients = 2 * PREFETCH_MAX + 5;
-        let mut cluster = Cluster::in_memory(1, &Limits::default(), Watcher::default);
+        let mut cluster = Cluster::in_memory(1, &Limits::default(), PrefetchRecorder::default);
         let open = |_| Session::from_response(&cluster.ask_leader(&Session::open_request()));
         let mut sessions: Vec<Session> = (0..clients).map(open).collect();
         sessions[3].id = SessionId(1_000_000);

@@ -4,7 +4,7 @@
 //! entry on all members. Next: `crate::usage` for the values, `queue::verbs::admit` for what happens at the bound.
 
 use super::Engine;
-use crate::agreement::{Agreement, LEVEL_CALLS, OutOfRange, StateBound};
+use crate::agreement::{Agreement, LEVEL_IDEMPOTENT_CALLS, OutOfRange, StateBound};
 use crate::api::{AskError, Token};
 use crate::ids::NodeId;
 use crate::limits::bounds::STATE_BYTES_MAX;
@@ -49,14 +49,18 @@ impl<S: StateMachine> Engine<S> {
     /// The limit on the state's size to put into an agreement entry of cluster level `level`.
     pub(super) fn state_bound(&self, level: u16) -> StateBound {
         let agreed = self.agreement().state;
-        if level < LEVEL_CALLS || agreed.is_set { agreed } else { self.default_state_bound() }
+        if level < LEVEL_IDEMPOTENT_CALLS || agreed.is_set {
+            agreed
+        } else {
+            self.default_state_bound()
+        }
     }
 
     /// On a leader: logs a new limit on the state's size if the members or their memory have changed.
     pub(super) fn append_state_bound(&mut self, now: Now) {
         let agreed = *self.agreement();
         let state = self.state_bound(agreed.level);
-        if state != agreed.state && self.may_append_agreement() {
+        if state != agreed.state && self.may_append_control_entry() {
             self.append_control_entry(now, None, |payload| {
                 Agreement { state, ..agreed }.write(payload)
             });
@@ -70,7 +74,7 @@ impl<S: StateMachine> Engine<S> {
         token: Token,
         bytes_max: Option<u64>,
     ) -> Result<(), AskError> {
-        self.check_level(now, LEVEL_CALLS)?;
+        self.check_level(now, LEVEL_IDEMPOTENT_CALLS)?;
         let (min, max) = (STATE_BYTES_SET_MIN, STATE_BYTES_SET_MAX);
         let state = match bytes_max {
             None => self.default_state_bound(),
@@ -83,7 +87,7 @@ impl<S: StateMachine> Engine<S> {
                 );
             }
         };
-        self.check_may_append_agreement()?;
+        self.check_may_append_control_entry()?;
         let next = Agreement { state, ..*self.agreement() };
         self.append_control_entry(now, Some(token), |payload| next.write(payload));
         Ok(())

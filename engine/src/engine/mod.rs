@@ -49,13 +49,13 @@ mod turn;
 pub use crate::raft::RoleName;
 pub use config::{Config, Status};
 pub use event::Event;
-pub(crate) use excerpts::Reading;
+pub(crate) use excerpts::FetchStrategy;
 pub use io::{Effect, Fetch, FetchId, Input, SnapshotRead};
 pub(crate) use read::request_bytes;
 pub use space::Space;
 
 use crate::access::Who;
-use crate::agreement::LEVEL_PAGES;
+use crate::agreement::LEVEL_PAGE_CHECKSUMS;
 use crate::hlc::{Clock, Hlc};
 use crate::ids::{GroupId, LogIndex, NodeId, Term};
 use crate::limits::Limits;
@@ -72,25 +72,25 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
-use apply::Applying;
+use apply::ApplyState;
 use backups::Backups;
-use change::Changes;
-use excerpts::ReadCredit;
-use fetches::{Bodies, Fetches, Purpose};
-use fitness::Fitness;
+use change::MembershipRequests;
+use excerpts::ReadAheadCredit;
+use fetches::{Bodies, FetchPurpose, Fetches};
+use fitness::HealthMonitor;
 use install::Install;
-use io::{Effects, Served, not_leader, respond_all};
-use leaps::Leaps;
+use io::{Effects, ServeResult, not_leader, respond_all};
+use leaps::TimeLeapState;
 use propose::Proposals;
 use read::ReadQueue;
-use reclaim::Reclaim;
-use referenced::Referenced;
+use reclaim::ReclaimSchedule;
+use referenced::ReferencedEntries;
 use relocation::Relocation;
 use repair::Repair;
 use repair_server::RepairServer;
 use snapshots::Snapshots;
-use space::SpaceWatch;
-use stamping::Stamping;
+use space::DiskSpaceState;
+use stamping::StampBoundTracker;
 use turn::Turn;
 
 /// The sans-IO core of a node: combines Raft, client sessions and a state machine.
@@ -99,8 +99,8 @@ pub struct Engine<S: StateMachine> {
     raft: Raft,
     clock: Clock,
     time: Timekeeper,
-    stamping: Stamping,
-    leaps: Leaps,
+    stamping: StampBoundTracker,
+    leaps: TimeLeapState,
     machine: S,
     sessions: Sessions<S::Reply>,
     applied_index: LogIndex,
@@ -110,18 +110,18 @@ pub struct Engine<S: StateMachine> {
     has_applied: bool,
     snapshots: Snapshots,
     install: Option<Box<Install<S::Reply>>>,
-    reclaim: Reclaim,
+    reclaim: ReclaimSchedule,
     backups: Backups,
-    changes: Changes,
-    fitness: Fitness,
-    space: SpaceWatch,
+    changes: MembershipRequests,
+    fitness: HealthMonitor,
+    space: DiskSpaceState,
     agreeing: AgreementState,
     accessing: AccessState,
     /// For each member: when the transfer of a long message to or from it last made progress.
     moved_at: BTreeMap<NodeId, Micros>,
     /// The bytes of memory that each member last reported.
     memory: BTreeMap<NodeId, u64>,
-    applying: Applying<S::Reply>,
+    applying: ApplyState<S::Reply>,
     turn: Turn,
     /// Meters the work that the engine itself does, apart from the state machine.
     work: Meter,
@@ -130,8 +130,8 @@ pub struct Engine<S: StateMachine> {
     reads: ReadQueue,
     bodies: Bodies<S::Reply>,
     fetches: Fetches,
-    read_credit: ReadCredit,
-    live: Referenced,
+    read_credit: ReadAheadCredit,
+    live: ReferencedEntries,
     relocation: Relocation,
     repair: Repair,
     serving: RepairServer,
@@ -176,16 +176,16 @@ impl<S: StateMachine> Engine<S> {
         now: Now,
         tell: &mut dyn FnMut(usize),
     ) -> Result<Self, RestoreError> {
-        let mut engine = Self::without_state(config, machine, recovered, now);
+        let mut engine = Self::new_without_snapshot(config, machine, recovered, now);
         if let Some(snapshot) = &recovered.snapshot {
-            engine.restore_whole(snapshot, tell)?;
+            engine.restore_in_memory_snapshot(snapshot, tell)?;
         }
         Ok(engine)
     }
 
     /// Creates an engine with an empty state. The caller then [loads](Self::load) the recovered snapshot, if there is
     /// one.
-    pub(crate) fn without_state(
+    pub(crate) fn new_without_snapshot(
         config: Config,
         machine: S,
         recovered: &Recovered,
@@ -206,28 +206,28 @@ impl<S: StateMachine> Engine<S> {
         let applied_stamp = meta.map_or(Hlc::ZERO, |meta| meta.stamp);
         let mut engine = Self {
             told: (raft.role(), Term::ZERO, raft.leader()),
-            changes: Changes::new(&raft),
+            changes: MembershipRequests::new(&raft),
             raft,
             clock: Clock::recovered(recovered.last_stamp.max(applied_stamp)),
             time: Timekeeper::new(config.node, config.seed),
-            stamping: Stamping::default(),
-            leaps: Leaps::default(),
+            stamping: StampBoundTracker::default(),
+            leaps: TimeLeapState::default(),
             machine,
             sessions: Sessions::new(&config.limits),
             applied_index: meta.map_or(LogIndex::ZERO, |meta| meta.last.index),
             applied_stamp,
             has_applied: false,
-            reclaim: Reclaim::default(),
+            reclaim: ReclaimSchedule::default(),
             snapshots: Snapshots::recovered(recovered.snapshot.as_ref()),
             install: None,
             backups: Backups::default(),
-            fitness: Fitness::default(),
-            space: SpaceWatch::default(),
+            fitness: HealthMonitor::default(),
+            space: DiskSpaceState::default(),
             agreeing: AgreementState::new(&config.limits),
             accessing: AccessState::default(),
             moved_at: BTreeMap::new(),
             memory: BTreeMap::new(),
-            applying: Applying::default(),
+            applying: ApplyState::default(),
             turn: Turn::default(),
             work: Meter::default(),
             turn_work: Work::default(),
@@ -235,8 +235,8 @@ impl<S: StateMachine> Engine<S> {
             reads: ReadQueue::default(),
             bodies: Bodies::default(),
             fetches: Fetches::default(),
-            read_credit: ReadCredit::default(),
-            live: Referenced::default(),
+            read_credit: ReadAheadCredit::default(),
+            live: ReferencedEntries::default(),
             relocation: Relocation::default(),
             repair: Repair::default(),
             serving: RepairServer::default(),
@@ -270,7 +270,7 @@ impl<S: StateMachine> Engine<S> {
             Input::Forget { token } => self.reads.remove_watch(token),
             Input::Persisted(io) => {
                 self.raft.on_persisted(io, now.monotonic, &mut self.outputs);
-                self.after_raft(now, effects);
+                self.process_raft_outputs(now, effects);
             }
             Input::Missing(indices) => self.on_missing(&indices),
             Input::SnapshotDamaged(index) => self.on_snapshot_damaged(index),
@@ -294,7 +294,7 @@ impl<S: StateMachine> Engine<S> {
             _ => {
                 self.raft.on_message(from, message, now.monotonic, &mut self.outputs);
                 self.take_received(effects);
-                self.after_raft(now, effects);
+                self.process_raft_outputs(now, effects);
             }
         }
     }
@@ -343,20 +343,20 @@ impl<S: StateMachine> Engine<S> {
         self.turned_at = now.monotonic;
         self.reads.expire_watches(now.monotonic, effects);
         self.backups.expire(now.monotonic);
-        self.expire_bodies(now.monotonic, effects);
-        self.keep_time(now);
+        self.expire_repair_waits(now.monotonic, effects);
+        self.run_timekeeping(now);
         self.continue_install(effects);
         if self.failure.is_some() {
             return;
         }
-        self.watch_fitness(now);
-        self.watch_space(now);
+        self.check_health(now);
+        self.check_disk_space(now);
         if self.raft.is_leader() {
             self.append_first_entry(now);
             self.append_wanted_membership(now);
             self.append_address_corrections(now);
-            self.append_space(now);
-            self.append_agreement(now);
+            self.append_shortage_change(now);
+            self.append_agreement_if_changed(now);
             self.append_time_change(now);
             self.seal_batch(now);
             self.append_tick(now);
@@ -366,46 +366,53 @@ impl<S: StateMachine> Engine<S> {
         self.raft.continue_receiving(self.snapshots.is_disk_behind(), &mut self.outputs);
         self.take_received(effects);
         self.raft.on_turn(now.monotonic, &mut self.outputs);
-        self.after_raft(now, effects);
+        self.process_raft_outputs(now, effects);
         self.check_wake_ups(now.monotonic, effects);
         self.machine.tidy();
         self.collect_work();
         if !self.is_installing() {
             self.maintain_snapshots(effects);
-            self.note_many_body_changes();
+            self.collect_body_changes_if_many();
             self.report_repaired(effects);
             self.settle(effects);
-            self.pull(now.monotonic, effects);
+            self.request_missing_entries(now.monotonic, effects);
         }
         self.raft.trim_cache();
         self.tick_at = self.tick_deadline(now);
         self.end_turn();
     }
 
-    fn watch_fitness(&mut self, now: Now) {
+    fn check_health(&mut self, now: Now) {
         let is_incomplete = self.repair.missing() > 0 || self.is_installing();
         if !self.fitness.is_due(now, is_incomplete) {
             return;
         }
         let applied = self.applied_index;
         // An entry that takes many turns to apply is not a stall: another leader would need just as long.
-        let commit = if self.is_within_entry() { applied } else { self.raft.commit_index() };
+        let commit =
+            if self.is_entry_partly_applied() { applied } else { self.raft.commit_index() };
         let cluster = self.time.cluster_time(now).map(|time| time.claim);
-        let handicap =
-            self.fitness.watch(now, applied, commit, self.patience(), is_incomplete, cluster);
-        let is_disk_full = self.is_disk_refusing();
+        let handicap = self.fitness.watch(
+            now,
+            applied,
+            commit,
+            self.double_election_timeout(),
+            is_incomplete,
+            cluster,
+        );
+        let is_disk_full = self.is_disk_rejecting_writes();
         self.raft.set_handicap(HealthFlags { is_disk_full, ..handicap });
     }
 
     /// Handles Raft's outputs, reports a role change, and applies committed entries.
-    fn after_raft(&mut self, now: Now, effects: &mut Effects<S>) {
+    fn process_raft_outputs(&mut self, now: Now, effects: &mut Effects<S>) {
         if !self.outputs.is_empty() {
             self.take_outputs(effects);
         }
         if self.failure.is_some() {
             return;
         }
-        self.follow_stamps(now);
+        self.observe_peer_stamps(now);
         let role = (self.raft.role(), self.raft.term(), self.raft.leader());
         if self.told != role || !self.changes.is_settled(&self.raft) {
             self.report_changes(now, effects);
@@ -448,11 +455,11 @@ impl<S: StateMachine> Engine<S> {
                 }
             }
             Output::ReadSnapshot { follower, index, offset, len } => {
-                let purpose = Purpose::Snapshot(follower, index, offset);
+                let purpose = FetchPurpose::Snapshot(follower, index, offset);
                 effects.push(self.fetches.chunk(purpose, index, offset, len));
             }
-            Output::WantSnapshot { at_least } => self.snapshots.want(at_least),
-            Output::Install(snapshot) => self.install_whole(*snapshot, effects),
+            Output::WantSnapshot { at_least } => self.snapshots.request_covering(at_least),
+            Output::Install(snapshot) => self.install_in_memory_snapshot(*snapshot, effects),
             Output::SnapshotTooLarge { index, bytes } => {
                 effects.push(Effect::Event(Event::SnapshotTooLarge { index, bytes }));
             }
@@ -476,7 +483,7 @@ impl<S: StateMachine> Engine<S> {
             self.abandon_proposals(leader, effects);
             self.reads.abandon_watches(leader, effects);
             self.abandon_changes(now, leader, effects);
-            self.abandon_settings(leader, effects);
+            self.abandon_control_request(leader, effects);
             self.forget_stamp_bound();
         }
         if leader.is_none() {
@@ -525,7 +532,7 @@ impl<S: StateMachine> Engine<S> {
     fn append(&mut self, now: Now, builder: RecordBuilder, kind: EntryKind) -> LogIndex {
         let index = self.raft.next_index();
         let stamp = self.stamp(now);
-        let builder = builder.paged(self.agreement().level >= LEVEL_PAGES);
+        let builder = builder.paged(self.agreement().level >= LEVEL_PAGE_CHECKSUMS);
         let record = builder.seal(self.seed, self.group, index, self.raft.term(), stamp, kind);
         self.raft.append(record);
         index
@@ -570,7 +577,7 @@ impl<S: StateMachine> Engine<S> {
             transfer: self.raft.transferring_to(),
             sessions: self.sessions.len(),
             waiting_requests: self.waiting_requests(),
-            room: self.room(),
+            room: self.disk_space(),
         }
     }
 

@@ -3,7 +3,7 @@
 //! Owns the open batch and the tokens of blocks that are in the log and not yet applied.
 //! Next: `apply` answers them.
 
-use super::{Effects, Engine, Served, not_leader, respond_all};
+use super::{Effects, Engine, ServeResult, not_leader, respond_all};
 use crate::api::{Bounded, Rejection, Response, Token};
 use crate::block::{Block, BlockKind, LENGTH_BYTES};
 use crate::ids::{LogIndex, NodeId, UserId};
@@ -23,12 +23,12 @@ pub(super) struct Proposals {
     /// The number of blocks in the batch that is not yet appended to the log.
     batch_blocks: usize,
     /// Entries that are not applied yet, oldest first.
-    appended: VecDeque<Appended>,
+    appended: VecDeque<ProposedEntry>,
     uncommitted_bytes: usize,
 }
 
 #[derive(Debug)]
-struct Appended {
+struct ProposedEntry {
     index: LogIndex,
     bytes: usize,
     blocks: usize,
@@ -69,7 +69,7 @@ impl Proposals {
 
 impl<S: StateMachine> Engine<S> {
     /// Adds a block to the batch.
-    pub(super) fn propose(&mut self, now: Now, token: Token, bytes: &[u8]) -> Served<S> {
+    pub(super) fn propose(&mut self, now: Now, token: Token, bytes: &[u8]) -> ServeResult<S> {
         let max = self.limits.uncommitted_bytes_max as u64;
         let used = (self.proposals.uncommitted_bytes + self.proposals.batch.payload_len()) as u64;
         if bounds::UNCOMMITTED_BYTES_MAX.note_if(used >= max) {
@@ -98,7 +98,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Validates a block before it enters the log.
-    fn check_block(&self, now: Now, bytes: &[u8]) -> Served<S> {
+    fn check_block(&self, now: Now, bytes: &[u8]) -> ServeResult<S> {
         let block = Block::parse(bytes).map_err(|error| {
             Response::Rejected(Rejection::Malformed { reason: error.to_string() })
         })?;
@@ -152,7 +152,7 @@ impl<S: StateMachine> Engine<S> {
         let blocks = core::mem::take(&mut self.proposals.batch_blocks);
         let index = self.append(now, batch, EntryKind::Commands);
         self.proposals.uncommitted_bytes += expected_bytes;
-        self.proposals.appended.push_back(Appended { index, bytes: expected_bytes, blocks });
+        self.proposals.appended.push_back(ProposedEntry { index, bytes: expected_bytes, blocks });
     }
 
     /// On loss of leadership: answers all pending proposals. Those already in the log have an unknown outcome; those in

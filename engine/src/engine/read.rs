@@ -6,7 +6,7 @@
 //!
 //! Next: `fetches` sends what answers refer to.
 
-use super::{Effect, Effects, Engine, Served, not_leader};
+use super::{Effect, Effects, Engine, ServeResult, not_leader};
 use crate::access::Who;
 use crate::api::{Request, Response, Token};
 use crate::ids::{LogIndex, NodeId};
@@ -81,7 +81,7 @@ impl ReadQueue {
     }
 
     /// Whether a query needs no more confirmation, and waits only for entries to be applied or for work budget.
-    pub(super) fn has_due(&self) -> bool {
+    pub(super) fn has_answerable_queries(&self) -> bool {
         !self.confirmed.is_empty() || !self.deferred.is_empty()
     }
 
@@ -134,14 +134,14 @@ impl ReadQueue {
     }
 
     /// The token and query of the oldest watcher of `key`.
-    fn longest_waiting(&self, key: u64) -> Option<(Token, &Bytes)> {
+    fn oldest_watcher(&self, key: u64) -> Option<(Token, &Bytes)> {
         let token = *self.watchers.get(&key)?.front()?;
         Some((token, &self.watches.get(&token)?.query))
     }
 
     /// Wakes the oldest watcher of `key`.
     fn wake<R>(&mut self, key: u64, effects: &mut Vec<Effect<R>>) {
-        if let Some((token, _)) = self.longest_waiting(key) {
+        if let Some((token, _)) = self.oldest_watcher(key) {
             self.remove_watch(token);
             effects.push(Effect::Respond { token, response: Response::Ready });
         }
@@ -201,7 +201,7 @@ impl<S: StateMachine> Engine<S> {
     pub(super) fn answer_ready_queries(&mut self, effects: &mut Effects<S>) {
         self.collect_work();
         while self.can_answer_more() && !self.turn.querying.is_spent() {
-            if !self.is_confirmed_ready() {
+            if !self.is_confirmed_query_ready() {
                 let (token, query) = self.reads.deferred.pop_front().expect("a query is due");
                 self.reads.bytes -= query.len();
                 if let Err(response) = self.answer_stale(token, &query, effects) {
@@ -226,12 +226,13 @@ impl<S: StateMachine> Engine<S> {
 
     /// Whether another turn could answer a query at once.
     pub(super) fn can_answer_more(&self) -> bool {
-        self.is_between_entries() && (self.is_confirmed_ready() || !self.reads.deferred.is_empty())
+        self.is_between_entries()
+            && (self.is_confirmed_query_ready() || !self.reads.deferred.is_empty())
     }
 
-    fn is_confirmed_ready(&self) -> bool {
+    fn is_confirmed_query_ready(&self) -> bool {
         let first = self.reads.confirmed.front();
-        first.is_some_and(|(index, _)| *index <= self.applied_index) && self.has_bodies()
+        first.is_some_and(|(index, _)| *index <= self.applied_index) && self.are_bodies_readable()
     }
 
     /// Fails confirmed reads when the leader is gone. This follower may be partitioned or removed, and never reach
@@ -246,7 +247,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Whether the log has reached the applied index, so that every body is readable. False for a while after a
     /// snapshot is installed.
-    fn has_bodies(&self) -> bool {
+    fn are_bodies_readable(&self) -> bool {
         self.applied_index <= self.raft.last_index() && !self.is_installing()
     }
 
@@ -264,7 +265,7 @@ impl<S: StateMachine> Engine<S> {
         token: Token,
         query: &[u8],
         effects: &mut Effects<S>,
-    ) -> Served<S> {
+    ) -> ServeResult<S> {
         // During a snapshot install, which may take long, `answer_stale` redirects the caller instead of deferring the
         // query.
         if self.is_installing() || self.is_between_entries() && !self.turn.querying.is_spent() {
@@ -275,8 +276,13 @@ impl<S: StateMachine> Engine<S> {
         Ok(())
     }
 
-    fn answer_stale(&mut self, token: Token, query: &[u8], effects: &mut Effects<S>) -> Served<S> {
-        if !self.has_bodies() {
+    fn answer_stale(
+        &mut self,
+        token: Token,
+        query: &[u8],
+        effects: &mut Effects<S>,
+    ) -> ServeResult<S> {
+        if !self.are_bodies_readable() {
             return Err(not_leader(self.raft.leader()));
         }
         let (at, log_time) = (self.applied_index, self.applied_stamp);
@@ -301,7 +307,7 @@ impl<S: StateMachine> Engine<S> {
         self.respond_with_bodies(token, response(reply), wanted, effects);
     }
 
-    pub(super) fn watch(&mut self, token: Token, query: &[u8], until: Micros) -> Served<S> {
+    pub(super) fn watch(&mut self, token: Token, query: &[u8], until: Micros) -> ServeResult<S> {
         match self.machine.watch(query) {
             Watched::Ready | Watched::Invalid => Err(Response::Ready),
             Watched::Wait(key) => {
@@ -328,7 +334,7 @@ impl<S: StateMachine> Engine<S> {
     /// Checks whether items were taken within `WAKE_UP_TERM` of a wake-up, and wakes more watchers if not.
     pub(super) fn check_wake_ups(&mut self, now: Micros, effects: &mut Effects<S>) {
         while let Some((key, announced)) = self.reads.take_due_wake_up(now) {
-            let Some(first) = self.still_ready(key) else { continue };
+            let Some(first) = self.ready_item_for_watcher(key) else { continue };
             let is_fetched = first.is_some() && first != announced.first;
             let look_at = now + WAKE_UP_TERM;
             let next = if is_fetched {
@@ -349,7 +355,7 @@ impl<S: StateMachine> Engine<S> {
         let mut woken = core::mem::take(&mut self.reads.woken);
         for key in woken.drain(..) {
             if !self.reads.announced.contains_key(&key)
-                && let Some(first) = self.still_ready(key)
+                && let Some(first) = self.ready_item_for_watcher(key)
             {
                 let (look_at, log_end) = (now + WAKE_UP_TERM, self.raft.last_index());
                 self.reads.schedule_wake_up_check(key, WakeUp { look_at, first, log_end, wake: 1 });
@@ -360,8 +366,8 @@ impl<S: StateMachine> Engine<S> {
 
     /// `Some` if `key` has both a watcher and an available item; holds the first item, if the state machine identifies
     /// it.
-    fn still_ready(&self, key: u64) -> Option<Option<u64>> {
-        let (_, query) = self.reads.longest_waiting(key)?;
+    fn ready_item_for_watcher(&self, key: u64) -> Option<Option<u64>> {
+        let (_, query) = self.reads.oldest_watcher(key)?;
         let is_ready = !matches!(self.machine.watch(query), Watched::Wait(_));
         is_ready.then(|| self.machine.first_ready(query))
     }

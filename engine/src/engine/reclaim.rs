@@ -12,14 +12,14 @@ use crate::record::{EntryKind, RecordBuilder};
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
 
-/// The pause between snapshots while disk space is short. The time to write one at `SHORTAGE_BYTES_PER_US` is added.
-const SHORTAGE_PAUSE: Micros = Micros::from_secs(1);
+/// The pause between snapshots while disk space is short. The time to write one at `SNAPSHOT_WRITE_BYTES_PER_US` is added.
+const LOW_SPACE_SNAPSHOT_INTERVAL: Micros = Micros::from_secs(1);
 /// The assumed speed of writing a snapshot: 16 MB a second.
-const SHORTAGE_BYTES_PER_US: u64 = 16;
+const SNAPSHOT_WRITE_BYTES_PER_US: u64 = 16;
 
 /// Rate limiting for the extra snapshots that free disk space while the cluster is short of it.
 #[derive(Debug, Default)]
-pub(super) struct Reclaim {
+pub(super) struct ReclaimSchedule {
     /// The earliest time for the next snapshot.
     next_at: Micros,
     /// The index of the last tick entry that this member appended so that a new snapshot could be taken.
@@ -32,20 +32,22 @@ impl<S: StateMachine> Engine<S> {
     pub(crate) fn reclaim_space(&mut self, now: Micros, archived_bytes: impl Fn(LogIndex) -> u64) {
         let snapshot_bytes = self.snapshots.newest_bytes();
         // Request no snapshot unless the disk has room for it: a failed write would block all other writes.
-        let is_possible =
-            self.snapshots.is_idle() && self.space.fits(snapshot_bytes) && !self.backups.is_any();
+        let is_possible = self.snapshots.is_idle()
+            && self.space.has_free_bytes(snapshot_bytes)
+            && !self.backups.is_in_progress();
         if !is_possible || self.applied_index <= self.snapshot_index() {
             return;
         }
-        self.note_body_changes();
+        self.collect_body_changes();
         // Take a snapshot once the unreferenced archived bytes reach the size of one snapshot interval. Each logged
         // byte becomes unreferenced only once, so this rule at most doubles the cost of snapshots.
         let is_worth_it =
             self.live.dead_bytes(archived_bytes) >= self.snapshots.interval_bytes(&self.limits);
         if is_worth_it || self.is_reclaim_urgent(now) {
-            self.snapshots.want(self.applied_index);
-            self.reclaim.next_at =
-                now + SHORTAGE_PAUSE + Micros(snapshot_bytes / SHORTAGE_BYTES_PER_US);
+            self.snapshots.request_covering(self.applied_index);
+            self.reclaim.next_at = now
+                + LOW_SPACE_SNAPSHOT_INTERVAL
+                + Micros(snapshot_bytes / SNAPSHOT_WRITE_BYTES_PER_US);
         }
     }
 

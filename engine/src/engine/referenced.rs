@@ -22,7 +22,7 @@ const BODY_CHANGES_INTERVAL: u64 = 64;
 
 /// The set of referenced entries.
 #[derive(Debug, Default)]
-pub(super) struct Referenced {
+pub(super) struct ReferencedEntries {
     /// The last entry before the log.
     base: LogIndex,
     /// The number of the first word in `words`, a bitmap with one bit per log entry. A bit is set while the state
@@ -40,13 +40,13 @@ pub(super) struct Referenced {
     noted_index: LogIndex,
     /// A reusable buffer for collecting the state machine's changes.
     changes: BodyChanges,
-    pass: Option<Pass>,
+    pass: Option<PurgeProgress>,
 }
 
 /// The progress of an incremental log purge. It first scans the sessions' cached replies for references, then releases
 /// archived entries and advances the log's start.
 #[derive(Debug)]
-struct Pass {
+struct PurgeProgress {
     /// The log's first index once the purge is complete.
     first: LogIndex,
     /// The next slot of the session table to scan for cached replies.
@@ -67,7 +67,7 @@ pub(super) struct ArchiveChanges {
     pub(super) release: Vec<LogIndex>,
 }
 
-impl Referenced {
+impl ReferencedEntries {
     /// Builds the set for a log that begins after `base`, a state that refers to `entries` (ascending), and replies
     /// that refer to `pinned`.
     fn restored(base: LogIndex, entries: &[LogIndex], pinned: &BTreeSet<LogIndex>) -> Self {
@@ -79,14 +79,14 @@ impl Referenced {
     }
 
     /// Builds the set for a log that begins after `base`, and replies that refer to `pinned`. The caller then adds the
-    /// state machine's entries with [`name`](Self::name).
+    /// state machine's entries with [`mark_referenced`](Self::name).
     pub(super) fn with_pinned(base: LogIndex, mut pinned: BTreeSet<LogIndex>) -> Self {
         pinned.split_off(&base.next());
         Self { ended: pinned, ..Self::restored(base, &[], &BTreeSet::new()) }
     }
 
     /// Marks the entry as referenced by the state machine.
-    pub(super) fn name(&mut self, index: LogIndex) {
+    pub(super) fn mark_referenced(&mut self, index: LogIndex) {
         if index > self.base {
             self.set(index, true);
         } else {
@@ -95,7 +95,10 @@ impl Referenced {
     }
 
     /// The archived entries from `from` on to which the state machine does not refer.
-    pub(super) fn only_pinned_from(&self, from: LogIndex) -> impl Iterator<Item = LogIndex> {
+    pub(super) fn unreferenced_archived_from(
+        &self,
+        from: LogIndex,
+    ) -> impl Iterator<Item = LogIndex> {
         self.ended.range(from..).copied()
     }
 
@@ -119,7 +122,7 @@ impl Referenced {
     }
 
     fn take(&mut self, changes: &mut BodyChanges) {
-        changes.begun.drain(..).for_each(|index| self.name(index));
+        changes.begun.drain(..).for_each(|index| self.mark_referenced(index));
         for index in changes.ended.drain(..) {
             if let Some(pass) = self.pass.as_mut().filter(|pass| index < pass.first) {
                 pass.pinned.insert(index);
@@ -147,17 +150,17 @@ impl Referenced {
     }
 
     /// Whether the state machine refers to the entry. The entry must be applied, and archived if it precedes the log.
-    pub(super) fn is_named(&self, index: LogIndex) -> bool {
+    pub(super) fn is_referenced(&self, index: LogIndex) -> bool {
         if index > self.base { self.is_set(index) } else { !self.ended.contains(&index) }
     }
 
     /// Returns the state of the purge that makes `first` the log's first entry, starting it if it is not in progress.
-    fn begin_or_resume_purge(&mut self, first: LogIndex) -> &mut Pass {
+    fn begin_or_resume_purge(&mut self, first: LogIndex) -> &mut PurgeProgress {
         if self.pass.as_ref().is_none_or(|pass| pass.first != first) {
             (self.dead_bytes, self.unweighed, self.pass) = (0, Vec::new(), None);
         }
         let (slot, release_from) = (Some(0), Some(LogIndex::ZERO));
-        self.pass.get_or_insert_with(|| Pass {
+        self.pass.get_or_insert_with(|| PurgeProgress {
             first,
             slot,
             release_from,
@@ -185,13 +188,13 @@ impl Referenced {
             let mut dead = self.ended.range(from..).copied();
             changes.release.extend(dead.by_ref().take(ration));
             pass.release_from = dead.next();
-            work.charge_rationed(changes.release.len() as u64, ration as u64);
+            work.charge_with_limit(changes.release.len() as u64, ration as u64);
             changes.release.retain(|index| !pass.pinned.contains(*index));
             changes.release.iter().for_each(|index| _ = self.ended.remove(index));
         }
         let before = self.base.next();
         let first = pass.first.min(LogIndex(before.0 + ration as u64));
-        work.charge_rationed(first.0.saturating_sub(before.0), ration as u64);
+        work.charge_with_limit(first.0.saturating_sub(before.0), ration as u64);
         for index in (before.0..first.0).map(LogIndex) {
             if self.is_set(index) {
                 changes.keep.push(index);
@@ -214,16 +217,16 @@ impl Referenced {
 
 impl<S: StateMachine> Engine<S> {
     /// Collects the state machine's changes to the set of referenced entries, if many may have accumulated.
-    pub(super) fn note_many_body_changes(&mut self) {
+    pub(super) fn collect_body_changes_if_many(&mut self) {
         let is_busy =
             !self.machine.is_tidy() || self.turn.applying.units() >= BODY_CHANGES_INTERVAL;
         if is_busy || self.applied_index.0 - self.live.noted_index.0 >= BODY_CHANGES_INTERVAL {
-            self.note_body_changes();
+            self.collect_body_changes();
         }
     }
 
     /// Updates the set of referenced entries with the state machine's changes since the last call.
-    pub(super) fn note_body_changes(&mut self) {
+    pub(super) fn collect_body_changes(&mut self) {
         self.live.noted_index = self.applied_index;
         self.machine.take_body_changes(&mut self.live.changes);
         let mut changes = core::mem::take(&mut self.live.changes);
@@ -235,11 +238,11 @@ impl<S: StateMachine> Engine<S> {
     /// ascending.
     pub(super) fn rebuild_referenced(&mut self, base: LogIndex) -> Vec<LogIndex> {
         // Drain pending changes, so that only later ones reach the rebuilt set.
-        self.note_body_changes();
+        self.collect_body_changes();
         let mut entries = Vec::new();
         self.machine.live_entries(&mut entries);
-        let pinned = self.pinned_until(LogIndex(u64::MAX));
-        self.live = Referenced::restored(base, &entries, &pinned);
+        let pinned = self.pinned_entries_up_to(LogIndex(u64::MAX));
+        self.live = ReferencedEntries::restored(base, &entries, &pinned);
         self.live.noted_index = self.applied_index;
         entries.extend(pinned);
         entries.retain(|index| *index <= base);
@@ -251,7 +254,7 @@ impl<S: StateMachine> Engine<S> {
     /// Does one turn's worth of purging the log before `first`. Returns `None` while it is still scanning the cached
     /// replies.
     pub(super) fn continue_purge(&mut self, first: LogIndex) -> Option<ArchiveChanges> {
-        self.note_body_changes();
+        self.collect_body_changes();
         let pass = self.live.begin_or_resume_purge(first);
         let (mut searched, mut bodies) = (0, Vec::new());
         while let Some(slot) = pass.slot {
@@ -269,18 +272,18 @@ impl<S: StateMachine> Engine<S> {
                 entries.filter(|index| *index < first).for_each(|index| pass.pinned.insert(index));
             }
             let ration = if searched < PASSED_PER_TURN_MAX.get() { count } else { 0 };
-            self.work.charge_rationed(count as u64, ration as u64);
+            self.work.charge_with_limit(count as u64, ration as u64);
             searched += count;
         }
-        let awaited = self.bodies.awaited().take_while(|index| *index < first);
+        let awaited = self.bodies.awaited_entries().take_while(|index| *index < first);
         awaited.for_each(|index| pass.pinned.insert(index));
         Some(self.live.purge_slice(&self.work))
     }
 
     /// The entries up to `last` that cached replies or pending responses refer to.
-    pub(super) fn pinned_until(&self, last: LogIndex) -> BTreeSet<LogIndex> {
+    pub(super) fn pinned_entries_up_to(&self, last: LogIndex) -> BTreeSet<LogIndex> {
         let mut pinned = self.reply_entries_until(last);
-        pinned.extend(self.bodies.awaited().take_while(|index| *index <= last));
+        pinned.extend(self.bodies.awaited_entries().take_while(|index| *index <= last));
         pinned
     }
 
@@ -319,7 +322,11 @@ mod tests {
         indices(numbers).into_iter().collect()
     }
 
-    fn pass(live: &mut Referenced, first: LogIndex, pinned: &BTreeSet<LogIndex>) -> ArchiveChanges {
+    fn pass(
+        live: &mut ReferencedEntries,
+        first: LogIndex,
+        pinned: &BTreeSet<LogIndex>,
+    ) -> ArchiveChanges {
         pinned.iter().for_each(|index| live.begin_or_resume_purge(first).pinned.insert(*index));
         live.begin_or_resume_purge(first);
         live.purge_slice(&Meter::default())
@@ -328,7 +335,7 @@ mod tests {
     #[test]
     fn what_dies_during_a_pass_is_kept_for_the_next() {
         let far = LogIndex(PASSED_PER_TURN_MAX.get() as u64 + 5);
-        let mut live = Referenced::default();
+        let mut live = ReferencedEntries::default();
         live.take(&mut changes(&[1, far.0], &[]));
         assert_eq!(pass(&mut live, far.next(), &set(&[])).keep, indices(&[1]));
         live.take(&mut changes(&[], &[1, far.0]));
@@ -339,7 +346,7 @@ mod tests {
 
     #[test]
     fn what_is_named_or_pinned_is_kept_when_the_log_passes_it() {
-        let mut live = Referenced::default();
+        let mut live = ReferencedEntries::default();
         live.take(&mut changes(&[1, 2, 63, 64, 130], &[2]));
         let passing = pass(&mut live, LogIndex(65), &set(&[2, 200]));
         assert_eq!(passing, ArchiveChanges { keep: indices(&[1, 2, 63, 64]), release: Vec::new() });
@@ -349,10 +356,11 @@ mod tests {
 
     #[test]
     fn what_ends_before_the_log_is_released_once_nothing_pins_it() {
-        let mut live = Referenced::restored(LogIndex(100), &indices(&[5, 70, 101]), &set(&[7]));
+        let mut live =
+            ReferencedEntries::restored(LogIndex(100), &indices(&[5, 70, 101]), &set(&[7]));
         live.take(&mut changes(&[], &[70]));
-        assert!(live.is_named(LogIndex(5)) && live.is_named(LogIndex(101)));
-        assert!(!live.is_named(LogIndex(70)) && !live.is_named(LogIndex(7)));
+        assert!(live.is_referenced(LogIndex(5)) && live.is_referenced(LogIndex(101)));
+        assert!(!live.is_referenced(LogIndex(70)) && !live.is_referenced(LogIndex(7)));
         assert_eq!(pass(&mut live, LogIndex(101), &set(&[7, 70])).release, []);
         assert_eq!(pass(&mut live, LogIndex(101), &set(&[7])).release, indices(&[70]));
         assert_eq!(pass(&mut live, LogIndex(101), &set(&[])).release, indices(&[7]));
@@ -361,13 +369,18 @@ mod tests {
     #[test]
     fn a_log_may_begin_anywhere_within_a_word() {
         for base in 0..200 {
-            let mut live =
-                Referenced::restored(LogIndex(base), &indices(&[base + 1, base + 64]), &set(&[]));
-            assert!(live.is_named(LogIndex(base + 1)) && !live.is_named(LogIndex(base + 2)));
+            let mut live = ReferencedEntries::restored(
+                LogIndex(base),
+                &indices(&[base + 1, base + 64]),
+                &set(&[]),
+            );
+            assert!(
+                live.is_referenced(LogIndex(base + 1)) && !live.is_referenced(LogIndex(base + 2))
+            );
             let passing = pass(&mut live, LogIndex(base + 65), &BTreeSet::new());
             assert_eq!(passing.keep, indices(&[base + 1, base + 64]));
             live.take(&mut changes(&[base + 65], &[]));
-            assert!(live.is_named(LogIndex(base + 65)));
+            assert!(live.is_referenced(LogIndex(base + 65)));
         }
     }
 }

@@ -23,8 +23,8 @@
 //!
 //! Little-endian. Next: `referenced` for when an entry is released, `storage::archive` for how its space is reclaimed.
 
-use super::apply::Unappliable;
-use super::fetches::{Purpose, body_of};
+use super::apply::ApplyError;
+use super::fetches::{FetchPurpose, body_of};
 use super::{Effect, Effects, Engine};
 use crate::block;
 use crate::encoding::reader::Reader;
@@ -41,11 +41,11 @@ const PAYLOAD_VERSION: u8 = 1;
 /// The header before each body in a payload.
 const ITEM_HEADER_BYTES: usize = 16;
 
-/// An entry is sparse if less than 1/`SPARSE` of its bytes is live.
-const SPARSE: u64 = 2;
-/// Replaces `SPARSE` while this node is short of space: only much emptier entries are relocated, since copying uses
+/// An entry is sparse if less than 1/`SPARSE_DIVISOR` of its bytes is live.
+const SPARSE_DIVISOR: u64 = 2;
+/// Replaces `SPARSE_DIVISOR` while this node is short of space: only much emptier entries are relocated, since copying uses
 /// space before it frees any.
-const SPARSE_WHEN_SHORT: u64 = 8;
+const SPARSE_DIVISOR_LOW_SPACE: u64 = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 enum Stage {
@@ -85,7 +85,7 @@ impl Relocation {
     }
 
     /// Ends the search for sparse entries. If they have too few dead bytes, they are left for a later pass.
-    fn end_weighing(&mut self, dead_bytes_min: u64) {
+    fn finish_sparse_scan(&mut self, dead_bytes_min: u64) {
         let is_worth_it = self.dead_bytes > dead_bytes_min;
         self.stage = if is_worth_it { Stage::Moving } else { Stage::Resting };
     }
@@ -96,7 +96,7 @@ impl Relocation {
     }
 
     /// Moves collected bodies into `payload`, up to the target size of a relocation entry.
-    fn fill(&mut self, payload: &mut Vec<u8>) {
+    fn fill_payload(&mut self, payload: &mut Vec<u8>) {
         payload.push(PAYLOAD_VERSION);
         while !bounds::RELOCATION_BYTES_TARGET.is_reached_by(payload.len())
             && let Some((from, body)) = self.bodies.pop_front()
@@ -112,7 +112,7 @@ impl Relocation {
 }
 
 /// One relocated body, as parsed from the payload of a relocation entry.
-struct Moved<'a> {
+struct RelocatedBody<'a> {
     from: Position,
     /// Bytes from the start of the payload.
     offset: u32,
@@ -120,7 +120,7 @@ struct Moved<'a> {
 }
 
 /// The bodies in a relocation payload, in order; `None` if it is malformed.
-fn moved(payload: &[u8]) -> Option<Vec<Moved<'_>>> {
+fn parse_relocated_bodies(payload: &[u8]) -> Option<Vec<RelocatedBody<'_>>> {
     let mut reader = Reader(payload);
     if reader.array()? != [PAYLOAD_VERSION] {
         return None;
@@ -131,7 +131,7 @@ fn moved(payload: &[u8]) -> Option<Vec<Moved<'_>>> {
         let from = Position { index, offset: u32::from_le_bytes(reader.array()?) };
         let len = u32::from_le_bytes(reader.array()?);
         let offset = u32::try_from(payload.len() - reader.0.len()).ok()?;
-        all.push(Moved { from, offset, body: reader.slice(u64::from(len))? });
+        all.push(RelocatedBody { from, offset, body: reader.slice(u64::from(len))? });
     }
     Some(all)
 }
@@ -156,7 +156,7 @@ fn bodies_in<S: StateMachine>(record: &Record) -> Vec<BodyRef> {
             }
         }
         EntryKind::Relocation => {
-            let moved = moved(record.payload()).unwrap_or_default();
+            let moved = parse_relocated_bodies(record.payload()).unwrap_or_default();
             moved.iter().for_each(|it| push(it.offset as usize, it.body.len()));
         }
         EntryKind::Noop | EntryKind::Tick | EntryKind::Membership | EntryKind::Space => {}
@@ -176,22 +176,22 @@ impl<S: StateMachine> Engine<S> {
         }
         match self.relocation.stage {
             Stage::Resting => {}
-            Stage::Weighing(at) => self.weigh(at, effects),
+            Stage::Weighing(at) => self.scan_for_sparse_entries(at, effects),
             Stage::Moving if self.is_relocation_ready() => self.move_bodies(now, effects),
             Stage::Moving => {}
         }
     }
 
-    fn weigh(&mut self, at: usize, effects: &mut Effects<S>) {
+    fn scan_for_sparse_entries(&mut self, at: usize, effects: &mut Effects<S>) {
         let mut entries = Vec::new();
         if !self.machine.weigh_entries(at, &mut entries) {
-            return self.relocation.end_weighing(self.limits.slack_bytes / 8);
+            return self.relocation.finish_sparse_scan(self.limits.slack_bytes / 8);
         }
         self.relocation.stage = Stage::Weighing(at + 1);
         let base = self.live.base();
         entries.retain(|(index, _)| *index <= base && !self.repair.is_missing(*index));
-        let is_short = self.room().is_short;
-        let parts = if is_short { SPARSE_WHEN_SHORT } else { SPARSE };
+        let is_short = self.disk_space().is_short;
+        let parts = if is_short { SPARSE_DIVISOR_LOW_SPACE } else { SPARSE_DIVISOR };
         if !entries.is_empty() {
             effects.push(Effect::Weigh { entries, parts });
         }
@@ -225,10 +225,14 @@ impl<S: StateMachine> Engine<S> {
             && relocation.budget_bytes > 0;
         let next = if has_room { relocation.sparse.pop_first() } else { None };
         if let Some(index) = next {
-            let Some(record) = self.in_memory(index).cloned() else {
+            let Some(record) = self.record_in_memory(index).cloned() else {
                 self.relocation.is_reading = true;
                 let (run, bytes_max) = (index..index.next(), RECORD_PAYLOAD_BYTES_MAX);
-                return effects.push(self.fetches.entries(Purpose::Relocation, run, bytes_max));
+                return effects.push(self.fetches.entries(
+                    FetchPurpose::Relocation,
+                    run,
+                    bytes_max,
+                ));
             };
             return self.collect_bodies(&record);
         }
@@ -237,7 +241,7 @@ impl<S: StateMachine> Engine<S> {
             return;
         }
         let mut builder = RecordBuilder::default();
-        relocation.fill(builder.payload_mut());
+        relocation.fill_payload(builder.payload_mut());
         self.relocation.appended = self.append(now, builder, EntryKind::Relocation);
     }
 
@@ -261,10 +265,11 @@ impl<S: StateMachine> Engine<S> {
 
     /// Applies a committed relocation entry: tells the state machine the new position of each body.
     #[cold]
-    pub(super) fn apply_relocation(&mut self, record: &Record) -> Result<(), Unappliable> {
+    pub(super) fn apply_relocation(&mut self, record: &Record) -> Result<(), ApplyError> {
         let index = record.index();
-        let moved = moved(record.payload()).ok_or("it moves bodies in an unknown way")?;
-        for Moved { from, offset, body } in moved {
+        let moved =
+            parse_relocated_bodies(record.payload()).ok_or("it moves bodies in an unknown way")?;
+        for RelocatedBody { from, offset, body } in moved {
             let (term, log_time) = (record.term(), record.hlc());
             self.machine.relocate(from, CommandContext { term, index, log_time, offset }, body);
         }

@@ -25,10 +25,10 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 /// The back-off after requests that made no progress.
-const PAUSE: Micros = Micros::from_millis(200);
+const REPAIR_BACKOFF: Micros = Micros::from_millis(200);
 
 /// The interval between searches for lost entries.
-const LOST_PAUSE: Micros = Micros::from_secs(10);
+const LOST_ENTRY_RETRY_INTERVAL: Micros = Micros::from_secs(10);
 
 /// The missing entries, and the state of the search for them.
 #[derive(Debug, Default)]
@@ -41,11 +41,11 @@ pub(super) struct Repair {
     /// Fetched records that are being written, with their sizes.
     archiving: BTreeMap<LogIndex, usize>,
     archiving_bytes: usize,
-    asked: Option<Asked>,
-    /// The member to ask next, as an index into `Engine::sources`.
+    asked: Option<InFlightRequest>,
+    /// The member to ask next, as an index into `Engine::repair_peers`.
     turn: usize,
     /// For each missing entry: the members that reported lacking it in the current round of requests.
-    absent: BTreeMap<LogIndex, Absence>,
+    absent: BTreeMap<LogIndex, AbsenceReports>,
     /// No request is sent before this time.
     rests_until: Micros,
     pub(super) count: RepairCount,
@@ -53,14 +53,14 @@ pub(super) struct Repair {
 
 /// The repair request in flight: the member that was asked, and the timeout.
 #[derive(Debug)]
-struct Asked {
+struct InFlightRequest {
     to: NodeId,
     until: Micros,
 }
 
 /// The negative responses received so far for one missing entry.
 #[derive(Debug, Default)]
-struct Absence {
+struct AbsenceReports {
     /// The members that lack the entry.
     nodes: BTreeSet<NodeId>,
     /// The highest applied index among those members. They may lack the entry only because their state no longer needs
@@ -83,14 +83,14 @@ impl Repair {
 
     /// Extends the timeout of the request to `node`, from which a long message is arriving: that message may be the
     /// response, or delay it.
-    pub(super) fn wait_for(&mut self, node: NodeId, until: Micros) {
+    pub(super) fn extend_request_timeout(&mut self, node: NodeId, until: Micros) {
         if let Some(asked) = self.asked.as_mut().filter(|asked| asked.to == node) {
             asked.until = until;
         }
     }
 
     /// Records that the store has been checked for all needed entries.
-    pub(super) fn on_settled(&mut self) {
+    pub(super) fn on_store_checked(&mut self) {
         self.wants_settling = false;
     }
 
@@ -154,17 +154,22 @@ impl Repair {
             Some(asked) => Some(asked.until),
             // While too many repaired bytes wait for the disk, no deadline is needed: the store's next completion
             // causes a turn.
-            None => self.has_room().then_some(self.rests_until),
+            None => self.has_write_capacity().then_some(self.rests_until),
         }
     }
 
-    fn has_room(&self) -> bool {
+    fn has_write_capacity(&self) -> bool {
         !bounds::REPAIR_WAITING_BYTES_MAX.is_reached_by(self.archiving_bytes)
     }
 
     /// Selects the missing entries to request from `node`, as many as fit into one request. Those in `urgent` take
     /// priority.
-    fn wanted_of(&self, node: NodeId, urgent: &[LogIndex], last: LogIndex) -> Vec<LogIndex> {
+    fn entries_to_request(
+        &self,
+        node: NodeId,
+        urgent: &[LogIndex],
+        last: LogIndex,
+    ) -> Vec<LogIndex> {
         let is_wanted = |index: &LogIndex| {
             let is_absent = self.absent.get(index).is_some_and(|it| it.nodes.contains(&node));
             *index <= last && !is_absent && !self.archiving.contains_key(index)
@@ -198,7 +203,7 @@ impl<S: StateMachine> Engine<S> {
     /// Records that these entries are missing from the store.
     pub(super) fn on_missing(&mut self, indices: &[LogIndex]) {
         // Ignore reports in the early stages of a snapshot install, whose last stage finds all missing entries anyway.
-        if !self.is_installing() || self.is_settling() {
+        if !self.is_installing() || self.is_checking_for_missing_entries() {
             self.repair.note_missing(indices);
         }
     }
@@ -218,7 +223,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// After a purge: stops searching for entries that were released, or purged and not kept.
-    pub(super) fn give_up_missing(
+    pub(super) fn forget_purged_missing_entries(
         &mut self,
         purged: Range<LogIndex>,
         kept: &[LogIndex],
@@ -234,7 +239,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// The members to request missing entries from: first the leader, which is likely to be up to date, then the
     /// others.
-    fn sources(&self) -> Vec<NodeId> {
+    fn repair_peers(&self) -> Vec<NodeId> {
         let (me, leader) = (self.raft.node(), self.raft.leader());
         let members = self.raft.membership().members().iter().map(|member| member.node);
         let mut sources: Vec<NodeId> = members.filter(|node| *node != me).collect();
@@ -243,11 +248,11 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Requests missing entries, unless a request is in flight.
-    pub(super) fn pull(&mut self, now: Micros, effects: &mut Effects<S>) {
+    pub(super) fn request_missing_entries(&mut self, now: Micros, effects: &mut Effects<S>) {
         if self.repair.missing.is_empty() {
             return;
         }
-        let sources = self.sources();
+        let sources = self.repair_peers();
         if self.repair.asked.as_ref().is_some_and(|asked| now < asked.until) {
             return;
         }
@@ -256,15 +261,15 @@ impl<S: StateMachine> Engine<S> {
             self.repair.turn += 1;
             self.forget_unreferenced(effects);
         }
-        if now < self.repair.rests_until || !self.repair.has_room() {
+        if now < self.repair.rests_until || !self.repair.has_write_capacity() {
             return;
         }
         let urgent: Vec<LogIndex> =
-            self.bodies.awaited().chain([self.applied_index.next()]).collect();
+            self.bodies.awaited_entries().chain([self.applied_index.next()]).collect();
         for at in 0..sources.len() {
             let turn = (self.repair.turn + at) % sources.len();
             let to = sources[turn];
-            let indices = self.repair.wanted_of(to, &urgent, self.raft.commit_index());
+            let indices = self.repair.entries_to_request(to, &urgent, self.raft.commit_index());
             if !indices.is_empty() {
                 if silent.is_some_and(|silent| turn <= silent) {
                     // Only members that did not respond are left to ask. Those that lacked the entries may have
@@ -272,8 +277,8 @@ impl<S: StateMachine> Engine<S> {
                     self.repair.absent.clear();
                 }
                 self.repair.turn = turn;
-                let until = now + self.patience();
-                self.repair.asked = Some(Asked { to, until });
+                let until = now + self.double_election_timeout();
+                self.repair.asked = Some(InFlightRequest { to, until });
                 let body = Body::RecordsRequest { indices };
                 let message = Message { term: self.raft.term(), body };
                 return effects.push(Effect::Send { to, message });
@@ -285,12 +290,12 @@ impl<S: StateMachine> Engine<S> {
     /// Forgets missing entries that the state no longer refers to; other members may have released them too. A read
     /// that still waits for one saw an earlier state, and must be retried.
     fn forget_unreferenced(&mut self, effects: &mut Effects<S>) {
-        self.note_body_changes();
+        self.collect_body_changes();
         let base = self.live.base();
         let before_log = self.repair.missing.iter_from(LogIndex::ZERO);
         let before_log = before_log.take_while(|index| *index <= base);
         let mut ended: Vec<LogIndex> =
-            before_log.filter(|index| !self.live.is_named(*index)).collect();
+            before_log.filter(|index| !self.live.is_referenced(*index)).collect();
         if ended.is_empty() {
             return;
         }
@@ -298,7 +303,7 @@ impl<S: StateMachine> Engine<S> {
         ended.retain(|index| !replied.contains(index));
         for index in ended {
             self.repair.forget(index);
-            self.refuse_bodies(index, false, effects);
+            self.fail_responses_needing(index, false, effects);
         }
     }
 
@@ -306,8 +311,9 @@ impl<S: StateMachine> Engine<S> {
     /// reported as lost.
     fn end_search_round(&mut self, now: Micros, sources: &[NodeId], effects: &mut Effects<S>) {
         self.forget_unreferenced(effects);
-        let is_everybodys = |absence: &Absence| sources.iter().all(|n| absence.nodes.contains(n));
-        let alone = Absence::default();
+        let is_everybodys =
+            |absence: &AbsenceReports| sources.iter().all(|n| absence.nodes.contains(n));
+        let alone = AbsenceReports::default();
         let commit_index = self.raft.commit_index();
         let mut gone = Vec::new();
         for index in self.repair.missing.iter_from(LogIndex::ZERO) {
@@ -332,17 +338,19 @@ impl<S: StateMachine> Engine<S> {
             }
             if index > self.raft.base().index && !is_unapplied {
                 // Replication cannot get a follower past this entry. A new snapshot moves the log's start beyond it.
-                self.snapshots.want(self.applied_index);
+                self.snapshots.request_covering(self.applied_index);
             }
-            let is_needed = is_unapplied || self.live.is_named(index) || replied.contains(&index);
+            let is_needed =
+                is_unapplied || self.live.is_referenced(index) || replied.contains(&index);
             if is_needed && self.repair.lost.insert(index) {
                 effects.push(Effect::Event(Event::Lost { index }));
-                self.refuse_bodies(index, true, effects);
+                self.fail_responses_needing(index, true, effects);
             }
         }
         self.repair.absent.clear();
         let is_open = self.repair.missing() > 0;
-        self.repair.rests_until = now + if is_open { PAUSE } else { LOST_PAUSE };
+        self.repair.rests_until =
+            now + if is_open { REPAIR_BACKOFF } else { LOST_ENTRY_RETRY_INTERVAL };
     }
 
     /// Whether this member's state is at least as new as `applied`, another member's applied index. If that is 0
@@ -376,7 +384,9 @@ impl<S: StateMachine> Engine<S> {
         }
         let mut taken = Vec::new();
         for record in records {
-            if self.is_wanted(&record) && !self.repair.archiving.contains_key(&record.index()) {
+            if self.is_missing_committed_record(&record)
+                && !self.repair.archiving.contains_key(&record.index())
+            {
                 let bytes = record.bytes().len();
                 self.repair.archiving.insert(record.index(), bytes);
                 self.repair.archiving_bytes += bytes;
@@ -389,7 +399,7 @@ impl<S: StateMachine> Engine<S> {
             effects.push(Effect::Archive { records: taken });
         } else if is_answer && !is_news {
             self.repair.turn += 1;
-            self.repair.rests_until = now + PAUSE;
+            self.repair.rests_until = now + REPAIR_BACKOFF;
         }
     }
 
@@ -414,7 +424,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Whether this is the record of a missing committed entry. Its checksum was verified on receipt, and the sender is
     /// trusted to send the right record, as in replication. Its term must match, if known here.
-    fn is_wanted(&self, record: &Record) -> bool {
+    fn is_missing_committed_record(&self, record: &Record) -> bool {
         let index = record.index();
         let term = self.known_term(index);
         self.repair.missing.contains(index)

@@ -61,7 +61,7 @@ impl RepairCount {
 impl<S: StateMachine> Engine<S> {
     /// Handles a damaged snapshot file by requesting a new snapshot at once.
     pub(super) fn on_snapshot_damaged(&mut self, index: LogIndex) {
-        self.snapshots.want(index);
+        self.snapshots.request_covering(index);
         self.repair.count.outdated = self.raft.snapshot().map(|meta| meta.last.index);
         self.repair.count.mark_pending();
     }

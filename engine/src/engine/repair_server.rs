@@ -3,7 +3,7 @@
 //! Owns the reads for them, one request per member at a time. A further request is dropped, and the member retries.
 //! Next: `repair` for the other side.
 
-use super::fetches::{Purpose, take_run};
+use super::fetches::{FetchPurpose, take_consecutive_range};
 use super::{Effect, Effects, Engine};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::bounds;
@@ -16,11 +16,11 @@ use alloc::vec::Vec;
 /// The requests being served, by requesting member.
 #[derive(Debug, Default)]
 pub(super) struct RepairServer {
-    under_way: BTreeMap<NodeId, Serving>,
+    under_way: BTreeMap<NodeId, RepairResponseBuilder>,
 }
 
 #[derive(Debug, Default)]
-struct Serving {
+struct RepairResponseBuilder {
     indices: Vec<LogIndex>,
     /// How many of `indices` are handled.
     done: usize,
@@ -29,7 +29,7 @@ struct Serving {
     absent: Vec<LogIndex>,
 }
 
-impl Serving {
+impl RepairResponseBuilder {
     fn take(&mut self, record: Record) {
         self.bytes += record.bytes().len();
         self.records.push(record);
@@ -53,11 +53,20 @@ impl<S: StateMachine> Engine<S> {
         if self.serving.under_way.contains_key(&from) {
             return;
         }
-        self.continue_serving(from, Serving { indices, ..Serving::default() }, effects);
+        self.continue_serving(
+            from,
+            RepairResponseBuilder { indices, ..RepairResponseBuilder::default() },
+            effects,
+        );
     }
 
     /// Collects cached records, then starts the next disk read or sends the answer.
-    fn continue_serving(&mut self, to: NodeId, mut serving: Serving, effects: &mut Effects<S>) {
+    fn continue_serving(
+        &mut self,
+        to: NodeId,
+        mut serving: RepairResponseBuilder,
+        effects: &mut Effects<S>,
+    ) {
         while let Some(index) = serving.indices.get(serving.done).copied() {
             // Stop when the message is full, or at an entry not known to be committed, which may still be replaced.
             let is_full = bounds::APPEND_BYTES_TARGET.is_reached_by(serving.bytes);
@@ -66,17 +75,21 @@ impl<S: StateMachine> Engine<S> {
             }
             if self.repair.is_missing(index) {
                 serving.mark_absent(index);
-            } else if let Some(record) = self.in_memory(index) {
+            } else if let Some(record) = self.record_in_memory(index) {
                 serving.take(record.clone());
             } else {
                 let mut rest = serving.indices[serving.done..].iter().peekable();
-                let run = take_run(&mut rest).expect("`index` is left");
+                let run = take_consecutive_range(&mut rest).expect("`index` is left");
                 let bytes_max = bounds::APPEND_BYTES_TARGET.get() - serving.bytes;
                 self.serving.under_way.insert(to, serving);
-                return effects.push(self.fetches.entries(Purpose::Member(to), run, bytes_max));
+                return effects.push(self.fetches.entries(
+                    FetchPurpose::Member(to),
+                    run,
+                    bytes_max,
+                ));
             }
         }
-        self.answer_member(to, serving, effects);
+        self.send_repair_response(to, serving, effects);
     }
 
     /// Completes a read for `to`; `records` is empty if the store lacks the first entry.
@@ -101,13 +114,18 @@ impl<S: StateMachine> Engine<S> {
             }
         }
         if serving.done == done {
-            return self.answer_member(to, serving, effects);
+            return self.send_repair_response(to, serving, effects);
         }
         self.continue_serving(to, serving, effects);
     }
 
-    fn answer_member(&self, to: NodeId, serving: Serving, effects: &mut Effects<S>) {
-        let Serving { records, absent, .. } = serving;
+    fn send_repair_response(
+        &self,
+        to: NodeId,
+        serving: RepairResponseBuilder,
+        effects: &mut Effects<S>,
+    ) {
+        let RepairResponseBuilder { records, absent, .. } = serving;
         let body = Body::Records { records, absent, applied: self.applied_index };
         effects.push(Effect::Send { to, message: Message { term: self.raft.term(), body } });
     }

@@ -34,7 +34,7 @@ pub(super) struct Snapshots {
     /// Whether the state machine is getting ready for a snapshot. No entry is applied meanwhile.
     pub(super) is_preparing: bool,
     /// The snapshot being serialised.
-    writing: Option<Writing>,
+    writing: Option<SnapshotInProgress>,
     /// The snapshot being saved to disk.
     saving: Option<SnapshotMeta>,
     /// If a snapshot was explicitly requested: the entry that it must cover.
@@ -42,14 +42,14 @@ pub(super) struct Snapshots {
     /// The log's new first index, while a purge up to it is pending.
     purge: Option<LogIndex>,
     pub(super) log_sizes: LogSizes,
-    sink: Sink,
+    sink: SnapshotSink,
     /// Whether too many snapshot bytes are queued for writing, so that serialising must pause.
     is_disk_behind: bool,
 }
 
 /// A partly serialised snapshot.
 #[derive(Debug)]
-struct Writing {
+struct SnapshotInProgress {
     /// The snapshot's metadata. Its `bytes` field counts only the chunks that were already output.
     meta: SnapshotMeta,
     /// Serialised bytes that are not output yet.
@@ -65,7 +65,7 @@ struct Writing {
     is_abandoned: bool,
 }
 
-impl Writing {
+impl SnapshotInProgress {
     fn len(&self) -> u64 {
         self.meta.bytes + self.piece.len() as u64
     }
@@ -97,13 +97,13 @@ impl Writing {
 /// The destination of snapshot bytes: either streamed to a replica's store in chunks, or buffered for one
 /// `Effect::SaveSnapshot`.
 #[derive(Debug, Default)]
-struct Sink {
+struct SnapshotSink {
     is_streaming: bool,
     writes: Vec<SnapshotWrite>,
     whole: Vec<u8>,
 }
 
-impl Sink {
+impl SnapshotSink {
     fn push(&mut self, write: SnapshotWrite) {
         match write {
             _ if self.is_streaming => self.writes.push(write),
@@ -139,7 +139,7 @@ impl Snapshots {
             writing.is_abandoned = true;
             let last = writing.meta.last.index;
             self.sink.push(SnapshotWrite::Abandon);
-            self.want(last);
+            self.request_covering(last);
         }
     }
 
@@ -168,7 +168,7 @@ impl Snapshots {
         self.newest_bytes
     }
 
-    pub(super) fn want(&mut self, at_least: LogIndex) {
+    pub(super) fn request_covering(&mut self, at_least: LogIndex) {
         self.wanted = Some(self.wanted.map_or(at_least, |wanted| wanted.max(at_least)));
     }
 
@@ -218,7 +218,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Does one turn's worth of the pending log purge, unless a backup in progress needs the entries.
     fn purge_log(&mut self, effects: &mut Effects<S>) {
-        let Some(goal) = self.snapshots.purge.filter(|_| !self.backups.is_any()) else {
+        let Some(goal) = self.snapshots.purge.filter(|_| !self.backups.is_in_progress()) else {
             return self.live.abandon_purge();
         };
         // Postpone the purge: unsent responses may refer to bodies that no cached reply keeps alive any more.
@@ -228,7 +228,7 @@ impl<S: StateMachine> Engine<S> {
         let before = self.live.base().next();
         let Some(ArchiveChanges { keep, release }) = self.continue_purge(goal) else { return };
         let first = self.live.base().next().min(goal);
-        self.give_up_missing(before..first, &keep, &release);
+        self.forget_purged_missing_entries(before..first, &keep, &release);
         effects.push(Effect::Purge { first, keep, release });
         if !self.live.is_purging() {
             self.snapshots.purge = None;
@@ -267,7 +267,7 @@ impl<S: StateMachine> Engine<S> {
         let agreed = encode_agreed(self.agreement(), time, self.access(), verified_since);
         let meta = self.raft.describe_snapshot(last, self.applied_stamp);
         self.snapshots.sink.push(SnapshotWrite::Begin(Box::new(meta.clone())));
-        self.snapshots.writing = Some(Writing {
+        self.snapshots.writing = Some(SnapshotInProgress {
             meta,
             piece: encoding::encode(&self.space.shortage),
             agreed,
@@ -344,7 +344,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Reports the bytes of snapshots that the store has yet to write.
-    pub(crate) fn note_unwritten(&mut self, bytes: u64) {
+    pub(crate) fn note_unwritten_snapshot_bytes(&mut self, bytes: u64) {
         self.snapshots.is_disk_behind = SNAPSHOT_UNWRITTEN_BYTES_MAX.is_reached_by(bytes);
     }
 

@@ -11,13 +11,13 @@
 //! Never looks at a disk. Next: `replica::space` for where the numbers come from, `raft::space` for the
 //! quorum.
 
-use super::apply::Unappliable;
+use super::apply::ApplyError;
 use super::{Engine, Event};
 use crate::api::{DiskSpace, Rejection, Shortage};
 use crate::block::Block;
 use crate::encoding;
 use crate::ids::{LogIndex, Sequence};
-use crate::record::compat::CONTROL;
+use crate::record::compat::CONTROL_ENTRY_KIND;
 use crate::record::compat::Control;
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
@@ -34,7 +34,7 @@ pub struct Space {
 
 /// Tracks free disk space on this node, and whether the cluster is short of space.
 #[derive(Debug, Default)]
-pub(super) struct SpaceWatch {
+pub(super) struct DiskSpaceState {
     /// This node's space; `None` until it is first reported.
     own: Option<Space>,
     is_short: bool,
@@ -46,9 +46,9 @@ pub(super) struct SpaceWatch {
     appended: Option<LogIndex>,
 }
 
-impl SpaceWatch {
+impl DiskSpaceState {
     /// Whether this node's disk has room for `bytes` more.
-    pub(super) fn fits(&self, bytes: u64) -> bool {
+    pub(super) fn has_free_bytes(&self, bytes: u64) -> bool {
         self.own.is_some_and(|space| !space.is_refusing && space.free_bytes >= bytes)
     }
 
@@ -57,7 +57,7 @@ impl SpaceWatch {
     }
 
     /// Updates whether this node is low on disk space. With hysteresis: the flag is cleared only at twice the reserve.
-    fn judge(&mut self, reserve_bytes: u64) {
+    fn update_is_short(&mut self, reserve_bytes: u64) {
         let Some(Space { free_bytes, is_refusing }) = self.own else { return };
         let enough = if self.is_short { reserve_bytes.saturating_mul(2) } else { reserve_bytes };
         self.is_short = is_refusing || free_bytes < enough;
@@ -86,7 +86,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Whether the disk is rejecting writes because it is full.
-    pub(super) fn is_disk_refusing(&self) -> bool {
+    pub(super) fn is_disk_rejecting_writes(&self) -> bool {
         self.space.own.is_some_and(|space| space.is_refusing)
     }
 
@@ -100,9 +100,9 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Checks this node's free space and, on a leader, the quorum's.
-    pub(super) fn watch_space(&mut self, now: Now) {
+    pub(super) fn check_disk_space(&mut self, now: Now) {
         let reserve_bytes = self.reserve_bytes();
-        self.space.judge(reserve_bytes);
+        self.space.update_is_short(reserve_bytes);
         self.raft.set_short(self.space.is_short);
         if !self.raft.is_leader() {
             (self.space.opinion, self.space.appended) = (None, None);
@@ -118,8 +118,9 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// On a leader: logs the start or the end of a cluster-wide shortage of disk space.
-    pub(super) fn append_space(&mut self, now: Now) {
-        let Some(is_short) = self.space.stable_quorum_shortage(self.patience(), now.monotonic)
+    pub(super) fn append_shortage_change(&mut self, now: Now) {
+        let Some(is_short) =
+            self.space.stable_quorum_shortage(self.double_election_timeout(), now.monotonic)
         else {
             return;
         };
@@ -130,11 +131,11 @@ impl<S: StateMachine> Engine<S> {
         }
         let shortage = is_short.then(|| self.raft.shortage(now.monotonic));
         let write = |out: &mut _| encoding::encode_into(&(Control::Shortage.tag(), shortage), out);
-        self.space.appended = Some(self.append_with(now, CONTROL, write));
+        self.space.appended = Some(self.append_with(now, CONTROL_ENTRY_KIND, write));
     }
 
     /// Applies a committed entry that starts or ends a shortage of disk space.
-    pub(super) fn apply_shortage(&mut self, payload: &[u8]) -> Result<Event, Unappliable> {
+    pub(super) fn apply_shortage(&mut self, payload: &[u8]) -> Result<Event, ApplyError> {
         self.space.shortage = match payload {
             [tag, rest @ ..] if *tag == Control::Shortage.tag() => {
                 encoding::decode("a shortage", rest)?
@@ -148,7 +149,8 @@ impl<S: StateMachine> Engine<S> {
     /// Refuses a block that would add stored data while disk space is short. Retries of applied commands are allowed:
     /// they add nothing, and the client needs their outcome.
     pub(super) fn check_space(&self, now: Now, block: &Block<'_>) -> Result<(), Rejection> {
-        let opinion = self.space.stable_quorum_shortage(self.patience(), now.monotonic);
+        let opinion =
+            self.space.stable_quorum_shortage(self.double_election_timeout(), now.monotonic);
         // Full disks may be unable to commit the entry that declares the shortage, so also refuse on the leader's own
         // assessment.
         if self.space.shortage.is_none() && opinion != Some(true) {
@@ -168,7 +170,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Disk space, for status reports.
-    pub(super) fn room(&self) -> DiskSpace {
+    pub(super) fn disk_space(&self) -> DiskSpace {
         DiskSpace {
             free_bytes: self.space.own.map(|space| space.free_bytes),
             reserve_bytes: self.reserve_bytes(),
@@ -182,9 +184,9 @@ impl<S: StateMachine> Engine<S> {
 mod tests {
     use super::*;
 
-    fn watch(free_bytes: u64) -> SpaceWatch {
+    fn watch(free_bytes: u64) -> DiskSpaceState {
         let own = Some(Space { free_bytes, is_refusing: false });
-        SpaceWatch { own, ..SpaceWatch::default() }
+        DiskSpaceState { own, ..DiskSpaceState::default() }
     }
 
     #[test]
@@ -194,21 +196,21 @@ mod tests {
             [(1_000, false), (999, true), (1_500, true), (1_999, true), (2_000, false)]
         {
             watch.own = Some(Space { free_bytes, is_refusing: false });
-            watch.judge(1_000);
+            watch.update_is_short(1_000);
             assert_eq!(watch.is_short, is_short, "{free_bytes}");
         }
         watch.own = Some(Space { free_bytes: 5_000, is_refusing: true });
-        watch.judge(1_000);
+        watch.update_is_short(1_000);
         assert!(watch.is_short, "a refused write overrides the reported free space");
     }
 
     #[test]
     fn without_a_reserve_only_a_disk_that_refuses_is_short() {
         let mut watch = watch(0);
-        watch.judge(0);
+        watch.update_is_short(0);
         assert!(!watch.is_short);
         watch.own = Some(Space { free_bytes: 0, is_refusing: true });
-        watch.judge(0);
+        watch.update_is_short(0);
         assert!(watch.is_short);
     }
 

@@ -7,7 +7,7 @@ use super::Engine;
 use crate::agreement::LEVEL_TIME;
 use crate::hlc::{Guide, Hlc};
 use crate::ids::NodeId;
-use crate::record::compat::CONTROL;
+use crate::record::compat::CONTROL_ENTRY_KIND;
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
 use crate::timekeeping::{
@@ -16,11 +16,11 @@ use crate::timekeeping::{
 use alloc::vec::Vec;
 
 /// A tighter error bound for timestamps is logged only after it has held for this long.
-const NARROWER_AFTER: Micros = Micros::from_secs(60);
+const BOUND_TIGHTENING_DELAY: Micros = Micros::from_secs(60);
 
 /// Tracks the logged error bounds of entry timestamps, and decides when a leader logs a new one.
 #[derive(Debug, Default)]
-pub(super) struct Stamping {
+pub(super) struct StampBoundTracker {
     /// The logged bounds, as of the last applied entry.
     pub(super) bounds: StampBounds,
     /// On a leader: the last bound that it logged in this term.
@@ -32,12 +32,12 @@ pub(super) struct Stamping {
     best_source: (bool, bool),
 }
 
-impl Stamping {
+impl StampBoundTracker {
     /// Decides whether a new error bound must be logged before an entry whose timestamp has the error `needed`, and
     /// returns it.
     fn bound_to_log(&mut self, needed: StampBound, now: Micros) -> Option<StampBound> {
         // A new cluster or leader may issue timestamps before it knows the time. So the first bound from a better time
-        // source is logged at once, without the `NARROWER_AFTER` delay.
+        // source is logged at once, without the `BOUND_TIGHTENING_DELAY` delay.
         let source = (needed.within_millis.is_some(), needed.is_known);
         let is_first = source > self.best_source;
         self.best_source = self.best_source.max(source);
@@ -50,7 +50,7 @@ impl Stamping {
         *widest = widest.or(&needed);
         let (since, widest) = (*since, *widest);
         let is_better = self.said.is_some_and(|said| widest.promises_more_than(&said));
-        (is_better && now.since(since) >= NARROWER_AFTER).then_some(widest)
+        (is_better && now.since(since) >= BOUND_TIGHTENING_DELAY).then_some(widest)
     }
 }
 
@@ -118,7 +118,7 @@ impl<S: StateMachine> Engine<S> {
         self.agreement().level >= LEVEL_TIME
     }
 
-    pub(super) fn keep_time(&mut self, now: Now) {
+    pub(super) fn run_timekeeping(&mut self, now: Now) {
         let voters =
             if self.has_timekeeping_level() { self.raft.membership().incoming() } else { &[] };
         self.time.on_turn(now, voters);
@@ -126,7 +126,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// The time source that log time follows. Without clock synchronisation it is the leader's wall clock.
-    fn guide(&self, now: Now) -> Guide {
+    fn time_source(&self, now: Now) -> Guide {
         match (self.time.is_kept(), self.is_settled()) {
             (true, false) => Guide::Pace(now.wall),
             (true, true) if self.has_timekeeping_level() => {
@@ -137,13 +137,13 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// How far log time is meant to be ahead of UTC.
-    pub(super) fn offset(&self) -> Micros {
+    pub(super) fn utc_offset(&self) -> Micros {
         Micros(self.leaps.timeline.ahead_millis().saturating_mul(1_000))
     }
 
     /// The interval in which log time should be now: the trusted time plus the offset.
     pub(super) fn expected_log_time(&self, now: Now) -> Option<Claim> {
-        let offset = self.offset();
+        let offset = self.utc_offset();
         let own = || self.clock.log_time(self.time.steady(now), &Guide::Pace(now.wall)) - offset;
         let Claim { earliest, latest } = self.time.trusted(now, own)?;
         Some(Claim::between(earliest + offset, latest + offset))
@@ -151,21 +151,21 @@ impl<S: StateMachine> Engine<S> {
 
     /// Advances this member's clock past the newest timestamp received from other members.
     #[inline]
-    pub(super) fn follow_stamps(&mut self, now: Now) {
+    pub(super) fn observe_peer_stamps(&mut self, now: Now) {
         let newest = self.newest_stamp();
         if newest > self.clock.last() {
             self.note_peer_stamp();
-            let guide = self.guide(now);
-            self.clock.follow(newest, self.time.steady(now), &guide);
+            let guide = self.time_source(now);
+            self.clock.observe_without_going_back(newest, self.time.steady(now), &guide);
         }
     }
 
     pub(super) fn log_time(&self, now: Now) -> Micros {
-        self.clock.log_time(self.time.steady(now), &self.guide(now))
+        self.clock.log_time(self.time.steady(now), &self.time_source(now))
     }
 
     pub(super) fn stamp(&mut self, now: Now) -> Hlc {
-        let guide = self.guide(now);
+        let guide = self.time_source(now);
         self.clock.stamp_led(self.time.steady(now), &guide)
     }
 
@@ -176,10 +176,10 @@ impl<S: StateMachine> Engine<S> {
         if !self.has_timekeeping_level() {
             return;
         }
-        let utc = self.log_time(now) - self.offset();
+        let utc = self.log_time(now) - self.utc_offset();
         let needed = StampBound::needed(utc, self.time.cluster_time(now));
         if let Some(bound) = self.stamping.bound_to_log(needed, now.monotonic) {
-            self.append_with(now, CONTROL, |payload| bound.write(payload));
+            self.append_with(now, CONTROL_ENTRY_KIND, |payload| bound.write(payload));
             (self.stamping.said, self.stamping.narrower) = (Some(bound), None);
         }
     }
@@ -201,7 +201,7 @@ mod tests {
         let unknown = StampBound::default();
         let near = StampBound { within_millis: Some(8), ..unknown };
         let known = StampBound { is_known: true, ..near };
-        let mut stamping = Stamping::default();
+        let mut stamping = StampBoundTracker::default();
         let said = [unknown, near, known, unknown, known].map(|needed| {
             let word = stamping.bound_to_log(needed, Micros::ZERO);
             stamping.said = word.or(stamping.said);
@@ -217,7 +217,7 @@ mod tests {
             let time = ClusterTime { claim, is_known: true, claims: 3, voters: 3 };
             StampBound::needed(Micros::from_secs(9), Some(time))
         };
-        let mut stamping = Stamping::default();
+        let mut stamping = StampBoundTracker::default();
         let mut say = |second, error_ms| {
             let word = stamping.bound_to_log(needed(error_ms), Micros::from_secs(second));
             stamping.said = word.or(stamping.said);

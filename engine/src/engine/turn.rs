@@ -11,14 +11,14 @@ use crate::work::Work;
 
 /// The work done in this turn for one activity: applying entries, or answering queries.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Steps {
+pub(super) struct TurnStepCounter {
     units: u64,
     /// The largest allowance (work justified by a known limit) of any single step. Only the last step can exceed the
     /// turn's budget, so allowances are not summed.
     allowed_max: u64,
 }
 
-impl Steps {
+impl TurnStepCounter {
     /// Counts one step, such as a command or a query, and the `work` that it took.
     #[inline]
     pub(super) fn add(&mut self, work: Work) {
@@ -38,7 +38,7 @@ impl Steps {
     /// Whether twice the turn's work budget is spent. An entry in progress may go on until then, so that only expensive
     /// entries are split across turns.
     #[inline]
-    pub(super) fn is_double_ration_spent(&self) -> bool {
+    pub(super) fn is_double_budget_spent(&self) -> bool {
         APPLY_WORK_PER_TURN.is_reached_by(self.units / 2)
     }
 }
@@ -50,8 +50,8 @@ pub(super) struct Turn {
     /// Whether this turn resumed a paused entry. It then begins no other, because queries and snapshots run only
     /// between entries.
     pub(super) has_resumed: bool,
-    pub(super) applying: Steps,
-    pub(super) querying: Steps,
+    pub(super) applying: TurnStepCounter,
+    pub(super) querying: TurnStepCounter,
     other: Work,
 }
 
@@ -86,7 +86,7 @@ impl<S: StateMachine> Engine<S> {
     pub(super) fn end_turn(&mut self) {
         self.collect_work();
         let Turn { applying, querying, mut other, .. } = core::mem::take(&mut self.turn);
-        for Steps { units, allowed_max } in [applying, querying] {
+        for TurnStepCounter { units, allowed_max } in [applying, querying] {
             other += Work { units, allowed: allowed_max };
         }
         other += self.work.take();

@@ -1,6 +1,6 @@
 //! The queue features that each cluster level enables. Other modules check these flags instead of comparing levels.
 
-use crate::agreement::{LEVEL_CALLS, LEVEL_LASTING_ROOMS, LEVEL_OPERATIONS, LEVEL_TIME};
+use crate::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_LASTING_ROOMS, LEVEL_OPERATIONS, LEVEL_TIME};
 
 /// The features in force. A snapshot restores `operations` and `calls`; `reordering` is set only when the agreed level
 /// is applied.
@@ -26,14 +26,14 @@ pub(crate) enum Reordering {
 
 impl Features {
     /// The features after the members have agreed on `level`.
-    pub(crate) fn raised_to(self, level: u16) -> Self {
+    pub(crate) fn after_agreeing_on_level(self, level: u16) -> Self {
         let reordering = match level {
             ..LEVEL_TIME => Reordering::Never,
             LEVEL_TIME..LEVEL_LASTING_ROOMS => Reordering::WhileOrdered,
             LEVEL_LASTING_ROOMS.. => Reordering::Always,
         };
         let operations = self.operations || level >= LEVEL_OPERATIONS;
-        Self { reordering, operations, calls: self.calls || level >= LEVEL_CALLS }
+        Self { reordering, operations, calls: self.calls || level >= LEVEL_IDEMPOTENT_CALLS }
     }
 
     /// Whether a request that was introduced at `level` can be applied.
@@ -42,7 +42,7 @@ impl Features {
         match level {
             ..LEVEL_OPERATIONS => true,
             LEVEL_OPERATIONS => self.operations,
-            LEVEL_CALLS.. => self.calls,
+            LEVEL_IDEMPOTENT_CALLS.. => self.calls,
         }
     }
 }

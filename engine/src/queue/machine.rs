@@ -303,8 +303,9 @@ impl StateMachine for Queues {
     }
 
     fn foresee_all(&self, commands: &[&[u8]]) {
-        self.state
-            .prefetch_sends(commands.iter().filter_map(|command| Command::first_sent(command)));
+        self.state.prefetch_sends(
+            commands.iter().filter_map(|command| Command::first_message_id_and_queue(command)),
+        );
     }
 
     fn take_body_changes(&mut self, changes: &mut BodyChanges) {
@@ -318,7 +319,7 @@ impl StateMachine for Queues {
     }
 
     fn weigh_entries(&self, at: usize, entries: &mut Vec<(LogIndex, u32)>) -> bool {
-        let some = self.state.messages.weigh(at);
+        let some = self.state.messages.live_bytes_by_entry(at);
         some.map(|some| entries.extend(some)).is_some()
     }
 

@@ -16,16 +16,16 @@ use core::ops::Range;
 const WINDOW_MILLIS: u64 = 10_000;
 
 /// A message count too large for a purge and the next few entries to free.
-fn many() -> u64 {
+fn large_message_count() -> u64 {
     2 * FREED_PER_STEP_MAX.get() as u64
 }
 
-struct Twins {
+struct MachinePair {
     prompt: Feeder<Queues>,
     late: Feeder<Queues>,
 }
 
-impl Twins {
+impl MachinePair {
     fn new(level: u16) -> Self {
         let limits = Limits { dedup_window_millis: WINDOW_MILLIS, ..Limits::default() };
         let [prompt, late] = [(); 2].map(|()| {
@@ -103,15 +103,17 @@ impl Twins {
 #[test]
 fn the_id_of_a_purged_message_is_known_for_its_window_and_no_longer() {
     for level in [LEVEL_MIN, LEVEL_OPERATIONS, LEVEL_MAX] {
-        let mut twins = Twins::new(level);
-        twins.send("q", 0..many());
+        let mut twins = MachinePair::new(level);
+        twins.send("q", 0..large_message_count());
         (0..3).for_each(|_| twins.wait(WINDOW_MILLIS));
-        twins.send("q", many()..many() + 1);
-        assert_eq!(twins.purge("q"), Reply::Purged(many() + 1));
+        twins.send("q", large_message_count()..large_message_count() + 1);
+        assert_eq!(twins.purge("q"), Reply::Purged(large_message_count() + 1));
         twins.check_while_detached();
-        let Reply::SentMany(sent) =
-            twins.apply(&host::encode(&host::send("q", many() - 1..many() + 1, 1)))
-        else {
+        let Reply::SentMany(sent) = twins.apply(&host::encode(&host::send(
+            "q",
+            large_message_count() - 1..large_message_count() + 1,
+            1,
+        ))) else {
             panic!("two messages were sent")
         };
         assert_eq!([sent[0].duplicate, sent[1].duplicate], [false, true]);
@@ -122,8 +124,8 @@ fn the_id_of_a_purged_message_is_known_for_its_window_and_no_longer() {
 
 #[test]
 fn a_purged_lease_cannot_be_settled_and_does_not_come_back() {
-    let mut twins = Twins::new(LEVEL_MAX);
-    twins.send("q", 0..many());
+    let mut twins = MachinePair::new(LEVEL_MAX);
+    twins.send("q", 0..large_message_count());
     twins.send("other", 0..1);
     let held = twins.lease("q", 1_000);
     twins.lease("other", 1_000);
@@ -135,7 +137,7 @@ fn a_purged_lease_cannot_be_settled_and_does_not_come_back() {
         twins.perform(&Operation::new("q", settle)),
         Outcome::Settled([Settled::Gone].into())
     );
-    let get = Query::Get { queue: "q".into(), id: host::message_id(many() - 1) };
+    let get = Query::Get { queue: "q".into(), id: host::message_id(large_message_count() - 1) };
     assert_eq!(twins.late.machine.query(&get.encode()), Reply::Got(None));
     assert_eq!(twins.late.machine.stamp_of_held(held.position), None);
     twins.check_while_detached();
@@ -147,21 +149,21 @@ fn a_purged_lease_cannot_be_settled_and_does_not_come_back() {
 #[test]
 fn purged_dead_letters_keep_no_queue_and_no_tombstone() {
     for is_deleted in [false, true] {
-        let mut twins = Twins::new(LEVEL_MAX);
+        let mut twins = MachinePair::new(LEVEL_MAX);
         let dead_letter = Some("dead".into());
         let retention = Retention { max_deliveries: Some(1), dead_letter, ..Retention::default() };
         twins.create(
             "q",
             QueueSettings { retention, unused_millis_max: Some(5_000), ..Default::default() },
         );
-        twins.send("q", 0..many());
+        twins.send("q", 0..large_message_count());
         twins.lease("q", 1_000);
         twins.wait(1_000);
         if is_deleted {
             twins.perform(&Operation::new("q", Action::Delete));
         }
         let removed = twins.perform(&Operation::new("dead", Action::Delete));
-        assert_eq!(removed, Outcome::Removed(many()));
+        assert_eq!(removed, Outcome::Removed(large_message_count()));
         twins.check_while_detached();
         twins.wait(5_000);
         assert_eq!(twins.late.machine.queue_count(), 0);
@@ -172,9 +174,9 @@ fn purged_dead_letters_keep_no_queue_and_no_tombstone() {
 #[test]
 fn a_purge_up_to_an_entry_keeps_the_later_messages_and_their_groups_however_many() {
     for later in [3, KEPT_PER_PURGE_MAX.get() as u64 + 1] {
-        let mut twins = Twins::new(LEVEL_MAX);
+        let mut twins = MachinePair::new(LEVEL_MAX);
         twins.create("q", QueueSettings { grouped: true, ..QueueSettings::default() });
-        let send = |twins: &mut Twins, numbers: Range<u64>| {
+        let send = |twins: &mut MachinePair, numbers: Range<u64>| {
             let in_group = |it: u64| SendOptions::default().in_group((it % 2).to_string());
             let all: Vec<_> =
                 numbers.map(|it| (host::message("q", it, Vec::new()), in_group(it))).collect();
@@ -182,16 +184,19 @@ fn a_purge_up_to_an_entry_keeps_the_later_messages_and_their_groups_however_many
                 twins.perform(&Operation::new("q", Action::Send(some.into())));
             }
         };
-        send(&mut twins, 0..many());
+        send(&mut twins, 0..large_message_count());
         let options = CallOptions {
             as_of: Some(twins.late.context.index),
             once: Some(CallId([1; 16])),
             ..Default::default()
         };
-        send(&mut twins, many()..many() + later);
+        send(&mut twins, large_message_count()..large_message_count() + later);
         let purge = Operation::new("q", Action::Purge).with(options);
-        assert_eq!(twins.perform(&purge), Outcome::Removed(many()));
-        assert_eq!(twins.perform(&purge), Outcome::Refused(Refusal::Repeated { result: many() }));
+        assert_eq!(twins.perform(&purge), Outcome::Removed(large_message_count()));
+        assert_eq!(
+            twins.perform(&purge),
+            Outcome::Refused(Refusal::Repeated { result: large_message_count() })
+        );
         twins.check();
         assert_eq!(twins.late.machine.available("q"), later);
         twins.lease("q", 1_000);

@@ -82,7 +82,7 @@ impl TestMachine {
         }
     }
 
-    fn woken(&mut self) -> usize {
+    fn take_wakeup_count(&mut self) -> usize {
         let mut keys = Vec::new();
         self.machine.take_woken(&mut keys);
         let watch = Query::Available { queue: "q".into() }.encode();
@@ -299,16 +299,16 @@ fn a_delivery_stops_at_its_bytes_but_has_at_least_one_message() {
 fn one_key_is_woken_for_each_message_that_becomes_available() {
     let mut fed = TestMachine::new();
     fed.send(0..3);
-    assert_eq!(fed.woken(), 3);
-    assert_eq!(fed.woken(), 0);
+    assert_eq!(fed.take_wakeup_count(), 3);
+    assert_eq!(fed.take_wakeup_count(), 0);
     fed.lease(3);
-    assert_eq!(fed.woken(), 0);
+    assert_eq!(fed.take_wakeup_count(), 0);
     fed.wait(100);
-    assert_eq!(fed.woken(), 3);
+    assert_eq!(fed.take_wakeup_count(), 3);
     // Messages that are taken before the wake-up do not wake watchers.
     fed.send(3..4);
     fed.receive(4, ReceiveMode::Take);
-    assert_eq!(fed.woken(), 0);
+    assert_eq!(fed.take_wakeup_count(), 0);
 }
 
 #[test]
@@ -655,10 +655,10 @@ fn what_is_remembered_takes_a_part_of_what_waits() {
 fn the_id_of_a_send_is_found_without_decoding_the_rest() {
     let message = Message { from: String::new(), body: vec![1; 40], ..message(9) };
     let bytes = encoded(&Command::Send { messages: vec![message] });
-    assert_eq!(Command::first_sent(&bytes), Some((id(9), &b"q"[..])));
-    assert_eq!(Command::first_sent(&bytes[..20]), None);
+    assert_eq!(Command::first_message_id_and_queue(&bytes), Some((id(9), &b"q"[..])));
+    assert_eq!(Command::first_message_id_and_queue(&bytes[..20]), None);
     let bytes = encoded(&Command::Purge { queue: "a queue of a long name".into() });
-    assert_eq!(Command::first_sent(&bytes), None);
+    assert_eq!(Command::first_message_id_and_queue(&bytes), None);
 }
 
 #[test]

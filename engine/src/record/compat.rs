@@ -6,7 +6,7 @@ use crate::encoding::{self, WireError};
 use bincode::BorrowDecode;
 
 /// The kind of every control entry.
-pub(crate) const CONTROL: EntryKind = EntryKind::Space;
+pub(crate) const CONTROL_ENTRY_KIND: EntryKind = EntryKind::Space;
 
 /// The type of a control entry, which changes cluster-wide state. A node stops if it meets a type that its build does
 /// not know.
@@ -39,7 +39,7 @@ impl Control {
         what: &'static str,
         payload: &'a [u8],
     ) -> Result<Option<T>, WireError> {
-        let rest = payload.strip_prefix(&[self.tag()]).filter(|_| kind == CONTROL);
+        let rest = payload.strip_prefix(&[self.tag()]).filter(|_| kind == CONTROL_ENTRY_KIND);
         rest.map(|rest| encoding::decode(what, rest)).transpose()
     }
 }

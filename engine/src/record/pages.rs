@@ -26,7 +26,7 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(super) const VERSION: u8 = 2;
 /// The offset of the table's length in the header.
 pub(super) const TABLE_BYTES_AT: usize = 44;
-const SUM_BYTES: usize = 8;
+const PAGE_CHECKSUM_BYTES: usize = 8;
 /// A payload of at most this many pages gets no page checksums: one read of all of it is cheaper than separate reads of
 /// header, pages and checksums.
 const UNPAGED_PAGES_MAX: usize = 3;
@@ -36,13 +36,13 @@ const UNPAGED_PAGES_MAX: usize = 3;
 pub(super) fn table_bytes(payload_bytes: usize) -> usize {
     let pages = payload_bytes.div_ceil(RECORD_PAGE_BYTES.get());
     let is_paged = pages > UNPAGED_PAGES_MAX && payload_bytes <= payload_bytes_max();
-    if RECORD_PAGE_BYTES.note_if(is_paged) { pages * SUM_BYTES } else { 0 }
+    if RECORD_PAGE_BYTES.note_if(is_paged) { pages * PAGE_CHECKSUM_BYTES } else { 0 }
 }
 
 /// The longest payload that, together with its page checksum table, fits the record size limit.
 pub(crate) fn payload_bytes_max() -> usize {
     let page_bytes = RECORD_PAGE_BYTES.get();
-    RECORD_PAYLOAD_BYTES_MAX / (page_bytes + SUM_BYTES) * page_bytes
+    RECORD_PAYLOAD_BYTES_MAX / (page_bytes + PAGE_CHECKSUM_BYTES) * page_bytes
 }
 
 /// Appends the page checksum table to a record. All header fields except the record's checksum must be filled in.
@@ -51,18 +51,20 @@ pub(super) fn append_table(seed: ChecksumSeed, record: &mut Vec<u8>) {
     record.resize(end + table_bytes(end - RECORD_HEADER_BYTES), 0);
     let (before, table) = record.split_at_mut(end);
     let (header, payload) = before.split_at(RECORD_HEADER_BYTES);
-    for (place, sum) in table.chunks_exact_mut(SUM_BYTES).zip(sums(seed, header, 0, payload)) {
+    for (place, sum) in
+        table.chunks_exact_mut(PAGE_CHECKSUM_BYTES).zip(page_checksums(seed, header, 0, payload))
+    {
         place.copy_from_slice(&sum);
     }
 }
 
 /// Computes the checksums of consecutive pages, starting at page number `first`.
-fn sums(
+fn page_checksums(
     seed: ChecksumSeed,
     header: &[u8],
     first: usize,
     pages: &[u8],
-) -> impl Iterator<Item = [u8; SUM_BYTES]> {
+) -> impl Iterator<Item = [u8; PAGE_CHECKSUM_BYTES]> {
     // Hash each page unseeded, then seed a hash of the result: for long inputs, seeded XXH3 derives a new secret each
     // time.
     let of_record = ChecksumSeed(seed.checksum(&header[8..]));
@@ -93,7 +95,7 @@ impl PageLayout {
     /// Derives the layout from a record's length; `None` if a record of that length cannot have page checksums.
     pub(crate) fn of(record_bytes: usize) -> Option<Self> {
         let (page_bytes, rest) = (RECORD_PAGE_BYTES.get(), record_bytes - RECORD_HEADER_BYTES);
-        let table = rest.div_ceil(page_bytes + SUM_BYTES) * SUM_BYTES;
+        let table = rest.div_ceil(page_bytes + PAGE_CHECKSUM_BYTES) * PAGE_CHECKSUM_BYTES;
         let payload_bytes = rest.checked_sub(table)?;
         (table > 0 && table == table_bytes(payload_bytes))
             .then_some(Self { payload_bytes, page_bytes })
@@ -125,7 +127,7 @@ impl PageLayout {
     /// Two byte ranges within the record: that of the pages in `run`, and that of their checksums.
     pub(crate) fn places(self, run: &Range<usize>) -> [Range<usize>; 2] {
         let page = |number: usize| (number * self.page_bytes).min(self.payload_bytes);
-        let sum = |number: usize| self.payload_bytes + number * SUM_BYTES;
+        let sum = |number: usize| self.payload_bytes + number * PAGE_CHECKSUM_BYTES;
         [page(run.start)..page(run.end), sum(run.start)..sum(run.end)]
             .map(|it| RECORD_HEADER_BYTES + it.start..RECORD_HEADER_BYTES + it.end)
     }
@@ -145,7 +147,8 @@ impl PageLayout {
             && u32_at(header, 8) as usize == self.payload_bytes + table_bytes
             && u32_at(header, TABLE_BYTES_AT) as usize == table_bytes;
         let is_complete = self.places(run).map(|it| it.len()) == [pages.len(), table.len()];
-        let is_intact = sums(seed, header, run.start, pages).flatten().eq(table.iter().copied());
+        let is_intact =
+            page_checksums(seed, header, run.start, pages).flatten().eq(table.iter().copied());
         let offset = run.start * self.page_bytes;
         (has_this_layout && is_complete && is_intact).then(|| Excerpt {
             index,
@@ -171,7 +174,7 @@ mod tests {
         builder.seal(SEED, GroupId(0), LogIndex(index), Term(term), Hlc(1), EntryKind::Commands)
     }
 
-    fn counting(bytes: usize) -> Vec<u8> {
+    fn patterned_payload(bytes: usize) -> Vec<u8> {
         (0..bytes).map(|at| (at % 251) as u8).collect()
     }
 
@@ -186,7 +189,7 @@ mod tests {
     fn a_record_of_any_length_keeps_its_payload_and_its_last_page_can_be_read() {
         let longest = payload_bytes_max();
         for bytes in [0, 3_072, 3_073, 4_095, 4_096, 4_097, longest, longest + 1] {
-            let payload = counting(bytes);
+            let payload = patterned_payload(bytes);
             let record = Record::take(SEED, &mut sealed(5, 2, &payload).into_bytes());
             let record = record.expect("it was just sealed");
             assert!(record.payload() == payload && record.payload_slice(bytes as u32, 1).is_none());
@@ -199,7 +202,7 @@ mod tests {
 
     #[test]
     fn damage_is_noticed_in_exactly_the_bytes_that_an_excerpt_depends_on() {
-        let record = sealed(5, 2, &counting(5_000));
+        let record = sealed(5, 2, &patterned_payload(5_000));
         for at in 0..record.bytes().len() {
             let mut damaged = record.bytes().to_vec();
             damaged[at] ^= 1 << (at % 8);

@@ -4,7 +4,7 @@
 //! Data that the disk cannot return is damaged. Next: `engine::repair`, which fetches it from other members.
 
 use super::{Effect, Effects, Event, Replica};
-use crate::engine::{self, Fetch, Reading, SnapshotRead};
+use crate::engine::{self, Fetch, FetchStrategy, SnapshotRead};
 use crate::ids::LogIndex;
 use crate::limits::bounds;
 use crate::record::Record;
@@ -21,7 +21,7 @@ use bytes::Bytes;
 const SCRUB_PAUSE_MIN: Micros = Micros::from_millis(1);
 
 /// The pause between scrub rounds.
-const SCRUB_REST: Micros = Micros::from_secs(60);
+const SCRUB_ROUND_PAUSE: Micros = Micros::from_secs(60);
 
 /// A read job under way.
 #[derive(Debug)]
@@ -52,9 +52,12 @@ fn read_len(op: &DiskOp) -> u64 {
 impl<S: StateMachine> Replica<S> {
     /// Reads from the store. The engine fetches missing entries from other members.
     pub(super) fn begin_read(&mut self, fetch: Fetch, effects: &mut Effects<S>) {
-        match self.engine.plan_reading(fetch, |index, parts| self.store.locate(index, parts)) {
-            Reading::Whole(end) => self.begin_read_until(fetch, end, effects),
-            Reading::Excerpts(plan) => {
+        match self
+            .engine
+            .choose_fetch_strategy(fetch, |index, parts| self.store.locate(index, parts))
+        {
+            FetchStrategy::Whole(end) => self.begin_read_until(fetch, end, effects),
+            FetchStrategy::Excerpts(plan) => {
                 let id = self.next_job();
                 effects.push(Effect::Disk(plan.job(id)));
                 self.reads.insert(id, Read::Excerpts(fetch, plan));
@@ -116,7 +119,7 @@ impl<S: StateMachine> Replica<S> {
         let round = Micros::from_millis(bounds::SCRUB_ROUND_MILLIS.get());
         let Some((job, plan)) = self.store.plan_scrub(id) else {
             bounds::SCRUB_ROUND_MILLIS.note_if(true);
-            self.scrub_at = Some(now.monotonic + SCRUB_REST.min(round));
+            self.scrub_at = Some(now.monotonic + SCRUB_ROUND_PAUSE.min(round));
             return;
         };
         let share = u128::from(plan.kept_bytes()) * u128::from(round.0)

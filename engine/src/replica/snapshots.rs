@@ -4,7 +4,7 @@ use super::{OpenError, Replica};
 use crate::engine::Engine;
 use crate::limits::bounds::RESTORE_STEPS_PER_TURN;
 use crate::raft::SnapshotMeta;
-use crate::restorer::Unrestorable;
+use crate::restorer::RestoreFailure;
 use crate::state_machine::StateMachine;
 use crate::storage::disk::{Disk, FileName};
 use crate::storage::{SnapshotDamage, StorageError, Store};
@@ -21,9 +21,9 @@ pub(super) fn load<S: StateMachine>(
     tell(0, total);
     let read = |offset, len| store.read_snapshot(disk, index, offset, len);
     engine.load(meta, read, &mut |done| tell(done, total))?.map_err(|error| match error {
-        Unrestorable::Invalid(error) => error.into(),
+        RestoreFailure::Invalid(error) => error.into(),
         // Recovery has just verified this snapshot, so the damage is new.
-        Unrestorable::Damaged => {
+        RestoreFailure::Damaged => {
             let (file, base) = (FileName::Snapshot(index), store.first_index().previous());
             StorageError::SnapshotDamaged { file, damage: SnapshotDamage::State, base }.into()
         }
@@ -35,14 +35,14 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn route_snapshot_writes(&mut self) {
         for write in self.engine.take_snapshot_writes() {
             self.store.write_snapshot(write);
-            self.engine.note_unwritten(self.store.unwritten_snapshot_bytes());
+            self.engine.note_unwritten_snapshot_bytes(self.store.unwritten_snapshot_bytes());
         }
     }
 
     /// In the last stage of a snapshot install: checks one turn's worth of the needed entries against the store.
     #[inline]
-    pub(super) fn continue_settling(&mut self) {
-        if let Some(from) = self.engine.unsettled_from() {
+    pub(super) fn continue_missing_entry_check(&mut self) {
+        if let Some(from) = self.engine.next_index_to_check() {
             let end = self.store.nth_archived(from, RESTORE_STEPS_PER_TURN.get());
             self.engine.settle_range(end, |range, live| self.store.settle_range(range, live));
         }

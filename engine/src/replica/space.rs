@@ -24,12 +24,12 @@ pub(super) struct SpaceMonitor {
     asked: Option<JobId>,
     /// The result of the last poll; `None` if unknown.
     free_bytes: Option<u64>,
-    refused: Option<Refused>,
+    refused: Option<DiskFullRetry>,
 }
 
 /// The remaining operations of a write job that failed because the disk was full.
 #[derive(Debug)]
-struct Refused {
+struct DiskFullRetry {
     ops: Vec<DiskOp>,
     again_at: Micros,
     /// Whether a retry is in flight.
@@ -38,7 +38,7 @@ struct Refused {
 
 impl SpaceMonitor {
     /// Whether writes are blocked, because a job failed on a full disk and has not been retried successfully.
-    pub(super) fn is_refused(&self) -> bool {
+    pub(super) fn is_blocked_by_full_disk(&self) -> bool {
         self.refused.is_some()
     }
 
@@ -61,7 +61,8 @@ impl<S: StateMachine> Replica<S> {
             self.engine
                 .reclaim_space(now.monotonic, |index| self.store.archived_entry_bytes(index));
         }
-        let is_due = |refused: &Refused| !refused.is_under_way && refused.again_at <= now.monotonic;
+        let is_due =
+            |refused: &DiskFullRetry| !refused.is_under_way && refused.again_at <= now.monotonic;
         if !self.room.refused.as_ref().is_some_and(is_due) {
             return;
         }
@@ -94,16 +95,16 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// A write job failed because the disk is full: keeps its remaining operations for a retry.
-    pub(super) fn on_refused(&mut self, now: Now, ops: Vec<DiskOp>) {
+    pub(super) fn on_disk_full(&mut self, now: Now, ops: Vec<DiskOp>) {
         let again_at = now.monotonic + limits::SPACE_CHECK_INTERVAL;
         self.write = None;
-        self.room.refused = Some(Refused { ops, again_at, is_under_way: false });
+        self.room.refused = Some(DiskFullRetry { ops, again_at, is_under_way: false });
         self.room.ask_at = now.monotonic;
         self.report_space();
     }
 
     /// Called when a write job succeeds: clears the disk-full state, if it was set.
-    pub(super) fn on_accepted(&mut self) {
+    pub(super) fn on_write_succeeded(&mut self) {
         if self.room.refused.take().is_some() {
             self.report_space();
         }
@@ -112,7 +113,7 @@ impl<S: StateMachine> Replica<S> {
     fn report_space(&mut self) {
         let free_bytes = self.room.free_bytes.unwrap_or(u64::MAX);
         let quota_left = self.data_bytes_max.saturating_sub(self.store.disk_bytes());
-        let is_refusing = self.room.is_refused();
+        let is_refusing = self.room.is_blocked_by_full_disk();
         let free_bytes = free_bytes.min(quota_left);
         self.store.fill_ahead(free_bytes >= limits::SEGMENT_BYTES_MAX);
         self.engine.set_space(Space { free_bytes, is_refusing });

@@ -56,19 +56,19 @@ impl<R: Clone> RestoringSessions<R> {
                     note(&reply);
                     let Sessions { slots, most_recent, .. } = &mut self.sessions;
                     slots[*most_recent as usize].replies.push_back(reply);
-                    self.sessions.count_latest_replies();
+                    self.sessions.update_reply_total();
                     self.replies_left -= 1;
                     Ok(())
                 }
                 _ => self.read_session(reader),
             };
-            if reader.attempt(is_end, step)?.is_none() {
+            if reader.try_read(is_end, step)?.is_none() {
                 return Ok(RestoreProgress::NeedsBytes);
             }
             steps += reader.steps_since(self.position);
             (self.position, *bytes) = (reader.position(), reader.rest());
             if self.sessions_left == 0 && self.replies_left == 0 {
-                return reader.finish_at(is_end).map(|()| RestoreProgress::Done);
+                return reader.finish_if_last_chunk(is_end).map(|()| RestoreProgress::Done);
             }
         }
         Ok(RestoreProgress::Paused)
@@ -108,7 +108,7 @@ impl<R: Clone> RestoringSessions<R> {
 
 impl<R> Sessions<R> {
     /// Frees about `steps_max` sessions and replies of a discarded session table. Returns whether all are freed.
-    pub(crate) fn free_some(&mut self, steps_max: usize) -> bool {
+    pub(crate) fn free_incrementally(&mut self, steps_max: usize) -> bool {
         let mut steps = 0;
         while steps < steps_max
             && let Some(session) = self.slots.pop()

@@ -155,7 +155,7 @@ impl<'a> SnapshotReader<'a> {
     /// # Errors
     /// [`RestoreError::Damaged`] if bytes are left.
     pub fn finish(self) -> Result<(), RestoreError> {
-        self.finish_at(true)
+        self.finish_if_last_chunk(true)
     }
 }
 
@@ -178,7 +178,7 @@ impl<'a> SnapshotReader<'a> {
 
     /// Runs `read`, which must be safe to repeat after a failure. Returns `None`, and consumes nothing, if it failed
     /// but may succeed with more input.
-    pub(crate) fn attempt<T>(
+    pub(crate) fn try_read<T>(
         &mut self,
         is_end: bool,
         read: impl FnOnce(&mut Self) -> Result<T, RestoreError>,
@@ -196,7 +196,7 @@ impl<'a> SnapshotReader<'a> {
     }
 
     /// Like [`finish`](Self::finish), but also fails if `is_end` is false, which means that more chunks follow.
-    pub(crate) fn finish_at(self, is_end: bool) -> Result<(), RestoreError> {
+    pub(crate) fn finish_if_last_chunk(self, is_end: bool) -> Result<(), RestoreError> {
         self.check(is_end && self.rest.is_empty(), "bytes are left at its end")
     }
 }

@@ -121,12 +121,12 @@ pub enum Answer {
 #[must_use]
 pub fn split_response(mut response: Response<Reply>) -> (Answer, Vec<Bytes>) {
     let bodies = response.bodies_mut().map(core::mem::take).unwrap_or_default();
-    (head_of(response, |reply| reply, |results, _| results), bodies)
+    (response_head(response, |reply| reply, |results, _| results), bodies)
 }
 
 /// Converts a response to a frame's head, dropping its bodies. `one` converts a single reply. `all` converts the
 /// replies of a block; it is separate so that the queue state machine can reuse its list without copying.
-pub(super) fn head_of<R, F: FnMut(R) -> Reply>(
+pub(super) fn response_head<R, F: FnMut(R) -> Reply>(
     response: Response<R>,
     mut one: F,
     all: impl FnOnce(Vec<Result<R, CommandError>>, F) -> Vec<Result<Reply, CommandError>>,

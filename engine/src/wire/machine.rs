@@ -14,7 +14,7 @@
 //! Next: `client` for the frames, `client::MachineClient` (the crate) for their reader.
 
 use super::WireError;
-use super::client::{Answer, head_of, write_answer};
+use super::client::{Answer, response_head, write_answer};
 use super::compat::MACHINE_REPLY;
 use crate::api::{Rejection, Response};
 use crate::limits::ANSWER_BODIES_BYTES_MAX;
@@ -36,7 +36,7 @@ pub fn write_response<M: StateMachine>(
 ) {
     let given = response.bodies_mut().map(core::mem::take).unwrap_or_default().into_iter();
     let mut tail = Tail { given, packed: Vec::new() };
-    let mut answer = head_of(
+    let mut answer = response_head(
         response,
         |reply| tail.pack::<M>(&reply),
         |results, mut pack| results.into_iter().map(|it| it.map(&mut pack)).collect(),
@@ -122,9 +122,9 @@ mod tests {
     use crate::state_machine::{BodyRef, CommandContext, RestoreError, read_value};
 
     /// A test state machine whose reply is a body count and some bytes.
-    struct Parts;
+    struct BodyCountMachine;
 
-    impl StateMachine for Parts {
+    impl StateMachine for BodyCountMachine {
         type Reply = (u8, Vec<u8>);
 
         fn validate(&self, _: &[u8]) -> Result<(), Self::Reply> {
@@ -160,9 +160,9 @@ mod tests {
     }
 
     /// Encodes a response and decodes it as a client would.
-    fn travel(response: Response<(u8, Vec<u8>)>) -> (Response<Reply>, Vec<Bytes>) {
+    fn round_trip(response: Response<(u8, Vec<u8>)>) -> (Response<Reply>, Vec<Bytes>) {
         let mut bytes = BytesMut::new();
-        write_response::<Parts>(&mut bytes, 7, response);
+        write_response::<BodyCountMachine>(&mut bytes, 7, response);
         let frame = take_frame(&mut bytes).expect("a frame").expect("a whole one");
         let (frame, bodies) = read_server_frame(&frame).expect("a server frame");
         let ServerFrame::Response { request: 7, answer, .. } = frame else { panic!("{frame:?}") };
@@ -175,11 +175,13 @@ mod tests {
         let gone = Err(CommandError::SessionExpired);
         let results =
             alloc::vec![Ok((2, b"x".to_vec())), gone, Ok((0, Vec::new())), Ok((1, Vec::new()))];
-        let (response, bodies) = travel(Response::Applied { index: LogIndex(3), results, bodies });
+        let (response, bodies) =
+            round_trip(Response::Applied { index: LogIndex(3), results, bodies });
         let Response::Applied { results, .. } = response else { panic!("{response:?}") };
         let mut bodies = bodies.into_iter();
-        let mut next =
-            |at: usize| read_reply::<Parts>(results[at].as_ref().expect("a reply"), &mut bodies);
+        let mut next = |at: usize| {
+            read_reply::<BodyCountMachine>(results[at].as_ref().expect("a reply"), &mut bodies)
+        };
         assert_eq!(next(0), Ok(((2, b"x".to_vec()), ["a", "bc"].map(Bytes::from).into())));
         assert_eq!(results[1], Err(CommandError::SessionExpired));
         assert_eq!(next(2), Ok(((0, Vec::new()), Vec::new())));
@@ -190,7 +192,7 @@ mod tests {
     #[test]
     fn a_refusal_arrives_with_its_reply_and_keeps_its_bytes() {
         let refusal = Response::Invalid { command: 4, reply: (0, b"why".to_vec()) };
-        let (response, bodies) = travel(refusal);
+        let (response, bodies) = round_trip(refusal);
         assert_eq!(response, Response::Invalid { command: 4, reply: MACHINE_REPLY });
         assert_eq!(bodies, [&b"\0\0\0\0\0\x03why"[..]]);
     }
@@ -199,9 +201,9 @@ mod tests {
     fn an_answer_that_outgrows_a_frame_is_replaced_by_the_news_and_a_refusal_stays_one() {
         let long = || (0, alloc::vec![0; ANSWER_BODIES_BYTES_MAX]);
         let (answer, _) =
-            travel(Response::Answer { at: LogIndex(1), reply: long(), bodies: Vec::new() });
+            round_trip(Response::Answer { at: LogIndex(1), reply: long(), bodies: Vec::new() });
         assert!(matches!(answer, Response::TooLarge { .. }), "{answer:?}");
-        let (refusal, _) = travel(Response::Invalid { command: 0, reply: long() });
+        let (refusal, _) = round_trip(Response::Invalid { command: 0, reply: long() });
         assert!(matches!(refusal, Response::Rejected(Rejection::Malformed { .. })), "{refusal:?}");
     }
 
@@ -209,7 +211,7 @@ mod tests {
     fn a_reply_of_queues_or_one_that_is_cut_short_is_an_error() {
         let packed = Bytes::from_static(b"\x01\0\0\0\x01\0");
         let read = |placeholder: &Reply, bodies: &[Bytes]| {
-            read_reply::<Parts>(placeholder, &mut bodies.iter().cloned())
+            read_reply::<BodyCountMachine>(placeholder, &mut bodies.iter().cloned())
         };
         let whole = [packed.clone(), Bytes::from_static(b"a")];
         read(&MACHINE_REPLY, &whole).expect("as it was written");

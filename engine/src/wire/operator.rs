@@ -42,8 +42,8 @@ pub const PROTOCOL_USAGE: u16 = 8;
 /// The first protocol with requests about leaps of log time.
 pub const PROTOCOL_TIMELINE: u16 = 8;
 
-const QUESTION: u8 = 2;
-const ANSWER: u8 = 4;
+const ADMIN_REQUEST_TAG: u8 = 2;
+const ADMIN_RESPONSE_TAG: u8 = 4;
 
 // The name of [`AdminRequest`] in earlier releases, kept for compatibility.
 #[doc(hidden)]
@@ -177,13 +177,13 @@ pub struct Holder {
 
 /// Appends an [`AdminRequest`] with the client's number for it.
 pub fn write_question(out: &mut BytesMut, request: u64, question: &AdminRequest) {
-    write_frame(out, &(QUESTION, request, question), &[], TailCheck::Frame);
+    write_frame(out, &(ADMIN_REQUEST_TAG, request, question), &[], TailCheck::Frame);
 }
 
 /// Whether a client's frame is an [`AdminRequest`].
 #[must_use]
 pub fn is_question(frame: &Frame) -> bool {
-    frame.head.first() == Some(&QUESTION)
+    frame.head.first() == Some(&ADMIN_REQUEST_TAG)
 }
 
 /// Decodes an [`AdminRequest`] and its number.
@@ -197,13 +197,13 @@ pub fn read_question(frame: &Frame) -> Result<(u64, AdminRequest), WireError> {
 
 /// Appends the response to the [`AdminRequest`] with the number `request`.
 pub fn write_told(out: &mut BytesMut, request: u64, told: &AdminResponse) {
-    write_frame(out, &(ANSWER, request, told), &[], TailCheck::Frame);
+    write_frame(out, &(ADMIN_RESPONSE_TAG, request, told), &[], TailCheck::Frame);
 }
 
 /// Whether a node's frame is an [`AdminResponse`].
 #[must_use]
 pub fn is_told(frame: &Frame) -> bool {
-    frame.head.first() == Some(&ANSWER)
+    frame.head.first() == Some(&ADMIN_RESPONSE_TAG)
 }
 
 /// Decodes an [`AdminResponse`] and the number of its request.

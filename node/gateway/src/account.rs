@@ -4,7 +4,7 @@
 
 use crate::budget::SMALL_BODY_BYTES;
 use crate::ports::Environment;
-use crate::traffic::Traffic;
+use crate::traffic::QueueTraffic;
 use client::{Client, ConnectError, Description, Options, Pass, QueueError};
 use engine::access::User;
 use engine::ids::ClusterId;
@@ -22,10 +22,10 @@ pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 /// client of their own, and so do large requests. Each connects on first use.
 pub(crate) const CLIENTS_MAX: usize = 3;
 /// The estimated memory of a cached queue description without attributes and tags.
-const DESCRIPTION_BYTES: usize = 1 << 10;
+const DESCRIPTION_OVERHEAD_BYTES: usize = 1 << 10;
 
 /// How an account connects to the cluster.
-pub(crate) struct Dial {
+pub(crate) struct ConnectParams {
     pub(crate) cluster: ClusterId,
     pub(crate) addresses: Vec<String>,
     pub(crate) pass: Option<Pass>,
@@ -34,7 +34,7 @@ pub(crate) struct Dial {
     pub(crate) environment: Rc<Environment>,
 }
 
-impl Dial {
+impl ConnectParams {
     async fn connect(&self) -> Result<Client, ConnectError> {
         let cluster = Some(self.cluster);
         let options =
@@ -53,7 +53,7 @@ pub(crate) struct Account {
     pub(crate) user: Option<User>,
     /// The user's name; empty for unauthenticated callers.
     pub(crate) name: String,
-    dial: Dial,
+    dial: ConnectParams,
     /// A separate client for receives, used while the main client has too many in flight.
     receiver: OnceCell<Client>,
     /// The client for large requests.
@@ -62,7 +62,7 @@ pub(crate) struct Account {
     shared_receives: Rc<()>,
     cache: RefCell<BTreeMap<String, Rc<CachedQueue>>>,
     cache_bytes: Cell<usize>,
-    traffic: RefCell<BTreeMap<String, Rc<Traffic>>>,
+    traffic: RefCell<BTreeMap<String, Rc<QueueTraffic>>>,
     traffic_max: Cell<usize>,
 }
 
@@ -74,7 +74,10 @@ pub(crate) struct CachedQueue {
 }
 
 impl Account {
-    pub(crate) async fn connect(dial: Dial, user: Option<User>) -> Result<Self, ConnectError> {
+    pub(crate) async fn connect(
+        dial: ConnectParams,
+        user: Option<User>,
+    ) -> Result<Self, ConnectError> {
         let client = dial.connect().await?;
         if !dial.is_full {
             client.keep_to_leader();
@@ -95,7 +98,7 @@ impl Account {
         })
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    pub(crate) fn connects_to_all_members(&self) -> bool {
         self.dial.is_full
     }
 
@@ -104,7 +107,7 @@ impl Account {
         if !bounds::SHARED_RECEIVES_MAX.is_reached_by(Rc::strong_count(&self.shared_receives) - 1) {
             return (self.client.clone(), Some(self.shared_receives.clone()));
         }
-        (self.connected(&self.receiver).await.clone(), None)
+        (self.client_or_main(&self.receiver).await.clone(), None)
     }
 
     /// The client for a request with a body of this size.
@@ -112,12 +115,12 @@ impl Account {
         if body_bytes <= SMALL_BODY_BYTES {
             &self.client
         } else {
-            self.connected(&self.uploader).await
+            self.client_or_main(&self.uploader).await
         }
     }
 
     /// Returns the extra client in `further`, connecting it on first use. Falls back to the main client if that fails.
-    async fn connected<'a>(&'a self, further: &'a OnceCell<Client>) -> &'a Client {
+    async fn client_or_main<'a>(&'a self, further: &'a OnceCell<Client>) -> &'a Client {
         further.get_or_try_init(|| Box::pin(self.dial.connect())).await.unwrap_or(&self.client)
     }
 
@@ -126,7 +129,7 @@ impl Account {
     }
 
     /// The state that this user's requests for `queue` share.
-    pub(crate) fn traffic(&self, queue: &str) -> Rc<Traffic> {
+    pub(crate) fn traffic(&self, queue: &str) -> Rc<QueueTraffic> {
         let mut all = self.traffic.borrow_mut();
         if let Some(traffic) = all.get(queue) {
             return traffic.clone();
@@ -139,7 +142,7 @@ impl Account {
     }
 
     /// Caches a queue description from a linearizable read. An error removes the cached one.
-    pub(crate) fn remember(
+    pub(crate) fn cache_description(
         &self,
         queue: &str,
         described: Result<Description, QueueError>,
@@ -166,6 +169,6 @@ impl CachedQueue {
         let settings = &self.description.settings;
         let pairs = settings.attributes.iter().chain(&settings.tags);
         let each = pairs.map(|(name, value)| size_of::<[String; 2]>() + name.len() + value.len());
-        DESCRIPTION_BYTES + each.sum::<usize>()
+        DESCRIPTION_OVERHEAD_BYTES + each.sum::<usize>()
     }
 }

@@ -5,7 +5,7 @@
 //! cluster.
 
 use crate::exchange::Rejection;
-use crate::pool::{Charge, Pool};
+use crate::pool::{MemoryReservation, Pool};
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::body::{Body, Incoming};
@@ -26,9 +26,9 @@ pub(crate) const FETCH_BYTES_MIN: usize = MIB;
 /// batch that does not fit waits unparsed.
 pub(crate) const PARSED_BYTES_MAX: usize = 32 * MIB;
 /// How long a request waits for memory before it is refused.
-pub(crate) const ROOM_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const CAPACITY_WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// A transfer has stalled if it takes this long to move [`SMALL_BODY_BYTES`].
-pub(crate) const STALL: Duration = Duration::from_secs(1);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The memory pools of a gateway. A request is copied about four times on its way into the log, and fetched messages
@@ -80,7 +80,7 @@ impl Budget {
         &self,
         body: &mut Incoming,
         bytes_max: usize,
-    ) -> Result<(Bytes, Option<Charge>), Rejection> {
+    ) -> Result<(Bytes, Option<MemoryReservation>), Rejection> {
         if body.is_end_stream() {
             return Ok((Bytes::new(), None));
         }
@@ -90,18 +90,18 @@ impl Budget {
         let mut room = declared.map_or(SMALL_BODY_BYTES.min(bytes_max), |bytes| bytes as usize);
         let mut charge = self.reserve(room).await?;
         let mut bytes = Vec::with_capacity(room);
-        let (mut deadline, mut stall) = (pin!(sleep(BODY_TIMEOUT)), Box::pin(sleep(STALL)));
+        let (mut deadline, mut stall) = (pin!(sleep(BODY_TIMEOUT)), Box::pin(sleep(STALL_TIMEOUT)));
         loop {
             let next = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx));
             let frame = tokio::select! {
                 biased;
                 frame = next => frame,
-                () = &mut deadline => return Err(too_slow(format!("within {BODY_TIMEOUT:?}"))),
+                () = &mut deadline => return Err(body_timeout_rejection(format!("within {BODY_TIMEOUT:?}"))),
                 () = &mut stall => {
                     if charge.is_contended() {
-                        return Err(too_slow("while other requests wait for its room".to_owned()));
+                        return Err(body_timeout_rejection("while other requests wait for its room".to_owned()));
                     }
-                    stall.set(sleep(STALL / 4));
+                    stall.set(sleep(STALL_TIMEOUT / 4));
                     continue;
                 }
             };
@@ -116,16 +116,16 @@ impl Budget {
                 (room, charge) = (bytes_max, self.reserve(bytes_max).await?);
             }
             if length / SMALL_BODY_BYTES > bytes.len() / SMALL_BODY_BYTES {
-                stall.set(sleep(STALL));
+                stall.set(sleep(STALL_TIMEOUT));
             }
             bytes.extend_from_slice(&data);
         }
     }
 
-    async fn reserve(&self, bytes: usize) -> Result<Charge, Rejection> {
-        timeout(ROOM_TIMEOUT, self.requests.of(bytes).reserve(bytes)).await.map_err(|_| {
+    async fn reserve(&self, bytes: usize) -> Result<MemoryReservation, Rejection> {
+        timeout(CAPACITY_WAIT_TIMEOUT, self.requests.of(bytes).reserve(bytes)).await.map_err(|_| {
             let reason = format!(
-                "this node had no room for a body of {bytes} bytes within {ROOM_TIMEOUT:?}; try again, or try another node"
+                "this node had no room for a body of {bytes} bytes within {CAPACITY_WAIT_TIMEOUT:?}; try again, or try another node"
             );
             Rejection::new(StatusCode::SERVICE_UNAVAILABLE, reason)
         })
@@ -140,7 +140,7 @@ fn check_length(bytes: u64, bytes_max: usize) -> Result<(), Rejection> {
     Err(Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, reason))
 }
 
-fn too_slow(when: String) -> Rejection {
+fn body_timeout_rejection(when: String) -> Rejection {
     let reason = format!("the body did not arrive {when}; send it again");
     Rejection::new(StatusCode::REQUEST_TIMEOUT, reason)
 }

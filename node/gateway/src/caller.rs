@@ -4,13 +4,13 @@
 //! their caller has disconnected.
 
 use crate::account::{Account, CachedQueue};
-use crate::budget::{Budget, ROOM_TIMEOUT, SMALL_BODY_BYTES, STALL};
+use crate::budget::{Budget, CAPACITY_WAIT_TIMEOUT, SMALL_BODY_BYTES, STALL_TIMEOUT};
 use crate::exchange::Request;
 use crate::lifecycle::Lifecycle;
-use crate::pool::Charge;
-use crate::traffic::Traffic;
+use crate::pool::MemoryReservation;
+use crate::traffic::QueueTraffic;
 use client::{CallError, Client, QueueError, Rejected, Withdrawal};
-use engine::agreement::LEVEL_CALLS;
+use engine::agreement::LEVEL_IDEMPOTENT_CALLS;
 use engine::hlc::Hlc;
 use engine::queue::Message;
 use engine::timekeeping::Timeline;
@@ -42,7 +42,7 @@ pub(crate) struct Caller {
     pub(crate) withdrawal: Withdrawal,
     request_bytes: usize,
     /// The memory reserved for the response, until the response is built.
-    room: Cell<Option<Charge>>,
+    room: Cell<Option<MemoryReservation>>,
 }
 
 impl Deref for Caller {
@@ -67,7 +67,7 @@ impl Caller {
 
     /// Whether the cluster's protocol level can detect late and retried calls. False until all members are upgraded.
     pub(crate) fn supports_call_ids(&self) -> bool {
-        *self.resources.level.borrow() >= LEVEL_CALLS
+        *self.resources.level.borrow() >= LEVEL_IDEMPOTENT_CALLS
     }
 
     /// Converts a log timestamp or deadline to Unix time in milliseconds.
@@ -77,7 +77,7 @@ impl Caller {
 
     /// Describes a queue linearizably, and caches the result.
     pub(crate) async fn describe(&self, queue: &str) -> Result<Rc<CachedQueue>, QueueError> {
-        self.remember(queue, self.client.queue(queue).describe().await)
+        self.cache_description(queue, self.client.queue(queue).describe().await)
     }
 
     /// Reserves memory for messages of `queue`, runs the call that fetches them, and then reserves memory for the
@@ -95,9 +95,10 @@ impl Caller {
             let share = traffic.fetches.reserve(guess).await;
             (share, budget.fetches.of(guess).reserve(guess).await)
         };
-        let _held = timeout(ROOM_TIMEOUT, reserved).await.map_err(|_| out_of_memory_error())?;
+        let _held =
+            timeout(CAPACITY_WAIT_TIMEOUT, reserved).await.map_err(|_| out_of_memory_error())?;
         let fetched = call.await?;
-        let (bytes, written) = measure(&messages(&fetched));
+        let (bytes, written) = raw_and_encoded_bytes(&messages(&fetched));
         if written > 0 {
             traffic.note_fetched(bytes);
             self.reserve_answer(written).await?;
@@ -110,7 +111,7 @@ impl Caller {
     /// can be reserved at once, its result is dropped and this returns `None`.
     pub(crate) async fn fetch_small<T, E: From<CallError>>(
         &self,
-        traffic: &Traffic,
+        traffic: &QueueTraffic,
         guess: usize,
         call: impl Future<Output = Result<T, E>>,
         messages: impl for<'a> FnOnce(&'a T) -> Vec<&'a Message>,
@@ -120,9 +121,10 @@ impl Caller {
             let share = traffic.small_receives.reserve(guess).await;
             (share, budget.small_receives.reserve(guess).await)
         };
-        let _room = timeout(ROOM_TIMEOUT, reserved).await.map_err(|_| out_of_memory_error())?;
+        let _room =
+            timeout(CAPACITY_WAIT_TIMEOUT, reserved).await.map_err(|_| out_of_memory_error())?;
         let fetched = call.await?;
-        let (bytes, written) = measure(&messages(&fetched));
+        let (bytes, written) = raw_and_encoded_bytes(&messages(&fetched));
         if written == 0 {
             return Ok(Some(fetched));
         }
@@ -139,7 +141,9 @@ impl Caller {
 
     async fn reserve_answer(&self, bytes: usize) -> Result<(), CallError> {
         let room = self.resources.budget.answers.of(bytes).reserve(bytes);
-        self.room.set(Some(timeout(ROOM_TIMEOUT, room).await.map_err(|_| out_of_memory_error())?));
+        self.room.set(Some(
+            timeout(CAPACITY_WAIT_TIMEOUT, room).await.map_err(|_| out_of_memory_error())?,
+        ));
         Ok(())
     }
 
@@ -149,13 +153,13 @@ impl Caller {
             return std::future::pending().await;
         }
         while !self.resources.budget.requests.of(self.request_bytes).is_contended() {
-            sleep(STALL).await;
+            sleep(STALL_TIMEOUT).await;
         }
     }
 }
 
 /// Returns the raw size of these messages, and an upper bound on their encoded size in a response.
-fn measure(messages: &[&Message]) -> (usize, usize) {
+fn raw_and_encoded_bytes(messages: &[&Message]) -> (usize, usize) {
     let (mut bytes, mut written) = (0, 0);
     for message in messages {
         let headers = message.headers.iter().flat_map(|(name, value)| [name, value]);
@@ -176,5 +180,5 @@ fn escaped_bytes_max(bytes: &[u8]) -> usize {
 
 fn out_of_memory_error() -> CallError {
     let trouble = "this node has no room for more messages in answers".to_owned();
-    Rejected::Deadline { timeout: ROOM_TIMEOUT, trouble }.into()
+    Rejected::Deadline { timeout: CAPACITY_WAIT_TIMEOUT, trouble }.into()
 }

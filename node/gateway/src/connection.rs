@@ -3,11 +3,11 @@
 //! Owns its deadlines, and a response's memory and leases until it is written. When a client hangs up, its request's
 //! future is dropped and its calls are cancelled. Next: `routes` for the responses, `budget` for the memory limits.
 
-use crate::budget::STALL;
-use crate::exchange::{Arrival, Response};
+use crate::budget::STALL_TIMEOUT;
+use crate::exchange::{ConnectionInfo, Response};
 use crate::lifecycle::Phase;
 use crate::listener::ConnectionSlot;
-use crate::pool::Charge;
+use crate::pool::MemoryReservation;
 use crate::receive::Leases;
 use crate::routes::Routes;
 use bytes::{Buf, BytesMut};
@@ -35,7 +35,7 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the rest of a refused body is read and dropped. Closing at once would reset the connection, and the client
 /// could lose the refusal (RFC 9112 §9.6).
-const LINGER: Duration = Duration::from_secs(2);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a gateway that is shutting down checks whether a connection has become idle.
 const IDLE_CHECK_PAUSE: Duration = Duration::from_millis(50);
 /// The size of a connection's read buffer, which also limits the size of the request line and headers.
@@ -50,7 +50,7 @@ pub(crate) struct Connection {
     has_input: Cell<bool>,
     is_body_unread: Cell<bool>,
     /// The memory and the leases of responses that are not fully written to the socket yet.
-    unwritten: RefCell<Vec<(Charge, Option<Leases>)>>,
+    unwritten: RefCell<Vec<(MemoryReservation, Option<Leases>)>>,
 }
 
 impl Connection {
@@ -67,7 +67,7 @@ impl Connection {
             _ = self.serve(stream) => {}
             () = self.timed_out() => {}
             () = self.place.evicted() => {}
-            () = self.closed() => {}
+            () = self.wait_until_closing_and_idle() => {}
         }
     }
 
@@ -79,8 +79,8 @@ impl Connection {
         }
     }
 
-    async fn closed(&self) {
-        self.routes.gateway.resources.lifecycle.at(Phase::Closing).await;
+    async fn wait_until_closing_and_idle(&self) {
+        self.routes.gateway.resources.lifecycle.wait_for_phase(Phase::Closing).await;
         while !self.place.is_idle() || self.has_input.get() {
             sleep(IDLE_CHECK_PAUSE).await;
         }
@@ -96,7 +96,8 @@ impl Connection {
             }
             None => (Wire::Plain(stream), None),
         };
-        let arrival = Arrival { is_encrypted: matches!(wire, Wire::Encrypted(_)), local, remote };
+        let arrival =
+            ConnectionInfo { is_encrypted: matches!(wire, Wire::Encrypted(_)), local, remote };
         let service = service_fn(|mut request: hyper::Request<Incoming>| {
             if let Some(certificate) = &certificate {
                 request.extensions_mut().insert(certificate.clone());
@@ -110,7 +111,7 @@ impl Connection {
         http.serve_connection(socket, service).await.map_err(io::Error::other)?;
         if self.is_body_unread.get() {
             let _in_time =
-                timeout(LINGER, tokio::io::copy(&mut wire, &mut tokio::io::sink())).await;
+                timeout(LINGER_TIMEOUT, tokio::io::copy(&mut wire, &mut tokio::io::sink())).await;
         }
         Ok(())
     }
@@ -118,7 +119,7 @@ impl Connection {
     async fn answer(
         &self,
         request: hyper::Request<Incoming>,
-        arrival: Arrival,
+        arrival: ConnectionInfo,
     ) -> Result<Response, Infallible> {
         let resources = &self.routes.gateway.resources;
         self.place.set_busy();
@@ -189,7 +190,7 @@ impl<'a> Socket<'a> {
 
     /// Returns the result of a write, or a timeout error if the write has stalled while other responses wait for its
     /// memory.
-    fn watch<T>(
+    fn fail_if_stalled<T>(
         &mut self,
         cx: &mut Context<'_>,
         write: Poll<io::Result<T>>,
@@ -198,13 +199,13 @@ impl<'a> Socket<'a> {
             self.stall = None;
             return write;
         }
-        let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(STALL)));
+        let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT)));
         loop {
             ready!(stall.as_mut().poll(cx));
             if self.connection.unwritten.borrow().iter().any(|(charge, _)| charge.is_contended()) {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
-            stall.set(sleep(STALL / 4));
+            stall.set(sleep(STALL_TIMEOUT / 4));
         }
     }
 }
@@ -236,7 +237,7 @@ impl AsyncWrite for Socket<'_> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let write = Pin::new(&mut *self.wire).poll_write(cx, bytes);
-        self.watch(cx, write)
+        self.fail_if_stalled(cx, write)
     }
 
     fn poll_write_vectored(
@@ -245,7 +246,7 @@ impl AsyncWrite for Socket<'_> {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let write = Pin::new(&mut *self.wire).poll_write_vectored(cx, parts);
-        self.watch(cx, write)
+        self.fail_if_stalled(cx, write)
     }
 
     /// Always true: without vectored writes, hyper copies each body into a buffer that never shrinks.
@@ -255,7 +256,7 @@ impl AsyncWrite for Socket<'_> {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flush = Pin::new(&mut *self.wire).poll_flush(cx);
-        ready!(self.watch(cx, flush))?;
+        ready!(self.fail_if_stalled(cx, flush))?;
         self.connection.on_flushed();
         // hyper flushes whenever it is woken, so this is the place to check for a hang-up.
         Poll::Ready(self.check_hang_up(cx))

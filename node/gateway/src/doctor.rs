@@ -40,7 +40,7 @@ pub enum Urgency {
 
 impl Urgency {
     /// A finding of this urgency: what is wrong, and how to fix it.
-    fn mend(self, what: String, remedy: impl Into<String>) -> Finding {
+    fn new_finding(self, what: String, remedy: impl Into<String>) -> Finding {
         Finding { urgency: self, what, remedy: remedy.into() }
     }
 
@@ -105,7 +105,7 @@ impl Examination {
                     client.timeout_status(node),
                     client.timeline(Some(node))
                 );
-                let is_exposed = is_reached_by_others(&address).await;
+                let is_exposed = is_reachable_from_other_machines(&address).await;
                 NodeReport {
                     node,
                     address,
@@ -129,10 +129,11 @@ impl Examination {
 
     /// A finding for each query that got no answer.
     pub fn of_failures(&self) -> Vec<Finding> {
-        let silent =
-            |it: &NodeReport| Some(silent(it.node, &it.address).because(it.status.as_ref().err()?));
+        let silent = |it: &NodeReport| {
+            Some(no_answer_finding(it.node, &it.address).because(it.status.as_ref().err()?))
+        };
         let of_leader = [
-            self.members.as_ref().err().map(|error| leaderless().because(error)),
+            self.members.as_ref().err().map(|error| no_leader_finding().because(error)),
             self.time.as_ref().err().map(|error| unseen("the time", error)),
             self.agreement.as_ref().err().map(|error| unseen("what the nodes speak", error)),
             self.usage.as_ref().err().map(|error| unseen("how full the cluster is", error)),
@@ -143,67 +144,71 @@ impl Examination {
     /// The problems that the nodes' answers show. Certificate expiry is checked against `now_millis` (Unix time).
     pub fn of_answers(&self, now_millis: u64) -> Vec<Finding> {
         let mut found =
-            Vec::from_iter(self.nodes.iter().flat_map(|it| &it.status).flat_map(of_node));
+            Vec::from_iter(self.nodes.iter().flat_map(|it| &it.status).flat_map(node_findings));
         let security = Vec::from_iter(self.nodes.iter().map(|it| (it.node, it.security.clone())));
         let exposed_at = |node| {
             let known = self.nodes.iter().find(|known| known.node == node && known.is_exposed);
             known.map(|known| known.address.clone())
         };
-        found.extend(of_security(&security, exposed_at, now_millis / 1_000));
-        found.extend(self.nodes.iter().filter_map(|it| of_timeout(it.node, it.timeout.as_ref()?)));
-        found.extend(self.members.iter().flat_map(of_members));
+        found.extend(security_findings(&security, exposed_at, now_millis / 1_000));
+        found.extend(
+            self.nodes
+                .iter()
+                .filter_map(|it| election_timeout_finding(it.node, it.timeout.as_ref()?)),
+        );
+        found.extend(self.members.iter().flat_map(membership_findings));
         let timelines = self.nodes.iter().filter_map(|it| Some((it.node, it.timeline.as_ref()?)));
         let timelines = Vec::from_iter(timelines);
-        found.extend(of_timelines(&timelines));
+        found.extend(log_time_findings(&timelines));
         // If the only time server contradicts all wall clocks, it is unknown which clock is wrong.
         if timelines.iter().all(|(_, it)| it.lone_server_ahead_micros.is_none()) {
-            found.extend(self.time.iter().flat_map(of_time));
+            found.extend(self.time.iter().flat_map(clock_findings));
         }
-        found.extend(self.agreement.iter().flat_map(of_builds));
-        found.extend(self.usage.iter().flat_map(of_usage));
+        found.extend(self.agreement.iter().flat_map(version_findings));
+        found.extend(self.usage.iter().flat_map(usage_findings));
         found
     }
 }
 
-pub(crate) fn silent(node: NodeId, address: &str) -> Finding {
-    Soon.mend(
+pub(crate) fn no_answer_finding(node: NodeId, address: &str) -> Finding {
+    Soon.new_finding(
         format!("node {node} does not answer at {address}"),
         format!("start it: `posthasted start --data DIR`; if its disk is lost, `posthaste members replace {node} HOST:PORT`"),
     )
 }
 
-pub(crate) fn leaderless() -> Finding {
+pub(crate) fn no_leader_finding() -> Finding {
     let what = "nobody leads, so nothing is taken or delivered".to_owned();
-    Now.mend(what, "start more nodes: a majority has to reach each other")
+    Now.new_finding(what, "start more nodes: a majority has to reach each other")
 }
 
 pub fn unseen(what: &str, error: &dyn Display) -> Finding {
     let what = format!("{what} cannot be seen: {error}");
-    Later.mend(what, "ask as somebody who may (`--observe`), or upgrade the nodes")
+    Later.new_finding(what, "ask as somebody who may (`--observe`), or upgrade the nodes")
 }
 
-fn of_node(status: &NodeStatus) -> Vec<Finding> {
+fn node_findings(status: &NodeStatus) -> Vec<Finding> {
     let (node, room, wear) = (status.node, &status.room, &status.wear);
     let mut found = Vec::new();
     if let Some(shortage) = &room.shortage {
-        found.push(Now.mend(
+        found.push(Now.new_finding(
             format!("node {node} refuses sends: {shortage}"),
             "give the nodes disk space, or receive or purge what waits",
         ));
     } else if room.is_short {
         let free = room.free_bytes.unwrap_or_default() >> 20;
         let what = format!("node {node} has only {free} MiB of disk space left");
-        found.push(Soon.mend(what, "give it disk space, or receive or purge what waits"));
+        found.push(Soon.new_finding(what, "give it disk space, or receive or purge what waits"));
     }
     if status.lost > 0 {
-        found.push(Now.mend(
+        found.push(Now.new_finding(
             format!("{} entries with messages in them are on no node any more", status.lost),
             "`posthaste browse QUEUE` names what cannot be read; a backup may have it: `posthasted restore --help`",
         ));
     }
     let damaged = wear.damaged_at_start + wear.damaged_since;
     if damaged > 0 {
-        found.push(Soon.mend(
+        found.push(Soon.new_finding(
             format!(
                 "the disk of node {node} has damaged data in {damaged} places since it started"
             ),
@@ -213,17 +218,17 @@ fn of_node(status: &NodeStatus) -> Vec<Finding> {
     found
 }
 
-fn of_timeout(node: NodeId, status: &TimeoutStatus) -> Option<Finding> {
+fn election_timeout_finding(node: NodeId, status: &TimeoutStatus) -> Option<Finding> {
     let (needed, (farthest, round_trip)) = (Span(status.needed()?), status.farthest()?);
     let (timeout, millis) = (Span(status.election_timeout), round_trip.as_millis());
-    Some(Soon.mend(
+    Some(Soon.new_finding(
         format!("node {node} has election_timeout set to {timeout}, too short for its round trip of {millis} ms to node {farthest}"),
         format!("start it without that setting, so that the timeout follows the round trip, or with {needed}"),
     ))
 }
 
 /// Findings for each bounded resource that is 80% used, and each member with too little memory for the state.
-fn of_usage(usage: &Usage) -> Vec<Finding> {
+fn usage_findings(usage: &Usage) -> Vec<Finding> {
     let largest = |it: &PoolUse| {
         usage.largest.as_ref().filter(|_| matches!(it.pool, Pool::State | Pool::Keys))
     };
@@ -232,10 +237,10 @@ fn of_usage(usage: &Usage) -> Vec<Finding> {
     let near = all.filter(|(pool, _)| pool.is_nearly_full()).map(|(pool, queue)| {
         let what = Full::new(*pool, queue.cloned()).to_string();
         let is_refusing = pool.is_full() && pool.pool != Pool::Sessions;
-        if is_refusing { Now } else { Soon }.mend(what, pool.pool.remedy())
+        if is_refusing { Now } else { Soon }.new_finding(what, pool.pool.remedy())
     });
-    let small = usage.too_small().map(|(node, bytes)| {
-        Soon.mend(
+    let small = usage.members_with_too_little_memory().map(|(node, bytes)| {
+        Soon.new_finding(
             format!(
                 "node {node} has {} MiB of memory, less than twice state_bytes_max",
                 bytes >> 20
@@ -246,74 +251,82 @@ fn of_usage(usage: &Usage) -> Vec<Finding> {
     near.chain(small).collect()
 }
 
-fn of_members(members: &Members) -> Vec<Finding> {
+fn membership_findings(members: &Members) -> Vec<Finding> {
     let mut found = Vec::new();
     for member in members.list.iter().filter(|member| member.is_in_touch()) {
         let node = member.node;
         let lag = members.last_index.0.saturating_sub(member.match_index.0);
         if lag > LAG_ENTRIES_MAX {
             let what = format!("node {node} lacks {lag} entries that the leader has");
-            found.push(Soon.mend(what, "see that its disk and its network keep up"));
+            found.push(Soon.new_finding(what, "see that its disk and its network keep up"));
         } else if !member.is_complete {
             let what =
                 format!("node {node} is getting entries from the others that its disk had lost");
-            found.push(Soon.mend(what, "wait; `posthaste status` shows how many are missing"));
+            found.push(
+                Soon.new_finding(what, "wait; `posthaste status` shows how many are missing"),
+            );
         } else if !member.is_fit {
             let what = format!("node {node} does not keep up, and will not lead");
-            found.push(Soon.mend(what, "its log says whether that is its disk or its clock"));
+            found
+                .push(Soon.new_finding(what, "its log says whether that is its disk or its clock"));
         }
     }
     let voters = members.membership.voters().count();
     if voters < 3 {
-        found.push(Later.mend(
+        found.push(Later.new_finding(
             format!("the cluster has {voters} voting node(s), and stops when one fails"),
             "add nodes until there are three: `posthasted join --help`",
         ));
     }
     found.extend(
-        members.under_way().map(|what| Later.mend(what, "`posthaste members` shows how far it is")),
+        members
+            .under_way()
+            .map(|what| Later.new_finding(what, "`posthaste members` shows how far it is")),
     );
     found
 }
 
-fn of_time(time: &TimeStatus) -> Vec<Finding> {
+fn clock_findings(time: &TimeStatus) -> Vec<Finding> {
     let wrong = time.members.iter().filter(|member| member.is_wall_wrong);
     let mut found: Vec<Finding> = wrong
         .map(|member| {
             let what = format!("the clock of node {} is wrong", member.node);
-            Soon.mend(what, "check chronyd or ntpd there; `posthaste time` shows by how much")
+            Soon.new_finding(
+                what,
+                "check chronyd or ntpd there; `posthaste time` shows by how much",
+            )
         })
         .collect();
     if time.cluster.is_none() {
         let what = "the nodes contradict each other about the time".to_owned();
-        found.push(Soon.mend(what, "`posthaste time` shows who says what"));
+        found.push(Soon.new_finding(what, "`posthaste time` shows who says what"));
     }
     found
 }
 
-fn of_timelines(nodes: &[(NodeId, &TimelineStatus)]) -> Vec<Finding> {
+fn log_time_findings(nodes: &[(NodeId, &TimelineStatus)]) -> Vec<Finding> {
     let rules: [fn(&TimelineStatus) -> Option<Trouble>; 3] =
         [time_findings::hold, time_findings::wrong_log_time, time_findings::dispute];
     let of_all = rules.into_iter().filter_map(|rule| nodes.iter().find_map(|(_, it)| rule(it)));
-    let mut found = Vec::from_iter(of_all.map(|it| Soon.mend(it.what, it.remedy)));
+    let mut found = Vec::from_iter(of_all.map(|it| Soon.new_finding(it.what, it.remedy)));
     for (node, status) in nodes {
         for (number, fault) in (1..).zip(&status.server_faults) {
             let name = format!("number {number} of node {node}");
             let trouble = fault.map(|fault| time_findings::server(&name, fault));
-            found.extend(trouble.map(|it| Soon.mend(it.what, it.remedy)));
+            found.extend(trouble.map(|it| Soon.new_finding(it.what, it.remedy)));
         }
     }
     found
 }
 
-fn of_builds(agreement: &AgreementStatus) -> Vec<Finding> {
+fn version_findings(agreement: &AgreementStatus) -> Vec<Finding> {
     let older = agreement.holding_back().filter(|member| member.is_there);
     let older = older.map(|member| {
         let what = format!(
             "node {} runs an older build, and keeps the cluster from what is new",
             member.node
         );
-        Later.mend(what, "start it with the build that the others have")
+        Later.new_finding(what, "start it with the build that the others have")
     });
     older.collect()
 }
@@ -323,11 +336,11 @@ pub fn of_queue(name: &str, dead_letter: Option<&str>, count: u64) -> Option<Fin
     let dead = dead_letter.filter(|_| count > 0)?;
     let what =
         format!("{count} message(s) of `{name}` were delivered too often, and went to `{dead}`");
-    Some(Later.mend(what, format!("see why: `posthaste browse {}`", quoted(dead))))
+    Some(Later.new_finding(what, format!("see why: `posthaste browse {}`", quoted(dead))))
 }
 
 /// Checks the security status of the nodes that reported one.
-fn of_security(
+fn security_findings(
     nodes: &[(NodeId, Result<SecurityStatus, OperateError>)],
     exposed_at: impl Fn(NodeId) -> Option<String>,
     now: u64,
@@ -337,17 +350,19 @@ fn of_security(
     let known: Vec<(NodeId, &SecurityStatus)> = known.collect();
     for (node, status) in &known {
         if let Some(address) = exposed_at(*node).filter(|_| status.fingerprint.is_none()) {
-            found.push(Now.mend(
+            found.push(Now.new_finding(
                 format!(
                     "whoever reaches node {node} at {address} can read and delete every message"
                 ),
                 "let nobody else reach it, or secure the cluster: `posthasted secure --help`",
             ));
         }
-        found.extend(status.certificate_ends_at.and_then(|end| of_certificate(*node, end, now)));
+        found.extend(
+            status.certificate_ends_at.and_then(|end| certificate_expiry_finding(*node, end, now)),
+        );
         if status.fingerprint.is_some() && status.admits_strangers {
             let what = format!("node {node} still lets in whoever has no pass");
-            found.push(Soon.mend(what, "once all have one: `posthaste security require`"));
+            found.push(Soon.new_finding(what, "once all have one: `posthaste security require`"));
         }
     }
     let secrets: BTreeSet<&str> =
@@ -355,13 +370,13 @@ fn of_security(
     if secrets.len() > 1 {
         let what =
             format!("the nodes use different secrets: {}", Vec::from_iter(secrets).join(", "));
-        found.push(Soon.mend(what, "do the same step on all: `posthasted secure --help`"));
+        found.push(Soon.new_finding(what, "do the same step on all: `posthasted secure --help`"));
     }
     found
 }
 
 /// Checks the expiry of an operator-supplied certificate. Both times are in seconds since 1970.
-fn of_certificate(node: NodeId, end: u64, now: u64) -> Option<Finding> {
+fn certificate_expiry_finding(node: NodeId, end: u64, now: u64) -> Option<Finding> {
     let days = end.saturating_sub(now) / DAY_SECONDS;
     let (urgency, when) = match days {
         _ if end <= now => (Now, "has ended".to_owned()),
@@ -370,10 +385,10 @@ fn of_certificate(node: NodeId, end: u64, now: u64) -> Option<Finding> {
         _ => return None,
     };
     let what = format!("the certificate that node {node} shows to browsers and scrapers {when}");
-    Some(urgency.mend(what, "put a new one into the files of tls_certificate and tls_key"))
+    Some(urgency.new_finding(what, "put a new one into the files of tls_certificate and tls_key"))
 }
 
-async fn is_reached_by_others(address: &str) -> bool {
+async fn is_reachable_from_other_machines(address: &str) -> bool {
     let addresses = lookup_host(address).await;
     addresses.is_ok_and(|mut addresses| addresses.any(|address| !address.ip().is_loopback()))
 }
@@ -391,7 +406,7 @@ mod tests {
 
     fn of(statuses: Vec<SecurityStatus>, exposed_at: Option<&str>) -> Vec<Finding> {
         let nodes = (1..).map(NodeId).zip(statuses.into_iter().map(Ok));
-        of_security(&nodes.collect::<Vec<_>>(), |_| exposed_at.map(str::to_owned), 0)
+        security_findings(&nodes.collect::<Vec<_>>(), |_| exposed_at.map(str::to_owned), 0)
     }
 
     #[test]
@@ -427,7 +442,7 @@ mod tests {
             let mut usage = Usage::default();
             usage.pools = vec![PoolUse::new(Pool::State, used, 100)];
             usage.largest = Some(engine::usage::QueueUse::new("orders", 70));
-            of_usage(&usage).pop().map(|finding| (finding.urgency, finding.what))
+            usage_findings(&usage).pop().map(|finding| (finding.urgency, finding.what))
         };
         let words = |how: &str, used| {
             format!(

@@ -13,7 +13,7 @@ pub(crate) type Response = hyper::Response<String>;
 
 /// How a request arrived; stored in the extensions of every request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Arrival {
+pub(crate) struct ConnectionInfo {
     /// Whether the caller used TLS, to the listener or to a trusted proxy.
     pub(crate) is_encrypted: bool,
     pub(crate) local: std::net::SocketAddr,
@@ -29,7 +29,7 @@ pub(crate) struct Rejection {
 
 impl Rejection {
     pub(crate) fn new(status: StatusCode, reason: impl Into<String>) -> Self {
-        Self { status, reason: abridged(reason.into()) }
+        Self { status, reason: truncate_middle(reason.into()) }
     }
 
     pub(crate) fn into_response(self) -> Response {
@@ -51,7 +51,7 @@ impl Rejection {
 
 /// Shortens a long error message by cutting out its middle, which is quoted input. The cause comes before that, and the
 /// remedy after.
-pub(crate) fn abridged(text: String) -> String {
+pub(crate) fn truncate_middle(text: String) -> String {
     const KEPT_BYTES: usize = 320;
     if text.len() <= 2 * KEPT_BYTES + " ... ".len() {
         return text;
@@ -74,7 +74,7 @@ pub(crate) fn header(request: &Request, name: impl AsHeaderName) -> Option<&str>
     request.headers().get(name).map(|value| value.to_str().unwrap_or_default())
 }
 
-pub(crate) fn arrival(request: &Request) -> Arrival {
+pub(crate) fn arrival(request: &Request) -> ConnectionInfo {
     *request.extensions().get().expect("its connection adds it to every request")
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn is_signed(request: &Request) -> bool {
 }
 
 /// The bearer token of a request.
-pub(crate) fn token_in(headers: &HeaderMap) -> Option<[u8; 32]> {
+pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<[u8; 32]> {
     let (scheme, digits) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let mut token = [0; 32];
     hex::decode_to_slice(digits.trim(), &mut token).ok()?;

@@ -3,11 +3,11 @@
 //! Refuses credentials only after the node has caught up with the leader, so new ones work on every node at once. The
 //! check here grants no access by itself: the leader checks the token again on the account's connection.
 
-use crate::account::{Account, CALL_TIMEOUT, CLIENTS_MAX, Dial};
+use crate::account::{Account, CALL_TIMEOUT, CLIENTS_MAX, ConnectParams};
 use crate::budget::{Budget, PARSED_BYTES_MAX};
 use crate::caller::{Caller, Resources};
 use crate::config::Config;
-use crate::exchange::{Rejection, Request, is_encrypted, token_in};
+use crate::exchange::{Rejection, Request, bearer_token, is_encrypted};
 use crate::ports::Environment;
 use crate::view::NodeView;
 use client::{Pass, ReadFrom};
@@ -32,7 +32,7 @@ use zeroize::Zeroizing;
 /// The descriptors budgeted for one account: each client connects to every member, and few clusters have more than 7.
 const DESCRIPTORS_PER_ACCOUNT: usize = 7 * CLIENTS_MAX;
 /// How many accounts connect to every member. Each further one takes a single descriptor.
-const FULL_ACCOUNTS_MAX: usize = 16;
+const FULLY_CONNECTED_ACCOUNTS_MAX: usize = 16;
 /// How long a request waits for the members of a new cluster to agree on a protocol level.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 const AGREEMENT_PAUSE: Duration = Duration::from_millis(20);
@@ -49,7 +49,7 @@ pub(crate) struct Login {
 /// A token's hash, and the fingerprint of the CA that its connections trust. `None` for unauthenticated callers.
 type AccountKey = Option<([u8; 32], String)>;
 /// An account that connects on first use; the cell is empty until then.
-type Slot = Rc<OnceCell<Rc<Account>>>;
+type LazyAccount = Rc<OnceCell<Rc<Account>>>;
 
 /// The state that all routes share.
 pub(crate) struct Gateway {
@@ -61,12 +61,12 @@ pub(crate) struct Gateway {
     pub(crate) parsed_bytes: tokio::sync::Semaphore,
     pub(crate) resources: Rc<Resources>,
     /// The accounts, each with the time of its last request.
-    accounts: RefCell<BTreeMap<AccountKey, (Instant, Slot)>>,
+    accounts: RefCell<BTreeMap<AccountKey, (Instant, LazyAccount)>>,
     /// The maximum number of accounts kept; a new one evicts the one that has been idle longest.
     accounts_max: usize,
     full_accounts_max: usize,
     /// The gateway's own account, whose connections carry no traffic of callers.
-    own: RefCell<(AccountKey, Slot)>,
+    own: RefCell<(AccountKey, LazyAccount)>,
     started: Instant,
     log_limit: RefCell<LogLimit>,
 }
@@ -75,7 +75,7 @@ impl Gateway {
     pub(crate) fn start(config: &Config, node: NodeView, environment: Environment) -> Rc<Self> {
         let descriptors = config.descriptors_max - config.connections_max();
         let full_accounts_max =
-            (descriptors / 2 / DESCRIPTORS_PER_ACCOUNT).clamp(1, FULL_ACCOUNTS_MAX);
+            (descriptors / 2 / DESCRIPTORS_PER_ACCOUNT).clamp(1, FULLY_CONNECTED_ACCOUNTS_MAX);
         let left = descriptors.saturating_sub((full_accounts_max + 1) * DESCRIPTORS_PER_ACCOUNT);
         let resources = Resources {
             budget: Budget::new(config.memory_bytes),
@@ -120,7 +120,7 @@ impl Gateway {
     }
 
     /// Fails if the node was removed: it no longer learns of changes to users, so it must not admit them.
-    pub(crate) fn check_member(&self) -> Result<(), Rejection> {
+    pub(crate) fn check_not_removed(&self) -> Result<(), Rejection> {
         match self.node.is_removed() {
             true => Err(unavailable("this node was removed from the cluster; use another one")),
             false => Ok(()),
@@ -156,19 +156,19 @@ impl Gateway {
                 };
                 self.identify(security, head, &find, ANY_CREDENTIALS_HINT).await
             }
-            None if token_in(head.headers()).is_some() || certificate_of(head).is_some() => {
+            None if bearer_token(head.headers()).is_some() || certificate_of(head).is_some() => {
                 self.caller(head).await.map(drop)
             }
-            None => self.stranger(head, ANY_CREDENTIALS_HINT).await.map(drop),
+            None => self.anonymous_caller(head, ANY_CREDENTIALS_HINT).await.map(drop),
         }
     }
 
     /// Authenticates a request by its bearer token or, if it has none, by the client certificate of its connection.
     pub(crate) async fn caller(&self, request: &Request) -> Result<Rc<Caller>, Rejection> {
-        let Some(token) = token_in(request.headers()) else {
+        let Some(token) = bearer_token(request.headers()) else {
             return match certificate_of(request) {
                 Some(certificate) => self.caller_from_certificate(request, certificate).await,
-                None => self.stranger(request, BEARER_TOKEN_HINT).await,
+                None => self.anonymous_caller(request, BEARER_TOKEN_HINT).await,
             };
         };
         let find = |security: &Security, access: &Access| {
@@ -205,19 +205,19 @@ impl Gateway {
     }
 
     /// The node's own account, which may do everything.
-    pub(crate) async fn own(&self) -> Result<Rc<Account>, Rejection> {
+    pub(crate) async fn node_account(&self) -> Result<Rc<Account>, Rejection> {
         let token = self.security.as_ref().map(Security::administrator_token);
         let login = token.map(|token| Login { user: None, token });
         let key = self.key_of(login.as_ref());
         if self.own.borrow().0 != key {
-            self.own.replace((key, Slot::default()));
+            self.own.replace((key, LazyAccount::default()));
         }
         let slot = self.own.borrow().1.clone();
         slot.get_or_try_init(|| Box::pin(self.dial(login, true))).await.cloned()
     }
 
     /// The caller of a request without credentials. `way` is a hint on how to get them.
-    pub(crate) async fn stranger(
+    pub(crate) async fn anonymous_caller(
         &self,
         request: &Request,
         way: &str,
@@ -281,7 +281,7 @@ impl Gateway {
 
     /// The cluster's current commit index.
     pub(crate) async fn read_index(&self) -> Result<LogIndex, Rejection> {
-        let leader = self.own().await?.client.reader(ReadFrom::Leader);
+        let leader = self.node_account().await?.client.reader(ReadFrom::Leader);
         // Any linearizable read returns the commit index, so look up a dummy message.
         Ok(leader.get("-", MessageId([0; 16])).await.map_err(unavailable)?.at)
     }
@@ -303,7 +303,9 @@ impl Gateway {
         let dial =
             || {
                 let accounts = self.accounts.borrow();
-                let is_full = |(_, slot): &&(_, Slot)| slot.get().is_none_or(|it| it.is_full());
+                let is_full = |(_, slot): &&(_, LazyAccount)| {
+                    slot.get().is_none_or(|it| it.connects_to_all_members())
+                };
                 Box::pin(self.dial(
                     login,
                     accounts.values().filter(is_full).count() <= self.full_accounts_max,
@@ -319,7 +321,7 @@ impl Gateway {
             .map(|(login, it)| (hash(&login.token).0, it.fingerprint()))
     }
 
-    fn slot(&self, key: AccountKey) -> Slot {
+    fn slot(&self, key: AccountKey) -> LazyAccount {
         let (mut accounts, now) = (self.accounts.borrow_mut(), Instant::now());
         if accounts.len() >= self.accounts_max && !accounts.contains_key(&key) {
             let oldest = accounts.values().map(|(used, _)| *used).min();
@@ -342,7 +344,8 @@ impl Gateway {
             pass.expect("the node's own authority is a certificate")
         });
         let environment = self.environment.clone();
-        let dial = Dial { cluster: self.identity.cluster, addresses, pass, is_full, environment };
+        let dial =
+            ConnectParams { cluster: self.identity.cluster, addresses, pass, is_full, environment };
         // The administrator's token is this node's own, so a denial of it is not the caller's fault.
         let is_administrator = login.as_ref().is_some_and(|login| login.user.is_none());
         let account = Account::connect(dial, login.and_then(|login| login.user)).await;

@@ -11,12 +11,12 @@ use hyper::{Method, StatusCode};
 use std::net::IpAddr;
 
 /// Rejects cross-site browser requests and DNS rebinding, before a request is routed.
-pub(crate) struct Guard {
+pub(crate) struct CrossSiteGuard {
     /// The host names that the operator has given to this node.
     names: Vec<String>,
 }
 
-impl Guard {
+impl CrossSiteGuard {
     pub(crate) fn new(addresses: &[&str]) -> Self {
         let given = addresses.iter().filter_map(|address| host_name(address));
         Self { names: given.chain(["localhost".to_owned()]).collect() }
@@ -30,7 +30,7 @@ impl Guard {
         }
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         let is_link = is_read && header(request, "sec-fetch-dest") == Some("document");
-        let reason = if self.may_be_rebound(request) {
+        let reason = if self.may_be_dns_rebinding(request) {
             "the Host header names another machine than this one; use its IP address or localhost, or give the node that name with --public-url"
         } else if is_cross_origin(request) && (is_sqs || !is_link) {
             "pages of other sites may not use this address; call it from a server"
@@ -45,7 +45,7 @@ impl Guard {
     /// Whether the request may come from DNS rebinding, where a site points its own host name at the listener to share
     /// an origin with it. TLS rules that out. An SDK may use any name: unlike a browser, it posts without an `Origin`.
     /// On addresses other than loopback, the valid names are known only if a public URL is configured.
-    fn may_be_rebound(&self, request: &Request) -> bool {
+    fn may_be_dns_rebinding(&self, request: &Request) -> bool {
         let (arrival, public) = (arrival(request), proxy::public_url(request));
         let is_sdk = request.method() == Method::POST
             && is_signed(request)
@@ -91,7 +91,7 @@ fn is_from_browser(request: &Request) -> bool {
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
 mod tests {
     use super::*;
-    use crate::exchange::Arrival;
+    use crate::exchange::ConnectionInfo;
     use crate::proxy::Ingress;
 
     #[test]
@@ -101,8 +101,11 @@ mod tests {
                 hyper::Request::get("/").header(HOST, host).body(()).unwrap().into_parts();
             let local = "172.17.0.2:9324".parse().unwrap();
             let ingress = Ingress::new(public_url.map(|url| url.parse().unwrap()), Vec::new());
-            ingress.resolve(&mut head, Arrival { is_encrypted: false, local, remote: local });
-            Guard::new(&[]).check(&Request::from_parts(head, Default::default()), false).is_ok()
+            ingress
+                .resolve(&mut head, ConnectionInfo { is_encrypted: false, local, remote: local });
+            CrossSiteGuard::new(&[])
+                .check(&Request::from_parts(head, Default::default()), false)
+                .is_ok()
         };
         let public_url = Some("http://mq.example.test");
         assert!(passes(None, "site.test:9324"));

@@ -3,7 +3,7 @@
 //! Next: docs/guide/operating.md, which describes them for operators.
 
 use crate::exchange::{Response, respond};
-use crate::lifecycle::{Lifecycle, Phase, Reach};
+use crate::lifecycle::{LeaderReachability, Lifecycle, Phase};
 use crate::view::NodeView;
 use engine::engine::Status;
 use engine::ids::LogIndex;
@@ -15,42 +15,44 @@ use tokio::time::timeout;
 /// not depend on it.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 /// How long the readiness probe waits for the node's event loop to respond.
-const TURN_TIMEOUT: Duration = Duration::from_secs(1);
+const NODE_LOOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The liveness probe. If it fails, a restart may help.
 pub(crate) async fn liveness(node: &NodeView) -> Response {
     if !node.is_open() {
-        return plain(StatusCode::OK, "alive: the node is starting");
+        return text_response(StatusCode::OK, "alive: the node is starting");
     }
-    node.inspect(|_, _| ()).await.map_or_else(stopping, |()| plain(StatusCode::OK, "alive"))
+    node.inspect(|_, _| ()).await.map_or_else(stopping, |()| text_response(StatusCode::OK, "alive"))
 }
 
 /// The readiness probe: whether clients should be routed to this node.
 pub(crate) async fn readiness(node: &NodeView, gateway: &Lifecycle) -> Response {
     let not_ready =
-        |why: &str| plain(StatusCode::SERVICE_UNAVAILABLE, &format!("not ready: {why}"));
+        |why: &str| text_response(StatusCode::SERVICE_UNAVAILABLE, &format!("not ready: {why}"));
     if !node.is_open() {
         return not_ready("the node is starting; see its log");
     }
     let leader_commit = node.leader_commit();
-    let judged = node.inspect(move |_, replica| judge(&replica.status(), leader_commit));
-    match timeout(TURN_TIMEOUT, judged).await {
+    let judged = node.inspect(move |_, replica| check_readiness(&replica.status(), leader_commit));
+    match timeout(NODE_LOOP_TIMEOUT, judged).await {
         _ if gateway.phase() > Phase::Serving => not_ready("the node is stopping"),
-        Err(_) => not_ready(&format!("the node's loop has not turned for {TURN_TIMEOUT:?}")),
+        Err(_) => not_ready(&format!("the node's loop has not turned for {NODE_LOOP_TIMEOUT:?}")),
         Ok(None) => stopping(),
         Ok(Some(Err(why))) => not_ready(&why),
-        Ok(Some(Ok(_))) if node.is_leader_link_down() || gateway.reach() != Reach::Reached => {
+        Ok(Some(Ok(_)))
+            if node.is_leader_link_down() || gateway.reach() != LeaderReachability::Reached =>
+        {
             not_ready(
                 "the node gets no answer from the leader; can it connect to the other members?",
             )
         }
-        Ok(Some(Ok(remark))) => plain(StatusCode::OK, &format!("ready{remark}")),
+        Ok(Some(Ok(remark))) => text_response(StatusCode::OK, &format!("ready{remark}")),
     }
 }
 
 /// Returns a remark to append to "ready", or as an error the reason why the node is not ready. `leader_commit` is the
 /// highest commit index that the node has heard of.
-fn judge(status: &Status, leader_commit: LogIndex) -> Result<&'static str, String> {
+fn check_readiness(status: &Status, leader_commit: LogIndex) -> Result<&'static str, String> {
     let commit = status.commit_index.max(leader_commit);
     let lag = commit.0.saturating_sub(status.applied_index.0);
     Err(if status.is_removed {
@@ -72,10 +74,10 @@ fn judge(status: &Status, leader_commit: LogIndex) -> Result<&'static str, Strin
 }
 
 pub(crate) fn stopping() -> Response {
-    plain(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping")
+    text_response(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping")
 }
 
 /// A plain-text response of one line.
-pub(crate) fn plain(status: StatusCode, line: &str) -> Response {
+pub(crate) fn text_response(status: StatusCode, line: &str) -> Response {
     respond(status, "text/plain; charset=utf-8", format!("{line}\n"))
 }

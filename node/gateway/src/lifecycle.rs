@@ -18,7 +18,7 @@ pub(crate) enum Phase {
 
 /// Whether a gateway gets answers from a leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Reach {
+pub(crate) enum LeaderReachability {
     #[default]
     Reached,
     /// No leader has answered recently. Requests are held, since a fail-over may be under way.
@@ -32,11 +32,11 @@ pub(crate) enum Reach {
 #[derive(Clone, Debug, Default)]
 pub struct Lifecycle(Arc<Channels>);
 
-/// Two channels, so that a change of [`Reach`] does not wake every idle connection.
+/// Two channels, so that a change of [`LeaderReachability`] does not wake every idle connection.
 #[derive(Debug, Default)]
 struct Channels {
     phase: Signal<Phase>,
-    reach: Signal<Reach>,
+    reach: Signal<LeaderReachability>,
 }
 
 /// A value that tasks can wait for. Tokio's `watch` wakes its waiters in a random order, which no simulation can
@@ -83,21 +83,21 @@ impl Lifecycle {
     }
 
     /// Waits until the gateway has reached this phase or a later one.
-    pub(crate) async fn at(&self, phase: Phase) {
+    pub(crate) async fn wait_for_phase(&self, phase: Phase) {
         self.0.phase.wait_for(|present| present >= phase).await;
     }
 
-    pub(crate) fn reach(&self) -> Reach {
+    pub(crate) fn reach(&self) -> LeaderReachability {
         *self.0.reach.lock()
     }
 
-    pub(crate) fn set_reach(&self, reach: Reach) {
+    pub(crate) fn set_reach(&self, reach: LeaderReachability) {
         self.0.reach.update(|_| reach);
     }
 
     /// Waits until no leader has answered for so long that requests must be refused.
-    pub(crate) async fn cut_off(&self) {
-        self.0.reach.wait_for(|reach| reach == Reach::CutOff).await;
+    pub(crate) async fn wait_until_cut_off(&self) {
+        self.0.reach.wait_for(|reach| reach == LeaderReachability::CutOff).await;
     }
 
     /// Runs `work`; `None` if the gateway is cut off from the leader first.
@@ -105,7 +105,7 @@ impl Lifecycle {
         tokio::select! {
             biased;
             done = work => Some(done),
-            () = self.cut_off() => None,
+            () = self.wait_until_cut_off() => None,
         }
     }
 }

@@ -15,12 +15,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 const SPARE_SLOTS: usize = 8;
 /// A connection that has been idle for less than this may have a request in transit, so it is not evicted.
-const IDLE_MIN: Duration = Duration::from_millis(100);
+const EVICTABLE_AFTER_IDLE: Duration = Duration::from_millis(100);
 /// Pause while no slot is free, or after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
-/// At shutdown, the listener closes once no connection has come for this long, or after [`LAST_ACCEPTS_MAX`] more.
-const LAST_ACCEPT_TIMEOUT: Duration = Duration::from_millis(1);
-const LAST_ACCEPTS_MAX: usize = 4_096;
+/// At shutdown, the listener closes once no connection has come for this long, or after [`BACKLOG_DRAIN_ACCEPTS_MAX`] more.
+const BACKLOG_DRAIN_TIMEOUT: Duration = Duration::from_millis(1);
+const BACKLOG_DRAIN_ACCEPTS_MAX: usize = 4_096;
 
 /// Tracks the open connections of one listener, and enforces its connection limit.
 #[derive(Default)]
@@ -68,8 +68,8 @@ impl ConnectionSlots {
             }
         }
         // Drain the backlog: closing would reset its connections, and proxies do not retry sent requests.
-        for _ in 0..LAST_ACCEPTS_MAX {
-            let Ok(stream) = timeout(LAST_ACCEPT_TIMEOUT, self.accept(&socket)).await else {
+        for _ in 0..BACKLOG_DRAIN_ACCEPTS_MAX {
+            let Ok(stream) = timeout(BACKLOG_DRAIN_TIMEOUT, self.accept(&socket)).await else {
                 break;
             };
             admit(stream);
@@ -91,17 +91,18 @@ impl ConnectionSlots {
 
     fn evict(&self) {
         let mut idle = self.idle.borrow_mut();
-        let oldest = idle.first_entry().filter(|oldest| oldest.get().0.elapsed() >= IDLE_MIN);
+        let oldest =
+            idle.first_entry().filter(|oldest| oldest.get().0.elapsed() >= EVICTABLE_AFTER_IDLE);
         oldest.into_iter().for_each(|oldest| oldest.remove().1.notify_one());
     }
 
     /// Whether anybody has ever connected.
-    pub(crate) fn is_used(&self) -> bool {
+    pub(crate) fn was_ever_used(&self) -> bool {
         self.idle_last.get() > 0
     }
 
     /// Completes when no connection is open.
-    pub(crate) async fn emptied(&self) {
+    pub(crate) async fn wait_until_empty(&self) {
         while self.open.get() > 0 {
             self.left.notified().await;
         }
@@ -151,13 +152,13 @@ impl ConnectionSlot {
     }
 
     /// Completes when the connection has a regular slot, not a spare one.
-    pub(crate) async fn admitted(&self) {
+    pub(crate) async fn wait_for_regular_slot(&self) {
         let places = &self.places;
         while self.is_spare.get() {
             if places.open.get() - places.spare.get() < places.max {
                 self.is_spare.set(false);
                 places.spare.update(|spare| spare - 1);
-            } else if timeout(IDLE_MIN, places.left.notified()).await.is_err() {
+            } else if timeout(EVICTABLE_AFTER_IDLE, places.left.notified()).await.is_err() {
                 places.evict();
             }
         }

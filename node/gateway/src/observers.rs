@@ -7,14 +7,14 @@ use engine::time::Now;
 use engine::wire::client::ClusterView;
 use server::Observer;
 
-struct All(Vec<Box<dyn Observer>>);
+struct CombinedObserver(Vec<Box<dyn Observer>>);
 
 /// One observer that calls each of these in turn.
 pub(crate) fn combine(observers: Vec<Box<dyn Observer>>) -> Box<dyn Observer> {
-    Box::new(All(observers))
+    Box::new(CombinedObserver(observers))
 }
 
-impl Observer for All {
+impl Observer for CombinedObserver {
     fn on_input(&mut self, now: Now, input: &Input) {
         self.0.iter_mut().for_each(|observer| observer.on_input(now, input));
     }

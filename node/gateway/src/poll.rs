@@ -7,7 +7,7 @@
 use crate::caller::Caller;
 use crate::lifecycle::Phase;
 use crate::receive::{self, Leases, Receive};
-use crate::traffic::Traffic;
+use crate::traffic::QueueTraffic;
 use client::{Precondition, QueueError, Received, Refusal};
 use engine::access::Right;
 use std::time::Duration;
@@ -15,17 +15,17 @@ use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep_until};
 
 /// A queue counts as busy for this long after a receive returned as many messages as it asked for.
-const BUSY_SPAN: Duration = Duration::from_secs(1);
+const BUSY_QUEUE_WINDOW: Duration = Duration::from_secs(1);
 /// If the poll that watches a queue is woken within this time after the previous watcher got messages, that counts as a
 /// burst, and it wakes sleeping polls too.
-const BURST_SPAN: Duration = Duration::from_millis(20);
+const BURST_WINDOW: Duration = Duration::from_millis(20);
 /// How long past its deadline a poll waits for the leader to end its watch.
 const WATCH_SLACK: Duration = Duration::from_millis(500);
 
-/// A guard that counts a poll in its queue's [`Traffic`] until it is dropped.
-struct Counted<'a>(&'a Traffic);
+/// A guard that counts a poll in its queue's [`QueueTraffic`] until it is dropped.
+struct PollCountGuard<'a>(&'a QueueTraffic);
 
-impl Drop for Counted<'_> {
+impl Drop for PollCountGuard<'_> {
     fn drop(&mut self) {
         self.0.polls.update(|polls| polls - 1);
     }
@@ -39,7 +39,7 @@ pub(crate) async fn receive(
 ) -> Result<(Vec<Received>, Leases), QueueError> {
     let (until, traffic) = (Instant::now() + wait, caller.traffic(receive.queue));
     traffic.polls.update(|polls| polls + 1);
-    let _counted = Counted(&traffic);
+    let _counted = PollCountGuard(&traffic);
     let mut is_due = is_worth_receiving(caller, receive).await?;
     // A queue that expires when unused is kept alive by receives, so a poll repeats its receive before the expiry.
     let unused =
@@ -49,7 +49,7 @@ pub(crate) async fn receive(
     loop {
         if is_due || unused.is_some() {
             let more = match watcher {
-                Some(_) => wake_more(caller, receive, &traffic).await,
+                Some(_) => wake_sleeping_polls(caller, receive, &traffic).await,
                 None => 0,
             };
             let (messages, leases) = receive::without_waiting(caller, receive).await?;
@@ -70,7 +70,7 @@ pub(crate) async fn receive(
         }
         is_due = tokio::select! {
             biased;
-            () = caller.resources.lifecycle.at(Phase::Stopping) => break,
+            () = caller.resources.lifecycle.wait_for_phase(Phase::Stopping) => break,
             woken = sleep(caller, receive.queue, &traffic, &mut watcher, until, sleep_max) => woken?,
             () = caller.wait_until_memory_contended() => break,
             () = sleep_until(until + WATCH_SLACK) => break,
@@ -86,7 +86,7 @@ pub(crate) async fn receive(
 async fn sleep<'a>(
     caller: &Caller,
     queue: &str,
-    traffic: &'a Traffic,
+    traffic: &'a QueueTraffic,
     watcher: &mut Option<MutexGuard<'a, ()>>,
     until: Instant,
     sleep_max: Duration,
@@ -105,8 +105,12 @@ async fn sleep<'a>(
 
 /// In a burst, wakes sleeping polls for the messages that the watcher will not take, and returns how many. Otherwise
 /// the polls would receive one at a time, with one commit each.
-async fn wake_more(caller: &Caller, receive: Receive<'_>, traffic: &Traffic) -> usize {
-    let burst = traffic.burst.get().filter(|(at, _)| at.elapsed() < BURST_SPAN);
+async fn wake_sleeping_polls(
+    caller: &Caller,
+    receive: Receive<'_>,
+    traffic: &QueueTraffic,
+) -> usize {
+    let burst = traffic.burst.get().filter(|(at, _)| at.elapsed() < BURST_WINDOW);
     let Some((_, more_max)) = burst.filter(|_| traffic.polls.get() > 1) else { return 0 };
     let Ok(known) = caller.describe(receive.queue).await else { return 0 };
     let receives = known.description.info.available.div_ceil(receive.max.into()) as usize;
@@ -121,7 +125,10 @@ async fn is_worth_receiving(caller: &Caller, receive: Receive<'_>) -> Result<boo
     // A caller without the right must get the leader's denial, even if the queue is empty.
     let is_denied = caller.user.iter().any(|user| user.check(Right::Receive, queue).is_err());
     // A retried receive must run even if no message is available: it returns the messages of its earlier attempt.
-    if is_denied || receive.id.is_some() || filled_at.is_some_and(|at| at.elapsed() < BUSY_SPAN) {
+    if is_denied
+        || receive.id.is_some()
+        || filled_at.is_some_and(|at| at.elapsed() < BUSY_QUEUE_WINDOW)
+    {
         return Ok(true);
     }
     match (caller.describe(queue).await, precondition) {

@@ -15,21 +15,21 @@ pub(crate) struct Pool(Rc<State>);
 struct State {
     bytes_max: usize,
     used: Cell<usize>,
-    waiters: RefCell<BTreeMap<Ticket, Waker>>,
+    waiters: RefCell<BTreeMap<WaiterKey, Waker>>,
     tickets: Cell<u64>,
 }
 
 /// A waiter's sort key: the bytes that it wants, then its order of arrival.
-type Ticket = (usize, u64);
+type WaiterKey = (usize, u64);
 
 /// Bytes that count against a pool until this is dropped.
-pub(crate) struct Charge {
+pub(crate) struct MemoryReservation {
     pool: Pool,
     bytes: usize,
 }
 
 /// An entry in the pool's list of waiters, removed on drop.
-struct Waiting<'a>(&'a Pool, Ticket);
+struct WaiterGuard<'a>(&'a Pool, WaiterKey);
 
 impl Pool {
     pub(crate) fn new(bytes_max: usize) -> Self {
@@ -38,9 +38,9 @@ impl Pool {
     }
 
     /// Waits until `bytes` are free. A request larger than the pool is granted once the pool is empty.
-    pub(crate) async fn reserve(&self, bytes: usize) -> Charge {
+    pub(crate) async fn reserve(&self, bytes: usize) -> MemoryReservation {
         let state = &self.0;
-        let waiting = Waiting(self, (bytes, state.tickets.replace(state.tickets.get() + 1)));
+        let waiting = WaiterGuard(self, (bytes, state.tickets.replace(state.tickets.get() + 1)));
         poll_fn(|cx| {
             let mut waiters = state.waiters.borrow_mut();
             let is_first = waiters.keys().next().is_none_or(|first| *first >= waiting.1);
@@ -55,15 +55,15 @@ impl Pool {
     }
 
     /// Reserves without waiting, if there is room and nobody waits.
-    pub(crate) fn try_reserve(&self, bytes: usize) -> Option<Charge> {
+    pub(crate) fn try_reserve(&self, bytes: usize) -> Option<MemoryReservation> {
         let has_room = self.0.used.get() + bytes <= self.0.bytes_max && !self.is_contended();
         has_room.then(|| self.charge(bytes))
     }
 
     /// Counts bytes that are in memory already, even beyond the bound.
-    pub(crate) fn charge(&self, bytes: usize) -> Charge {
+    pub(crate) fn charge(&self, bytes: usize) -> MemoryReservation {
         self.0.used.update(|used| used + bytes);
-        Charge { pool: self.clone(), bytes }
+        MemoryReservation { pool: self.clone(), bytes }
     }
 
     /// Whether a reservation is waiting, or the pool is over its limit.
@@ -76,20 +76,20 @@ impl Pool {
     }
 }
 
-impl Charge {
+impl MemoryReservation {
     pub(crate) fn is_contended(&self) -> bool {
         self.pool.is_contended()
     }
 }
 
-impl Drop for Charge {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
         self.pool.0.used.update(|used| used - self.bytes);
         self.pool.wake_first();
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         if self.0.0.waiters.borrow_mut().remove(&self.1).is_some() {
             self.0.wake_first();
@@ -103,7 +103,9 @@ mod tests {
     use std::pin::{Pin, pin};
     use std::task::Context;
 
-    fn granted(reservation: Pin<&mut impl Future<Output = Charge>>) -> Option<Charge> {
+    fn granted(
+        reservation: Pin<&mut impl Future<Output = MemoryReservation>>,
+    ) -> Option<MemoryReservation> {
         match reservation.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(charge) => Some(charge),
             Poll::Pending => None,

@@ -6,7 +6,7 @@
 
 use crate::account::CALL_TIMEOUT;
 use crate::gateway::Gateway;
-use crate::lifecycle::Reach;
+use crate::lifecycle::LeaderReachability;
 use crate::view::NodeView;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -31,13 +31,13 @@ pub(crate) async fn probe(gateway: Rc<Gateway>, hold: Duration) {
         // A fail-over may take two rounds, each of up to twice the election timeout.
         let (patience, hold) = (PROBE_TIMEOUT + 2 * allowance, hold + 4 * allowance);
         if !is_answered(answered.as_mut(), patience, &gateway.node).await {
-            lifecycle.set_reach(Reach::Lost);
+            lifecycle.set_reach(LeaderReachability::Lost);
             if timeout(hold.saturating_sub(patience), &mut answered).await.is_err() {
-                lifecycle.set_reach(Reach::CutOff);
+                lifecycle.set_reach(LeaderReachability::CutOff);
                 answered.await;
             }
         }
-        lifecycle.set_reach(Reach::Reached);
+        lifecycle.set_reach(LeaderReachability::Reached);
         sleep(PROBE_PAUSE).await;
     }
 }

@@ -1,12 +1,12 @@
 //! Request routing: probes are answered at once; other requests are checked by their headers, then read and dispatched.
 
-use crate::budget::{BODY_BYTES_MAX, ROOM_TIMEOUT, SMALL_BODY_BYTES};
+use crate::budget::{BODY_BYTES_MAX, CAPACITY_WAIT_TIMEOUT, SMALL_BODY_BYTES};
 use crate::console::{self, Console};
-use crate::exchange::{Arrival, Rejection, Request, Response};
+use crate::exchange::{ConnectionInfo, Rejection, Request, Response};
 use crate::gateway::Gateway;
-use crate::guard::Guard;
+use crate::guard::CrossSiteGuard;
 use crate::listener::ConnectionSlot;
-use crate::pool::Charge;
+use crate::pool::MemoryReservation;
 use crate::proxy::Ingress;
 use crate::{health, rest, sqs};
 use bytes::Bytes;
@@ -28,16 +28,16 @@ const DATE_SECONDS_MAX: u64 = 253_402_300_799;
 pub(crate) struct Routes {
     pub(crate) gateway: Rc<Gateway>,
     ingress: Ingress,
-    guard: Guard,
+    guard: CrossSiteGuard,
     console: Rc<Console>,
     /// The cached `Date` header, with the Unix second that it shows.
     date: RefCell<Option<(u64, HeaderValue)>>,
 }
 
 /// Cancels a request's calls if its future is dropped before it has an answer.
-struct Unanswered(Option<Withdrawal>);
+struct WithdrawOnDrop(Option<Withdrawal>);
 
-impl Drop for Unanswered {
+impl Drop for WithdrawOnDrop {
     fn drop(&mut self) {
         self.0.iter().for_each(Withdrawal::withdraw);
     }
@@ -48,7 +48,7 @@ impl Routes {
         console: Rc<Console>,
         gateway: Rc<Gateway>,
         ingress: Ingress,
-        guard: Guard,
+        guard: CrossSiteGuard,
     ) -> Self {
         Self { gateway, ingress, guard, console, date: RefCell::default() }
     }
@@ -58,7 +58,7 @@ impl Routes {
         &self,
         mut head: Parts,
         body: &mut Incoming,
-        arrival: Arrival,
+        arrival: ConnectionInfo,
         place: &ConnectionSlot,
     ) -> (Response, bool) {
         self.ingress.resolve(&mut head, arrival);
@@ -86,7 +86,7 @@ impl Routes {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         match request.uri().path() {
             // In an SQS request, `/healthz` and `/readyz` are the names of queues.
-            _ if !is_read || sqs::claims(request) => None,
+            _ if !is_read || sqs::is_sqs_request(request) => None,
             "/healthz" => Some(health::liveness(node).await),
             "/readyz" => Some(health::readiness(node, &resources.lifecycle).await),
             _ => None,
@@ -98,15 +98,15 @@ impl Routes {
         head: &Request,
         body: &mut Incoming,
         place: &ConnectionSlot,
-    ) -> Result<(Bytes, Option<Charge>), Rejection> {
-        if timeout(ROOM_TIMEOUT, place.admitted()).await.is_err() {
+    ) -> Result<(Bytes, Option<MemoryReservation>), Rejection> {
+        if timeout(CAPACITY_WAIT_TIMEOUT, place.wait_for_regular_slot()).await.is_err() {
             let reason = format!(
                 "all {} connections of this node are busy; try again, or try another node",
                 place.max()
             );
             return Err(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, reason));
         }
-        let bytes_max = match sqs::claims(head) {
+        let bytes_max = match sqs::is_sqs_request(head) {
             true => BODY_BYTES_MAX,
             false => rest::body_bytes_max(head.method(), head.uri().path()),
         };
@@ -121,7 +121,7 @@ impl Routes {
     async fn serve(&self, request: &mut Request) -> Response {
         let withdrawal = Withdrawal::default();
         request.extensions_mut().insert(withdrawal.clone());
-        let mut unanswered = Unanswered(Some(withdrawal.clone()));
+        let mut unanswered = WithdrawOnDrop(Some(withdrawal.clone()));
         let lifecycle = &self.gateway.resources.lifecycle;
         let mut routed = pin!(self.route(request, Ok(())));
         let response = match lifecycle.unless_cut_off(&mut routed).await {
@@ -137,10 +137,10 @@ impl Routes {
 
     /// Dispatches a request. If `read` is an error, responds with it in the format of the request's protocol.
     async fn route(&self, request: &Request, read: Result<(), Rejection>) -> Response {
-        let is_sqs = sqs::claims(request);
+        let is_sqs = sqs::is_sqs_request(request);
         let admitted = read.and_then(|()| self.guard.check(request, is_sqs));
         if is_sqs {
-            let admitted = admitted.and_then(|()| self.gateway.check_member());
+            let admitted = admitted.and_then(|()| self.gateway.check_not_removed());
             return sqs::answer(&self.gateway, request, admitted).await;
         }
         let answer = async {
@@ -148,7 +148,7 @@ impl Routes {
             if let Some(answer) = self.console.answer(request).await {
                 return answer;
             }
-            self.gateway.check_member()?;
+            self.gateway.check_not_removed()?;
             rest::answer(&self.gateway, request, console::serves(request.uri().path())).await
         };
         answer.await.unwrap_or_else(Rejection::into_response)

@@ -8,8 +8,8 @@ use crate::config::Config;
 use crate::connection::Connection;
 use crate::console::{self, Console};
 use crate::gateway::Gateway;
-use crate::guard::Guard;
-use crate::lifecycle::{Lifecycle, Phase, Reach};
+use crate::guard::CrossSiteGuard;
+use crate::lifecycle::{LeaderReachability, Lifecycle, Phase};
 use crate::listener::ConnectionSlots;
 use crate::ports::{Environment, Ports};
 use crate::proxy::Ingress;
@@ -50,7 +50,7 @@ pub fn prepare(config: Config) -> (Service, Attachment) {
     let (node, publisher) = view::open();
     let (recorder, start_console) = console::prepare();
     let (lifecycle, (running, stopped)) = (config.lifecycle.clone(), oneshot::channel());
-    lifecycle.set_reach(Reach::Lost);
+    lifecycle.set_reach(LeaderReachability::Lost);
     let service = Service { config, node, start_console: Box::new(start_console), running };
     (service, Attachment { observers: vec![recorder, publisher], lifecycle, stopped })
 }
@@ -60,7 +60,7 @@ impl Service {
     pub async fn run(self, ports: Ports) {
         let Self { config, node, start_console, running } = self;
         let names = config.host_names.iter().chain([&config.identity.address]).map(String::as_str);
-        let guard = Guard::new(&Vec::from_iter(names));
+        let guard = CrossSiteGuard::new(&Vec::from_iter(names));
         let ingress = Ingress::new(config.public_url.clone(), config.trusted_proxies.clone());
         let gateway =
             Gateway::start(&config, node, Environment::new(ports.seed, ports.wall_millis));
@@ -71,18 +71,18 @@ impl Service {
             (ConnectionSlots::new(config.connections_max()), &config.lifecycle);
 
         let close = async {
-            lifecycle.at(Phase::Stopping).await;
-            if places.is_used() {
+            lifecycle.wait_for_phase(Phase::Stopping).await;
+            if places.was_ever_used() {
                 sleep(config.stop_delay).await;
             }
         };
         let serve =
             |stream, place| Connection::new(routes.clone(), place, config.idle_timeout).run(stream);
         places.accept_all(ports.listener, close, serve).await;
-        let _is_empty = timeout(IDLE_GRACE, places.emptied()).await;
+        let _is_empty = timeout(IDLE_GRACE, places.wait_until_empty()).await;
         lifecycle.advance(Phase::Closing);
         let drained = async {
-            places.emptied().await;
+            places.wait_until_empty().await;
             // Without a leader, undelivered messages cannot be given back, so there is nothing to wait for.
             lifecycle.unless_cut_off(resources.background.closed()).await;
         };

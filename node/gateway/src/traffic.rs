@@ -15,7 +15,7 @@ const SMALL_RECEIVES_MAX: usize = 256;
 /// The minimum memory reservation of a small receive.
 const SMALL_RECEIVE_BYTES_MIN: usize = 16 << 10;
 
-pub(crate) struct Traffic {
+pub(crate) struct QueueTraffic {
     pub(crate) fetches: Pool,
     pub(crate) small_receives: Pool,
     /// A decaying maximum of the bytes of recent fetches; `None` until one has brought messages.
@@ -29,7 +29,7 @@ pub(crate) struct Traffic {
     pub(crate) burst: Cell<Option<(Instant, usize)>>,
 }
 
-impl Default for Traffic {
+impl Default for QueueTraffic {
     fn default() -> Self {
         Self {
             fetches: Pool::new(FETCHES_MAX * FETCH_BYTES_MIN),
@@ -43,7 +43,7 @@ impl Default for Traffic {
     }
 }
 
-impl Traffic {
+impl QueueTraffic {
     /// The bytes to reserve for the next fetch: twice the size of recent ones.
     pub(crate) fn fetch_bytes(&self) -> usize {
         (2 * self.fetched_bytes.get().unwrap_or(DELIVERY_BYTES_TARGET)).max(FETCH_BYTES_MIN)

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 /// A member may not yet know that its address in the membership has changed. For this long, its advertised address does
 /// not override the membership.
-const SETTLED_AFTER: Micros = Micros::from_secs(1);
+const ADDRESS_CHANGE_GRACE: Micros = Micros::from_secs(1);
 
 /// The host of a `host:port`.
 pub fn host_of(address: &str) -> &str {
@@ -29,7 +29,7 @@ pub(crate) struct GivenAddresses {
 
 /// The addresses learnt from dialling a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Reached {
+pub(crate) struct DialledAddresses {
     /// The address at which the peer answered.
     pub(crate) at: String,
     /// The peer's advertised address; `None` if its build does not send one.
@@ -38,7 +38,7 @@ pub(crate) struct Reached {
     pub(crate) caller: Option<String>,
 }
 
-impl Reached {
+impl DialledAddresses {
     /// Whether the peer answered at its advertised address, or advertises none.
     pub(crate) fn is_advertised(&self) -> bool {
         self.own.as_ref().is_none_or(|own| *own == self.at)
@@ -126,7 +126,7 @@ impl AddressBook {
     }
 
     /// The address that clients are given for a member.
-    pub(crate) fn shown(&self, node: NodeId) -> &str {
+    pub(crate) fn address_for_clients(&self, node: NodeId) -> &str {
         let Some(place) = self.members.get(&node) else { return "" };
         match &place.answered {
             _ if node == self.this_node && !self.own.is_empty() => &self.own,
@@ -137,7 +137,7 @@ impl AddressBook {
 
     /// A member's candidate addresses, likeliest first. The one that last answered comes first, so that a process on a
     /// copied directory cannot displace the original node.
-    pub(crate) fn places(&self, node: NodeId) -> Vec<String> {
+    pub(crate) fn candidate_addresses(&self, node: NodeId) -> Vec<String> {
         let Some(place) = self.members.get(&node) else { return Vec::new() };
         let given = self.given.others.get(&node);
         let known =
@@ -152,7 +152,7 @@ impl AddressBook {
     }
 
     /// Records the address that a connecting member advertises.
-    pub(crate) fn on_called(&mut self, from: NodeId, address: String) {
+    pub(crate) fn on_peer_connected(&mut self, from: NodeId, address: String) {
         let Some(place) = self.members.get_mut(&from).filter(|_| !address.is_empty()) else {
             return;
         };
@@ -161,7 +161,7 @@ impl AddressBook {
     }
 
     /// Records the result of a successful dial.
-    pub(crate) fn on_reached(&mut self, now: Micros, node: NodeId, reached: &Reached) {
+    pub(crate) fn on_reached(&mut self, now: Micros, node: NodeId, reached: &DialledAddresses) {
         self.is_own_confirmed |= reached.caller.as_ref() == Some(&self.own);
         if let Some(place) = self.members.get_mut(&node) {
             place.answered = Some(reached.at.clone());
@@ -188,7 +188,7 @@ impl AddressBook {
         now: Micros,
         is_connected: impl Fn(NodeId) -> bool,
     ) -> Vec<(NodeId, String)> {
-        let is_settled = |place: &MemberAddresses| now.since(place.since) >= SETTLED_AFTER;
+        let is_settled = |place: &MemberAddresses| now.since(place.since) >= ADDRESS_CHANGE_GRACE;
         let found = self.members.iter().filter_map(|(node, place)| {
             let address = match *node == self.this_node {
                 true => (self.has_own_address_changed() && !self.is_own_address_unconfirmed())

@@ -13,38 +13,38 @@ fn membership(names: [&str; 3]) -> Membership {
     Membership::founding((1..).map(NodeId).zip(names.map(address)).collect())
 }
 
-fn reached(at: &str, own: Option<&str>, caller: &str) -> Reached {
-    Reached { at: address(at), own: own.map(address), caller: Some(address(caller)) }
+fn reached(at: &str, own: Option<&str>, caller: &str) -> DialledAddresses {
+    DialledAddresses { at: address(at), own: own.map(address), caller: Some(address(caller)) }
 }
 
 /// The address book of node 1, started with these addresses.
-fn begin(own: &str, given: GivenAddresses) -> AddressBook {
+fn new_address_book(own: &str, given: GivenAddresses) -> AddressBook {
     let mut address_book = AddressBook::new(NodeId(1), address(own), given);
     assert!(!address_book.on_membership(START, &membership(["a", "b", "c"])));
     address_book
 }
 
-fn places(address_book: &AddressBook, node: u64) -> Vec<String> {
-    let places = address_book.places(NodeId(node)).into_iter();
+fn candidate_addresses(address_book: &AddressBook, node: u64) -> Vec<String> {
+    let places = address_book.candidate_addresses(NodeId(node)).into_iter();
     places.map(|address| address.trim_end_matches(":7400").to_owned()).collect()
 }
 
 #[test]
 fn a_member_is_looked_for_where_it_answered_then_where_it_says_then_where_others_say() {
     let others = BTreeMap::from([(NodeId(2), address("told"))]);
-    let mut address_book = begin("a", GivenAddresses { is_own: false, others });
-    assert_eq!(places(&address_book, 2), ["told", "b"]);
-    address_book.on_called(NodeId(2), address("said"));
-    assert_eq!(places(&address_book, 2), ["said", "told", "b"]);
+    let mut address_book = new_address_book("a", GivenAddresses { is_own: false, others });
+    assert_eq!(candidate_addresses(&address_book, 2), ["told", "b"]);
+    address_book.on_peer_connected(NodeId(2), address("said"));
+    assert_eq!(candidate_addresses(&address_book, 2), ["said", "told", "b"]);
     address_book.on_reached(START, NodeId(2), &reached("b", None, "a"));
-    assert_eq!(places(&address_book, 2), ["b", "said", "told"]);
-    assert_eq!(places(&address_book, 3), ["c"]);
+    assert_eq!(candidate_addresses(&address_book, 2), ["b", "said", "told"]);
+    assert_eq!(candidate_addresses(&address_book, 3), ["c"]);
 }
 
 #[test]
 fn only_who_says_itself_that_it_is_where_it_answers_belongs_into_the_membership() {
     let found = |own: Option<&str>| {
-        let mut address_book = begin("a", GivenAddresses::default());
+        let mut address_book = new_address_book("a", GivenAddresses::default());
         address_book.on_reached(START, NodeId(2), &reached("b2", own, "a"));
         address_book
     };
@@ -55,28 +55,29 @@ fn only_who_says_itself_that_it_is_where_it_answers_belongs_into_the_membership(
     let expected = [(NodeId(2), address("b2"))];
     assert_eq!(misplaced(&address_book), expected);
     assert_eq!(address_book.moved_members(LATER, |_| false), [], "it is gone again");
-    assert_eq!(address_book.shown(NodeId(2)), address("b2"));
+    assert_eq!(address_book.address_for_clients(NodeId(2)), address("b2"));
 
     // An operator changes the address, and the member adopts it once it learns of the change.
     address_book.on_membership(LATER, &membership(["a", "b4", "c"]));
     assert_eq!(misplaced(&address_book), [], "it may not have heard");
     let much_later = LATER + LATER;
     assert_eq!(address_book.moved_members(much_later, |_| true), expected, "it insists");
-    address_book.on_called(NodeId(2), address("b4"));
+    address_book.on_peer_connected(NodeId(2), address("b4"));
     assert_eq!(address_book.moved_members(much_later, |_| true), []);
 }
 
 #[test]
 fn a_node_takes_up_what_the_cluster_says_of_it_unless_it_was_started_with_an_address() {
     let moved = membership(["a2", "b", "c"]);
-    let mut address_book = begin("a", GivenAddresses::default());
+    let mut address_book = new_address_book("a", GivenAddresses::default());
     assert!(address_book.on_membership(START, &moved));
     assert_eq!(address_book.own(), address("a2"));
-    let mut address_book = begin("a", GivenAddresses { is_own: true, ..GivenAddresses::default() });
+    let mut address_book =
+        new_address_book("a", GivenAddresses { is_own: true, ..GivenAddresses::default() });
     assert!(!address_book.on_membership(START, &moved));
     assert_eq!(address_book.own(), address("a"));
     // An unrelated change of membership still has the node's old address, which it must not adopt.
-    let mut address_book = begin("a2", GivenAddresses::default());
+    let mut address_book = new_address_book("a2", GivenAddresses::default());
     assert!(!address_book.on_membership(START, &membership(["a", "b2", "c"])));
     assert_eq!(address_book.own(), address("a2"));
 }
@@ -84,7 +85,7 @@ fn a_node_takes_up_what_the_cluster_says_of_it_unless_it_was_started_with_an_add
 #[test]
 fn a_leader_puts_itself_elsewhere_only_once_another_member_reaches_it_there() {
     let mut address_book =
-        begin("a2", GivenAddresses { is_own: true, ..GivenAddresses::default() });
+        new_address_book("a2", GivenAddresses { is_own: true, ..GivenAddresses::default() });
     assert!(address_book.has_own_address_changed() && address_book.is_own_address_unconfirmed());
     address_book.on_reached(START, NodeId(2), &reached("b", Some("b"), "a"));
     assert_eq!(address_book.moved_members(LATER, |_| true), []);

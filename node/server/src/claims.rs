@@ -11,7 +11,7 @@
 //! `claim`, `known`, `vouched`, `settings` and `address`, beside the engine's.
 //!
 //! Also records the settings under which the log was written before the cluster agreed on any: see
-//! `Claims::keep_settings`.
+//! `Claims::restore_initial_settings`.
 //!
 //! A node that has moved records its new address. Its identity and its claim keep the original address, so that builds
 //! without support for moves can open the directory.
@@ -29,7 +29,7 @@ use engine::raft::{Claim, LogPosition};
 use engine::storage::Identity;
 use engine::wire::client::DirectoryIds;
 use engine::wire::encode;
-use files::{ADDRESS, CLAIM, KNOWN, NodeDirectory, SETTINGS, VOUCHED};
+use files::{ADDRESS, CLAIM, MEMBER_LOG_POSITIONS, NodeDirectory, PEER_CLAIMS, SETTINGS};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -40,14 +40,14 @@ pub use files::ClaimError;
 
 /// How many peers' directory ids (claims) are remembered. Beyond this the lowest node numbers, the likeliest to be
 /// gone, are dropped.
-const KNOWN_MAX: usize = 1_024;
+const KNOWN_PEERS_MAX: usize = 1_024;
 
 /// Reads or creates the directory id (claim) with which a new node asks to join. It is durable before it is returned.
 ///
 /// # Errors
 /// It cannot be read or written, or belongs to a node at another address.
 pub fn read_or_make_claim(data: &Path, address: &str) -> Result<Claim, ClaimError> {
-    NodeDirectory::unnamed(data).read_or_make_claim(address)
+    NodeDirectory::without_node_id(data).read_or_make_claim(address)
 }
 
 /// Checks this module's files in a node's directory, and returns all errors. Writes nothing.
@@ -56,11 +56,11 @@ pub fn inspect(data: &Path, identity: &Identity) -> Vec<ClaimError> {
     let home = NodeDirectory::of(data, identity);
     // If the node has not run since it joined, its claim file is not yet bound to its node id.
     let claim = home.read_claim(&identity.address).or_else(|error| {
-        NodeDirectory::unnamed(data).read_claim(&identity.address).map_err(|_| error)
+        NodeDirectory::without_node_id(data).read_claim(&identity.address).map_err(|_| error)
     });
     let others = [
-        home.read_known().err(),
-        home.read_vouched().err(),
+        home.read_peer_claims().err(),
+        home.read_member_log_positions().err(),
         home.read_settings().err(),
         home.read_address().err(),
     ];
@@ -75,7 +75,7 @@ pub fn address_of(data: &Path, identity: &Identity) -> String {
 }
 
 /// The content of an optional file, or the default if it could not be read; the error is only logged.
-fn or_empty<T: Default>(read: Result<T, ClaimError>) -> T {
+fn or_default_with_warning<T: Default>(read: Result<T, ClaimError>) -> T {
     read.inspect_err(|error| log::warn!("{error}")).unwrap_or_default()
 }
 
@@ -104,13 +104,13 @@ impl Claims {
     /// See [`read_or_make_claim`].
     pub fn open(data: &Path, identity: &Identity) -> Result<Self, ClaimError> {
         let (home, address) = (NodeDirectory::of(data, identity), &identity.address);
-        if let Ok(Some(claim)) = NodeDirectory::unnamed(data).read_claim(address) {
+        if let Ok(Some(claim)) = NodeDirectory::without_node_id(data).read_claim(address) {
             // The node has just joined with this claim: rewrite the file, so that it is bound to the new node id.
             home.write_claim(claim, address)?;
         }
         let claim = home.read_or_make_claim(address)?;
         // This file may be lost: other nodes remember the claims too, and each peer is recorded again when it connects.
-        let known = Mutex::new(or_empty(home.read_known()));
+        let known = Mutex::new(or_default_with_warning(home.read_peer_claims()));
         Ok(Self { own: Some((claim, home)), known, given: GivenAddresses::default() })
     }
 
@@ -128,7 +128,8 @@ impl Claims {
         self.given =
             GivenAddresses { is_own: given.is_some(), others: others.into_iter().collect() };
         let Some((_, home)) = &self.own else { return Ok(identity) };
-        let last = or_empty(home.read_address()).unwrap_or_else(|| identity.address.clone());
+        let last = or_default_with_warning(home.read_address())
+            .unwrap_or_else(|| identity.address.clone());
         let address = given.unwrap_or_else(|| last.clone());
         if address != last {
             home.write_address(&address)?;
@@ -144,7 +145,7 @@ impl Claims {
     }
 
     /// Persists a new address that the cluster has assigned to this node.
-    pub(crate) fn note_address(&self, address: &str) {
+    pub(crate) fn persist_address(&self, address: &str) {
         let Some((_, home)) = &self.own else { return };
         if let Err(error) = home.write_address(address) {
             log::warn!("{error}; start this node with --address {address} from now on");
@@ -154,13 +155,13 @@ impl Claims {
     /// How far each member's log has reached, as saved by [`save_log_positions`](Self::save_log_positions).
     pub(crate) fn saved_log_positions(&self) -> BTreeMap<NodeId, LogPosition> {
         let Some((_, home)) = &self.own else { return BTreeMap::new() };
-        or_empty(home.read_vouched())
+        or_default_with_warning(home.read_member_log_positions())
     }
 
     /// Saves how far each member's log has reached, for the next start.
     pub(crate) fn save_log_positions(&self, by: &BTreeMap<NodeId, LogPosition>) {
         let Some((_, home)) = &self.own else { return };
-        if let Err(error) = home.write(VOUCHED, &encode(by)) {
+        if let Err(error) = home.write(MEMBER_LOG_POSITIONS, &encode(by)) {
             log::warn!("cannot write down what the members have had: {error}");
         }
     }
@@ -168,10 +169,10 @@ impl Claims {
     /// Resets the replicated settings in `limits` to those of the directory's first start, and returns the values that
     /// `limits` had. Until the cluster agrees on settings, the log must be replayed with the ones it was written with:
     /// otherwise the node would reach a different state, and lose messages that its peers have.
-    pub(crate) fn keep_settings(&self, limits: &mut Limits) -> ReplicatedSettings {
+    pub(crate) fn restore_initial_settings(&self, limits: &mut Limits) -> ReplicatedSettings {
         let wanted = ReplicatedSettings::of(limits);
         let Some((_, home)) = &self.own else { return wanted };
-        match or_empty(home.read_settings()) {
+        match or_default_with_warning(home.read_settings()) {
             Some(kept) => kept.apply(limits),
             None => {
                 if let Err(error) = home.write(SETTINGS, &encode(&wanted)) {
@@ -187,7 +188,7 @@ impl Claims {
     /// # Errors
     /// A file cannot be deleted, or the directory cannot be synced.
     pub fn clear(data: &Path) -> io::Result<()> {
-        for kind in [CLAIM, KNOWN, VOUCHED, SETTINGS, ADDRESS] {
+        for kind in [CLAIM, PEER_CLAIMS, MEMBER_LOG_POSITIONS, SETTINGS, ADDRESS] {
             match fs::remove_file(data.join(kind.name)) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 Ok(()) | Err(_) => {}
@@ -197,7 +198,7 @@ impl Claims {
     }
 
     /// The directory ids for a handshake with `callee`: this node's own, and the one that it expects `callee` to have.
-    pub(crate) fn introduce(&self, callee: NodeId) -> Option<DirectoryIds> {
+    pub(crate) fn directory_ids_for(&self, callee: NodeId) -> Option<DirectoryIds> {
         let (caller, _) = self.own.as_ref()?;
         let known = self.known.lock().expect("nothing panics while it holds this lock");
         Some(DirectoryIds { caller: *caller, callee: known.get(&callee).copied() })
@@ -219,11 +220,11 @@ impl Claims {
         if let Some(before) = known.get(&caller) {
             return if *before == said.caller { Ok(()) } else { Err(DirectoryMismatch::Caller) };
         }
-        if known.len() >= KNOWN_MAX {
+        if known.len() >= KNOWN_PEERS_MAX {
             known.pop_first();
         }
         known.insert(caller, said.caller);
-        let written = home.write(KNOWN, &encode(&*known));
+        let written = home.write(PEER_CLAIMS, &encode(&*known));
         if written.is_err() {
             // A full disk must not partition the cluster. The write is retried at the peer's next connection.
             known.remove(&caller);

@@ -58,12 +58,12 @@ pub(crate) enum ClientIdentity {
     Anybody,
     Administrator,
     /// A user, and how it authenticated.
-    User(UserId, Proof),
+    User(UserId, AuthMethod),
 }
 
 /// How a user authenticated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Proof {
+pub(crate) enum AuthMethod {
     Token([u8; 32]),
     /// The secret key derived from this token.
     SecretKey(TokenHash),
@@ -151,7 +151,7 @@ impl Clients {
     ) {
         let PendingClient { connection, address, protocol, outbound } = newcomer;
         let is_full = self.connections.len() >= self.connections_max;
-        if bounds::CLIENT_CONNECTIONS_MAX.note_if(is_full) && !self.make_room(now) {
+        if bounds::CLIENT_CONNECTIONS_MAX.note_if(is_full) && !self.evict_idle_client(now) {
             let refusal = Refusal::Full { max: self.connections_max as u64 };
             // Rate-limited, because refused clients keep retrying.
             if let Some(suppressed) = self.log_limit.admit(now) {
@@ -201,13 +201,17 @@ impl Clients {
     }
 
     /// The access token with which this client authenticated as a user, if any.
-    pub(crate) fn token_shown(&self, connection: ConnectionId) -> Option<[u8; 32]> {
+    pub(crate) fn presented_token(&self, connection: ConnectionId) -> Option<[u8; 32]> {
         let standing = self.connections.get(&connection)?.standing;
-        if let ClientIdentity::User(_, Proof::Token(token)) = standing { Some(token) } else { None }
+        if let ClientIdentity::User(_, AuthMethod::Token(token)) = standing {
+            Some(token)
+        } else {
+            None
+        }
     }
 
     /// Logs a denied request.
-    pub(crate) fn note_denied(&mut self, now: Micros, token: Token, denied: &Denied) {
+    pub(crate) fn log_denied(&mut self, now: Micros, token: Token, denied: &Denied) {
         let Some((_, address)) = self.caller(token) else { return };
         if let Some(suppressed) = self.log_limit.admit(now) {
             tracing::warn!(target: "audit", suppressed, "denied to the client at {address}: {}", Escaped(denied));
@@ -236,14 +240,14 @@ impl Clients {
     }
 
     /// The addresses of unauthenticated clients.
-    pub(crate) fn strangers(&self) -> Vec<String> {
+    pub(crate) fn unauthenticated_addresses(&self) -> Vec<String> {
         let strangers =
             self.connections.values().filter(|it| it.standing == ClientIdentity::Anybody);
         strangers.map(|client| client.address.to_string()).collect()
     }
 
     /// Disconnects the clients for which `may_stay` is false.
-    pub(crate) fn keep(&self, may_stay: impl Fn(ClientIdentity) -> bool) {
+    pub(crate) fn disconnect_unless(&self, may_stay: impl Fn(ClientIdentity) -> bool) {
         let gone = self.connections.values().filter(|client| !may_stay(client.standing));
         gone.for_each(|client| {
             tracing::info!(target: "audit", "sent the client at {} away: it is not known any more", client.address);
@@ -290,7 +294,7 @@ impl Clients {
     }
 
     /// Ends the connection of the client that was silent for longest, if it seems to be gone.
-    fn make_room(&mut self, now: Micros) -> bool {
+    fn evict_idle_client(&mut self, now: Micros) -> bool {
         if now < self.silent_when_full_at {
             return false;
         }
@@ -322,7 +326,7 @@ impl Clients {
         for slot in 0..self.calls.len() {
             if self.calls[slot].call.is_some_and(|call| call.connection == connection) {
                 let token = join(self.calls[slot].generation, slot);
-                self.vacate(slot);
+                self.free_slot(slot);
                 forgotten.push(token);
             }
         }
@@ -351,7 +355,7 @@ impl Clients {
     }
 
     /// Holds the budget reservation `share` until the call with this new `token` ends.
-    pub(crate) fn hold(&mut self, token: Token, share: ProposalShare) {
+    pub(crate) fn hold_reservation(&mut self, token: Token, share: ProposalShare) {
         self.calls[split(token).1].share = share;
     }
 
@@ -367,7 +371,7 @@ impl Clients {
         let (generation, slot) = split(token);
         let place = self.calls.get(slot)?;
         let call = place.call.filter(|_| place.generation == generation)?;
-        self.vacate(slot);
+        self.free_slot(slot);
         let client = self.connections.get_mut(&call.connection).expect("a call has a client");
         client.unanswered -= 1;
         Some((call.request, client))
@@ -381,7 +385,12 @@ impl Clients {
     }
 
     /// Answers an admin request that was handled at once, without a request token.
-    pub(crate) fn tell(&self, connection: ConnectionId, request: u64, told: &AdminResponse) {
+    pub(crate) fn send_admin_response(
+        &self,
+        connection: ConnectionId,
+        request: u64,
+        told: &AdminResponse,
+    ) {
         if let Some(client) = self.connections.get(&connection) {
             client.append(|out| write_told(out, request, told));
         }
@@ -406,7 +415,7 @@ impl Clients {
         }
     }
 
-    fn vacate(&mut self, slot: usize) {
+    fn free_slot(&mut self, slot: usize) {
         let place = &mut self.calls[slot];
         (place.call, place.share) = Default::default();
         place.generation = place.generation.wrapping_add(1);

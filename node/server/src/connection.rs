@@ -4,11 +4,11 @@
 //! behind: a full inbox applies back-pressure to the socket. Never interprets a request. Next: `driver` for what
 //! becomes of the events.
 
-use crate::address_book::Reached;
+use crate::address_book::DialledAddresses;
 use crate::outbound::Outbound;
 use crate::peers::DialerId;
 use crate::proposal_room::ProposalShare;
-use crate::security::Claimed;
+use crate::security::PresentedIdentity;
 use bytes::{Bytes, BytesMut};
 use engine::ids::NodeId;
 use engine::limits::bounds::network as bounds;
@@ -25,7 +25,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A connection that has not sent its hello within this time is closed.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
-pub(crate) const SILENT: ConnectionError =
+pub(crate) const HANDSHAKE_TIMEOUT_ERROR: ConnectionError =
     ConnectionError::Silent { millis: HANDSHAKE_TIMEOUT.as_millis() };
 /// The maximum size of a handshake frame (hello or greeting), in bytes. A greeting lists every member.
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 16 * 1024;
@@ -69,7 +69,7 @@ pub(crate) enum Inbound {
     /// The connection on which a peer sends has ended, after its last messages.
     PeerClosed { from: NodeId },
     /// An outgoing connection was established, or has ended (`reached` is `None`).
-    Dialled { dialer: DialerId, to: NodeId, reached: Option<Reached> },
+    Dialled { dialer: DialerId, to: NodeId, reached: Option<DialledAddresses> },
     /// A peer announced its protocol level in the handshake.
     Speaks { node: NodeId, level: u16 },
     /// A packet from the time server with this index.
@@ -132,7 +132,7 @@ impl InboxBudget {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Admitted {
     /// A client, with its address, protocol version and the identity that it presents.
-    Client { address: SocketAddr, protocol: u16, claimed: Claimed },
+    Client { address: SocketAddr, protocol: u16, claimed: PresentedIdentity },
     /// A peer, with its advertised address.
     Peer { from: NodeId, address: String, protocol: u16 },
 }
@@ -180,7 +180,7 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
     }
 
     /// The bytes that were read but not consumed.
-    pub(crate) fn into_rest(self) -> BytesMut {
+    pub(crate) fn into_unread_bytes(self) -> BytesMut {
         self.buffer
     }
 

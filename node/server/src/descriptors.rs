@@ -18,7 +18,7 @@ static SET_ASIDE: AtomicUsize = AtomicUsize::new(0);
 
 /// How many connections may be open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Shares {
+pub(crate) struct ConnectionLimits {
     /// The limit on admitted clients.
     pub(crate) clients: usize,
     /// The limit on connections that are still in their handshake.
@@ -27,7 +27,7 @@ pub(crate) struct Shares {
 
 /// The descriptor limit of this process, and how many descriptors are in use.
 #[cfg(not(feature = "sim"))]
-fn limit_and_use() -> (usize, usize) {
+fn limit_and_open_count() -> (usize, usize) {
     let limit = getrlimit(Resource::Nofile).current;
     let limit = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     (limit, std::fs::read_dir("/dev/fd").map_or(0, Iterator::count))
@@ -35,7 +35,7 @@ fn limit_and_use() -> (usize, usize) {
 
 /// Simulated machines have no limit on file descriptors.
 #[cfg(feature = "sim")]
-fn limit_and_use() -> (usize, usize) {
+fn limit_and_open_count() -> (usize, usize) {
     (usize::MAX, 0)
 }
 
@@ -51,15 +51,15 @@ pub(crate) fn raise_limit() {
 /// Reserves up to `wanted` descriptors, and at most a third of the free ones, for another listener of this process.
 #[cfg(not(feature = "sim"))]
 pub fn set_aside(wanted: usize) -> usize {
-    let (limit, in_use) = limit_and_use();
+    let (limit, in_use) = limit_and_open_count();
     let granted = (limit.saturating_sub(in_use + RESERVED_DESCRIPTORS) / 3).clamp(1, wanted);
     SET_ASIDE.fetch_add(granted, Ordering::Relaxed);
     granted
 }
 
 /// Divides the free descriptors; clients get at most `clients_max`.
-pub(crate) fn share(clients_max: usize) -> Shares {
-    let (limit, in_use) = limit_and_use();
+pub(crate) fn connection_limits(clients_max: usize) -> ConnectionLimits {
+    let (limit, in_use) = limit_and_open_count();
     let free = limit.saturating_sub(in_use + SET_ASIDE.load(Ordering::Relaxed));
     let shares = divide(free, clients_max);
     if shares.clients < clients_max {
@@ -72,11 +72,11 @@ pub(crate) fn share(clients_max: usize) -> Shares {
     shares
 }
 
-fn divide(free: usize, clients_max: usize) -> Shares {
+fn divide(free: usize, clients_max: usize) -> ConnectionLimits {
     let left = free.saturating_sub(RESERVED_DESCRIPTORS);
     let handshakes = HANDSHAKES_MAX.min(left / 4).max(1);
     let clients = left.saturating_sub(handshakes).max(1);
-    Shares { clients: clients.min(clients_max), handshakes }
+    ConnectionLimits { clients: clients.min(clients_max), handshakes }
 }
 
 #[cfg(test)]
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn clients_get_what_is_configured_or_what_is_left() {
         let shares = |free| {
-            let Shares { clients, handshakes } = divide(free, 10_000);
+            let ConnectionLimits { clients, handshakes } = divide(free, 10_000);
             (clients, handshakes)
         };
         assert_eq!(shares(usize::MAX), (10_000, 256));

@@ -4,14 +4,15 @@
 //! connection only to detect that it has ended. Messages for a node that is not connected are dropped; Raft repeats
 //! what matters. Next: `listener` for the other end.
 
-use crate::address_book::Reached;
+use crate::address_book::DialledAddresses;
 use crate::claims::Claims;
 use crate::connection::{
-    ConnectionError, FrameReader, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT, Inbound, SILENT,
+    ConnectionError, FrameReader, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT, HANDSHAKE_TIMEOUT_ERROR,
+    Inbound,
 };
 use crate::levels::Levels;
 use crate::log;
-use crate::peers::Callee;
+use crate::peers::DialTarget;
 use crate::ports::WindowPort;
 use crate::resolver::Resolver;
 use crate::security::{NotEncrypted, Security};
@@ -46,8 +47,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// Round trips added to the silence timeout, so that TCP can resend a lost segment on a high-latency link.
 const SILENT_ROUND_TRIPS: u32 = 4;
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// The context that all dialers share.
 #[derive(Clone, Debug)]
@@ -65,14 +66,14 @@ impl DialerContext {
     /// Adopts and persists the address that new dialers advertise for this node.
     pub(crate) fn adopt_address(&mut self, address: &str) {
         if self.identity.address != address {
-            self.claims.note_address(address);
+            self.claims.persist_address(address);
             log::info!("the cluster has this node at {address} now, and it goes by that");
             self.identity.address = address.to_owned();
         }
     }
 
     /// Dials a peer until the returned task is dropped.
-    pub(crate) fn start(&self, callee: Callee) -> AbortOnDrop {
+    pub(crate) fn start(&self, callee: DialTarget) -> AbortOnDrop {
         let dialer = Dialer { shared: self.clone(), callee };
         AbortOnDrop(tokio::spawn(dialer.run()))
     }
@@ -81,7 +82,7 @@ impl DialerContext {
 #[derive(Debug)]
 struct Dialer {
     shared: DialerContext,
-    callee: Callee,
+    callee: DialTarget,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -118,7 +119,7 @@ impl From<std::io::Error> for DialError {
 struct Connected {
     stream: Wire,
     window: Window,
-    reached: Reached,
+    reached: DialledAddresses,
     /// How long sent data may stay unacknowledged before the connection counts as dead.
     silence_max: Duration,
 }
@@ -133,7 +134,7 @@ impl Dialer {
         // Log only when the reason for failing changes, not for every attempt.
         let mut last_failure = None;
         loop {
-            match self.reach(&mut places, patience).await {
+            match self.try_candidate_addresses(&mut places, patience).await {
                 Ok(connected) => {
                     let address = connected.reached.at.clone();
                     log::info!(peer = to.0, address, "connected");
@@ -166,7 +167,7 @@ impl Dialer {
     }
 
     /// Tries all candidate addresses. A connection on which the peer advertises a different address is only a fallback.
-    async fn reach(
+    async fn try_candidate_addresses(
         &self,
         places: &mut [Resolver],
         patience: Duration,
@@ -233,7 +234,7 @@ impl Dialer {
             Ok::<_, DialError>((stream, welcome, asked_at.elapsed()))
         });
         let (stream, Welcome { protocol: level, view, .. }, round_trip) =
-            shaken.await.map_err(|_| SILENT)??;
+            shaken.await.map_err(|_| HANDSHAKE_TIMEOUT_ERROR)??;
         // If the node is stopping, `serve` notices it.
         let node = self.callee.node;
         let _ = self.shared.inbox.send(Inbound::Speaks { node, level }).await;
@@ -250,7 +251,7 @@ impl Dialer {
                 .map(|member| member.address.clone())
         };
         let (own, caller) = (place_of(self.callee.node), place_of(self.shared.identity.node));
-        let reached = Reached { at: at.to_owned(), own, caller };
+        let reached = DialledAddresses { at: at.to_owned(), own, caller };
         Ok(Connected { stream, window, reached, silence_max })
     }
 
@@ -267,7 +268,7 @@ impl Dialer {
         let DialerContext { identity, claims, levels, .. } = &self.shared;
         let (cluster, to) = (identity.cluster, self.callee.node);
         let hello = Hello { protocol_max: levels.max, ..hello_to(to, identity) };
-        match say_hello(stream, &hello, claims.introduce(to)).await? {
+        match say_hello(stream, &hello, claims.directory_ids_for(to)).await? {
             Greeting::Refused(refusal) => Err(DialError::Refused(refusal)),
             Greeting::Welcome(welcome) => {
                 let Welcome { cluster: theirs, node, protocol: level, .. } = welcome;
@@ -286,7 +287,7 @@ impl Dialer {
     /// Writes the messages that the driver queues, until the connection is gone; `false` when the node stops.
     async fn serve(&self, connected: Connected) -> bool {
         let Connected { stream, window, reached, silence_max } = connected;
-        let Callee { dialer, node: to, ref outbound, .. } = self.callee;
+        let DialTarget { dialer, node: to, ref outbound, .. } = self.callee;
         let dialled = |reached| Inbound::Dialled { dialer, to, reached };
         outbound.reopen();
         if self.shared.inbox.send(dialled(Some(reached))).await.is_err() {
@@ -308,7 +309,7 @@ impl Dialer {
     /// ([`HEARD`](engine::wire::peer::HEARD)) for `silence_max`. TCP itself would go on for a quarter of an hour, and a
     /// few such connections can cost a cluster its majority.
     async fn wait_for_end(&self, reader: &mut (impl AsyncRead + Unpin), silence_max: Duration) {
-        let Callee { node, ref outbound, .. } = self.callee;
+        let DialTarget { node, ref outbound, .. } = self.callee;
         let mut signs = [0; 16];
         let mut is_owed = false;
         loop {
@@ -363,16 +364,16 @@ struct Backoff {
 
 impl Backoff {
     fn new(seed: u64) -> Self {
-        Self { next: PAUSE_MIN, rng: Xoshiro256PlusPlus::seed_from_u64(seed) }
+        Self { next: BACKOFF_MIN, rng: Xoshiro256PlusPlus::seed_from_u64(seed) }
     }
 
     fn reset(&mut self) {
-        self.next = PAUSE_MIN;
+        self.next = BACKOFF_MIN;
     }
 
     fn next(&mut self) -> Duration {
         let longest = self.next;
-        self.next = (longest * 2).min(PAUSE_MAX);
+        self.next = (longest * 2).min(BACKOFF_MAX);
         longest.mul_f64(self.rng.random_range(0.5..=1.0))
     }
 }
@@ -390,15 +391,15 @@ mod tests {
     #[test]
     fn pauses_double_up_to_their_bound_and_begin_again_after_a_success() {
         let mut pause = Backoff::new(1);
-        let mut longest = PAUSE_MIN;
+        let mut longest = BACKOFF_MIN;
         for _ in 0..20 {
             let drawn = pause.next();
             assert!(drawn <= longest && drawn >= longest / 2, "{drawn:?} of {longest:?}");
-            longest = (longest * 2).min(PAUSE_MAX);
+            longest = (longest * 2).min(BACKOFF_MAX);
         }
-        assert_eq!(longest, PAUSE_MAX);
+        assert_eq!(longest, BACKOFF_MAX);
         pause.reset();
-        assert!(pause.next() <= PAUSE_MIN);
+        assert!(pause.next() <= BACKOFF_MIN);
     }
 
     #[test]

@@ -130,7 +130,7 @@ impl DataDirectory {
         let cluster = ClusterId::mint(random.to_le_bytes(), GROUP, &founders);
         let identity = Identity::founder(cluster, GROUP, node, founders);
         let mut disk = FileDisk::create(path).map_err(SetupError::Directory)?;
-        Store::format(disk.recovery(), &identity).map_err(|error| unusable(path, error))?;
+        Store::format(disk.recovery(), &identity).map_err(|error| storage_error(path, error))?;
         // With leftover directory id files, peers would mistake this directory for the previous node's.
         Claims::clear(path).map_err(|error| {
             let file = path.display().to_string();
@@ -177,7 +177,7 @@ impl DataDirectory {
             Ok(None) => return Err(SetupError::PlaceLost { address: request.address }),
             Err(error) => return Err(SetupError::NoPlace { address: request.address, error }),
         };
-        Store::format(disk.recovery(), &identity).map_err(|error| unusable(path, error))?;
+        Store::format(disk.recovery(), &identity).map_err(|error| storage_error(path, error))?;
         Self::of(path, disk, identity)
     }
 
@@ -248,7 +248,7 @@ impl JoinRequest {
 
 /// The identity of the directory at `path`, which must have one.
 pub fn read_identity(disk: &mut FileDisk, path: &Path) -> Result<Identity, SetupError> {
-    Store::read_identity(disk.recovery()).map_err(|error| unusable(path, error))
+    Store::read_identity(disk.recovery()).map_err(|error| storage_error(path, error))
 }
 
 /// As [`read_identity`], for a directory that may hold no node yet.
@@ -259,7 +259,7 @@ pub fn identity_if_any(disk: &mut FileDisk, path: &Path) -> Result<Option<Identi
     }
 }
 
-fn unusable(path: &Path, error: StorageError) -> SetupError {
+fn storage_error(path: &Path, error: StorageError) -> SetupError {
     SetupError::Storage { path: path.display().to_string(), error }
 }
 

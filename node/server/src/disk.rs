@@ -15,7 +15,7 @@ use crate::program::program;
 use bytes::{Bytes, BytesMut};
 use engine::storage::disk::{Disk, DiskError, DiskOp, FileName, Job, JobDone, free_bytes_answer};
 use engine::storage::read_ahead::ReadAhead;
-use lock::Purpose;
+use lock::AccessMode;
 use rustix::fs::{AtFlags, Mode, OFlags, StatVfs};
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ use worker::{DiskThreads, OPEN_FILES_MAX};
 /// The maximum number of buffers in one vectored write; Linux takes at most 1,024.
 const WRITE_PARTS_MAX: usize = 1_024;
 /// Free inodes needed for a segment, its index, a snapshot and related files.
-const NEW_FILES_MIN: u64 = 16;
+const FREE_INODES_MIN: u64 = 16;
 /// Linux silently truncates a read-ahead request to the device's `read_ahead_kb` (128 KiB by default) or to its largest
 /// transfer.
 const READ_AHEAD_BYTES: u64 = 128 * 1024;
@@ -87,7 +87,7 @@ impl FileDisk {
     /// # Errors
     /// It is missing, in use by another process, or an I/O operation fails.
     pub fn open(path: &Path) -> Result<Self, DirectoryError> {
-        let directory = Directory::open(path, Purpose::Write)?;
+        let directory = Directory::open(path, AccessMode::Write)?;
         Ok(Self { directory, lanes: None })
     }
 
@@ -98,7 +98,7 @@ impl FileDisk {
     pub fn create(path: &Path) -> Result<Self, DirectoryError> {
         // Sync the parent of each new directory: the directory's entry must survive a crash, like the files in it.
         create_all(path, |parent| fs::File::open(parent)?.sync_all())
-            .map_err(|error| refused(path, &error))?;
+            .map_err(|error| io_error(path, &error))?;
         Self::open(path)
     }
 }
@@ -124,7 +124,7 @@ fn create_all(path: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io:
     Ok(())
 }
 
-fn refused(path: &Path, reason: &dyn std::fmt::Display) -> DirectoryError {
+fn io_error(path: &Path, reason: &dyn std::fmt::Display) -> DirectoryError {
     DirectoryError::Refused { path: path.display().to_string(), reason: reason.to_string() }
 }
 
@@ -153,7 +153,7 @@ pub struct Directory {
     handle: Arc<OwnedFd>,
     /// Held only because closing it releases the lock.
     lock: Arc<Option<OwnedFd>>,
-    purpose: Purpose,
+    purpose: AccessMode,
     files: BTreeMap<FileName, OwnedFd>,
     open_files_max: usize,
     read_ahead: ReadAhead,
@@ -167,17 +167,17 @@ impl Directory {
     /// # Errors
     /// It is missing, in use by another process, or an I/O operation fails.
     pub fn open_to_look(path: &Path) -> Result<Self, DirectoryError> {
-        Self::open(path, Purpose::Look)
+        Self::open(path, AccessMode::Look)
     }
 
-    fn open(path: &Path, purpose: Purpose) -> Result<Self, DirectoryError> {
+    fn open(path: &Path, purpose: AccessMode) -> Result<Self, DirectoryError> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let handle = match rustix::fs::open(path, flags, Mode::empty()) {
             Ok(handle) => handle,
             Err(Errno::NOENT) => {
                 return Err(DirectoryError::Missing { path: path.display().to_string() });
             }
-            Err(errno) => return Err(refused(path, &errno)),
+            Err(errno) => return Err(io_error(path, &errno)),
         };
         let lock = lock::lock(path, &handle, purpose)?;
         Ok(Self {
@@ -193,7 +193,7 @@ impl Directory {
     }
 
     /// Another handle to this directory, which shares its lock and has no file open yet.
-    fn fresh(&self, open_files_max: usize) -> Self {
+    fn clone_without_open_files(&self, open_files_max: usize) -> Self {
         Self {
             path: self.path.clone(),
             handle: self.handle.clone(),
@@ -242,14 +242,14 @@ impl Directory {
 
     fn open_file(&self, name: FileName, create: OFlags) -> Result<OwnedFd, Errno> {
         let access = match self.purpose {
-            Purpose::Write => OFlags::RDWR | create,
-            Purpose::Look => OFlags::RDONLY,
+            AccessMode::Write => OFlags::RDWR | create,
+            AccessMode::Look => OFlags::RDONLY,
         };
         let mode = Mode::RUSR | Mode::WUSR | Mode::RGRP;
         let name = name.to_string();
         let file = rustix::fs::openat(&*self.handle, &name, access | OFlags::CLOEXEC, mode)?;
         if access.contains(OFlags::CREATE) {
-            crate::ownership::give_to_owner(&self.path.join(name));
+            crate::ownership::chown_to_directory_owner(&self.path.join(name));
         }
         Ok(file)
     }
@@ -295,7 +295,7 @@ impl Directory {
             }
             DiskOp::Space => {
                 let system = rustix::fs::fstatvfs(self.handle.as_ref())?;
-                self.log_inode_shortage(has_room_for_files(&system));
+                self.log_inode_shortage(has_free_inodes(&system));
                 return Ok(free_bytes_answer(free_bytes(&system)));
             }
         }
@@ -325,15 +325,15 @@ fn free_bytes(system: &StatVfs) -> u64 {
         // Zero means that the file system does not count blocks, like an unlimited tmpfs and some user-space file
         // systems.
         0 => u64::MAX,
-        _ if !has_room_for_files(system) => 0,
+        _ if !has_free_inodes(system) => 0,
         _ => system.f_bavail.saturating_mul(system.f_frsize),
     }
 }
 
 /// Whether there are inodes for new files. File systems that allocate them on demand, like btrfs, report a total of
 /// zero.
-fn has_room_for_files(system: &StatVfs) -> bool {
-    system.f_files == 0 || system.f_favail >= NEW_FILES_MIN
+fn has_free_inodes(system: &StatVfs) -> bool {
+    system.f_files == 0 || system.f_favail >= FREE_INODES_MIN
 }
 
 impl Disk for Directory {
@@ -387,14 +387,14 @@ fn read_at(file: &OwnedFd, offset: u64, len: usize) -> Result<Bytes, Errno> {
 
 /// Asks the kernel to prefetch a range. An ignored or useless hint only costs time.
 fn prefetch(file: &OwnedFd, next: &Range<u64>) {
-    for piece in pieces(next) {
+    for piece in read_ahead_chunks(next) {
         let len = NonZeroU64::new(piece.end - piece.start);
         let _ = rustix::fs::fadvise(file, piece.start, len, rustix::fs::Advice::WillNeed);
     }
 }
 
 /// Splits a range into chunks small enough that the kernel does not truncate their read-ahead.
-fn pieces(range: &Range<u64>) -> impl Iterator<Item = Range<u64>> {
+fn read_ahead_chunks(range: &Range<u64>) -> impl Iterator<Item = Range<u64>> {
     let end = range.end;
     let starts = (range.start..end).step_by(READ_AHEAD_BYTES as usize);
     starts.map(move |start| start..end.min(start + READ_AHEAD_BYTES))

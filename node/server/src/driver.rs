@@ -27,7 +27,7 @@ use crate::clients::{Clients, PendingClient, greet};
 use crate::clock::SystemClock;
 use crate::config::NodeConfig;
 use crate::connection::{Admitted, ConnectionId, DecodedFrame, Inbound};
-use crate::descriptors::{self, Shares};
+use crate::descriptors::{self, ConnectionLimits};
 use crate::dialer::DialerContext;
 use crate::disk::FileDisk;
 use crate::error::NodeError;
@@ -40,7 +40,7 @@ use crate::outbound::Outbound;
 use crate::peers::Peers;
 use crate::ports::{ClockPort, DiskPort, MachinePorts, Ports};
 use crate::program::program;
-use crate::service::{MachineService, QueueService, ReplyOf, Served, Service};
+use crate::service::{MachineService, MachineWithService, QueueService, ReplyOf, Service};
 use crate::task::AbortOnDrop;
 use crate::time_servers::TimeServers;
 use admission::Admission;
@@ -69,7 +69,7 @@ use opener::{Cancellation, open_unless_stopped};
 use std::pin::pin;
 use std::sync::Arc;
 use stop::Stopping;
-use time::LoggedTime;
+use time::LoggedTimeProblems;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
@@ -104,7 +104,8 @@ pub async fn run_with<D: DiskPort, C: ClockPort>(
     let Ports { disk, claims, clock, seed, shutdown, window, observer } = ports;
     let ports = MachinePorts { disk, claims, clock, seed, shutdown, window };
     let machine = Queues::new(&config.limits);
-    serve(config, ports, Served { machine, service: QueueService(observer) }, options).await
+    serve(config, ports, MachineWithService { machine, service: QueueService(observer) }, options)
+        .await
 }
 
 /// Spawns [`run_with`] on real files and clocks. Not generic, so that the loop and the engine are compiled here, with this
@@ -150,24 +151,26 @@ pub async fn run_machine_with<D: DiskPort, C: ClockPort, M>(
 where
     M: StateMachine<Reply: Send> + Send + 'static,
 {
-    serve(config, ports, Served { machine, service: MachineService::new() }, options).await
+    serve(config, ports, MachineWithService { machine, service: MachineService::new() }, options)
+        .await
 }
 
 async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     mut config: NodeConfig,
     ports: MachinePorts<D, C>,
-    served: Served<S>,
+    served: MachineWithService<S>,
     options: RunOptions,
 ) -> Result<(), NodeError> {
     let listener = listener::bind(&config.listen).await?;
-    let Shares { clients, handshakes } = descriptors::share(config.client_connections_max);
+    let ConnectionLimits { clients, handshakes } =
+        descriptors::connection_limits(config.client_connections_max);
     config.client_connections_max = clients;
     let (inbox, mut inbound) = mpsc::channel(bounds::INBOX_BATCHES_MAX.get());
     let (done, mut disk_done) = mpsc::unbounded_channel();
     let mut shutdown = ports.shutdown;
     let claims = Arc::new(ports.claims);
     let levels = Arc::new(Levels::up_to(options.level_max));
-    let own_settings = claims.keep_settings(&mut config.limits);
+    let own_settings = claims.restore_initial_settings(&mut config.limits);
     let clock = Clock::new(ports.clock, options.clock_error);
     let (identity, window, seed) = (config.identity.clone(), ports.window, ports.seed);
     let security = options.security;
@@ -184,7 +187,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
         driver.replica.set_adaptive_timeout(is_adaptive);
     }
     driver.set_memory(options.memory_bytes);
-    driver.ask_for_time(&options.time_servers);
+    driver.configure_time_servers(&options.time_servers);
     if let Ok(local) = listener.local_addr() {
         place::log_listen_address(driver.node, local, &driver.replica.status().membership);
     }
@@ -274,7 +277,7 @@ struct Driver<D, C, S: Service> {
     admission: Admission,
     time_servers: TimeServers,
     logged_timeout: LoggedTimeout,
-    logged_time: LoggedTime,
+    logged_time: LoggedTimeProblems,
     holders: Holders,
     memory: MemoryWatch,
     http_url: Option<String>,
@@ -288,14 +291,15 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         cancellation: &Cancellation,
         done: mpsc::UnboundedSender<JobDone>,
         dialling: DialerContext,
-        Served { machine, mut service }: Served<S>,
+        MachineWithService { machine, mut service }: MachineWithService<S>,
     ) -> Result<Self, NodeError> {
         let now = clock.now();
         let engine = config.engine(dialling.seed);
         let begun_at = Instant::now();
         let elapsed = || begun_at.elapsed();
-        let mut recovery = cancellation.watch(disk.recovery());
-        let mut replica = opening::open(engine, machine, now, &mut recovery, elapsed, Stage::log_progress)?;
+        let mut recovery = cancellation.wrap_disk(disk.recovery());
+        let mut replica =
+            opening::open(engine, machine, now, &mut recovery, elapsed, Stage::log_progress)?;
         replica.remember_vouched(dialling.claims.saved_log_positions());
         replica.note_level(config.identity.node, dialling.levels.max);
         replica.note_steady(now, clock.steady());
@@ -350,7 +354,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             admission: Admission::default(),
             time_servers: TimeServers::default(),
             logged_timeout: LoggedTimeout::new(config.election_timeout),
-            logged_time: LoggedTime::default(),
+            logged_time: LoggedTimeProblems::default(),
             holders: Holders::default(),
             memory: MemoryWatch::default(),
             http_url: None,
@@ -401,7 +405,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         performed?;
         self.perform_time_effects();
         self.watch_agreement();
-        self.watch_users();
+        self.enforce_access_changes();
         self.peers.expire(self.now.monotonic);
         self.clients.expire(self.now.monotonic);
         self.peers.start_dialers(|callee| self.dialling.start(callee));
@@ -418,7 +422,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             Effect::Disk(job) => self.disk.submit(job),
             Effect::Send { to, message } => self.peers.send(self.now.monotonic, to, &message),
             Effect::Respond { token, response } => {
-                if !self.is_handover(token, &response)
+                if !self.handle_handover_response(token, &response)
                     && !self.handle_admission_response(token, &response)
                 {
                     self.respond(token, response);
@@ -440,12 +444,12 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         if let Response::Rejected(rejection) = &response
             && let Some(denied) = rejection.denied()
         {
-            self.clients.note_denied(self.now.monotonic, token, &denied);
+            self.clients.log_denied(self.now.monotonic, token, &denied);
             if let Some(security) = &self.dialling.security {
                 security.counts().denied();
             }
         }
-        self.note_holder(token, &response);
+        self.record_lease_holder(token, &response);
         self.clients.respond(token, |out, request| S::write_response(out, request, response));
     }
 
@@ -566,11 +570,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         match caller {
             Admitted::Client { address, protocol, claimed } => {
                 let newcomer = PendingClient { connection, address, protocol, outbound };
-                self.on_claimed(newcomer, claimed);
+                self.on_client_identity(newcomer, claimed);
             }
             Admitted::Peer { from, address, protocol } => {
                 greet(&outbound, &Greeting::Welcome(self.welcome(protocol)));
-                self.peers.on_called(self.now.monotonic, from, address);
+                self.peers.on_peer_connected(self.now.monotonic, from, address);
                 self.replica.note_level(from, protocol);
             }
         }
@@ -587,9 +591,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let is_leader = self.replica.raft().is_leader();
         let misplaced = self.peers.check_addresses(self.now.monotonic, is_leader);
         self.replica.note_places(misplaced);
-        self.watch_timeout();
+        self.log_election_timeout_changes();
         self.watch_memory();
-        self.watch_time();
+        self.log_time_problems();
         let view = self.peers.view(self.now.monotonic, &self.replica.status());
         self.service.on_view(&view);
         let is_mute = |leader| leader != self.node && !self.peers.is_connected(leader);

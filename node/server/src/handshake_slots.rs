@@ -29,7 +29,7 @@ impl HandshakeSlots {
     }
 
     /// Takes a slot, evicting the oldest handshake if none is free.
-    pub(crate) fn enter(self: &Arc<Self>) -> Slot {
+    pub(crate) fn acquire(self: &Arc<Self>) -> Slot {
         let gone = Arc::new(Notify::new());
         let mut slots = self.slots.lock().expect(LOCK_NOT_POISONED);
         if slots.len() >= self.slots_max
@@ -44,7 +44,7 @@ impl HandshakeSlots {
 
 impl Slot {
     /// Completes when a newer connection takes over this slot.
-    pub(crate) async fn is_evicted(&self) {
+    pub(crate) async fn wait_until_evicted(&self) {
         self.gone.notified().await;
     }
 }
@@ -65,21 +65,21 @@ mod tests {
     use std::pin::pin;
     use std::task::{Context, Waker};
 
-    fn is_evicted(slot: &Slot) -> bool {
-        pin!(slot.is_evicted()).poll(&mut Context::from_waker(Waker::noop())).is_ready()
+    fn wait_until_evicted(slot: &Slot) -> bool {
+        pin!(slot.wait_until_evicted()).poll(&mut Context::from_waker(Waker::noop())).is_ready()
     }
 
     #[test]
     fn where_all_places_are_taken_whoever_has_waited_longest_goes() {
         let handshake_slots = HandshakeSlots::new(2);
-        let (first, second) = (handshake_slots.enter(), handshake_slots.enter());
-        assert!(!is_evicted(&first) && !is_evicted(&second));
-        let third = handshake_slots.enter();
-        assert!(is_evicted(&first) && !is_evicted(&second));
+        let (first, second) = (handshake_slots.acquire(), handshake_slots.acquire());
+        assert!(!wait_until_evicted(&first) && !wait_until_evicted(&second));
+        let third = handshake_slots.acquire();
+        assert!(wait_until_evicted(&first) && !wait_until_evicted(&second));
         drop(second);
-        let fourth = handshake_slots.enter();
-        assert!(!is_evicted(&third) && !is_evicted(&fourth));
+        let fourth = handshake_slots.acquire();
+        assert!(!wait_until_evicted(&third) && !wait_until_evicted(&fourth));
         drop(first);
-        assert!(!is_evicted(&third), "its place was another's already");
+        assert!(!wait_until_evicted(&third), "its place was another's already");
     }
 }

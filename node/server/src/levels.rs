@@ -35,13 +35,13 @@ impl Levels {
     }
 
     /// The protocol level to use with a client.
-    pub(crate) fn with_client(&self, hello: &Hello) -> Result<u16, Refusal> {
+    pub(crate) fn negotiate_with_client(&self, hello: &Hello) -> Result<u16, Refusal> {
         self.common(hello, LEVEL_MIN)
     }
 
     /// The highest protocol level common to this node and the caller. It must be at least the cluster's: an older node
     /// cannot decode what the members send and store.
-    pub(crate) fn with_node(&self, hello: &Hello) -> Result<u16, Refusal> {
+    pub(crate) fn negotiate_with_peer(&self, hello: &Hello) -> Result<u16, Refusal> {
         self.common(hello, self.agreed())
     }
 
@@ -65,16 +65,19 @@ mod tests {
     #[test]
     fn a_node_must_speak_what_the_cluster_does_and_a_client_need_not() {
         let levels = Levels::up_to(2);
-        assert_eq!(levels.with_node(&hello(1, 1)), Ok(1));
-        assert_eq!(levels.with_node(&hello(1, 9)), Ok(2));
+        assert_eq!(levels.negotiate_with_peer(&hello(1, 1)), Ok(1));
+        assert_eq!(levels.negotiate_with_peer(&hello(1, 9)), Ok(2));
         levels.set_agreed(2);
-        let refusal = levels.with_node(&hello(1, 1)).expect_err("it is too old");
+        let refusal = levels.negotiate_with_peer(&hello(1, 1)).expect_err("it is too old");
         assert_eq!(refusal, Refusal::Protocol { min: 2, max: 2 });
         assert_eq!(
             refusal.to_string(),
             "this node speaks protocols 2 to 2; upgrade whichever is older"
         );
-        assert_eq!(levels.with_client(&hello(1, 1)), Ok(1));
-        assert_eq!(levels.with_client(&hello(3, 4)), Err(Refusal::Protocol { min: 1, max: 2 }));
+        assert_eq!(levels.negotiate_with_client(&hello(1, 1)), Ok(1));
+        assert_eq!(
+            levels.negotiate_with_client(&hello(3, 4)),
+            Err(Refusal::Protocol { min: 1, max: 2 })
+        );
     }
 }

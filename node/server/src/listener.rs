@@ -9,7 +9,7 @@ use crate::claims::{Claims, DirectoryMismatch};
 use crate::config::NodeConfig;
 use crate::connection::{
     Admitted, ConnectionError, ConnectionId, DecodedFrame, FrameReader, HANDSHAKE_BYTES_MAX,
-    HANDSHAKE_TIMEOUT, Inbound, InboxBudget, SILENT,
+    HANDSHAKE_TIMEOUT, HANDSHAKE_TIMEOUT_ERROR, Inbound, InboxBudget,
 };
 use crate::dialer::DialerContext;
 use crate::error::NodeError;
@@ -19,7 +19,7 @@ use crate::log;
 use crate::log_limit::LogLimit;
 use crate::outbound::Outbound;
 use crate::proposal_room::{ProposalBudget, ProposalShare};
-use crate::security::{Claimed, Shown};
+use crate::security::{PresentedIdentity, Shown};
 use crate::window::Window;
 use bytes::{BufMut, BytesMut};
 use client::tls::{Watched, Wire};
@@ -132,7 +132,7 @@ pub(crate) async fn accept_all(
         };
         let connection = next_connection;
         next_connection = ConnectionId(connection.0 + 1);
-        let (shared, slot) = (shared.clone(), handshake_slots.enter());
+        let (shared, slot) = (shared.clone(), handshake_slots.acquire());
         tokio::spawn(async move {
             if let Err(error) = shared.serve(connection, stream, address, slot).await {
                 shared.warn(format_args!("closed the connection from {address}: {error}"));
@@ -172,7 +172,7 @@ impl Shared {
         let met = tokio::select! {
             biased;
             met = self.accept_hello(stream) => met?,
-            () = slot.is_evicted() => return Ok(()),
+            () = slot.wait_until_evicted() => return Ok(()),
         };
         let Some((wire, shown, introduction)) = met else { return Ok(()) };
         let DecodedHello { hello, acquaintance, credentials, read } = introduction;
@@ -180,7 +180,7 @@ impl Shared {
         let mut reader = FrameReader::resumed(reader, read);
         let claimed = match &self.node.security {
             Some(security) => security.check(&hello.caller, &shown, credentials.as_ref()),
-            None => Ok(Claimed::Nobody),
+            None => Ok(PresentedIdentity::Nobody),
         };
         let claimed = match claimed {
             Ok(claimed) => claimed,
@@ -240,9 +240,9 @@ impl Shared {
         stream: TcpStream,
     ) -> Result<Option<(Wire, Shown, DecodedHello)>, ConnectionError> {
         let (mut wire, shown) = match &self.node.security {
-            Some(security) => {
-                timeout(HANDSHAKE_TIMEOUT, security.accept(stream)).await.map_err(|_| SILENT)??
-            }
+            Some(security) => timeout(HANDSHAKE_TIMEOUT, security.accept(stream))
+                .await
+                .map_err(|_| HANDSHAKE_TIMEOUT_ERROR)??,
             None => (Wire::Plain(stream), Shown::Nobody),
         };
         let introduction = read_hello(&mut wire).await?;
@@ -284,7 +284,9 @@ impl Shared {
             let bytes = frames.iter().map(|frame| frame.tail.len()).sum();
             let share = match self.proposal_room.try_take(bytes) {
                 Some(share) => share,
-                None => self.wait_for_share(connection, bytes, &mut waiting_told_at).await,
+                None => {
+                    self.wait_for_proposal_budget(connection, bytes, &mut waiting_told_at).await
+                }
             };
             let room = self.client_room.take(&frames).await;
             let calls: Result<Vec<_>, _> = frames.drain(..).map(DecodedFrame::read).collect();
@@ -298,7 +300,7 @@ impl Shared {
 
     /// Waits for proposal budget for a client's commands. The client's pings are not read meanwhile, so both ends need
     /// other keepalives.
-    async fn wait_for_share(
+    async fn wait_for_proposal_budget(
         &self,
         connection: ConnectionId,
         bytes: usize,
@@ -401,7 +403,7 @@ async fn read_hello(stream: &mut Wire) -> Result<Option<DecodedHello>, Connectio
     let mut reader = FrameReader::new(stream);
     let frame = timeout(HANDSHAKE_TIMEOUT, reader.first_frame(HANDSHAKE_BYTES_MAX))
         .await
-        .map_err(|_| SILENT)??;
+        .map_err(|_| HANDSHAKE_TIMEOUT_ERROR)??;
     let Some(frame) = frame else { return Ok(None) };
     let hello: Hello = wire::decode("a hello", &frame.head)?;
     let (mut acquaintance, mut credentials) = (None, None);
@@ -410,7 +412,7 @@ async fn read_hello(stream: &mut Wire) -> Result<Option<DecodedHello>, Connectio
         Caller::Peer { .. } => acquaintance = Some(wire::decode("an acquaintance", &frame.tail)?),
         Caller::Client { .. } => credentials = Some(wire::decode("credentials", &frame.tail)?),
     }
-    let read = reader.into_rest();
+    let read = reader.into_unread_bytes();
     Ok(Some(DecodedHello { hello, acquaintance, credentials, read }))
 }
 
@@ -429,12 +431,12 @@ fn admit(
     };
     match &hello.caller {
         Caller::Client { cluster } => {
-            let protocol = levels.with_client(hello)?;
+            let protocol = levels.negotiate_with_client(hello)?;
             cluster.map_or(Ok(()), right_cluster)?;
             Ok((protocol, CallerKind::Client))
         }
         Caller::Peer { cluster, group, from, to, address } => {
-            let protocol = levels.with_node(hello)?;
+            let protocol = levels.negotiate_with_peer(hello)?;
             right_cluster(*cluster)?;
             if *to != identity.node {
                 return Err(Refusal::WrongNode { here: identity.node, wanted: *to });

@@ -37,8 +37,8 @@ impl MemoryPort for SystemMemory {
 pub fn limit(port: &impl MemoryPort) -> Option<(u64, &'static str)> {
     let [data, address_space] = port.resource_limits();
     let all = [
-        (kibibytes(port, "/proc/meminfo", "MemTotal:"), "the machine"),
-        (of_control_groups(port), "its control group"),
+        (read_proc_field_bytes(port, "/proc/meminfo", "MemTotal:"), "the machine"),
+        (cgroup_memory_limit(port), "its control group"),
         (data, "RLIMIT_DATA"),
         // The allocator reserves 64 MiB of address space for each thread, and the program itself needs some too.
         (address_space.map(|bytes| bytes / 2), "half of RLIMIT_AS"),
@@ -48,11 +48,11 @@ pub fn limit(port: &impl MemoryPort) -> Option<(u64, &'static str)> {
 
 /// The resident memory of this process, in bytes.
 pub fn resident(port: &impl MemoryPort) -> Option<u64> {
-    kibibytes(port, "/proc/self/status", "VmRSS:")
+    read_proc_field_bytes(port, "/proc/self/status", "VmRSS:")
 }
 
 /// The bytes in a line like `MemTotal:  24680448 kB`.
-fn kibibytes(port: &impl MemoryPort, path: &str, name: &str) -> Option<u64> {
+fn read_proc_field_bytes(port: &impl MemoryPort, path: &str, name: &str) -> Option<u64> {
     let text = port.read(Path::new(path))?;
     let value = text.lines().find_map(|line| line.strip_prefix(name))?;
     value.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
@@ -60,7 +60,7 @@ fn kibibytes(port: &impl MemoryPort, path: &str, name: &str) -> Option<u64> {
 
 /// The lowest limit of the process's control groups and their ancestors; see cgroups(7). In a container the mount may
 /// be rooted at the container's own group; the search through the ancestors then finds its limit at the root.
-fn of_control_groups(port: &impl MemoryPort) -> Option<u64> {
+fn cgroup_memory_limit(port: &impl MemoryPort) -> Option<u64> {
     let groups = port.read(Path::new("/proc/self/cgroup"))?;
     let of_group = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;

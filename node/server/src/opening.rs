@@ -64,7 +64,7 @@ pub(crate) fn open<M: StateMachine>(
     };
     let mut restored = |done: usize, total: usize| {
         is_restoring.set(true);
-        pace.borrow_mut().pass(|| Stage::Restoring(done as u64, total as u64));
+        pace.borrow_mut().report_if_due(|| Stage::Restoring(done as u64, total as u64));
     };
     Replica::open_telling(config, machine, now, &mut reading, &mut restored)
 }
@@ -77,7 +77,7 @@ struct ProgressThrottle<C, T> {
 }
 
 impl<C: Fn() -> Duration, T: FnMut(Stage, Duration)> ProgressThrottle<C, T> {
-    fn pass(&mut self, stage: impl FnOnce() -> Stage) {
+    fn report_if_due(&mut self, stage: impl FnOnce() -> Stage) {
         let elapsed = (self.clock)();
         if elapsed >= self.told_at + PROGRESS_INTERVAL {
             self.told_at = elapsed;
@@ -113,7 +113,7 @@ struct CountingDisk<'a, D, C, T> {
 
 impl<D: Disk, C, T> CountingDisk<'_, D, C, T> {
     /// Finds the segment with the first entry after the newest snapshot.
-    fn find_first_read(&mut self, snapshot: LogIndex) -> u64 {
+    fn first_segment_after_snapshot(&mut self, snapshot: LogIndex) -> u64 {
         let disk = &mut *self.disk;
         let is_before = |segment: &Segment| {
             let file = FileName::Segment(segment.number);
@@ -138,7 +138,7 @@ impl<D: Disk, C, T> CountingDisk<'_, D, C, T> {
     }
 
     /// Counts a read. Early reads of headers and reads of single records do not advance the position.
-    fn note(&mut self, file: FileName, offset: u64, len: u64) {
+    fn count_read(&mut self, file: FileName, offset: u64, len: u64) {
         self.read_bytes += len;
         let FileName::Segment(number) = file else {
             // An index file is read in one operation, a snapshot in pieces.
@@ -184,7 +184,7 @@ impl<D: Disk, C: Fn() -> Duration, T: FnMut(Stage, Duration)> Disk for CountingD
             }
         }
         self.segments.sort_unstable_by_key(|segment| segment.number);
-        self.first_read = self.find_first_read(newest);
+        self.first_read = self.first_segment_after_snapshot(newest);
         let indices =
             indices.range(..self.first_read).map(|(n, bytes)| (FileName::Index(*n), *bytes));
         self.whole = indices.chain([(FileName::Snapshot(newest), newest_bytes)]).collect();
@@ -194,11 +194,11 @@ impl<D: Disk, C: Fn() -> Duration, T: FnMut(Stage, Duration)> Disk for CountingD
     fn perform(&mut self, op: &DiskOp) -> Result<Bytes, DiskError> {
         let done = self.disk.perform(op)?;
         if let DiskOp::Read { file, offset, .. } = op {
-            self.note(*file, *offset, done.len() as u64);
+            self.count_read(*file, *offset, done.len() as u64);
         }
         let (read, pace) = (self.read_bytes, self.pace);
         if !self.is_restoring.get() {
-            pace.borrow_mut().pass(|| Stage::Reading(read, read + self.unread_bytes()));
+            pace.borrow_mut().report_if_due(|| Stage::Reading(read, read + self.unread_bytes()));
         }
         Ok(done)
     }

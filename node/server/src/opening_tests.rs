@@ -36,7 +36,7 @@ fn disk() -> SimDisk {
 }
 
 /// Opens the log and returns its progress reports, with a clock that advances by `step` at every reading.
-fn told(disk: &mut SimDisk, step: Duration) -> Vec<Stage> {
+fn progress_reports(disk: &mut SimDisk, step: Duration) -> Vec<Stage> {
     let (elapsed, mut stages) = (Cell::new(Duration::ZERO), Vec::new());
     let clock = || {
         elapsed.set(elapsed.get() + step);
@@ -51,7 +51,7 @@ fn told(disk: &mut SimDisk, step: Duration) -> Vec<Stage> {
 #[test]
 fn an_opening_tells_every_second_how_much_is_done_of_what_it_does() {
     let disk = disk();
-    let stages = told(&mut disk.clone(), Duration::from_secs(1));
+    let stages = progress_reports(&mut disk.clone(), Duration::from_secs(1));
     let (mut read, mut restored) = (Vec::new(), Vec::new());
     for stage in stages {
         match stage {
@@ -77,6 +77,6 @@ fn an_opening_tells_every_second_how_much_is_done_of_what_it_does() {
 #[test]
 fn an_opening_of_less_than_a_second_tells_nothing() {
     let mut disk = disk();
-    let looks = told(&mut disk.clone(), Duration::from_secs(1)).len() as u32;
-    assert_eq!(told(&mut disk, Duration::from_millis(990) / looks), []);
+    let looks = progress_reports(&mut disk.clone(), Duration::from_secs(1)).len() as u32;
+    assert_eq!(progress_reports(&mut disk, Duration::from_millis(990) / looks), []);
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 /// If root runs this process, changes a file's owner to the owner of its directory. If root owns the directory, as it
 /// may a container's volume, the owner of the file `identity` is used instead.
-pub(crate) fn give_to_owner(file: &Path) {
+pub(crate) fn chown_to_directory_owner(file: &Path) {
     let Some(data) = file.parent().filter(|_| rustix::process::geteuid().is_root()) else { return };
     let owners = [data.metadata(), data.join("identity").metadata()];
     let Some(owner) = owners.into_iter().flatten().find(|it| it.uid() != 0) else { return };

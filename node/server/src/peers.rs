@@ -5,7 +5,7 @@
 //! a message for them. Owns the view of the cluster that clients get. Leadership and membership are the engine's
 //! decisions. Next: `address_book` for the peers' addresses, `dialer` for the connections.
 
-use crate::address_book::{AddressBook, GivenAddresses, Reached};
+use crate::address_book::{AddressBook, DialledAddresses, GivenAddresses};
 use crate::config::NodeConfig;
 use crate::log;
 use crate::outbound::Outbound;
@@ -29,7 +29,7 @@ const NON_MEMBER_GRACE: Micros = Micros::from_secs(5);
 /// How long a moved node waits for a member to connect before it logs a warning.
 const NO_INBOUND_WARNING_AFTER: Micros = Micros::from_secs(10);
 /// The first interval at which a moved leader asks peers to confirm its address; doubles each time.
-const ASK_INTERVAL_MIN: Micros = Micros::from_secs(1);
+const ADDRESS_CONFIRM_INTERVAL_MIN: Micros = Micros::from_secs(1);
 
 /// The other nodes.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(crate) struct Peers {
     /// The nodes that are dialled.
     peers: BTreeMap<NodeId, Peer>,
     /// The last known addresses of non-members.
-    strangers: BTreeMap<NodeId, Stranger>,
+    strangers: BTreeMap<NodeId, NonMember>,
     dialers: u64,
     /// A peer counts as reachable if it was heard within this time, plus `allowance`.
     heard_within: Micros,
@@ -61,7 +61,7 @@ pub(crate) struct Peers {
 pub(crate) struct DialerId(u64);
 
 #[derive(Debug)]
-struct Stranger {
+struct NonMember {
     address: String,
     seen_at: Micros,
 }
@@ -88,7 +88,7 @@ struct Peer {
 
 /// The target of a new dialer.
 #[derive(Debug)]
-pub(crate) struct Callee {
+pub(crate) struct DialTarget {
     pub(crate) dialer: DialerId,
     pub(crate) node: NodeId,
     /// Candidate addresses; never empty.
@@ -111,8 +111,8 @@ impl Peers {
             allowance: Micros::ZERO,
             begun_at: now,
             is_call_settled: false,
-            ask_at: now + ASK_INTERVAL_MIN,
-            ask_interval: ASK_INTERVAL_MIN,
+            ask_at: now + ADDRESS_CONFIRM_INTERVAL_MIN,
+            ask_interval: ADDRESS_CONFIRM_INTERVAL_MIN,
         }
     }
 
@@ -122,7 +122,7 @@ impl Peers {
     }
 
     /// Sets the time that the network latency to the other voters adds to the election timeout.
-    pub(crate) fn set_allowance(&mut self, allowance: Micros) {
+    pub(crate) fn set_latency_allowance(&mut self, allowance: Micros) {
         self.allowance = allowance;
     }
 
@@ -143,13 +143,13 @@ impl Peers {
             }
         }
         for (node, address) in departed {
-            self.remember(now, node, address);
+            self.remember_non_member(now, node, address);
         }
     }
 
     /// Dials a member. Keeps its existing dialer unless there is a new candidate address or `is_anew` is set.
     fn dial_member(&mut self, node: NodeId, is_anew: bool) {
-        let places = self.address_book.places(node);
+        let places = self.address_book.candidate_addresses(node);
         if places.is_empty() {
             return;
         }
@@ -160,30 +160,30 @@ impl Peers {
                 return;
             }
         }
-        self.call(node, places, None);
+        self.register_dialer(node, places, None);
     }
 
     /// Records the address that a connecting node advertises.
-    pub(crate) fn on_called(&mut self, now: Micros, from: NodeId, address: String) {
+    pub(crate) fn on_peer_connected(&mut self, now: Micros, from: NodeId, address: String) {
         if from == self.this_node || address.is_empty() {
             return;
         }
         if !self.address_book.is_member(from) {
-            return self.remember(now, from, address);
+            return self.remember_non_member(now, from, address);
         }
         self.is_call_settled = true;
         let peer = self.peers.get(&from);
         let is_new = peer.is_some_and(|peer| !peer.places.contains(&address));
         let is_connected = peer.is_some_and(|peer| peer.is_connected);
-        self.address_book.on_called(from, address.clone());
+        self.address_book.on_peer_connected(from, address.clone());
         self.dial_member(from, false);
         if let Some(peer) = self.peers.get_mut(&from).filter(|_| is_new && is_connected) {
             peer.rival = Some(address);
         }
     }
 
-    fn remember(&mut self, now: Micros, node: NodeId, address: String) {
-        self.strangers.insert(node, Stranger { address, seen_at: now });
+    fn remember_non_member(&mut self, now: Micros, node: NodeId, address: String) {
+        self.strangers.insert(node, NonMember { address, seen_at: now });
         if bounds::STRANGERS_MAX.is_exceeded_by(self.strangers.len()) {
             let oldest = self.strangers.iter().min_by_key(|(_, stranger)| stranger.seen_at);
             let oldest = oldest.map(|(node, _)| *node).expect("the map is not empty");
@@ -192,7 +192,7 @@ impl Peers {
     }
 
     /// Registers a dialer for a node, replacing any earlier one.
-    fn call(&mut self, node: NodeId, places: Vec<String>, until: Option<Micros>) {
+    fn register_dialer(&mut self, node: NodeId, places: Vec<String>, until: Option<Micros>) {
         self.dialers += 1;
         let peer = Peer {
             places,
@@ -210,9 +210,9 @@ impl Peers {
     }
 
     /// Starts the dialers that do not run yet.
-    pub(crate) fn start_dialers(&mut self, mut start: impl FnMut(Callee) -> AbortOnDrop) {
+    pub(crate) fn start_dialers(&mut self, mut start: impl FnMut(DialTarget) -> AbortOnDrop) {
         for (node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.task.is_none()) {
-            peer.task = Some(start(Callee {
+            peer.task = Some(start(DialTarget {
                 dialer: peer.dialer,
                 node: *node,
                 places: peer.places.clone(),
@@ -235,7 +235,7 @@ impl Peers {
     /// node that has no dialer. Responses also go out on the connection that this node dialled.
     pub(crate) fn send(&mut self, now: Micros, to: NodeId, message: &Message) {
         let (group, silence_max) = (self.group, SILENCE_MAX + self.allowance);
-        let Some(peer) = self.peers.get_mut(&to) else { return self.call_back(now, to) };
+        let Some(peer) = self.peers.get_mut(&to) else { return self.dial_non_member(now, to) };
         if peer.until.is_some() {
             peer.until = Some(now + NON_MEMBER_GRACE);
         }
@@ -276,7 +276,7 @@ impl Peers {
         }
     }
 
-    fn call_back(&mut self, now: Micros, to: NodeId) {
+    fn dial_non_member(&mut self, now: Micros, to: NodeId) {
         let called = self.peers.values().filter(|peer| peer.until.is_some()).count();
         if bounds::STRANGERS_MAX.is_reached_by(called) {
             return;
@@ -284,7 +284,7 @@ impl Peers {
         if let Some(stranger) = self.strangers.get_mut(&to) {
             stranger.seen_at = now;
             let address = stranger.address.clone();
-            self.call(to, vec![address], Some(now + NON_MEMBER_GRACE));
+            self.register_dialer(to, vec![address], Some(now + NON_MEMBER_GRACE));
         }
     }
 
@@ -307,7 +307,7 @@ impl Peers {
         now: Micros,
         dialer: DialerId,
         to: NodeId,
-        reached: Option<Reached>,
+        reached: Option<DialledAddresses>,
     ) {
         let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.dialer == dialer) else {
             return;
@@ -317,7 +317,7 @@ impl Peers {
         peer.is_overflowing = false;
         let Some(reached) = reached else {
             // The candidate addresses may have changed since the dialer started.
-            if peer.until.is_none() && self.address_book.places(to) != peer.places {
+            if peer.until.is_none() && self.address_book.candidate_addresses(to) != peer.places {
                 self.dial_member(to, true);
             }
             return;
@@ -399,7 +399,7 @@ impl Peers {
         };
         let nodes = self.address_book.members().map(|node| NodeView {
             node,
-            address: self.address_book.shown(node).to_owned(),
+            address: self.address_book.address_for_clients(node).to_owned(),
             health: health(node),
         });
         ClusterView {

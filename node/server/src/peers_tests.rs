@@ -79,11 +79,11 @@ fn connect_at(peers: &mut Peers, node: u64, at: &str) -> DialerId {
     dialer
 }
 
-fn reached(at: &str) -> Option<Reached> {
-    Some(Reached { at: at.to_owned(), own: Some(at.to_owned()), caller: None })
+fn reached(at: &str) -> Option<DialledAddresses> {
+    Some(DialledAddresses { at: at.to_owned(), own: Some(at.to_owned()), caller: None })
 }
 
-fn called(peers: &Peers) -> Vec<u64> {
+fn dialled_nodes(peers: &Peers) -> Vec<u64> {
     peers.peers.keys().map(|node| node.0).collect()
 }
 
@@ -134,7 +134,7 @@ fn a_new_member_is_called_and_a_departed_one_for_a_while_longer() {
     let add = Step::Add { address: address(4), claim: None, is_joining: true };
     let next = changed(&membership(), vec![add, Step::Remove(NodeId(3))]);
     peers.on_membership(START, &next);
-    assert_eq!(called(&peers), [2, 3, 4]);
+    assert_eq!(dialled_nodes(&peers), [2, 3, 4]);
     let nodes = peers.view(START, &status(None)).nodes;
     assert_eq!(nodes.iter().map(|node| node.node.0).collect::<Vec<_>>(), [1, 2, 4]);
 
@@ -142,16 +142,16 @@ fn a_new_member_is_called_and_a_departed_one_for_a_while_longer() {
     let later = START + Micros::from_secs(4);
     peers.send(later, NodeId(3), &vote());
     peers.expire(START + NON_MEMBER_GRACE);
-    assert_eq!(called(&peers), [2, 3, 4]);
+    assert_eq!(dialled_nodes(&peers), [2, 3, 4]);
     assert_eq!(peers.next_expiry(), Some(later + NON_MEMBER_GRACE));
     peers.expire(later + NON_MEMBER_GRACE);
-    assert_eq!(called(&peers), [2, 4]);
+    assert_eq!(dialled_nodes(&peers), [2, 4]);
 
     // If the change of membership is undone, the removed node is dialled again.
     peers.on_membership(later, &membership());
-    assert_eq!((called(&peers), peers.next_expiry().is_some()), (vec![2, 3, 4], true));
+    assert_eq!((dialled_nodes(&peers), peers.next_expiry().is_some()), (vec![2, 3, 4], true));
     peers.expire(later + NON_MEMBER_GRACE);
-    assert_eq!((called(&peers), peers.next_expiry()), (vec![2, 3], None));
+    assert_eq!((dialled_nodes(&peers), peers.next_expiry()), (vec![2, 3], None));
 }
 
 #[test]
@@ -173,13 +173,13 @@ fn a_member_whose_address_changes_is_called_there_and_its_old_dialer_counts_no_m
 fn a_stranger_is_called_back_only_when_there_is_something_to_tell_it() {
     let mut peers = peers();
     peers.send(START, NodeId(8), &vote());
-    peers.on_called(START, NodeId(4), address(4));
-    assert_eq!(called(&peers), [2, 3], "nothing is sent to 4, and 8 is unknown");
+    peers.on_peer_connected(START, NodeId(4), address(4));
+    assert_eq!(dialled_nodes(&peers), [2, 3], "nothing is sent to 4, and 8 is unknown");
     peers.send(START, NodeId(4), &vote());
-    assert_eq!(called(&peers), [2, 3, 4]);
+    assert_eq!(dialled_nodes(&peers), [2, 3, 4]);
     connect(&mut peers, 4);
     peers.expire(START + NON_MEMBER_GRACE);
-    assert_eq!(called(&peers), [2, 3]);
+    assert_eq!(dialled_nodes(&peers), [2, 3]);
     // Once the node is a member, the same connection is kept without expiry.
     peers.send(START, NodeId(4), &vote());
     connect(&mut peers, 4);
@@ -192,15 +192,15 @@ fn a_stranger_is_called_back_only_when_there_is_something_to_tell_it() {
 #[test]
 fn strangers_are_bounded_and_members_are_none() {
     let mut peers = peers();
-    peers.on_called(START, NodeId(2), "10.9.9.9:1".to_owned());
-    peers.on_called(START, NodeId(1), "10.9.9.9:1".to_owned());
+    peers.on_peer_connected(START, NodeId(2), "10.9.9.9:1".to_owned());
+    peers.on_peer_connected(START, NodeId(1), "10.9.9.9:1".to_owned());
     assert!(peers.strangers.is_empty());
     for node in 0..2 * bounds::STRANGERS_MAX.get() as u64 {
         let now = START + Micros(node);
-        peers.on_called(now, NodeId(100 + node), address(1));
+        peers.on_peer_connected(now, NodeId(100 + node), address(1));
         peers.send(now, NodeId(100 + node), &vote());
     }
     assert_eq!(peers.strangers.len(), bounds::STRANGERS_MAX.get());
     assert!(!peers.strangers.contains_key(&NodeId(100)), "the oldest are forgotten");
-    assert_eq!(called(&peers).len(), 2 + bounds::STRANGERS_MAX.get());
+    assert_eq!(dialled_nodes(&peers).len(), 2 + bounds::STRANGERS_MAX.get());
 }

@@ -39,19 +39,19 @@ impl ProposalBudget {
 
     /// Reserves `bytes` if they fit and no block of the same size class waits.
     pub(crate) fn try_take(&self, bytes: usize) -> Option<ProposalShare> {
-        let (room, permits) = self.claim(bytes);
+        let (room, permits) = self.semaphore_and_permits(bytes);
         room.try_acquire_many_owned(permits).ok().map(|permit| ProposalShare(Some(permit)))
     }
 
     /// Waits until `bytes` can be reserved from the budget.
     pub(crate) async fn take(&self, bytes: usize) -> ProposalShare {
-        let (room, permits) = self.claim(bytes);
+        let (room, permits) = self.semaphore_and_permits(bytes);
         ProposalShare(room.acquire_many_owned(permits).await.ok())
     }
 
     /// The semaphore and the permits for a block of `bytes`: at most half of the budget, so that two of the largest
     /// blocks can be in flight.
-    fn claim(&self, bytes: usize) -> (Arc<Semaphore>, u32) {
+    fn semaphore_and_permits(&self, bytes: usize) -> (Arc<Semaphore>, u32) {
         let room =
             if bytes <= self.bytes_max / LARGE_BLOCK_DIVISOR { &self.small } else { &self.large };
         (room.clone(), bytes.min(self.bytes_max / 2) as u32)

@@ -91,7 +91,7 @@ impl FromStr for Span {
         let micros = parse_quantity(text, &SPAN_UNITS, |name, unit| name == unit);
         micros.map(|micros| Self(Micros(micros))).ok_or_else(|| {
             format!(
-                "`{text}` is not a span of time; write a whole number and its unit, like {SPANS}"
+                "`{text}` is not a span of time; write a whole number and its unit, like {SPAN_EXAMPLES}"
             )
         })
     }
@@ -105,7 +105,7 @@ impl FromStr for Size {
             _ => parse_quantity(text, &SIZE_UNITS, |name, unit| name.eq_ignore_ascii_case(unit)),
         };
         bytes.map(Self).ok_or_else(|| {
-            format!("`{text}` is not a size; write a whole number of bytes, or with a unit, like {SIZES}")
+            format!("`{text}` is not a size; write a whole number of bytes, or with a unit, like {SIZE_EXAMPLES}")
         })
     }
 }
@@ -119,8 +119,8 @@ impl FromStr for Drift {
     }
 }
 
-const SPANS: &str = "150ms, 2s, 10m, 36h or 7d";
-const SIZES: &str = "65536, 500k, 4M, 4MiB or 2GB";
+const SPAN_EXAMPLES: &str = "150ms, 2s, 10m, 36h or 7d";
+const SIZE_EXAMPLES: &str = "65536, 500k, 4M, 4MiB or 2GB";
 
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -162,11 +162,11 @@ impl From<Duration> for Span {
 }
 
 /// Visits a string or a bare number.
-struct Written<'a> {
+struct StringOrNumberVisitor<'a> {
     expected: &'a str,
 }
 
-impl Visitor<'_> for Written<'_> {
+impl Visitor<'_> for StringOrNumberVisitor<'_> {
     type Value = String;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -228,7 +228,7 @@ pub fn read_written<'de, D: Deserializer<'de>>(
     deserializer: D,
     expected: &str,
 ) -> Result<String, D::Error> {
-    deserializer.deserialize_any(Written { expected })
+    deserializer.deserialize_any(StringOrNumberVisitor { expected })
 }
 
 fn read<'de, D: Deserializer<'de>, T: FromStr<Err = String>>(

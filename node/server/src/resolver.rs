@@ -13,10 +13,10 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 /// How long to wait for a lookup before using the cached answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LOOKUP_WAIT_MAX: Duration = Duration::from_secs(2);
 
-type Answer = io::Result<Vec<SocketAddr>>;
-type Lookup = Pin<Box<dyn Future<Output = Answer> + Send>>;
+type LookupResult = io::Result<Vec<SocketAddr>>;
+type Lookup = Pin<Box<dyn Future<Output = LookupResult> + Send>>;
 
 /// Resolves one `host:port` repeatedly, and caches the answer.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(crate) struct Resolver {
     address: String,
     look_up: fn(String) -> Lookup,
     patience: Duration,
-    underway: Option<JoinHandle<Answer>>,
+    underway: Option<JoinHandle<LookupResult>>,
     /// The cached answer, with the most recently reached address first.
     last: Vec<SocketAddr>,
     reached: Option<SocketAddr>,
@@ -33,7 +33,7 @@ pub(crate) struct Resolver {
 
 impl Resolver {
     pub(crate) fn new(address: String) -> Self {
-        Self::with(address, PATIENCE, |address| {
+        Self::with(address, LOOKUP_WAIT_MAX, |address| {
             Box::pin(async move { Ok(tokio::net::lookup_host(address).await?.collect()) })
         })
     }
@@ -48,7 +48,7 @@ impl Resolver {
     }
 
     /// The socket addresses to try, one after another; at least one.
-    pub(crate) async fn addresses(&mut self) -> Answer {
+    pub(crate) async fn addresses(&mut self) -> LookupResult {
         if let Ok(address) = self.address.parse() {
             return Ok(vec![address]);
         }
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn an_address_that_answered_is_tried_first_and_one_that_is_gone_is_not() {
         block_on(async {
-            let mut resolver = Resolver::with("a:1".into(), PATIENCE, |_| {
+            let mut resolver = Resolver::with("a:1".into(), LOOKUP_WAIT_MAX, |_| {
                 Box::pin(async { Ok(addresses(&["1.1.1.1:1", "2.2.2.2:1"])) })
             });
             resolver.on_reached("2.2.2.2:1".parse().unwrap());
@@ -140,7 +140,10 @@ mod tests {
                 |_| -> Lookup { Box::pin(async { Err(io::Error::other("unknown")) }) },
                 |_| -> Lookup { Box::pin(async { Ok(Vec::new()) }) },
             ] {
-                Resolver::with("a:1".into(), PATIENCE, look_up).addresses().await.unwrap_err();
+                Resolver::with("a:1".into(), LOOKUP_WAIT_MAX, look_up)
+                    .addresses()
+                    .await
+                    .unwrap_err();
             }
         });
     }

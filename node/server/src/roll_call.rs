@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep, timeout};
 const LOG_TARGET: &str = "node::cli::roll_call";
 /// The reply of a founding node that is still waiting for the other founders. A running node allows at least one
 /// connection, so it never sends a limit of 0. Clients and running members that get it retry later.
-const WAITING: Refusal = Refusal::Full { max: 0 };
+const STILL_WAITING_REPLY: Refusal = Refusal::Full { max: 0 };
 /// How often the other founding nodes are dialled.
 const CALL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the founding nodes that have not yet agreed are logged.
@@ -52,7 +52,7 @@ pub struct RollCall {
     listener: TcpListener,
     /// In a secured cluster, only founders with the secret count.
     security: Option<Security>,
-    others: RefCell<BTreeMap<NodeId, Other>>,
+    others: RefCell<BTreeMap<NodeId, OtherFounder>>,
     /// A running founder has connected and knows this directory's id, which proves that all founders agreed in an
     /// earlier run.
     is_recognised: Cell<bool>,
@@ -60,7 +60,7 @@ pub struct RollCall {
 
 /// What is known of another founder.
 #[derive(Debug)]
-struct Other {
+struct OtherFounder {
     address: String,
     /// The directory id that this founder presented when it connected.
     claim: Option<Claim>,
@@ -87,7 +87,14 @@ impl RollCall {
         let listener = listener::bind(listen).await?;
         let others = identity.members.iter().filter(|(node, _)| *node != identity.node);
         let others = others.map(|(node, address)| {
-            (*node, Other { address: address.clone(), claim: None, missing: Some(String::new()) })
+            (
+                *node,
+                OtherFounder {
+                    address: address.clone(),
+                    claim: None,
+                    missing: Some(String::new()),
+                },
+            )
         });
         let others = RefCell::new(others.collect());
         let (cluster, node) = (identity.cluster, identity.node);
@@ -119,9 +126,9 @@ impl RollCall {
             }
             while let Some(called) = calls.join_next().await {
                 let (node, answer) = called.expect("calls do not panic");
-                self.take_answer(node, answer)?;
+                self.record_answer(node, answer)?;
             }
-            if let Some(heard) = self.claims_if_complete() {
+            if let Some(heard) = self.directory_ids_if_all_agreed() {
                 return Ok(heard);
             }
             if Instant::now() >= tell_at {
@@ -133,7 +140,7 @@ impl RollCall {
     }
 
     /// The directory id reported by each founding node that has accepted this one; `None` while any is still awaited.
-    fn claims_if_complete(&self) -> Option<Vec<(NodeId, Claim)>> {
+    fn directory_ids_if_all_agreed(&self) -> Option<Vec<(NodeId, Claim)>> {
         let others = self.others.borrow();
         let agreed = others.iter().filter(|(_, other)| other.missing.is_none());
         let heard: Vec<_> =
@@ -142,7 +149,7 @@ impl RollCall {
         (heard.len() == others.len() || self.is_recognised.get()).then_some(heard)
     }
 
-    fn take_answer(&self, node: NodeId, answer: Answer) -> Result<(), Objection> {
+    fn record_answer(&self, node: NodeId, answer: Answer) -> Result<(), Objection> {
         let mut others = self.others.borrow_mut();
         let other = others.get_mut(&node).expect("only founders are called");
         let missing = match answer {
@@ -166,7 +173,7 @@ impl RollCall {
 
     /// Logs every founder that is still missing.
     fn log_missing_founders(&self) {
-        for (node, Other { address, claim, missing }) in &*self.others.borrow() {
+        for (node, OtherFounder { address, claim, missing }) in &*self.others.borrow() {
             let own = &self.identity.address;
             match missing {
                 Some(reason) => {
@@ -213,7 +220,7 @@ impl RollCall {
             return None;
         }
         let said = wire::decode("an acquaintance", &frame.tail).ok();
-        let refusal = self.judge(&hello, said);
+        let refusal = self.reply_to_hello(&hello, said);
         let objection = match (&refusal, &hello.caller) {
             (Refusal::Forgetful { .. }, Caller::Peer { from, address, .. }) => {
                 Some(Objection { by: *from, address: address.clone() })
@@ -227,7 +234,7 @@ impl RollCall {
     }
 
     /// Records a connecting founder's directory id, and chooses the reply.
-    fn judge(&self, hello: &Hello, said: Option<DirectoryIds>) -> Refusal {
+    fn reply_to_hello(&self, hello: &Hello, said: Option<DirectoryIds>) -> Refusal {
         let Identity { cluster: here, node, .. } = self.identity;
         if hello.common_protocol().is_none() {
             return Refusal::Protocol { min: wire::PROTOCOL_MIN, max: wire::PROTOCOL_MAX };
@@ -238,7 +245,7 @@ impl RollCall {
             {
                 Refusal::WrongCluster { here, wanted: *wanted }
             }
-            Caller::Client { .. } => WAITING,
+            Caller::Client { .. } => STILL_WAITING_REPLY,
             Caller::Peer { to, .. } if *to != node => {
                 Refusal::WrongNode { here: node, wanted: *to }
             }
@@ -253,7 +260,7 @@ impl RollCall {
                     // with a new directory.
                     other.claim = Some(said.caller);
                 }
-                WAITING
+                STILL_WAITING_REPLY
             }
         }
     }
@@ -287,7 +294,7 @@ async fn call(
     };
     match greeting {
         Greeting::Refused(Refusal::Forgetful { node }) if node == identity.node => Answer::Objects,
-        Greeting::Refused(WAITING) => Answer::Agrees,
+        Greeting::Refused(STILL_WAITING_REPLY) => Answer::Agrees,
         Greeting::Welcome(Welcome { cluster, node, .. })
             if (cluster, node) == (identity.cluster, to) =>
         {

@@ -51,12 +51,12 @@ use tokio_rustls::{LazyConfigAcceptor, StartHandshake, TlsStream};
 use zeroize::Zeroizing;
 
 /// The name of the administrator's credentials file in a data directory.
-const PASS_FILE: &str = "admin.pass";
+const ADMIN_CREDENTIALS_FILE: &str = "admin.pass";
 /// The first bytes of TLS: the handshake record type and the major version. Our own hello would have to be 790 bytes
 /// long to begin this way.
 const TLS_PREFIX: [u8; 2] = [22, 3];
 /// The prefix of the server names that peers use; a caller that requests one must present a certificate.
-const NODE: &str = "node-";
+const PEER_SERVER_NAME_PREFIX: &str = "node-";
 /// TLS handshakes per second; each takes up to a millisecond of the node's thread. Peers have their own limit, so ten
 /// thousand clients connecting at once neither lock out a peer nor delay messages.
 const CLIENTS_PER_SECOND: u32 = 500;
@@ -104,7 +104,7 @@ impl Eq for Security {}
 
 /// The identity that a client presents, before users are checked against the replicated state.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Claimed {
+pub(crate) enum PresentedIdentity {
     /// No credentials, and none are required.
     Nobody,
     /// The client has the token derived from the secret.
@@ -128,7 +128,7 @@ pub enum Shown {
 }
 
 /// Wraps an error of the TLS or certificate library.
-fn broken(error: impl fmt::Display) -> SecretError {
+fn tls_error(error: impl fmt::Display) -> SecretError {
     SecretError::Unusable { reason: error.to_string() }
 }
 
@@ -300,29 +300,29 @@ impl Security {
         caller: &Caller,
         shown: &Shown,
         credentials: Option<&Credentials>,
-    ) -> Result<Claimed, Denial> {
+    ) -> Result<PresentedIdentity, Denial> {
         match (caller, shown, credentials) {
             (Caller::Peer { from, .. }, Shown::Certificate(certificate), _) => {
                 let name = server_name(*from, self.0.identity.cluster);
                 let is_theirs = ParsedCertificate::try_from(certificate)
                     .and_then(|certificate| verify_server_name(&certificate, &name));
-                is_theirs.map(|()| Claimed::Nobody).map_err(|_| Denial::WrongCertificate)
+                is_theirs.map(|()| PresentedIdentity::Nobody).map_err(|_| Denial::WrongCertificate)
             }
             (Caller::Client { .. }, Shown::Nothing, Some(credentials)) => {
                 if credentials.user != ADMINISTRATOR {
-                    return Ok(Claimed::User(credentials.clone()));
+                    return Ok(PresentedIdentity::User(credentials.clone()));
                 }
                 if self.is_administrator(&credentials.token) {
-                    Ok(Claimed::Administrator)
+                    Ok(PresentedIdentity::Administrator)
                 } else {
                     Err(Denial::WrongToken { user: credentials.user.clone() })
                 }
             }
             (Caller::Client { .. }, Shown::Certificate(certificate), Some(credentials)) => {
                 let certificate = self.certificate(certificate.clone());
-                Ok(Claimed::Certified(credentials.user.clone(), certificate))
+                Ok(PresentedIdentity::Certified(credentials.user.clone(), certificate))
             }
-            (_, Shown::Nobody, _) if self.is_gradual() => Ok(Claimed::Nobody),
+            (_, Shown::Nobody, _) if self.is_gradual() => Ok(PresentedIdentity::Nobody),
             _ => Err(Denial::Unknown),
         }
     }
@@ -397,8 +397,8 @@ impl Secret {
     /// No keys can be made.
     pub fn administrator(&self, nodes: Vec<String>) -> Result<Pass, SecretError> {
         let (token, authority) =
-            (self.derive(ADMINISTRATOR_TOKEN), Authority::new(self).map_err(broken)?);
-        Pass::new(nodes, ADMINISTRATOR.to_owned(), token, authority.to_pem()).map_err(broken)
+            (self.derive(ADMINISTRATOR_TOKEN), Authority::new(self).map_err(tls_error)?);
+        Pass::new(nodes, ADMINISTRATOR.to_owned(), token, authority.to_pem()).map_err(tls_error)
     }
 
     /// Issues credentials with a client certificate instead of a token. They are valid while the user exists and this
@@ -407,12 +407,12 @@ impl Secret {
     /// # Errors
     /// No keys can be made.
     pub fn certify(&self, user: &User, nodes: Vec<String>) -> Result<Pass, SecretError> {
-        let (authority, name) = (Authority::new(self).map_err(broken)?, certified_name(user));
-        let key = authority::fresh_key(Holder::User, self, &name).map_err(broken)?;
-        let certificate = authority.issue(Holder::User, [name], &key).map_err(broken)?.pem();
+        let (authority, name) = (Authority::new(self).map_err(tls_error)?, certified_name(user));
+        let key = authority::fresh_key(Holder::User, self, &name).map_err(tls_error)?;
+        let certificate = authority.issue(Holder::User, [name], &key).map_err(tls_error)?.pem();
         let pass = Pass::new(nodes, user.name.clone(), Zeroizing::default(), authority.to_pem());
         let key = Zeroizing::new(key.serialize_pem());
-        pass.and_then(|pass| pass.with_certificate(certificate, key)).map_err(broken)
+        pass.and_then(|pass| pass.with_certificate(certificate, key)).map_err(tls_error)
     }
 
     /// Writes the administrator's credentials file to a data directory, unless it is up to date.
@@ -421,10 +421,12 @@ impl Secret {
     /// The file cannot be written.
     pub fn keep_pass(&self, data: &Path, nodes: Vec<String>) -> Result<(), SecretError> {
         let text = self.administrator(nodes)?.to_text();
-        if std::fs::read(data.join(PASS_FILE)).is_ok_and(|kept| kept == text.as_bytes()) {
+        if std::fs::read(data.join(ADMIN_CREDENTIALS_FILE))
+            .is_ok_and(|kept| kept == text.as_bytes())
+        {
             return Ok(());
         }
-        write_private(data, PASS_FILE, &text)
+        write_private(data, ADMIN_CREDENTIALS_FILE, &text)
     }
 }
 
@@ -443,7 +445,7 @@ pub fn is_among(known: &[TokenHash], token: &[u8; 32]) -> bool {
 
 /// A node's TLS server name. Unlike its address, it never changes.
 fn name_of(node: NodeId, cluster: ClusterId) -> String {
-    format!("{NODE}{node}.{}.posthaste", hex::encode(cluster.0))
+    format!("{PEER_SERVER_NAME_PREFIX}{node}.{}.posthaste", hex::encode(cluster.0))
 }
 
 fn server_name(node: NodeId, cluster: ClusterId) -> ServerName<'static> {
@@ -489,7 +491,7 @@ mod tests {
         let certificate =
             Authority::new(&secret).unwrap().issue(Holder::Node, names, &key).unwrap();
         let shown = Shown::Certificate(certificate.der().clone());
-        assert_eq!(security.check(&peer(2), &shown, None), Ok(Claimed::Nobody));
+        assert_eq!(security.check(&peer(2), &shown, None), Ok(PresentedIdentity::Nobody));
         assert_eq!(security.check(&peer(3), &shown, None), Err(Denial::WrongCertificate));
         // A node's certificate admits no client, and a caller without one is not admitted as a node.
         let client = Caller::Client { cluster: None };

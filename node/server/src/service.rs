@@ -21,7 +21,7 @@ use std::marker::PhantomData;
 pub(crate) type ReplyOf<S> = <<S as Service>::Machine as StateMachine>::Reply;
 
 /// The empty state machine with which a node starts, and the `Service` that serves it.
-pub(crate) struct Served<S: Service> {
+pub(crate) struct MachineWithService<S: Service> {
     pub(crate) machine: S::Machine,
     pub(crate) service: S,
 }
@@ -50,7 +50,7 @@ pub(crate) trait Service: Send + 'static {
     }
 
     /// Describes a command for the audit log, as in *purges `orders`*; `None` if it is not audited.
-    fn deed(_command: &[u8]) -> Option<String> {
+    fn describe_for_audit(_command: &[u8]) -> Option<String> {
         None
     }
 
@@ -95,7 +95,7 @@ impl Service for QueueService {
         reply.last_lease()
     }
 
-    fn deed(command: &[u8]) -> Option<String> {
+    fn describe_for_audit(command: &[u8]) -> Option<String> {
         if let Some(Operation { action, queue, .. }) = Operation::of_queue(command) {
             let does = match action {
                 Action::Purge => "purges",

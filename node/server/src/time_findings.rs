@@ -32,7 +32,7 @@ pub fn hold(status: &TimelineStatus) -> Option<Trouble> {
     let [from, to] = [leap.from, leap.to].map(|stamp| timeline.utc(stamp).to_rfc3339());
     let what = format!(
         "log time has leapt by {}, from {from} to {to}, so drops for age and the end of unused queues are held back",
-        roughly(leap.millis())
+        format_rounded_duration(leap.millis())
     );
     Some(Trouble { what, remedy: END_OF_HOLD })
 }
@@ -42,7 +42,7 @@ pub fn hold(status: &TimelineStatus) -> Option<Trouble> {
 pub fn dispute(status: &TimelineStatus) -> Option<Trouble> {
     let what = format!(
         "the only time server is {} the clocks of all nodes, and log time does not leap on its word",
-        distance(status.lone_server_ahead_micros?)
+        describe_offset(status.lone_server_ahead_micros?)
     );
     Some(Trouble {
         what,
@@ -57,7 +57,7 @@ pub fn wrong_log_time(status: &TimelineStatus) -> Option<Trouble> {
         status.log_ahead_micros.filter(|it| it.unsigned_abs() > LOG_TIME_ERROR_MICROS_MAX)?;
     let what = format!(
         "stamps are {} the cluster's time, and leases and delays are an eighth off until they meet",
-        distance(ahead)
+        describe_offset(ahead)
     );
     Some(Trouble {
         what,
@@ -72,13 +72,13 @@ pub fn server(name: &str, fault: ServerFault) -> Trouble {
     Trouble { what, remedy: "mend that server, or name another one in time_servers" }
 }
 
-fn distance(ahead_micros: i64) -> String {
+fn describe_offset(ahead_micros: i64) -> String {
     let way = if ahead_micros < 0 { "behind" } else { "ahead of" };
-    format!("{} {way}", roughly(ahead_micros.unsigned_abs() / 1_000))
+    format!("{} {way}", format_rounded_duration(ahead_micros.unsigned_abs() / 1_000))
 }
 
 /// Formats a duration, rounded, in the largest unit of which it has at least two.
-fn roughly(millis: u64) -> String {
+fn format_rounded_duration(millis: u64) -> String {
     let units =
         [(86_400_000, "days"), (3_600_000, "hours"), (60_000, "minutes"), (1_000, "seconds")];
     let (unit, name) = units.into_iter().find(|(unit, _)| millis >= 2 * unit).unwrap_or((1, "ms"));

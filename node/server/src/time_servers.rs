@@ -18,17 +18,17 @@ use tokio::sync::mpsc;
 /// The default NTP port.
 const PORT: u16 = 123;
 /// The reply timeout; a later reply would be useless.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size of the receive buffer; larger than any reply.
 const ANSWER_BYTES_MAX: usize = 512;
 
 /// The poll interval that public servers tolerate.
-const USUAL_INTERVAL: Micros = Micros::from_secs(64);
+const DEFAULT_POLL_INTERVAL: Micros = Micros::from_secs(64);
 /// The poll interval for a server on this machine. Polls must be 15 seconds apart, and jitter may shorten an interval
 /// by a tenth.
-const NEAR_INTERVAL: Micros = Micros::from_secs(17);
+const LOCALHOST_POLL_INTERVAL: Micros = Micros::from_secs(17);
 /// The domain of the NTP Pool. Volunteers run its servers, and ask simple clients to poll as rarely as `POOL_INTERVAL`.
-const POOL: &str = "pool.ntp.org";
+const NTP_POOL_DOMAIN: &str = "pool.ntp.org";
 const POOL_INTERVAL: Micros = Micros::from_secs(30 * 60);
 
 type Packet = [u8; PACKET_BYTES];
@@ -62,11 +62,11 @@ impl TimeServers {
 pub(crate) fn interval(name: &str) -> Micros {
     let (host, _) = split(name);
     let is_near = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    let is_of_pool = host.to_ascii_lowercase().ends_with(POOL);
+    let is_of_pool = host.to_ascii_lowercase().ends_with(NTP_POOL_DOMAIN);
     match (is_near, is_of_pool) {
-        (true, _) => NEAR_INTERVAL,
+        (true, _) => LOCALHOST_POLL_INTERVAL,
         (_, true) => POOL_INTERVAL,
-        _ => USUAL_INTERVAL,
+        _ => DEFAULT_POLL_INTERVAL,
     }
 }
 
@@ -139,7 +139,7 @@ async fn ask(resolver: &mut Resolver, attempt: usize, packet: &Packet) -> io::Re
     socket.connect(address).await?;
     socket.send(packet).await?;
     let mut answer = vec![0; ANSWER_BYTES_MAX];
-    let received = tokio::time::timeout(PATIENCE, async {
+    let received = tokio::time::timeout(REPLY_TIMEOUT, async {
         loop {
             // The simulated network does not filter by sender.
             let (len, from) = socket.recv_from(&mut answer).await?;
@@ -150,7 +150,10 @@ async fn ask(resolver: &mut Resolver, attempt: usize, packet: &Packet) -> io::Re
     });
     let received = received.await;
     let bytes = received.map_err(|_| {
-        io::Error::new(io::ErrorKind::TimedOut, format!("silence for {} s", PATIENCE.as_secs()))
+        io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("silence for {} s", REPLY_TIMEOUT.as_secs()),
+        )
     })??;
     answer.truncate(bytes);
     Ok(answer)

@@ -10,7 +10,7 @@ use std::time::Duration;
 const COLLECT_EVERY: Duration = Duration::from_secs(2);
 
 /// Disables mimalloc's timed release of memory, and returns free memory from a blocking thread instead.
-pub(super) async fn keep_collecting() {
+pub(super) async fn release_free_memory_periodically() {
     mimalloc::option_set(mi_option_purge_delay, c_long::MAX);
     mimalloc::option_set(mi_option_arena_purge_immediate_size, c_long::MAX);
     loop {

@@ -3,7 +3,7 @@
 //! Owns the processes: none outlives this one. Dropping kills them, and if this process dies without
 //! dropping anything, they notice the end of their standard input. Next: `cluster`, `demo`.
 
-use super::init::mint_cluster;
+use super::init::generate_cluster_id;
 use super::start::variables;
 use super::{Failure, data};
 use crate::disk::FileDisk;
@@ -89,7 +89,7 @@ impl Nodes {
         first_port: Option<u16>,
     ) -> Result<Self, Failure> {
         let home = DataRoot::new(home)?;
-        let first = data_of(home.path(), NodeId(1));
+        let first = data_directory_of(home.path(), NodeId(1));
         let existing = if first.exists() { Some(data::open(&first)?.1) } else { None };
         let identity = match existing {
             Some(identity) if identity.members.len() as u64 == count => {
@@ -106,7 +106,7 @@ impl Nodes {
         let members = identity.members.iter().map(|(node, address)| Member {
             node: *node,
             address: address.clone(),
-            data: data_of(home.path(), *node),
+            data: data_directory_of(home.path(), *node),
             http: None,
             process: None,
         });
@@ -150,13 +150,13 @@ impl Nodes {
     }
 
     /// Describes the first process that exited unexpectedly, with the end of its log.
-    pub(super) fn ended(&mut self) -> Option<String> {
-        self.members.iter_mut().find_map(Member::ended)
+    pub(super) fn describe_unexpected_exit(&mut self) -> Option<String> {
+        self.members.iter_mut().find_map(Member::describe_unexpected_exit)
     }
 
     /// Fails if a process has exited unexpectedly.
     pub(super) fn check(&mut self) -> Result<(), Failure> {
-        self.ended().map_or(Ok(()), |words| Err(words.into()))
+        self.describe_unexpected_exit().map_or(Ok(()), |words| Err(words.into()))
     }
 
     /// Connects, and waits until there is a leader; fails if a node's process exits.
@@ -261,7 +261,7 @@ impl Member {
     }
 
     /// If the process exited unexpectedly, returns its exit status and the last lines of its log.
-    fn ended(&mut self) -> Option<String> {
+    fn describe_unexpected_exit(&mut self) -> Option<String> {
         let status = self.exit_status()?;
         self.process = None;
         let log = fs::read_to_string(self.log()).unwrap_or_default();
@@ -277,7 +277,7 @@ impl Drop for Member {
     }
 }
 
-fn data_of(home: &Path, node: NodeId) -> PathBuf {
+fn data_directory_of(home: &Path, node: NodeId) -> PathBuf {
     home.join(format!("node-{node}"))
 }
 
@@ -299,11 +299,11 @@ fn initialise(home: &Path, count: u64, first_port: Option<u16>) -> Result<Identi
     };
     let addresses = ports.iter().map(|port| format!("127.0.0.1:{port}"));
     let members: Vec<_> = (1..).map(NodeId).zip(addresses).collect();
-    let cluster = mint_cluster(&members)?;
+    let cluster = generate_cluster_id(&members)?;
     let identity = |node| Identity::founder(cluster, GROUP, node, members.clone());
     // Node 1 comes last: its directory marks the cluster as complete.
     for node in (1..=count).rev().map(NodeId) {
-        let data = data_of(home, node);
+        let data = data_directory_of(home, node);
         data::format(&mut FileDisk::create(&data)?, &data, &identity(node))?;
     }
     Ok(identity(NodeId(1)))

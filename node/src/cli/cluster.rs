@@ -54,7 +54,12 @@ impl Cluster {
                 _ = &mut stop => return Ok(ExitCode::SUCCESS),
                 found = nodes.wait_for_leader() => found?,
             };
-            print_instructions(&nodes, leader.0, time_of(&client).await, self.sqs.is_some());
+            print_instructions(
+                &nodes,
+                leader.0,
+                describe_cluster_time(&client).await,
+                self.sqs.is_some(),
+            );
             drop(client);
             tokio::select! {
                 biased;
@@ -71,7 +76,7 @@ impl Cluster {
 }
 
 /// Describes the cluster time, as soon as it is known.
-async fn time_of(client: &Client) -> Option<String> {
+async fn describe_cluster_time(client: &Client) -> Option<String> {
     let known = async {
         loop {
             match client.time().await {
@@ -146,7 +151,7 @@ fn print_http_instructions(nodes: &Nodes, leader: u64, is_for_sqs: bool, is_secu
 /// Reports every node that exits; completes when none is left.
 async fn watch(nodes: &mut Nodes) {
     loop {
-        while let Some(words) = nodes.ended() {
+        while let Some(words) = nodes.describe_unexpected_exit() {
             anstream::eprintln!("\n{words}");
             for member in nodes.members.iter().filter(|member| member.process_id().is_none()) {
                 let (program, data) = (program(), quoted(&member.data));

@@ -88,7 +88,7 @@ impl ClusterName {
     }
 
     /// Whether a cluster has this name, whoever its members are.
-    fn is_of(&self, cluster: ClusterId) -> bool {
+    fn matches_cluster(&self, cluster: ClusterId) -> bool {
         match self {
             Self::Id(id) => *id == cluster,
             Self::Name(name) => cluster.0[..8] == name_hash(name),
@@ -176,7 +176,7 @@ impl Founding {
             return match (name, node, address) {
                 (None, None, None) => Ok(None),
                 (None, None, address) => Ok(Some(Founders { name: None, members, node, address })),
-                (Some(_), ..) | (_, Some(_), _) => Err(INCOMPLETE.into()),
+                (Some(_), ..) | (_, Some(_), _) => Err(MISSING_FLAGS_MESSAGE.into()),
             };
         }
         // For an existing cluster the list may be partial.
@@ -189,7 +189,7 @@ impl Founding {
 }
 
 /// The error for a first start with missing flags.
-const INCOMPLETE: &str = "a first start needs both --cluster NAME and a --member N=HOST:PORT for each founder; a node \
+const MISSING_FLAGS_MESSAGE: &str = "a first start needs both --cluster NAME and a --member N=HOST:PORT for each founder; a node \
                           that has its data directory needs neither";
 
 impl Founders {
@@ -204,7 +204,11 @@ impl Founders {
     fn cluster(&self, data: &Path) -> Result<ClusterId, Failure> {
         let (Some(name), [(some_node, address), others @ ..]) = (&self.name, &self.members[..])
         else {
-            return Err(format!("there is no node in {}, and {INCOMPLETE}", data.display()).into());
+            return Err(format!(
+                "there is no node in {}, and {MISSING_FLAGS_MESSAGE}",
+                data.display()
+            )
+            .into());
         };
         if others.is_empty() {
             return Err(lone_founder_message(data, *some_node, address).into());
@@ -215,7 +219,7 @@ impl Founders {
     }
 
     /// Creates the node's directory with the consent of all founders. `None` if `stop` completes first.
-    pub(super) async fn found(
+    pub(super) async fn found_cluster(
         &self,
         data: &Path,
         secret: &GivenSecret,
@@ -260,7 +264,7 @@ impl Founders {
         };
         let Some(identity) = identity_if_any(&mut disk, data)? else { return Ok(None) };
         let (cluster, shown) = (identity.cluster, data.display());
-        if let Some(name) = self.name.as_ref().filter(|name| !name.is_of(cluster)) {
+        if let Some(name) = self.name.as_ref().filter(|name| !name.matches_cluster(cluster)) {
             return Err(format!(
                 "{shown} belongs to cluster {cluster}, and that is not {name}. If the directory is right, give \
                  --cluster {cluster} or leave out --cluster and --member; otherwise correct --data"
@@ -460,7 +464,11 @@ mod tests {
         let longer = id("orders", &format!("{LIST},4=127.0.0.4:7400"));
         assert_ne!(orders, longer);
         let name: ClusterName = "orders".parse().unwrap();
-        assert!(name.is_of(orders) && name.is_of(longer) && !name.is_of(id("bills", LIST)));
+        assert!(
+            name.matches_cluster(orders)
+                && name.matches_cluster(longer)
+                && !name.matches_cluster(id("bills", LIST))
+        );
         assert_eq!(id(&orders.to_string(), LIST), orders, "the id says the same as the name");
     }
 

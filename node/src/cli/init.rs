@@ -103,7 +103,7 @@ impl Init {
         let members = check_members(NodeId(self.node), members.collect())?;
         check_reach(members.iter().map(|(_, address)| address.as_str()))?;
         let cluster = match self.cluster {
-            ClusterChoice::New => mint_cluster(&members)?,
+            ClusterChoice::New => generate_cluster_id(&members)?,
             ClusterChoice::Existing(cluster) if members.len() == 1 => {
                 return Err(LoneFounderError { cluster }.into());
             }
@@ -125,7 +125,7 @@ impl Init {
         let (node, count) = (identity.node, identity.members.len());
         say!("{STRONG}cluster {cluster}{STRONG:#}");
         say!("Initialised node {node} of {count} in {data}.\n");
-        print_others(&identity, secret.as_ref());
+        print_init_commands_for_other_founders(&identity, secret.as_ref());
         if secret.is_some() {
             secure(&self.data, &identity)?;
             print_pass_hint(&self.data);
@@ -135,7 +135,7 @@ impl Init {
     }
 }
 
-fn print_others(identity: &Identity, secret: Option<&Secret>) {
+fn print_init_commands_for_other_founders(identity: &Identity, secret: Option<&Secret>) {
     let others: Vec<_> = identity.members.iter().filter(|(id, _)| *id != identity.node).collect();
     if others.is_empty() {
         return;
@@ -157,7 +157,7 @@ fn print_others(identity: &Identity, secret: Option<&Secret>) {
 }
 
 /// The id of a new cluster of these members.
-pub(super) fn mint_cluster(members: &[(NodeId, String)]) -> Result<ClusterId, Failure> {
+pub(super) fn generate_cluster_id(members: &[(NodeId, String)]) -> Result<ClusterId, Failure> {
     loop {
         let mut random = [0; 8];
         getrandom::fill(&mut random)
@@ -242,7 +242,7 @@ mod tests {
             assert!(text.parse::<Member>().is_err(), "{text}");
         }
         assert!("newer".parse::<ClusterChoice>().is_err());
-        let id = mint_cluster(&members(&["1=a:1"])).unwrap().to_string();
+        let id = generate_cluster_id(&members(&["1=a:1"])).unwrap().to_string();
         assert!(id[14..].starts_with('4') && id[19..].starts_with(['8', '9', 'a', 'b']), "{id}");
         assert!(
             matches!(id.parse(), Ok(ClusterChoice::Existing(found)) if found.to_string() == id)

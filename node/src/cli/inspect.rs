@@ -80,7 +80,7 @@ impl Inspect {
     fn list(&self, disk: &mut Directory) -> Result<(), Failure> {
         let mut out = BufWriter::new(io::stdout().lock());
         if !self.json {
-            writeln!(out, "{}", columns(&TITLES))?;
+            writeln!(out, "{}", format_row(&TITLES))?;
         }
         list_records::<Failure>(disk, self.segment, |record| {
             let line =
@@ -105,11 +105,14 @@ impl Inspect {
         }
         for segment in &inspection.segments {
             let range = segment.range.map_or_else(String::new, |(first, last)| {
-                format!(", {} of the log from {first} to {last}", count(segment.entries, "record"))
+                format!(
+                    ", {} of the log from {first} to {last}",
+                    count_with_noun(segment.entries, "record")
+                )
             });
             let archived = match segment.archived {
                 0 => String::new(),
-                archived => format!(", {} of older entries", count(archived, "copy")),
+                archived => format!(", {} of older entries", count_with_noun(archived, "copy")),
             };
             let torn = match segment.torn_bytes {
                 0 => String::new(),
@@ -121,7 +124,7 @@ impl Inspect {
                 "  segment       {:016x}: {} bytes, {}{range}{archived}{anew}{index}{torn}",
                 segment.segment,
                 segment.bytes,
-                count(segment.flushes, "flush")
+                count_with_noun(segment.flushes, "flush")
             );
         }
         for snapshot in &inspection.snapshots {
@@ -155,7 +158,7 @@ fn is_broken_pipe(error: &Failure) -> bool {
 
 const TITLES: [&str; 7] = ["segment", "offset", "bytes", "index", "term", "kind", "state"];
 
-fn columns([segment, offset, bytes, index, term, kind, state]: &[&str; 7]) -> String {
+fn format_row([segment, offset, bytes, index, term, kind, state]: &[&str; 7]) -> String {
     format!("{segment:16} {offset:>10} {bytes:>9} {index:>12} {term:>6} {kind:10} {state}")
 }
 
@@ -163,10 +166,10 @@ fn record_line(record: &ListedRecord) -> String {
     let number = |number: Option<u64>| number.map_or_else(|| "-".to_owned(), |it| it.to_string());
     let head = record.content.ok().map(|(head, _)| head);
     let state = match record.content {
-        Ok((_, standing)) => name_of_standing(standing).to_owned(),
+        Ok((_, standing)) => record_state_name(standing).to_owned(),
         Err(damage) => format!("damaged: {damage}"),
     };
-    columns(&[
+    format_row(&[
         &format!("{:016x}", record.segment),
         &record.offset.to_string(),
         &number(record.len.map(|len| len as u64)),
@@ -186,12 +189,12 @@ fn record_json(record: &ListedRecord) -> Value {
         "index": head.map(|head| head.index.0),
         "term": head.map(|head| head.term.0),
         "kind": head.map(|head| name_of_kind(head.kind)),
-        "state": record.content.map_or("damaged", |(_, standing)| name_of_standing(standing)),
+        "state": record.content.map_or("damaged", |(_, standing)| record_state_name(standing)),
         "damage": record.content.err().map(|damage| damage.to_string()),
     })
 }
 
-fn name_of_standing(standing: Standing) -> &'static str {
+fn record_state_name(standing: Standing) -> &'static str {
     match standing {
         Standing::Appended => "appended",
         Standing::Archived => "archived",
@@ -235,7 +238,7 @@ fn report_start(start: &Result<Start, engine::storage::StorageError>) {
     }
 }
 
-fn count(number: u64, noun: &str) -> String {
+fn count_with_noun(number: u64, noun: &str) -> String {
     let plural = match noun.strip_suffix('y') {
         Some(stem) => format!("{stem}ies"),
         None if noun.ends_with('h') => format!("{noun}es"),

@@ -26,7 +26,7 @@ use tokio::time::sleep;
 /// How long to try to reach the cluster.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout after which a join request is retried, and the reason is logged.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+const JOIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a joining node polls its progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -165,7 +165,7 @@ fn check_retryable(error: CallError) -> Result<(), Failure> {
 
 async fn connect(data: &Path, nodes: &[String]) -> Result<Client, Failure> {
     let options = Options { connect_timeout: CONNECT_TIMEOUT, ..Options::default() };
-    Ok(data::connect(data, nodes, options).await?.with_timeout(ASK_TIMEOUT))
+    Ok(data::connect(data, nodes, options).await?.with_timeout(JOIN_REQUEST_TIMEOUT))
 }
 
 /// Logs the node's progress until it has caught up in its intended role.

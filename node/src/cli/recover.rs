@@ -4,7 +4,7 @@
 //! cluster's id it is a dry run. Next: `engine::storage::Rescue`, which copies.
 
 use super::addresses::parse_address;
-use super::init::mint_cluster;
+use super::init::generate_cluster_id;
 use super::{Failure, STRONG, data};
 use crate::DiskPort;
 use crate::disk::Directory;
@@ -154,7 +154,7 @@ impl Recover {
             return Err("this node does not know its own address; give --address HOST:PORT".into());
         }
         let members = vec![(node, address.clone())];
-        let identity = Identity::founder(mint_cluster(&members)?, group, node, members);
+        let identity = Identity::founder(generate_cluster_id(&members)?, group, node, members);
         let data = self.data.display();
         // A secured cluster stays secured, and existing credentials files stay valid.
         let mut target = data::create(&self.data, Secret::of(&self.from)?.as_ref())?;

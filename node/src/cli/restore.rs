@@ -3,7 +3,7 @@
 //! The whole file is checked before anything is written. Next: `engine::storage::restore`, which writes.
 
 use super::addresses::parse_address;
-use super::init::mint_cluster;
+use super::init::generate_cluster_id;
 use super::recover::check_is_empty;
 use super::secure::{GivenSecret, print_pass_hint, secure};
 use super::{Failure, STRONG, data};
@@ -49,7 +49,8 @@ impl Restore {
         let header = &contents.header;
         let node = restored_node(header);
         let members = vec![(node, self.address.clone())];
-        let identity = Identity::founder(mint_cluster(&members)?, header.group, node, members);
+        let identity =
+            Identity::founder(generate_cluster_id(&members)?, header.group, node, members);
         let given = self.secret.read()?;
         // A backup with users must not be restored as an unsecured cluster.
         let is_new = given.is_none() && state.has_users();

@@ -5,7 +5,7 @@
 //! runs.
 
 use super::addresses::{is_wildcard_or_multicast, parse_address};
-use super::init::mint_cluster;
+use super::init::generate_cluster_id;
 use super::signals::stop_signal;
 use super::start::{RunArgs, Start};
 use super::{Failure, data, founding, runtime};
@@ -51,7 +51,7 @@ impl Single {
         // missing, a secret or an HTTP address is the only sign that it is a member.
         let may_be_lost =
             !data.is_some_and(has_node) && (secret.is_some() || gathered.http.sqs.is_some());
-        match sign_of_a_member(data) {
+        match cluster_membership_evidence(data) {
             sign if self.or_start && (sign.is_some() || may_be_lost) => {
                 return Start::from(self.run_args).run();
             }
@@ -107,7 +107,7 @@ fn has_node(data: &Path) -> bool {
 }
 
 /// Describes the evidence, if any, that the node is a member of a real cluster.
-fn sign_of_a_member(data: Option<&Path>) -> Option<String> {
+fn cluster_membership_evidence(data: Option<&Path>) -> Option<String> {
     if let Some(name) = founding::VARIABLES.into_iter().find(|name| variable(name).is_some()) {
         return Some(format!("{name} is set, which is for a member of a cluster"));
     }
@@ -121,7 +121,7 @@ fn create(
     secret: Option<&Secret>,
 ) -> Result<(FileDisk, Identity), Failure> {
     let members = vec![(NodeId(1), address.to_owned())];
-    let identity = Identity::founder(mint_cluster(&members)?, GROUP, NodeId(1), members);
+    let identity = Identity::founder(generate_cluster_id(&members)?, GROUP, NodeId(1), members);
     let mut disk = data::create(data, secret)?;
     // Write the marker before the identity, whose write syncs the directory.
     let marker = data.join(MARKER_FILE);

@@ -157,7 +157,7 @@ impl RunArgs {
             Err(errors) => errors,
         };
         errors.extend(gathered.check());
-        errors.extend(misspelt());
+        errors.extend(misspelt_variable_warnings());
         let (data, files) = (gathered.settings.data.as_deref(), gathered.security.own_files());
         errors.extend(secure::check(data, &self.secret, &files));
         // After a parse error, `data` may be set in the part of the settings that could not be read.
@@ -190,7 +190,7 @@ impl RunArgs {
         }
         let Gathered { settings, memory, http, time, security, .. } = gathered;
         start_log(settings.log.unwrap_or_default());
-        misspelt().for_each(|line| tracing::warn!("{line}"));
+        misspelt_variable_warnings().for_each(|line| tracing::warn!("{line}"));
         let data = settings.data.clone().ok_or_else(|| {
             format!(
                 "no data directory: give --data DIR, or `data` in the file of --config; \
@@ -225,7 +225,7 @@ pub(super) fn variables() -> impl Iterator<Item = String> {
 }
 
 /// Warnings about environment variables that look like misspelt settings.
-fn misspelt() -> impl Iterator<Item = String> {
+fn misspelt_variable_warnings() -> impl Iterator<Item = String> {
     let is_other = |name: &OsString| !variables().any(|known| *name == *known);
     let names = env::vars_os().map(|(name, _)| name).filter(is_other);
     Gathered::misspelt_variables(names).map(|(name, meant)| {
@@ -248,12 +248,14 @@ impl Setup {
         founders: &Founders,
         stop: impl Future,
     ) -> Result<Option<(FileDisk, Identity)>, Failure> {
-        self.offer_metrics()?;
+        self.start_metrics_endpoint()?;
         if let Some((disk, identity)) = founders.open_existing(&self.data)? {
             self.places = founders.member_addresses(&identity)?;
             return Ok(Some((disk, identity)));
         }
-        founders.found(&self.data, &self.secret, self.settings.listen.as_deref(), stop).await
+        founders
+            .found_cluster(&self.data, &self.secret, self.settings.listen.as_deref(), stop)
+            .await
     }
 
     fn security(&self, identity: &Identity) -> Result<Option<Security>, Failure> {
@@ -291,7 +293,7 @@ impl Setup {
         Ok(Some(security))
     }
 
-    fn offer_metrics(&mut self) -> Result<(), Failure> {
+    fn start_metrics_endpoint(&mut self) -> Result<(), Failure> {
         if let (None, Some(address)) = (&self.observer, &self.settings.metrics) {
             self.observer = Some(gateway::spawn_metrics(
                 address,
@@ -322,7 +324,8 @@ impl Setup {
             .map_err(|error| format!("the system gives no entropy for a seed: {error}"))?;
         let input = self.stop_with_parent.then(end_of_input);
         let parent_is_gone = async { Some(input?.await) };
-        let _collecting = AbortOnDrop(tokio::spawn(super::allocator::keep_collecting()));
+        let _collecting =
+            AbortOnDrop(tokio::spawn(super::allocator::release_free_memory_periodically()));
         // Wait in a separate task, so that the node's loop does not poll the signals and standard input in every
         // iteration.
         let watching = tokio::spawn(async move {
@@ -339,7 +342,7 @@ impl Setup {
             // Cannot fail: this is the only writer.
             let _ = self.secured.set(security.clone());
         }
-        self.offer_metrics()?;
+        self.start_metrics_endpoint()?;
         let (clock, window, observer) = (SystemClock, None, self.observer);
         let mut ports = Ports { disk, claims, clock, seed, shutdown, window, observer };
         if let Some(address) = &self.http.sqs {

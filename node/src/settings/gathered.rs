@@ -99,7 +99,7 @@ impl Gathered {
         let text = match decode(bytes) {
             Ok(text) => text,
             Err((line, reason)) => {
-                gathered.refuse(place(file, line), reason);
+                gathered.add_parse_error(format_location(file, line), reason);
                 return gathered;
             }
         };
@@ -107,7 +107,7 @@ impl Gathered {
         let (table, errors) = DeTable::parse_recoverable(text);
         for error in &errors {
             let line = error.span().map_or(1, |span| line_at(span.start));
-            gathered.refuse(place(file, line), error.message().to_owned());
+            gathered.add_parse_error(format_location(file, line), error.message().to_owned());
         }
         // After a syntax error the surrounding values cannot be trusted.
         let Ok(values) = text.parse::<toml::Table>() else { return gathered };
@@ -117,12 +117,12 @@ impl Gathered {
         for (at, key) in keys {
             let line = line_at(at);
             match Self::keys().find(|known| *known == key) {
-                Some(key) => gathered.set(key, place(file, line), values[key].clone()),
+                Some(key) => gathered.set(key, format_location(file, line), values[key].clone()),
                 None => gathered.errors.push(SettingsError::UnknownKey {
                     file: file.to_owned(),
                     line,
                     key: key.to_owned(),
-                    nearest: nearest(key).map(str::to_owned),
+                    nearest: most_similar_key(key).map(str::to_owned),
                 }),
             }
         }
@@ -150,7 +150,7 @@ impl Gathered {
             }
             match value.to_str() {
                 Some(text) => gathered.set(key, name, text.into()),
-                None => gathered.refuse(name, "it is not UTF-8".to_owned()),
+                None => gathered.add_parse_error(name, "it is not UTF-8".to_owned()),
             }
         }
         gathered
@@ -169,7 +169,7 @@ impl Gathered {
         variables.into_iter().filter_map(|name| {
             let name = name.into_string().ok()?;
             let key = name.strip_prefix(VARIABLE_PREFIX)?.to_lowercase();
-            let meant = nearest(&key)?;
+            let meant = most_similar_key(&key)?;
             // Allow only a letter or two of difference, so that names like `PORT` do not match.
             let distance = strsim::damerau_levenshtein(&key, meant);
             ((1..=2).contains(&distance) && key.len() > 5).then(|| (name, Self::variable(meant)))
@@ -229,11 +229,11 @@ impl Gathered {
         };
         match read {
             Ok(()) => _ = self.places.insert(key, place),
-            Err(error) => self.refuse(place, format!("{key}: {}", reason(&error))),
+            Err(error) => self.add_parse_error(place, format!("{key}: {}", reason(&error))),
         }
     }
 
-    fn refuse(&mut self, place: String, reason: String) {
+    fn add_parse_error(&mut self, place: String, reason: String) {
         self.errors.push(SettingsError::Toml { file: place, reason });
     }
 }
@@ -242,7 +242,7 @@ fn reason(error: &TomlError) -> &str {
     error.message().trim_end()
 }
 
-fn place(file: &str, line: usize) -> String {
+fn format_location(file: &str, line: usize) -> String {
     format!("{file}, line {line}")
 }
 
@@ -267,7 +267,7 @@ fn decode(bytes: &[u8]) -> Result<&str, (usize, String)> {
     })
 }
 
-fn nearest(key: &str) -> Option<&'static str> {
+fn most_similar_key(key: &str) -> Option<&'static str> {
     let distance = |candidate: &&str| strsim::damerau_levenshtein(key, candidate);
     let best = Gathered::keys().min_by_key(distance)?;
     // A key with more than half of its letters wrong is not a typo of the known one.

@@ -7,8 +7,8 @@ use engine::time::Micros;
 use gateway::{Network, PublicUrl};
 use serde::Deserialize;
 
-const IDLE_TIMEOUT: [Span; 2] = [Span(Micros::from_secs(1)), Span(Micros::from_secs(86_400))];
-const STOP_DELAY: [Span; 2] = [Span(Micros::from_secs(0)), Span(Micros::from_secs(600))];
+const IDLE_TIMEOUT_RANGE: [Span; 2] = [Span(Micros::from_secs(1)), Span(Micros::from_secs(86_400))];
+const STOP_DELAY_RANGE: [Span; 2] = [Span(Micros::from_secs(0)), Span(Micros::from_secs(600))];
 
 /// Settings of the HTTP listener, all optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args, Deserialize)]
@@ -82,8 +82,8 @@ impl HttpSettings {
             }
         }
         for (key, span, [least, most]) in [
-            ("http_idle_timeout", self.http_idle_timeout, IDLE_TIMEOUT),
-            ("http_stop_delay", self.http_stop_delay, STOP_DELAY),
+            ("http_idle_timeout", self.http_idle_timeout, IDLE_TIMEOUT_RANGE),
+            ("http_stop_delay", self.http_stop_delay, STOP_DELAY_RANGE),
         ] {
             if let Some(span) = span.filter(|span| !(least..=most).contains(span)) {
                 refuse(key, span.to_string(), &format!("it must be from {least} to {most}"));

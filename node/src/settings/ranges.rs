@@ -7,7 +7,7 @@ use engine::time::Micros;
 
 const MIB: u64 = 1024 * 1024;
 /// The largest clock drift that can be configured for read leases: a clock that drifts more than 10% is broken.
-const READ_LEASES_MAX: Drift = Drift(100_000);
+const READ_LEASE_DRIFT_MAX: Drift = Drift(100_000);
 
 /// Applies the settings that have a value to `config`, and returns all range errors.
 pub(super) fn apply(settings: &Settings, config: &mut NodeConfig) -> Vec<SettingsError> {
@@ -70,9 +70,9 @@ impl Ranges {
             config.priority = priority;
         }
         if let Some(drift) = settings.read_leases {
-            let is_in_range = (Drift(1)..=READ_LEASES_MAX).contains(&drift);
+            let is_in_range = (Drift(1)..=READ_LEASE_DRIFT_MAX).contains(&drift);
             self.check(is_in_range, "read_leases", || {
-                (drift.to_string(), format!("it must be from 1ppm to {READ_LEASES_MAX}"))
+                (drift.to_string(), format!("it must be from 1ppm to {READ_LEASE_DRIFT_MAX}"))
             });
             config.lease_drift_ppm = Some(drift.0);
         }

@@ -9,7 +9,8 @@ use server::time_servers;
 
 /// The maximum number of time servers; more would bring no benefit.
 const SERVERS_MAX: usize = 8;
-const CLOCK_ERROR: (Span, Span) = (Span(Micros::from_millis(1)), Span(Micros::from_secs(3_600)));
+const CLOCK_ERROR_RANGE: (Span, Span) =
+    (Span(Micros::from_millis(1)), Span(Micros::from_secs(3_600)));
 
 /// Settings about the time, all optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args, Deserialize)]
@@ -56,7 +57,7 @@ impl TimeSettings {
             let rule = "each must be HOST or HOST:PORT, like 127.0.0.1".to_owned();
             refuse("time_servers", format!("`{name}`"), rule);
         }
-        let (least, most) = CLOCK_ERROR;
+        let (least, most) = CLOCK_ERROR_RANGE;
         if let Some(error) = self.clock_error.filter(|error| !(least..=most).contains(error)) {
             refuse("clock_error", error.to_string(), format!("it must be from {least} to {most}"));
         }

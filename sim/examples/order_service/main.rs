@@ -11,7 +11,7 @@
 mod service;
 
 use clap::Parser;
-use service::{Care, Payments, bill, story};
+use service::{DedupStrategy, Payments, bill, story};
 use sim::app::{Simulation, find_failure};
 use sim::outcome::Outcome;
 use sim::trace::Trace;
@@ -30,7 +30,7 @@ struct Arguments {
     seed: Option<u64>,
 }
 
-fn run(seed: u64, care: Care, trace: Trace) -> Outcome {
+fn run(seed: u64, care: DedupStrategy, trace: Trace) -> Outcome {
     let payments = Payments::default();
     let ledger = payments.clone();
     Simulation::from_seed(seed)
@@ -40,7 +40,7 @@ fn run(seed: u64, care: Care, trace: Trace) -> Outcome {
 
 fn main() -> ExitCode {
     let Arguments { remembers, seed } = Arguments::parse();
-    let care = if remembers { Care::Remembers } else { Care::GivesTheId };
+    let care = if remembers { DedupStrategy::Remembers } else { DedupStrategy::GivesTheId };
     let failure = match seed {
         Some(seed) => {
             let trace = Trace::readable(Box::new(|line| println!("{line}")));

@@ -1,7 +1,7 @@
 //! An order service: a shop puts orders into a queue, and billing charges each customer once.
 //!
 //! Billing gets an order at least once: if it dies between the charge and the acknowledgement, or its lease expires,
-//! the order is redelivered. `Care` has two ways to handle that; one of them is wrong.
+//! the order is redelivered. `DedupStrategy` has two ways to handle that; one of them is wrong.
 
 use client::{Client, NewMessage, ReceiveOptions};
 use engine::ids::MessageId;
@@ -18,7 +18,7 @@ const ORDERS_COUNT: u64 = 20;
 
 /// How billing avoids charging an order twice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Care {
+pub(crate) enum DedupStrategy {
     /// Billing tracks the charged orders in memory, and so loses track of them in a crash.
     Remembers,
     /// Billing passes the message id to the payment provider as an idempotency key.
@@ -57,7 +57,7 @@ impl Payments {
 }
 
 /// The billing service: an endless loop that receives an order, charges the customer and acknowledges the order.
-pub(crate) async fn bill(cluster: Cluster, payments: Payments, care: Care) {
+pub(crate) async fn bill(cluster: Cluster, payments: Payments, care: DedupStrategy) {
     let client = cluster.connect().await;
     let mut charged = BTreeSet::new();
     loop {
@@ -73,12 +73,12 @@ pub(crate) async fn bill(cluster: Cluster, payments: Payments, care: Care) {
             let (customer, id) = (u64::from_le_bytes(body), order.message.id);
             cluster.note("billing", &format!("has the order of customer {customer}"));
             match care {
-                Care::Remembers => {
+                DedupStrategy::Remembers => {
                     if charged.insert(id) {
                         payments.charge(customer, None).await;
                     }
                 }
-                Care::GivesTheId => payments.charge(customer, Some(id)).await,
+                DedupStrategy::GivesTheId => payments.charge(customer, Some(id)).await,
             }
             cluster.note("billing", &format!("has charged customer {customer}"));
             // If the acknowledgement is lost, the order is redelivered.

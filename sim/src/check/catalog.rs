@@ -4,7 +4,7 @@
 //! of the engine is computed once. This module only stores values; the transition rules are in `model`.
 //! Next: `model` for the states that are made of these numbers.
 
-use super::form::{Digests, Frame, Renamings};
+use super::form::{DigestContext, Digests, IdPermutations};
 use super::member::{Input, Member, Sent, Setup, Summary};
 use crate::fixed_hash::FixedHash;
 use crate::sweep::guarded;
@@ -31,32 +31,32 @@ impl<T> AppendOnlyTable<T> {
     }
 
     /// The row that holds `number`, the length of that row, and the offset within it.
-    fn place(number: u32) -> (usize, usize, usize) {
+    fn locate(number: u32) -> (usize, usize, usize) {
         let number = number + 1;
         let row = number.ilog2();
         (row as usize, 1 << row, (number - (1 << row)) as usize)
     }
 
     fn get(&self, number: u32) -> &T {
-        let (row, _, at) = Self::place(number);
+        let (row, _, at) = Self::locate(number);
         let slot = self.rows[row].get().and_then(|row| row[at].get());
         slot.expect("a number is handed out after its value was put")
     }
 
     fn put(&self, number: u32, value: T) {
-        let (row, len, at) = Self::place(number);
+        let (row, len, at) = Self::locate(number);
         let row = self.rows[row].get_or_init(|| (0..len).map(|_| OnceLock::new()).collect());
         assert!(row[at].set(value).is_ok(), "a number is handed out once");
     }
 }
 
 /// Interns values: assigns a number to each distinct digest.
-struct Index<T> {
+struct Interner<T> {
     numbers: Mutex<NumberMap<u64, u32>>,
     shelf: AppendOnlyTable<T>,
 }
 
-impl<T> Index<T> {
+impl<T> Interner<T> {
     fn new() -> Self {
         Self { numbers: Mutex::default(), shelf: AppendOnlyTable::new() }
     }
@@ -74,7 +74,7 @@ impl<T> Index<T> {
     }
 
     /// The id of the value with this key, if it has been interned.
-    fn known(&self, key: u64) -> Option<u32> {
+    fn find_id(&self, key: u64) -> Option<u32> {
         self.numbers.lock().unwrap_or_else(PoisonError::into_inner).get(&key).copied()
     }
 
@@ -134,12 +134,12 @@ const SHARDS: usize = 64;
 
 /// All members, messages and steps seen so far.
 pub(super) struct Catalog {
-    pub(super) renamings: Renamings,
+    pub(super) renamings: IdPermutations,
     pub(super) setup: Setup,
     /// The possible membership requests; empty if the membership is fixed.
     pub(super) menu: Vec<ChangeRequest>,
-    members: Index<MemberEntry>,
-    messages: Index<MessageEntry>,
+    members: Interner<MemberEntry>,
+    messages: Interner<MessageEntry>,
     step_numbers: Vec<RwLock<NumberMap<(u32, Event), u32>>>,
     steps: AppendOnlyTable<Step>,
     steps_count: AtomicU32,
@@ -151,11 +151,11 @@ pub(super) struct Catalog {
 impl Catalog {
     pub(super) fn new(setup: Setup, menu: Vec<ChangeRequest>, keeps_aliases: bool) -> Self {
         Self {
-            renamings: Renamings::of(setup.members),
+            renamings: IdPermutations::of(setup.members),
             setup,
             menu,
-            members: Index::new(),
-            messages: Index::new(),
+            members: Interner::new(),
+            messages: Interner::new(),
             step_numbers: (0..SHARDS).map(|_| RwLock::default()).collect(),
             steps: AppendOnlyTable::new(),
             steps_count: AtomicU32::new(0),
@@ -180,23 +180,23 @@ impl Catalog {
         self.frame(member).digest(&(&member.raft, &member.image, &member.unsynced))
     }
 
-    fn form_without_disk(&self, member: &Member) -> Digests {
+    fn canonical_digests_without_disk(&self, member: &Member) -> Digests {
         let under_way: Vec<_> = member.unsynced.iter().map(|p| (p.io, &p.records)).collect();
         self.frame(member).digest(&(&member.raft, &member.image.log, under_way))
     }
 
-    fn frame(&self, member: &Member) -> Frame<'_> {
+    fn frame(&self, member: &Member) -> DigestContext<'_> {
         let Member { now, durable_io, .. } = *member;
-        Frame { renamings: &self.renamings, now, durable_io }
+        DigestContext { renamings: &self.renamings, now, durable_io }
     }
 
     pub(super) fn add_member(&self, member: Member) -> u32 {
         let digests = self.canonical_digests(&member);
-        if let Some(number) = self.members.known(digests.unpermuted()) {
-            self.keep_alias(number, member);
+        if let Some(number) = self.members.find_id(digests.unpermuted()) {
+            self.save_for_audit(number, member);
             return number;
         }
-        let digests_without_disk = self.form_without_disk(&member);
+        let digests_without_disk = self.canonical_digests_without_disk(&member);
         let summary = Summary::of(&member);
         let entry = || MemberEntry { member, summary, digests, digests_without_disk };
         self.members.number(digests.unpermuted(), entry)
@@ -204,7 +204,7 @@ impl Catalog {
 
     /// Saves `member` for `audit_members` if it has the canonical form of interned member `number` but is not identical
     /// to it. Audits run on one thread.
-    fn keep_alias(&self, number: u32, member: Member) {
+    fn save_for_audit(&self, number: u32, member: Member) {
         let Some(aliases) = &self.aliases else { return };
         let text = format!("{member:?}");
         if text != format!("{:?}", self.member(number).member) {
@@ -215,7 +215,7 @@ impl Catalog {
 
     fn add_message(&self, from: NodeId, sent: Sent) -> u32 {
         let Sent { to, message } = sent;
-        let digests = Frame::at_start(&self.renamings).digest(&(from, to, &message));
+        let digests = DigestContext::at_start(&self.renamings).digest(&(from, to, &message));
         let entry = || MessageEntry { from, to, message, digests };
         self.messages.number(digests.unpermuted(), entry)
     }
@@ -239,14 +239,14 @@ impl Catalog {
         &self.step_numbers[(hash >> 32) as usize % SHARDS]
     }
 
-    fn known_step(&self, member: u32, event: Event) -> Option<u32> {
+    fn cached_step(&self, member: u32, event: Event) -> Option<u32> {
         let known = self.shard(member, event).read().unwrap_or_else(PoisonError::into_inner);
         known.get(&(member, event)).copied()
     }
 
     /// The id of the memoised result of applying `event` to `member`; the result is computed on first use.
     pub(super) fn step_number(&self, member: u32, event: Event) -> u32 {
-        if let Some(number) = self.known_step(member, event) {
+        if let Some(number) = self.cached_step(member, event) {
             return number;
         }
         // Another thread may compute the same step; the first to finish assigns the number.
@@ -292,7 +292,7 @@ impl Catalog {
         let mut by_form: Vec<_> = aliases.values().collect();
         by_form.sort_unstable_by_key(|(known, _)| *known);
         for alike in by_form.chunk_by(|a, b| a.0 == b.0) {
-            self.compare(&self.member(alike[0].0).member, alike);
+            self.assert_same_behaviour(&self.member(alike[0].0).member, alike);
         }
         aliases.len()
     }
@@ -303,19 +303,19 @@ impl Catalog {
     /// # Panics
     /// If behaviour depends on a node id, which makes symmetry reduction unsound.
     pub(super) fn audit_names(&self) -> usize {
-        let frame = Frame::at_start(&self.renamings);
+        let frame = DigestContext::at_start(&self.renamings);
         let menu: Vec<Digests> = self.menu.iter().map(|request| frame.digest(request)).collect();
         let mut compared = 0;
         for shard in &self.step_numbers {
             let known = shard.read().unwrap_or_else(PoisonError::into_inner);
             for ((member, event), step) in known.iter() {
                 for renaming in 1..self.renamings.len() {
-                    let twin = self.renamed(*member, *event, renaming, &menu);
-                    let twin = twin.and_then(|(member, event)| self.known_step(member, event));
+                    let twin = self.with_permuted_ids(*member, *event, renaming, &menu);
+                    let twin = twin.and_then(|(member, event)| self.cached_step(member, event));
                     let Some(twin) = twin else { continue };
-                    let outcome = self.outcome_under(*step, renaming);
+                    let outcome = self.step_digests_under(*step, renaming);
                     assert!(
-                        outcome == self.outcome_under(twin, 0),
+                        outcome == self.step_digests_under(twin, 0),
                         "names decide what {event:?} does to {:?}",
                         self.member(*member).member
                     );
@@ -327,21 +327,22 @@ impl Catalog {
     }
 
     /// The member and the event with their node ids permuted by `renaming`; `None` unless both are already interned.
-    fn renamed(
+    fn with_permuted_ids(
         &self,
         member: u32,
         event: Event,
         renaming: usize,
         menu: &[Digests],
     ) -> Option<(u32, Event)> {
-        let member = self.members.known(self.member(member).digests.under(renaming))?;
+        let member =
+            self.members.find_id(self.member(member).digests.under_permutation(renaming))?;
         let event = match event {
             Event::Deliver(message) => {
-                let digest = self.message(message).digests.under(renaming);
-                Event::Deliver(self.messages.known(digest)?)
+                let digest = self.message(message).digests.under_permutation(renaming);
+                Event::Deliver(self.messages.find_id(digest)?)
             }
             Event::Change(request) => {
-                let digest = menu[usize::from(request)].under(renaming);
+                let digest = menu[usize::from(request)].under_permutation(renaming);
                 let at = menu.iter().position(|digests| digests.unpermuted() == digest)?;
                 Event::Change(u8::try_from(at).expect("menus are short"))
             }
@@ -351,16 +352,17 @@ impl Catalog {
     }
 
     /// The digests of a step's resulting member state and sent messages, with node ids permuted by `renaming`.
-    fn outcome_under(&self, step: u32, renaming: usize) -> (u64, Vec<u64>) {
+    fn step_digests_under(&self, step: u32, renaming: usize) -> (u64, Vec<u64>) {
         let step = self.step(step);
-        let sent = step.sent.iter().map(|sent| self.message(*sent).digests.under(renaming));
+        let sent =
+            step.sent.iter().map(|sent| self.message(*sent).digests.under_permutation(renaming));
         let mut sent: Vec<u64> = sent.collect();
         // Sort before comparing: messages in flight are unordered.
         sent.sort_unstable();
-        (self.member(step.member).digests.under(renaming), sent)
+        (self.member(step.member).digests.under_permutation(renaming), sent)
     }
 
-    fn compare(&self, known: &Member, aliases: &[&(u32, Member)]) {
+    fn assert_same_behaviour(&self, known: &Member, aliases: &[&(u32, Member)]) {
         let inputs = self.inputs_of(known);
         for (_, member) in aliases {
             assert_eq!(self.inputs_of(member).len(), inputs.len(), "{known:?}\n{member:?}");

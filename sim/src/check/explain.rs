@@ -36,18 +36,18 @@ pub(super) fn violations(checker: &impl Checker<Group>) -> Vec<Violation> {
 fn line(group: &Group, before: &State, action: &Action, after: &State) -> String {
     let at = usize::from(action.at);
     let step = group.step(action.step);
-    let mut line = format!("n{} {}", action.at + 1, cause(group, action));
+    let mut line = format!("n{} {}", action.at + 1, describe_event(group, action));
     if let Some(panic) = &step.panic {
         return format!("{line}; {panic}");
     }
     let unsynced = |state: &State| &group.entry(state.members[at]).member.unsynced;
     if let Some(persist) = unsynced(after).last().filter(|p| unsynced(before).last() != Some(p)) {
-        line += &format!("; writes {}", written(persist));
+        line += &format!("; writes {}", describe_write(persist));
     }
     for (bit, number) in step.sent.iter().enumerate() {
         let message = group.shared.catalog.message(*number);
         let fate = if action.kept >> bit & 1 == 1 { "sends" } else { "loses" };
-        line += &format!("; {fate} to n{}: {}", message.to, told(&message.message));
+        line += &format!("; {fate} to n{}: {}", message.to, describe_message(&message.message));
     }
     let summary = &group.entry(after.members[at]).summary;
     let role = group.entry(after.members[at]).member.raft.role();
@@ -70,12 +70,12 @@ fn voters(Voters { incoming, outgoing }: Voters) -> String {
     }
 }
 
-fn cause(group: &Group, action: &Action) -> String {
+fn describe_event(group: &Group, action: &Action) -> String {
     match action.event {
         Event::Deliver(number) => {
             let message = group.shared.catalog.message(number);
             let again = if action.is_duplicated { " (not for the last time)" } else { "" };
-            format!("hears n{}{again}: {}", message.from, told(&message.message))
+            format!("hears n{}{again}: {}", message.from, describe_message(&message.message))
         }
         Event::TimeOut => "times out".to_owned(),
         Event::Propose => "appends an entry".to_owned(),
@@ -88,11 +88,11 @@ fn cause(group: &Group, action: &Action) -> String {
     }
 }
 
-fn told(message: &Message) -> String {
+fn describe_message(message: &Message) -> String {
     format!("{} of term {}", short_debug(&message.body), message.term)
 }
 
-fn written(persist: &Persist) -> String {
+fn describe_write(persist: &Persist) -> String {
     let hard_state = short_debug(&persist.hard_state);
     let terms: Vec<u64> = persist.records.iter().map(|record| record.term().0).collect();
     match persist.records.first() {

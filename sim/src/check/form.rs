@@ -18,21 +18,21 @@ use std::fmt::Debug;
 /// Maximum number of members in a checked group.
 pub(super) const MEMBERS_MAX: usize = 4;
 /// Maximum number of permutations of the members' ids: the factorial of `MEMBERS_MAX`.
-const RENAMINGS_MAX: usize = 24;
+const PERMUTATIONS_MAX: usize = 24;
 /// The members' initial clock reading. It is far above every duration, so that instants and durations can be
 /// distinguished, and long before a leader's next periodic `Vouched` message, which no check reaches.
 pub(super) const CLOCK_START: Micros = Micros(1 << 40);
 /// Instants further in the past than this many microseconds are equivalent, because no timeout exceeds a microsecond.
-const PAST_MAX: u64 = 2;
+const PAST_MICROS_MAX: u64 = 2;
 
 /// All permutations ("renamings") of the node ids 1 to n, for symmetry reduction.
 #[derive(Debug)]
-pub(super) struct Renamings {
+pub(super) struct IdPermutations {
     /// For each permutation, the new id of each member, indexed by its old id minus one.
     tables: Vec<[u8; MEMBERS_MAX]>,
 }
 
-impl Renamings {
+impl IdPermutations {
     /// All permutations of the ids 1 to `members`, starting with the identity.
     pub(super) fn of(members: usize) -> Self {
         assert!((1..=MEMBERS_MAX).contains(&members));
@@ -60,7 +60,7 @@ impl Renamings {
     }
 
     /// The new id of `node` under each permutation. 0 means no node, and is never renamed.
-    pub(super) fn names_of(&self, node: u64) -> impl Iterator<Item = u64> + '_ {
+    pub(super) fn permuted_ids(&self, node: u64) -> impl Iterator<Item = u64> + '_ {
         let at = usize::try_from(node).ok().and_then(|node| node.checked_sub(1));
         self.tables
             .iter()
@@ -78,11 +78,11 @@ pub(super) fn mix(a: u64, b: u64) -> u64 {
 
 /// The digests of one value, one for each permutation of the node ids.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Digests([u64; RENAMINGS_MAX]);
+pub(super) struct Digests([u64; PERMUTATIONS_MAX]);
 
 impl Digests {
-    const fn same(digest: u64) -> Self {
-        Self([digest; RENAMINGS_MAX])
+    const fn uniform(digest: u64) -> Self {
+        Self([digest; PERMUTATIONS_MAX])
     }
 
     /// The digest without renaming, that is, under the identity permutation.
@@ -90,7 +90,7 @@ impl Digests {
         self.0[0]
     }
 
-    pub(super) fn under(&self, renaming: usize) -> u64 {
+    pub(super) fn under_permutation(&self, renaming: usize) -> u64 {
         self.0[renaming]
     }
 
@@ -110,17 +110,17 @@ impl Digests {
 
 /// The context for computing a canonical form: instants and write ids are made relative to these values.
 #[derive(Clone, Copy)]
-pub(super) struct Frame<'a> {
-    pub(super) renamings: &'a Renamings,
+pub(super) struct DigestContext<'a> {
+    pub(super) renamings: &'a IdPermutations,
     /// The member's clock.
     pub(super) now: Micros,
     /// The id of the last write reported durable. The canonical form does not distinguish earlier ids from it.
     pub(super) durable_io: IoId,
 }
 
-impl<'a> Frame<'a> {
+impl<'a> DigestContext<'a> {
     /// The reference values at the start, before any time has passed or anything was persisted.
-    pub(super) fn at_start(renamings: &'a Renamings) -> Self {
+    pub(super) fn at_start(renamings: &'a IdPermutations) -> Self {
         Self { renamings, now: CLOCK_START, durable_io: IoId(0) }
     }
 
@@ -130,7 +130,7 @@ impl<'a> Frame<'a> {
     }
 
     pub(super) fn digest_text(self, text: &str) -> Digests {
-        let mut reader = Reader { text: text.as_bytes(), at: 0, frame: self };
+        let mut reader = DebugParser { text: text.as_bytes(), at: 0, frame: self };
         let item = reader.value();
         assert_eq!(reader.at, text.len(), "derived Debug text is read whole: {text}");
         item.digests
@@ -150,7 +150,7 @@ struct ParsedValue {
 
 impl ParsedValue {
     const fn leaf(digest: u64) -> Self {
-        Self { digests: Digests::same(digest), is_by_member: false, is_withheld: false }
+        Self { digests: Digests::uniform(digest), is_by_member: false, is_withheld: false }
     }
 }
 
@@ -159,7 +159,7 @@ fn digest_bytes(bytes: &[u8]) -> u64 {
 }
 
 /// Decodes the membership from a record's bytes, given as their `Debug` text.
-fn membership_in(text: &[u8]) -> Membership {
+fn decode_membership(text: &[u8]) -> Membership {
     let quoted = text.strip_prefix(b"b\"").and_then(|text| text.strip_suffix(b"\""));
     let mut left = quoted.expect("`Debug` quotes bytes").iter().copied();
     let mut bytes = Vec::new();
@@ -184,19 +184,19 @@ fn membership_in(text: &[u8]) -> Membership {
 }
 
 /// A parser for the output of `derive(Debug)`.
-struct Reader<'a> {
+struct DebugParser<'a> {
     text: &'a [u8],
     at: usize,
-    frame: Frame<'a>,
+    frame: DigestContext<'a>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> DebugParser<'a> {
     fn peek(&self) -> u8 {
         if self.at < self.text.len() { self.text[self.at] } else { 0 }
     }
 
     /// Consumes `token` if it comes next, and returns whether it did.
-    fn takes(&mut self, token: &str) -> bool {
+    fn consume(&mut self, token: &str) -> bool {
         let token = token.as_bytes();
         let is_next = self.peek() == token[0] && self.text[self.at..].starts_with(token);
         if is_next {
@@ -215,7 +215,7 @@ impl<'a> Reader<'a> {
                 self.at += 1;
                 self.string()
             }
-            _ => self.named(),
+            _ => self.parse_named_value(),
         }
     }
 
@@ -243,7 +243,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses a number, a unit variant, or a name followed by fields.
-    fn named(&mut self) -> ParsedValue {
+    fn parse_named_value(&mut self) -> ParsedValue {
         let name = self.word();
         let is_structure = self.text[self.at..].starts_with(b" {");
         if self.peek() != b'(' && !is_structure {
@@ -252,11 +252,11 @@ impl<'a> Reader<'a> {
         match name {
             b"NodeId" => self.node_id(),
             b"Micros" => {
-                let micros = self.only_number();
-                ParsedValue::leaf(self.instant(micros))
+                let micros = self.parse_newtype_number();
+                ParsedValue::leaf(self.digest_time(micros))
             }
             b"IoId" => {
-                let io = self.only_number();
+                let io = self.parse_newtype_number();
                 ParsedValue::leaf(mix(2, io.saturating_sub(self.frame.durable_io.0)))
             }
             _ if is_structure => self.structure(name),
@@ -264,61 +264,62 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn only_number(&mut self) -> u64 {
-        assert!(self.takes("("));
+    fn parse_newtype_number(&mut self) -> u64 {
+        assert!(self.consume("("));
         let word = std::str::from_utf8(self.word()).expect("Debug text is UTF-8");
-        assert!(self.takes(")"));
+        assert!(self.consume(")"));
         word.parse().expect("a newtype around a number")
     }
 
     fn node_id(&mut self) -> ParsedValue {
-        let node = self.only_number();
+        let node = self.parse_newtype_number();
         let mut item = ParsedValue { is_by_member: true, ..ParsedValue::leaf(0) };
-        for (digest, name) in item.digests.0.iter_mut().zip(self.frame.renamings.names_of(node)) {
+        for (digest, name) in item.digests.0.iter_mut().zip(self.frame.renamings.permuted_ids(node))
+        {
             *digest = mix(1, name);
         }
         item
     }
 
-    /// Digests a time value: a duration unchanged, an instant as its offset from now, clamped to `PAST_MAX` in the
+    /// Digests a time value: a duration unchanged, an instant as its offset from now, clamped to `PAST_MICROS_MAX` in the
     /// past.
-    fn instant(&self, micros: u64) -> u64 {
+    fn digest_time(&self, micros: u64) -> u64 {
         let (now, is_span) = (self.frame.now.0, micros < CLOCK_START.0 / 2 || micros == u64::MAX);
         if is_span {
             return mix(4, micros);
         }
         match micros.checked_sub(now) {
             Some(ahead) => mix(5, ahead),
-            None => mix(6, (now - micros).min(PAST_MAX)),
+            None => mix(6, (now - micros).min(PAST_MICROS_MAX)),
         }
     }
 
     fn structure(&mut self, name: &[u8]) -> ParsedValue {
-        assert!(self.takes(" {"));
+        assert!(self.consume(" {"));
         let mut item = ParsedValue::leaf(digest_bytes(name));
         item.is_withheld = name == b"Withheld";
         // Ignore the RNG state: it changes with every draw, but in the model every draw has only one possible result.
         let is_random_state = name == b"Xoshiro256PlusPlus";
         let mut is_first = true;
         let start = self.at;
-        while !self.takes(" }") {
-            assert!(is_first || self.takes(","));
-            assert!(self.takes(" "));
+        while !self.consume(" }") {
+            assert!(is_first || self.consume(","));
+            assert!(self.consume(" "));
             let field = self.word();
-            assert!(self.takes(": "));
+            assert!(self.consume(": "));
             let at = self.at;
             let mut value = self.value();
             if name == b"Record" && field == b"bytes" {
                 let fields = &self.text[start..at];
                 if fields.ends_with(b"kind: Membership, bytes: ") {
-                    let membership = membership_in(&self.text[at..self.at]);
+                    let membership = decode_membership(&self.text[at..self.at]);
                     let digests = self.frame.digest(&membership);
                     item.digests.then(&digests, self.frame.renamings.len());
                 }
             }
             // This field counts the ids assigned so far, so it is not renamed.
             if field == b"node_last" {
-                value.digests = Digests::same(value.digests.unpermuted());
+                value.digests = Digests::uniform(value.digests.unpermuted());
             }
             let is_left_out = match field {
                 // A record's bytes only repeat its fields, with a checksum.
@@ -368,12 +369,12 @@ impl<'a> Reader<'a> {
         let mut items = Vec::new();
         while self.peek() != end {
             let mut item = self.value();
-            if self.takes(": ") {
+            if self.consume(": ") {
                 let value = self.value();
                 item.digests.then(&value.digests, self.frame.renamings.len());
             }
             items.push(item);
-            if !self.takes(", ") {
+            if !self.consume(", ") {
                 assert_eq!(self.peek(), end, "items are separated");
             }
         }

@@ -18,12 +18,12 @@ pub(super) const ENTRIES_MAX: usize = 12;
 
 /// The durable contents of a member's disk.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Image {
+pub(super) struct DiskImage {
     pub(super) hard_state: HardState,
     pub(super) log: Vec<Record>,
 }
 
-impl Image {
+impl DiskImage {
     fn take(&mut self, persist: &Persist) {
         self.hard_state = persist.hard_state;
         replace_tail(&mut self.log, &persist.records);
@@ -99,7 +99,7 @@ pub(super) struct Setup {
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) raft: Raft,
-    pub(super) image: Image,
+    pub(super) image: DiskImage,
     /// Writes that were issued and are not yet durable, oldest first.
     pub(super) unsynced: Vec<Persist>,
     /// When each write in `unsynced` was issued.
@@ -146,10 +146,10 @@ fn settings(node: u64, setup: Setup) -> Settings {
 impl Member {
     /// A member in its initial state.
     pub(super) fn new(node: u64, setup: Setup) -> Self {
-        Self::start(node, setup, Image::default())
+        Self::start(node, setup, DiskImage::default())
     }
 
-    fn start(node: u64, setup: Setup, image: Image) -> Self {
+    fn start(node: u64, setup: Setup, image: DiskImage) -> Self {
         Self {
             raft: Raft::new(settings(node, setup), &image.recovered(), CLOCK_START),
             image,
@@ -213,7 +213,7 @@ impl Member {
     }
 
     /// The log as the store would read it, including unsynced writes.
-    fn stored(&self) -> Vec<Record> {
+    fn log_with_unsynced(&self) -> Vec<Record> {
         let mut log = self.image.log.clone();
         self.unsynced.iter().for_each(|persist| replace_tail(&mut log, &persist.records));
         log
@@ -236,7 +236,7 @@ impl Outcome {
 
     /// A departing leader picks the best voter as its successor, and breaks ties by id. That would break symmetry, so
     /// the model lets it pick any voter.
-    fn tell_any_to_campaign(&mut self, picked: NodeId, message: &Message) {
+    fn send_timeout_now_to_all_voters(&mut self, picked: NodeId, message: &Message) {
         let voters = self.member.raft.membership().incoming();
         assert!(voters.contains(&picked), "only a voter can succeed");
         let others = voters.iter().filter(|node| **node != self.member.raft.node());
@@ -246,7 +246,7 @@ impl Outcome {
     fn take(&mut self, output: Output) {
         match output {
             Output::Send { to, message } if matches!(message.body, Body::TimeoutNow) => {
-                self.tell_any_to_campaign(to, &message);
+                self.send_timeout_now_to_all_voters(to, &message);
             }
             Output::Send { to, message } => self.sent.push(Sent { to, message }),
             Output::Persist(persist) => {
@@ -256,7 +256,8 @@ impl Outcome {
             Output::Fetch { follower, first } => {
                 self.is_fetched = true;
                 let at = usize::try_from(first.previous().0).expect("logs are short here");
-                let records = self.member.stored().into_iter().skip(at).take(1).collect();
+                let records =
+                    self.member.log_with_unsynced().into_iter().skip(at).take(1).collect();
                 let mut out = Vec::new();
                 self.member.raft.on_fetched(follower, records, &mut out);
                 out.into_iter().for_each(|output| self.take(output));
@@ -280,7 +281,7 @@ pub(super) struct Terms {
 }
 
 /// Narrows a number, such as a term, to a byte for a `Summary`; the bounds keep it small enough.
-pub(super) fn small(number: u64) -> u8 {
+pub(super) fn narrow_to_u8(number: u64) -> u8 {
     u8::try_from(number).expect("bounded by the model")
 }
 
@@ -298,7 +299,7 @@ impl Terms {
 impl FromIterator<Term> for Terms {
     fn from_iter<I: IntoIterator<Item = Term>>(terms: I) -> Self {
         let mut all = Self::default();
-        terms.into_iter().for_each(|term| all.push(small(term.0)));
+        terms.into_iter().for_each(|term| all.push(narrow_to_u8(term.0)));
         all
     }
 }
@@ -350,14 +351,14 @@ impl Summary {
         let raft = &member.raft;
         let term_at = |index| raft.term_at(LogIndex(index)).expect("within the log");
         Self {
-            term: small(raft.term().0),
+            term: narrow_to_u8(raft.term().0),
             is_leader: raft.is_leader(),
-            commit: small(raft.commit_index().0),
-            last_index: small(raft.last_index().0),
+            commit: narrow_to_u8(raft.commit_index().0),
+            last_index: narrow_to_u8(raft.last_index().0),
             log: (1..=raft.last_index().0).map(term_at).collect(),
             disk: member.image.log.iter().map(Record::term).collect(),
-            disk_term: small(member.image.hard_state.term.0),
-            unsynced: small(member.unsynced.len() as u64),
+            disk_term: narrow_to_u8(member.image.hard_state.term.0),
+            unsynced: narrow_to_u8(member.unsynced.len() as u64),
             voters: Voters::of(raft.membership()),
             is_removed: raft.is_removed(),
             is_disk_late: member.issued_at.first().is_some_and(|at| *at < member.now),

@@ -32,7 +32,7 @@ mod tests;
 pub use profile::{Bounds, Profile};
 pub use properties::Witness;
 
-use crate::terminal::{hundredths, threads};
+use crate::terminal::{round_to_hundredths, threads};
 use model::{Group, Shared};
 use properties::Witnesses;
 use serde_json::{Value, json};
@@ -125,7 +125,7 @@ impl Report {
 }
 
 fn seconds(wall: Duration) -> f64 {
-    hundredths(wall.as_secs_f64())
+    round_to_hundredths(wall.as_secs_f64())
 }
 
 /// A progress report of a running check.
@@ -146,7 +146,7 @@ pub struct Progress {
 /// If two such member states behave differently, which means that a check may miss states.
 #[must_use]
 pub fn audit_members(bounds: Bounds) -> usize {
-    visited(bounds, true).catalog.audit_members()
+    explore_all_states(bounds, true).catalog.audit_members()
 }
 
 /// Audits symmetry reduction: visits every state within `bounds`, then checks that steps which differ only in node ids
@@ -156,10 +156,10 @@ pub fn audit_members(bounds: Bounds) -> usize {
 /// If behaviour depends on a node id: then a check may miss states.
 #[must_use]
 pub fn audit_names(bounds: Bounds) -> usize {
-    visited(bounds, false).catalog.audit_names()
+    explore_all_states(bounds, false).catalog.audit_names()
 }
 
-fn visited(bounds: Bounds, keeps_aliases: bool) -> Arc<Shared> {
+fn explore_all_states(bounds: Bounds, keeps_aliases: bool) -> Arc<Shared> {
     let group = Group::new(bounds, keeps_aliases);
     let shared = Arc::clone(&group.shared);
     let checker = group.checker().spawn_bfs().join();

@@ -11,7 +11,7 @@ use super::catalog::{Catalog, Event, MemberEntry, MessageEntry, Step};
 use super::form::MEMBERS_MAX;
 use super::member::{Member, Setup, Summary};
 use super::properties::{self, Witness, Witnesses};
-use super::state::{Broken, History, IN_FLIGHT_MAX, Network, State, TERMS_MAX};
+use super::state::{History, IN_FLIGHT_MAX, Network, State, TERMS_MAX, ViolatedProperty};
 use engine::ids::NodeId;
 use engine::raft::{Body, Change, ChangeRequest, Leave, Step as ChangeStep};
 use stateright::{Model, Property};
@@ -51,7 +51,7 @@ pub(super) struct Action {
 
 /// The possible membership change requests: remove any one or two members. If the bounds allow a second request, also
 /// the removals that stay in the joint configuration, and the requests that leave or cancel it.
-fn menu(bounds: &Bounds) -> Vec<ChangeRequest> {
+fn possible_change_requests(bounds: &Bounds) -> Vec<ChangeRequest> {
     if bounds.changes == 0 {
         return Vec::new();
     }
@@ -86,7 +86,7 @@ impl Group {
             window: u64::from(bounds.window),
         };
         let shared = Shared {
-            catalog: Catalog::new(setup, menu(&bounds), keeps_aliases),
+            catalog: Catalog::new(setup, possible_change_requests(&bounds), keeps_aliases),
             witnesses: Witnesses::default(),
             visited: AtomicUsize::new(0),
             is_stopped: AtomicBool::new(false),
@@ -95,7 +95,7 @@ impl Group {
     }
 
     /// The state of a new group, before any election.
-    fn fresh(&self) -> State {
+    fn new_group_state(&self) -> State {
         let catalog = &self.shared.catalog;
         let members = self.members_count();
         let mut numbers = [0; MEMBERS_MAX];
@@ -113,7 +113,7 @@ impl Group {
             broken: None,
             fingerprint: 0,
         };
-        state.seal(catalog, members);
+        state.update_fingerprint(catalog, members);
         state
     }
 
@@ -279,7 +279,7 @@ impl Model for Group {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let mut state = self.fresh();
+        let mut state = self.new_group_state();
         for term in 1..=self.bounds.feuds {
             let leader = if term == 2 || term == 3 { 3 } else { 1 };
             state = self.with_isolated_leader(&state, leader, 2);
@@ -289,7 +289,7 @@ impl Model for Group {
                 self.flush(&mut state, leader);
             }
         }
-        state.seal(&self.shared.catalog, self.members_count());
+        state.update_fingerprint(&self.shared.catalog, self.members_count());
         vec![state]
     }
 
@@ -342,10 +342,10 @@ impl Model for Group {
             }
         }
         next.broken = match &step.panic {
-            Some(_) => Some(Broken::Invariant),
+            Some(_) => Some(ViolatedProperty::Invariant),
             None => next.history.observe(before, &self.entry(step.member).summary).err(),
         };
-        next.seal(&self.shared.catalog, self.members_count());
+        next.update_fingerprint(&self.shared.catalog, self.members_count());
         self.observe(state, &action, step, &next);
         Some(next)
     }

@@ -6,7 +6,7 @@
 
 use super::member::{Summary, Terms};
 use super::model::Group;
-use super::state::{Broken, State};
+use super::state::{State, ViolatedProperty};
 use stateright::Property;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub(super) fn all() -> Vec<Property<Group>> {
     vec![
         Property::always("election safety: one leader a term (§5.2)", |_, state: &State| {
-            state.broken != Some(Broken::ElectionSafety)
+            state.broken != Some(ViolatedProperty::ElectionSafety)
         }),
         Property::always("log matching: equal entries have equal pasts (§5.3)", log_matching),
         Property::always(
@@ -23,14 +23,14 @@ pub(super) fn all() -> Vec<Property<Group>> {
         ),
         Property::always(
             "state machine safety: one entry is committed at an index (§5.4.3)",
-            |_, state: &State| state.broken != Some(Broken::StateMachineSafety),
+            |_, state: &State| state.broken != Some(ViolatedProperty::StateMachineSafety),
         ),
         Property::always(
             "nothing acknowledged is lost: what was committed is on the disks of a quorum",
             nothing_lost,
         ),
         Property::always("the engine's own invariants hold", |_, state: &State| {
-            state.broken != Some(Broken::Invariant)
+            state.broken != Some(ViolatedProperty::Invariant)
         }),
     ]
 }

@@ -5,7 +5,7 @@
 //! `properties` for what must hold in each state.
 
 use super::catalog::Catalog;
-use super::form::{MEMBERS_MAX, Renamings, mix};
+use super::form::{IdPermutations, MEMBERS_MAX, mix};
 use super::member::{Summary, Terms, Voters};
 use std::hash::{Hash, Hasher};
 
@@ -56,7 +56,7 @@ pub(super) struct History {
 
 /// A property violated by the last step. Properties visible in the state itself are checked separately.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Broken {
+pub(super) enum ViolatedProperty {
     /// Two leaders in one term.
     ElectionSafety,
     /// Two entries committed at one index.
@@ -67,10 +67,14 @@ pub(super) enum Broken {
 
 impl History {
     /// Records one step of a member, and returns the property that it violates, if any.
-    pub(super) fn observe(&mut self, before: &Summary, after: &Summary) -> Result<(), Broken> {
+    pub(super) fn observe(
+        &mut self,
+        before: &Summary,
+        after: &Summary,
+    ) -> Result<(), ViolatedProperty> {
         if after.is_leader && !(before.is_leader && before.term == after.term) {
             if self.terms_led >> after.term & 1 == 1 {
-                return Err(Broken::ElectionSafety);
+                return Err(ViolatedProperty::ElectionSafety);
             }
             self.terms_led |= 1 << after.term;
         }
@@ -78,7 +82,7 @@ impl History {
         for (at, term) in committed.iter().enumerate() {
             match self.committed.as_slice().get(at) {
                 Some(agreed) if agreed == term => {}
-                Some(_) => return Err(Broken::StateMachineSafety),
+                Some(_) => return Err(ViolatedProperty::StateMachineSafety),
                 None => {
                     self.committed.push(*term);
                     self.committed_in.push(after.term);
@@ -90,7 +94,7 @@ impl History {
     }
 
     /// Forgets the leaders of terms below every member's durable term: those terms cannot be led again.
-    pub(super) fn forget_before(&mut self, term: u8) {
+    pub(super) fn forget_leaders_before(&mut self, term: u8) {
         self.terms_led &= u8::MAX << term;
     }
 }
@@ -106,17 +110,17 @@ pub(super) struct State {
     pub(super) duplicates_left: u8,
     pub(super) proposals_left: u8,
     pub(super) changes_left: u8,
-    pub(super) broken: Option<Broken>,
+    pub(super) broken: Option<ViolatedProperty>,
     pub(super) fingerprint: u64,
 }
 
 impl State {
     /// Recomputes the fingerprint; call it after every change to the state.
-    pub(super) fn seal(&mut self, catalog: &Catalog, members_count: usize) {
+    pub(super) fn update_fingerprint(&mut self, catalog: &Catalog, members_count: usize) {
         let numbers = self.members;
         let members = numbers.iter().take(members_count).map(|number| catalog.member(*number));
         let oldest = members.clone().map(|entry| entry.summary.disk_term).min();
-        self.history.forget_before(oldest.unwrap_or(0));
+        self.history.forget_leaders_before(oldest.unwrap_or(0));
         // With no crashes left, the hard state on disk is never read again.
         let is_disk_read = self.crashes_left > 0;
         let mut digests = [None; MEMBERS_MAX];
@@ -127,11 +131,13 @@ impl State {
         for (slot, number) in messages.iter_mut().zip(self.network.as_slice()) {
             *slot = Some(&catalog.message(*number).digests);
         }
-        let plain = self.digest_of_numbers();
+        let plain = self.digest_without_node_ids();
         let under = |renaming: usize| {
             // Combine the digests by addition, so that the order of members and messages does not matter.
-            let of_members = digests.iter().flatten().map(|d| mix(d.under(renaming), 1));
-            let of_messages = messages.iter().flatten().map(|d| mix(d.under(renaming), 2));
+            let of_members =
+                digests.iter().flatten().map(|d| mix(d.under_permutation(renaming), 1));
+            let of_messages =
+                messages.iter().flatten().map(|d| mix(d.under_permutation(renaming), 2));
             let of_voters = self.digest_of_voters(&catalog.renamings, renaming);
             mix(of_members.chain(of_messages).fold(of_voters, u64::wrapping_add), plain)
         };
@@ -139,7 +145,7 @@ impl State {
         self.fingerprint = renamings.map(under).min().expect("the identity is one");
     }
 
-    fn digest_of_voters(&self, renamings: &Renamings, renaming: usize) -> u64 {
+    fn digest_of_voters(&self, renamings: &IdPermutations, renaming: usize) -> u64 {
         let renamed = |set: u8| -> u8 {
             let nodes = (1..=MEMBERS_MAX as u8).filter(|node| set >> node & 1 == 1);
             nodes.map(|node| 1 << renamings.name(renaming, node)).sum()
@@ -149,7 +155,7 @@ impl State {
     }
 
     /// The digest of the fields that are independent of node ids.
-    fn digest_of_numbers(&self) -> u64 {
+    fn digest_without_node_ids(&self) -> u64 {
         let budgets =
             [self.crashes_left, self.duplicates_left, self.proposals_left, self.changes_left];
         let broken = self.broken.map_or(0, |broken| broken as u8 + 1);

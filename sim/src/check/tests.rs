@@ -1,6 +1,6 @@
 //! Tests that merged states are equivalent, and that a check reports why it ended.
 
-use super::form::{Digests, Frame, Renamings};
+use super::form::{DigestContext, Digests, IdPermutations};
 use super::model::Group;
 use super::state::State;
 use super::*;
@@ -13,18 +13,23 @@ const SMALL: Bounds =
 
 #[test]
 fn a_form_renamed_is_the_form_of_what_was_renamed() {
-    let renamings = Renamings::of(3);
-    let frame = Frame::at_start(&renamings);
+    let renamings = IdPermutations::of(3);
+    let frame = DigestContext::at_start(&renamings);
     let followers = |names: [u64; 3]| {
         (NodeId(names[0]), vec![(NodeId(names[1]), "one"), (NodeId(names[2]), "other")])
     };
     let before = frame.digest(&followers([1, 2, 3]));
     for renaming in 0..renamings.len() {
-        let names =
-            [1, 2, 3].map(|node| renamings.names_of(node).nth(renaming).expect("as many names"));
-        assert_eq!(before.under(renaming), frame.digest(&followers(names)).unpermuted(), "{names:?}");
+        let names = [1, 2, 3]
+            .map(|node| renamings.permuted_ids(node).nth(renaming).expect("as many names"));
+        assert_eq!(
+            before.under_permutation(renaming),
+            frame.digest(&followers(names)).unpermuted(),
+            "{names:?}"
+        );
     }
-    let all: BTreeSet<u64> = (0..renamings.len()).map(|renaming| before.under(renaming)).collect();
+    let all: BTreeSet<u64> =
+        (0..renamings.len()).map(|renaming| before.under_permutation(renaming)).collect();
     assert_eq!(all.len(), 6);
 }
 
@@ -33,7 +38,8 @@ fn members_that_have_seen_nothing_are_alike() {
     let group = Group::new(SMALL, false);
     let state = &group.init_states()[0];
     let [one, other] = [0, 1].map(|at| group.entry(state.members[at]).digests);
-    let forms = |digests: Digests| (0..6).map(|at| digests.under(at)).collect::<BTreeSet<_>>();
+    let forms =
+        |digests: Digests| (0..6).map(|at| digests.under_permutation(at)).collect::<BTreeSet<_>>();
     assert_eq!(forms(one), forms(other));
 }
 
@@ -50,8 +56,8 @@ fn no_number_in_a_member_is_left_out_of_its_form() {
     let raft = &group.entry(state.members[0]).member.raft;
     assert!(raft.is_leader());
     let text = format!("{raft:?}");
-    let renamings = Renamings::of(3);
-    let plain = |text: &str| Frame::at_start(&renamings).digest_text(text).unpermuted();
+    let renamings = IdPermutations::of(3);
+    let plain = |text: &str| DigestContext::at_start(&renamings).digest_text(text).unpermuted();
     // The random state affects no behaviour, and a record's bytes only repeat its fields.
     let mut left_out = spans(&text, "Xoshiro256PlusPlus", "}");
     left_out.extend(spans(&text, "bytes: b", "\" }"));
@@ -94,7 +100,7 @@ fn names_decide_nothing_when_a_leader_leaves() {
 }
 
 /// All fields of a state except its fingerprint, as text.
-fn concrete(state: &State) -> String {
+fn text_without_fingerprint(state: &State) -> String {
     let mut state = state.clone();
     state.fingerprint = 0;
     format!("{state:?}")
@@ -138,7 +144,8 @@ fn groups_of_one_fingerprint_have_one_future() {
             }
             None => drop(futures.insert(state.fingerprint, future)),
         }
-        waiting.extend(nexts.into_iter().filter(|next| seen.insert(concrete(next))));
+        waiting
+            .extend(nexts.into_iter().filter(|next| seen.insert(text_without_fingerprint(next))));
     }
     assert!(merged > 10_000, "only {merged} states were taken for others");
 }

@@ -18,7 +18,7 @@ use crate::report::Traced;
 use crate::scenario::Scenario;
 use crate::terminal::{print_line, progress_bar, threads};
 use clap::{Args, ValueEnum};
-use engine::bound::Declared;
+use engine::bound::BoundDeclaration;
 use serde_json::json;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -40,7 +40,7 @@ pub enum World {
 impl World {
     /// The limits that a multi-seed run in this environment must hit: those declared in code that the simpler
     /// environments do not run.
-    const fn bounds(self) -> &'static [Declared] {
+    const fn bounds(self) -> &'static [BoundDeclaration] {
         match self {
             Self::Lockstep => bounds::OF_ENGINE,
             Self::Madsim => bounds::OF_NETWORK,

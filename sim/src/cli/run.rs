@@ -8,7 +8,7 @@ use crate::outcome::{Counts, Outcome};
 #[cfg(all(feature = "processes", not(feature = "sim")))]
 use crate::processes::command;
 use crate::sweep::{self, Seeds, Shard};
-use crate::terminal::hundredths;
+use crate::terminal::round_to_hundredths;
 use crate::watchdog::Watchdog;
 use clap::Args;
 use indicatif::ProgressBar;
@@ -91,7 +91,7 @@ pub fn run(arguments: Arguments) -> Result<bool, String> {
         if arguments.subject.is_none() {
             print_line(&totals.verdict());
         }
-        print_line(&totals.figures(wall_s));
+        print_line(&totals.work_summary(wall_s));
         totals.clocks().map(|clocks| print_line(&clocks));
         if arguments.subject.is_none() {
             print_line(&totals.bounds(arguments.world));
@@ -178,7 +178,7 @@ impl Totals {
     }
 
     /// A readable summary of the work done.
-    fn figures(&self, wall_s: f64) -> String {
+    fn work_summary(&self, wall_s: f64) -> String {
         let Counts { events, simulated_us, operations, answered, .. } = self.counts;
         format!(
             "  {} simulated s in {wall_s:.1} s; {events} events; {operations} operations, {answered} answered",
@@ -195,7 +195,7 @@ impl Totals {
             "seeds": self.seeds,
             "failed": self.failed,
             "simulated_s": simulated_us / 1_000_000,
-            "wall_s": hundredths(wall_s),
+            "wall_s": round_to_hundredths(wall_s),
             "events": events,
             "events_per_s": (events as f64 / wall_s).round(),
             "simulated_per_wall": (simulated_us as f64 / 1e6 / wall_s).round(),
@@ -245,7 +245,7 @@ fn run_seeds(seeds: &Seeds, arguments: &Arguments) -> Result<Totals, String> {
             true
         } else {
             bar.set_message(format!("{} failed", totals.failed.len()));
-            let failure = failure(&outcome, world, arguments.corpus.as_deref());
+            let failure = failure_text(&outcome, world, arguments.corpus.as_deref());
             bar.suspend(|| print_line(&failure))
         };
         is_read && goes_on
@@ -274,16 +274,16 @@ fn watchdog(arguments: &Arguments, bar: &ProgressBar) -> Watchdog {
     })
 }
 
-fn failure(outcome: &Outcome, world: World, corpus: Option<&Path>) -> String {
+fn failure_text(outcome: &Outcome, world: World, corpus: Option<&Path>) -> String {
     let (seed, verdict) = (outcome.seed, &outcome.verdict);
-    let shrink = world.shrink_command(&subject(seed, corpus));
+    let shrink = world.shrink_command(&scenario_argument(seed, corpus));
     let replay = replay(seed, world, corpus);
     format!("seed {seed}: {verdict}\n{replay}\n  make it short: {shrink}")
 }
 
 /// The commands that replay a seed. A seed that mutated a corpus scenario must first be written to a file.
 fn replay(seed: u64, world: World, corpus: Option<&Path>) -> String {
-    let subject = subject(seed, corpus);
+    let subject = scenario_argument(seed, corpus);
     let replay = format!("  replay: {}", world.replay_command(&subject));
     let Some(corpus) = corpus else { return replay };
     let (flags, corpus) = (world.build_flags(), corpus.display());
@@ -292,7 +292,7 @@ fn replay(seed: u64, world: World, corpus: Option<&Path>) -> String {
 }
 
 /// The argument that identifies a seed's scenario to the other commands.
-fn subject(seed: u64, corpus: Option<&Path>) -> String {
+fn scenario_argument(seed: u64, corpus: Option<&Path>) -> String {
     if corpus.is_some() { format!("{seed}.toml") } else { seed.to_string() }
 }
 
@@ -378,7 +378,7 @@ mod tests {
     #[test]
     fn a_failure_of_a_changed_scenario_says_how_to_have_it_and_make_it_short() {
         let outcome = Outcome::crashed(5, "it is to fail".to_owned());
-        let text = failure(&outcome, World::Madsim, Some(Path::new("sim/corpus")));
+        let text = failure_text(&outcome, World::Madsim, Some(Path::new("sim/corpus")));
         let sim = "cargo run --release --features sim --bin sim --";
         let commands = [
             format!("{sim} show 5 --corpus sim/corpus > 5.toml"),

@@ -17,7 +17,7 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(30);
 const TIMEOUT_AFTER_HANG: Duration = Duration::from_secs(3);
 /// If the first run finished, each candidate scenario times out after four times that run's duration, plus this margin
 /// for a busy machine.
-const SLACK: Duration = Duration::from_millis(200);
+const TIMEOUT_MARGIN: Duration = Duration::from_millis(200);
 
 /// The arguments of `sim shrink`.
 #[derive(Args, Debug)]
@@ -45,7 +45,7 @@ pub struct Arguments {
 /// The scenario does not fail, or the file cannot be written.
 pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let Arguments { one: OneRun { subject, world }, budget_s, any_rule, out, json } = arguments;
-    let (mut apart, scenario) = (candidates(*world)?, subject.scenario(*world)?);
+    let (mut apart, scenario) = (candidate_runner(*world)?, subject.scenario(*world)?);
     let began = Instant::now();
     let until = deadline(began, *budget_s);
     let outcome = apart.run(&scenario);
@@ -53,7 +53,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     // aborts cannot be recorded.
     let has_tape = apart.is_alive() && *world == World::Lockstep;
     apart.patience =
-        if apart.is_alive() { SLACK + 4 * began.elapsed() } else { TIMEOUT_AFTER_HANG };
+        if apart.is_alive() { TIMEOUT_MARGIN + 4 * began.elapsed() } else { TIMEOUT_AFTER_HANG };
     let target = Target::of(&outcome.verdict, *any_rule)
         .ok_or_else(|| format!("{subject} does not fail, so there is nothing to make short"))?;
     let taped = if has_tape { shrink::on_tape(&scenario, &target) } else { None };
@@ -66,13 +66,13 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
             world.name()
         )
     };
-    write(&file, &text(&failed.0, &failed.1, &about(events_before, 0)))?;
+    write(&file, &scenario_file_text(&failed.0, &failed.1, &about(events_before, 0)))?;
     let bar = spinner("{spinner} {elapsed} {msg}");
     let mut report = |Progress { runs, events, found }: Progress<'_>| {
         bar.set_message(format!("{events_before} events, {events} are left after {runs} runs"));
         if let Some((scenario, outcome)) = found {
             // Ignore a write error here: if it persists, the final write reports it.
-            let _ = write(&file, &text(scenario, outcome, &about(events, runs)));
+            let _ = write(&file, &scenario_file_text(scenario, outcome, &about(events, runs)));
         }
     };
     let runner = |candidate: &Scenario| apart.run(candidate);
@@ -83,10 +83,10 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let short = settled.unwrap_or(short);
     let events = shrink::events(&short, &outcome);
     let about = about(events, runs);
-    write(&file, &text(&short, &outcome, &about))?;
+    write(&file, &scenario_file_text(&short, &outcome, &about))?;
     let file = file.display().to_string();
     print_line(&format!("{about}:\n\n{}", shrink::script(&short)));
-    print_line(&format!("{}\n\n{}", machines(&short), outcome.verdict));
+    print_line(&format!("{}\n\n{}", cluster_summary(&short), outcome.verdict));
     print_line(&format!("replay: {}", world.replay_command(&file)));
     if *json {
         let oracle = outcome.verdict.oracle();
@@ -104,7 +104,7 @@ fn deadline(began: Instant, budget_s: u64) -> Instant {
 }
 
 /// A child process of this program that runs the candidate scenarios; see [`serve`].
-fn candidates(world: World) -> Result<Apart, String> {
+fn candidate_runner(world: World) -> Result<Apart, String> {
     world.runner()?;
     let program = std::env::current_exe()
         .map_err(|error| format!("cannot tell where this program is: {error}"))?;
@@ -122,7 +122,7 @@ pub fn serve(world: World) -> Result<bool, String> {
     Ok(true)
 }
 
-fn machines(scenario: &Scenario) -> String {
+fn cluster_summary(scenario: &Scenario) -> String {
     let Scenario { nodes, spares, faults, faults_ms, workload, .. } = scenario;
     let clients = workload.clients;
     let repaired =
@@ -144,7 +144,7 @@ fn write(file: &Path, text: &str) -> Result<(), String> {
 }
 
 /// The scenario file, with `about` and the verdict as a leading comment.
-fn text(scenario: &Scenario, outcome: &Outcome, about: &str) -> String {
+fn scenario_file_text(scenario: &Scenario, outcome: &Outcome, about: &str) -> String {
     let verdict = outcome.verdict.to_string();
     let comment: String =
         [about].into_iter().chain(verdict.lines()).map(|line| format!("# {line}\n")).collect();

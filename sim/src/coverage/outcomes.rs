@@ -5,9 +5,9 @@ use engine::queue::{Invalid, Outcome, RedriveState, Refusal, Reply, Settled};
 use engine::usage::Pool;
 
 /// An outcome's name, and how to recognise it.
-type Case = (&'static str, fn(&Outcome) -> bool);
+type OutcomeMatcher = (&'static str, fn(&Outcome) -> bool);
 
-const CASES: [Case; 31] = [
+const OUTCOME_MATCHERS: [OutcomeMatcher; 31] = [
     ("settings stored", |it| *it == Outcome::Done),
     ("message stored", |it| has_sent(it, false)),
     ("message known", |it| has_sent(it, true)),
@@ -17,8 +17,8 @@ const CASES: [Case; 31] = [
     ("settlement expired", |it| has_settled(it, Settled::Expired)),
     ("settlement of what is gone", |it| has_settled(it, Settled::Gone)),
     ("messages removed", |it| matches!(it, Outcome::Removed(1..))),
-    ("messages wait for their group", |it| withholds(it, false)),
-    ("messages wait in a paused queue", |it| withholds(it, true)),
+    ("messages wait for their group", |it| withholds_messages(it, false)),
+    ("messages wait in a paused queue", |it| withholds_messages(it, true)),
     ("redrive running", |it| has_redrive(it, RedriveState::Running)),
     ("redrive completed", |it| has_redrive(it, RedriveState::Completed)),
     ("redrive cancelled", |it| has_redrive(it, RedriveState::Cancelled)),
@@ -43,16 +43,17 @@ const CASES: [Case; 31] = [
 
 /// The outcome name for each bit of the mask that [`seen`] returns, lowest bit first.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
-    CASES.iter().map(|(name, _)| *name).chain(["refused: level too low"])
+    OUTCOME_MATCHERS.iter().map(|(name, _)| *name).chain(["refused: level too low"])
 }
 
 /// A bitmask of the kinds of operation outcome that occur in a history.
 pub(super) fn seen(history: &History) -> u64 {
     let mut bits = 0;
     for (_, reply) in history.operations.iter().filter_map(|operation| operation.reply()) {
-        bits |= u64::from(matches!(reply, Reply::Invalid(Invalid::Undecodable))) << CASES.len();
+        bits |= u64::from(matches!(reply, Reply::Invalid(Invalid::Undecodable)))
+            << OUTCOME_MATCHERS.len();
         let Some(outcome) = Outcome::of(reply) else { continue };
-        for (at, (_, is_it)) in CASES.iter().enumerate() {
+        for (at, (_, is_it)) in OUTCOME_MATCHERS.iter().enumerate() {
             bits |= u64::from(is_it(&outcome)) << at;
         }
     }
@@ -76,7 +77,7 @@ fn has_settled(outcome: &Outcome, settled: Settled) -> bool {
     matches!(outcome, Outcome::Settled(all) if all.contains(&settled))
 }
 
-fn withholds(outcome: &Outcome, paused: bool) -> bool {
+fn withholds_messages(outcome: &Outcome, paused: bool) -> bool {
     let Outcome::Described(it) = outcome else { return false };
     it.info.available > 0 && !it.is_ready && it.settings.paused == paused
 }

@@ -44,7 +44,10 @@ impl Contents {
     }
 
     /// The pieces that overlap `range`, each with the overlap relative to its own start.
-    fn within(&self, range: Range<usize>) -> impl Iterator<Item = (&Bytes, Range<usize>)> {
+    fn overlapping_pieces(
+        &self,
+        range: Range<usize>,
+    ) -> impl Iterator<Item = (&Bytes, Range<usize>)> {
         let first = self.pieces.partition_point(|piece| piece.end <= range.start);
         let pieces = self.pieces[first..].iter();
         pieces.map_while(move |Piece { end, bytes }| {
@@ -56,13 +59,13 @@ impl Contents {
 
     /// The bytes in `range`, clipped to the end of the contents.
     pub(super) fn part(&self, range: Range<usize>) -> Self {
-        self.within(range).map(|(bytes, part)| bytes.slice(part)).collect()
+        self.overlapping_pieces(range).map(|(bytes, part)| bytes.slice(part)).collect()
     }
 
     /// Like `part`, as one contiguous buffer.
     pub(super) fn read(&self, range: Range<usize>) -> Bytes {
         let len = range.end.min(self.len()).saturating_sub(range.start);
-        let mut pieces = self.within(range).peekable();
+        let mut pieces = self.overlapping_pieces(range).peekable();
         if let Some((bytes, part)) = pieces.next_if(|(_, part)| part.len() == len) {
             return bytes.slice(part);
         }

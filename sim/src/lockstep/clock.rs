@@ -77,7 +77,7 @@ impl Clock {
 
     /// Randomly chooses the machine's oscillator drift, whether a pause suspends the whole machine, and a wall clock
     /// error bound that is usually right.
-    pub(crate) fn of_machine(mut self, seed: u64, node: u64) -> Self {
+    pub(crate) fn with_random_hardware(mut self, seed: u64, node: u64) -> Self {
         let mut stream = Stream::of(seed, "crystal", node);
         self.drift_ppm = DRIFT_PPM - i64::try_from(stream.between(0, 380)).expect("it is small");
         self.is_crystal_bad = stream.one_in(3);
@@ -155,7 +155,7 @@ impl Clock {
 
     /// The earliest simulated time, not before `from_us`, at which the monotonic clock has reached
     /// `deadline`.
-    pub(crate) fn when(&self, deadline: Micros, from_us: u64) -> u64 {
+    pub(crate) fn simulated_time_of(&self, deadline: Micros, from_us: u64) -> u64 {
         let span = deadline.0.saturating_sub(self.monotonic_us);
         let true_span = if self.rate_ppm == 0 {
             span
@@ -230,7 +230,7 @@ mod tests {
             let mut clock = Clock::new(1_000, 0);
             clock.set_rate(500, ppm);
             for deadline in [1_500, 1_501, 2_000, 123_457] {
-                let when = clock.when(Micros(deadline), 500);
+                let when = clock.simulated_time_of(Micros(deadline), 500);
                 assert!(clock.now(when).monotonic.0 >= deadline, "{ppm} ppm, {deadline}");
                 assert!(when == 500 || clock.now(when - 1).monotonic.0 < deadline);
             }

@@ -3,7 +3,7 @@
 //! Owns the order and completion times of jobs, and carries out damage. Never decides whether damage is allowed;
 //! `queues::damage` does. Next: `power` for which writes survive a crash.
 
-use super::power::{self, Power};
+use super::power::{self, PowerFailures};
 use crate::damage::{Decay, Harm, Spot};
 use crate::disk::{Fate, SimDisk};
 use crate::oracle::durable::Durable;
@@ -75,7 +75,7 @@ pub(super) struct Drive {
     /// Chooses where the disk is damaged.
     pub(super) aim: DamagePicker,
     /// Decides which unsynced writes survive a power failure.
-    pub(super) power: Power,
+    pub(super) power: PowerFailures,
     /// Whether a fault makes its syncs do nothing.
     pub(super) is_lying: bool,
     /// Whether the disk was ever damaged.
@@ -111,7 +111,7 @@ impl Drive {
         Self {
             faults: Faults::default(),
             aim: DamagePicker::new(scenario, id, recorder),
-            power: Power::new(scenario, id, recorder),
+            power: PowerFailures::new(scenario, id, recorder),
             is_lying: false,
             is_struck: false,
             is_rechecked: false,
@@ -131,7 +131,7 @@ impl Drive {
         if is_power_lost {
             self.power.fail(&mut self.disk, &writes, &mut self.stream);
         } else {
-            power::end_jobs(&mut self.disk, &writes, &mut self.stream);
+            power::perform_random_prefixes(&mut self.disk, &writes, &mut self.stream);
         }
         let Faults { slow_us, misdirects, .. } = self.faults;
         self.faults = Faults { slow_us, misdirects, ..Faults::default() };
@@ -145,12 +145,12 @@ impl Drive {
         self.disk.mend();
         self.faults = Faults::default();
         if self.is_lying {
-            self.set_lying(false);
+            self.set_syncs_ignored(false);
         }
     }
 
     /// How long a job's reads take, including the wait for earlier reads. A rate of 0 means unlimited.
-    pub(super) fn reads_us(&mut self, now_us: u64, job: &Job, bytes_per_second: u64) -> u64 {
+    pub(super) fn read_latency_us(&mut self, now_us: u64, job: &Job, bytes_per_second: u64) -> u64 {
         let bytes = job.ops.iter().map(|op| self.disk.bytes_read_by(op)).sum();
         match busy_us(bytes, bytes_per_second) {
             0 => 0,
@@ -172,14 +172,14 @@ impl Drive {
         done_us
     }
 
-    fn place_of(&self, id: JobId) -> Option<usize> {
+    fn index_of_job(&self, id: JobId) -> Option<usize> {
         self.jobs.iter().position(|job| job.id == id)
     }
 
     /// Performs a whole job at its completion time. The process cannot observe when a write happens, so an earlier
     /// crash is equivalent to a crash before or during the job.
     pub(super) fn perform(&mut self, id: JobId) -> Option<JobDone> {
-        let job = self.jobs.remove(self.place_of(id)?);
+        let job = self.jobs.remove(self.index_of_job(id)?);
         let has_write = job.ops.iter().any(|op| matches!(op, DiskOp::Write { .. }));
         if job.lane == Lane::Write && has_write && std::mem::take(&mut self.faults.fails_next_job) {
             self.has_failed = true;
@@ -198,8 +198,8 @@ impl Drive {
     /// If the power is to fail during this job, performs its first operations and returns the outage in milliseconds.
     pub(super) fn interrupt_job(&mut self, id: JobId) -> Option<u64> {
         let (count, for_ms) = self.faults.crash_after?;
-        let place = self.place_of(id).filter(|place| self.jobs[*place].lane == Lane::Write)?;
-        power::perform_first(&mut self.disk, &self.jobs.remove(place), count);
+        let place = self.index_of_job(id).filter(|place| self.jobs[*place].lane == Lane::Write)?;
+        power::perform_job_prefix(&mut self.disk, &self.jobs.remove(place), count);
         Some(for_ms)
     }
 
@@ -236,7 +236,7 @@ impl Drive {
     }
 
     /// A copy of the disk with this damage applied.
-    pub(super) fn decayed(&self, how: Decay) -> SimDisk {
+    pub(super) fn damaged_copy(&self, how: Decay) -> SimDisk {
         let mut disk = self.disk.clone();
         let damage = self.aim.take(&mut disk, Harm::Decay(how), &mut self.stream.clone());
         let _ = damage.and_then(|damage| damage.spot.decay(&mut disk, how));
@@ -250,7 +250,7 @@ impl Drive {
     }
 
     /// Sets whether syncs do nothing. When syncs work again, all earlier writes become durable.
-    pub(super) fn set_lying(&mut self, is_lying: bool) {
+    pub(super) fn set_syncs_ignored(&mut self, is_lying: bool) {
         self.is_lying = is_lying;
         if !is_lying {
             self.disk.crash_with(|_, _| Fate::Kept);

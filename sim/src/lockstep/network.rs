@@ -212,7 +212,12 @@ impl Links {
 
     /// The latency of a timekeeping message; `None` if it is lost. Always chosen with fixed probabilities and never
     /// recorded on the replay tape, so it stays the same when a scenario is shrunk.
-    pub(super) fn time_arrival(&mut self, now_us: u64, from: u64, to: u64) -> Option<u64> {
+    pub(super) fn time_message_latency_us(
+        &mut self,
+        now_us: u64,
+        from: u64,
+        to: u64,
+    ) -> Option<u64> {
         let way = from << 8 | to;
         let ordinal = self.sent_of_time.entry(way).or_default();
         *ordinal += 1;

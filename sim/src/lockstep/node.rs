@@ -71,7 +71,7 @@ pub(super) enum Call {
 
 impl Call {
     /// Hands the request to a replica.
-    fn make<S: StateMachine>(
+    fn submit_to<S: StateMachine>(
         self,
         replica: &mut Replica<S>,
         now: Now,
@@ -164,14 +164,14 @@ pub(super) struct Driver {
 
 impl Driver {
     /// The earliest time of the next turn.
-    pub(super) fn free_us(&self) -> u64 {
+    pub(super) fn next_turn_us_min(&self) -> u64 {
         self.busy_until_us.max(self.works_until_us)
     }
 }
 
 /// What the oracles remember about one node.
 #[derive(Default, Debug)]
-pub(super) struct Seen {
+pub(super) struct OracleState {
     /// The node's membership before and after its latest turn.
     pub(super) memberships: [Arc<Membership>; 2],
     /// Its term, commit index and applied index since the process started.
@@ -193,7 +193,7 @@ pub(super) struct Node<S: StateMachine = Queues> {
     pub(super) clock: Clock,
     pub(super) drive: Drive,
     pub(super) driver: Driver,
-    pub(super) seen: Seen,
+    pub(super) seen: OracleState,
     /// The running replica; `None` while the process is down.
     pub(super) replica: Option<Replica<S>>,
     /// While the process is down: its last replica, kept to look up which entries were durable.
@@ -232,14 +232,14 @@ impl<S: StateMachine> Node<S> {
             id,
             life: 0,
             clock: Clock::new(stream.between(0, 1 << 40), skew_us)
-                .of_machine(scenario.seed, id.0)
+                .with_random_hardware(scenario.seed, id.0)
                 .of_scenario(scenario)
                 .with_leap_second(has_leap, scenario.seed, id.0),
             replica: None,
             remains: None,
             drive: Drive::new(scenario, id, &identity, recorder),
             driver: Driver::default(),
-            seen: Seen::default(),
+            seen: OracleState::default(),
             standstill: DownReason::Crashed,
             role: (RoleName::Follower, Term::ZERO),
             turn_slow_us: 0,
@@ -305,8 +305,8 @@ impl<S: StateMachine> Node<S> {
         self.drive.stop(is_power_lost);
         self.driver = Driver::default();
         self.role.0 = RoleName::Follower;
-        let Seen { memberships, pace, .. } = std::mem::take(&mut self.seen);
-        self.seen = Seen { memberships, pace, ..Seen::default() };
+        let OracleState { memberships, pace, .. } = std::mem::take(&mut self.seen);
+        self.seen = OracleState { memberships, pace, ..OracleState::default() };
     }
 
     /// Notes a record being written. Copies of entries up to the log's base are not part of the log.
@@ -319,7 +319,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Whether an entry is durable on its disk. Entries covered by a snapshot are committed, so any term matches.
     pub(super) fn has_durable_entry(&self, index: LogIndex, term: Term) -> bool {
-        let Some(replica) = self.latest() else { return false };
+        let Some(replica) = self.latest_replica() else { return false };
         let raft = replica.raft();
         index <= raft.base().index.min(raft.durable_index())
             || self.drive.durable.holds(index, term)
@@ -334,7 +334,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// The running replica, or else the last one.
-    pub(super) fn latest(&self) -> Option<&Replica<S>> {
+    pub(super) fn latest_replica(&self) -> Option<&Replica<S>> {
         self.replica.as_ref().or(self.remains.as_ref())
     }
 
@@ -362,13 +362,13 @@ impl<S: StateMachine> Node<S> {
             0 => 0,
             _ => Stream::decision(self.seed, "turn", turn).between(0, delay_us_max),
         };
-        Some((now_us + delay_us).max(self.driver.free_us()))
+        Some((now_us + delay_us).max(self.driver.next_turn_us_min()))
     }
 
     /// The time of the replica's next deadline, if it is earlier than the scheduled one.
     pub(super) fn schedule_deadline(&mut self, now_us: u64) -> Option<u64> {
         let deadline = self.replica.as_ref()?.next_deadline()?;
-        let at_us = self.clock.when(deadline, now_us + 1);
+        let at_us = self.clock.simulated_time_of(deadline, now_us + 1);
         if self.driver.deadline_us.is_some_and(|scheduled_us| at_us >= scheduled_us) {
             return None;
         }
@@ -384,7 +384,7 @@ impl<S: StateMachine> Node<S> {
         let now = self.clock.now(now_us);
         let mut arrivals = std::mem::take(&mut self.driver.arrivals);
         self.driver.idle_turns = if arrivals.is_empty() { self.driver.idle_turns + 1 } else { 0 };
-        let held = self.hold_back(&mut arrivals);
+        let held = self.defer_inputs(&mut arrivals);
         self.driver.busy_until_us = now_us + self.turn_slow_us;
         let Some(replica) = &mut self.replica else { return };
         replica.note_steady(now, self.clock.steady(now_us));
@@ -405,7 +405,7 @@ impl<S: StateMachine> Node<S> {
                     if let Call::Watch { query, .. } = &call {
                         self.seen.wake_ups.asked(token, query);
                     }
-                    call.make(replica, now, token, effects);
+                    call.submit_to(replica, now, token, effects);
                 }
                 Arrival::Decision(request) => {
                     let token = Token(self.next_token);
@@ -443,7 +443,8 @@ impl<S: StateMachine> Node<S> {
 
     /// Whether inputs are queued, or an injection point asks for a spurious turn.
     pub(super) fn wants_turn(&mut self) -> bool {
-        !self.driver.arrivals.is_empty() || self.point(Point::TurnForNothing).is_some()
+        !self.driver.arrivals.is_empty()
+            || self.try_injection_point(Point::TurnForNothing).is_some()
     }
 
     /// The client and request number of a token, which must be resolved only once.

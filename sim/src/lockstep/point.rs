@@ -14,7 +14,7 @@ const CONTENTION_DELAY_US_MAX: u64 = 50_000;
 
 impl<S: StateMachine> Node<S> {
     /// A random stream if the injection point fires now.
-    pub(super) fn point(&mut self, point: Point) -> Option<Stream> {
+    pub(super) fn try_injection_point(&mut self, point: Point) -> Option<Stream> {
         let ppm = self.points.ppm(point);
         if ppm == 0 {
             return None;
@@ -26,21 +26,21 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Removes and returns the inputs that are deferred to the next turn.
-    pub(super) fn hold_back(&mut self, arrivals: &mut Vec<Arrival>) -> Vec<Arrival> {
+    pub(super) fn defer_inputs(&mut self, arrivals: &mut Vec<Arrival>) -> Vec<Arrival> {
         if self.points.on.is_empty() || arrivals.is_empty() {
             return Vec::new();
         }
-        if let Some(mut stream) = self.point(Point::InputsShuffled) {
+        if let Some(mut stream) = self.try_injection_point(Point::InputsShuffled) {
             for end in (1..arrivals.len()).rev() {
                 arrivals.swap(end, stream.below(end + 1));
             }
         }
         let mut held = Vec::new();
-        if self.point(Point::ReportsHeldBack).is_some() {
+        if self.try_injection_point(Point::ReportsHeldBack).is_some() {
             let is_report = |arrival: &mut Arrival| matches!(arrival, Arrival::Disk(_));
             held.extend(arrivals.extract_if(.., is_report));
         }
-        if arrivals.len() > 1 && self.point(Point::OneInputATurn).is_some() {
+        if arrivals.len() > 1 && self.try_injection_point(Point::OneInputATurn).is_some() {
             held.extend(arrivals.drain(1..));
         }
         held
@@ -52,6 +52,7 @@ impl<S: StateMachine> Node<S> {
             Lane::Write => Point::WriteLaneFull,
             Lane::Read => Point::ReadsOvertaken,
         };
-        self.point(point).map_or(0, |mut stream| stream.between(0, CONTENTION_DELAY_US_MAX))
+        self.try_injection_point(point)
+            .map_or(0, |mut stream| stream.between(0, CONTENTION_DELAY_US_MAX))
     }
 }

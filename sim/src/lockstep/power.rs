@@ -12,7 +12,7 @@ use engine::storage::disk::{Disk, Job};
 
 /// Simulates the effect of a machine's power failures on its disk.
 #[derive(Debug)]
-pub(super) struct Power {
+pub(super) struct PowerFailures {
     node: u64,
     /// Whether a power failure may tear a write.
     is_torn: bool,
@@ -21,7 +21,7 @@ pub(super) struct Power {
     recorder: Recorder,
 }
 
-impl Power {
+impl PowerFailures {
     pub(super) fn new(scenario: &Scenario, node: NodeId, recorder: &Recorder) -> Self {
         let taped = scenario.tape.iter().flat_map(|tape| &tape.crashes);
         let taped = taped.filter(|crash| crash.node == node.0).cloned().collect();
@@ -40,7 +40,7 @@ impl Power {
             Some(line) => {
                 // Consume random numbers even when replaying a tape, so that later random choices stay the same.
                 self.draw(&mut disk.clone(), jobs, stream);
-                self.follow(line, disk, jobs)
+                self.replay_crash(line, disk, jobs)
             }
             None => self.draw(disk, jobs, stream),
         };
@@ -57,7 +57,7 @@ impl Power {
     /// Performs a random prefix of each job, and randomly decides whether each unsynced operation is kept, lost or
     /// torn.
     fn draw(&self, disk: &mut SimDisk, jobs: &[Job], stream: &mut Stream) -> Crash {
-        let done = end_jobs(disk, jobs, stream);
+        let done = perform_random_prefixes(disk, jobs, stream);
         let is_random = self.is_torn && !stream.one_in(4);
         let mode = if is_random { CrashMode::Random } else { CrashMode::LoseAll };
         let fates = disk.draw_fates(mode, stream.rng());
@@ -66,25 +66,29 @@ impl Power {
 
     /// Performs the prefixes of the jobs, and returns the outcomes of unsynced operations, as recorded on the replay
     /// tape.
-    fn follow(&self, line: &Crash, disk: &mut SimDisk, jobs: &[Job]) -> Crash {
+    fn replay_crash(&self, line: &Crash, disk: &mut SimDisk, jobs: &[Job]) -> Crash {
         let counts = line.done.iter().copied().chain(std::iter::repeat(0));
         let done = jobs.iter().zip(counts);
-        let done = done.map(|(job, count)| perform_first(disk, job, count)).collect();
+        let done = done.map(|(job, count)| perform_job_prefix(disk, job, count)).collect();
         let fates = (0..disk.pending().len()).map(|at| line.fate(at)).collect();
         Crash { node: self.node, ordinal: self.failures, done, fates }
     }
 }
 
 /// Performs a random prefix of each interrupted write job, and returns the lengths of the prefixes.
-pub(super) fn end_jobs(disk: &mut SimDisk, jobs: &[Job], stream: &mut Stream) -> Vec<u64> {
+pub(super) fn perform_random_prefixes(
+    disk: &mut SimDisk,
+    jobs: &[Job],
+    stream: &mut Stream,
+) -> Vec<u64> {
     let count = |job: &Job| stream.below(job.ops.len() + 1) as u64;
     let counts: Vec<u64> = jobs.iter().map(count).collect();
-    jobs.iter().zip(counts).map(|(job, count)| perform_first(disk, job, count)).collect()
+    jobs.iter().zip(counts).map(|(job, count)| perform_job_prefix(disk, job, count)).collect()
 }
 
 /// Performs up to `count` operations of a job, and returns `count` capped at the job's length. An error ends the job
 /// silently, because the process is gone.
-pub(super) fn perform_first(disk: &mut SimDisk, job: &Job, count: u64) -> u64 {
+pub(super) fn perform_job_prefix(disk: &mut SimDisk, job: &Job, count: u64) -> u64 {
     let count = usize::try_from(count).unwrap_or(usize::MAX).min(job.ops.len());
     let _ = job.ops[..count].iter().try_for_each(|op| disk.perform(op).map(drop));
     count as u64

@@ -49,7 +49,7 @@ impl TimeServers {
     pub(crate) fn of(seed: u64) -> Self {
         let mut stream = Stream::new(seed, "time servers");
         let count = if stream.one_in(2) { stream.between(1, 5) } else { 0 };
-        let servers: Vec<Behaviour> = (0..count).map(|_| draw(&mut stream)).collect();
+        let servers: Vec<Behaviour> = (0..count).map(|_| draw_behaviour(&mut stream)).collect();
         let right = servers.iter().filter(|it| matches!(it, Behaviour::Right { .. })).count();
         // An unannounced leap second would leave every node a second off.
         let has_leap = 2 * right > servers.len() && Stream::new(seed, "leap second").one_in(3);
@@ -146,7 +146,7 @@ impl TimeServers {
     }
 }
 
-fn draw(stream: &mut Stream) -> Behaviour {
+fn draw_behaviour(stream: &mut Stream) -> Behaviour {
     let right = stream.skewed_signed(0, 3_900);
     let little = stream.skewed_signed(8_000, 60_000);
     let much = stream.skewed_signed(60_000, 3_600_000_000);

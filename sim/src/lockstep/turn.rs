@@ -48,7 +48,7 @@ impl<T: Subject> World<'_, T> {
         if !machine.is_running() || machine.driver.has_turn {
             return Ok(());
         }
-        if machine.driver.free_us() > now_us || !T::TURNS_AT_DEADLINE {
+        if machine.driver.next_turn_us_min() > now_us || !T::TURNS_AT_DEADLINE {
             self.schedule_turn(node);
             return Ok(());
         }
@@ -153,7 +153,7 @@ impl<T: Subject> World<'_, T> {
         self.committed.saw_job(now_us, self.record_seed, &job, tell)?;
         let latency_us = latency_us + machine.contention_delay_us(job.lane);
         let rate = self.physics.read_bytes_per_second;
-        let latency_us = latency_us + machine.drive.reads_us(now_us, &job, rate);
+        let latency_us = latency_us + machine.drive.read_latency_us(now_us, &job, rate);
         let at_us = machine.drive.submit(now_us, latency_us, job);
         self.events.push(at_us, Event::DiskDone { node, life, job: id });
         Ok(())

@@ -227,7 +227,7 @@ impl<'s, T: Subject> World<'s, T> {
     }
 
     /// Schedules one of the test's own events, `span_us` from now.
-    pub(super) fn after(&mut self, span_us: u64, event: T::Event) {
+    pub(super) fn schedule_after(&mut self, span_us: u64, event: T::Event) {
         self.events.push(self.now_us + span_us, Event::Own(event));
     }
 
@@ -235,10 +235,10 @@ impl<'s, T: Subject> World<'s, T> {
     pub(super) fn deliver(&mut self, arrivals: Arrivals, event: T::Event) {
         match arrivals {
             [None, None] => {}
-            [Some(span_us), None] | [None, Some(span_us)] => self.after(span_us, event),
+            [Some(span_us), None] | [None, Some(span_us)] => self.schedule_after(span_us, event),
             [Some(first_us), Some(second_us)] => {
-                self.after(first_us, event.clone());
-                self.after(second_us, event);
+                self.schedule_after(first_us, event.clone());
+                self.schedule_after(second_us, event);
             }
         }
     }

@@ -42,7 +42,7 @@ impl Admin {
         let (is_active, is_busy) = (has_deeds.into(), has_deeds.into());
         let admin = Arc::new(Self { shared: shared.clone(), host, is_active, is_busy });
         if has_deeds {
-            admin.host.spawn(Arc::clone(&admin).act());
+            admin.host.spawn(Arc::clone(&admin).run_requests());
         }
         admin
     }
@@ -58,7 +58,7 @@ impl Admin {
     }
 
     /// Sends an operator's request to set log time or to resume message expiry, without retrying.
-    pub(super) fn decide_on_time(self: &Arc<Self>, request: TimeRequest) {
+    pub(super) fn send_time_request(self: &Arc<Self>, request: TimeRequest) {
         let admin = Arc::clone(self);
         self.host.spawn(async move {
             let scenario = admin.shared.lock().scenario.clone();
@@ -71,18 +71,18 @@ impl Admin {
         self.shared.lock().committed.memberships().newest().1.clone()
     }
 
-    async fn act(self: Arc<Self>) {
+    async fn run_requests(self: Arc<Self>) {
         let scenario: Scenario = self.shared.lock().scenario.clone();
         let mut operator = Operator::new(&scenario, address);
         let client = self.connect(&scenario).await;
         while self.is_active.load(Ordering::Relaxed) {
             pause_us(operator.draw_pause_us()).await;
             let Some(deed) = operator.draw(&self.membership()) else { continue };
-            self.perform(&client, &mut operator, deed).await;
+            self.request_with_retries(&client, &mut operator, deed).await;
         }
         while self.membership().is_joint() && self.membership().leave() == Leave::Explicit {
             // Refused if the joint phase has already ended; the next iteration checks.
-            drop(self.ask(&client, Deed::Change(ChangeRequest::Leave)).await);
+            drop(self.send_request(&client, Deed::Change(ChangeRequest::Leave)).await);
             pause_us(PAUSE_US).await;
         }
         self.is_busy.store(false, Ordering::Relaxed);
@@ -99,11 +99,11 @@ impl Admin {
         }
     }
 
-    async fn perform(&self, client: &Client, operator: &mut Operator, deed: Deed) {
+    async fn request_with_retries(&self, client: &Client, operator: &mut Operator, deed: Deed) {
         let adds = matches!(&deed, Deed::Change(ChangeRequest::Change(change))
             if change.steps.iter().any(|step| matches!(step, Step::Add { .. })));
         for _ in 0..TRIES_MAX {
-            if self.ask(client, deed.clone()).await.is_ok() || !adds {
+            if self.send_request(client, deed.clone()).await.is_ok() || !adds {
                 return;
             }
             pause_us(PAUSE_US).await;
@@ -111,7 +111,7 @@ impl Admin {
         operator.forget_spares();
     }
 
-    async fn ask(&self, client: &Client, deed: Deed) -> Result<(), CallError> {
+    async fn send_request(&self, client: &Client, deed: Deed) -> Result<(), CallError> {
         let asked_us = {
             let mut world = self.shared.lock();
             world.event(kind::CALL, u64::MAX, [0, 0]);

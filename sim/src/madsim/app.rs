@@ -29,7 +29,7 @@
 //! threads. [`each_seed`] runs the first seed twice and compares, to detect nondeterminism.
 
 use super::admin::Admin;
-use super::course::Stage;
+use super::course::RunningCluster;
 use super::faults::Faults;
 use super::hosts::Subnet;
 use super::world::{Shared, World, kind, options_with_clock};
@@ -53,14 +53,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Default time limit of the closure given to [`Simulation::run`], in simulated time from the end of the fault phase.
-const STORY_LIMIT: Duration = Duration::from_secs(120);
+const TIME_LIMIT_DEFAULT: Duration = Duration::from_secs(120);
 /// Shortest time between two kills of a user's program, in microseconds.
 const KILL_GAP_US_MIN: u64 = 20_000;
 /// Longest time before a killed program restarts, in microseconds.
 const DOWN_US_MAX: u64 = 2_000_000;
 
-type Running = Pin<Box<dyn Future<Output = ()> + Send>>;
-type Program = Arc<dyn Fn(Cluster) -> Running + Send + Sync>;
+type BoxedFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
+type Program = Arc<dyn Fn(Cluster) -> BoxedFuture + Send + Sync>;
 
 /// A builder for one simulated run of a user's application against a cluster.
 pub struct Simulation {
@@ -87,7 +87,7 @@ impl Simulation {
     /// Uses the nodes, network, disks and faults of a scenario, but not its clients.
     #[must_use]
     pub fn of(scenario: Scenario) -> Self {
-        Self { scenario, programs: Vec::new(), limit: STORY_LIMIT }
+        Self { scenario, programs: Vec::new(), limit: TIME_LIMIT_DEFAULT }
     }
 
     /// Adds your program, on its own machine. During the fault phase its process is occasionally killed at an await and
@@ -122,7 +122,7 @@ impl Simulation {
         R: Future<Output = Result<(), E>> + Send + 'static,
         E: Display,
     {
-        self.run_traced(sweep::users_trace(), story)
+        self.run_traced(sweep::trace_for_user_test(), story)
     }
 
     /// Like [`run`](Self::run), but writes to `trace`.
@@ -159,7 +159,7 @@ impl Simulation {
         let ending = Arc::new(OnceLock::new());
         let (running, end) = (story(cluster.clone()), Arc::clone(&ending));
         story_host.spawn(async move { end.set(running.await.map_err(|error| error.to_string())) });
-        ::madsim::task::spawn(programs.live(scenario.clone()));
+        ::madsim::task::spawn(programs.kill_and_restart(scenario.clone()));
 
         let deadline_us = scenario.healed_us() + limit.as_micros() as u64;
         let on_repair = || cluster.is_repaired.store(true, Ordering::Relaxed);
@@ -173,8 +173,8 @@ impl Simulation {
             }
             Ok(found)
         };
-        let stage = Stage { shared: shared.clone(), scenario, faults, admin };
-        let result = stage.play(deadline_us, on_repair, obstacles).await;
+        let stage = RunningCluster { shared: shared.clone(), scenario, faults, admin };
+        let result = stage.run_to_convergence(deadline_us, on_repair, obstacles).await;
         shared.lock().outcome(result)
     }
 }
@@ -275,7 +275,7 @@ impl Programs {
     }
 
     /// Kills and restarts programs until the fault phase ends, then restarts any that are down.
-    async fn live(self, scenario: Scenario) {
+    async fn kill_and_restart(self, scenario: Scenario) {
         let handle = Handle::current();
         let mut stream = Stream::new(scenario.seed, "programs");
         let gap_us_max = (scenario.healed_us() / 2).max(KILL_GAP_US_MIN);

@@ -9,7 +9,7 @@ use engine::queue::{Command, Reply};
 
 /// How a call ended. Message lengths in replies are 0.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum End {
+pub(super) enum CallResult {
     /// A command, or a read that does not report its log index, got this reply.
     Answered(Reply),
     /// A read was answered. `life` is the incarnation number of the answering node; `None` if it restarted during the
@@ -21,7 +21,7 @@ pub(super) enum End {
     Unknown,
 }
 
-impl End {
+impl CallResult {
     pub(super) fn reply(&self) -> Option<&Reply> {
         match self {
             Self::Answered(reply) => Some(reply),
@@ -40,17 +40,17 @@ pub(super) struct Call {
     pub(super) is_waiting: bool,
     pub(super) invoked_us: u64,
     pub(super) returned_us: u64,
-    pub(super) end: End,
+    pub(super) end: CallResult,
 }
 
 impl Call {
     pub(super) fn new(client: u64, action: Action, is_waiting: bool, now_us: u64) -> Self {
         let (invoked_us, returned_us) = (now_us, u64::MAX);
-        Self { client, action, is_waiting, invoked_us, returned_us, end: End::Unknown }
+        Self { client, action, is_waiting, invoked_us, returned_us, end: CallResult::Unknown }
     }
 
     /// Records the end of the call.
-    pub(super) fn conclude(&mut self, now_us: u64, end: End) {
+    pub(super) fn conclude(&mut self, now_us: u64, end: CallResult) {
         assert!(now_us >= self.invoked_us, "a call cannot return before it begins");
         (self.returned_us, self.end) = (now_us, end);
     }
@@ -61,22 +61,22 @@ impl Call {
     }
 
     /// Whether the call may take effect at `at_us`.
-    pub(super) fn is_under_way(&self, at_us: u64) -> bool {
-        self.invoked_us <= at_us && at_us <= self.open_until_us()
+    pub(super) fn may_take_effect_at(&self, at_us: u64) -> bool {
+        self.invoked_us <= at_us && at_us <= self.latest_effect_us()
     }
 
     /// Whether this call may have caused an effect at `at_us`, with `reply` as the library exposes it.
     pub(super) fn fits(&self, at_us: u64, reply: &Reply) -> bool {
-        self.is_under_way(at_us)
+        self.may_take_effect_at(at_us)
             && match &self.end {
-                End::Answered(answer) => answer == reply,
-                End::Unknown => true,
-                End::NoEffect(_) | End::Read { .. } => false,
+                CallResult::Answered(answer) => answer == reply,
+                CallResult::Unknown => true,
+                CallResult::NoEffect(_) | CallResult::Read { .. } => false,
             }
     }
 
     /// The latest time at which the call may take effect; unbounded if it was not answered.
-    pub(super) fn open_until_us(&self) -> u64 {
+    pub(super) fn latest_effect_us(&self) -> u64 {
         if self.is_answered() { self.returned_us } else { u64::MAX }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Next: `real_nodes::clients` for the workload; `explain`, which checks the records.
 
-use super::calls::{Call, End};
+use super::calls::{Call, CallResult};
 use super::hosts::Subnet;
 use super::world::{Shared, kind, options_with_clock};
 use crate::envelope;
@@ -27,11 +27,11 @@ const CLIENTS_MAX: u64 = 50;
 
 /// Starts the scenario's clients. Also returns their machines; the last is for the probe client, which drains the
 /// queues at the end.
-pub(super) fn start(shared: &Shared) -> (Arc<Clients<Recorded>>, Vec<NodeHandle>) {
+pub(super) fn start(shared: &Shared) -> (Arc<Clients<RecordingCaller>>, Vec<NodeHandle>) {
     let mut scenario = shared.lock().scenario.clone();
     scenario.workload.body_bytes_max = scenario.workload.body_bytes_max.min(BODY_BYTES_MAX);
     let (count, machines) = (scenario.workload.clients.min(CLIENTS_MAX), scenario.machines());
-    let caller = |client| Recorded { shared: shared.clone(), client };
+    let caller = |client| RecordingCaller { shared: shared.clone(), client };
     let clients = Clients::new(&scenario, count, caller);
     let hosts = clients.actors.iter().cloned().map(|actor| {
         Subnet::Clients.run(actor.number + 1, &format!("c{}", actor.number), move || {
@@ -49,12 +49,12 @@ pub(super) fn start(shared: &Shared) -> (Arc<Clients<Recorded>>, Vec<NodeHandle>
 }
 
 /// Makes and records the calls of one client.
-pub(super) struct Recorded {
+pub(super) struct RecordingCaller {
     shared: Shared,
     client: u64,
 }
 
-impl Caller for Recorded {
+impl Caller for RecordingCaller {
     fn options(&self) -> Options {
         options_with_clock(Instant::now(), self.shared.lock().now_us())
     }
@@ -77,15 +77,19 @@ impl Caller for Recorded {
         let check = |message: &Message| self.check_intact(message);
         let result = match action {
             Action::Command(command) => {
-                library::command(client, command, wait, check).await.map(End::Answered)
+                library::command(client, command, wait, check).await.map(CallResult::Answered)
             }
             Action::Query(query) | Action::StaleQuery(query) => match envelope::described(&query) {
-                Some(queue) => operations::describe(client, queue).await.map(End::Answered),
+                Some(queue) => operations::describe(client, queue).await.map(CallResult::Answered),
                 None => {
                     let since_us = self.shared.lock().now_us();
                     library::query(&client.reader(from), query, check).await.map(|read| {
-                        let life = self.shared.lock().machine(read.node.0).life_since(since_us);
-                        End::Read { read, life }
+                        let life = self
+                            .shared
+                            .lock()
+                            .machine(read.node.0)
+                            .incarnation_if_started_by(since_us);
+                        CallResult::Read { read, life }
                     })
                 }
             },
@@ -97,8 +101,8 @@ impl Caller for Recorded {
             self.check_failure_allowed(number, error);
         }
         let end = result.unwrap_or_else(|error| match error {
-            CallError::Rejected(rejected) => End::NoEffect(rejected.to_string()),
-            CallError::Unknown(_) => End::Unknown,
+            CallError::Rejected(rejected) => CallResult::NoEffect(rejected.to_string()),
+            CallError::Unknown(_) => CallResult::Unknown,
         });
         let reply = end.reply().cloned();
         self.end(number, end);
@@ -117,7 +121,7 @@ impl Caller for Recorded {
     }
 }
 
-impl Recorded {
+impl RecordingCaller {
     /// Records the start of a call, and returns its number.
     fn begin(&self, action: &Action, is_waiting: bool) -> usize {
         let mut world = self.shared.lock();
@@ -129,19 +133,19 @@ impl Recorded {
         operation
     }
 
-    fn end(&self, operation: usize, end: End) {
+    fn end(&self, operation: usize, end: CallResult) {
         let mut world = self.shared.lock();
         let mark = match &end {
-            End::Answered(_) | End::Read { .. } => 1,
-            End::NoEffect(_) => 2,
-            End::Unknown => 3,
+            CallResult::Answered(_) | CallResult::Read { .. } => 1,
+            CallResult::NoEffect(_) => 2,
+            CallResult::Unknown => 3,
         };
         world.event(kind::ANSWER, self.client, [operation as u64, mark]);
         let words = || match &end {
-            End::Answered(reply) => format::reply(reply),
-            End::Read { read, .. } => format::reply(&read.value),
-            End::NoEffect(why) => format!("has no effect: {why}"),
-            End::Unknown => "nobody knows".to_owned(),
+            CallResult::Answered(reply) => format::reply(reply),
+            CallResult::Read { read, .. } => format::reply(&read.value),
+            CallResult::NoEffect(why) => format!("has no effect: {why}"),
+            CallResult::Unknown => "nobody knows".to_owned(),
         };
         world.trace_step(Party::Client(self.client), || What::IsTold { operation, what: words() });
         let now_us = world.now_us();
@@ -157,14 +161,14 @@ impl Recorded {
             let what = format!(
                 "nothing is broken, and client {client}'s call of {at_ms} ms ({action}) ends with: {error}"
             );
-            world.violate(Rule::CallsServed, what);
+            world.report_violation(Rule::CallsServed, what);
         }
     }
 
     fn check_intact(&self, Message { id, body, .. }: &Message) {
         if !is_intact(*id, body) {
             let what = format!("message {id} came with another body than it was sent with");
-            self.shared.lock().violate(Rule::Integrity, what);
+            self.shared.lock().report_violation(Rule::Integrity, what);
         }
     }
 }

@@ -11,7 +11,7 @@ use super::{Run, clients, process, stranger, time_servers};
 use crate::history::History;
 use crate::oracle::model::Model;
 use crate::oracle::{Violation, check_history, nothing_lost};
-use crate::real_nodes::course::{Course, FollowUps};
+use crate::real_nodes::course::{FollowUpFaults, RunPhases};
 use crate::real_nodes::verdict::{conclude, look_up};
 use crate::scenario::{EngineSettings, Fault, Scenario};
 use crate::trace::{Party, Trace, What, format};
@@ -42,24 +42,24 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Run {
         hosts.last().expect("the probe has a host").spawn(Arc::clone(&clients).probe());
     };
     let obstacles = |world: &World| Ok(world.obstacles(&clients.poll(), clients.is_drained()));
-    let stage = Stage { shared: shared.clone(), scenario, faults, admin };
-    let result = stage.play(deadline_us, on_repair, obstacles).await;
+    let stage = RunningCluster { shared: shared.clone(), scenario, faults, admin };
+    let result = stage.run_to_convergence(deadline_us, on_repair, obstacles).await;
     let run = judge(&shared.lock(), result);
     shared.end_trace();
     run
 }
 
 /// A running cluster with its fault injector and operator, independent of the kind of clients.
-pub(super) struct Stage {
+pub(super) struct RunningCluster {
     pub(super) shared: Shared,
     pub(super) scenario: Scenario,
     pub(super) faults: Faults,
     pub(super) admin: Arc<Admin>,
 }
 
-impl Stage {
+impl RunningCluster {
     /// Runs the fault phase, repairs everything, waits until there are no `obstacles`, and ends all processes.
-    pub(super) async fn play(
+    pub(super) async fn run_to_convergence(
         mut self,
         deadline_us: u64,
         on_repair: impl FnOnce(),
@@ -91,7 +91,7 @@ impl Stage {
     }
 }
 
-impl Course for Stage {
+impl RunPhases for RunningCluster {
     type Halt = Violation;
 
     fn scenario(&self) -> &Scenario {
@@ -106,9 +106,9 @@ impl Course for Stage {
         self.shared.lock().violation.clone()
     }
 
-    async fn inject(&mut self, number: usize, fault: &Fault) -> Result<FollowUps, Violation> {
+    async fn inject(&mut self, number: usize, fault: &Fault) -> Result<FollowUpFaults, Violation> {
         if let Fault::DecideOnTime { decision } = *fault {
-            self.admin.decide_on_time(decision.into());
+            self.admin.send_time_request(decision.into());
         }
         Ok(self.faults.inject(number, fault))
     }

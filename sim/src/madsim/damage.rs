@@ -7,7 +7,7 @@ use super::world::World;
 use crate::damage::{self, Decay};
 use crate::damage_budget::{self, Copy, Needs, Place, Promises};
 use crate::disk::Fate;
-use crate::real_nodes::ordinal;
+use crate::real_nodes::node_index;
 use crate::trace::Party;
 use engine::agreement::LEVEL_MAX;
 use engine::engine::Config;
@@ -18,7 +18,7 @@ use engine::storage::disk::DiskOp;
 impl World {
     /// Whether the node's disk may be damaged in any way now. If so, marks it as damaged, and lets the vote oracle
     /// accept that the node forgets its past votes.
-    pub(super) fn strike(&mut self, node: u64) -> bool {
+    pub(super) fn try_mark_damaged(&mut self, node: u64) -> bool {
         // The cluster level rises only if all members agree, which a node that refuses its damaged disk never does.
         if self.has_gateways && self.agreed < LEVEL_MAX {
             return false;
@@ -34,7 +34,7 @@ impl World {
 
     /// Whether a fault has damaged the disk, and the damage is not repaired yet.
     pub(super) fn is_damaged(&self, node: u64) -> bool {
-        let machine = &self.machines[ordinal(node)];
+        let machine = &self.machines[node_index(node)];
         machine.is_struck && Copy::claimed(&machine.disk, self.config(machine)).is_none()
     }
 
@@ -44,7 +44,7 @@ impl World {
         let index = log.last_index();
         let term = log.entry(index).map_or_else(Default::default, |entry| entry.term);
         let committed = LogPosition { term, index };
-        let machine = &self.machines[ordinal(node)];
+        let machine = &self.machines[node_index(node)];
         let promises = Promises::claimed(&machine.disk, &self.config(machine));
         let Promises { vouched: claimed, term, .. } = promises.unwrap_or_default();
         let needs = Needs { committed, claimed, term };
@@ -76,7 +76,7 @@ impl World {
         self.machine(node).misdirects -= 1;
         let before = self.machine(node).disk.clone();
         drop(engine::storage::disk::Disk::perform(&mut self.machine(node).disk, op));
-        let may_strike = self.strike(node);
+        let may_strike = self.try_mark_damaged(node);
         self.machine(node).disk = before;
         may_strike && self.machine(node).misdirect(op)
     }
@@ -100,7 +100,7 @@ impl Machine {
     }
 
     /// Sets whether syncs do nothing. Turning this off makes all earlier writes durable.
-    pub(super) fn set_lying(&mut self, is_lying: bool) {
+    pub(super) fn set_ignores_syncs(&mut self, is_lying: bool) {
         self.is_lying = is_lying;
         if !is_lying {
             self.disk.crash_with(|_, _| Fate::Kept);

@@ -4,8 +4,8 @@
 //! disk between any two of them. The disk itself belongs to the machine and outlives the process.
 //! Next: `crate::disk` for what a power failure does to what was not synced.
 
-use super::world::{Port, kind};
-use crate::real_nodes::ordinal;
+use super::world::{MachineHandle, kind};
+use crate::real_nodes::node_index;
 use crate::real_nodes::pause::pause_us;
 use crate::scenario::{CLUSTER, GROUP};
 use crate::wire::busy_us;
@@ -18,33 +18,33 @@ use node::DiskPort;
 /// A node process's handle on its machine's simulated disk.
 #[derive(Debug)]
 pub(super) struct MachineDisk {
-    port: Port,
-    running: Option<Running>,
+    port: MachineHandle,
+    running: Option<JobChannels>,
 }
 
 #[derive(Debug)]
-struct Running {
+struct JobChannels {
     done: UnboundedSender<JobDone>,
     writes: UnboundedSender<Job>,
 }
 
 impl MachineDisk {
-    pub(super) fn new(port: Port) -> Self {
+    pub(super) fn new(port: MachineHandle) -> Self {
         Self { port, running: None }
     }
 }
 
 impl DiskPort for MachineDisk {
-    type Recovery = Port;
+    type Recovery = MachineHandle;
 
-    fn recovery(&mut self) -> &mut Port {
+    fn recovery(&mut self) -> &mut MachineHandle {
         &mut self.port
     }
 
     fn start(&mut self, done: UnboundedSender<JobDone>) {
         let (writes, jobs) = unbounded_channel();
         drop(madsim_tokio::spawn(self.port.clone().perform_all(jobs, done.clone())));
-        self.running = Some(Running { done, writes });
+        self.running = Some(JobChannels { done, writes });
     }
 
     fn submit(&mut self, job: Job) {
@@ -61,7 +61,7 @@ impl DiskPort for MachineDisk {
     }
 }
 
-impl Port {
+impl MachineHandle {
     async fn perform_all(self, mut jobs: UnboundedReceiver<Job>, done: UnboundedSender<JobDone>) {
         while let Some(job) = jobs.recv().await {
             self.perform_job(job, &done).await;
@@ -72,7 +72,7 @@ impl Port {
         let mut reads = Vec::new();
         for (at, op) in job.ops.iter().enumerate() {
             pause_us(self.latency_us(op)).await;
-            match self.perform_faulty(op) {
+            match self.perform_with_faults(op) {
                 Ok(bytes) if op.brings_bytes() => reads.push(bytes),
                 Ok(_) => {}
                 Err(error) => return self.report(done, job.failed_at(at, error)),
@@ -89,7 +89,7 @@ impl Port {
 
     fn latency_us(&self, op: &DiskOp) -> u64 {
         let world = &mut *self.shared.lock();
-        let (now_us, machine) = (world.now_us(), &mut world.machines[ordinal(self.node)]);
+        let (now_us, machine) = (world.now_us(), &mut world.machines[node_index(self.node)]);
         let rate = world.physics.read_bytes_per_second;
         let reads_us = match busy_us(machine.disk.bytes_read_by(op), rate) {
             0 => 0,
@@ -98,7 +98,7 @@ impl Port {
         reads_us + machine.disk_latency_us(&world.scenario, world.is_healed)
     }
 
-    fn perform_faulty(&self, op: &DiskOp) -> Result<Bytes, DiskError> {
+    fn perform_with_faults(&self, op: &DiskOp) -> Result<Bytes, DiskError> {
         let mut world = self.shared.lock();
         let machine = world.machine(self.node);
         let is_change = matches!(op, DiskOp::Write { .. } | DiskOp::Sync { .. });
@@ -128,7 +128,7 @@ impl Port {
     }
 }
 
-impl Disk for Port {
+impl Disk for MachineHandle {
     fn list(&mut self) -> Result<Vec<(FileName, u64)>, DiskError> {
         self.shared.lock().machine(self.node).disk.list()
     }

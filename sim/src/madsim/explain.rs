@@ -13,8 +13,8 @@
 //! Uses only the calls and the log, never a node's state. Next: `matching` for the search, `oracle::check_history` for
 //! the judgement.
 
-use super::calls::{Call, Effect, End, without_lengths};
-use super::matching::Matched;
+use super::calls::{Call, CallResult, Effect, without_lengths};
+use super::matching::CallMatching;
 use crate::envelope;
 use crate::history::{Action, CommittedLog, History, Operation, Outcome, StaleRead};
 use crate::oracle::model::Model;
@@ -25,7 +25,7 @@ use engine::queue::{Query, Reply};
 use std::collections::BTreeMap;
 
 /// The result of replaying the log.
-struct Explanation {
+struct LogReplay {
     effects: Vec<Effect>,
     /// The entry and the full reply of each correctly answered read, by call number.
     reads: BTreeMap<usize, (LogIndex, Reply)>,
@@ -42,20 +42,20 @@ pub(super) fn explain(
     model: Model,
 ) -> Result<History, Violation> {
     let explanation = replay(calls, log, applied_us, model)?;
-    let matched = Matched::new(calls, &explanation.effects);
+    let matched = CallMatching::new(calls, &explanation.effects);
     for (number, call) in calls.iter().enumerate().filter(|(_, call)| call.is_answered()) {
         let is_explained = match call.action {
             Action::Command(_) => matched.effect_of(number).is_some(),
             Action::Query(_) | Action::StaleQuery(_) => explanation.reads.contains_key(&number),
         };
         if !is_explained {
-            return Err(unexplained(number, call));
+            return Err(unexplained_call_violation(number, call));
         }
     }
     Ok(write_history(calls, &explanation, &matched))
 }
 
-fn unexplained(number: usize, call: &Call) -> Violation {
+fn unexplained_call_violation(number: usize, call: &Call) -> Violation {
     let Call { client, action, invoked_us, returned_us, end, .. } = call;
     let (rule, why) = match action {
         Action::Command(_) => (Rule::NothingLost, "the log has no command with this reply then"),
@@ -65,7 +65,11 @@ fn unexplained(number: usize, call: &Call) -> Violation {
     };
     let operation = if let Action::Command(it) = action { envelope::open(it) } else { None };
     let action = operation.map_or_else(|| format!("{action:?}"), |it| format!("{it:?}"));
-    let end = if let End::Answered(it) = end { envelope::readable(it) } else { format!("{end:?}") };
+    let end = if let CallResult::Answered(it) = end {
+        envelope::readable(it)
+    } else {
+        format!("{end:?}")
+    };
     let what = format!(
         "call {number} of client {client}, from {invoked_us} to {returned_us} us, {action}, was \
          answered {end}, and {why}"
@@ -79,8 +83,8 @@ fn replay(
     log: &CommittedLog,
     applied_us: &[u64],
     mut model: Model,
-) -> Result<Explanation, Violation> {
-    let mut explanation = Explanation { effects: Vec::new(), reads: BTreeMap::new() };
+) -> Result<LogReplay, Violation> {
+    let mut explanation = LogReplay { effects: Vec::new(), reads: BTreeMap::new() };
     let reads = Reads::new(calls, applied_us);
     reads.check(LogIndex::ZERO, &model, &mut explanation.reads);
     for (entry, at_us) in log.entries().iter().zip(applied_us) {
@@ -119,7 +123,7 @@ impl<'a> Reads<'a> {
                 Action::Command(_) => continue,
             };
             let mut possible = first..=applied_by(call.returned_us);
-            if let End::Read { read, .. } = &call.end {
+            if let CallResult::Read { read, .. } = &call.end {
                 possible = read.at.0.max(first)..=read.at.0.min(*possible.end());
             }
             for at in possible {
@@ -145,9 +149,9 @@ impl<'a> Reads<'a> {
     }
 }
 
-fn write_history(calls: &[Call], explanation: &Explanation, matched: &Matched) -> History {
+fn write_history(calls: &[Call], explanation: &LogReplay, matched: &CallMatching) -> History {
     let mut history = History::default();
-    for (ordinal, client) in matched.others() {
+    for (ordinal, client) in matched.background_effects() {
         let effect = &explanation.effects[ordinal];
         history.operations.push(Operation {
             client,
@@ -165,18 +169,18 @@ fn write_history(calls: &[Call], explanation: &Explanation, matched: &Matched) -
             command: None,
             action: call.action.clone(),
             invoked_us: call.invoked_us,
-            returned_us: call.open_until_us(),
+            returned_us: call.latest_effect_us(),
             outcome: Outcome::Unknown,
         };
         if let Some(ordinal) = matched.effect_of(number) {
             let effect = &explanation.effects[ordinal];
             operation.command = Some(effect.name);
             operation.action = Action::Command(effect.command.clone());
-            operation.outcome = replied(call, effect.index, &effect.reply);
+            operation.outcome = outcome_of_call(call, effect.index, &effect.reply);
         } else if let Some((at, reply)) = explanation.reads.get(&number) {
-            operation.outcome = replied(call, *at, reply);
+            operation.outcome = outcome_of_call(call, *at, reply);
             // Monotonicity cannot be checked if the answer may be from before or after a restart of the node.
-            if let End::Read { read, life } = &call.end
+            if let CallResult::Read { read, life } = &call.end
                 && let (Some(log_time), Some(life)) = (read.log_time, *life)
             {
                 let by = (read.node, life);
@@ -191,7 +195,7 @@ fn write_history(calls: &[Call], explanation: &Explanation, matched: &Matched) -
     history
 }
 
-fn replied(call: &Call, index: LogIndex, reply: &Reply) -> Outcome {
+fn outcome_of_call(call: &Call, index: LogIndex, reply: &Reply) -> Outcome {
     if !call.is_answered() {
         return Outcome::Unknown;
     }
@@ -209,7 +213,7 @@ mod tests {
         explain(core::slice::from_ref(call), &CommittedLog::default(), &[], Model::new(1_000, 10))
     }
 
-    fn ended(action: Action, end: End) -> Call {
+    fn ended(action: Action, end: CallResult) -> Call {
         let mut call = Call::new(0, action, false, 10);
         call.conclude(20, end);
         call
@@ -218,16 +222,16 @@ mod tests {
     #[test]
     fn an_answer_to_a_command_that_is_not_in_the_log_is_lost() {
         let purge = Action::Command(Command::Purge { queue: "q".to_owned() });
-        let answered = ended(purge.clone(), End::Answered(Reply::Purged(0)));
+        let answered = ended(purge.clone(), CallResult::Answered(Reply::Purged(0)));
         let violation = explained(&answered).expect_err("the log is empty");
         assert_eq!(violation.rule, Rule::NothingLost);
-        assert!(explained(&ended(purge.clone(), End::Unknown)).is_ok());
-        assert!(explained(&ended(purge, End::NoEffect("no".to_owned()))).is_ok());
+        assert!(explained(&ended(purge.clone(), CallResult::Unknown)).is_ok());
+        assert!(explained(&ended(purge, CallResult::NoEffect("no".to_owned()))).is_ok());
     }
 
     fn read(action: Action, reply: Reply, at: u64) -> Call {
         let read = Read { value: reply, at: LogIndex(at), log_time: None, node: NodeId(1) };
-        ended(action, End::Read { read, life: None })
+        ended(action, CallResult::Read { read, life: None })
     }
 
     #[test]

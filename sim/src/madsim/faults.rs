@@ -7,9 +7,9 @@
 use super::machine::{Machine, Process};
 use super::world::{Shared, kind};
 use crate::damage::Decay;
-use crate::real_nodes::course::FollowUps;
-use crate::real_nodes::cuts::{Cut, End, cuts};
-use crate::real_nodes::ordinal;
+use crate::real_nodes::course::FollowUpFaults;
+use crate::real_nodes::cuts::{Cut, Endpoint, cuts};
+use crate::real_nodes::node_index;
 use crate::scenario::{Fault, follow_time_server};
 use crate::trace::{Party, Sign, What, format};
 use madsim::net::NetSim;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// For how many consecutive writes a pending misdirected-write fault is attempted before it is dropped.
-const MISDIRECTS_MAX: u32 = 20;
+const MISDIRECT_ATTEMPTS_MAX: u32 = 20;
 
 /// How often a pending restart checks whether the node's graceful shutdown has finished, in milliseconds.
 const RESTART_POLL_MS: u64 = 50;
@@ -53,12 +53,13 @@ impl Faults {
     }
 
     fn host(&self, node: u64) -> Host {
-        self.nodes[ordinal(node)]
+        self.nodes[node_index(node)]
     }
 
     /// Injects a fault or its repair.
-    pub(super) fn inject(&mut self, number: usize, fault: &Fault) -> FollowUps {
-        if matches!(*fault, Fault::Restart { node } if self.on(node, |it| it.is_stopping())) {
+    pub(super) fn inject(&mut self, number: usize, fault: &Fault) -> FollowUpFaults {
+        if matches!(*fault, Fault::Restart { node } if self.with_machine(node, |it| it.is_stopping()))
+        {
             return vec![(RESTART_POLL_MS, fault.clone())];
         }
         self.shared.lock().event(kind::FAULT, 0, [number as u64, 0]);
@@ -74,13 +75,13 @@ impl Faults {
             | Fault::Deafen { .. }
             | Fault::Mute { .. }
             | Fault::HideFromClients { .. } => self.cut(fault),
-            Fault::Ambush { .. } => self.ambush(),
+            Fault::Ambush { .. } => self.isolate_latest_leader(),
             Fault::StrikeLeader { blow, for_ms } => {
                 let leader = self.shared.lock().last_leader;
                 return leader.map_or(Vec::new(), |(_, leader)| blow.against(leader, for_ms));
             }
             // A cut link only delays TCP data, so a temporary cut simulates lag.
-            Fault::Lag { node, by_ms: 0, .. } => self.hear(node),
+            Fault::Lag { node, by_ms: 0, .. } => self.repair_incoming_links(node),
             Fault::Lag { node, by_ms, .. } => {
                 self.cut(&Fault::Deafen { node });
                 return vec![(by_ms, Fault::Lag { node, by_ms: 0, for_ms: 0 })];
@@ -95,7 +96,7 @@ impl Faults {
             }
             Fault::CrashAll => (1..=self.nodes.len() as u64).for_each(|node| self.crash(node)),
             Fault::Kill { node } => self.kill(node),
-            Fault::Stop { node } => self.on(node, |it| it.ask_to_stop(now_us)),
+            Fault::Stop { node } => self.with_machine(node, |it| it.ask_to_stop(now_us)),
             Fault::Restart { node } => self.restart(node),
             Fault::Pause { node } => self.pause(node),
             Fault::Resume { node } => self.resume(node),
@@ -123,20 +124,30 @@ impl Faults {
             // The operator (`admin`) sends this request.
             Fault::DecideOnTime { .. } => {}
             Fault::ClockJump { node, by_ms } => {
-                self.on(node, |it| it.clock.jump(now_us, by_ms.saturating_mul(1_000)));
+                self.with_machine(node, |it| it.clock.jump(now_us, by_ms.saturating_mul(1_000)));
             }
-            Fault::ClockRate { node, ppm } => self.on(node, |it| it.clock.set_rate(now_us, ppm)),
-            Fault::ClockFreeze { node } => self.on(node, |it| it.clock.freeze(now_us)),
-            Fault::ClockRepair { node } => self.on(node, |it| it.clock.repair(now_us)),
-            Fault::DiskSlow { node, by_us } => self.on(node, |it| it.disk_slow_us = by_us),
-            Fault::DiskError { node } => self.on(node, |it| it.fails_next_operation = true),
+            Fault::ClockRate { node, ppm } => {
+                self.with_machine(node, |it| it.clock.set_rate(now_us, ppm))
+            }
+            Fault::ClockFreeze { node } => self.with_machine(node, |it| it.clock.freeze(now_us)),
+            Fault::ClockRepair { node } => self.with_machine(node, |it| it.clock.repair(now_us)),
+            Fault::DiskSlow { node, by_us } => {
+                self.with_machine(node, |it| it.disk_slow_us = by_us)
+            }
+            Fault::DiskError { node } => {
+                self.with_machine(node, |it| it.fails_next_operation = true)
+            }
             Fault::DiskFull { node, room_bytes } => {
-                self.on(node, |it| it.disk.set_room(Some(room_bytes)));
+                self.with_machine(node, |it| it.disk.set_room(Some(room_bytes)));
             }
-            Fault::DiskFree { node } => self.on(node, |it| it.disk.set_room(None)),
-            Fault::DiskRot { node, how } => self.rot(node, how),
-            Fault::DiskMisdirect { node } => self.on(node, |it| it.misdirects = MISDIRECTS_MAX),
-            Fault::DiskLies { node, lies } => self.on(node, |it| it.set_lying(lies)),
+            Fault::DiskFree { node } => self.with_machine(node, |it| it.disk.set_room(None)),
+            Fault::DiskRot { node, how } => self.corrupt_disk(node, how),
+            Fault::DiskMisdirect { node } => {
+                self.with_machine(node, |it| it.misdirects = MISDIRECT_ATTEMPTS_MAX)
+            }
+            Fault::DiskLies { node, lies } => {
+                self.with_machine(node, |it| it.set_ignores_syncs(lies))
+            }
             Fault::DiskVanish { node } => self.vanish(node),
             Fault::LowerBound { .. }
             | Fault::PeerLinks { .. }
@@ -148,7 +159,7 @@ impl Faults {
     }
 
     /// Reads or changes a node's machine.
-    fn on<T>(&self, node: u64, action: impl FnOnce(&mut Machine) -> T) -> T {
+    fn with_machine<T>(&self, node: u64, action: impl FnOnce(&mut Machine) -> T) -> T {
         action(self.shared.lock().machine(node))
     }
 
@@ -156,8 +167,8 @@ impl Faults {
         let (nodes, clients) = (self.nodes.len() as u64, self.clients.len() as u64);
         for Cut { from, to, is_mutual } in cuts(fault, nodes, clients) {
             let [from, to] = [from, to].map(|end| match end {
-                End::Node(node) => self.host(node),
-                End::Client(client) => self.clients[client as usize],
+                Endpoint::Node(node) => self.host(node),
+                Endpoint::Client(client) => self.clients[client as usize],
             });
             self.cut.insert((from, to));
             self.cut.extend(is_mutual.then_some((to, from)));
@@ -167,7 +178,7 @@ impl Faults {
 
     /// Isolates the latest leader. The madsim runner injects faults on a fixed schedule, so the moment after an
     /// election is hit only by chance, and no follower loses power.
-    fn ambush(&mut self) {
+    fn isolate_latest_leader(&mut self) {
         self.repair_links(|_, _| true);
         let leader = self.shared.lock().last_leader;
         if let Some((_, leader)) = leader {
@@ -182,7 +193,7 @@ impl Faults {
     }
 
     /// Repairs the links from all other nodes to this one.
-    fn hear(&mut self, node: u64) {
+    fn repair_incoming_links(&mut self, node: u64) {
         let host = self.host(node);
         self.repair_links(|_, to| to == host);
     }
@@ -194,8 +205,8 @@ impl Faults {
     }
 
     /// Damages durable bytes. If a whole file disappears, the process is killed first, so that it has no open handle.
-    fn rot(&mut self, node: u64, how: Decay) {
-        if !self.shared.lock().strike(node) {
+    fn corrupt_disk(&mut self, node: u64, how: Decay) {
+        if !self.shared.lock().try_mark_damaged(node) {
             return;
         }
         if how == Decay::File {
@@ -209,25 +220,25 @@ impl Faults {
 
     /// The machine loses its disk.
     fn vanish(&mut self, node: u64) {
-        if self.shared.lock().strike(node) {
+        if self.shared.lock().try_mark_damaged(node) {
             self.kill(node);
-            self.on(node, Machine::vanish);
+            self.with_machine(node, Machine::vanish);
         }
     }
 
     /// Cuts the power. Unsynced writes are at risk even if the process is already dead. A disk that ignores syncs also
     /// drops acknowledged writes, so unless other nodes hold them, the process is only killed.
     fn crash(&mut self, node: u64) {
-        if self.on(node, |it| it.is_lying) && !self.shared.lock().strike(node) {
+        if self.with_machine(node, |it| it.is_lying) && !self.shared.lock().try_mark_damaged(node) {
             return self.kill(node);
         }
         let mut world = self.shared.lock();
         let is_torn = world.scenario.disk.torn_writes;
         let machine = world.machine(node);
         if machine.is_alive() {
-            machine.end_life(Process::PowerLost);
+            machine.end_incarnation(Process::PowerLost);
             self.handle.pause(self.host(node));
-            world.trace_sign(node, Sign::Crashes, "loses power");
+            world.trace_node_event(node, Sign::Crashes, "loses power");
         }
         world.machine(node).lose_power(is_torn);
         world.event(kind::STOP, node, [1, 0]);
@@ -235,17 +246,17 @@ impl Faults {
 
     /// The process is killed: its connections end, and what it wrote stays written.
     fn kill(&mut self, node: u64) {
-        if self.on(node, |it| it.is_alive()) {
-            self.on(node, |it| it.end_life(Process::Killed));
+        if self.with_machine(node, |it| it.is_alive()) {
+            self.with_machine(node, |it| it.end_incarnation(Process::Killed));
             self.shared.lock().event(kind::STOP, node, [2, 0]);
-            self.shared.lock().trace_sign(node, Sign::Crashes, "is killed");
+            self.shared.lock().trace_node_event(node, Sign::Crashes, "is killed");
             self.handle.kill(self.host(node));
         }
     }
 
     /// Restarts the process if it is dead.
     fn restart(&mut self, node: u64) {
-        if !self.on(node, |it| it.is_alive()) {
+        if !self.with_machine(node, |it| it.is_alive()) {
             // Frees the ports, which madsim keeps bound after a process exits by itself.
             self.handle.kill(self.host(node));
             self.handle.restart(self.host(node));
@@ -258,7 +269,7 @@ impl Faults {
         if machine.process == Process::Running {
             machine.process = Process::Paused;
             self.handle.pause(self.host(node));
-            world.trace_sign(node, Sign::Pauses, "stands still");
+            world.trace_node_event(node, Sign::Pauses, "stands still");
         }
     }
 
@@ -268,7 +279,7 @@ impl Faults {
         if machine.process == Process::Paused {
             machine.process = Process::Running;
             self.handle.resume(self.host(node));
-            world.trace_sign(node, Sign::Resumes, "goes on");
+            world.trace_node_event(node, Sign::Resumes, "goes on");
         }
     }
 
@@ -284,7 +295,7 @@ impl Faults {
         self.shared.lock().time_servers.lie(0);
         let now_us = self.shared.lock().now_us();
         for node in 1..=self.nodes.len() as u64 {
-            self.on(node, |it| it.repair(now_us));
+            self.with_machine(node, |it| it.repair(now_us));
             self.shared.lock().event(kind::REPAIR, node, [0, 0]);
             self.resume(node);
             // Restart a process that may not have noticed its damage, so that recovery finds it.
@@ -299,7 +310,8 @@ impl Faults {
     /// whose build is too old for the cluster.
     pub(super) fn restart_failed_or_outdated(&mut self) {
         for node in 1..=self.nodes.len() as u64 {
-            let (id, life, process) = self.on(node, |it| (it.id, it.life, it.process.clone()));
+            let (id, life, process) =
+                self.with_machine(node, |it| (it.id, it.life, it.process.clone()));
             let level = self.shared.lock().level(id, life);
             let is_too_old = level < self.shared.lock().agreed;
             if is_too_old && process == Process::Running {

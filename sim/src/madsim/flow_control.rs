@@ -4,7 +4,7 @@
 //! fault-injecting proxy (relay) at the other end reports what it has read. Next: `tcp_faults` for the relay and its
 //! stalls.
 
-use super::world::{Port, Shared};
+use super::world::{MachineHandle, Shared};
 use madsim_tokio::sync::Notify;
 use madsim_tokio::time::sleep;
 use node::{Credit, WindowPort};
@@ -18,19 +18,19 @@ const BYTES_PER_MILLISECOND: usize = 500_000;
 
 /// For each connection, keyed by the dialer's address: the bytes that a node has written and the proxy has not read.
 #[derive(Debug, Default)]
-pub(super) struct Windows {
+pub(super) struct SendWindows {
     unread: BTreeMap<SocketAddr, usize>,
     read: Arc<Notify>,
 }
 
 /// The proxy's reading end of a connection. Flow control applies until this is dropped.
 #[derive(Debug)]
-pub(super) struct Reader {
+pub(super) struct WindowReader {
     shared: Shared,
     caller: SocketAddr,
 }
 
-impl Reader {
+impl WindowReader {
     /// Registers the connection from `caller`.
     pub(super) fn new(shared: &Shared, caller: SocketAddr) -> Self {
         shared.lock().windows.unread.insert(caller, 0);
@@ -48,7 +48,7 @@ impl Reader {
     }
 }
 
-impl Drop for Reader {
+impl Drop for WindowReader {
     fn drop(&mut self) {
         // A panic ends the run, so there is no writer to wake.
         if std::thread::panicking() {
@@ -61,9 +61,9 @@ impl Drop for Reader {
 }
 
 /// Makes a node wait for space in a connection's send window before it writes.
-impl WindowPort for Port {
+impl WindowPort for MachineHandle {
     fn room(&self, caller: SocketAddr, wanted: usize) -> Credit {
-        Box::pin(wait_for_room(self.clone(), caller, wanted))
+        Box::pin(wait_for_send_window(self.clone(), caller, wanted))
     }
 }
 
@@ -82,7 +82,7 @@ impl WindowPort for Bandwidth {
     }
 }
 
-async fn wait_for_room(port: Port, caller: SocketAddr, wanted: usize) -> usize {
+async fn wait_for_send_window(port: MachineHandle, caller: SocketAddr, wanted: usize) -> usize {
     let mut is_held = false;
     loop {
         let read = {

@@ -52,7 +52,7 @@ pub(super) fn http_address(node: u64) -> String {
 }
 
 /// The address on which a node listens if a fault-injecting proxy occupies its usual address.
-pub(super) fn address_behind(node: u64) -> String {
+pub(super) fn address_behind_proxy(node: u64) -> String {
     format!("{}:{}", Subnet::Nodes.ip(node), PORT + 1)
 }
 

@@ -41,7 +41,7 @@ pub(super) enum Process {
 
 /// The last observed state of a node.
 #[derive(Clone, Debug)]
-pub(super) struct Seen {
+pub(super) struct ObservedState {
     /// Its indices, leader and digest.
     pub(super) state: NodeState,
     /// Its queues; empty until the fault phase is over and the node has applied its whole log.
@@ -72,7 +72,7 @@ pub(super) struct Machine {
     pub(super) disk: SimDisk,
     pub(super) process: Process,
     /// The last observed state of the node since its process started.
-    pub(super) seen: Option<Seen>,
+    pub(super) seen: Option<ObservedState>,
     /// The last entry that its disk was known to hold, in any incarnation; the term is `None` if a snapshot covers the
     /// entry.
     pub(super) durable: (Option<Term>, LogIndex),
@@ -120,7 +120,9 @@ impl Machine {
             began_us: 0,
             stop: None,
             stops: Vec::new(),
-            clock: Clock::new(0, skew_us).of_machine(scenario.seed, id.0).of_scenario(scenario),
+            clock: Clock::new(0, skew_us)
+                .with_random_hardware(scenario.seed, id.0)
+                .of_scenario(scenario),
             disk,
             process: Process::Killed,
             seen: None,
@@ -142,7 +144,11 @@ impl Machine {
     }
 
     /// Starts a new incarnation of the process, and returns its configuration and seed.
-    pub(super) fn begin_life(&mut self, scenario: &Scenario, now_us: u64) -> (NodeConfig, u64) {
+    pub(super) fn start_incarnation(
+        &mut self,
+        scenario: &Scenario,
+        now_us: u64,
+    ) -> (NodeConfig, u64) {
         self.life += 1;
         self.began_us = now_us;
         if let Some(stop) = self.stops.last_mut() {
@@ -182,12 +188,12 @@ impl Machine {
     }
 
     /// The current incarnation number; `None` if the process has restarted since `since_us`.
-    pub(super) fn life_since(&self, since_us: u64) -> Option<u64> {
+    pub(super) fn incarnation_if_started_by(&self, since_us: u64) -> Option<u64> {
         (self.began_us <= since_us).then_some(self.life)
     }
 
     /// Records the end of the process.
-    pub(super) fn end_life(&mut self, why: Process) {
+    pub(super) fn end_incarnation(&mut self, why: Process) {
         self.process = why;
         self.seen = None;
     }
@@ -207,7 +213,7 @@ impl Machine {
         self.disk_slow_us = 0;
         self.misdirects = 0;
         if self.is_lying {
-            self.set_lying(false);
+            self.set_ignores_syncs(false);
         }
         self.clock.repair(now_us);
         self.clock.set_rate(now_us, 0);
@@ -224,7 +230,7 @@ impl Machine {
     }
 
     /// Whether the node refuses to run on its damaged disk.
-    pub(super) fn is_excused(&self) -> bool {
+    pub(super) fn refuses_damaged_disk(&self) -> bool {
         matches!(self.process, Process::Refuses(_))
     }
 
@@ -268,7 +274,7 @@ mod tests {
         for seed in 0..50 {
             let scenario = Scenario::from_seed(seed);
             for node in (1..=scenario.machines()).map(NodeId) {
-                let (config, seed) = Machine::new(&scenario, node).begin_life(&scenario, 0);
+                let (config, seed) = Machine::new(&scenario, node).start_incarnation(&scenario, 0);
                 assert_eq!(config.engine(seed), scenario.engine_config(node, address, seed));
             }
         }

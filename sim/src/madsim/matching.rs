@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The origin of a command that took effect in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Owner {
+enum EffectOrigin {
     /// No call is matched yet.
     Nobody,
     /// The call with this number.
@@ -34,32 +34,32 @@ struct Group {
 }
 
 /// A matching of effects with the calls that caused them.
-pub(super) struct Matched<'a> {
+pub(super) struct CallMatching<'a> {
     calls: &'a [Call],
     effects: &'a [Effect],
     /// The reply of each effect, as the client library exposes it.
     exposed: Vec<Reply>,
-    owners: Vec<Owner>,
+    owners: Vec<EffectOrigin>,
     by_call: BTreeMap<usize, usize>,
 }
 
-impl<'a> Matched<'a> {
+impl<'a> CallMatching<'a> {
     /// Matches effects, which are in the order of the log, with calls.
     pub(super) fn new(calls: &'a [Call], effects: &'a [Effect]) -> Self {
-        let exposed = effects.iter().map(|effect| exposed(&effect.reply)).collect();
-        let owners = vec![Owner::Nobody; effects.len()];
+        let exposed = effects.iter().map(|effect| as_seen_by_caller(&effect.reply)).collect();
+        let owners = vec![EffectOrigin::Nobody; effects.len()];
         let mut matched = Self { calls, effects, exposed, owners, by_call: BTreeMap::new() };
         let mut groups: BTreeMap<Vec<u8>, Group> = BTreeMap::new();
         for (number, call) in calls.iter().enumerate() {
             if let Action::Command(command) = &call.action {
-                groups.entry(content(command)).or_default().calls.push(number);
+                groups.entry(matching_key(command)).or_default().calls.push(number);
             }
         }
         for (ordinal, effect) in effects.iter().enumerate() {
             if is_sent_by_library(effect) {
-                matched.owners[ordinal] = Owner::Library;
+                matched.owners[ordinal] = EffectOrigin::Library;
             } else {
-                groups.entry(content(&effect.command)).or_default().effects.push(ordinal);
+                groups.entry(matching_key(&effect.command)).or_default().effects.push(ordinal);
             }
         }
         groups.values().for_each(|group| matched.match_group(group));
@@ -73,11 +73,11 @@ impl<'a> Matched<'a> {
 
     /// The effects that are no call's result (empty polls of long-polling receives, and the library's own commands),
     /// each with its client (0 if unknown).
-    pub(super) fn others(&self) -> impl Iterator<Item = (usize, u64)> {
+    pub(super) fn background_effects(&self) -> impl Iterator<Item = (usize, u64)> {
         self.owners.iter().enumerate().filter_map(|(ordinal, owner)| match owner {
-            Owner::EmptyAttempt(call) => Some((ordinal, self.calls[*call].client)),
-            Owner::Library => Some((ordinal, 0)),
-            Owner::Nobody | Owner::Call(_) => None,
+            EffectOrigin::EmptyAttempt(call) => Some((ordinal, self.calls[*call].client)),
+            EffectOrigin::Library => Some((ordinal, 0)),
+            EffectOrigin::Nobody | EffectOrigin::Call(_) => None,
         })
     }
 
@@ -86,7 +86,7 @@ impl<'a> Matched<'a> {
             self.match_greedily(group, *effect);
         }
         for effect in &group.effects {
-            if self.owners[*effect] == Owner::Nobody {
+            if self.owners[*effect] == EffectOrigin::Nobody {
                 self.find_call(group, *effect, &mut BTreeSet::new());
             }
         }
@@ -104,11 +104,11 @@ impl<'a> Matched<'a> {
     fn match_greedily(&mut self, group: &Group, effect: usize) {
         let free = group.calls.iter().copied().filter(|call| !self.by_call.contains_key(call));
         let fitting = free.filter(|call| self.fits(*call, effect));
-        let best = fitting.min_by_key(|call| (self.calls[*call].open_until_us(), *call));
+        let best = fitting.min_by_key(|call| (self.calls[*call].latest_effect_us(), *call));
         match (best, self.waiting_receive_for(group, effect)) {
             (Some(call), None) => self.assign(call, effect),
             (Some(call), Some(_)) if self.calls[call].is_answered() => self.assign(call, effect),
-            (_, Some(call)) => self.owners[effect] = Owner::EmptyAttempt(call),
+            (_, Some(call)) => self.owners[effect] = EffectOrigin::EmptyAttempt(call),
             (None, None) => {}
         }
     }
@@ -118,11 +118,11 @@ impl<'a> Matched<'a> {
         let at_us = self.effects[effect].at_us;
         let is_empty = matches!(&self.exposed[effect], Reply::Received { deliveries, .. } if deliveries.is_empty());
         let mut waiting = group.calls.iter().filter(|call| self.calls[**call].is_waiting);
-        waiting.find(|call| is_empty && self.calls[**call].is_under_way(at_us)).copied()
+        waiting.find(|call| is_empty && self.calls[**call].may_take_effect_at(at_us)).copied()
     }
 
     fn assign(&mut self, call: usize, effect: usize) {
-        self.owners[effect] = Owner::Call(call);
+        self.owners[effect] = EffectOrigin::Call(call);
         self.by_call.insert(call, effect);
     }
 
@@ -136,7 +136,7 @@ impl<'a> Matched<'a> {
                 None => true,
                 Some(other) => match self.waiting_receive_for(group, other) {
                     Some(waiting) => {
-                        self.owners[other] = Owner::EmptyAttempt(waiting);
+                        self.owners[other] = EffectOrigin::EmptyAttempt(waiting);
                         true
                     }
                     None => self.find_call(group, other, seen),
@@ -157,12 +157,14 @@ impl<'a> Matched<'a> {
                 continue;
             }
             let is_free = match self.owners[effect] {
-                Owner::Nobody | Owner::EmptyAttempt(_) | Owner::Library => true,
-                Owner::Call(other) if !self.calls[other].is_answered() => {
+                EffectOrigin::Nobody | EffectOrigin::EmptyAttempt(_) | EffectOrigin::Library => {
+                    true
+                }
+                EffectOrigin::Call(other) if !self.calls[other].is_answered() => {
                     self.by_call.remove(&other);
                     true
                 }
-                Owner::Call(other) => self.find_effect(group, other, seen),
+                EffectOrigin::Call(other) => self.find_effect(group, other, seen),
             };
             if is_free {
                 self.assign(call, effect);
@@ -188,7 +190,7 @@ fn is_sent_by_library(Effect { command, reply, .. }: &Effect) -> bool {
 }
 
 /// A command as its caller gave it, before the client stamped its messages or asked for details.
-fn content(command: &Command) -> Vec<u8> {
+fn matching_key(command: &Command) -> Vec<u8> {
     let mut command = command.clone();
     if let Some(mut operation) = envelope::open(&command) {
         operation.options.is_detailed = false;
@@ -199,7 +201,7 @@ fn content(command: &Command) -> Vec<u8> {
 }
 
 /// A reply as the client library exposes it.
-fn exposed(reply: &Reply) -> Reply {
+fn as_seen_by_caller(reply: &Reply) -> Reply {
     match reply {
         Reply::Received { deliveries, .. } if deliveries.is_empty() => library::received(&[]),
         other => without_lengths(other),
@@ -208,7 +210,7 @@ fn exposed(reply: &Reply) -> Reply {
 
 #[cfg(test)]
 mod tests {
-    use super::super::calls::End;
+    use super::super::calls::CallResult;
     use super::*;
     use engine::ids::{LeaseToken, LogIndex, Position, Sequence, SessionId};
     use engine::queue::{Delivered, ReceiveMode};
@@ -231,7 +233,7 @@ mod tests {
         Effect { at_us, index: LogIndex(at_us), name, command: receive(), reply }
     }
 
-    fn call(is_waiting: bool, invoked_us: u64, returned_us: u64, end: End) -> Call {
+    fn call(is_waiting: bool, invoked_us: u64, returned_us: u64, end: CallResult) -> Call {
         let mut call = Call::new(invoked_us, Action::Command(receive()), is_waiting, invoked_us);
         call.conclude(returned_us, end);
         call
@@ -240,38 +242,40 @@ mod tests {
     #[test]
     fn a_vain_attempt_of_a_waiting_receive_leaves_the_effects_of_others_to_them() {
         let calls = [
-            call(false, 0, 100, End::Answered(received(&[]))),
-            call(true, 50, 60, End::Answered(received(&[7]))),
+            call(false, 0, 100, CallResult::Answered(received(&[]))),
+            call(true, 50, 60, CallResult::Answered(received(&[7]))),
         ];
         let effects =
             [effect(55, received(&[])), effect(58, received(&[7])), effect(90, received(&[]))];
-        let matched = Matched::new(&calls, &effects);
+        let matched = CallMatching::new(&calls, &effects);
         assert_eq!((matched.effect_of(0), matched.effect_of(1)), (Some(2), Some(1)));
-        assert_eq!(matched.others().collect::<Vec<_>>(), [(0, 50)]);
+        assert_eq!(matched.background_effects().collect::<Vec<_>>(), [(0, 50)]);
     }
 
     #[test]
     fn a_call_of_unknown_outcome_explains_one_effect_at_any_time_after_it_began() {
-        let calls = [call(false, 50, 60, End::Unknown)];
+        let calls = [call(false, 50, 60, CallResult::Unknown)];
         let effects = [effect(40, received(&[1])), effect(900, received(&[2]))];
-        let matched = Matched::new(&calls, &effects);
+        let matched = CallMatching::new(&calls, &effects);
         assert_eq!(matched.effect_of(0), Some(1));
-        assert_eq!(matched.owners[0], Owner::Nobody);
+        assert_eq!(matched.owners[0], EffectOrigin::Nobody);
     }
 
     #[test]
     fn a_call_of_unknown_outcome_gives_way_to_one_that_was_answered() {
-        let calls =
-            [call(false, 0, 10, End::Unknown), call(false, 30, 60, End::Answered(received(&[2])))];
+        let calls = [
+            call(false, 0, 10, CallResult::Unknown),
+            call(false, 30, 60, CallResult::Answered(received(&[2]))),
+        ];
         let effects = [effect(50, received(&[2]))];
-        let matched = Matched::new(&calls, &effects);
+        let matched = CallMatching::new(&calls, &effects);
         assert_eq!((matched.effect_of(0), matched.effect_of(1)), (None, Some(0)));
     }
 
     #[test]
     fn a_call_that_was_told_it_had_no_effect_explains_none() {
-        let calls = [call(false, 0, 100, End::NoEffect("rejected".to_owned()))];
+        let calls = [call(false, 0, 100, CallResult::NoEffect("rejected".to_owned()))];
         let effects = [effect(50, received(&[1]))];
-        assert_eq!(Matched::new(&calls, &effects).owners, [Owner::Nobody]);
+        assert_eq!(CallMatching::new(&calls, &effects).owners, [EffectOrigin::Nobody]);
     }
 }

@@ -6,14 +6,14 @@
 
 use super::disk::MachineDisk;
 use super::flow_control::Bandwidth;
-use super::hosts::{Subnet, address_behind, http_address};
+use super::hosts::{Subnet, address_behind_proxy, http_address};
 use super::machine::Process;
 use super::watcher::Watcher;
-use super::world::{Port, Shared, World, kind};
+use super::world::{MachineHandle, Shared, World, kind};
 use super::{tcp_faults, time_servers};
 use crate::oracle::excuses::{self, Excuse};
 use crate::oracle::{Rule, Violation};
-use crate::real_nodes::ordinal;
+use crate::real_nodes::node_index;
 use crate::streams::Stream;
 use crate::trace::Sign;
 use engine::ids::NodeId;
@@ -32,18 +32,19 @@ pub(super) fn start_all(shared: &Shared) -> Vec<Host> {
     let machines = shared.lock().scenario.machines();
     let start = |node| {
         let shared = shared.clone();
-        Subnet::Nodes.run(node, &format!("n{node}"), move || live(shared.clone(), node)).id()
+        Subnet::Nodes.run(node, &format!("n{node}"), move || run_node(shared.clone(), node)).id()
     };
     (1..=machines).map(start).collect()
 }
 
 /// Runs a node's process from its start until it ends.
-async fn live(shared: Shared, node: u64) {
+async fn run_node(shared: Shared, node: u64) {
     let (config, mut ports, options, relay) = {
         let world = &mut *shared.lock();
-        let port = Port { shared: shared.clone(), node };
+        let port = MachineHandle { shared: shared.clone(), node };
         let now_us = world.now_us();
-        let (mut config, seed) = world.machines[ordinal(node)].begin_life(&world.scenario, now_us);
+        let (mut config, seed) =
+            world.machines[node_index(node)].start_incarnation(&world.scenario, now_us);
         let life = world.machine(node).life;
         let mut options = RunOptions::default();
         options.level_max = world.level(NodeId(node), life);
@@ -52,7 +53,7 @@ async fn live(shared: Shared, node: u64) {
             Security::new(secret, &config.identity, false).expect("deriving keys needs no entropy")
         });
         world.event(kind::START, node, [life, seed]);
-        world.trace_sign(node, Sign::Starts, &format!("starts, life {life}"));
+        world.trace_node_event(node, Sign::Starts, &format!("starts, life {life}"));
         let ports = Ports {
             disk: MachineDisk::new(port.clone()),
             claims: Claims::default(),
@@ -64,7 +65,7 @@ async fn live(shared: Shared, node: u64) {
             observer: Some(Box::new(Watcher::new(&shared, NodeId(node), life)) as Box<_>),
         };
         let relay = tcp_faults::needs_relays(&world.scenario).then(|| {
-            config.listen = address_behind(node);
+            config.listen = address_behind_proxy(node);
             tcp_faults::relay(port, life)
         });
         (config, ports, options, relay)
@@ -74,14 +75,16 @@ async fn live(shared: Shared, node: u64) {
     if has_gateway {
         let config = ::gateway::Config::new(config.identity.clone(), options.security.clone());
         ports.window.get_or_insert_with(|| Arc::new(Bandwidth));
-        ports = start_gateway(Port { shared: shared.clone(), node }, config).await.attach(ports);
+        ports = start_gateway(MachineHandle { shared: shared.clone(), node }, config)
+            .await
+            .attach(ports);
     }
     let result = node::run_with(config, ports, options).await;
     relay.inspect(|relay| relay.abort());
     let mut world = shared.lock();
-    world.trace_sign(node, Sign::Refuses, &format!("ends: {result:?}"));
+    world.trace_node_event(node, Sign::Refuses, &format!("ends: {result:?}"));
     world.event(kind::STOP, node, [3, 0]);
-    let result = end(&mut world, node, result);
+    let result = check_exit(&mut world, node, result);
     world.judge(result);
     drop(world);
     if has_gateway {
@@ -91,7 +94,7 @@ async fn live(shared: Shared, node: u64) {
 }
 
 /// Starts the gateway of a node's process.
-async fn start_gateway(port: Port, config: ::gateway::Config) -> ::gateway::Attachment {
+async fn start_gateway(port: MachineHandle, config: ::gateway::Config) -> ::gateway::Attachment {
     let listener = TcpListener::bind(http_address(port.node)).await;
     let listener = listener.expect("the address is this machine's own");
     let seed = {
@@ -106,7 +109,11 @@ async fn start_gateway(port: Port, config: ::gateway::Config) -> ::gateway::Atta
 }
 
 /// Handles a process that exited by itself, which is allowed only on request or after a disk fault.
-fn end(world: &mut World, node: u64, result: Result<(), NodeError>) -> Result<(), Violation> {
+fn check_exit(
+    world: &mut World,
+    node: u64,
+    result: Result<(), NodeError>,
+) -> Result<(), Violation> {
     let now_us = world.now_us();
     let machine = world.machine(node);
     let violation = |what: String| Err(Violation::new(Rule::Recovery, now_us, what));
@@ -115,7 +122,7 @@ fn end(world: &mut World, node: u64, result: Result<(), NodeError>) -> Result<()
             // The same failure twice means that restarts do not help: the node must be replaced.
             let stopped_before = machine.last_failure.as_ref() == Some(&reason);
             machine.last_failure = Some(reason.clone());
-            machine.end_life(match stopped_before {
+            machine.end_incarnation(match stopped_before {
                 true => Process::Refuses(Excuse::StopsAgain),
                 false => Process::DiskFailed(reason),
             });
@@ -123,19 +130,19 @@ fn end(world: &mut World, node: u64, result: Result<(), NodeError>) -> Result<()
         }
         Err(NodeError::Open(error)) => {
             let excuse = excuses::check(now_us, machine.id, &error, &machine.disk)?;
-            machine.end_life(Process::Refuses(excuse));
+            machine.end_incarnation(Process::Refuses(excuse));
             Ok(())
         }
         Err(error) => violation(format!("node {node} stopped, and its disk is sound: {error}")),
         Ok(()) if machine.is_stopping() => {
-            machine.end_life(Process::Stopped);
+            machine.end_incarnation(Process::Stopped);
             Ok(())
         }
         Ok(()) => violation(format!("node {node} stopped, and nobody asked it to")),
     }
 }
 
-impl ClockPort for Port {
+impl ClockPort for MachineHandle {
     fn wall(&mut self) -> Wall {
         let mut world = self.shared.lock();
         let now_us = world.now_us();

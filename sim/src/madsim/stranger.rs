@@ -50,7 +50,7 @@ async fn try_to_get_in(shared: Shared, secret: Secret) {
         };
         if result.is_ok() {
             let what = format!("a secured cluster lets somebody in {how}");
-            shared.lock().violate(Rule::Membership, what);
+            shared.lock().report_violation(Rule::Membership, what);
         }
     }
 }

@@ -5,9 +5,9 @@
 //! rate per link, frames that arrive byte by byte, a reset in mid-frame, a stream that goes silent without closing, and
 //! bit flips that pass TCP's checksum. Bytes are never skipped or reordered. Next: `faults` for faults of whole links.
 
-use super::flow_control::Reader;
-use super::hosts::{address, address_behind, node_at};
-use super::world::Port;
+use super::flow_control::WindowReader;
+use super::hosts::{address, address_behind_proxy, node_at};
+use super::world::MachineHandle;
 use crate::real_nodes::pause::pause_until;
 use crate::scenario::{Link, Network, PoorLink, Scenario, Streams};
 use crate::streams::Stream;
@@ -26,7 +26,7 @@ const BUFFER_BYTES: usize = 4 * 1024;
 /// The payload of one packet, in bytes. A rate-limited link delivers packet by packet.
 const PACKET_BYTES: u64 = 1_448;
 /// Most chunks of bytes in flight in one direction of a connection; reading pauses at the limit.
-const PIECES_MAX: usize = 256;
+const CHUNKS_IN_FLIGHT_MAX: usize = 256;
 /// How often a half-open stream checks whether the network was repaired.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Longest delay of a chunk of bytes, in microseconds. Later chunks wait behind it, even after the fault phase.
@@ -40,7 +40,7 @@ pub(super) fn needs_relays(scenario: &Scenario) -> bool {
 }
 
 /// Proxies connections from a node's public address to the node, for as long as its process runs.
-pub(super) async fn relay(port: Port, life: u64) {
+pub(super) async fn relay(port: MachineHandle, life: u64) {
     let listener =
         TcpListener::bind(address(port.node)).await.expect("the address is this machine's own");
     let seed = port.shared.lock().scenario.seed;
@@ -48,18 +48,28 @@ pub(super) async fn relay(port: Port, life: u64) {
     loop {
         let Ok((caller, from)) = listener.accept().await else { continue };
         // The task's error needs no handling: both ends see the connection close.
-        madsim_tokio::spawn(join(port.clone(), node_at(from.ip()), caller, connections.next_u64()));
+        madsim_tokio::spawn(proxy_connection(
+            port.clone(),
+            node_at(from.ip()),
+            caller,
+            connections.next_u64(),
+        ));
     }
 }
 
 /// Forwards bytes in both directions until one side or a fault closes the connection. `from` is `None` for a client.
-async fn join(port: Port, from: Option<u64>, caller: TcpStream, seed: u64) -> io::Result<()> {
-    let Port { ref shared, node } = port;
+async fn proxy_connection(
+    port: MachineHandle,
+    from: Option<u64>,
+    caller: TcpStream,
+    seed: u64,
+) -> io::Result<()> {
+    let MachineHandle { ref shared, node } = port;
     let caller_at = caller.peer_addr()?;
-    let callee = TcpStream::connect(address_behind(node)).await?;
+    let callee = TcpStream::connect(address_behind_proxy(node)).await?;
     // Flow control applies only to bytes that a node writes, as caller or as callee.
-    let written_there = from.map(|_| Reader::new(shared, caller_at));
-    let written_back = Some(Reader::new(shared, callee.local_addr()?));
+    let written_there = from.map(|_| WindowReader::new(shared, caller_at));
+    let written_back = Some(WindowReader::new(shared, callee.local_addr()?));
     let (from_caller, to_caller) = split(caller);
     let (from_callee, to_callee) = split(callee);
     let Scenario { streams, network, .. } = shared.lock().scenario.clone();
@@ -79,17 +89,17 @@ async fn join(port: Port, from: Option<u64>, caller: TcpStream, seed: u64) -> io
     let back = pipe("back", from.and_then(|from| network.poor_link(node, from)), written_back);
     select! {
         biased;
-        ended = there.pass_on(from_caller, to_callee) => ended,
-        ended = back.pass_on(from_callee, to_caller) => ended,
+        ended = there.forward(from_caller, to_callee) => ended,
+        ended = back.forward(from_callee, to_caller) => ended,
     }
 }
 
 /// One direction of a connection.
 struct Pipe {
     /// The node to which the proxy forwards.
-    port: Port,
+    port: MachineHandle,
     /// Opens the send window of the writing node as bytes are read.
-    reader: Option<Reader>,
+    reader: Option<WindowReader>,
     settings: Streams,
     network: Network,
     /// The extra latency and loss of this link, if it is worse than the others.
@@ -104,12 +114,12 @@ struct Pipe {
 
 impl Pipe {
     /// Bytes in flight still arrive after a normal close, but are dropped if a fault ends the connection.
-    async fn pass_on(
+    async fn forward(
         self,
         from: impl AsyncRead + Unpin,
         to: impl AsyncWrite + Unpin,
     ) -> io::Result<()> {
-        let (way, pieces) = mpsc::channel(PIECES_MAX);
+        let (way, pieces) = mpsc::channel(CHUNKS_IN_FLIGHT_MAX);
         try_join!(self.read(from, way), deliver(pieces, to)).map(|_| ())
     }
 
@@ -146,7 +156,7 @@ impl Pipe {
         let Some(link) = self.link else { return 0 };
         let world = &mut *self.port.shared.lock();
         let now_us = world.now_us();
-        self.wire.carry(now_us, link.busy_us(bytes as u64)).end - now_us + link.way_us()
+        self.wire.carry(now_us, link.busy_us(bytes as u64)).end - now_us + link.one_way_latency_us()
     }
 
     /// The delay of the next bytes. A retransmission after loss costs a round trip, doubled for each further one.
@@ -229,7 +239,7 @@ mod tests {
         Runtime::with_seed_and_config(1, madsim::Config::default()).block_on(async {
             let shared = Shared::new(scenario.clone(), Trace::hash_only());
             let mut pipe = Pipe {
-                port: Port { shared: shared.clone(), node: 1 },
+                port: MachineHandle { shared: shared.clone(), node: 1 },
                 reader: None,
                 settings: scenario.streams,
                 network: scenario.network,

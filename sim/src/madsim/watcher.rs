@@ -2,7 +2,7 @@
 //!
 //! Each incarnation of a node's process has its own observer. Next: `crate::oracle` for the rules.
 
-use super::machine::Seen;
+use super::machine::ObservedState;
 use super::work;
 use super::world::{Shared, World, kind};
 use crate::lockstep::clock::EPOCH_US;
@@ -14,8 +14,8 @@ use crate::oracle::timeliness::Turn;
 use crate::oracle::true_time::Moment;
 use crate::oracle::wake_ups::WakeUps;
 use crate::oracle::{Rule, Violation, quorums};
-use crate::real_nodes::ordinal;
-use crate::real_nodes::verdict::{Contents, LIST, browses};
+use crate::real_nodes::node_index;
+use crate::real_nodes::verdict::{Contents, LIST, browse_queries};
 use crate::trace::{NodeState as NodeNumbers, Party, Role, What, format};
 use engine::api::Request;
 use engine::engine::{RoleName, Status};
@@ -70,7 +70,7 @@ impl Watcher {
         }
     }
 
-    fn watch(
+    fn check_replica(
         &mut self,
         world: &mut World,
         now: Now,
@@ -97,7 +97,7 @@ impl Watcher {
                 |index| replica.term_at(index),
             )?;
         }
-        self.wake_ups.settle(now_us, replica, has_applied || replica.is_within_entry())?;
+        self.wake_ups.settle(now_us, replica, has_applied || replica.is_entry_partly_applied())?;
         let raft = replica.raft();
         let durable = raft.durable_index();
         world.machine(self.node.0).durable = (raft.term_at(durable), durable);
@@ -121,7 +121,7 @@ impl Watcher {
         let moment = Moment { at_us: now_us, truth, now, is_steady_sound, are_servers_sound };
         world.true_time.turned(&moment, replica)?;
         let life_of = |node: NodeId| {
-            let machine = &world.machines[ordinal(node.0)];
+            let machine = &world.machines[node_index(node.0)];
             (machine.is_alive() && !machine.is_stopping()).then_some(machine.life)
         };
         let turn = Turn { at_us: now_us, node: self.node, replica };
@@ -166,7 +166,7 @@ impl Watcher {
         }
     }
 
-    fn state(&mut self, is_healed: bool, status: &Status, machine: &Queues) -> Seen {
+    fn state(&mut self, is_healed: bool, status: &Status, machine: &Queues) -> ObservedState {
         let is_settled = is_healed && status.applied_index == status.last_index;
         let is_known =
             self.settled.as_ref().is_some_and(|(index, ..)| *index == status.applied_index);
@@ -185,7 +185,7 @@ impl Watcher {
             applied: status.applied_index,
             digest,
         };
-        Seen { state, contents }
+        ObservedState { state, contents }
     }
 
     /// Passes an outgoing message to the oracles.
@@ -327,8 +327,8 @@ impl Observer for Watcher {
         if let Some(words) = format::long_turn(units, work_us) {
             world.trace_step(Party::Node(self.node.0), || words);
         }
-        work::charge(&shared, &mut world, self.node.0, work_us);
-        let result = self.watch(&mut world, now, replica);
+        work::add_processing_time(&shared, &mut world, self.node.0, work_us);
+        let result = self.check_replica(&mut world, now, replica);
         world.judge(result);
         world.agreed = world.agreed.max(replica.agreement().level);
         let seen = self.state(world.is_healed, &replica.status(), replica.machine());
@@ -338,7 +338,7 @@ impl Observer for Watcher {
 
 /// Lists all queues and browses each.
 fn contents(machine: &Queues) -> Arc<Contents> {
-    let queries = [LIST].into_iter().chain(browses(&machine.query(&LIST.encode())));
+    let queries = [LIST].into_iter().chain(browse_queries(&machine.query(&LIST.encode())));
     let answered = queries.map(|query| {
         let mut reply = machine.query(&query.encode());
         Queues::tell(&mut reply);

@@ -15,7 +15,7 @@ use madsim::task::NodeId as Host;
 const PAUSE_US_MIN: u64 = 500;
 
 /// Adds `work_us` of processing time to the node whose task is running, and pauses it once enough has added up.
-pub(super) fn charge(shared: &Shared, world: &mut World, node: u64, work_us: u64) {
+pub(super) fn add_processing_time(shared: &Shared, world: &mut World, node: u64, work_us: u64) {
     let machine = world.machine(node);
     machine.work_owed_us += work_us;
     if machine.work_owed_us < PAUSE_US_MIN || std::mem::replace(&mut machine.is_working, true) {

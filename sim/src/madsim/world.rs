@@ -4,7 +4,7 @@
 //! which checks it.
 
 use super::calls::Call;
-use super::flow_control::Windows;
+use super::flow_control::SendWindows;
 use super::hosts::address;
 use super::machine::Machine;
 use crate::history::ChangeAnswer;
@@ -20,7 +20,7 @@ use crate::oracle::timeliness::Timeliness;
 use crate::oracle::true_time::TrueTime;
 use crate::oracle::{Rule, Violation};
 use crate::outcome::{Counts, Outcome, Verdict};
-use crate::real_nodes::{lock, ordinal};
+use crate::real_nodes::{lock, node_index};
 use crate::scenario::{Fault, Physics, Scenario};
 use crate::streams::Stream;
 use crate::trace::{Party, Sign, Step, Trace, What};
@@ -74,7 +74,7 @@ pub(super) struct World {
     pub(super) calls: Vec<Call>,
     pub(super) changes: Vec<ChangeAnswer>,
     pub(super) trace: Trace,
-    pub(super) windows: Windows,
+    pub(super) windows: SendWindows,
     /// The time servers, which all nodes query.
     pub(super) time_servers: TimeServers,
     /// The cluster's secret, if it is secured.
@@ -118,7 +118,7 @@ impl Shared {
             calls: Vec::new(),
             changes: Vec::new(),
             trace,
-            windows: Windows::default(),
+            windows: SendWindows::default(),
             time_servers,
             secret: None,
             has_gateways: false,
@@ -156,12 +156,12 @@ impl Shared {
 
 /// A process's access to its machine: clocks (in `process`), `disk`, and send windows (in `flow_control`).
 #[derive(Clone, Debug)]
-pub(super) struct Port {
+pub(super) struct MachineHandle {
     pub(super) shared: Shared,
     pub(super) node: u64,
 }
 
-impl Port {
+impl MachineHandle {
     /// Traces a fault on one of the node's connections.
     pub(super) fn trace_connection(&self, what: &str) {
         let mut world = self.shared.lock();
@@ -193,7 +193,7 @@ impl World {
 
     /// The machine of a node.
     pub(super) fn machine(&mut self, node: u64) -> &mut Machine {
-        &mut self.machines[ordinal(node)]
+        &mut self.machines[node_index(node)]
     }
 
     /// The highest cluster level (protocol version) that a node supports in the given incarnation. Runs with gateways
@@ -219,7 +219,7 @@ impl World {
     }
 
     /// Traces a major event of a node, if the trace has a reader.
-    pub(super) fn trace_sign(&mut self, node: u64, sign: Sign, words: &str) {
+    pub(super) fn trace_node_event(&mut self, node: u64, sign: Sign, words: &str) {
         self.trace_step(Party::Node(node), || What::Turn(sign, words.to_owned()));
     }
 
@@ -231,7 +231,7 @@ impl World {
     }
 
     /// Reports that a rule is violated now.
-    pub(super) fn violate(&mut self, rule: Rule, what: String) {
+    pub(super) fn report_violation(&mut self, rule: Rule, what: String) {
         self.judge(Err(Violation::new(rule, self.now_us(), what)));
     }
 
@@ -270,7 +270,11 @@ impl World {
                 installs: self.committed.installs(),
                 lives: self.machines.iter().map(|machine| machine.life).sum(),
                 damaged: self.machines.iter().filter(|machine| machine.is_struck).count() as u64,
-                excused: self.machines.iter().filter(|machine| machine.is_excused()).count() as u64,
+                excused: self
+                    .machines
+                    .iter()
+                    .filter(|machine| machine.refuses_damaged_disk())
+                    .count() as u64,
             },
             coverage: self
                 .timeliness

@@ -92,39 +92,45 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let directory = arguments.dir.clone().unwrap_or_else(|| workspace.join("target/mutants"));
     let mut mutants = arguments.choose(patch::catalogue(&workspace).map_err(say)?)?;
     // Group the mutants by kind of build.
-    mutants.sort_by_key(|mutant| kind_of(&mutant.finder));
+    mutants.sort_by_key(|mutant| build_kind(&mutant.finder));
     let scratch = Scratch::new(&workspace, &directory).map_err(say)?;
     scratch.restore().map_err(say)?;
     let controls = build_controls(&scratch, &mutants).map_err(say)?;
     let jobs = threads(arguments.jobs).max(1);
     let total = mutants.len();
     let (mut scores, mut needed, mut broken) = (Vec::new(), SeedsNeeded::new(), 0);
-    hunt_all(&scratch, mutants, jobs, arguments.effort(), |mutant, hunted| match hunted {
-        Ok((trials, shrunk)) => {
-            note_needed(&mut needed, &mutant.finder, &trials);
-            let score = Score::of(&mutant, &trials, shrunk);
-            if arguments.json {
-                print_line(&score.to_json().to_string());
+    search_all_mutants(
+        &scratch,
+        mutants,
+        jobs,
+        arguments.effort(),
+        |mutant, hunted| match hunted {
+            Ok((trials, shrunk)) => {
+                record_seeds_needed(&mut needed, &mutant.finder, &trials);
+                let score = Score::of(&mutant, &trials, shrunk);
+                if arguments.json {
+                    print_line(&score.to_json().to_string());
+                }
+                eprintln!("[{}/{total}] {}", scores.len() + broken + 1, progress(&score));
+                scores.push(score);
             }
-            eprintln!("[{}/{total}] {}", scores.len() + broken + 1, progress(&score));
-            scores.push(score);
-        }
-        Err(error) => {
-            broken += 1;
-            if arguments.json {
-                print_line(&score::not_tried(&mutant, &error).to_string());
+            Err(error) => {
+                broken += 1;
+                if arguments.json {
+                    print_line(&score::not_tried(&mutant, &error).to_string());
+                }
+                eprintln!("[{}/{total}] error: {error}", scores.len() + broken);
             }
-            eprintln!("[{}/{total}] error: {error}", scores.len() + broken);
-        }
-    });
+        },
+    );
     let failed = run_controls(&controls, &needed, jobs).map_err(say)?;
     scores.sort_by(|a, b| a.mutant.cmp(&b.mutant));
-    print_end(arguments, &scores, broken, &failed);
+    print_summary(arguments, &scores, broken, &failed);
     let are_found = scores.iter().all(Score::is_found);
     Ok(are_found && broken == 0 && failed.is_empty())
 }
 
-fn kind_of(finder: &Finder) -> u8 {
+fn build_kind(finder: &Finder) -> u8 {
     match finder {
         Finder::Lockstep | Finder::Check(_) => 0,
         Finder::Madsim | Finder::Gateway => 1,
@@ -132,7 +138,7 @@ fn kind_of(finder: &Finder) -> u8 {
     }
 }
 
-fn product_of(finder: &Finder) -> Product<'_> {
+fn build_target_for(finder: &Finder) -> Product<'_> {
     match finder {
         Finder::Lockstep | Finder::Check(_) => Product::Sim,
         Finder::Madsim | Finder::Gateway => Product::SimWithMadsim,
@@ -141,10 +147,10 @@ fn product_of(finder: &Finder) -> Product<'_> {
 }
 
 /// The unpatched control build for each detection method.
-type Controls = Vec<(Finder, PathBuf)>;
+type ControlBuilds = Vec<(Finder, PathBuf)>;
 
-fn build_controls(scratch: &Scratch, mutants: &[Mutant]) -> Result<Controls, Error> {
-    let mut controls = Controls::new();
+fn build_controls(scratch: &Scratch, mutants: &[Mutant]) -> Result<ControlBuilds, Error> {
+    let mut controls = ControlBuilds::new();
     for Mutant { finder, .. } in mutants {
         // The model check needs no control build: the suite `model_check` already shows that no profile fails
         // unpatched.
@@ -153,22 +159,22 @@ fn build_controls(scratch: &Scratch, mutants: &[Mutant]) -> Result<Controls, Err
         }
         eprintln!("building what nothing is planted into, for {}", finder.name());
         let name = format!("control-{}", finder.name().replace(' ', "-"));
-        let program = scratch.build(&name, product_of(finder))?;
+        let program = scratch.build(&name, build_target_for(finder))?;
         controls.push((finder.clone(), program));
     }
     Ok(controls)
 }
 
 /// Applies the mutant's patch to the scratch copy, builds it, and returns the program's path.
-fn plant(scratch: &Scratch, mutant: &Mutant) -> Result<PathBuf, Error> {
+fn build_mutant(scratch: &Scratch, mutant: &Mutant) -> Result<PathBuf, Error> {
     scratch.restore()?;
     scratch.apply(mutant)?;
-    scratch.build(&mutant.name, product_of(&mutant.finder))
+    scratch.build(&mutant.name, build_target_for(&mutant.finder))
 }
 
 /// Builds the mutants in sequence while `jobs` threads search the finished builds for their bugs. Passes each result to
 /// `take` as soon as it is ready.
-fn hunt_all(
+fn search_all_mutants(
     scratch: &Scratch,
     mutants: Vec<Mutant>,
     jobs: usize,
@@ -183,7 +189,7 @@ fn hunt_all(
         let failures = sender.clone();
         scope.spawn(move || {
             for mutant in mutants {
-                let sent = match plant(scratch, &mutant) {
+                let sent = match build_mutant(scratch, &mutant) {
                     Ok(program) => ready.send((mutant, program)).is_ok(),
                     Err(error) => failures.send((mutant, Err(error))).is_ok(),
                 };
@@ -198,7 +204,7 @@ fn hunt_all(
                 loop {
                     let next = waiting.lock().expect("the lock is not poisoned").recv();
                     let Ok((mutant, program)) = next else { break };
-                    let hunted = hunt_one(&mutant.finder, &program, effort);
+                    let hunted = search_mutant(&mutant.finder, &program, effort);
                     let _ = std::fs::remove_file(&program);
                     if sender.send((mutant, hunted)).is_err() {
                         break;
@@ -211,7 +217,7 @@ fn hunt_all(
     });
 }
 
-fn hunt_one(finder: &Finder, program: &Path, effort: Effort) -> SearchResult {
+fn search_mutant(finder: &Finder, program: &Path, effort: Effort) -> SearchResult {
     let starts = if finder.has_seeds() { effort.starts } else { 1 };
     let search = |ordinal| hunt::search(program, finder, hunt::start(ordinal), effort.seeds_max);
     let trials = (0..starts).map(search).collect::<Result<Vec<Trial>, Error>>()?;
@@ -223,10 +229,10 @@ fn hunt_one(finder: &Finder, program: &Path, effort: Effort) -> SearchResult {
 /// The most seeds that a successful search needed, by kind of build and starting seed.
 type SeedsNeeded = BTreeMap<(u8, u64), u64>;
 
-fn note_needed(needed: &mut SeedsNeeded, finder: &Finder, trials: &[Trial]) {
+fn record_seeds_needed(needed: &mut SeedsNeeded, finder: &Finder, trials: &[Trial]) {
     for trial in trials.iter().filter(|trial| trial.oracle.is_some()) {
         if let Some(seeds) = trial.seeds {
-            let most = needed.entry((kind_of(finder), trial.start)).or_default();
+            let most = needed.entry((build_kind(finder), trial.start)).or_default();
             *most = seeds.max(*most);
         }
     }
@@ -235,14 +241,14 @@ fn note_needed(needed: &mut SeedsNeeded, finder: &Finder, trials: &[Trial]) {
 /// Runs the seeds that found bugs, those before them, and all test suites on the unpatched programs, and returns the
 /// names of the failures.
 fn run_controls(
-    controls: &Controls,
+    controls: &ControlBuilds,
     needed: &SeedsNeeded,
     jobs: usize,
 ) -> Result<Vec<String>, Error> {
     let work: Vec<_> = controls
         .iter()
         .flat_map(|(finder, program)| {
-            let of_world = needed.iter().filter(|((kind, _), _)| *kind == kind_of(finder));
+            let of_world = needed.iter().filter(|((kind, _), _)| *kind == build_kind(finder));
             let ranges = of_world.map(move |((_, start), seeds)| (finder, program, *start, *seeds));
             let suite = (!finder.has_seeds()).then_some((finder, program, 0, 0));
             ranges.chain(suite)
@@ -286,7 +292,7 @@ fn progress(score: &Score) -> String {
     format!("{mutant}: {oracle}{seeds}, {cpu_s:.2} CPU s, {found} of {trials} searches ({finder})")
 }
 
-fn print_end(arguments: &Arguments, scores: &[Score], broken: usize, failed: &[String]) {
+fn print_summary(arguments: &Arguments, scores: &[Score], broken: usize, failed: &[String]) {
     let mut summary = score::summary(scores);
     summary["errors"] = broken.into();
     summary["control_failed"] = failed.into();

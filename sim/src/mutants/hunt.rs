@@ -97,7 +97,7 @@ impl Child {
     /// Classifies a child that ended early without naming a broken rule. An abort counts as finding the bug, and
     /// hitting the CPU limit as not finding it. Any other exit means that the search did not run, and is reported as
     /// the error `what`.
-    fn ended_early(&self, what: String) -> Result<Option<String>, Error> {
+    fn classify_early_exit(&self, what: String) -> Result<Option<String>, Error> {
         match self.status.map(|status| status - 128) {
             Some(SIGKILL | SIGXCPU) => Ok(None),
             Some(SIGILL | SIGABRT | SIGSEGV) => Ok(Some("abort".to_owned())),
@@ -136,8 +136,8 @@ pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Re
             // Keep the property's name and drop the reference after it.
             let mut oracle = property.map(|it| it.split(':').next().unwrap_or(it).to_owned());
             if oracle.is_none() && child.status != Some(0) {
-                oracle =
-                    child.ended_early(format!("{} did not end its check", program.display()))?;
+                oracle = child
+                    .classify_early_exit(format!("{} did not end its check", program.display()))?;
             }
             Ok(Trial { start, oracle, seeds: None, cpu_s: child.cpu_s })
         }
@@ -167,7 +167,8 @@ fn sweep(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Result<
     let mut oracle = failed.as_ref().map(|line| line["oracle"].as_str().unwrap_or("?").to_owned());
     let mut run = child.json().filter(|line| line["verdict"].is_string()).count() as u64;
     if oracle.is_none() && run < seeds_max {
-        oracle = child.ended_early(format!("{} ran {run} seeds of {seeds}", program.display()))?;
+        oracle = child
+            .classify_early_exit(format!("{} ran {run} seeds of {seeds}", program.display()))?;
         // Also count the seed that aborted, which printed no result line.
         run += u64::from(oracle.is_some());
     }

@@ -5,7 +5,7 @@
 use super::Error;
 use super::hunt::Trial;
 use super::patch::Mutant;
-use crate::terminal::hundredths;
+use crate::terminal::round_to_hundredths;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -70,7 +70,7 @@ impl Score {
             "found": self.is_found(),
             "oracle": self.oracle,
             "seeds_to_find": self.seeds,
-            "cpu_s_to_find": self.cpu_s.map(hundredths),
+            "cpu_s_to_find": self.cpu_s.map(round_to_hundredths),
             "shrunk_events": self.shrunk_events,
             "finder": self.finder,
             "searches": self.trials,

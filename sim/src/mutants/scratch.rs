@@ -41,7 +41,7 @@ pub fn workspace() -> Result<PathBuf, Error> {
     let output = run(git.args(["rev-parse", "--show-toplevel"]), "git")?;
     if !output.status.success() {
         let what = "run this inside a git checkout of the workspace".to_owned();
-        return Err(Error::Program { what, output: printed(&output) });
+        return Err(Error::Program { what, output: output_tail(&output) });
     }
     Ok(PathBuf::from(String::from_utf8_lossy(&output.stdout).trim()))
 }
@@ -51,7 +51,7 @@ fn run(command: &mut Command, name: &str) -> Result<Output, Error> {
 }
 
 /// The last lines of a program's standard output and standard error.
-fn printed(output: &Output) -> String {
+fn output_tail(output: &Output) -> String {
     const LINES_MAX: usize = 40;
     let text = [&output.stdout[..], &output.stderr[..]].concat();
     let text = String::from_utf8_lossy(&text).into_owned();
@@ -144,7 +144,7 @@ impl Scratch {
         if output.status.success() {
             return Ok(());
         }
-        Err(Error::Apply { name: mutant.name.clone(), output: printed(&output) })
+        Err(Error::Apply { name: mutant.name.clone(), output: output_tail(&output) })
     }
 
     /// Builds the copy and saves the program under its own name, so that the next build does not overwrite it.
@@ -185,7 +185,7 @@ impl Scratch {
         let built = executable(&String::from_utf8_lossy(&output.stdout));
         let Some(built) = built else {
             let what = format!("cargo named no program for {name}");
-            return Err(Error::Program { what, output: printed(&output) });
+            return Err(Error::Program { what, output: output_tail(&output) });
         };
         // The name of a unit-test suite contains a slash.
         let kept = self.directory.join("bin").join(name.replace('/', "-"));

@@ -34,7 +34,7 @@ impl SentCommands {
     }
 
     /// Indexes the operations invoked since the last call.
-    pub(super) fn learn(&mut self, history: &History) {
+    pub(super) fn index_new_commands(&mut self, history: &History) {
         for (id, operation) in history.operations.iter().enumerate().skip(self.seen) {
             let Some((session, sequence)) = operation.command else { continue };
             let asked = self.sessions.entry(session).or_default();
@@ -102,7 +102,8 @@ impl SentCommands {
         if let Command::Send { messages } = command {
             let mut rest = bytes.strip_prefix(&*self.empty_send);
             return messages.iter().all(|message| {
-                rest = rest.and_then(|rest| strip_encoded_message(message, rest, &mut self.encoded));
+                rest =
+                    rest.and_then(|rest| strip_encoded_message(message, rest, &mut self.encoded));
                 rest.is_some()
             }) && rest.is_some_and(<[u8]>::is_empty);
         }
@@ -114,7 +115,11 @@ impl SentCommands {
 
 /// Strips the length-prefixed encoding of `message` from the start of `bytes`; `None` if it differs. The body is
 /// compared in place; `head` is a scratch buffer for the fields before it.
-fn strip_encoded_message<'b>(message: &Message, bytes: &'b [u8], head: &mut Vec<u8>) -> Option<&'b [u8]> {
+fn strip_encoded_message<'b>(
+    message: &Message,
+    bytes: &'b [u8],
+    head: &mut Vec<u8>,
+) -> Option<&'b [u8]> {
     let (len, rest) = bytes.split_first_chunk()?;
     let (encoded, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
     let Message { id, from, to, sent_at, headers, body } = message;
@@ -145,7 +150,7 @@ mod tests {
             let (mut history, mut asked) = (History::default(), SentCommands::new());
             let name = (SessionId(1), Sequence(1));
             history.invoke(0, 1, Some(name), Action::Command(sent.clone()));
-            asked.learn(&history);
+            asked.index_new_commands(&history);
             let mut bytes = Vec::new();
             held.encode_into(&mut bytes);
             let found = asked.command(&history, LogIndex(2), name, &bytes);

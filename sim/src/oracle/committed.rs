@@ -52,11 +52,11 @@ impl Committed {
             let is_same =
                 || entry.stamp == record.hlc() && are_equal(&entry.payload, record.payload());
             let is_right = entry.term != term || is_same();
-            return if is_right { Ok(()) } else { Err(mismatch(at_us, index, term)) };
+            return if is_right { Ok(()) } else { Err(log_matching_violation(at_us, index, term)) };
         }
         match self.records.get(&(index, term)) {
             Some(known) if are_equal(known.bytes(), record.bytes()) => Ok(()),
-            Some(_) => Err(mismatch(at_us, index, term)),
+            Some(_) => Err(log_matching_violation(at_us, index, term)),
             None => {
                 self.records.insert((index, term), record.clone());
                 Ok(())
@@ -65,7 +65,7 @@ impl Committed {
     }
 
     /// Whether `bytes` share their memory with a known record, and so need not be verified again.
-    fn holds(&self, index: LogIndex, term: Term, bytes: &[u8]) -> bool {
+    fn shares_known_payload(&self, index: LogIndex, term: Term, bytes: &[u8]) -> bool {
         let committed = self.log.entry(index).filter(|entry| entry.term == term);
         let known = match committed {
             Some(entry) => Some(&entry.payload[..]),
@@ -89,7 +89,7 @@ impl Committed {
             let DiskOp::Write { parts, .. } = op else { continue };
             for part in parts {
                 if let Some((index, term)) = Record::peek_entry(part)
-                    && self.holds(index, term, part)
+                    && self.shares_known_payload(index, term, part)
                 {
                     on_record(index, term);
                 } else if let Ok(record) = Record::take(seed, &mut part.clone()) {
@@ -215,7 +215,7 @@ fn payload_len(record: &Record) -> u32 {
     u32::try_from(record.payload().len()).expect("payloads are bounded by 32 bits")
 }
 
-fn mismatch(at_us: u64, index: LogIndex, term: Term) -> Violation {
+fn log_matching_violation(at_us: u64, index: LogIndex, term: Term) -> Violation {
     let explanation = format!("two different records have index {index} and term {term}");
     Violation::new(Rule::LogMatching, at_us, explanation)
 }

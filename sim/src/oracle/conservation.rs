@@ -4,10 +4,10 @@
 //!
 //! The reference model and the engine could both lose the same message. So this rule takes from the model only what has
 //! happened to each message, keeps its own ledger, and demands a reason for every removal. The other rules check the
-//! nodes against that model. Below [`LEVEL_CALLS`](engine::agreement::LEVEL_CALLS) any exceeded limit justifies a
+//! nodes against that model. Below [`LEVEL_IDEMPOTENT_CALLS`](engine::agreement::LEVEL_CALLS) any exceeded limit justifies a
 //! removal, so that old logs replay as they were applied. Next: `replay`, the caller.
 
-use super::queues::{Departure, Fact, QueueModel, REORDER_PREFIX};
+use super::queues::{Departure, MessageChange, QueueModel, REORDER_PREFIX};
 use super::{Rule, Violation};
 use crate::envelope;
 use engine::hlc::Hlc;
@@ -27,7 +27,7 @@ enum State {
 
 /// The ledger's record of a message that is in a queue.
 #[derive(Clone, Debug)]
-struct Account {
+struct LedgerEntry {
     seat: ArrivalKey,
     state: State,
     /// The log time and the entry at which it arrived in its queue.
@@ -43,7 +43,7 @@ struct Account {
 /// An independent record of the messages in all queues.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Ledger {
-    accounts: BTreeMap<Position, Account>,
+    accounts: BTreeMap<Position, LedgerEntry>,
     /// The sort keys of the messages that are leased or delayed.
     held: BTreeSet<ArrivalKey>,
     /// Available messages that have not been deliverable yet, because of a pause or an earlier message of their group.
@@ -64,7 +64,7 @@ impl Ledger {
 
     /// Records the model's changes to messages since the last call. `cause` is the command that made them, with its
     /// reply; `None` if the passing of time made them.
-    pub(super) fn book(
+    pub(super) fn record_changes(
         &mut self,
         model: &mut QueueModel,
         cause: Option<(&Command, &Reply)>,
@@ -72,44 +72,58 @@ impl Ledger {
         self.step += 1;
         let facts = model.take_journal();
         let is_booked = |sent: &Sent| facts.iter().any(|(it, _)| *it == sent.receipt.position);
-        let stored = cause.map_or_else(Vec::new, |(_, reply)| sent(reply));
+        let stored = cause.map_or_else(Vec::new, |(_, reply)| send_results(reply));
         if let Some(sent) = stored.iter().find(|sent| !sent.duplicate && !is_booked(sent)) {
-            return Err(self.broken(sent.receipt.position, "was acknowledged and came to no queue"));
+            return Err(
+                self.violation_for(sent.receipt.position, "was acknowledged and came to no queue")
+            );
         }
         let removal = cause.and_then(|(command, reply)| Removal::of(command, reply));
         for (position, fact) in facts {
-            let account = self.close(position);
+            let account = self.remove_entry(position);
             let account = match (fact, account) {
-                (Fact::Arrived { queue, group }, _) => self.open(queue, group),
-                (_, None) => return Err(self.broken(position, "changed, and is in no queue")),
-                (Fact::Leased, Some(it)) => {
-                    Account { state: State::Leased, offered: it.offered.or(Some(self.now)), ..it }
+                (MessageChange::Arrived { queue, group }, _) => self.open(queue, group),
+                (_, None) => {
+                    return Err(self.violation_for(position, "changed, and is in no queue"));
                 }
-                (Fact::Delayed, Some(it)) => Account { state: State::Delayed, offered: None, ..it },
-                (Fact::Freed, Some(it)) if it.state == State::Available => {
-                    Account { freed: Some((self.step, it.state)), ..it }
+                (MessageChange::Leased, Some(it)) => LedgerEntry {
+                    state: State::Leased,
+                    offered: it.offered.or(Some(self.now)),
+                    ..it
+                },
+                (MessageChange::Delayed, Some(it)) => {
+                    LedgerEntry { state: State::Delayed, offered: None, ..it }
                 }
-                (Fact::Freed, Some(it)) => {
+                (MessageChange::Freed, Some(it)) if it.state == State::Available => {
+                    LedgerEntry { freed: Some((self.step, it.state)), ..it }
+                }
+                (MessageChange::Freed, Some(it)) => {
                     let freed = Some((self.step, it.state));
-                    Account { state: State::Available, available_since: self.now, freed, ..it }
+                    LedgerEntry { state: State::Available, available_since: self.now, freed, ..it }
                 }
-                (Fact::Departed(departure), Some(it)) => {
-                    if !removal.as_ref().is_some_and(|by| by.takes(position, &it, &departure)) {
+                (MessageChange::Departed(departure), Some(it)) => {
+                    if !removal
+                        .as_ref()
+                        .is_some_and(|by| by.covers_message(position, &it, &departure))
+                    {
                         self.check_limits(&it, &departure).map_err(|why| {
-                            self.broken(position, &format!("left {:?} {why}", departure.queue))
+                            self.violation_for(
+                                position,
+                                &format!("left {:?} {why}", departure.queue),
+                            )
                         })?;
                     }
                     continue;
                 }
             };
-            self.enter(position, account);
+            self.insert_entry(position, account);
         }
         Ok(())
     }
 
     /// Notes which messages are deliverable now, and checks that no message has vanished.
     pub(super) fn end_entry(&mut self, model: &mut QueueModel) -> Result<(), Violation> {
-        self.book(model, None)?;
+        self.record_changes(model, None)?;
         let Self { accounts, held, unoffered, now, .. } = self;
         unoffered.retain(|position| {
             let account = accounts.get_mut(position).expect("it has an account");
@@ -121,12 +135,12 @@ impl Ledger {
             is_withheld
         });
         if model.has_calls() && !core::mem::replace(&mut self.has_calls, true) {
-            // Before `LEVEL_CALLS`, every age counted from the message's arrival.
+            // Before `LEVEL_IDEMPOTENT_CALLS`, every age counted from the message's arrival.
             for account in self.accounts.values_mut().filter(|it| it.offered.is_some()) {
                 account.offered = Some(account.arrived.0);
             }
         }
-        let (booked, there) = (self.accounts.len() as u64, model.waiting());
+        let (booked, there) = (self.accounts.len() as u64, model.message_count());
         if booked == there {
             return Ok(());
         }
@@ -137,9 +151,9 @@ impl Ledger {
         Err(Violation::new(Rule::NothingLost, 0, explanation))
     }
 
-    fn open(&mut self, queue: usize, group: Option<String>) -> Account {
+    fn open(&mut self, queue: usize, group: Option<String>) -> LedgerEntry {
         self.arrivals += 1;
-        Account {
+        LedgerEntry {
             seat: (queue, group, self.arrivals),
             state: State::Available,
             arrived: (self.now, self.index),
@@ -149,7 +163,7 @@ impl Ledger {
         }
     }
 
-    fn enter(&mut self, position: Position, account: Account) {
+    fn insert_entry(&mut self, position: Position, account: LedgerEntry) {
         if account.state != State::Available {
             self.held.insert(account.seat.clone());
         } else if account.offered.is_none() {
@@ -158,7 +172,7 @@ impl Ledger {
         self.accounts.insert(position, account);
     }
 
-    fn close(&mut self, position: Position) -> Option<Account> {
+    fn remove_entry(&mut self, position: Position) -> Option<LedgerEntry> {
         let account = self.accounts.remove(&position)?;
         self.held.remove(&account.seat);
         self.unoffered.remove(&position);
@@ -166,7 +180,7 @@ impl Ledger {
     }
 
     /// Checks that a limit of the queue justifies removing the message; the error says why not.
-    fn check_limits(&self, account: &Account, departure: &Departure) -> Result<(), String> {
+    fn check_limits(&self, account: &LedgerEntry, departure: &Departure) -> Result<(), String> {
         let Departure { limits, available, bytes, deliveries, is_grouped, .. } = departure;
         let just_freed = account.freed.filter(|(step, _)| *step == self.step).map(|(_, from)| from);
         let is_spent = limits.max_deliveries.is_some_and(|max| *deliveries >= max);
@@ -180,7 +194,7 @@ impl Ledger {
         if is_over(limits.max_messages, available) || is_over(limits.max_bytes, bytes) {
             // A full queue must drop something, but not a message whose delay has just ended while others have waited
             // longer.
-            let has_had_longer = |it: &Account| {
+            let has_had_longer = |it: &LedgerEntry| {
                 let is_here = it.seat.0 == account.seat.0 && it.state == State::Available;
                 is_here && it.available_since < self.now
             };
@@ -208,14 +222,14 @@ impl Ledger {
         }
     }
 
-    fn broken(&self, position: Position, what: &str) -> Violation {
+    fn violation_for(&self, position: Position, what: &str) -> Violation {
         let explanation =
             format!("conservation: in entry {} the message at {position} {what}", self.index);
         Violation::new(Rule::NothingLost, 0, explanation)
     }
 }
 
-fn sent(reply: &Reply) -> Vec<Sent> {
+fn send_results(reply: &Reply) -> Vec<Sent> {
     match (reply, Outcome::of(reply)) {
         (Reply::SentOne(sent), _) => vec![*sent],
         (Reply::SentMany(all), _) => all.clone(),
@@ -268,7 +282,12 @@ impl<'a> Removal<'a> {
         })
     }
 
-    fn takes(&self, position: Position, account: &Account, departure: &Departure) -> bool {
+    fn covers_message(
+        &self,
+        position: Position,
+        account: &LedgerEntry,
+        departure: &Departure,
+    ) -> bool {
         let is_in = |queue: &str| {
             departure.queue == queue || departure.queue.strip_prefix(REORDER_PREFIX) == Some(queue)
         };

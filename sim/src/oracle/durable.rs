@@ -22,7 +22,7 @@ impl Durable {
     /// Starts over with the entries that recovery found.
     pub fn recovered(&mut self, entries: impl Iterator<Item = (LogIndex, Term)>) {
         *self = Self::default();
-        entries.for_each(|(index, term)| self.put(index, term));
+        entries.for_each(|(index, term)| self.mark_durable(index, term));
     }
 
     /// Notes that the write of a log record starts at `now`.
@@ -42,26 +42,26 @@ impl Durable {
     /// Marks all pending records as synced.
     pub fn synced(&mut self) {
         let mut under_way = std::mem::take(&mut self.under_way);
-        under_way.drain(..).for_each(|(index, term)| self.put(index, term));
+        under_way.drain(..).for_each(|(index, term)| self.mark_durable(index, term));
         self.under_way = under_way;
     }
 
     /// Whether the log on the disk has this entry.
     #[must_use]
     pub fn holds(&self, index: LogIndex, term: Term) -> bool {
-        self.terms.get(at(index)) == Some(&term)
+        self.terms.get(vec_index(index)) == Some(&term)
     }
 
     /// Marks an entry as durable. A record that conflicts with the stored one truncates the log at its index.
-    fn put(&mut self, index: LogIndex, term: Term) {
+    fn mark_durable(&mut self, index: LogIndex, term: Term) {
         if !self.holds(index, term) {
-            self.terms.resize(at(index), Term::ZERO);
+            self.terms.resize(vec_index(index), Term::ZERO);
             self.terms.push(term);
         }
     }
 }
 
-fn at(index: LogIndex) -> usize {
+fn vec_index(index: LogIndex) -> usize {
     usize::try_from(index.0).expect("simulated logs are short")
 }
 

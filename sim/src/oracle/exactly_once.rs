@@ -17,7 +17,7 @@ pub fn check(history: &History, dedup_window_millis: u64) -> Result<(), Violatio
     let mut by_position = table(history);
     check_sends(history, dedup_window_millis, &mut by_position)?;
     by_position.clear();
-    check_takes(history, &mut by_position)
+    check_removed_once(history, &mut by_position)
 }
 
 /// At most one send per position is reported as new, and each id has one receipt.
@@ -43,11 +43,11 @@ fn check_sends<'h>(
         }
     }
     // Usually every id has only one receipt, and then the check that sorts the sends can be skipped.
-    if repeated.is_empty() { Ok(()) } else { check_repeated(history, window_millis, &repeated) }
+    if repeated.is_empty() { Ok(()) } else { check_repeated_ids(history, window_millis, &repeated) }
 }
 
 /// Receipts of one id from one queue must be equal unless they are further apart than the deduplication window.
-fn check_repeated(
+fn check_repeated_ids(
     history: &History,
     window_millis: u64,
     repeated: &BTreeSet<MessageId>,
@@ -105,12 +105,12 @@ fn sends(history: &History) -> impl Iterator<Item = Send<'_>> {
 
 /// A message that was taken, or whose acknowledgement was confirmed, has left its queue: no other command may take or
 /// acknowledge it, or receive it later.
-fn check_takes<'h>(
+fn check_removed_once<'h>(
     history: &'h History,
     left: &mut Table<Position, &'h Operation>,
 ) -> Result<(), Violation> {
     for operation in history.operations.iter().filter(|operation| operation.command.is_some()) {
-        for position in removed(operation) {
+        for position in removed_positions(operation) {
             match left.insert(position, operation) {
                 Some(before) if before.command != operation.command => {
                     let explanation = format!(
@@ -146,7 +146,7 @@ fn check_takes<'h>(
 }
 
 /// The messages that an operation is known to have removed from their queues.
-fn removed(operation: &Operation) -> impl Iterator<Item = Position> {
+fn removed_positions(operation: &Operation) -> impl Iterator<Item = Position> {
     let (taken, held, settled): (&[Delivered], &[LeaseRef], &[bool]) =
         match (&operation.action, operation.reply()) {
             (

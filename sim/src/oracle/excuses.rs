@@ -50,7 +50,7 @@ impl Excuse {
             StorageError::MissingSnapshot { .. } => (has_lost(is_snapshot), Self::FilesLost),
             StorageError::SnapshotDamaged { file, .. } => (suffered(file), Self::SnapshotDamaged),
             StorageError::Damaged { file, damage, .. } => {
-                (suffered(file) || follows_damage(*file, *damage, disk), Self::LogDamaged)
+                (suffered(file) || follows_damaged_segment(*file, *damage, disk), Self::LogDamaged)
             }
             StorageError::Unreadable { file, .. } => (suffered(file), Self::LogDamaged),
             // Disk damage cannot cause these errors: checksums distinguish damage from data of other nodes and newer
@@ -72,7 +72,7 @@ fn is_injected(error: &DiskError, disk: &SimDisk) -> bool {
 }
 
 /// Whether a segment is intact, but does not continue the log because an earlier segment is damaged.
-fn follows_damage(file: FileName, damage: Damage, disk: &SimDisk) -> bool {
+fn follows_damaged_segment(file: FileName, damage: Damage, disk: &SimDisk) -> bool {
     let FileName::Segment(number) = file else { return false };
     let is_before = |other: &FileName| matches!(other, FileName::Segment(n) if *n < number);
     matches!(damage, Damage::Chain { .. } | Damage::MissingSegment)

@@ -4,14 +4,14 @@
 //! groups or delays. It checks only messages whose send was answered, and stops once a redrive may have moved old
 //! messages back.
 
-use super::seen::{Delivery, Seen, Span, broken, list_of};
+use super::seen::{ClientObservations, Delivery, Span, get_or_insert_list, violation_between};
 use super::{Rule, Violation};
 use engine::queue::Action;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks all queues but those that are ordered `by_sent_at`. `redriven_us` has the result of [`redriven_us`].
 pub(super) fn check(
-    seen: &Seen,
+    seen: &ClientObservations,
     by_sent_at: &BTreeSet<&str>,
     redriven_us: &BTreeMap<&str, u64>,
 ) -> Result<(), Violation> {
@@ -23,7 +23,8 @@ pub(super) fn check(
             && !by_sent_at.contains(queue)
             && redriven_us.get(queue).is_none_or(|us| delivery.span.replied_us < *us)
         {
-            list_of(&mut groups, (queue, &sending.options.group)).insert(position, ordinal);
+            get_or_insert_list(&mut groups, (queue, &sending.options.group))
+                .insert(position, ordinal);
         }
     }
     for ((queue, group), firsts) in groups {
@@ -31,13 +32,15 @@ pub(super) fn check(
         let mut later: Option<[usize; 2]> = None;
         for (&position, &ordinal) in firsts.iter().rev() {
             for other in later.into_iter().flatten() {
-                let Some(span) = overtaken(seen, ordinal, other, group.is_some()) else { continue };
+                let Some(span) = proof_of_overtaking(seen, ordinal, other, group.is_some()) else {
+                    continue;
+                };
                 let Delivery { held, span: other, .. } = seen.deliveries[other];
                 let explanation = format!(
                     "order within a group: {queue} delivered {} of group {group:?} while {position} waited or was held",
                     held.position
                 );
-                return broken(Rule::QueueOrder, [other, span], explanation);
+                return violation_between(Rule::QueueOrder, [other, span], explanation);
             }
             let replied_us = |ordinal: &usize| seen.deliveries[*ordinal].span.replied_us;
             let first = later.map_or(ordinal, |[_, first]| first);
@@ -49,7 +52,12 @@ pub(super) fn check(
 
 /// A request which proves that delivery `late` overtook `early`, the delivery of an earlier message; `None` if there is
 /// none.
-fn overtaken(seen: &Seen, early: usize, late: usize, is_grouped: bool) -> Option<Span> {
+fn proof_of_overtaking(
+    seen: &ClientObservations,
+    early: usize,
+    late: usize,
+    is_grouped: bool,
+) -> Option<Span> {
     let (Delivery { span, held, .. }, other) =
         (&seen.deliveries[early], seen.deliveries[late].span);
     if span.id == other.id {
@@ -61,7 +69,10 @@ fn overtaken(seen: &Seen, early: usize, late: usize, is_grouped: bool) -> Option
 
 /// For each queue, the earliest time at which a redrive may have moved messages into it. `origins` are the queues that
 /// have dead-letter queues.
-pub(super) fn redriven_us<'a>(seen: &'a Seen, mut origins: Vec<&'a str>) -> BTreeMap<&'a str, u64> {
+pub(super) fn redriven_us<'a>(
+    seen: &'a ClientObservations,
+    mut origins: Vec<&'a str>,
+) -> BTreeMap<&'a str, u64> {
     let redrives = seen.changes.iter().filter_map(|(span, it)| match &it.action {
         Action::StartRedrive { to, .. } => Some((span.invoked_us, &*it.queue, to.as_deref())),
         _ => None,

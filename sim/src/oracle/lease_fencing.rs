@@ -37,7 +37,7 @@ pub fn check(history: &History) -> Result<(), Violation> {
     }
     leases.sort_by_key(|(position, token, _)| (*position, *token));
     for operation in &history.operations {
-        for held in settled(operation) {
+        for held in settled_leases(operation) {
             let name = (held.position, held.token);
             let later = leases.partition_point(|(position, token, _)| (*position, *token) <= name);
             let mut later = leases[later..].iter().take_while(|lease| lease.0 == held.position);
@@ -59,7 +59,7 @@ pub fn check(history: &History) -> Result<(), Violation> {
 }
 
 /// The leases that an operation settled successfully.
-fn settled(operation: &Operation) -> impl Iterator<Item = &LeaseRef> {
+fn settled_leases(operation: &Operation) -> impl Iterator<Item = &LeaseRef> {
     let held: &[LeaseRef] = match &operation.action {
         Action::Command(
             Command::Acknowledge { held, .. }

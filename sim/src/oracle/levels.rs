@@ -7,7 +7,7 @@
 use super::{Rule, Violation};
 use engine::access::Decided;
 use engine::agreement::{
-    Agreement, LEVEL_ACCESS, LEVEL_MIN, LEVEL_PAGES, LEVEL_TIME, LEVEL_TIMELINE,
+    Agreement, LEVEL_ACCESS, LEVEL_MIN, LEVEL_PAGE_CHECKSUMS, LEVEL_TIME, LEVEL_TIMELINE,
 };
 use engine::ids::NodeId;
 use engine::record::Record;
@@ -16,11 +16,11 @@ use engine::timekeeping::{StampBound, TimeChange};
 /// The lowest feature level at which a build can apply this record.
 #[must_use]
 pub fn needed(record: &Record) -> u16 {
-    let of_form = if record.is_paged() { LEVEL_PAGES } else { LEVEL_MIN };
-    of_form.max(needed_by_payload(record))
+    let of_form = if record.is_paged() { LEVEL_PAGE_CHECKSUMS } else { LEVEL_MIN };
+    of_form.max(level_needed_by_payload(record))
 }
 
-fn needed_by_payload(record: &Record) -> u16 {
+fn level_needed_by_payload(record: &Record) -> u16 {
     let bound = StampBound::read(record.kind(), record.index(), record.payload());
     if !matches!(bound, Ok(None)) {
         return LEVEL_TIME;

@@ -13,7 +13,7 @@ use engine::time::Micros;
 use engine::timekeeping::TimeChange;
 
 /// Log time may run faster or slower than the steady clock by one part in this many.
-const CATCH_UP_SHARE: u64 = 8;
+const RATE_TOLERANCE_DIVISOR: u64 = 8;
 /// Tolerance for rounding: stamps are whole milliseconds, and their logical counter can overflow into the next one.
 const SLACK_US: u64 = 3_000;
 
@@ -78,8 +78,8 @@ impl Pace {
         };
         let elapsed_us = at.since(since).0;
         let moved_us = stamp.millis().saturating_sub(last.millis()) * 1_000;
-        let most_us = elapsed_us + elapsed_us / CATCH_UP_SHARE + SLACK_US;
-        let least_us = elapsed_us - elapsed_us / CATCH_UP_SHARE;
+        let most_us = elapsed_us + elapsed_us / RATE_TOLERANCE_DIVISOR + SLACK_US;
+        let least_us = elapsed_us - elapsed_us / RATE_TOLERANCE_DIVISOR;
         if moved_us <= most_us && moved_us + SLACK_US >= least_us {
             return Ok(());
         }
@@ -95,7 +95,7 @@ impl Pace {
 mod tests {
     use super::*;
 
-    fn second(at_us: u64, millis: u64) -> Result<(), Violation> {
+    fn check_second_stamp(at_us: u64, millis: u64) -> Result<(), Violation> {
         let mut pace = Pace::default();
         let (node, term) = (NodeId(1), Term(2));
         pace.stamped(0, node, term, Micros(0), Hlc::from_millis(1_000)).expect("the first");
@@ -104,11 +104,11 @@ mod tests {
 
     #[test]
     fn log_time_may_catch_up_and_neither_jump_nor_stand_still() {
-        assert_eq!(second(8_000_000, 9_000), Ok(()));
-        assert_eq!(second(8_000_000, 10_000), Ok(()));
-        assert!(second(8_000_000, 10_010).is_err());
-        assert_eq!(second(8_000_000, 8_000), Ok(()));
-        assert!(second(8_000_000, 7_990).is_err());
-        assert!(second(8_000_000, 1_001).is_err());
+        assert_eq!(check_second_stamp(8_000_000, 9_000), Ok(()));
+        assert_eq!(check_second_stamp(8_000_000, 10_000), Ok(()));
+        assert!(check_second_stamp(8_000_000, 10_010).is_err());
+        assert_eq!(check_second_stamp(8_000_000, 8_000), Ok(()));
+        assert!(check_second_stamp(8_000_000, 7_990).is_err());
+        assert!(check_second_stamp(8_000_000, 1_001).is_err());
     }
 }

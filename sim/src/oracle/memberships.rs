@@ -70,7 +70,7 @@ impl Memberships {
                 return violation(format!("entry {index} gives out id {} again", member.node));
             }
         }
-        if !is_legal(before, &next) {
+        if !is_legal_transition(before, &next) {
             return violation(format!(
                 "entry {index} leads from voters {:?} and {:?} to {:?} and {:?}",
                 before.incoming(),
@@ -131,7 +131,7 @@ impl Memberships {
 
 /// Voters change only through a joint membership. A joint membership ends with the new voters, is reversed, or, while
 /// uncommitted, is abandoned for the old voters.
-fn is_legal(before: &Membership, next: &Membership) -> bool {
+fn is_legal_transition(before: &Membership, next: &Membership) -> bool {
     let (voters, outgoing) = (next.incoming(), next.outgoing());
     if before.is_joint() {
         let is_turned = voters == before.outgoing() && outgoing == before.incoming();

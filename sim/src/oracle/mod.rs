@@ -81,7 +81,7 @@ mod withheld;
 use crate::history::{CommittedLog, History, Operation, OperationId};
 use core::fmt;
 use model::Model;
-use seen::Seen;
+use seen::ClientObservations;
 use serde::{Deserialize, Serialize};
 
 /// The rules, by name.
@@ -288,7 +288,7 @@ pub fn check_told(history: &History, dedup_window_millis: u64) -> Result<(), Vio
 /// # Errors
 /// The first rule that does not hold.
 pub fn check_promises(history: &History, dedup_window_millis: u64) -> Result<(), Violation> {
-    let seen = Seen::of(history);
+    let seen = ClientObservations::of(history);
     let history = seen.as_ref().map_or(history, |seen| &seen.plain);
     exactly_once::check(history, dedup_window_millis)?;
     queue_order::check_with(history, seen.as_ref())?;

@@ -134,7 +134,7 @@ impl Model {
     pub fn advance(&mut self, entry: &CommittedEntry) {
         self.queues.note_time(entry);
         self.queues.advance(entry.index, entry.stamp);
-        self.expire(self.queues.retry_time());
+        self.expire_idle_sessions(self.queues.retry_time());
         let replies = self.sessions.values().map(|session| session.replies.len()).sum();
         self.queues.note_sessions(self.sessions.len(), replies);
         if let Some(agreement) = entry.agreement() {
@@ -154,7 +154,7 @@ impl Model {
     }
 
     /// Ends the sessions that have been idle for too long.
-    fn expire(&mut self, now: Hlc) {
+    fn expire_idle_sessions(&mut self, now: Hlc) {
         let idle_millis_max = self.idle_millis_max;
         if self.active_since.after_millis(idle_millis_max) >= now {
             return;

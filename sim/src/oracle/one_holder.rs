@@ -3,14 +3,14 @@
 //! Lease tokens increase, so they give the order of a message's leases. A settlement that took effect, however late,
 //! precedes the next lease.
 
-use super::seen::{Delivery, Seen, Span, broken};
+use super::seen::{ClientObservations, Delivery, Span, violation_between};
 use super::{Rule, Violation};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, Position};
 use engine::queue::{LeaseRef, Settlement};
 use std::collections::BTreeMap;
 
-pub(super) fn check(seen: &Seen) -> Result<(), Violation> {
+pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
     let mut leases: BTreeMap<Position, Vec<&Delivery>> = BTreeMap::new();
     for lease in seen.deliveries.iter().filter(|it| it.held.token != LeaseToken::ZERO) {
         leases.entry(lease.held.position).or_default().push(lease);
@@ -35,7 +35,7 @@ pub(super) fn check(seen: &Seen) -> Result<(), Violation> {
                     "one holder at a time: the message at {position} was leased with token {}, and token {token} {what}",
                     new.held.token
                 );
-                return broken(Rule::LeaseFencing, spans, explanation);
+                return violation_between(Rule::LeaseFencing, spans, explanation);
             }
         }
     }

@@ -10,15 +10,15 @@ use engine::queue::{Outcome, Reply};
 use engine::usage::{Full, Pool};
 
 /// The refusal in a reply, if the command was refused because a pool is full.
-pub(crate) fn full(reply: &Reply) -> Option<Full> {
+pub(crate) fn full_pool_refusal(reply: &Reply) -> Option<Full> {
     let Some(Outcome::Full(full)) = Outcome::of(reply) else { return None };
     Some(*full)
 }
 
 /// The rule that a node breaks if the model's reply `expected` refuses a command for a full pool and its reply `told`
 /// does not.
-pub(super) fn broken(told: &Reply, expected: &Reply) -> Option<(Rule, String)> {
-    let due = full(expected).filter(|_| full(told).is_none())?;
+pub(super) fn missed_refusal(told: &Reply, expected: &Reply) -> Option<(Rule, String)> {
+    let due = full_pool_refusal(expected).filter(|_| full_pool_refusal(told).is_none())?;
     let rule = match due.usage.pool {
         Pool::State | Pool::Share => Rule::StateBound,
         _ => Rule::SilentEnd,

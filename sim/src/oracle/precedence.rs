@@ -4,7 +4,7 @@
 //! order need not be searched for, because every reply reveals its log index. For soundness, see Herlihy and Wing,
 //! 1990, and Gibbons and Korach, 1997 (the case with a known order).
 
-use super::returns::Returns;
+use super::returns::InFlightOperations;
 use super::{Rule, Violation};
 use crate::history::{Action, History, OperationId};
 use engine::ids::LogIndex;
@@ -22,7 +22,7 @@ pub fn check(
     took_effect: impl Fn(OperationId) -> Option<LogIndex>,
 ) -> Result<(), Violation> {
     let operations = &history.operations;
-    let mut returns = Returns::default();
+    let mut returns = InFlightOperations::default();
     // The highest log index in any reply that arrived strictly before the current operation was invoked.
     let mut floor: Option<(LogIndex, OperationId)> = None;
     for (ordinal, operation) in operations.iter().enumerate() {

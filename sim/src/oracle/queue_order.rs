@@ -7,8 +7,8 @@
 //! messages, `group_order` takes over.
 
 use super::queues::REORDER_PREFIX;
-use super::returns::Returns;
-use super::seen::Seen;
+use super::returns::InFlightOperations;
+use super::seen::ClientObservations;
 use super::{Rule, Violation, group_order};
 use crate::history::{Action, History, Operation, OperationId};
 use engine::ids::{LogIndex, Position};
@@ -20,12 +20,15 @@ use std::collections::{BTreeMap, BTreeSet};
 /// # Errors
 /// [`Rule::QueueOrder`] with both messages.
 pub fn check(history: &History) -> Result<(), Violation> {
-    let seen = Seen::of(history);
+    let seen = ClientObservations::of(history);
     check_with(seen.as_ref().map_or(history, |seen| &seen.plain), seen.as_ref())
 }
 
 /// Checks a history of commands. `seen` has the details of the operations that `history` represents as commands.
-pub(super) fn check_with(history: &History, seen: Option<&Seen>) -> Result<(), Violation> {
+pub(super) fn check_with(
+    history: &History,
+    seen: Option<&ClientObservations>,
+) -> Result<(), Violation> {
     let mut queues: BTreeMap<&str, FirstDeliveries> = BTreeMap::new();
     let updates = seen
         .iter()
@@ -33,7 +36,8 @@ pub(super) fn check_with(history: &History, seen: Option<&Seen>) -> Result<(), V
         .filter_map(|(_, it)| Some((&*it.queue, settings(it)?.retention.dead_letter.as_deref()?)));
     let (origins, dead_letters): (Vec<&str>, BTreeSet<&str>) =
         history.operations.iter().filter_map(dead_letter).chain(updates).unzip();
-    let by_sent_at: BTreeSet<&str> = history.operations.iter().filter_map(ordered).collect();
+    let by_sent_at: BTreeSet<&str> =
+        history.operations.iter().filter_map(queue_ordered_by_sent_at).collect();
     let mut exempt_us = BTreeMap::new();
     if let Some(seen) = seen {
         exempt_us = group_order::redriven_us(seen, origins);
@@ -65,7 +69,9 @@ pub(super) fn check_with(history: &History, seen: Option<&Seen>) -> Result<(), V
             return Err(violation(explanation).about(history, [operation]));
         }
         let first = queues.entry(queue).or_default();
-        if let Some((low, (high, index, before))) = first.missed(id, operation, index, deliveries) {
+        if let Some((low, (high, index, before))) =
+            first.find_overtaken_message(id, operation, index, deliveries)
+        {
             let explanation = format!(
                 "queue {queue}: the message at {low} was first delivered after the one at {high} \
                  had been, by entry {index}"
@@ -78,7 +84,7 @@ pub(super) fn check_with(history: &History, seen: Option<&Seen>) -> Result<(), V
 }
 
 /// The queue that an operation orders by `sent_at`, if any.
-fn ordered(operation: &Operation) -> Option<&str> {
+fn queue_ordered_by_sent_at(operation: &Operation) -> Option<&str> {
     let Action::Command(Command::Configure { queue, .. }) = &operation.action else { return None };
     queue.strip_prefix(REORDER_PREFIX)
 }
@@ -114,7 +120,7 @@ type Delivery = (Position, LogIndex, OperationId);
 #[derive(Default)]
 struct FirstDeliveries {
     /// For each receive in flight, its first-time delivery with the highest position.
-    returns: Returns<Delivery>,
+    returns: InFlightOperations<Delivery>,
     /// The first-time delivery with the highest position, among receives that returned before the latest was invoked.
     highest: Option<Delivery>,
 }
@@ -122,7 +128,7 @@ struct FirstDeliveries {
 impl FirstDeliveries {
     /// Records the next receive. If a receive that returned earlier skipped one of its messages, returns that message
     /// and the delivery that overtook it.
-    fn missed(
+    fn find_overtaken_message(
         &mut self,
         id: OperationId,
         operation: &Operation,

@@ -18,15 +18,15 @@ mod pools;
 mod queue;
 mod reads;
 
-pub(crate) use journal::{Departure, Fact};
+pub(crate) use journal::{Departure, MessageChange};
 pub(crate) use leaps::Expiry;
 pub(crate) use queue::REORDER_PREFIX;
 
 use crate::envelope;
 use crate::fixed_hash::FixedHash;
 use engine::agreement::{
-    Agreement, LEVEL_CALLS, LEVEL_LASTING_ROOMS, LEVEL_MIN, LEVEL_OPERATIONS, LEVEL_SETTINGS,
-    LEVEL_TIME, ReplicatedSettings,
+    Agreement, LEVEL_IDEMPOTENT_CALLS, LEVEL_LASTING_ROOMS, LEVEL_MIN, LEVEL_OPERATIONS,
+    LEVEL_SETTINGS, LEVEL_TIME, ReplicatedSettings,
 };
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
@@ -89,7 +89,7 @@ pub struct QueueModel {
     pools: pools::Pools,
     leaps: leaps::Leaps,
     /// The changes to messages since the last `take_journal`; `None` until its first call.
-    journal: Option<Vec<(Position, Fact)>>,
+    journal: Option<Vec<(Position, MessageChange)>>,
 }
 
 impl QueueModel {
@@ -137,7 +137,7 @@ impl QueueModel {
             let would_drop = self.queues[queue].settings.retention.dead_letter.is_none();
             match holder {
                 Holder::Receiver { token, .. }
-                    if would_drop && self.leaps.has_ended_lease(until) =>
+                    if would_drop && self.leaps.is_lease_ended_by_leap(until) =>
                 {
                     self.message_mut(queue, position).lapsed = Some(token);
                     self.set_holder(queue, position, Holder::Nobody);
@@ -147,11 +147,11 @@ impl QueueModel {
             }
         }
         self.continue_redrive();
-        self.end_unused();
+        self.delete_unused_queues();
         self.drops_left = DROPS_PER_ENTRY_MAX.get();
         self.drop_excess(now);
         self.free_records();
-        self.cap_returned();
+        self.cap_returned_counts();
         let sends = self.window.len() - self.window_len_before;
         for _ in 0..FORGET_PER_ADVANCE_MIN.get() + 2 * sends as u64 {
             let Some((stamp, name)) = self.window.front().copied() else { break };
@@ -172,11 +172,11 @@ impl QueueModel {
 
     fn has_too_many_removed_ids(&self) -> bool {
         let known = self.ids.len() as u64;
-        known > self.gone_max && known - self.waiting() > self.gone_max
+        known > self.gone_max && known - self.message_count() > self.gone_max
     }
 
     /// The total number of messages in all queues.
-    pub(crate) fn waiting(&self) -> u64 {
+    pub(crate) fn message_count(&self) -> u64 {
         self.queues.iter().map(|queue| queue.messages.len() as u64).sum()
     }
 
@@ -184,11 +184,12 @@ impl QueueModel {
     pub fn agree(&mut self, agreement: &Agreement) {
         let ReplicatedSettings { dedup_window_millis, remembered_ids_max, .. } = agreement.settings;
         self.window_millis = dedup_window_millis;
-        self.gone_max = if agreement.level >= LEVEL_CALLS { u64::MAX } else { remembered_ids_max };
+        self.gone_max =
+            if agreement.level >= LEVEL_IDEMPOTENT_CALLS { u64::MAX } else { remembered_ids_max };
         self.pools.ids_max = remembered_ids_max;
         self.pools.state_bytes_max = agreement.state.bytes_max;
         self.are_ids_per_queue = agreement.level >= LEVEL_SETTINGS;
-        if !self.has_calls() && agreement.level >= LEVEL_CALLS {
+        if !self.has_calls() && agreement.level >= LEVEL_IDEMPOTENT_CALLS {
             self.calls.since = self.index;
         }
         self.level = agreement.level;
@@ -239,7 +240,7 @@ impl QueueModel {
     }
 
     pub(crate) fn has_calls(&self) -> bool {
-        self.level >= LEVEL_CALLS
+        self.level >= LEVEL_IDEMPOTENT_CALLS
     }
 
     /// The sort key (place) in its queue of the message at `position`. They differ only if the message was moved.
@@ -258,7 +259,7 @@ impl QueueModel {
     }
 
     /// Whether a message has reached its queue's delivery limit.
-    fn is_spent(&self, queue: QueueNumber, position: Position) -> bool {
+    fn is_at_delivery_limit(&self, queue: QueueNumber, position: Position) -> bool {
         let Some(max) = self.queues[queue].settings.retention.max_deliveries else { return false };
         let message = self.message(queue, position).expect("the caller found the message");
         message.attempts - message.attempts_before >= max
@@ -272,7 +273,7 @@ impl QueueModel {
         if let Holder::Receiver { token, .. } = message.holder {
             message.lapsed = has_operations.then_some(token);
         }
-        let is_spent = self.is_spent(queue, position);
+        let is_spent = self.is_at_delivery_limit(queue, position);
         let is_delayed = delay_millis > 0 && !is_spent;
         let until = self.now.after_millis(delay_millis);
         self.set_holder(
@@ -323,9 +324,10 @@ impl QueueModel {
     fn drop_excess(&mut self, now: Hlc) {
         while self.drops_left > 0 {
             let limited = self.limited.iter();
-            let excess = limited.filter_map(|queue| Some((self.due(*queue)?, *queue)));
-            let due =
-                excess.min().filter(|(((at, _), _), _)| *at <= now && !self.leaps.holds_back(*at));
+            let excess = limited.filter_map(|queue| Some((self.next_drop_from(*queue)?, *queue)));
+            let due = excess
+                .min()
+                .filter(|(((at, _), _), _)| *at <= now && !self.leaps.postpones_expiry(*at));
             let Some((((at, _), place), queue)) = due else { return };
             if let Some(millis) = self.queues[queue].settings.retention.max_age_millis
                 && at != Hlc::ZERO
@@ -345,10 +347,10 @@ impl QueueModel {
         self.place_next = Position { index: context.index, offset: context.offset };
         let reply = match envelope::open(command) {
             Some(operation) => self.perform(context, &operation),
-            None => self.apply_one(context, command),
+            None => self.apply_plain_command(context, command),
         };
         self.drop_excess(context.log_time);
-        self.cap_returned();
+        self.cap_returned_counts();
         reply
     }
 

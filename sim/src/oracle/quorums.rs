@@ -62,7 +62,7 @@ impl Votes {
         let voters: Vec<NodeId> = voters.map(|((_, voter), _)| *voter).collect();
         let explanation = format!(
             "node {leader} leads term {term} with the votes of {voters:?}; {}",
-            sets(memberships[1])
+            describe_voter_sets(memberships[1])
         );
         Err(Violation::new(Rule::Quorum, at_us, explanation))
     }
@@ -85,12 +85,12 @@ pub fn check_commit(
     let holders: Vec<NodeId> = memberships[1].voters().filter(|node| holds(*node)).collect();
     let explanation = format!(
         "node {leader} commits entry {index}, which is durable on {holders:?}; {}",
-        sets(memberships[1])
+        describe_voter_sets(memberships[1])
     );
     Err(Violation::new(Rule::Quorum, at_us, explanation))
 }
 
-fn sets(membership: &Membership) -> String {
+fn describe_voter_sets(membership: &Membership) -> String {
     match membership.outgoing() {
         [] => format!("voters are {:?}", membership.incoming()),
         outgoing => format!("voters are {:?} and {outgoing:?}", membership.incoming()),

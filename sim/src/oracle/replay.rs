@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Where and how a command took effect.
 #[derive(Clone, Copy, Debug)]
-struct PlacedEffect {
+struct AppliedCommand {
     index: LogIndex,
     /// The expected reply to the command and to any retry of it.
     reply: ReplyNumber,
@@ -175,7 +175,7 @@ pub struct Replay {
     asked: SentCommands,
     ledger: Ledger,
     /// What each operation of the history did, if it took effect.
-    effects: Vec<Option<PlacedEffect>>,
+    effects: Vec<Option<AppliedCommand>>,
     /// The operations that took effect, in log order and so indexed by reply number.
     took_effect: Vec<OperationId>,
     given: Vec<ExpectedAnswer>,
@@ -317,7 +317,7 @@ impl Replay {
     }
 
     fn apply(&mut self, history: &History, entry: &CommittedEntry) -> Result<(), Violation> {
-        self.asked.learn(history);
+        self.asked.index_new_commands(history);
         self.effects.resize(history.operations.len(), None);
         self.state.model.reserve(history.operations.len());
         self.given_before.push(self.given.len());
@@ -327,11 +327,11 @@ impl Replay {
             let Effective { name, context, bytes, reply } = effective;
             let (id, command) = asked.command(history, entry.index, name, bytes)?;
             took_effect.push(id);
-            match effects[id].replace(PlacedEffect { index: entry.index, reply }) {
+            match effects[id].replace(AppliedCommand { index: entry.index, reply }) {
                 None => {
-                    ledger.book(queues, None)?;
+                    ledger.record_changes(queues, None)?;
                     let reply = queues.apply(context, command);
-                    ledger.book(queues, Some((command, &reply))).map(|()| reply)
+                    ledger.record_changes(queues, Some((command, &reply))).map(|()| reply)
                 }
                 Some(before) => Err(took_effect_twice(history, id, [before.index, entry.index])),
             }
@@ -363,7 +363,7 @@ impl Replay {
             let explanation =
                 format!("a client was answered from entry {index}; the log ends at {last}");
             let violation = Violation::new(Rule::NothingLost, answer.at_us, explanation);
-            return Err(violation.about(history, self.answered(history, answer)));
+            return Err(violation.about(history, self.answered_operations(history, answer)));
         };
         let ordinal = usize::try_from(index.0).expect("there is such an entry");
         let end = self.given_before.get(ordinal).copied().unwrap_or(self.given.len());
@@ -376,7 +376,7 @@ impl Replay {
             given.iter().find_map(|given| self.pool_violation(given, &entry.payload, answer));
         if let Some((rule, explanation)) = broken {
             let violation = Violation::new(rule, answer.at_us, explanation);
-            return Err(violation.about(history, self.answered(history, answer)));
+            return Err(violation.about(history, self.answered_operations(history, answer)));
         }
         let result = |result: &Result<Reply, _>| match result {
             Ok(reply) => format!("Ok({})", readable(reply)),
@@ -388,7 +388,8 @@ impl Replay {
             answer.results.len(),
             answer.results.iter().map(result).collect::<Vec<_>>().join(", ")
         );
-        Err(violation(answer.at_us, explanation).about(history, self.answered(history, answer)))
+        Err(violation(answer.at_us, explanation)
+            .about(history, self.answered_operations(history, answer)))
     }
 
     fn pool_violation(
@@ -401,7 +402,7 @@ impl Replay {
         let mut both = answer.results.iter().zip(results);
         (payload[given.block.clone()] == *answer.block).then_some(())?;
         both.find_map(|(told, given)| {
-            pools::broken(told.as_ref().ok()?, self.state.model.reply(given.ok()?))
+            pools::missed_refusal(told.as_ref().ok()?, self.state.model.reply(given.ok()?))
         })
     }
 
@@ -421,7 +422,7 @@ impl Replay {
     }
 
     /// The commands of the answered block.
-    fn answered<'h>(
+    fn answered_operations<'h>(
         &self,
         history: &'h History,
         answer: &Answer,

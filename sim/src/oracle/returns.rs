@@ -8,15 +8,15 @@ use std::collections::BinaryHeap;
 
 /// A value for each operation in flight, ordered by return time.
 #[derive(Debug)]
-pub(super) struct Returns<T>(BinaryHeap<Reverse<(u64, T)>>);
+pub(super) struct InFlightOperations<T>(BinaryHeap<Reverse<(u64, T)>>);
 
-impl<T: Ord> Default for Returns<T> {
+impl<T: Ord> Default for InFlightOperations<T> {
     fn default() -> Self {
         Self(BinaryHeap::new())
     }
 }
 
-impl<T: Ord> Returns<T> {
+impl<T: Ord> InFlightOperations<T> {
     /// Stores a value for an operation, unless it never returns.
     pub(super) fn expect(&mut self, operation: &Operation, known: T) {
         if operation.returned_us != u64::MAX {

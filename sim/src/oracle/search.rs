@@ -78,13 +78,13 @@ type Name = (MessageId, Option<String>);
 
 /// The sequential model of the search: queues that hold only message ids.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Ids {
+struct IdQueues {
     are_per_queue: bool,
     known: BTreeSet<Name>,
     queues: BTreeMap<String, Vec<Name>>,
 }
 
-impl Ids {
+impl IdQueues {
     /// Whether the message is a duplicate. An id that was sent before ids were scoped per queue counts as a different
     /// message only if it waits in another queue.
     fn is_known(&self, queue: &String, id: MessageId) -> bool {
@@ -143,11 +143,11 @@ impl Ids {
 #[must_use]
 pub fn events(history: &History) -> Option<Vec<Event>> {
     let events = history.operations.iter().map(|operation| {
-        let question = question(&operation.action)?;
+        let question = request_of(&operation.action)?;
         let (told, returned_us) = match &operation.outcome {
             Outcome::Unknown | Outcome::Failed { .. } => (None, u64::MAX),
             Outcome::Replied { reply, messages, .. } => {
-                (Some(told(reply, messages)?), operation.returned_us)
+                (Some(observed_result(reply, messages)?), operation.returned_us)
             }
         };
         Some(Event { invoked_us: operation.invoked_us, returned_us, question, told })
@@ -156,7 +156,7 @@ pub fn events(history: &History) -> Option<Vec<Event>> {
     (events.len() <= OPERATIONS_MAX).then_some(events)
 }
 
-fn question(action: &Action) -> Option<Question> {
+fn request_of(action: &Action) -> Option<Question> {
     match action {
         Action::Command(command) if envelope::contents(command).is_some() => None,
         Action::Query(query) if envelope::described(query).is_some() => None,
@@ -187,7 +187,7 @@ fn question(action: &Action) -> Option<Question> {
     }
 }
 
-fn told(reply: &Reply, messages: &[MessageId]) -> Option<Told> {
+fn observed_result(reply: &Reply, messages: &[MessageId]) -> Option<Told> {
     match reply {
         Reply::SentOne(sent) => Some(Told::Duplicates(vec![sent.duplicate])),
         Reply::SentMany(sent) => {
@@ -216,13 +216,13 @@ pub fn is_linearizable(events: &[Event]) -> bool {
     assert!(events.len() <= OPERATIONS_MAX, "{} events are too many to search", events.len());
     let answered = events.iter().enumerate().filter(|(_, event)| event.told.is_some());
     let goal = answered.fold(0_u64, |mask, (ordinal, _)| mask | 1 << ordinal);
-    let mut seen: BTreeSet<(u64, Ids)> = BTreeSet::new();
-    let mut open = vec![(0_u64, Ids::default())];
+    let mut seen: BTreeSet<(u64, IdQueues)> = BTreeSet::new();
+    let mut open = vec![(0_u64, IdQueues::default())];
     while let Some((placed, ids)) = open.pop() {
         if placed & goal == goal {
             return true;
         }
-        let agreed = Ids { are_per_queue: true, ..ids.clone() };
+        let agreed = IdQueues { are_per_queue: true, ..ids.clone() };
         if seen.insert((placed, agreed.clone())) && !ids.are_per_queue {
             open.push((placed, agreed));
         }
@@ -258,7 +258,7 @@ mod tests {
     /// one.
     fn good_history(seed: u64) -> Vec<Event> {
         let mut stream = Stream::new(seed, "history");
-        let mut ids = Ids::default();
+        let mut ids = IdQueues::default();
         let mut events = Vec::new();
         for at in 1..=stream.between(4, 14) {
             let queue = format!("q{}", stream.between(0, 1));

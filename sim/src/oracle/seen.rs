@@ -3,7 +3,7 @@
 //! Owns no rule, and reads only a history. A request without a reply may take effect at any later time; one that was
 //! refused is left out. Next: `group_order`, `one_holder`, `send_keys` and `withheld`, the rules on these facts.
 
-use super::returns::Returns;
+use super::returns::InFlightOperations;
 use super::{Rule, Violation};
 use crate::envelope;
 use crate::fixed_hash::FixedHash;
@@ -38,7 +38,7 @@ impl Span {
 }
 
 /// One message of a send.
-pub(super) struct Sending {
+pub(super) struct SentMessage {
     pub(super) span: Span,
     pub(super) queue: String,
     pub(super) id: MessageId,
@@ -59,11 +59,11 @@ pub(super) struct Delivery {
 
 /// The sends, deliveries, settlements and queue changes extracted from a history, each in order of invocation.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct ClientObservations {
     /// The history without bodies, and with each operation replaced by the most similar command, for the rules that
     /// check commands.
     pub(super) plain: History,
-    pub(super) sendings: Vec<Sending>,
+    pub(super) sendings: Vec<SentMessage>,
     /// The index in `sendings` of each message that is known to be stored.
     stored: BTreeMap<Position, usize>,
     pub(super) deliveries: Vec<Delivery>,
@@ -75,11 +75,12 @@ pub(super) struct Seen {
     shared: BTreeSet<Position>,
 }
 
-impl Seen {
+impl ClientObservations {
     /// Extracts the facts from a history; `None` if it has only plain commands and no queue operation.
     pub(super) fn of(history: &History) -> Option<Self> {
         history.operations.iter().find_map(|it| envelope::contents(command(it)?))?;
-        let (mut seen, mut returns, mut floor) = (Self::default(), Returns::default(), Hlc::ZERO);
+        let (mut seen, mut returns, mut floor) =
+            (Self::default(), InFlightOperations::default(), Hlc::ZERO);
         seen.shared = history.operations.iter().flat_map(multi_holder_positions).collect();
         for (id, request) in history.operations.iter().enumerate() {
             floor = returns.before(request).fold(floor, Hlc::max);
@@ -98,7 +99,7 @@ impl Seen {
                 }
             }
             if let history::Outcome::Replied { reply, .. } = &mut plain.outcome {
-                seen.leave_out_shared(&plain.action, reply);
+                seen.omit_multi_holder_messages(&plain.action, reply);
             }
             let stamps = plain.sent().iter().map(|sent| Some(sent.receipt.stamp));
             let shown = stamps.chain(seen.deliveries[delivered..].iter().map(|it| it.at)).max();
@@ -111,7 +112,7 @@ impl Seen {
         Some(seen)
     }
 
-    fn leave_out_shared(&self, action: &history::Action, reply: &mut Reply) {
+    fn omit_multi_holder_messages(&self, action: &history::Action, reply: &mut Reply) {
         match (action, reply) {
             (_, Reply::Received { token, deliveries, .. }) => {
                 let count = deliveries.len();
@@ -137,7 +138,7 @@ impl Seen {
     }
 
     /// The send that stored a message, if it was answered.
-    pub(super) fn stored(&self, position: Position) -> Option<&Sending> {
+    pub(super) fn stored(&self, position: Position) -> Option<&SentMessage> {
         Some(&self.sendings[*self.stored.get(&position)?])
     }
 
@@ -245,7 +246,7 @@ impl Seen {
             self.stored.insert(sent.receipt.position, self.sendings.len());
         }
         let (queue, id) = (message.to.clone(), message.id);
-        self.sendings.push(Sending { span, queue, id, options, accepted });
+        self.sendings.push(SentMessage { span, queue, id, options, accepted });
     }
 
     fn note_receive(
@@ -295,7 +296,10 @@ fn multi_holder_positions(request: &history::Operation) -> Vec<Position> {
 }
 
 /// The list under `key`, which is added if it is missing. Searches linearly, because there are few keys.
-pub(super) fn list_of<K: PartialEq, L: Default>(lists: &mut Vec<(K, L)>, key: K) -> &mut L {
+pub(super) fn get_or_insert_list<K: PartialEq, L: Default>(
+    lists: &mut Vec<(K, L)>,
+    key: K,
+) -> &mut L {
     let at = lists.iter().position(|(other, _)| *other == key).unwrap_or(lists.len());
     if at == lists.len() {
         lists.push((key, L::default()));
@@ -317,7 +321,7 @@ pub(super) fn may_delete(action: &Action) -> bool {
 }
 
 /// Returns a violation that involves the requests `first` and `last`, dated at the reply to `last`.
-pub(super) fn broken(
+pub(super) fn violation_between(
     rule: Rule,
     [first, last]: [Span; 2],
     explanation: String,

@@ -1,18 +1,20 @@
 //! Deduplication keys: a send counts as a duplicate only within the window of the first message with its key, and not
 //! after a purge or deletion. Within that window, no second message is stored under the key.
 
-use super::seen::{Seen, Sending, Span, broken, list_of, may_delete};
+use super::seen::{
+    ClientObservations, SentMessage, Span, get_or_insert_list, may_delete, violation_between,
+};
 use super::{Rule, Violation};
 use engine::queue::{Accepted, Action, Receipt, Sent};
 
 /// The sends with one key to one queue, each with its window in milliseconds.
-type Sends<'a> = [(&'a Sending, u64)];
+type Sends<'a> = [(&'a SentMessage, u64)];
 
-pub(super) fn check(seen: &Seen) -> Result<(), Violation> {
+pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
     let mut by_key = Vec::<(_, Vec<_>)>::new();
     for sending in &seen.sendings {
         if let Some((key, millis)) = &sending.options.key {
-            list_of(&mut by_key, (&sending.queue, key)).push((sending, *millis));
+            get_or_insert_list(&mut by_key, (&sending.queue, key)).push((sending, *millis));
         }
     }
     by_key.iter().try_for_each(|((queue, key), sends)| {
@@ -24,12 +26,12 @@ pub(super) fn check(seen: &Seen) -> Result<(), Violation> {
         };
         let whole: Vec<Span> = purges.iter().copied().filter(|it| !is_bounded(it)).collect();
         check_false_duplicates(key, sends, &whole)?;
-        check_stored(key, sends, &purges, &timers)
+        check_stored_once_per_key(key, sends, &purges, &timers)
     })
 }
 
 fn check_false_duplicates(key: &str, sends: &Sends<'_>, purges: &[Span]) -> Result<(), Violation> {
-    for (Sending { span, queue, id: own, accepted, .. }, _) in sends {
+    for (SentMessage { span, queue, id: own, accepted, .. }, _) in sends {
         let Some(Accepted { id, sent }) = accepted.filter(|it| it.id != *own) else { continue };
         let stamp = sent.receipt.stamp;
         let is_open = sends.iter().any(|(first, millis)| {
@@ -43,7 +45,11 @@ fn check_false_duplicates(key: &str, sends: &Sends<'_>, purges: &[Span]) -> Resu
                 "nothing lost by a key: {queue} took {own} for {id} of {stamp}, which did not have key {key:?} after {}",
                 span.floor
             );
-            return broken(Rule::NothingLost, [*purge.unwrap_or(span), *span], explanation);
+            return violation_between(
+                Rule::NothingLost,
+                [*purge.unwrap_or(span), *span],
+                explanation,
+            );
         }
     }
     Ok(())
@@ -51,14 +57,14 @@ fn check_false_duplicates(key: &str, sends: &Sends<'_>, purges: &[Span]) -> Resu
 
 /// Checks that no second message is stored under a deduplication key within its window. `timers` are the changes that
 /// let the queue expire when unused; after one, the queue and its keys may vanish at any time.
-fn check_stored(
+fn check_stored_once_per_key(
     key: &str,
     sends: &Sends<'_>,
     purges: &[Span],
     timers: &[Span],
 ) -> Result<(), Violation> {
     let mut stored: Vec<(Span, Receipt, u64)> = Vec::new();
-    for (Sending { span, accepted, .. }, millis) in sends {
+    for (SentMessage { span, accepted, .. }, millis) in sends {
         if let Some(Accepted { sent: Sent { receipt, duplicate: false }, .. }) = accepted {
             let at = stored.partition_point(|(_, other, _)| other < receipt);
             stored.insert(at, (*span, *receipt, *millis));
@@ -71,7 +77,7 @@ fn check_stored(
             let explanation = format!(
                 "once for a key: {key:?} stored a message at {stamp} for {millis} ms, and another at {again}"
             );
-            return broken(Rule::ExactlyOnce, [first, second], explanation);
+            return violation_between(Rule::ExactlyOnce, [first, second], explanation);
         }
     }
     Ok(())

@@ -55,7 +55,7 @@ impl Timeliness {
         let patience_us = TIME_LIMIT_ROUNDS * (election_timeout_us + round_trip_us);
         Self {
             physics,
-            is_gentle: scenario.is_gentle(),
+            is_gentle: scenario.has_only_restart_faults(),
             election_timeout_us,
             lives: vec![None; members],
             elections: Elections::new(members, patience_us),
@@ -71,7 +71,7 @@ impl Timeliness {
     }
 
     /// Records, for coverage, that a frame kept a link busy for `busy_us`.
-    pub(crate) fn carried(&mut self, is_among_peers: bool, busy_us: u64) {
+    pub(crate) fn note_frame_duration(&mut self, is_among_peers: bool, busy_us: u64) {
         if busy_us > self.election_timeout_us {
             let strain = if is_among_peers { SlowEvent::LongFrame } else { SlowEvent::LongCall };
             self.coverage.add_slow_event(strain);
@@ -95,18 +95,18 @@ impl Timeliness {
         if work_us > self.election_timeout_us / 10 {
             self.coverage.add_slow_event(SlowEvent::LongTurn);
         }
-        self.follow_lives(at_us, life_of);
+        self.track_restarts(at_us, life_of);
         while let Some(entry) = log.entry(LogIndex(self.catch_up.last_index().0 + 1)) {
             self.catch_up.committed(at_us, entry.payload.len() as u64);
         }
         if self.lives[slot(node)].is_none() && replica.raft().is_leader() {
-            self.elections.saw_draining(at_us);
+            self.elections.note_leader_draining(at_us);
         }
         if self.lives[slot(node)].is_some() {
             let raft = replica.raft();
             let view = View { term: raft.term(), leader: raft.leader() };
-            if self.elections.saw(at_us, node, view)? {
-                self.catch_up.begin_for_all(at_us);
+            if self.elections.check_view(at_us, node, view)? {
+                self.catch_up.restart_tracking_of_all(at_us);
                 if self.elections.count() > 1 && self.physics.peers.is_some() {
                     self.coverage.add_slow_event(SlowEvent::FailOver);
                 }
@@ -116,13 +116,13 @@ impl Timeliness {
         if self.elections.is_settled() { self.catch_up.check(at_us) } else { Ok(()) }
     }
 
-    fn follow_lives(&mut self, at_us: u64, life_of: impl Fn(NodeId) -> Option<u64>) {
+    fn track_restarts(&mut self, at_us: u64, life_of: impl Fn(NodeId) -> Option<u64>) {
         for (node, known) in (1..).map(NodeId).zip(&mut self.lives) {
             let life = life_of(node);
             if std::mem::replace(known, life) == life {
                 continue;
             }
-            self.elections.ended(at_us, node);
+            self.elections.note_stopped(at_us, node);
             self.catch_up.end(node);
             if life.is_some() {
                 self.elections.started(at_us, node);
@@ -146,7 +146,7 @@ impl Timeliness {
         let (last, size, len) = (meta.last.index, meta.bytes, chunk.len() as u64);
         let chunk = Chunk { from, term: message.term, life, last, size, offset: *offset, len };
         if self.transfers.received(at_us, node, chunk)? {
-            self.catch_up.gets_snapshot(at_us, node, size);
+            self.catch_up.allow_for_snapshot(at_us, node, size);
             let link = self.physics.link(node.0, Some(from.0));
             if link.is_some_and(|link| link.busy_us(size) > self.election_timeout_us) {
                 self.coverage.add_slow_event(SlowEvent::LongTransfer);

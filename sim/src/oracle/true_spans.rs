@@ -127,7 +127,7 @@ impl EarlyExpiryOracle {
         };
         let start = log.entries().iter().find(has_timeline).filter(|_| !self.has_bad_crystal);
         let Some(start) = start.map(|entry| entry.stamp) else { return Ok(()) };
-        let gains = self.gains(log, start);
+        let gains = self.find_leaps(log, start);
         for Expiry { queue, since, at, millis } in expiries {
             let between = gains.iter().filter(|gain| *since < gain.at && gain.at <= *at);
             let counted = between.filter(|gain| gain.released_at.is_none_or(|it| it > *at));
@@ -144,7 +144,7 @@ impl EarlyExpiryOracle {
     }
 
     /// The large steps by which log time has outrun true time since the stamp `start`.
-    fn gains(&self, log: &CommittedLog, start: Hlc) -> Vec<LogTimeLeap> {
+    fn find_leaps(&self, log: &CommittedLog, start: Hlc) -> Vec<LogTimeLeap> {
         let (mut gains, mut before) = (Vec::<LogTimeLeap>::new(), None);
         for entry in log.entries().iter().filter(|entry| entry.stamp >= start) {
             if entry.time_change() == Some(TimeChange::Release) {

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a member's reported time interval can affect others: it is used for ten seconds, and is up to a second old
 /// on arrival.
-const CLAIM_LIFETIME_US: u64 = 12_000_000;
+const TIME_REPORT_LIFETIME_US: u64 = 12_000_000;
 /// Tolerance for the duration of a turn, which is zero or nearly so.
 const SLACK: Micros = Micros(100);
 /// How much log time's lead over true time may grow between entries: only by the drift of steady clocks, until the
@@ -48,7 +48,7 @@ pub struct Moment {
 
 /// How far a leader's appended entries have been checked, and its timekeeping state at that point.
 #[derive(Clone, Copy, Default, Debug)]
-struct Appended {
+struct LeaderProgress {
     term: Term,
     last: LogIndex,
     bound: Option<StampBound>,
@@ -67,7 +67,7 @@ pub struct TrueTime {
     unsteady: BTreeSet<NodeId>,
     /// The index of the membership that each node used in its last turn.
     memberships: BTreeMap<NodeId, LogIndex>,
-    appended: BTreeMap<NodeId, Appended>,
+    appended: BTreeMap<NodeId, LeaderProgress>,
     /// How far the latest stamp of any leader was ahead of true time, microseconds.
     ahead_us: u64,
     spans: EarlyExpiryOracle,
@@ -106,7 +106,9 @@ impl TrueTime {
         }
         let voters = raft.membership().incoming();
         let is_wrong = |node: &NodeId| {
-            self.wrong_us.get(node).is_some_and(|wrong_us| at_us - wrong_us < CLAIM_LIFETIME_US)
+            self.wrong_us
+                .get(node)
+                .is_some_and(|wrong_us| at_us - wrong_us < TIME_REPORT_LIFETIME_US)
         };
         let wrong = voters.iter().filter(|voter| is_wrong(voter)).count();
         let is_excused = wrong > voters.len().saturating_sub(1) / 2 || is_wrong(&node);
@@ -149,7 +151,7 @@ impl TrueTime {
         let appended = self.appended.entry(raft.node()).or_default();
         if appended.term != raft.term() {
             let last = replica.applied_index().min(raft.last_index());
-            *appended = Appended { term: raft.term(), last, ..Appended::default() };
+            *appended = LeaderProgress { term: raft.term(), last, ..LeaderProgress::default() };
         }
         let speaks_of_time = replica.agreement().level >= LEVEL_TIME;
         let spoke_of_time = core::mem::replace(&mut appended.speaks_of_time, speaks_of_time);

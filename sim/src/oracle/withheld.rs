@@ -1,12 +1,12 @@
 //! Nothing is delivered before its delay has ended, or from a paused queue.
 
-use super::seen::{Delivery, Seen, Sending, Span, broken, may_delete};
+use super::seen::{ClientObservations, Delivery, SentMessage, Span, may_delete, violation_between};
 use super::{Rule, Violation};
 use engine::queue::Action;
 
-pub(super) fn check(seen: &Seen) -> Result<(), Violation> {
+pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
     for Delivery { span, held, at, .. } in &seen.deliveries {
-        if let Some(Sending { span: send, options, accepted: Some(it), .. }) =
+        if let Some(SentMessage { span: send, options, accepted: Some(it), .. }) =
             seen.stored(held.position)
             && let due = it.sent.receipt.stamp.after_millis(options.delay_millis)
             && let Some(at) = at.filter(|at| *at < due)
@@ -15,7 +15,7 @@ pub(super) fn check(seen: &Seen) -> Result<(), Violation> {
                 "nothing before its delay: {} is due at {due}, and came at {at}",
                 held.position
             );
-            return broken(Rule::QueueOrder, [*send, *span], explanation);
+            return violation_between(Rule::QueueOrder, [*send, *span], explanation);
         }
     }
     let mut pauses = seen.changes.iter().filter(|(_, it)| paused_by(&it.action) == Some(true));
@@ -28,7 +28,7 @@ fn paused_by(action: &Action) -> Option<bool> {
     Some(settings.paused)
 }
 
-fn check_pause(seen: &Seen, pause: Span, queue: &str) -> Result<(), Violation> {
+fn check_pause(seen: &ClientObservations, pause: Span, queue: &str) -> Result<(), Violation> {
     let ends = seen.changes_of(queue, |it| paused_by(it) == Some(false) || may_delete(it));
     let end_us = ends.iter().find(|end| !end.precedes(pause)).map_or(u64::MAX, |it| it.invoked_us);
     let is_within = |it: &&Delivery| {
@@ -38,5 +38,5 @@ fn check_pause(seen: &Seen, pause: Span, queue: &str) -> Result<(), Violation> {
         return Ok(());
     };
     let explanation = format!("nothing from a paused queue: {queue} delivered {}", held.position);
-    broken(Rule::QueueOrder, [pause, *span], explanation)
+    violation_between(Rule::QueueOrder, [pause, *span], explanation)
 }

@@ -5,7 +5,7 @@
 
 use crate::envelope;
 use crate::history::Action;
-use crate::real_nodes::clients::{Actor, Caller};
+use crate::real_nodes::clients::{Caller, WorkloadClient};
 use crate::real_nodes::library::{self, Request};
 use crate::real_nodes::lock;
 use crate::real_nodes::operations;
@@ -23,13 +23,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 /// One client's access to the cluster through the proxy.
-pub(super) struct Proxied {
+pub(super) struct ProxiedCaller {
     pub(super) cluster: ClusterId,
     /// This client's proxy address for each node.
     pub(super) addresses: Vec<String>,
 }
 
-impl Caller for Proxied {
+impl Caller for ProxiedCaller {
     fn options(&self) -> Options {
         Options { cluster: Some(self.cluster), ..Options::default() }
     }
@@ -53,11 +53,15 @@ impl Caller for Proxied {
 }
 
 /// Starts a client. The times of the scenario's recorded operations are relative to `began`.
-pub(super) fn start(actor: Arc<Actor<Proxied>>, scenario: &Scenario, began: Instant) {
+pub(super) fn start(
+    actor: Arc<WorkloadClient<ProxiedCaller>>,
+    scenario: &Scenario,
+    began: Instant,
+) {
     if let Some(tape) = &scenario.tape {
         let own = tape.operations.iter().filter(|operation| operation.client == actor.number);
         let own = own.cloned().collect();
-        tokio::spawn(play(actor, own, began));
+        tokio::spawn(replay_operations(actor, own, began));
     } else {
         tokio::spawn(actor.act(scenario.nodes));
     }
@@ -65,7 +69,11 @@ pub(super) fn start(actor: Arc<Actor<Proxied>>, scenario: &Scenario, began: Inst
 
 /// Issues each recorded operation at its scheduled time, even after the client is stopped: a short fault phase may end
 /// before a real cluster has a leader.
-async fn play(actor: Arc<Actor<Proxied>>, operations: Vec<Operation>, began: Instant) {
+async fn replay_operations(
+    actor: Arc<WorkloadClient<ProxiedCaller>>,
+    operations: Vec<Operation>,
+    began: Instant,
+) {
     // Count the replay itself as an unanswered call, so that the run waits until it has finished.
     actor.unanswered.fetch_add(1, Ordering::Relaxed);
     let (mut connection, mut calls) = (None, JoinSet::new());

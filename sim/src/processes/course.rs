@@ -2,10 +2,10 @@
 //!
 //! Next: `real_nodes::course` for the phases, `faults` for what breaks, `judge` for the verdict.
 
-use super::clients::{self, Proxied};
+use super::clients::{self, ProxiedCaller};
 use super::faults::Faults;
 use super::judge::{self, Evidence};
-use super::nodes::{Member, dedup_window_millis, free_addresses, mint_cluster};
+use super::nodes::{Member, dedup_window_millis, free_addresses, generate_cluster_id};
 use super::proxy::Proxy;
 use super::tap::Recorder;
 use super::{Report, direct};
@@ -14,9 +14,9 @@ use crate::oracle::progress::{NodeState, obstacles};
 use crate::oracle::{Rule, Violation};
 use crate::outcome::{Counts, Outcome, Verdict};
 use crate::real_nodes::clients::Clients;
-use crate::real_nodes::course::{Course, FollowUps};
+use crate::real_nodes::course::{FollowUpFaults, RunPhases};
 use crate::real_nodes::lock;
-use crate::real_nodes::verdict::{Contents, LIST, browses, conclude};
+use crate::real_nodes::verdict::{Contents, LIST, browse_queries, conclude};
 use crate::scenario::{Fault, GROUP, Scenario};
 use engine::ids::{LogIndex, NodeId};
 use engine::storage::Identity;
@@ -30,14 +30,14 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// Extra time for convergence, in microseconds, because a real machine has other load. It also covers the longest time
 /// that a message stays delayed beyond its lease.
-const SLACK_US: u64 = 20_000_000;
+const CONVERGENCE_MARGIN_US: u64 = 20_000_000;
 
 /// Everything that a run owns. The field order kills the processes before their directory is deleted.
-struct Stage<'a> {
+struct ClusterRun<'a> {
     scenario: &'a Scenario,
     faults: Faults,
     proxy: Proxy,
-    clients: Arc<Clients<Proxied>>,
+    clients: Arc<Clients<ProxiedCaller>>,
     home: TempDir,
 }
 
@@ -55,22 +55,24 @@ impl From<Violation> for Halt {
 
 /// Runs a scenario, from the start to the verdict.
 pub(super) async fn run(scenario: &Scenario, binary: &Path) -> Result<Report, String> {
-    let mut stage = Stage::build(scenario, binary).await?;
-    match stage.play().await {
+    let mut stage = ClusterRun::build(scenario, binary).await?;
+    match stage.run_phases().await {
         Ok(settled) => Ok(stage.judge(Ok(()), settled)),
-        Err(Halt::Violation(violation)) => Ok(stage.judge(Err(violation), Settled::default())),
+        Err(Halt::Violation(violation)) => {
+            Ok(stage.judge(Err(violation), ConvergedState::default()))
+        }
         Err(Halt::Machine(what)) => Err(what),
     }
 }
 
 /// The final contents of all nodes, and their common applied index. Empty unless the cluster has converged.
 #[derive(Default)]
-struct Settled {
+struct ConvergedState {
     at: Option<LogIndex>,
     answers: Vec<(NodeId, Contents)>,
 }
 
-impl Course for Stage<'_> {
+impl RunPhases for ClusterRun<'_> {
     type Halt = Halt;
 
     fn scenario(&self) -> &Scenario {
@@ -84,19 +86,19 @@ impl Course for Stage<'_> {
     fn violation(&mut self) -> Option<Violation> {
         let recorded = lock(&self.proxy.recorder).violation.clone();
         recorded.or_else(|| {
-            let last_words = self.faults.members.iter_mut().find_map(Member::ended)?;
+            let last_words = self.faults.members.iter_mut().find_map(Member::exit_report)?;
             Some(Violation::new(Rule::Recovery, self.now_us(), last_words))
         })
     }
 
-    async fn inject(&mut self, _: usize, fault: &Fault) -> Result<FollowUps, Halt> {
+    async fn inject(&mut self, _: usize, fault: &Fault) -> Result<FollowUpFaults, Halt> {
         let follow_ups = self.faults.inject(fault).await.map_err(Halt::Machine)?;
-        self.note_lives();
+        self.record_incarnations();
         Ok(follow_ups)
     }
 }
 
-impl<'a> Stage<'a> {
+impl<'a> ClusterRun<'a> {
     async fn build(scenario: &'a Scenario, binary: &Path) -> Result<Self, String> {
         let prefix = format!("posthaste-sim-{}-", scenario.seed);
         let home = tempfile::Builder::new().prefix(&prefix).tempdir();
@@ -104,12 +106,13 @@ impl<'a> Stage<'a> {
         let proxy = Proxy::new(scenario);
         let targets = free_addresses(scenario.nodes)?;
         let founders: Vec<_> = (1..).map(NodeId).zip(proxy.listen(None, &targets).await?).collect();
-        let cluster = mint_cluster(&founders)?;
+        let cluster = generate_cluster_id(&founders)?;
         let mut addresses = Vec::new();
         for client in 0..=scenario.workload.clients {
             addresses.push(proxy.listen(Some(client), &targets).await?);
         }
-        let caller = |client| Proxied { cluster, addresses: addresses[client as usize].clone() };
+        let caller =
+            |client| ProxiedCaller { cluster, addresses: addresses[client as usize].clone() };
         let clients = Clients::new(scenario, scenario.workload.clients, caller);
         let mut members = Vec::new();
         for (node, target) in (1..).map(NodeId).zip(targets) {
@@ -121,7 +124,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Runs all phases before the final checks.
-    async fn play(&mut self) -> Result<Settled, Halt> {
+    async fn run_phases(&mut self) -> Result<ConvergedState, Halt> {
         let scenario = self.scenario;
         // The run's time begins now: the set-up does not count.
         *lock(&self.proxy.recorder) = Recorder::new();
@@ -136,7 +139,7 @@ impl<'a> Stage<'a> {
         self.start_nodes()?;
         self.clients.stop();
         tokio::spawn(Arc::clone(&self.clients).probe());
-        let mut settled = Settled::default();
+        let mut settled = ConvergedState::default();
         let all_obstacles = async |stage: &mut Self| {
             let clients = stage.clients.poll();
             let mut found = obstacles(&stage.states().await, &clients, stage.clients.is_drained());
@@ -148,7 +151,8 @@ impl<'a> Stage<'a> {
             }
             Ok(found)
         };
-        let deadline_us = scenario.end_us() + scenario.workload.lease_ms_max * 1_000 + SLACK_US;
+        let deadline_us =
+            scenario.end_us() + scenario.workload.lease_ms_max * 1_000 + CONVERGENCE_MARGIN_US;
         self.converge(deadline_us, all_obstacles).await?;
         Ok(settled)
     }
@@ -159,11 +163,11 @@ impl<'a> Stage<'a> {
             member.resume();
             member.start().map_err(Halt::Machine)?;
         }
-        self.note_lives();
+        self.record_incarnations();
         Ok(())
     }
 
-    fn note_lives(&self) {
+    fn record_incarnations(&self) {
         lock(&self.proxy.recorder).lives = self.faults.members.iter().map(|it| it.lives).collect();
     }
 
@@ -180,7 +184,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Reads all queues on all nodes. Fails unless all answer at the same index.
-    async fn read_contents(&self) -> Result<Settled, String> {
+    async fn read_contents(&self) -> Result<ConvergedState, String> {
         let mut at = BTreeSet::new();
         let mut answers = Vec::new();
         for member in &self.faults.members {
@@ -192,19 +196,19 @@ impl<'a> Stage<'a> {
                 Ok::<_, String>((query, reply))
             };
             let mut contents = vec![ask(LIST).await?];
-            for browse in browses(&contents[0].1) {
+            for browse in browse_queries(&contents[0].1) {
                 contents.push(ask(browse).await?);
             }
             answers.push((NodeId(member.node), contents));
         }
         match at.len() {
-            1 => Ok(Settled { at: at.pop_first(), answers }),
+            1 => Ok(ConvergedState { at: at.pop_first(), answers }),
             _ => Err(format!("nodes answer reads after entries {at:?}")),
         }
     }
 
     /// Kills all processes, and checks the recorded history and the nodes' logs against all rules.
-    fn judge(mut self, result: Result<(), Violation>, settled: Settled) -> Report {
+    fn judge(mut self, result: Result<(), Violation>, settled: ConvergedState) -> Report {
         self.faults.members.iter_mut().for_each(Member::kill);
         let at_us = self.now_us();
         let log = judge::committed_log(at_us, &self.faults.members, settled.at);

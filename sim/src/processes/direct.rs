@@ -20,7 +20,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A node's status; `None` if it does not answer.
 pub(super) async fn status(address: &str) -> Option<NodeStatus> {
-    match timeout(REQUEST_TIMEOUT, ask(address, Call::Status, Bytes::new())).await.ok()?? {
+    match timeout(REQUEST_TIMEOUT, send_request(address, Call::Status, Bytes::new()))
+        .await
+        .ok()??
+    {
         ServerFrame::Status { status, .. } => Some(*status),
         _ => None,
     }
@@ -28,14 +31,14 @@ pub(super) async fn status(address: &str) -> Option<NodeStatus> {
 
 /// Performs a stale read on one node, and returns the node's applied index and its reply.
 pub(super) async fn query(address: &str, query: &Query) -> Option<(LogIndex, Reply)> {
-    let asked = ask(address, Call::QueryStale, query.encode().into());
+    let asked = send_request(address, Call::QueryStale, query.encode().into());
     match timeout(REQUEST_TIMEOUT, asked).await.ok()?? {
         ServerFrame::Response { answer: Answer::Stale { at, reply, .. }, .. } => Some((at, reply)),
         _ => None,
     }
 }
 
-async fn ask(address: &str, call: Call, tail: Bytes) -> Option<ServerFrame> {
+async fn send_request(address: &str, call: Call, tail: Bytes) -> Option<ServerFrame> {
     let mut stream = TcpStream::connect(address).await.ok()?;
     let mut bytes = BytesMut::new();
     let hello = Hello::new(Caller::Client { cluster: None });

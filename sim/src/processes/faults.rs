@@ -6,9 +6,9 @@
 use super::direct;
 use super::links::Links;
 use super::nodes::Member;
-use crate::real_nodes::course::FollowUps;
-use crate::real_nodes::cuts::{Cut, End, cuts};
-use crate::real_nodes::ordinal;
+use crate::real_nodes::course::FollowUpFaults;
+use crate::real_nodes::cuts::{Cut, Endpoint, cuts};
+use crate::real_nodes::node_index;
 use crate::scenario::tape::Tape;
 use crate::scenario::{Fault, Scenario};
 use crate::streams::Stream;
@@ -51,7 +51,7 @@ impl Faults {
     }
 
     fn member(&mut self, node: u64) -> &mut Member {
-        &mut self.members[ordinal(node)]
+        &mut self.members[node_index(node)]
     }
 
     fn skip(&mut self, name: &str) {
@@ -66,7 +66,7 @@ impl Faults {
     ///
     /// # Errors
     /// A process cannot be started.
-    pub(super) async fn inject(&mut self, fault: &Fault) -> Result<FollowUps, String> {
+    pub(super) async fn inject(&mut self, fault: &Fault) -> Result<FollowUpFaults, String> {
         if fault.nodes().iter().any(|node| *node > self.count()) {
             self.skip("faults of spares");
             return Ok(Vec::new());
@@ -113,8 +113,8 @@ impl Faults {
                 self.links.lag(node, Duration::from_millis(by_ms), lasts);
             }
             Fault::Rejoin { node } => {
-                self.links.catch_up(node);
-                let node = End::Node(node);
+                self.links.end_lag(node);
+                let node = Endpoint::Node(node);
                 self.links.repair_where(|from, to| from == node || to == node);
             }
             Fault::Heal => self.links.repair_where(|_, _| true),
@@ -186,7 +186,7 @@ fn unsupported(scenario: &Scenario) -> BTreeMap<String, u64> {
         ("tape.damages", on_tape(|tape| tape.damages.len())),
         ("tape.crashes", on_tape(|tape| tape.crashes.len())),
     ];
-    counted(asked)
+    nonzero_counts(asked)
 }
 
 /// Counts the scenario's recorded operations that the client library can only approximate.
@@ -194,14 +194,14 @@ fn approximated(scenario: &Scenario) -> BTreeMap<String, u64> {
     let operations = || scenario.tape.iter().flat_map(|tape| &tape.operations);
     let placed = operations().filter(|operation| operation.place.node().is_some());
     let resumed = operations().filter(|operation| operation.ask == Ask::Resume);
-    counted([
+    nonzero_counts([
         ("reads from one node, by whichever the client chooses", placed.count() as u64),
         ("resume, in a new session", resumed.count() as u64),
     ])
 }
 
 /// Keeps the nonzero counts.
-fn counted<const N: usize>(counts: [(&str, u64); N]) -> BTreeMap<String, u64> {
+fn nonzero_counts<const N: usize>(counts: [(&str, u64); N]) -> BTreeMap<String, u64> {
     let counts = counts.into_iter().filter(|(_, count)| *count > 0);
     counts.map(|(name, count)| (name.to_owned(), count)).collect()
 }

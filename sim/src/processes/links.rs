@@ -3,7 +3,7 @@
 //! Owns no socket. A link has one direction. Data on a cut link waits silently, as in TCP, until one end gives up.
 //! Next: `proxy`, which consults the links for every chunk of bytes that it forwards.
 
-use crate::real_nodes::cuts::End;
+use crate::real_nodes::cuts::Endpoint;
 use crate::real_nodes::lock;
 use crate::scenario::{Network, Shape};
 use crate::streams::{MILLION, Stream};
@@ -30,10 +30,10 @@ struct Lag {
 struct State {
     network: Network,
     stream: Stream,
-    cut: BTreeSet<(End, End)>,
+    cut: BTreeSet<(Endpoint, Endpoint)>,
     lags: BTreeMap<u64, Lag>,
     /// How often the connections between two endpoints were reset. The key has the smaller endpoint first.
-    resets: BTreeMap<(End, End), u64>,
+    resets: BTreeMap<(Endpoint, Endpoint), u64>,
     /// Number of chunks of bytes that the proxy has forwarded.
     pieces: u64,
 }
@@ -60,7 +60,7 @@ impl Links {
     }
 
     /// The earliest arrival time of a chunk of bytes sent now.
-    pub(super) fn due(&self, from: End, to: End) -> Instant {
+    pub(super) fn draw_arrival_time(&self, from: Endpoint, to: Endpoint) -> Instant {
         let now = Instant::now();
         let State { network, stream, lags, pieces, .. } = &mut *lock(&self.state);
         *pieces += 1;
@@ -72,7 +72,7 @@ impl Links {
         if stream.chance(network.loss_ppm) {
             due += RESEND_AFTER;
         }
-        if let (End::Node(_), End::Node(to)) = (from, to)
+        if let (Endpoint::Node(_), Endpoint::Node(to)) = (from, to)
             && let Some(lag) = lags.get(&to).filter(|lag| now < lag.until)
         {
             due += lag.by.min(now - lag.since);
@@ -85,40 +85,40 @@ impl Links {
         lock(&self.state).pieces
     }
 
-    fn is_cut(&self, from: End, to: End) -> bool {
+    fn is_cut(&self, from: Endpoint, to: Endpoint) -> bool {
         lock(&self.state).cut.contains(&(from, to))
     }
 
     /// Waits until the link from `from` to `to` is not cut.
-    pub(super) async fn until_working(&self, from: End, to: End) {
+    pub(super) async fn wait_until_uncut(&self, from: Endpoint, to: Endpoint) {
         let mut changed = self.changed.subscribe();
         while self.is_cut(from, to) && changed.changed().await.is_ok() {}
     }
 
     /// How often the connections between two endpoints were reset so far.
-    pub(super) fn resets(&self, one: End, other: End) -> u64 {
-        lock(&self.state).resets.get(&pair(one, other)).copied().unwrap_or(0)
+    pub(super) fn resets(&self, one: Endpoint, other: Endpoint) -> u64 {
+        lock(&self.state).resets.get(&ordered_pair(one, other)).copied().unwrap_or(0)
     }
 
     /// Waits until the connections between two endpoints have been reset more than `before` times.
-    pub(super) async fn until_reset(&self, one: End, other: End, before: u64) {
+    pub(super) async fn until_reset(&self, one: Endpoint, other: Endpoint, before: u64) {
         let mut changed = self.changed.subscribe();
         while self.resets(one, other) == before && changed.changed().await.is_ok() {}
     }
 
     /// Cuts a link.
-    pub(super) fn cut(&self, from: End, to: End) {
+    pub(super) fn cut(&self, from: Endpoint, to: Endpoint) {
         lock(&self.state).cut.insert((from, to));
     }
 
     /// Resets the connections between two endpoints, as a restarted firewall does.
-    pub(super) fn reset(&self, one: End, other: End) {
-        *lock(&self.state).resets.entry(pair(one, other)).or_default() += 1;
+    pub(super) fn reset(&self, one: Endpoint, other: Endpoint) {
+        *lock(&self.state).resets.entry(ordered_pair(one, other)).or_default() += 1;
         self.changed.send_replace(());
     }
 
     /// Repairs the links that match the predicate.
-    pub(super) fn repair_where(&self, is_meant: impl Fn(End, End) -> bool) {
+    pub(super) fn repair_where(&self, is_meant: impl Fn(Endpoint, Endpoint) -> bool) {
         lock(&self.state).cut.retain(|(from, to)| !is_meant(*from, *to));
         self.changed.send_replace(());
     }
@@ -130,7 +130,7 @@ impl Links {
     }
 
     /// Ends the delay of the traffic to `node`.
-    pub(super) fn catch_up(&self, node: u64) {
+    pub(super) fn end_lag(&self, node: u64) {
         lock(&self.state).lags.remove(&node);
     }
 
@@ -146,6 +146,6 @@ impl Links {
     }
 }
 
-fn pair(one: End, other: End) -> (End, End) {
+fn ordered_pair(one: Endpoint, other: Endpoint) -> (Endpoint, Endpoint) {
     (one.min(other), one.max(other))
 }

@@ -3,7 +3,7 @@
 //! Owns their data directories and logs. Ports are below the ephemeral range, so that no outgoing connection takes a
 //! killed node's port. Next: `faults`, which controls the processes; `judge`, which reads their directories.
 
-use crate::real_nodes::ordinal;
+use crate::real_nodes::node_index;
 use crate::scenario::{GROUP, Scenario};
 use engine::ids::{ClusterId, NodeId};
 use engine::limits::Limits;
@@ -61,7 +61,7 @@ pub(super) fn free_addresses(count: u64) -> Result<Vec<String>, String> {
 }
 
 /// Generates a cluster id from the founders and their advertised addresses.
-pub(super) fn mint_cluster(founders: &[(NodeId, String)]) -> Result<ClusterId, String> {
+pub(super) fn generate_cluster_id(founders: &[(NodeId, String)]) -> Result<ClusterId, String> {
     let mut random = [0; 8];
     getrandom::fill(&mut random)
         .map_err(|error| format!("the system gives no entropy for a cluster id: {error}"))?;
@@ -143,13 +143,13 @@ impl Member {
 
     fn signal(&self, signal: Signal) {
         if let Some(process) = &self.process {
-            // An error means that the process has already exited, which `ended` reports.
+            // An error means that the process has already exited, which `exit_report` reports.
             let _ = kill_process(Pid::from_child(process), signal);
         }
     }
 
     /// If the process has exited without being killed, returns its exit status and the last lines of its log file.
-    pub(super) fn ended(&mut self) -> Option<String> {
+    pub(super) fn exit_report(&mut self) -> Option<String> {
         let status = self.process.as_mut()?.try_wait().ok().flatten()?;
         self.process = None;
         let log = std::fs::read_to_string(self.log()).unwrap_or_default();
@@ -219,7 +219,7 @@ fn flags(scenario: &Scenario, node: u64) -> Vec<String> {
     if let Some(ppm) = engine.lease_drift_ppm {
         flags.push(flag("read-leases", format!("{}ppm", ppm.clamp(1, 100_000))));
     }
-    let priority = engine.priorities.iter().cycle().nth(ordinal(node));
+    let priority = engine.priorities.iter().cycle().nth(node_index(node));
     flags.extend(priority.map(|priority| flag("priority", priority.to_string())));
     flags
 }

@@ -6,8 +6,8 @@
 //! Next: `links` for the delays and cuts, `tap` for the recording of client traffic.
 
 use super::links::Links;
-use super::tap::{Conversation, Recorder};
-use crate::real_nodes::cuts::End;
+use super::tap::{ConnectionTap, Recorder};
+use crate::real_nodes::cuts::Endpoint;
 use crate::real_nodes::lock;
 use crate::scenario::Scenario;
 use bytes::{Bytes, BytesMut};
@@ -23,9 +23,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// Maximum size of a chunk that the proxy reads and forwards at once.
-const PIECE_BYTES_MAX: usize = 64 * 1024;
+const CHUNK_BYTES_MAX: usize = 64 * 1024;
 /// Limit on chunks in flight on one link; the sender waits at the limit.
-const PIECES_MAX: usize = 256;
+const CHUNKS_IN_FLIGHT_MAX: usize = 256;
 /// Timeout for the first frame (the hello) of an incoming connection.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// After one end closes, the other has this long to close too.
@@ -70,28 +70,29 @@ impl Proxy {
     /// Proxies one connection until it closes.
     async fn connect(self, mut near: TcpStream, client: Option<u64>, node: u64, target: String) {
         let (from, first) = match client {
-            Some(client) => (End::Client(client), Bytes::new()),
+            Some(client) => (Endpoint::Client(client), Bytes::new()),
             None => match timeout(HELLO_TIMEOUT, read_hello(&mut near)).await {
-                Ok(Some((peer, first))) => (End::Node(peer), first),
+                Ok(Some((peer, first))) => (Endpoint::Node(peer), first),
                 Ok(None) | Err(_) => return,
             },
         };
-        let to = End::Node(node);
+        let to = Endpoint::Node(node);
         let before = self.links.resets(from, to);
         // While the link is cut, the caller must not learn whether the target is listening.
-        self.links.until_working(from, to).await;
+        self.links.wait_until_uncut(from, to).await;
         let Ok(mut far) = TcpStream::connect(target).await else { return };
         if near.set_nodelay(true).is_err() || far.set_nodelay(true).is_err() {
             return;
         }
-        let tap = client.map(|client| Mutex::new(Conversation::new(self.recorder, client, node)));
+        let tap = client.map(|client| Mutex::new(ConnectionTap::new(self.recorder, client, node)));
         let is_reset = {
             let (near_reader, near_writer) = near.split();
             let (far_reader, far_writer) = far.split();
-            let ask = |bytes: &[u8]| tap.iter().for_each(|tap| lock(tap).asked(bytes));
-            let answer = |bytes: &[u8]| tap.iter().for_each(|tap| lock(tap).answered(bytes));
-            let there = pass(&self.links, from, to, near_reader, far_writer, first, ask);
-            let back = pass(&self.links, to, from, far_reader, near_writer, Bytes::new(), answer);
+            let ask = |bytes: &[u8]| tap.iter().for_each(|tap| lock(tap).on_client_bytes(bytes));
+            let answer = |bytes: &[u8]| tap.iter().for_each(|tap| lock(tap).on_node_bytes(bytes));
+            let there = forward(&self.links, from, to, near_reader, far_writer, first, ask);
+            let back =
+                forward(&self.links, to, from, far_reader, near_writer, Bytes::new(), answer);
             let (mut there, mut back) = (pin!(there), pin!(back));
             tokio::select! {
                 () = self.links.until_reset(from, to, before) => true,
@@ -128,25 +129,25 @@ async fn read_hello(stream: &mut TcpStream) -> Option<(u64, Bytes)> {
 
 /// Forwards bytes in one direction until the stream ends or either side disconnects. Calls `note` with each chunk just
 /// before it is delivered.
-async fn pass(
+async fn forward(
     links: &Links,
-    from: End,
-    to: End,
+    from: Endpoint,
+    to: Endpoint,
     mut reader: impl AsyncRead + Unpin,
     mut writer: impl AsyncWrite + Unpin,
     first: Bytes,
     note: impl Fn(&[u8]),
 ) {
-    let (sender, mut pieces) = mpsc::channel::<(Instant, Bytes)>(PIECES_MAX);
+    let (sender, mut pieces) = mpsc::channel::<(Instant, Bytes)>(CHUNKS_IN_FLIGHT_MAX);
     let read = async move {
         let mut piece = BytesMut::from(&first[..]);
         loop {
             if !piece.is_empty()
-                && sender.send((links.due(from, to), piece.freeze())).await.is_err()
+                && sender.send((links.draw_arrival_time(from, to), piece.freeze())).await.is_err()
             {
                 return;
             }
-            piece = BytesMut::with_capacity(PIECE_BYTES_MAX);
+            piece = BytesMut::with_capacity(CHUNK_BYTES_MAX);
             // The other end sees a read error as a normal close.
             match reader.read_buf(&mut piece).await {
                 Ok(0) | Err(_) => return,
@@ -157,14 +158,14 @@ async fn pass(
     let write = async move {
         while let Some((due, piece)) = pieces.recv().await {
             sleep_until(due).await;
-            links.until_working(from, to).await;
+            links.wait_until_uncut(from, to).await;
             // A request is recorded before the node can see it, and a response after the node has sent it.
             note(&piece);
             if writer.write_all(&piece).await.is_err() {
                 return;
             }
         }
-        links.until_working(from, to).await;
+        links.wait_until_uncut(from, to).await;
         // Ignore the error: it means that the receiver has already disconnected.
         let _ = writer.shutdown().await;
     };

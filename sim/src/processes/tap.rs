@@ -9,7 +9,7 @@ use crate::envelope;
 use crate::history::{Action, Answer, History, OpenedSession, OperationId, Outcome, StaleRead};
 use crate::oracle::{Rule, Violation};
 use crate::real_nodes::library::is_placeholder;
-use crate::real_nodes::{lock, ordinal};
+use crate::real_nodes::{lock, node_index};
 use crate::workload::is_intact;
 use bytes::{Bytes, BytesMut};
 use engine::api::CommandError;
@@ -64,34 +64,36 @@ impl Recorder {
         u64::try_from(self.origin.elapsed().as_micros()).expect("runs are short")
     }
 
-    fn integrity(&self, what: String) -> Violation {
+    fn integrity_violation(&self, what: String) -> Violation {
         Violation::new(Rule::Integrity, self.now_us(), what)
     }
 
     /// Records a block (a batch of commands, or a session request) that a client sent to a node.
-    fn propose(&mut self, client: u64, bytes: &Bytes) -> Result<Purpose, Violation> {
+    fn record_block(&mut self, client: u64, bytes: &Bytes) -> Result<PendingRequest, Violation> {
         let block = Block::parse(bytes).map_err(|error| {
-            self.integrity(format!("client {client} sends what is no block: {error}"))
+            self.integrity_violation(format!("client {client} sends what is no block: {error}"))
         })?;
         match block.kind {
-            BlockKind::OpenSession => return Ok(Purpose::Open),
-            BlockKind::CloseSession => return Ok(Purpose::Other),
+            BlockKind::OpenSession => return Ok(PendingRequest::Open),
+            BlockKind::CloseSession => return Ok(PendingRequest::Other),
             BlockKind::Commands => {}
         }
         let acknowledged = self.acknowledged.entry(block.session).or_default();
         *acknowledged = block.acked_below.max(*acknowledged);
         for (sequence, (_, command)) in (block.first_sequence.0..).zip(block.commands()) {
             let command = envelope::decode(command).map_err(|error| {
-                self.integrity(format!("client {client} sends what is no command: {error:?}"))
+                self.integrity_violation(format!(
+                    "client {client} sends what is no command: {error:?}"
+                ))
             })?;
-            self.note(client, block.session, Sequence(sequence), command)?;
+            self.record_command(client, block.session, Sequence(sequence), command)?;
         }
         let (session, first) = (block.session, block.first_sequence);
-        Ok(Purpose::Block { session, first, block: bytes.clone() })
+        Ok(PendingRequest::Block { session, first, block: bytes.clone() })
     }
 
     /// Records a command or its retry.
-    fn note(
+    fn record_command(
         &mut self,
         client: u64,
         session: SessionId,
@@ -120,16 +122,21 @@ impl Recorder {
         let what = format!(
             "client {client} sends several commands {sequence} of session {session}: {known:?}"
         );
-        Err(self.integrity(what))
+        Err(self.integrity_violation(what))
     }
 
     /// Records a read sent to a node.
-    fn ask(&mut self, client: u64, query: &[u8], is_stale: bool) -> Result<Purpose, Violation> {
+    fn record_read(
+        &mut self,
+        client: u64,
+        query: &[u8],
+        is_stale: bool,
+    ) -> Result<PendingRequest, Violation> {
         let query = envelope::decode_query(query).map_err(|error| {
-            self.integrity(format!("client {client} sends what is no query: {error}"))
+            self.integrity_violation(format!("client {client} sends what is no query: {error}"))
         })?;
         let action = if is_stale { Action::StaleQuery(query) } else { Action::Query(query) };
-        Ok(Purpose::Query(self.history.invoke(client, self.now_us(), None, action)))
+        Ok(PendingRequest::Query(self.history.invoke(client, self.now_us(), None, action)))
     }
 
     /// Records a node's answer.
@@ -137,26 +144,29 @@ impl Recorder {
         &mut self,
         client: u64,
         node: u64,
-        purpose: Purpose,
+        purpose: PendingRequest,
         answer: WireAnswer,
         bodies: &mut Bodies,
     ) -> Result<(), Violation> {
         let now_us = self.now_us();
         match (answer, purpose) {
-            (WireAnswer::Applied { index, results }, Purpose::Block { session, first, block }) => {
+            (
+                WireAnswer::Applied { index, results },
+                PendingRequest::Block { session, first, block },
+            ) => {
                 let answer = Answer { at_us: now_us, index, block, results: results.clone() };
                 self.history.answers.push(answer);
                 self.conclude_block(session, first, index, results, bodies)
             }
-            (WireAnswer::SessionOpened(session), Purpose::Open) => {
+            (WireAnswer::SessionOpened(session), PendingRequest::Open) => {
                 self.history.sessions.push(OpenedSession { client, at_us: now_us, session });
                 Ok(())
             }
-            (WireAnswer::Answer { at, reply }, Purpose::Query(operation)) => {
+            (WireAnswer::Answer { at, reply }, PendingRequest::Query(operation)) => {
                 self.conclude(operation, at, reply, bodies)
             }
-            (WireAnswer::Stale { at, log_time, reply }, Purpose::Query(operation)) => {
-                let by = (NodeId(node), self.lives[ordinal(node)]);
+            (WireAnswer::Stale { at, log_time, reply }, PendingRequest::Query(operation)) => {
+                let by = (NodeId(node), self.lives[node_index(node)]);
                 self.history.stale_reads.push(StaleRead { operation, by, log_time });
                 self.conclude(operation, at, reply, bodies)
             }
@@ -198,7 +208,9 @@ impl Recorder {
         }
         match bodies.next() {
             None => Ok(()),
-            Some(_) => Err(self.integrity(format!("entry {index}: more bodies than replies"))),
+            Some(_) => {
+                Err(self.integrity_violation(format!("entry {index}: more bodies than replies")))
+            }
         }
     }
 
@@ -213,12 +225,15 @@ impl Recorder {
         let (mut expected, mut messages) = (Vec::new(), Vec::new());
         Queues::bodies(&reply, &mut expected);
         for len in expected.iter().map(|body| body.len as usize) {
-            let absent = || self.integrity(format!("{reply:?} came without a body of {len} bytes"));
-            let damaged = |why| self.integrity(format!("a delivered message is damaged: {why}"));
+            let absent = || {
+                self.integrity_violation(format!("{reply:?} came without a body of {len} bytes"))
+            };
+            let damaged =
+                |why| self.integrity_violation(format!("a delivered message is damaged: {why}"));
             let body = bodies.next().filter(|body| body.len() == len).ok_or_else(absent)?;
             let message = Message::decode(&body).map_err(damaged)?;
             if !is_intact(message.id, &message.body) {
-                return Err(self.integrity(format!("{} has another's body", message.id)));
+                return Err(self.integrity_violation(format!("{} has another's body", message.id)));
             }
             messages.push(message.id);
         }
@@ -233,7 +248,7 @@ impl Recorder {
 
 /// The kind of a pending request, with the data needed to record its response.
 #[derive(Clone, Debug)]
-enum Purpose {
+enum PendingRequest {
     Open,
     Block {
         session: SessionId,
@@ -247,16 +262,16 @@ enum Purpose {
 
 /// One connection of a client to a node.
 #[derive(Debug)]
-pub(super) struct Conversation {
+pub(super) struct ConnectionTap {
     recorder: Arc<Mutex<Recorder>>,
     client: u64,
     node: u64,
     asked: Frames,
     answered: Frames,
-    requests: BTreeMap<u64, Purpose>,
+    requests: BTreeMap<u64, PendingRequest>,
 }
 
-impl Conversation {
+impl ConnectionTap {
     /// Starts recording a new connection from `client` to `node`.
     pub(super) fn new(recorder: Arc<Mutex<Recorder>>, client: u64, node: u64) -> Self {
         let (asked, answered) = (Frames::default(), Frames::default());
@@ -264,7 +279,7 @@ impl Conversation {
     }
 
     /// Records bytes sent to the node.
-    pub(super) fn asked(&mut self, bytes: &[u8]) {
+    pub(super) fn on_client_bytes(&mut self, bytes: &[u8]) {
         for frame in self.asked.push(bytes) {
             if let Err(violation) = self.on_request(&frame) {
                 lock(&self.recorder).violation.get_or_insert(violation);
@@ -273,7 +288,7 @@ impl Conversation {
     }
 
     /// Records bytes received from the node.
-    pub(super) fn answered(&mut self, bytes: &[u8]) {
+    pub(super) fn on_node_bytes(&mut self, bytes: &[u8]) {
         for frame in self.answered.push(bytes) {
             if let Err(violation) = self.on_response(&frame) {
                 lock(&self.recorder).violation.get_or_insert(violation);
@@ -287,14 +302,16 @@ impl Conversation {
         };
         let mut recorder = lock(&self.recorder);
         let purpose = match call {
-            Call::Propose => recorder.propose(self.client, &frame.tail)?,
-            Call::Query | Call::QueryHere => recorder.ask(self.client, &frame.tail, false)?,
-            Call::QueryStale => recorder.ask(self.client, &frame.tail, true)?,
+            Call::Propose => recorder.record_block(self.client, &frame.tail)?,
+            Call::Query | Call::QueryHere => {
+                recorder.record_read(self.client, &frame.tail, false)?
+            }
+            Call::QueryStale => recorder.record_read(self.client, &frame.tail, true)?,
             Call::Watch { .. }
             | Call::Change(_)
             | Call::Transfer { .. }
             | Call::Status
-            | Call::Backup(_) => Purpose::Other,
+            | Call::Backup(_) => PendingRequest::Other,
         };
         self.requests.insert(request, purpose);
         Ok(())
@@ -305,11 +322,13 @@ impl Conversation {
         if operator::is_told(frame) {
             // A response to an operator's request; only its encoding is checked.
             return operator::read_told(frame).map(drop).map_err(|why| {
-                recorder.integrity(format!("node {node} answers a question with no answer: {why}"))
+                recorder.integrity_violation(format!(
+                    "node {node} answers a question with no answer: {why}"
+                ))
             });
         }
         let (frame, bodies) = read_server_frame(frame).map_err(|why| {
-            recorder.integrity(format!("node {node} says what is no frame: {why}"))
+            recorder.integrity_violation(format!("node {node} says what is no frame: {why}"))
         })?;
         let ServerFrame::Response { request, answer, .. } = frame else { return Ok(()) };
         let Some(purpose) = self.requests.remove(&request) else { return Ok(()) };

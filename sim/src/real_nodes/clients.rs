@@ -1,6 +1,6 @@
 //! The clients: the real client library, driven by the scenario's workload.
 //!
-//! An [`Actor`] is a client that makes random requests, as many at once as its window allows. One more client, the
+//! An [`WorkloadClient`] is a client that makes random requests, as many at once as its window allows. One more client, the
 //! *probe*, starts after the fault phase, checks that the cluster serves it, and drains all queues. Records nothing.
 //! Next: each runner's `clients` for its [`Caller`].
 
@@ -51,7 +51,7 @@ pub(crate) trait Caller: Send + Sync + 'static {
 }
 
 /// One simulated client; its state persists across restarts of its process.
-pub(crate) struct Actor<C> {
+pub(crate) struct WorkloadClient<C> {
     pub(crate) number: u64,
     caller: C,
     workload: Workload,
@@ -63,7 +63,7 @@ pub(crate) struct Actor<C> {
     pub(crate) unanswered: AtomicUsize,
 }
 
-impl<C: Caller> Actor<C> {
+impl<C: Caller> WorkloadClient<C> {
     /// Runs the client until it is stopped or its process dies, in a cluster of this many machines.
     pub(crate) async fn act(self: Arc<Self>, machines: u64) {
         let mut connection = None;
@@ -167,9 +167,9 @@ impl<C: Caller> Actor<C> {
 
 /// All clients of a run. The runner spawns their tasks.
 pub(crate) struct Clients<C> {
-    pub(crate) actors: Vec<Arc<Actor<C>>>,
+    pub(crate) actors: Vec<Arc<WorkloadClient<C>>>,
     /// The client that drains the queues after the fault phase. Its number follows those of `actors`.
-    probe: Arc<Actor<C>>,
+    probe: Arc<WorkloadClient<C>>,
     /// Whether the workload may pause queues or use message groups, either of which can block the drain.
     has_operations: bool,
     may_drain: AtomicBool,
@@ -180,7 +180,7 @@ impl<C: Caller> Clients<C> {
     /// The first `count` clients of a scenario, and the probe. `caller` gets a client's number.
     pub(crate) fn new(scenario: &Scenario, count: u64, caller: impl Fn(u64) -> C) -> Arc<Self> {
         let actor = |number, workload: Workload| {
-            Arc::new(Actor {
+            Arc::new(WorkloadClient {
                 number,
                 caller: caller(number),
                 generator: Mutex::new(Generator::new(scenario.seed, number, &workload)),
@@ -230,7 +230,7 @@ impl<C: Caller> Clients<C> {
 
     /// The state of each client. Lets the probe drain the queues once the other clients' last calls have ended.
     pub(crate) fn poll(&self) -> Vec<ClientState> {
-        let unanswered = |actor: &Arc<Actor<C>>| actor.unanswered.load(Relaxed);
+        let unanswered = |actor: &Arc<WorkloadClient<C>>| actor.unanswered.load(Relaxed);
         if self.actors.iter().all(|actor| unanswered(actor) == 0) {
             self.may_drain.store(true, Relaxed);
         }

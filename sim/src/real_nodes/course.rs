@@ -13,10 +13,10 @@ use std::time::Duration;
 pub(crate) const POLL_INTERVAL_US: u64 = 20_000;
 
 /// The faults that follow from another, each with its delay in milliseconds.
-pub(crate) type FollowUps = Vec<(u64, Fault)>;
+pub(crate) type FollowUpFaults = Vec<(u64, Fault)>;
 
 /// A running cluster, which the madsim or real-process runner takes through the phases of a run.
-pub(crate) trait Course {
+pub(crate) trait RunPhases {
     /// Why a run ends early.
     type Halt: From<Violation>;
 
@@ -29,7 +29,7 @@ pub(crate) trait Course {
     fn violation(&mut self) -> Option<Violation>;
 
     /// Injects a fault or its repair. Follow-ups are numbered after the scenario's own faults.
-    async fn inject(&mut self, number: usize, fault: &Fault) -> Result<FollowUps, Self::Halt>;
+    async fn inject(&mut self, number: usize, fault: &Fault) -> Result<FollowUpFaults, Self::Halt>;
 
     /// Runs the fault phase: injects each fault at its scheduled time.
     async fn run_faults(&mut self) -> Result<(), Self::Halt> {

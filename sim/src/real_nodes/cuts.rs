@@ -1,19 +1,19 @@
 //! The links that a fault cuts. Next: each runner's `faults`, which cuts and repairs them.
 
 use crate::scenario::Fault;
-use End::{Client, Node};
+use Endpoint::{Client, Node};
 
 /// Who is at the end of a link. Nodes are numbered from 1, clients from 0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum End {
+pub(crate) enum Endpoint {
     Node(u64),
     Client(u64),
 }
 
 /// A link to cut.
 pub(crate) struct Cut {
-    pub(crate) from: End,
-    pub(crate) to: End,
+    pub(crate) from: Endpoint,
+    pub(crate) to: Endpoint,
     /// Whether the opposite direction is cut too.
     pub(crate) is_mutual: bool,
 }

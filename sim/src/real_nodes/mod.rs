@@ -33,6 +33,6 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// A node's index in a list of all nodes; node ids start at 1.
-pub(crate) fn ordinal(node: u64) -> usize {
+pub(crate) fn node_index(node: u64) -> usize {
     usize::try_from(node - 1).expect("nodes are few")
 }

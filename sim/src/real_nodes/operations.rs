@@ -25,7 +25,7 @@ pub(super) async fn perform(
         let _ = queue.wait(wait).await;
     }
     let mut all = Vec::new();
-    let outcome = act(&queue, operation.action, &mut all).await;
+    let outcome = run_action(&queue, operation.action, &mut all).await;
     let reply = reply(outcome, &details(&all))?;
     Ok((reply, all.into_iter().map(|it| it.delivery.message).collect()))
 }
@@ -35,7 +35,7 @@ pub(crate) async fn describe(client: &Client, queue: &str) -> Result<Reply, Call
     reply(client.queue(queue).describe().await.map(|it| Outcome::Described(Box::new(it))), &[])
 }
 
-async fn act(
+async fn run_action(
     queue: &Queue,
     action: Action,
     all: &mut Vec<Received>,

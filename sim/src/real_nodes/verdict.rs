@@ -14,11 +14,11 @@ const PAGE_MAX: u32 = 4_096;
 /// Lists all queues.
 pub(crate) const LIST: Query = Query::List { after: None, max: PAGE_MAX };
 
-/// A node's replies to [`LIST`] and to its [`browses`].
+/// A node's replies to [`LIST`] and to its [`browse_queries`].
 pub(crate) type Contents = Vec<(Query, Reply)>;
 
 /// A browse of each queue in the reply to [`LIST`], and of the reorder buffers that may hold messages.
-pub(crate) fn browses(listed: &Reply) -> Vec<Query> {
+pub(crate) fn browse_queries(listed: &Reply) -> Vec<Query> {
     let Reply::Queues(queues) = listed else { return Vec::new() };
     let names = queues.iter().map(|queue| queue.name.clone());
     let delaying = queues.iter().filter(|queue| queue.delayed > 0);

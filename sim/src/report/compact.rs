@@ -11,7 +11,7 @@ use crate::trace::{LineSink, NodeState, Party, Role, Sign, Step, What};
 /// Maximum length of a line, in characters.
 const LINE_CHARS_MAX: usize = 120;
 /// Up to this many routine events in a row are printed singly; more are folded into one line.
-const UNFOLDED_MAX: usize = 2;
+const UNFOLDED_EVENTS_MAX: usize = 2;
 /// Longest time span of routine events that are collapsed into one line, in microseconds.
 const FOLDED_US_MAX: u64 = 500_000;
 /// Indentation step between node events, faults and client operations.
@@ -19,12 +19,12 @@ const INDENT: usize = 18;
 
 /// The last known state of a node.
 #[derive(Clone, Copy, Default)]
-struct Lane {
+struct NodeColumn {
     state: NodeState,
     is_paused: bool,
 }
 
-impl Lane {
+impl NodeColumn {
     /// The character in the node's column while nothing happens to it.
     const fn line(self) -> char {
         match (self.is_paused, self.state.role) {
@@ -38,7 +38,7 @@ impl Lane {
 }
 
 /// A routine event: a commit, a request or an answer.
-struct Routine {
+struct RoutineEvent {
     at_us: u64,
     who: Party,
     what: String,
@@ -47,10 +47,10 @@ struct Routine {
 
 /// Prints a compact log as the steps of a run come in.
 pub struct Compact {
-    lanes: Vec<Lane>,
+    lanes: Vec<NodeColumn>,
     /// Major events of the current instant, buffered until the node's new state is known.
     turns: Vec<(u64, u64, Sign, String)>,
-    routine: Vec<Routine>,
+    routine: Vec<RoutineEvent>,
     lines: LineSink,
 }
 
@@ -68,7 +68,7 @@ impl Compact {
             "s", "", "nodes"
         );
         lines(head.trim_end());
-        let lanes = (0..machines).map(|_| Lane::default()).collect();
+        let lanes = (0..machines).map(|_| NodeColumn::default()).collect();
         Self { lanes, turns: Vec::new(), routine: Vec::new(), lines }
     }
 
@@ -91,11 +91,11 @@ impl Compact {
             }
             (What::Asks { operation, what }, who) => {
                 let what = format!("#{operation} {what}");
-                self.add_routine(Routine { at_us, who, what, is_answer: false });
+                self.add_routine(RoutineEvent { at_us, who, what, is_answer: false });
             }
             (What::IsTold { operation, what }, who) => {
                 let what = format!("#{operation} = {what}");
-                self.add_routine(Routine { at_us, who, what, is_answer: true });
+                self.add_routine(RoutineEvent { at_us, who, what, is_answer: true });
             }
             (
                 What::Turn(..)
@@ -108,7 +108,7 @@ impl Compact {
         }
     }
 
-    fn lane(&mut self, node: u64) -> &mut Lane {
+    fn lane(&mut self, node: u64) -> &mut NodeColumn {
         &mut self.lanes[usize::try_from(node - 1).expect("nodes are few")]
     }
 
@@ -117,11 +117,11 @@ impl Compact {
         self.print_major_events();
         if state.commit > before.commit && state.life == before.life {
             let (who, what) = (Party::Node(node), format!("commits {}", state.commit));
-            self.add_routine(Routine { at_us, who, what, is_answer: false });
+            self.add_routine(RoutineEvent { at_us, who, what, is_answer: false });
         }
     }
 
-    fn add_routine(&mut self, routine: Routine) {
+    fn add_routine(&mut self, routine: RoutineEvent) {
         if self.routine.first().is_some_and(|first| routine.at_us - first.at_us > FOLDED_US_MAX) {
             self.print_routine_events();
         }
@@ -145,15 +145,15 @@ impl Compact {
     fn print_routine_events(&mut self) {
         let routine = std::mem::take(&mut self.routine);
         let Some(last) = routine.last() else { return };
-        if routine.len() <= UNFOLDED_MAX {
-            for Routine { at_us, who, what, .. } in &routine {
+        if routine.len() <= UNFOLDED_EVENTS_MAX {
+            for RoutineEvent { at_us, who, what, .. } in &routine {
                 let sign = matches!(who, Party::Node(_)).then_some(Sign::Commits);
                 self.print(*at_us, who, sign, what);
             }
             return;
         }
         let has_committed = |node: u64| routine.iter().any(|one| one.who == Party::Node(node));
-        let columns = |(node, lane): (u64, &Lane)| {
+        let columns = |(node, lane): (u64, &NodeColumn)| {
             let sign = if has_committed(node) { Sign::Commits.meaning().0 } else { lane.line() };
             format!("{sign:>3}")
         };
@@ -163,14 +163,14 @@ impl Compact {
         let asked = routine.iter().filter(|one| !matches!(one.who, Party::Node(_))).count() - told;
         let clients = format!("{asked} asked, {told} told");
         let clients = if asked + told == 0 { String::new() } else { clients };
-        let numbers = numbers(&ahead.unwrap_or_default());
+        let numbers = term_and_commit(&ahead.unwrap_or_default());
         let line = format!(
             "{:>11} {columns}  {numbers:<11}{:<indent$}{clients}",
             seconds(last.at_us),
             "...",
             indent = 2 * INDENT
         );
-        self.put(&line);
+        self.emit_line(&line);
     }
 
     fn print(&mut self, at_us: u64, who: &Party, sign: Option<Sign>, words: &str) {
@@ -189,14 +189,14 @@ impl Compact {
         });
         let columns: String = columns.collect();
         let lane = node.checked_sub(1).and_then(|at| self.lanes.get(usize::try_from(at).ok()?));
-        let numbers = lane.map_or_else(String::new, |lane| numbers(&lane.state));
+        let numbers = lane.map_or_else(String::new, |lane| term_and_commit(&lane.state));
         let words = words.replace('\n', " ");
         let line =
             format!("{:>11} {columns}  {numbers:<11}{:indent$}{name}{words}", seconds(at_us), "");
-        self.put(&line);
+        self.emit_line(&line);
     }
 
-    fn put(&mut self, line: &str) {
+    fn emit_line(&mut self, line: &str) {
         let line = line.trim_end();
         if line.chars().count() <= LINE_CHARS_MAX {
             return (self.lines)(line);
@@ -214,7 +214,7 @@ impl Drop for Compact {
     }
 }
 
-fn numbers(state: &NodeState) -> String {
+fn term_and_commit(state: &NodeState) -> String {
     format!("t{} c{}", state.term, state.commit)
 }
 

@@ -11,7 +11,7 @@ use serde_json::json;
 
 const TEMPLATE: &str = include_str!("page.html");
 /// The template's placeholder for the data.
-const PLACE: &str = "{{RUN}}";
+const DATA_PLACEHOLDER: &str = "{{RUN}}";
 
 /// The run's metadata that the HTML report shows in addition to its steps.
 #[derive(Clone, Debug, Serialize)]
@@ -48,7 +48,7 @@ pub fn page(caption: &Caption, outcome: &Outcome, mut recording: Recording) -> S
         "signs": signs,
         "run": recording,
     });
-    TEMPLATE.replacen(PLACE, &data.to_string().replace('<', "\\u003c"), 1)
+    TEMPLATE.replacen(DATA_PLACEHOLDER, &data.to_string().replace('<', "\\u003c"), 1)
 }
 
 #[cfg(test)]
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn the_template_is_one_file_that_asks_for_no_other() {
-        assert_eq!(TEMPLATE.matches(PLACE).count(), 1);
+        assert_eq!(TEMPLATE.matches(DATA_PLACEHOLDER).count(), 1);
         for other in ["http:", "https:", "src=", "@import", "url(", "fetch("] {
             assert!(!TEMPLATE.contains(other), "{other}");
         }

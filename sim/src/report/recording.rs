@@ -13,7 +13,7 @@ const STEPS_MAX: usize = 11_000;
 /// Limit on steps kept from before the moment that the report focuses on; the rest of `STEPS_MAX` is for later ones.
 const STEPS_BEFORE_MAX: usize = 9_000;
 /// Limit on major events and faults.
-const TURNS_MAX: usize = 6_000;
+const MAJOR_EVENTS_MAX: usize = 6_000;
 /// Limit on client operations.
 const OPERATIONS_MAX: usize = 4_000;
 
@@ -99,13 +99,13 @@ impl Recording {
         } else if self.steps.len() == STEPS_BEFORE_MAX {
             let gone = self.steps.pop_front().expect("it is full");
             self.left_out[0] += 1;
-            self.forget(&gone);
+            self.apply_evicted_step(&gone);
         }
         self.steps.push_back(step);
     }
 
     fn keep_major_event(&mut self, step: Step) {
-        if self.turns.len() < TURNS_MAX {
+        if self.turns.len() < MAJOR_EVENTS_MAX {
             self.turns.push_back(step);
             return;
         }
@@ -117,7 +117,7 @@ impl Recording {
     }
 
     /// Updates the node states in `before` with a step that is evicted from the front of `steps`.
-    fn forget(&mut self, step: &Step) {
+    fn apply_evicted_step(&mut self, step: &Step) {
         let Party::Node(node) = step.who else { return };
         let Some(before) = usize::try_from(node - 1).ok().and_then(|at| self.before.get_mut(at))
         else {

@@ -2,12 +2,12 @@
 //!
 //! Each bound has its own random stream, so adding a bound does not change the others' values. Next: `engine::bound`.
 
-use super::{Fault, Scenario, ScenarioError, TimedFault, within};
+use super::{Fault, Scenario, ScenarioError, TimedFault, check_range};
 use crate::bounds;
 use crate::damage::Decay;
 use crate::streams::Stream;
-use engine::bound::Declared;
-use engine::bound::lowered::Lowered;
+use engine::bound::BoundDeclaration;
+use engine::bound::lowered::LoweredBoundsGuard;
 
 /// A lowered limit is at most this many times the limit's lowest allowed value.
 const LOWERED_FACTOR_MAX: u64 = 32;
@@ -16,12 +16,12 @@ impl Scenario {
     /// In a third of all scenarios, lowers each bound with probability 1/4; half of the time to its lowest value.
     pub(super) fn draw_bounds(&mut self) {
         // Scenarios that check latency keep the default limits, because a cluster with a minimal limit may be too slow.
-        if !Stream::new(self.seed, "bounds").one_in(3) || self.is_gentle() {
+        if !Stream::new(self.seed, "bounds").one_in(3) || self.has_only_restart_faults() {
             return;
         }
         for bound in bounds::all() {
             let stream = &mut Stream::new(self.seed, bound.name);
-            let lowest = self.lowest(bound);
+            let lowest = self.lowest_usable_value(bound);
             if lowest < bound.default && stream.one_in(4) {
                 let highest = (LOWERED_FACTOR_MAX * lowest.max(1)).min(bound.default - 1);
                 let value = if stream.one_in(2) { lowest } else { stream.skewed(lowest, highest) };
@@ -64,10 +64,11 @@ impl Scenario {
     }
 
     /// Applies the scenario's lowered limits on this thread, until the returned guard is dropped.
-    pub(crate) fn lower_bounds(&self) -> Lowered {
+    pub(crate) fn lower_bounds(&self) -> LoweredBoundsGuard {
         // Raise each value to what the workload needs, so that a drawn scenario's workload can be changed freely.
-        Lowered::new(self.lowered_bounds().filter_map(|(name, value)| {
-            bounds::named(name).map(|bound| (bound.name, value.max(self.lowest(bound))))
+        LoweredBoundsGuard::new(self.lowered_bounds().filter_map(|(name, value)| {
+            bounds::named(name)
+                .map(|bound| (bound.name, value.max(self.lowest_usable_value(bound))))
         }))
     }
 
@@ -79,7 +80,7 @@ impl Scenario {
     }
 
     /// The lowest value of a bound at which this scenario's workload can still be served.
-    fn lowest(&self, bound: &Declared) -> u64 {
+    fn lowest_usable_value(&self, bound: &BoundDeclaration) -> u64 {
         let needed = match bound.name {
             "SESSION_WINDOW" => self.workload.window.max(self.workload.block_commands_max) as u64,
             "VOTERS_MAX" | "MEMBERS_MAX" => self.nodes,
@@ -100,7 +101,7 @@ impl Scenario {
                 return Err(ScenarioError::Range { field, value, range });
             };
             let range = "from the bound's `lowest` to its default";
-            within(bound.name, value, bound.lowest..=bound.default, range)?;
+            check_range(bound.name, value, bound.lowest..=bound.default, range)?;
         }
         Ok(())
     }

@@ -27,7 +27,7 @@ impl Scenario {
         let (spares, admin) = draw_churn(&mut Stream::new(seed, "churn"));
         let turns = Turns {
             delay_us_max: shape.pick(&[0, 5, 20, 20, 200, 2_000]),
-            points: draw_points(&mut Stream::new(seed, "injection points")),
+            points: draw_injection_points(&mut Stream::new(seed, "injection points")),
         };
         let healing_ms = healing_ms(&engine);
         let mut scenario = Self {
@@ -57,18 +57,18 @@ impl Scenario {
             _ => scenario.into_long_quiet_run(),
         };
         scenario = scenario.with_upgrades().with_quick_restarts();
-        scenario.draw_crowd(&mut Stream::new(seed, "crowd"));
+        scenario.draw_many_clients(&mut Stream::new(seed, "crowd"));
         scenario.draw_body_limit(&mut Stream::new(seed, "body limit"));
         let percent = Stream::new(seed, "operations").pick(&[0, 0, 0, 0, 0, 30, 60, 90]);
         scenario.workload.mix.set_operations_percent(percent);
         scenario.raise_limits_for_workload();
         scenario.draw_bounds();
-        scenario.with_leap()
+        scenario.with_time_jump()
     }
 
     /// Gives one scenario in fifteen very many clients. The total request rate hardly rises, so the run stays short,
     /// but each client makes a few requests.
-    fn draw_crowd(&mut self, stream: &mut Stream) {
+    fn draw_many_clients(&mut self, stream: &mut Stream) {
         if !stream.one_in(15) {
             return;
         }
@@ -89,7 +89,8 @@ impl Scenario {
                 // Every sent message stays in memory until the run ends, and only a few such bodies fit in one batch.
                 workload.send_messages_max = workload.send_messages_max.min(2);
                 workload.block_commands_max = workload.block_commands_max.min(2);
-                let few_us = workload.clients * 1_000 * self.faults_ms / LARGE_OPERATIONS;
+                let few_us =
+                    workload.clients * 1_000 * self.faults_ms / OPERATIONS_WITH_LARGE_BODIES;
                 workload.pause_us = workload.pause_us.max(few_us);
             }
             1 => self.engine.body_bytes_max = BODY_LIMIT_MIN,
@@ -103,7 +104,7 @@ impl Scenario {
         let engine = &mut self.engine;
         let longest = u32::try_from(body_bytes_max).expect("bodies have a limit");
         engine.body_bytes_max = engine.body_bytes_max.max(longest);
-        if clients >= CROWD_MIN {
+        if clients >= MANY_CLIENTS_MIN {
             // With many clients and a low session limit, each session would be evicted before it is used.
             let clients = usize::try_from(clients).expect("clients have a limit");
             engine.sessions_max = engine.sessions_max.max(clients);
@@ -168,7 +169,7 @@ impl Scenario {
             self.disk.stall_ppm = 100_000;
             self.disk.stall_us_max = 500_000;
         }
-        self.faults = self.plan(stream).draw_storm();
+        self.faults = self.plan(stream).draw_election_storm();
         self
     }
 
@@ -230,11 +231,11 @@ impl Scenario {
 }
 
 /// From this number of clients on, the limits on sessions and waiting requests are raised.
-const CROWD_MIN: u64 = 50;
+const MANY_CLIENTS_MIN: u64 = 50;
 /// The body size, in bytes, that only a few scenarios exceed.
 const LONG_BODY_BYTES: u32 = 100_000;
 /// Approximate total number of operations in a scenario with the longest bodies.
-const LARGE_OPERATIONS: u64 = 200;
+const OPERATIONS_WITH_LARGE_BODIES: u64 = 200;
 /// Lowest body limit: the size of the final liveness probe's message, which must still fit.
 const BODY_LIMIT_MIN: u32 = 16;
 
@@ -334,7 +335,7 @@ fn draw_poor_link_faults(stream: &mut Stream, network: &mut Network) {
 }
 
 /// In a third of all scenarios, enables a random subset of the injection points.
-fn draw_points(stream: &mut Stream) -> Points {
+fn draw_injection_points(stream: &mut Stream) -> Points {
     if !stream.one_in(3) {
         return Points::default();
     }

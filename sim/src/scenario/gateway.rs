@@ -22,12 +22,14 @@ impl Scenario {
     pub fn for_gateway(seed: u64) -> Self {
         let stream = &mut Stream::new(seed, "gateway scenario");
         let mut scenario = match stream.weighted(&[8, 6, 4, 2]) {
-            _ if Self::has_greedy_reader(seed) => Self::sound(seed, stream, 4_000),
-            _ if has_physics(seed) => Self::rough(seed, stream).with_thin_client_links(),
-            0 => Self::rough(seed, stream),
-            1 => Self::sound(seed, stream, 10_000).with_cuts(stream),
-            2 => Self::sound(seed, stream, 10_000).with_stops(stream),
-            _ => Self::sound(seed, stream, 8_000),
+            _ if Self::has_greedy_reader(seed) => Self::without_faults(seed, stream, 4_000),
+            _ if has_physics(seed) => {
+                Self::with_random_faults(seed, stream).with_slower_client_links()
+            }
+            0 => Self::with_random_faults(seed, stream),
+            1 => Self::without_faults(seed, stream, 10_000).with_node_isolations(stream),
+            2 => Self::without_faults(seed, stream, 10_000).with_rolling_restart(stream),
+            _ => Self::without_faults(seed, stream, 8_000),
         };
         scenario.healing_ms = HEALING_MS;
         let clients = stream.between(3, 6);
@@ -46,7 +48,7 @@ impl Scenario {
     }
 
     /// A cluster in which nothing breaks.
-    fn sound(seed: u64, stream: &mut Stream, faults_ms: u64) -> Self {
+    fn without_faults(seed: u64, stream: &mut Stream, faults_ms: u64) -> Self {
         let election_timeout_ms = stream.pick(&[150, 400, 400, 400]);
         let mut engine = EngineSettings {
             election_timeout_ms,
@@ -76,7 +78,7 @@ impl Scenario {
 
     /// The seed's ordinary scenario with random faults, sometimes with graceful shutdowns added. It has no clock
     /// faults, so that timeouts can be checked.
-    fn rough(seed: u64, stream: &mut Stream) -> Self {
+    fn with_random_faults(seed: u64, stream: &mut Stream) -> Self {
         let mut scenario = Self::from_seed(seed);
         scenario.faults_ms = scenario.faults_ms.min(FAULTS_MS_MAX);
         scenario.faults.retain(|timed| !timed.fault.is_clock_fault());
@@ -90,12 +92,12 @@ impl Scenario {
         engine.waiting_requests_max = usual.waiting_requests_max;
         engine.election_timeout_ms = engine.election_timeout_ms.min(1_000);
         engine.heartbeat_interval_ms = engine.heartbeat_interval_ms.min(200);
-        if stream.one_in(2) { scenario.with_stops(stream) } else { scenario }
+        if stream.one_in(2) { scenario.with_rolling_restart(stream) } else { scenario }
     }
 
     /// Divides the bandwidth of rate-limited client links by 8; otherwise the small requests of gateway runs would
     /// never be slow.
-    fn with_thin_client_links(mut self) -> Self {
+    fn with_slower_client_links(mut self) -> Self {
         for timed in &mut self.faults {
             if let Fault::ClientLinks { bytes_per_second, .. } = &mut timed.fault {
                 *bytes_per_second /= 8;
@@ -105,7 +107,7 @@ impl Scenario {
     }
 
     /// Cuts one node after the other off from its peers, in one direction or both. Clients still reach it.
-    fn with_cuts(mut self, stream: &mut Stream) -> Self {
+    fn with_node_isolations(mut self, stream: &mut Stream) -> Self {
         let mut at_ms = stream.between(1_200, 2_500);
         while at_ms + 2_000 < self.faults_ms {
             let node = stream.between(1, self.nodes);
@@ -124,7 +126,7 @@ impl Scenario {
     }
 
     /// Adds a rolling restart: one node after the other stops gracefully and starts again.
-    fn with_stops(mut self, stream: &mut Stream) -> Self {
+    fn with_rolling_restart(mut self, stream: &mut Stream) -> Self {
         let mut at_ms = stream.between(1_200, 3_000);
         while at_ms < self.faults_ms {
             let node = stream.between(1, self.machines());

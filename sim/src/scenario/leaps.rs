@@ -13,7 +13,7 @@ const FAULTS_MS_MIN: u64 = 9_000;
 impl Scenario {
     /// Adds to one scenario in twelve a large time jump, or an entry that reaches the next leader long after it got its
     /// timestamp.
-    pub(super) fn with_leap(mut self) -> Self {
+    pub(super) fn with_time_jump(mut self) -> Self {
         let stream = &mut Stream::new(self.seed, "leap of time");
         if !stream.one_in(12) {
             return self;
@@ -24,7 +24,7 @@ impl Scenario {
         }
         self.faults_ms = self.faults_ms.max(FAULTS_MS_MIN);
         if stream.one_in(2) {
-            self.leave_only_the_leap();
+            self.remove_other_faults();
         }
         let percent = self.workload.mix.operations_percent();
         self.workload.mix.configure = self.workload.mix.configure_weight().max(8);
@@ -47,7 +47,7 @@ impl Scenario {
 
     /// Removes all other faults and configures queues often: a time jump has visible effects only in a working cluster
     /// whose messages have an age limit.
-    fn leave_only_the_leap(&mut self) {
+    fn remove_other_faults(&mut self) {
         self.faults.retain(|timed| timed.fault.is_condition());
         (self.faults_ms, self.network) = (FAULTS_MS_MIN, Network::default());
         self.engine.election_timeout_ms = 150;

@@ -9,7 +9,7 @@ use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
 use engine::ids::NodeId;
 
 /// A node starts with the old build at most this many times before it is upgraded.
-const OLD_LIVES_MAX: u64 = 2;
+const OLD_BUILD_STARTS_MAX: u64 = 2;
 
 /// How the builds of a cluster differ.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,7 +46,7 @@ impl Scenario {
             Builds::Old => false,
             Builds::Rising => {
                 let mut stream = Stream::decision(self.seed, "old lives", [node.0]);
-                life > stream.between(0, OLD_LIVES_MAX)
+                life > stream.between(0, OLD_BUILD_STARTS_MAX)
             }
             Builds::HeldBack => {
                 node != NodeId(1) && Stream::decision(self.seed, "build", [node.0, life]).one_in(2)

@@ -13,7 +13,7 @@ pub(super) use draw::has_physics;
 use super::{DiskSettings, EngineSettings, Fault, LeaderFault, Scenario, Shape, Streams};
 
 /// The longest latency of the network, disks and event loops that does not count as a fault, in microseconds.
-const SOUND_LATENCY_US_MAX: u64 = 1_000;
+const HEALTHY_LATENCY_US_MAX: u64 = 1_000;
 
 /// The latency and bandwidth of one direction of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,7 +24,7 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    pub(crate) const fn way_us(self) -> u64 {
+    pub(crate) const fn one_way_latency_us(self) -> u64 {
         self.round_trip_us / 2
     }
 
@@ -101,7 +101,7 @@ impl Scenario {
 
     /// Whether the scenario simulates link, disk or CPU speeds ([`Physics`]), and its only faults are process stops and
     /// restarts. Latency limits are checked only in such scenarios.
-    pub(crate) fn is_gentle(&self) -> bool {
+    pub(crate) fn has_only_restart_faults(&self) -> bool {
         let is_restart = |fault: &Fault| {
             matches!(
                 fault,
@@ -114,30 +114,30 @@ impl Scenario {
         };
         self.physics().is_on()
             && self.faults.iter().all(|it| it.fault.is_condition() || is_restart(&it.fault))
-            && self.is_network_sound()
-            && self.are_machines_sound()
+            && self.is_network_healthy()
+            && self.are_machines_healthy()
             && self.has_default_administration()
     }
 
     /// Whether the scenario simulates link, disk or CPU speeds ([`Physics`]), and has no faults at all.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn is_faultless(&self) -> bool {
-        self.is_gentle() && self.faults.iter().all(|timed| timed.fault.is_condition())
+        self.has_only_restart_faults() && self.faults.iter().all(|timed| timed.fault.is_condition())
     }
 
-    fn is_network_sound(&self) -> bool {
+    fn is_network_healthy(&self) -> bool {
         let network = &self.network;
         (network.loss_ppm, network.duplicate_ppm, network.straggler_ppm) == (0, 0, 0)
             && network.shape == Shape::Uniform
-            && network.latency_us_max <= SOUND_LATENCY_US_MAX
+            && network.latency_us_max <= HEALTHY_LATENCY_US_MAX
             && network.poor_links.is_empty()
             && Streams { cut_ppm: 0, ..self.streams.clone() } == Streams::default()
             && self.tape.as_ref().is_none_or(|tape| tape.messages.is_empty())
     }
 
-    fn are_machines_sound(&self) -> bool {
+    fn are_machines_healthy(&self) -> bool {
         let DiskSettings { latency_us_max, stall_ppm, lying_sync, .. } = self.disk;
-        latency_us_max.max(self.turns.delay_us_max) <= SOUND_LATENCY_US_MAX
+        latency_us_max.max(self.turns.delay_us_max) <= HEALTHY_LATENCY_US_MAX
             && stall_ppm == 0
             && !lying_sync
             && self.turns.points.on.is_empty()
@@ -182,9 +182,9 @@ mod tests {
         let with =
             |fault| parse(&format!("{FAR}[[faults]]\nat_ms = 5\nfault = {fault:?}\nnode = 1"));
         assert!(parse(FAR).is_faultless());
-        assert!(with("kill").is_gentle() && !with("kill").is_faultless());
-        assert!(!with("mute").is_gentle());
-        assert!(!parse(&format!("{FAR}[network]\nloss_ppm = 1")).is_gentle());
-        assert!(!parse("").is_gentle());
+        assert!(with("kill").has_only_restart_faults() && !with("kill").is_faultless());
+        assert!(!with("mute").has_only_restart_faults());
+        assert!(!parse(&format!("{FAR}[network]\nloss_ppm = 1")).has_only_restart_faults());
+        assert!(!parse("").has_only_restart_faults());
     }
 }

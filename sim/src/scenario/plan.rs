@@ -26,7 +26,7 @@ struct Episode {
 /// The classes of faults; each seed enables a random subset. Reordering this list changes the seeds' scenarios.
 const FAULT_CLASSES: [FaultClass; 17] = [
     FaultPlan::draw_partition,
-    FaultPlan::draw_rotation,
+    FaultPlan::draw_rotating_partition,
     FaultPlan::draw_crash,
     FaultPlan::draw_crash_in_write,
     |plan, it| plan.add_outage(Fault::Kill { node: it.node }, it.at_ms, it.until_ms),
@@ -41,7 +41,7 @@ const FAULT_CLASSES: [FaultClass; 17] = [
     FaultPlan::draw_elections,
     |plan, it| plan.draw_leader_fault(it.at_ms, it.until_ms - it.at_ms),
     FaultPlan::draw_lag,
-    FaultPlan::draw_ambush,
+    FaultPlan::draw_isolation_at_event,
 ];
 
 impl Scenario {
@@ -77,16 +77,16 @@ impl FaultPlan {
     pub(super) fn draw(mut self) -> Vec<TimedFault> {
         let timeout_ms = self.election_timeout_ms;
         let mean_pause_ms = self.stream.pick(&[timeout_ms, 200, 700, 2_000, 5_000]);
-        self.draw_some(mean_pause_ms)
+        self.draw_with_mean_pause(mean_pause_ms)
     }
 
     /// Draws a schedule with few faults, for runs that last minutes.
     pub(super) fn draw_sparse(mut self) -> Vec<TimedFault> {
         let mean_pause_ms = self.stream.pick(&[10_000, 30_000, 100_000]);
-        self.draw_some(mean_pause_ms)
+        self.draw_with_mean_pause(mean_pause_ms)
     }
 
-    fn draw_some(mut self, mean_pause_ms: u64) -> Vec<TimedFault> {
+    fn draw_with_mean_pause(mut self, mean_pause_ms: u64) -> Vec<TimedFault> {
         let enabled: Vec<FaultClass> =
             FAULT_CLASSES.into_iter().filter(|_| self.stream.one_in(3)).collect();
         if enabled.is_empty() {
@@ -98,11 +98,11 @@ impl FaultPlan {
             self.draw_fault(class, at_ms);
             at_ms += self.stream.between(1, 2 * mean_pause_ms);
         }
-        self.in_order()
+        self.into_sorted_faults()
     }
 
     /// Applies a fault to the leader about once per election, with crashes in between.
-    pub(super) fn draw_storm(mut self) -> Vec<TimedFault> {
+    pub(super) fn draw_election_storm(mut self) -> Vec<TimedFault> {
         let timeout_ms = self.election_timeout_ms;
         let pause_ms = self.stream.pick(&[timeout_ms / 2, timeout_ms, 3 * timeout_ms]);
         let others = [Self::draw_crash, Self::draw_elections, Self::draw_elections];
@@ -117,7 +117,7 @@ impl FaultPlan {
             }
             at_ms += self.stream.between(1, 4 * pause_ms);
         }
-        self.in_order()
+        self.into_sorted_faults()
     }
 
     /// Repeatedly isolates a leader just as it begins a transfer, and reconnects it later.
@@ -130,7 +130,7 @@ impl FaultPlan {
             self.add(at_ms, Fault::Ambush { moments, blink: false });
             at_ms += timeout_ms * self.stream.between(3, 6);
         }
-        self.in_order()
+        self.into_sorted_faults()
     }
 
     /// Repeatedly deposes a leader without its noticing. These faults never overlap, because another fault would make
@@ -143,14 +143,14 @@ impl FaultPlan {
             self.add(at_ms, Fault::StrikeLeader { blow: LeaderFault::Delude, for_ms });
             at_ms += for_ms + timeout_ms * self.stream.between(2, 6);
         }
-        self.in_order()
+        self.into_sorted_faults()
     }
 
     pub(super) fn draw_damage(mut self) -> Vec<TimedFault> {
         let mean_pause_ms = self.stream.pick(&[300, 1_000, 3_000]);
         let mut at_ms = self.stream.between(0, 2 * mean_pause_ms);
         while at_ms < self.end_ms {
-            let (node, until_ms) = (self.node(), at_ms + self.span_ms());
+            let (node, until_ms) = (self.node(), at_ms + self.draw_duration_ms());
             match self.stream.weighted(&[12, 4, 4, 1]) {
                 0 => {
                     let how = self.stream.pick(&Decay::SILENT);
@@ -175,7 +175,7 @@ impl FaultPlan {
             }
             at_ms += self.stream.between(1, 2 * mean_pause_ms);
         }
-        self.in_order()
+        self.into_sorted_faults()
     }
 
     /// Draws disk damage, mostly unreadable sectors. Usually the running process finds it; sometimes recovery after a
@@ -184,7 +184,7 @@ impl FaultPlan {
         let mean_pause_ms = self.stream.pick(&[100, 300, 1_000, 3_000]);
         let mut at_ms = self.stream.between(0, 2 * mean_pause_ms);
         while at_ms < self.end_ms {
-            let (node, until_ms) = (self.node(), at_ms + self.span_ms());
+            let (node, until_ms) = (self.node(), at_ms + self.draw_duration_ms());
             let other = self.stream.pick(&Decay::OTHERS);
             let how = if self.stream.one_in(4) { other } else { Decay::Sectors };
             self.add(at_ms, Fault::DiskRot { node, how });
@@ -193,11 +193,11 @@ impl FaultPlan {
             }
             at_ms += self.stream.between(1, 2 * mean_pause_ms);
         }
-        self.in_order()
+        self.into_sorted_faults()
     }
 
     /// The faults sorted by time. Simultaneous faults stay in the order in which they were drawn.
-    fn in_order(mut self) -> Vec<TimedFault> {
+    fn into_sorted_faults(mut self) -> Vec<TimedFault> {
         self.faults.sort_by_key(|fault| fault.at_ms);
         self.faults
     }
@@ -220,7 +220,7 @@ impl FaultPlan {
     }
 
     /// How long a fault lasts: around the election timeout, where races are most likely, or far longer.
-    fn span_ms(&mut self) -> u64 {
+    fn draw_duration_ms(&mut self) -> u64 {
         let timeout = self.election_timeout_ms;
         match self.stream.weighted(&[2, 3, 1]) {
             0 => self.stream.between(1, timeout),
@@ -230,7 +230,7 @@ impl FaultPlan {
     }
 
     fn draw_fault(&mut self, class: FaultClass, at_ms: u64) {
-        let (node, until_ms) = (self.node(), at_ms + self.span_ms());
+        let (node, until_ms) = (self.node(), at_ms + self.draw_duration_ms());
         class(self, Episode { node, at_ms, until_ms });
     }
 
@@ -248,7 +248,7 @@ impl FaultPlan {
     fn draw_power_loss(&mut self, Episode { at_ms, .. }: Episode) {
         self.add(at_ms, Fault::CrashAll);
         for node in 1..=self.nodes {
-            let back_ms = at_ms + self.span_ms();
+            let back_ms = at_ms + self.draw_duration_ms();
             self.add(back_ms, Fault::Restart { node });
         }
     }
@@ -270,7 +270,7 @@ impl FaultPlan {
         self.add(until_ms, Fault::DiskSlow { node, by_us: 0 });
     }
 
-    fn draw_ambush(&mut self, Episode { at_ms, until_ms, .. }: Episode) {
+    fn draw_isolation_at_event(&mut self, Episode { at_ms, until_ms, .. }: Episode) {
         let moments = [Moment::JointEntered, Moment::SnapshotSent, Moment::TransferBegun];
         let moments = vec![self.stream.pick(&moments)];
         let blink = self.stream.one_in(2);
@@ -279,7 +279,7 @@ impl FaultPlan {
     }
 
     fn draw_lag(&mut self, Episode { node, at_ms, until_ms }: Episode) {
-        let by_ms = self.span_ms();
+        let by_ms = self.draw_duration_ms();
         self.add(at_ms, Fault::Lag { node, by_ms, for_ms: until_ms - at_ms + by_ms });
     }
 
@@ -324,7 +324,7 @@ impl FaultPlan {
     }
 
     /// Isolates each node in turn, alone or with a neighbour, so that newly elected leaders are hit too.
-    fn draw_rotation(&mut self, Episode { at_ms, until_ms, .. }: Episode) {
+    fn draw_rotating_partition(&mut self, Episode { at_ms, until_ms, .. }: Episode) {
         let (first, step_ms) = (self.node(), self.stream.between(1, 3 * self.election_timeout_ms));
         let size = self.stream.between(1, 2);
         let mut moved = 0;

@@ -17,7 +17,7 @@ use std::time::Duration;
 const MEMORY_KIB_MAX: u64 = 8 << 20;
 
 /// A run's verdict, counts and trace hash. The search does not need its coverage.
-type End = (Verdict, Counts, u64);
+type RunResult = (Verdict, Counts, u64);
 
 /// Another process that runs scenarios one after the other, as [`serve`] does.
 #[derive(Debug)]
@@ -59,10 +59,11 @@ impl Apart {
 
     /// Runs a scenario. If the child hangs or dies, the next run starts a new one.
     pub fn run(&mut self, scenario: &Scenario) -> Outcome {
-        self.ask(scenario).unwrap_or_else(|message| Outcome::crashed(scenario.seed, message))
+        self.run_in_child(scenario)
+            .unwrap_or_else(|message| Outcome::crashed(scenario.seed, message))
     }
 
-    fn ask(&mut self, scenario: &Scenario) -> Result<Outcome, String> {
+    fn run_in_child(&mut self, scenario: &Scenario) -> Result<Outcome, String> {
         let mut worker = match self.worker.take() {
             Some(worker) => worker,
             None => Worker::start(&self.command)
@@ -76,7 +77,7 @@ impl Apart {
             Err(RecvTimeoutError::Timeout) => return Err("hang".to_owned()),
             Err(RecvTimeoutError::Disconnected) => return Err(worker.exit_reason()),
         };
-        let (verdict, counts, trace_hash) = serde_json::from_str::<End>(&end)
+        let (verdict, counts, trace_hash) = serde_json::from_str::<RunResult>(&end)
             .map_err(|error| format!("{:?} says {end:?}: {error}", self.command))?;
         self.worker = Some(worker);
         Ok(Outcome { trace_hash, counts, ..Outcome::of(scenario.seed, verdict) })
@@ -126,7 +127,7 @@ pub fn serve(runner: Runner, input: impl BufRead, mut output: impl Write) -> Res
         let scenario: Scenario =
             serde_json::from_str(&line).map_err(|error| format!("{line:?}: {error}"))?;
         let Outcome { verdict, counts, trace_hash, .. } = run_guarded(&scenario, runner);
-        let end: End = (verdict, counts, trace_hash);
+        let end: RunResult = (verdict, counts, trace_hash);
         let end = serde_json::to_string(&end).expect("numbers and words");
         writeln!(output, "{end}").map_err(|error| format!("nobody reads: {error}"))?;
     }

@@ -31,7 +31,7 @@ pub(super) fn lines(scenario: &Scenario) -> Vec<Line> {
 }
 
 /// The scenario with only these lines, which must be in the order of [`lines`].
-pub(super) fn only(scenario: &Scenario, lines: &[Line]) -> Scenario {
+pub(super) fn with_only_lines(scenario: &Scenario, lines: &[Line]) -> Scenario {
     let mut faults = Vec::new();
     let (from, mut tape) = (scenario.tape.clone().unwrap_or_default(), Tape::default());
     for line in lines {
@@ -50,7 +50,7 @@ pub(super) fn only(scenario: &Scenario, lines: &[Line]) -> Scenario {
 }
 
 /// The number of events in a scenario. A `Fault::Ambush` counts once for each time that it isolates a leader.
-pub(super) fn weight(scenario: &Scenario) -> u64 {
+pub(super) fn event_count(scenario: &Scenario) -> u64 {
     let weight_of = |fault: &Fault| match fault {
         Fault::Ambush { moments, .. } => moments.len().max(1),
         _ => 1,
@@ -72,9 +72,9 @@ mod tests {
         let scenario = Scenario::parse(text).expect("a scenario");
         let all = lines(&scenario);
         assert_eq!(all, [Line::Crash(0), Line::Damage(0), Line::Fault(0)]);
-        assert_eq!(only(&scenario, &all), scenario);
-        let without = only(&scenario, &all[2..]);
+        assert_eq!(with_only_lines(&scenario, &all), scenario);
+        let without = with_only_lines(&scenario, &all[2..]);
         assert_eq!(without.tape, Some(Tape::default()));
-        assert_eq!((weight(&scenario), weight(&without)), (1, 1));
+        assert_eq!((event_count(&scenario), event_count(&without)), (1, 1));
     }
 }

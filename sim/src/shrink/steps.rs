@@ -1,6 +1,6 @@
 //! The shrinker's simplification passes. Each is applied to the shortest failing scenario so far.
 
-use super::lines::{lines, only};
+use super::lines::{lines, with_only_lines};
 use super::{Search, events, tasks, thin};
 use crate::outcome::Verdict;
 use crate::scenario::tape::task::Task;
@@ -20,16 +20,16 @@ impl Search<'_> {
     /// Tries every simplification once. Returns whether any succeeded.
     pub(super) fn round(&mut self) -> bool {
         let before = self.best().clone();
-        self.tighten();
+        self.try_lower_limits();
         self.drop_lines();
-        self.drop_moments();
+        self.drop_ambush_triggers();
         self.drop_machines();
         self.drop_clients();
         if self.throws.start == 0 {
             self.reset_settings();
             self.simplify_links();
             self.simplify_operations();
-            self.cut();
+            self.shorten_fault_phase();
             self.compress_time();
         } else {
             self.drop_pairs();
@@ -40,11 +40,11 @@ impl Search<'_> {
     /// Tries lower engine limits, with which the failure may need fewer events: a snapshot then follows one entry
     /// instead of a thousand. A lower limit is kept only if it saves events, so that this pass and
     /// [`reset_settings`](Self::reset_settings) do not undo each other forever.
-    fn tighten(&mut self) {
+    fn try_lower_limits(&mut self) {
         for tighter in LIMIT_TIGHTENERS {
             let before = self.best.clone();
-            if self.tries_with(|it| tighter(&mut it.engine)) {
-                self.cut();
+            if self.try_change(|it| tighter(&mut it.engine)) {
+                self.shorten_fault_phase();
                 self.drop_lines();
                 if events(&self.best.0, &self.best.1) >= events(&before.0, &before.1) {
                     self.best = before;
@@ -55,15 +55,15 @@ impl Search<'_> {
     }
 
     /// Applies `change` to a copy of the best scenario, and keeps the copy if it still fails. Returns whether it did.
-    fn tries_with(&mut self, change: impl FnOnce(&mut Scenario)) -> bool {
+    fn try_change(&mut self, change: impl FnOnce(&mut Scenario)) -> bool {
         let mut candidate = self.best().clone();
         change(&mut candidate);
-        self.tries(candidate)
+        self.try_candidate(candidate)
     }
 
     fn drop_lines(&mut self) {
         let whole = self.best().clone();
-        thin(&lines(&whole), |left| self.tries(only(&whole, left)));
+        thin(&lines(&whole), |left| self.try_candidate(with_only_lines(&whole, left)));
     }
 
     /// Tries to remove events in pairs, because some can only be removed together: a crash and its restart, or a lease
@@ -77,21 +77,21 @@ impl Search<'_> {
             }
             let is_shorter = (first + 1..all.len()).any(|second| {
                 let left = all.iter().filter(|line| **line != all[first] && **line != all[second]);
-                self.tries(only(&whole, &left.copied().collect::<Vec<_>>()))
+                self.try_candidate(with_only_lines(&whole, &left.copied().collect::<Vec<_>>()))
             });
             first = if is_shorter { 0 } else { first + 1 };
         }
     }
 
     /// Tries to remove trigger points from each `Fault::Ambush`, which isolates the leader at each of them.
-    fn drop_moments(&mut self) {
+    fn drop_ambush_triggers(&mut self) {
         for at in 0..self.best().faults.len() {
             let whole = self.best().clone();
             let Fault::Ambush { moments, blink } = whole.faults[at].fault.clone() else { continue };
             thin(&moments, |left| {
                 let mut shorter = whole.clone();
                 shorter.faults[at].fault = Fault::Ambush { moments: left.to_vec(), blink };
-                !left.is_empty() && self.tries(shorter)
+                !left.is_empty() && self.try_candidate(shorter)
             });
         }
     }
@@ -102,7 +102,7 @@ impl Search<'_> {
         fewer.extend((1..nodes).map(|nodes| (nodes, 0)));
         for (nodes, spares) in fewer {
             if nodes + spares < self.best().machines() {
-                self.tries(with_machines(self.best(), nodes, spares));
+                self.try_candidate(with_machines(self.best(), nodes, spares));
             }
         }
     }
@@ -111,14 +111,14 @@ impl Search<'_> {
     fn drop_clients(&mut self) {
         let clients = self.best().workload.clients;
         if self.best().tape.is_none() {
-            let _ = (1..clients).any(|fewer| self.tries_with(|it| it.workload.clients = fewer));
+            let _ = (1..clients).any(|fewer| self.try_change(|it| it.workload.clients = fewer));
             return;
         }
-        self.tries(with_clients(self.best(), |client| client));
+        self.try_candidate(with_clients(self.best(), |client| client));
         for gone in (1..self.best().workload.clients).rev() {
             for other in 0..gone {
                 let merged = |client| if client == gone { other } else { client };
-                if self.tries(with_clients(self.best(), merged)) {
+                if self.try_candidate(with_clients(self.best(), merged)) {
                     break;
                 }
             }
@@ -130,16 +130,16 @@ impl Search<'_> {
     fn reset_settings(&mut self) {
         let is_taped = self.best().tape.is_some();
         for section in SECTIONS.into_iter().filter(|section| is_taped || *section != "workload") {
-            self.tries_without(&[section]);
+            self.try_removing_field(&[section]);
             let table = table(self.best());
             let keys = table.get(section).and_then(toml::Value::as_table);
             for key in keys.into_iter().flat_map(toml::Table::keys) {
-                self.tries_without(&[section, key]);
+                self.try_removing_field(&[section, key]);
             }
         }
         if !is_taped {
             for calmer in SCENARIO_SIMPLIFIERS {
-                self.tries_with(calmer);
+                self.try_change(calmer);
             }
         }
     }
@@ -150,16 +150,16 @@ impl Search<'_> {
         thin(&whole.network.poor_links, |left| {
             let mut candidate = whole.clone();
             candidate.network.poor_links = left.to_vec();
-            self.tries(candidate)
+            self.try_candidate(candidate)
         });
         for at in 0..self.best().network.poor_links.len() {
             for better in LINK_SIMPLIFIERS {
-                self.tries_with(|it| better(&mut it.network.poor_links[at]));
+                self.try_change(|it| better(&mut it.network.poor_links[at]));
             }
         }
     }
 
-    fn tries_without(&mut self, path: &[&str]) {
+    fn try_removing_field(&mut self, path: &[&str]) {
         let mut table = table(self.best());
         match path {
             [section, key] => table[*section].as_table_mut().and_then(|it| it.remove(*key)),
@@ -170,7 +170,7 @@ impl Search<'_> {
         let Ok(mut candidate) = table.try_into::<Scenario>() else { return };
         candidate.workload.clients = clients;
         if candidate.check().is_ok() {
-            self.tries(candidate);
+            self.try_candidate(candidate);
         }
     }
 
@@ -183,22 +183,22 @@ impl Search<'_> {
             };
             while let Some(simpler) = operation(self.best()).map(|it| simpler(&it))
                 && simpler.into_iter().any(|simpler| {
-                    self.tries_with(|it| it.tape.get_or_insert_default().operations[at] = simpler)
+                    self.try_change(|it| it.tape.get_or_insert_default().operations[at] = simpler)
                 })
             {}
         }
     }
 
     /// Ends the fault phase as early as possible.
-    pub(super) fn cut(&mut self) {
+    pub(super) fn shorten_fault_phase(&mut self) {
         if let Verdict::Safety(violation) = &self.best.1.verdict {
             let just_after_ms = violation.at_us / 1_000 + 1;
-            self.tries(until(self.best(), just_after_ms));
+            self.try_candidate(with_faults_ending_at(self.best(), just_after_ms));
         }
         let (mut too_short, mut enough) = (0, self.best().faults_ms);
         while enough - too_short > 1 + enough / 16 {
             let middle = too_short.midpoint(enough);
-            if self.tries(until(self.best(), middle)) {
+            if self.try_candidate(with_faults_ending_at(self.best(), middle)) {
                 enough = middle;
             } else {
                 too_short = middle;
@@ -208,17 +208,17 @@ impl Search<'_> {
 
     /// Shortens the time before the first event and between events.
     fn compress_time(&mut self) {
-        while self.tries(retimed(self.best(), |at_us| at_us / 2)) {}
-        while self.closes_a_gap() {}
-        self.tries(retimed(self.best(), |at_us| at_us / 1_000 * 1_000));
+        while self.try_candidate(retimed(self.best(), |at_us| at_us / 2)) {}
+        while self.try_halving_a_gap() {}
+        self.try_candidate(retimed(self.best(), |at_us| at_us / 1_000 * 1_000));
     }
 
-    fn closes_a_gap(&mut self) -> bool {
+    fn try_halving_a_gap(&mut self) -> bool {
         let mut since_us = 0;
-        times(self.best()).into_iter().any(|at_us| {
+        event_times(self.best()).into_iter().any(|at_us| {
             let gap_us = at_us - std::mem::replace(&mut since_us, at_us);
             let earlier = |other| if other >= at_us { other - gap_us / 2 } else { other };
-            gap_us > GAP_US_MIN && self.tries(retimed(self.best(), earlier))
+            gap_us > GAP_US_MIN && self.try_candidate(retimed(self.best(), earlier))
         })
     }
 }
@@ -257,7 +257,7 @@ fn table(scenario: &Scenario) -> toml::Table {
 }
 
 /// A copy of the scenario whose fault phase ends at `end_ms`, without the later events.
-fn until(scenario: &Scenario, end_ms: u64) -> Scenario {
+fn with_faults_ending_at(scenario: &Scenario, end_ms: u64) -> Scenario {
     let faults_ms = end_ms.clamp(1, scenario.faults_ms);
     let mut shorter = Scenario { faults_ms, ..scenario.clone() };
     shorter.faults.retain(|timed| timed.at_ms < faults_ms);
@@ -293,7 +293,7 @@ fn with_clients(scenario: &Scenario, given_to: impl Fn(u64) -> u64) -> Scenario 
     fewer
 }
 
-fn times(scenario: &Scenario) -> Vec<u64> {
+fn event_times(scenario: &Scenario) -> Vec<u64> {
     let tape = scenario.tape.iter();
     let mut times: Vec<u64> = scenario.faults.iter().map(|timed| timed.at_ms * 1_000).collect();
     times.extend(tape.clone().flat_map(|tape| &tape.operations).map(|operation| operation.at_us));
@@ -309,7 +309,7 @@ fn retimed(scenario: &Scenario, at: impl Fn(u64) -> u64) -> Scenario {
     let Tape { operations, deeds, .. } = other.tape.get_or_insert_default();
     operations.iter_mut().for_each(|operation| operation.at_us = at(operation.at_us));
     deeds.iter_mut().for_each(|deed| deed.at_us = at(deed.at_us));
-    let last_us = times(&Scenario { faults_ms: 0, ..other.clone() }).last().copied();
+    let last_us = event_times(&Scenario { faults_ms: 0, ..other.clone() }).last().copied();
     // Keep the fault phase long enough for the last event.
     other.faults_ms = (at(scenario.healed_us()) / 1_000).max(last_us.unwrap_or(0) / 1_000 + 1);
     other.tape = other.tape.filter(|_| scenario.tape.is_some());
@@ -332,7 +332,7 @@ fn simpler(operation: &Operation) -> Vec<Operation> {
             let single = single.filter(|_| letters.len() > 1).map(Ask::Send);
             single.chain((calm != *letters).then_some(Ask::Send(calm))).collect()
         }
-        Ask::Receive(receive) => smaller(*receive).map(Ask::Receive).into_iter().collect(),
+        Ask::Receive(receive) => smaller_receive(*receive).map(Ask::Receive).into_iter().collect(),
         Ask::Watch { then, .. } => vec![Ask::Receive(*then)],
         Ask::Acknowledge { max } if *max > 1 => vec![Ask::Acknowledge { max: 1 }],
         Ask::Nack { max, delay_ms } if (*max, *delay_ms) != (1, 0) => {
@@ -350,7 +350,7 @@ fn simpler(operation: &Operation) -> Vec<Operation> {
     simpler
 }
 
-fn smaller(receive: Receive) -> Option<Receive> {
+fn smaller_receive(receive: Receive) -> Option<Receive> {
     let smaller = Receive { queue: 0, max: 1, lease_ms: receive.lease_ms };
     (smaller != receive).then_some(smaller)
 }

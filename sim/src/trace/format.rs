@@ -113,7 +113,7 @@ pub fn message(message: &Message) -> (Topic, String) {
             (Topic::Log, format!("{what}, commit {commit}, round {round}"))
         }
         Body::AppendResponse { round, standing: _, outcome } => {
-            (Topic::Log, format!("{}, round {round}", appended(outcome)))
+            (Topic::Log, format!("{}, round {round}", append_outcome(outcome)))
         }
         Body::Snapshot { round, meta, offset, chunk } => {
             let (last, end) = (meta.last.index, offset + chunk.len() as u64);
@@ -146,7 +146,7 @@ pub fn message(message: &Message) -> (Topic, String) {
     (topic, format!("t{term} {words}"))
 }
 
-fn appended(outcome: &AppendOutcome) -> String {
+fn append_outcome(outcome: &AppendOutcome) -> String {
     match outcome {
         AppendOutcome::Matched { match_index } => format!("have all up to {match_index}"),
         AppendOutcome::Rejected { previous_index, hint } => {

@@ -35,16 +35,16 @@ impl Generator {
         let queue = self.task_queue();
         let guard =
             [Guard::None, Guard::Exists, Guard::Unchanged][self.stream.weighted(&[16, 3, 1])];
-        let mut task = Task { queue, guard, call: Call::default(), verb: self.verb(queue) };
+        let mut task = Task { queue, guard, call: Call::default(), verb: self.draw_verb(queue) };
         if Stream::new(self.seed, "calls").one_in(2) {
-            self.vary(&mut task);
+            self.add_call_options(&mut task);
         }
         task.to_ask()
     }
 
     /// Adds the options that gateways use, and age limits shorter than delays and leases. Call ids come from a small
     /// set, so that some collide and look like retries.
-    fn vary(&self, Task { call, verb, .. }: &mut Task) {
+    fn add_call_options(&self, Task { call, verb, .. }: &mut Task) {
         let stream = &mut Stream::decision(self.seed, "call", [self.client, self.operations]);
         let once = stream.pick(&[None, None, None, None, Some(0), Some(1), Some(2)]);
         let as_of = stream.one_in(2).then(|| stream.pick(&[0, 0, 3, 30]));
@@ -84,7 +84,7 @@ impl Generator {
         Stream::decision(self.seed, "grouped", [queue]).one_in(2)
     }
 
-    fn verb(&mut self, queue: u64) -> Verb {
+    fn draw_verb(&mut self, queue: u64) -> Verb {
         // Often create a queue at its first use, so that even short runs have queues with settings.
         if let Entry::Vacant(unknown) = self.known.entry(queue_name(queue)) {
             unknown.insert(QueueSeen::default());
@@ -100,7 +100,7 @@ impl Generator {
             }
             0 | 1 => {
                 let count = self.stream.skewed(1, self.workload.send_messages_max.max(1));
-                Verb::Send((0..count).map(|_| self.parcel(queue)).collect())
+                Verb::Send((0..count).map(|_| self.draw_send_spec(queue)).collect())
             }
             2 => Verb::Purge,
             3 => Verb::Create(self.settings(queue)),
@@ -122,8 +122,8 @@ impl Generator {
         }
     }
 
-    fn parcel(&mut self, queue: u64) -> SendSpec {
-        let Letter { id, bytes, .. } = self.letter_to(queue);
+    fn draw_send_spec(&mut self, queue: u64) -> SendSpec {
+        let Letter { id, bytes, .. } = self.draw_message_to(queue);
         let mut options = SendOptions::default();
         if self.stream.one_in(5) {
             options = options.delayed(self.stream.skewed(1, 2_000));
@@ -201,7 +201,7 @@ impl Generator {
             task.call.as_of.map(|back| LogIndex(self.index_last.0.saturating_sub(back)));
         options.is_detailed = task.call.is_detailed;
         let resets_share = matches!(&action, Action::Update(it) if it.share_bytes.is_none())
-            && self.shares().is_some()
+            && self.quota_stream().is_some()
             && self.operations.is_multiple_of(2);
         options.resets = resets_share.into();
         let then = envelope::wrap(&Operation::new(&queue, action).with(options).provided(
@@ -239,14 +239,14 @@ impl Generator {
         (it.grouped, it.paused, it.unused_millis_max) = (grouped, paused, unused_ms);
         it.retention = limit.map(Limit::retention).unwrap_or_default();
         it.tags.insert("by".to_owned(), self.client.to_string());
-        it.share_bytes = self.shares().and_then(|mut stream| {
+        it.share_bytes = self.quota_stream().and_then(|mut stream| {
             stream.one_in(2).then(|| weight::QUEUE + stream.skewed(1, 40) * weight::MESSAGE)
         });
         Box::new(it)
     }
 
     /// The random stream for a queue's share (its quota of state bytes); `None` unless `STATE_BYTES_MAX` is lowered.
-    fn shares(&self) -> Option<Stream> {
+    fn quota_stream(&self) -> Option<Stream> {
         let is_low = STATE_BYTES_MAX.get() < u64::from(u32::MAX);
         is_low.then(|| Stream::decision(self.seed, "share", [self.client, self.operations]))
     }
@@ -258,7 +258,9 @@ impl Generator {
     ) {
         match (action, Outcome::of(reply)) {
             (_, Some(Outcome::Received { token, handouts, .. })) => {
-                handouts.iter().for_each(|it| self.hold(&queue, it.delivered.position, token));
+                handouts
+                    .iter()
+                    .for_each(|it| self.remember_lease(&queue, it.delivered.position, token));
             }
             (Action::Settle(all), Some(Outcome::Settled(_))) => {
                 let ended = all.iter().filter(|(_, how)| {

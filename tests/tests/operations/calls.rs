@@ -1,7 +1,7 @@
 //! Calls that are repeated or arrive late, deliveries that nobody saw, older handles, and the sources of dead letters.
 
 use super::{LEASE, Subject, encoded, hex, plain, settings};
-use engine::agreement::{LEVEL_CALLS, LEVEL_OPERATIONS};
+use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
 use engine::ids::{LeaseToken, LogIndex};
 use engine::limits::{Limits, RECEIVE_REPEAT_MILLIS};
 use engine::queue::{
@@ -293,7 +293,7 @@ fn at_level_7_calls_are_undecodable_and_the_step_to_level_8_knows_nothing_of_the
     }
     assert_eq!(it.queues.snapshot(), before);
     let asked = it.index();
-    it.level = LEVEL_CALLS;
+    it.level = LEVEL_IDEMPOTENT_CALLS;
     assert_eq!(it.perform(&as_of(asked, "q", Action::Delete)), CHANGED);
     assert_eq!(it.perform(&as_of(asked, "new", Action::Create(Box::default()))), CHANGED);
     assert_eq!(it.details("dead"), [Detail::Source { queue: "q".into(), handouts: vec![0] }]);
@@ -302,7 +302,7 @@ fn at_level_7_calls_are_undecodable_and_the_step_to_level_8_knows_nothing_of_the
 /// The state of `super::one_of_each`, plus the features of level 8: a call, a repeated receive, a restarted age, a
 /// bounded purge and a skipped message.
 pub(super) fn one_of_each() -> Subject {
-    let mut it = super::one_of_each(LEVEL_CALLS);
+    let mut it = super::one_of_each(LEVEL_IDEMPOTENT_CALLS);
     it.perform(&as_of(LogIndex(1), "dead", Action::Purge));
     it.queues.send("other", 1);
     it.perform(&once(1, "other", REDRIVE));

@@ -2,8 +2,8 @@
 //! to make room.
 
 use super::{Subject, encoded, plain, settings};
-use engine::agreement::{LEVEL_CALLS, LEVEL_OPERATIONS};
-use engine::bound::lowered::Lowered;
+use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
+use engine::bound::lowered::LoweredBoundsGuard;
 use engine::limits::{DEDUP_WINDOW_MILLIS_DEFAULT, RECEIVE_REPEAT_MILLIS};
 use engine::queue::{
     Action, CallId, CallOptions, Command, Invalid, Operation, Outcome, QueueSettings, ReceiveMode,
@@ -81,7 +81,7 @@ fn everything_that_takes_memory_counts() {
 
 #[test]
 fn a_full_cluster_refuses_what_grows_and_goes_on_with_the_rest() {
-    let _lowered = Lowered::new([("STATE_BYTES_MAX", 2 * EMPTY + 5 * weight::MESSAGE)]);
+    let _lowered = LoweredBoundsGuard::new([("STATE_BYTES_MAX", 2 * EMPTY + 5 * weight::MESSAGE)]);
     let mut it = Subject::with(|_| ());
     assert!(it.stores("z", 0, plain()));
     it.send_each(vec![plain(); 4]);
@@ -109,12 +109,12 @@ fn a_full_cluster_refuses_what_grows_and_goes_on_with_the_rest() {
 
 #[test]
 fn nothing_is_refused_below_the_level() {
-    let _lowered = Lowered::new([("STATE_BYTES_MAX", 1), ("KEYS_MAX", 1)]);
+    let _lowered = LoweredBoundsGuard::new([("STATE_BYTES_MAX", 1), ("KEYS_MAX", 1)]);
     let mut it = Subject::at(LEVEL_OPERATIONS, |_| ());
     it.send_each([keyed("a"), keyed("b")]);
     let share = Operation::new("q", Action::Update(settings(|it| it.share_bytes = Some(9))));
     assert_eq!(it.reply(&share), Reply::Invalid(Invalid::Undecodable));
-    it.level = LEVEL_CALLS;
+    it.level = LEVEL_IDEMPOTENT_CALLS;
     full(it.offer("q", 9, keyed("c")));
     assert!(!it.stores("q", 9, keyed("a")), "a key from before the level still counts");
 }
@@ -143,7 +143,7 @@ fn a_share_refuses_sends_to_its_queue_alone_and_drops_nothing() {
 
 #[test]
 fn one_queues_keys_neither_end_nor_keep_out_those_of_another() {
-    let _lowered = Lowered::new([("KEYS_MAX", 16)]);
+    let _lowered = LoweredBoundsGuard::new([("KEYS_MAX", 16)]);
     let mut it = Subject::with(|_| ());
     it.send_each((0..14).map(keyed));
     assert_eq!(full(it.offer("q", 99, keyed(14))).usage.pool, Pool::QueueKeys);
@@ -156,7 +156,7 @@ fn one_queues_keys_neither_end_nor_keep_out_those_of_another() {
 
 #[test]
 fn purging_or_deleting_a_queue_frees_its_keys_a_ration_an_entry_without_traffic() {
-    let _lowered = Lowered::new([("FORGOTTEN_PER_ENTRY_MAX", 2)]);
+    let _lowered = LoweredBoundsGuard::new([("FORGOTTEN_PER_ENTRY_MAX", 2)]);
     for (action, is_bounded) in
         [(Action::Purge, false), (Action::Purge, true), (Action::Delete, false)]
     {
@@ -179,7 +179,7 @@ fn purging_or_deleting_a_queue_frees_its_keys_a_ration_an_entry_without_traffic(
 
 #[test]
 fn at_the_bound_of_ids_sends_are_refused_and_no_id_is_forgotten_early() {
-    let _lowered = Lowered::new([("REMEMBERED_IDS_MAX", 2)]);
+    let _lowered = LoweredBoundsGuard::new([("REMEMBERED_IDS_MAX", 2)]);
     let mut it = Subject::with(|_| ());
     it.send_each(vec![plain(); 3]);
     it.act("q", TAKE);
@@ -191,7 +191,7 @@ fn at_the_bound_of_ids_sends_are_refused_and_no_id_is_forgotten_early() {
 
 #[test]
 fn at_the_bound_of_calls_new_ones_are_refused_and_the_last_places_are_for_purges() {
-    let _lowered = Lowered::new([("CALLS_MAX", 8)]);
+    let _lowered = LoweredBoundsGuard::new([("CALLS_MAX", 8)]);
     let mut it = Subject::with(|_| ());
     (0..7).for_each(|id| assert_eq!(it.perform(&once(id, Action::Touch)), Outcome::Done));
     assert_eq!(full(it.perform(&once(7, Action::Touch))).usage.pool, Pool::Calls);
@@ -210,7 +210,7 @@ fn at_the_bound_of_calls_new_ones_are_refused_and_the_last_places_are_for_purges
 
 #[test]
 fn receives_count_with_all_their_messages_and_a_repeated_one_is_served_at_the_bound() {
-    let _lowered = Lowered::new([("CALLS_MAX", 2)]);
+    let _lowered = LoweredBoundsGuard::new([("CALLS_MAX", 2)]);
     let mut it = Subject::with(|_| ());
     it.send_each(vec![plain(); 4]);
     let receive =

@@ -2,7 +2,7 @@
 //! replay identically.
 
 use super::{LEASE, Subject, plain, settings};
-use engine::agreement::{LEVEL_CALLS, LEVEL_OPERATIONS};
+use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
 use engine::queue::{Action, QueueSettings, Settlement};
 
 const AGE: u64 = LEASE / 2;
@@ -19,14 +19,18 @@ fn ending(settings: &mut QueueSettings) {
 /// Checks that message `number` is kept for a full age limit after `story` at level 8, but dropped sooner at level 7.
 #[track_caller]
 fn has_its_time(grouped: bool, number: u64, story: impl Fn(&mut Subject)) {
-    for level in [LEVEL_OPERATIONS, LEVEL_CALLS] {
+    for level in [LEVEL_OPERATIONS, LEVEL_IDEMPOTENT_CALLS] {
         let mut it = Subject::at(level, |it| {
             aging(it);
             it.grouped = grouped;
         });
         story(&mut it);
         it.queues.wait(AGE - 5);
-        assert_eq!(it.queues.get("q", number).is_some(), level == LEVEL_CALLS, "level {level}");
+        assert_eq!(
+            it.queues.get("q", number).is_some(),
+            level == LEVEL_IDEMPOTENT_CALLS,
+            "level {level}"
+        );
         it.queues.wait(5);
         assert_eq!(it.queues.get("q", number), None, "level {level}");
     }
@@ -98,7 +102,7 @@ fn a_message_that_was_delayed_keeps_no_later_one_beyond_its_age() {
 
 #[test]
 fn a_full_queue_drops_what_has_waited_longest_and_not_what_has_just_become_due() {
-    for (level, kept) in [(LEVEL_OPERATIONS, 1), (LEVEL_CALLS, 0)] {
+    for (level, kept) in [(LEVEL_OPERATIONS, 1), (LEVEL_IDEMPOTENT_CALLS, 0)] {
         let mut it = Subject::at(level, |it| it.retention.max_messages = Some(1));
         it.send_each([plain().delayed(AGE), plain()]);
         it.queues.wait(AGE);
@@ -109,11 +113,11 @@ fn a_full_queue_drops_what_has_waited_longest_and_not_what_has_just_become_due()
 /// Checks that after `story` the unused, empty queue `q` escapes deletion only at level 8, and only until `release`.
 #[track_caller]
 fn is_kept(story: impl Fn(&mut Subject), release: impl Fn(&mut Subject)) {
-    for level in [LEVEL_OPERATIONS, LEVEL_CALLS] {
+    for level in [LEVEL_OPERATIONS, LEVEL_IDEMPOTENT_CALLS] {
         let mut it = Subject::at(level, ending);
         story(&mut it);
         it.queues.wait(UNUSED);
-        assert_eq!(it.describe("q").is_some(), level == LEVEL_CALLS, "level {level}");
+        assert_eq!(it.describe("q").is_some(), level == LEVEL_IDEMPOTENT_CALLS, "level {level}");
         release(&mut it);
         it.queues.wait(UNUSED);
         assert!(it.describe("q").is_none(), "level {level}");

@@ -1,7 +1,7 @@
 //! Transient ids, which no client sends again, are forgotten with their messages, even when mixed with remembered ids.
 
 use engine::agreement::LEVEL_OPERATIONS;
-use engine::bound::lowered::Lowered;
+use engine::bound::lowered::LoweredBoundsGuard;
 use engine::limits::Limits;
 use engine::queue::{Command, Invalid, ReceiveMode, Reply, Retention};
 use engine::state_machine::StateMachine;
@@ -23,7 +23,7 @@ fn take(queue: &str, max: u32) -> Command {
 
 #[test]
 fn a_transient_id_counts_while_its_message_waits_and_takes_no_room_afterwards() {
-    let _lowered = Lowered::new([("REMEMBERED_IDS_MAX", 1)]);
+    let _lowered = LoweredBoundsGuard::new([("REMEMBERED_IDS_MAX", 1)]);
     let mut queues = CheckedQueues::new(Limits::default());
     queues.agree_on(LEVEL_OPERATIONS);
     assert_eq!(send_transient(&mut queues, "q", 0..1), Reply::Invalid(Invalid::Undecodable));

@@ -3,7 +3,7 @@
 //! `PROPTEST_CASES=100000 cargo test --release --test suites queue_model::operations` runs many more.
 
 use super::{QUEUES, Run, Step, WINDOW_MILLIS, check_damage, check_pieces, limits, message, step};
-use engine::agreement::{LEVEL_CALLS, LEVEL_LASTING_ROOMS, LEVEL_OPERATIONS};
+use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_LASTING_ROOMS, LEVEL_OPERATIONS};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
 use engine::queue::{
@@ -79,9 +79,13 @@ pub(super) fn draw(run: &Run, seed: u64) -> Command {
     envelope::wrap(&Operation::new(name, action).provided(precondition).with(options))
 }
 
-/// Whether a request uses the features of `LEVEL_CALLS`: often from that level on, rarely below it.
+/// Whether a request uses the features of `LEVEL_IDEMPOTENT_CALLS`: often from that level on, rarely below it.
 fn uses_calls(stream: &mut Stream, run: &Run) -> bool {
-    stream.one_in(if run.agreement.is_some_and(|it| it.level >= LEVEL_CALLS) { 2 } else { 30 })
+    stream.one_in(if run.agreement.is_some_and(|it| it.level >= LEVEL_IDEMPOTENT_CALLS) {
+        2
+    } else {
+        30
+    })
 }
 
 fn sending(
@@ -158,7 +162,7 @@ fn mixed(len_max: usize) -> impl Strategy<Value = Vec<Step>> {
 /// A history with rising levels: optional steps at each of the levels 1, 6 and 7, then many at level 7 or 8.
 fn rising() -> impl Strategy<Value = Vec<Step>> {
     let early = || prop::option::of(mixed(50));
-    let last = prop_oneof![1 => Just(LEVEL_OPERATIONS), 3 => Just(LEVEL_CALLS)];
+    let last = prop_oneof![1 => Just(LEVEL_OPERATIONS), 3 => Just(LEVEL_IDEMPOTENT_CALLS)];
     (early(), early(), early(), last, mixed(150)).prop_map(|(first, sixth, seventh, last, rest)| {
         let at = |level, steps: Option<Vec<Step>>| {
             let agree = Step::Agree { window_millis: WINDOW_MILLIS, level };

@@ -1,7 +1,7 @@
 //! Generates the random steps of a new recording.
 
 use super::replay::{Player, SEPARATOR, hex};
-use engine::agreement::{LEVEL_CALLS, LEVEL_MIN, LEVEL_OPERATIONS};
+use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_MIN, LEVEL_OPERATIONS};
 use engine::ids::{LogIndex, MessageId, Position};
 use engine::queue::{
     Action, CallId, CallOptions, Command, Inquiry, LeaseRef, Message, Operation, Outcome,
@@ -119,7 +119,7 @@ impl Recorder {
             0..2 => return self.query(),
             2..12 => match self.command() {
                 Command::Send { messages }
-                    if self.level >= LEVEL_CALLS && self.stream.one_in(3) =>
+                    if self.level >= LEVEL_IDEMPOTENT_CALLS && self.stream.one_in(3) =>
                 {
                     Command::encode_transient(&messages, &mut bytes);
                 }
@@ -222,14 +222,14 @@ impl Recorder {
                 queue = "dead".into();
                 Action::StartRedrive { to, per_second: self.pick(&[None, Some(1)]) }
             }
-            30 if self.level >= LEVEL_CALLS => Action::Touch,
+            30 if self.level >= LEVEL_IDEMPOTENT_CALLS => Action::Touch,
             _ => {
                 queue = "dead".into();
                 Action::CancelRedrive { id: self.redrive }
             }
         };
         let mut options = CallOptions::default();
-        if self.level >= LEVEL_CALLS && !matches!(action, Action::Send(_)) {
+        if self.level >= LEVEL_IDEMPOTENT_CALLS && !matches!(action, Action::Send(_)) {
             options.once = self.sometimes(&[CallId([1; 16]), CallId([2; 16])]);
             let index = self.player.context.index.0;
             options.as_of =
@@ -262,7 +262,7 @@ impl Recorder {
             Settlement::Remove,
             Settlement::Hide { millis: self.pick(&[0, 300]) },
         ];
-        self.pick(&all[..if self.level < LEVEL_CALLS { 4 } else { 7 }])
+        self.pick(&all[..if self.level < LEVEL_IDEMPOTENT_CALLS { 4 } else { 7 }])
     }
 
     fn settings(&mut self, queue: &str) -> Box<QueueSettings> {
@@ -271,7 +271,8 @@ impl Recorder {
         settings.paused = self.stream.one_in(8);
         settings.unused_millis_max = self.sometimes(&[200]);
         settings.tags.extend(self.sometimes(&[("team".into(), "shop".into())]));
-        settings.share_bytes = self.sometimes(&[3_000]).filter(|_| self.level >= LEVEL_CALLS);
+        settings.share_bytes =
+            self.sometimes(&[3_000]).filter(|_| self.level >= LEVEL_IDEMPOTENT_CALLS);
         settings
     }
 
@@ -290,7 +291,9 @@ impl Recorder {
                 positions: held.iter().map(|it| it.position).collect(),
             }
             .encode(),
-            5 if self.level >= LEVEL_CALLS => Inquiry::DescribeInDetail { queue }.encode(),
+            5 if self.level >= LEVEL_IDEMPOTENT_CALLS => {
+                Inquiry::DescribeInDetail { queue }.encode()
+            }
             _ => Inquiry::Describe { queue }.encode(),
         };
         self.step(format!("query {}", hex(&bytes)));

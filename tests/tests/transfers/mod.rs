@@ -4,7 +4,7 @@
 mod ballast;
 
 use ballast::{Ballast, SparseDisk};
-use engine::bound::lowered::Lowered;
+use engine::bound::lowered::LoweredBoundsGuard;
 use engine::host::{self, Cluster, Host, Packet, Session};
 use engine::ids::NodeId;
 use engine::limits::{Limits, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES_MAX};
@@ -226,7 +226,7 @@ fn nothing_stays_kept_for_a_member_that_falls_silent() {
 
 #[test]
 fn the_log_that_is_kept_for_a_member_has_a_bound() {
-    let _lowered = Lowered::new([("KEPT_LOG_BYTES_MAX", SNAPSHOT_BYTES)]);
+    let _lowered = LoweredBoundsGuard::new([("KEPT_LOG_BYTES_MAX", SNAPSHOT_BYTES)]);
     let mut joining = Joining::with_ballast();
     let (leader, mut entries_max) = (joining.leader, 0);
     // The link is a hundred times slower than the writes.

@@ -12,7 +12,7 @@ use crate::encoding;
 use crate::ids::{LeaseToken, Position};
 use crate::queue::protocol::message::{Browsed, Delivered, LeaseRef};
 use crate::queue::protocol::outcome::{DeliveryInfo, Detail, Outcome};
-use crate::queue::protocol::response::{Batch, Notes, Refused, Response};
+use crate::queue::protocol::response::{Batch, BatchMetadata, Refused, Response};
 use crate::state_machine::{BodyRef, read_value};
 use alloc::vec;
 use alloc::vec::Vec;
@@ -45,7 +45,7 @@ pub(crate) fn refusal(refused: Refused) -> Reply {
 
 fn received(batch: Batch, is_detailed: bool) -> Reply {
     let Batch { token, until, deliveries, relocated, notes } = batch;
-    let Notes { times, sources, is_repeated } = *notes.unwrap_or_default();
+    let BatchMetadata { times, sources, is_repeated } = *notes.unwrap_or_default();
     let mut details = Vec::new();
     if is_detailed {
         details.extend(is_repeated.then_some(Detail::Repeated));

@@ -12,7 +12,7 @@
 //! A query is a version byte and the [`Query`] in bincode.
 
 use super::v1::{Command, Query, Reply};
-use crate::agreement::{LEVEL_CALLS, LEVEL_MIN};
+use crate::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_MIN};
 use crate::encoding::{self, reader::Reader};
 use crate::ids::MessageId;
 use crate::limits;
@@ -20,7 +20,7 @@ use crate::queue::protocol::invalid::{Invalid, check_count, check_queue_name};
 use crate::queue::protocol::message::{Message, ReceiveMode};
 use crate::queue::protocol::operation::{Operation, Settlement};
 use crate::queue::protocol::outcome::Settled;
-use crate::queue::protocol::request::{Outgoing, Request, Settlements, Verb};
+use crate::queue::protocol::request::{Request, SendMessages, Settlements, Verb};
 use crate::queue::protocol::response::{Batch, Response};
 use crate::queue::protocol::settings::Retention;
 use crate::queue::protocol::views::{Items, MESSAGE_LENGTH_BYTES, PackedMessages};
@@ -49,9 +49,10 @@ pub(super) fn decode(bytes: &[u8], body_bytes_max: u32) -> Option<Request<'_>> {
     let (&[tag, COMMAND_VERSION], rest) = bytes.split_first_chunk()? else { return None };
     let mut reader = Reader(rest);
     if let TAG_SEND | TAG_TRANSIENT = tag {
-        let messages = Outgoing::Plain(PackedMessages::read(bytes, body_bytes_max, &mut reader)?);
+        let messages =
+            SendMessages::Plain(PackedMessages::read(bytes, body_bytes_max, &mut reader)?);
         let is_transient = tag == TAG_TRANSIENT;
-        let level = if is_transient { LEVEL_CALLS } else { LEVEL_MIN };
+        let level = if is_transient { LEVEL_IDEMPOTENT_CALLS } else { LEVEL_MIN };
         return Some(Request {
             level,
             queue: "",
@@ -149,7 +150,7 @@ impl Command {
 
     /// If the bytes encode a send: the id and queue name of its first message.
     #[inline]
-    pub(in crate::queue) fn first_sent(bytes: &[u8]) -> Option<(MessageId, &[u8])> {
+    pub(in crate::queue) fn first_message_id_and_queue(bytes: &[u8]) -> Option<(MessageId, &[u8])> {
         let ([TAG_SEND | TAG_TRANSIENT, _], message) = bytes.split_first_chunk()? else {
             return None;
         };
@@ -190,7 +191,7 @@ impl Command {
     }
 
     /// Appends a send whose ids no sender can reuse, so that each id is forgotten when its message leaves the queues.
-    /// Needs [`LEVEL_CALLS`](crate::agreement::LEVEL_CALLS), and decodes as an ordinary send.
+    /// Needs [`LEVEL_IDEMPOTENT_CALLS`](crate::agreement::LEVEL_CALLS), and decodes as an ordinary send.
     #[doc(hidden)]
     pub fn encode_transient(messages: &[Message], out: &mut Vec<u8>) {
         out.extend_from_slice(&[TAG_TRANSIENT, COMMAND_VERSION]);

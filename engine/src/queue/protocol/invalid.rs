@@ -79,7 +79,7 @@ pub(crate) fn check_count(count: u64, max: usize) -> Result<(), Invalid> {
     if (1..=max).contains(&count) { Ok(()) } else { Err(Invalid::Count { count, max }) }
 }
 
-pub(crate) fn check_span(millis: u64) -> Result<(), Invalid> {
+pub(crate) fn check_duration(millis: u64) -> Result<(), Invalid> {
     let max = limits::LEASE_MILLIS_MAX;
     if millis <= max { Ok(()) } else { Err(Invalid::Span { millis, max }) }
 }
@@ -88,7 +88,7 @@ pub(crate) fn check_lease(millis: u64) -> Result<(), Invalid> {
     if millis == 0 {
         return Err(Invalid::Span { millis, max: limits::LEASE_MILLIS_MAX });
     }
-    check_span(millis)
+    check_duration(millis)
 }
 
 pub(crate) fn check_at_most(count: usize, max: usize) -> Result<(), Invalid> {

@@ -11,10 +11,12 @@
 use super::invalid::Invalid;
 use super::operation::{Action, CallId, CallOptions, Inquiry, Operation, Precondition, Settlement};
 use super::outcome::Description;
-use super::request::{MessageWithOptions, Outgoing, Request, Settlements, Terms, Verb};
+use super::request::{
+    CallParameters, MessageWithOptions, Request, SendMessages, Settlements, Verb,
+};
 use super::settings::Setting;
-use super::views::{MessageView, SentView};
-use crate::agreement::{LEVEL_CALLS, LEVEL_OPERATIONS};
+use super::views::{MessageView, SentMessageView};
+use crate::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
 use crate::encoding::{self, reader::Reader};
 use crate::ids::LogIndex;
 use crate::state_machine::read_value;
@@ -32,16 +34,16 @@ const INQUIRY: u8 = 2;
 
 /// The encoding of a precondition and options. The first three variants encode exactly like those of [`Precondition`].
 #[derive(Encode, Decode)]
-enum EncodedTerms {
+enum EncodedCallParameters {
     None,
     Exists,
     Revision(u64),
-    WithOptions(Precondition, Vec<Tagged>),
+    WithOptions(Precondition, Vec<TaggedOption>),
 }
 
 /// A field of [`CallOptions`] that is set.
 #[derive(PartialEq, Encode, Decode)]
-enum Tagged {
+enum TaggedOption {
     Once(CallId),
     AsOf(LogIndex),
     Detailed,
@@ -51,22 +53,27 @@ enum Tagged {
 }
 
 impl CallOptions {
-    fn tagged(self, action: &Action) -> Vec<Tagged> {
+    fn tagged(self, action: &Action) -> Vec<TaggedOption> {
         let Self { once, as_of, is_detailed, resets } = self;
         let settings = match action {
             Action::Create(settings) | Action::Update(settings) => settings.tagged(),
             _ => Vec::new(),
         };
         let (detailed, resets) = (
-            is_detailed.then_some(Tagged::Detailed),
-            (resets != 0).then_some(Tagged::Resets(resets)),
+            is_detailed.then_some(TaggedOption::Detailed),
+            (resets != 0).then_some(TaggedOption::Resets(resets)),
         );
-        let options = [once.map(Tagged::Once), as_of.map(Tagged::AsOf), detailed, resets];
-        options.into_iter().flatten().chain(settings.into_iter().map(Tagged::Setting)).collect()
+        let options =
+            [once.map(TaggedOption::Once), as_of.map(TaggedOption::AsOf), detailed, resets];
+        options
+            .into_iter()
+            .flatten()
+            .chain(settings.into_iter().map(TaggedOption::Setting))
+            .collect()
     }
 }
 
-impl EncodedTerms {
+impl EncodedCallParameters {
     /// Splits into precondition and options. Returns `None` if the options are not canonically encoded, or belong to a
     /// send (`action` is `None`), which cannot have any. Puts tagged settings into the action's settings.
     fn split(self, action: Option<&mut Action>) -> Option<(Precondition, CallOptions)> {
@@ -80,11 +87,11 @@ impl EncodedTerms {
         let action = action?;
         for tagged in &all {
             match *tagged {
-                Tagged::Once(call) => options.once = Some(call),
-                Tagged::AsOf(index) => options.as_of = Some(index),
-                Tagged::Detailed => options.is_detailed = true,
-                Tagged::Resets(tags) => options.resets = tags & Setting::ALL,
-                Tagged::Setting(ref setting) => match action {
+                TaggedOption::Once(call) => options.once = Some(call),
+                TaggedOption::AsOf(index) => options.as_of = Some(index),
+                TaggedOption::Detailed => options.is_detailed = true,
+                TaggedOption::Resets(tags) => options.resets = tags & Setting::ALL,
+                TaggedOption::Setting(ref setting) => match action {
                     Action::Create(it) | Action::Update(it) => it.set(setting.clone()),
                     _ => return None,
                 },
@@ -99,10 +106,10 @@ impl Encode for Operation {
         let Self { action, queue, precondition, options } = self;
         let tagged = options.tagged(action);
         let terms = match *precondition {
-            it if !tagged.is_empty() => EncodedTerms::WithOptions(it, tagged),
-            Precondition::None => EncodedTerms::None,
-            Precondition::Exists => EncodedTerms::Exists,
-            Precondition::Revision(revision) => EncodedTerms::Revision(revision),
+            it if !tagged.is_empty() => EncodedCallParameters::WithOptions(it, tagged),
+            Precondition::None => EncodedCallParameters::None,
+            Precondition::Exists => EncodedCallParameters::Exists,
+            Precondition::Revision(revision) => EncodedCallParameters::Revision(revision),
         };
         (action, queue, terms).encode(encoder)
     }
@@ -110,7 +117,8 @@ impl Encode for Operation {
 
 impl<Context> Decode<Context> for Operation {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let (mut action, queue, terms): (Action, _, EncodedTerms) = Decode::decode(decoder)?;
+        let (mut action, queue, terms): (Action, _, EncodedCallParameters) =
+            Decode::decode(decoder)?;
         let terms = terms.split(Some(&mut action).filter(|it| !matches!(it, Action::Send(_))));
         let (precondition, options) = terms.ok_or(DecodeError::Other("misplaced options"))?;
         Ok(Self { action, queue, precondition, options })
@@ -201,10 +209,10 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
     }
     let mut rest = bytes.strip_prefix(&OPERATION)?;
     let mut action: Action = read_value(&mut rest, "an action").ok()?;
-    let (queue, terms): (_, EncodedTerms) = encoding::decode("an operation", rest).ok()?;
-    let has_tags = matches!(terms, EncodedTerms::WithOptions(..));
+    let (queue, terms): (_, EncodedCallParameters) = encoding::decode("an operation", rest).ok()?;
+    let has_tags = matches!(terms, EncodedCallParameters::WithOptions(..));
     let (precondition, options) = terms.split(Some(&mut action))?;
-    let level = if has_tags { LEVEL_CALLS } else { level_of(&action) };
+    let level = if has_tags { LEVEL_IDEMPOTENT_CALLS } else { level_of(&action) };
     let verb = match action {
         // Sends that begin with `SEND` were handled above, so this one has a non-canonical variant tag.
         Action::Send(_) => return None,
@@ -218,7 +226,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
         Action::CancelRedrive { id } => Verb::CancelRedrive { id },
         Action::Touch => Verb::Touch,
     };
-    Some(Request { level, queue, terms: Some(Terms { precondition, options }), verb })
+    Some(Request { level, queue, terms: Some(CallParameters { precondition, options }), verb })
 }
 
 fn decode_send<'a>(command: &'a [u8], mut reader: Reader<'a>) -> Option<Request<'a>> {
@@ -226,18 +234,21 @@ fn decode_send<'a>(command: &'a [u8], mut reader: Reader<'a>) -> Option<Request<
     let each = (0..reader.number()?).map(|_| {
         let start = command.len() - reader.0.len();
         let message = MessageView::read(&mut reader)?;
-        let sent = SentView::new(command, start..command.len() - reader.0.len(), &message)?;
+        let sent = SentMessageView::new(command, start..command.len() - reader.0.len(), &message)?;
         Some(MessageWithOptions {
             sent,
             message,
             options: read_value(&mut reader.0, "options").ok()?,
         })
     });
-    let messages = Outgoing::WithOptions(each.collect::<Option<_>>()?);
-    let (queue, terms): (_, EncodedTerms) = encoding::decode("an operation", reader.0).ok()?;
+    let messages = SendMessages::WithOptions(each.collect::<Option<_>>()?);
+    let (queue, terms): (_, EncodedCallParameters) =
+        encoding::decode("an operation", reader.0).ok()?;
     let (precondition, options) = terms.split(None)?;
-    let (terms, verb) =
-        (Some(Terms { precondition, options }), Verb::Send { messages, is_transient: false });
+    let (terms, verb) = (
+        Some(CallParameters { precondition, options }),
+        Verb::Send { messages, is_transient: false },
+    );
     Some(Request { level: LEVEL_OPERATIONS, queue, terms, verb })
 }
 
@@ -247,8 +258,10 @@ fn level_of(action: &Action) -> u16 {
         matches!(it, Settlement::Return | Settlement::Remove | Settlement::Hide { .. })
     };
     match action {
-        Action::Touch => LEVEL_CALLS,
-        Action::Settle(all) if all.iter().any(|(_, settlement)| is_new(*settlement)) => LEVEL_CALLS,
+        Action::Touch => LEVEL_IDEMPOTENT_CALLS,
+        Action::Settle(all) if all.iter().any(|(_, settlement)| is_new(*settlement)) => {
+            LEVEL_IDEMPOTENT_CALLS
+        }
         _ => LEVEL_OPERATIONS,
     }
 }

@@ -5,12 +5,13 @@
 //! Next: `operation_codec` and `compat::v1` decode requests, `verbs` applies them.
 
 use super::invalid::{
-    Invalid, check_at_most, check_count, check_lease, check_millis, check_queue_name, check_span,
+    Invalid, check_at_most, check_count, check_duration, check_lease, check_millis,
+    check_queue_name,
 };
 use super::message::{LeaseRef, ReceiveMode};
 use super::operation::{CallOptions, Precondition, SendOptions, Settlement};
 use super::settings::{QueueSettings, Retention, check_retention};
-use super::views::{Items, MessageView, PackedMessages, SentView};
+use super::views::{Items, MessageView, PackedMessages, SentMessageView};
 use crate::ids::MessageId;
 use crate::limits;
 use alloc::boxed::Box;
@@ -25,13 +26,13 @@ pub(crate) struct Request<'a> {
     /// Empty for a send whose messages each name their queue.
     pub(crate) queue: &'a str,
     /// `None` for a command of the first release.
-    pub(crate) terms: Option<Terms>,
+    pub(crate) terms: Option<CallParameters>,
     pub(crate) verb: Verb<'a>,
 }
 
 /// The precondition and options of a request.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Terms {
+pub(crate) struct CallParameters {
     pub(crate) precondition: Precondition,
     pub(crate) options: CallOptions,
 }
@@ -40,7 +41,7 @@ pub(crate) struct Terms {
 pub(crate) enum Verb<'a> {
     /// Stores messages. With `is_transient`, each id is forgotten when its message leaves the queues.
     Send {
-        messages: Outgoing<'a>,
+        messages: SendMessages<'a>,
         is_transient: bool,
     },
     Receive {
@@ -72,7 +73,7 @@ pub(crate) enum Verb<'a> {
 
 /// The messages of a send.
 #[derive(Debug)]
-pub(crate) enum Outgoing<'a> {
+pub(crate) enum SendMessages<'a> {
     /// Messages without options, each addressed to any queue.
     Plain(PackedMessages<'a>),
     /// Messages with options, all addressed to the request's queue.
@@ -82,7 +83,7 @@ pub(crate) enum Outgoing<'a> {
 /// A message with its options.
 #[derive(Debug)]
 pub(crate) struct MessageWithOptions<'a> {
-    pub(crate) sent: SentView<'a>,
+    pub(crate) sent: SentMessageView<'a>,
     pub(crate) message: MessageView<'a>,
     pub(crate) options: SendOptions,
 }
@@ -94,8 +95,8 @@ pub(crate) enum Settlements<'a> {
     Each(Vec<(LeaseRef, Settlement)>),
 }
 
-impl<'a> Outgoing<'a> {
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (SentView<'a>, Option<&SendOptions>)> {
+impl<'a> SendMessages<'a> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (SentMessageView<'a>, Option<&SendOptions>)> {
         let (plain, with_options) = match self {
             Self::Plain(all) => (Some(all.iter()), &[][..]),
             Self::WithOptions(all) => (None, &all[..]),
@@ -116,7 +117,7 @@ impl Request<'_> {
     #[inline(always)]
     pub(crate) fn check(&self, body_bytes_max: u32) -> Result<(), Invalid> {
         match &self.verb {
-            Verb::Send { messages: Outgoing::Plain(all), .. } => {
+            Verb::Send { messages: SendMessages::Plain(all), .. } => {
                 check_count(all.count as u64, limits::MESSAGES_PER_SEND_MAX)?;
                 all.fault.clone().map_or(Ok(()), Err)
             }
@@ -132,7 +133,7 @@ impl Verb<'_> {
         let check_messages =
             |count: usize| check_count(count as u64, limits::MESSAGES_PER_RECEIVE_MAX);
         match self {
-            Self::Send { messages: Outgoing::WithOptions(all), .. } => {
+            Self::Send { messages: SendMessages::WithOptions(all), .. } => {
                 check_count(all.len() as u64, limits::MESSAGES_PER_SEND_MAX)?;
                 all.iter().try_for_each(|sending| sending.check(queue, body_bytes_max))
             }
@@ -158,7 +159,7 @@ impl Verb<'_> {
                 to.iter().try_for_each(|to| check_queue_name(to.as_bytes()))?;
                 per_second.iter().try_for_each(|count| check_messages(*count as usize))
             }
-            Self::Send { messages: Outgoing::Plain(_), .. }
+            Self::Send { messages: SendMessages::Plain(_), .. }
             | Self::Purge
             | Self::Delete
             | Self::CancelRedrive { .. }
@@ -172,7 +173,7 @@ fn check_settlement(settlement: Settlement) -> Result<(), Invalid> {
     match settlement {
         Settlement::Acknowledge | Settlement::Return | Settlement::Remove => Ok(()),
         Settlement::Hide { millis } | Settlement::Release { delay_millis: millis } => {
-            check_span(millis)
+            check_duration(millis)
         }
         Settlement::Extend { lease_millis } => check_lease(lease_millis),
     }
@@ -184,7 +185,7 @@ impl MessageWithOptions<'_> {
         if message.to != queue.as_bytes() {
             return Err(Invalid::Undecodable);
         }
-        message.check_with(true, body_bytes_max)?;
+        message.check_fields(true, body_bytes_max)?;
         check_at_most(message.headers.count, limits::OPERATION_HEADERS_MAX)?;
         check_at_most(sent.len as usize - message.body.len(), limits::OPERATION_HEADERS_BYTES_MAX)?;
         check_millis(options.delay_millis, 0, limits::DELAY_MILLIS_MAX)?;

@@ -12,7 +12,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// For each message of a response whose body was relocated: its index in the response, and the body's new log position.
-pub(crate) type Relocated = Vec<(usize, Position)>;
+pub(crate) type RelocatedBodies = Vec<(usize, Position)>;
 
 /// The result of a successful request.
 #[derive(Debug)]
@@ -54,14 +54,14 @@ pub(crate) struct Batch {
     pub(crate) token: LeaseToken,
     pub(crate) until: Hlc,
     pub(crate) deliveries: Vec<Delivered>,
-    pub(crate) relocated: Relocated,
+    pub(crate) relocated: RelocatedBodies,
     /// Set only for a receive that records the time of first delivery.
-    pub(crate) notes: Option<Box<Notes>>,
+    pub(crate) notes: Option<Box<BatchMetadata>>,
 }
 
 /// Extra metadata of a batch's messages. Collected before their delivery, since a taken message is gone after it.
 #[derive(Default, Debug)]
-pub(crate) struct Notes {
+pub(crate) struct BatchMetadata {
     /// For each message: when it was enqueued and when it was first delivered.
     pub(crate) times: Vec<(Hlc, Hlc)>,
     /// The indexes of the dead letters, by the queue in which they failed.
@@ -74,5 +74,5 @@ pub(crate) struct Notes {
 #[derive(Default, Debug)]
 pub(crate) struct Page {
     pub(crate) messages: Vec<Browsed>,
-    pub(crate) relocated: Relocated,
+    pub(crate) relocated: RelocatedBodies,
 }

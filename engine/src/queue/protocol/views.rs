@@ -60,11 +60,15 @@ impl<'a> MessageView<'a> {
     fn check(&self, body_bytes_max: u32) -> Result<(), Invalid> {
         let HeadersView { count, longest_bytes } = self.headers;
         let headers_fit = count <= limits::HEADERS_MAX && longest_bytes <= limits::HEADER_BYTES_MAX;
-        self.check_with(headers_fit, body_bytes_max)
+        self.check_fields(headers_fit, body_bytes_max)
     }
 
     #[inline]
-    pub(super) fn check_with(&self, headers_fit: bool, body_bytes_max: u32) -> Result<(), Invalid> {
+    pub(super) fn check_fields(
+        &self,
+        headers_fit: bool,
+        body_bytes_max: u32,
+    ) -> Result<(), Invalid> {
         check_queue_name(self.to)?;
         if self.from.len() > limits::NAME_BYTES_MAX {
             return Err(Invalid::SenderName { bytes: self.from.len() as u64 });
@@ -105,7 +109,7 @@ impl HeadersView {
 
 /// The fields of a sent message that the machine needs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SentView<'a> {
+pub(crate) struct SentMessageView<'a> {
     /// Borrowed: a byte array is copied piecewise at every move, which costs more than parsing the rest.
     id: &'a [u8; 16],
     /// The queue's name; UTF-8.
@@ -117,7 +121,7 @@ pub(crate) struct SentView<'a> {
     pub(crate) len: u32,
 }
 
-impl<'a> SentView<'a> {
+impl<'a> SentMessageView<'a> {
     /// The view of `message`, which is encoded in `span` of the command.
     pub(crate) fn new(
         command: &'a [u8],
@@ -145,7 +149,7 @@ impl<'a> SentView<'a> {
 
     /// Like [`read`](Self::read), for bytes that are already validated: skips the checks, the headers and the body.
     #[inline]
-    fn read_checked(command_len: usize, reader: &mut Reader<'a>) -> Option<Self> {
+    fn read_prevalidated(command_len: usize, reader: &mut Reader<'a>) -> Option<Self> {
         let len = u32::from_le_bytes(reader.array()?);
         let offset = (command_len - reader.0.len()) as u32;
         let (id, rest) = reader.slice(u64::from(len))?.split_first_chunk()?;
@@ -183,7 +187,7 @@ pub(crate) struct PackedMessages<'a> {
     /// The error for the first message that exceeds a bound.
     pub(crate) fault: Option<Invalid>,
     /// The first message, cached so that a send of one message is parsed only once.
-    first: Option<SentView<'a>>,
+    first: Option<SentMessageView<'a>>,
 }
 
 impl<'a> PackedMessages<'a> {
@@ -196,7 +200,7 @@ impl<'a> PackedMessages<'a> {
         let mut messages = Self { count: 0, command, fault: None, first: None };
         while !reader.is_empty() {
             let fault = &mut messages.fault;
-            let sent = SentView::read(command.len(), body_bytes_max, reader, fault)?;
+            let sent = SentMessageView::read(command.len(), body_bytes_max, reader, fault)?;
             messages.first.get_or_insert(sent);
             messages.count += 1;
         }
@@ -204,15 +208,15 @@ impl<'a> PackedMessages<'a> {
     }
 
     #[inline]
-    pub(crate) fn first(&self) -> Option<SentView<'a>> {
+    pub(crate) fn first(&self) -> Option<SentMessageView<'a>> {
         self.first
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = SentView<'a>> + use<'a> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = SentMessageView<'a>> + use<'a> {
         let len = self.command.len();
         let first = self.first.map_or(len, |first| first.offset as usize - MESSAGE_LENGTH_BYTES);
         let mut reader = Reader(&self.command[first..]);
-        core::iter::from_fn(move || SentView::read_checked(len, &mut reader))
+        core::iter::from_fn(move || SentMessageView::read_prevalidated(len, &mut reader))
     }
 }
 

@@ -7,38 +7,38 @@ use crate::queue::protocol::settings::Retention;
 use crate::queue::state::State;
 use crate::queue::state::queue::watch_key;
 use crate::queue::store::expiring::Record;
-use crate::queue::store::key::{Key, PerQueue};
+use crate::queue::store::key::{Key, PerQueueIdParams};
 use crate::queue::store::message::{Extras, MessageState, Slot};
-use crate::queue::store::slab::At;
+use crate::queue::store::slab::StateVersion;
 use alloc::vec::Vec;
 use bincode::Encode;
 use xxhash_rust::xxh3::Xxh3;
 
-const HASHED_AT_ONCE_BYTES: usize = 1_024;
+const HASH_BUFFER_BYTES: usize = 1_024;
 
 impl State {
     /// XXH3 over the state in an order that depends on nothing but the log.
     pub(crate) fn digest(&self) -> u64 {
         let mut hashed =
-            BufferedHasher { hasher: Xxh3::new(), bytes: Vec::with_capacity(HASHED_AT_ONCE_BYTES) };
+            BufferedHasher { hasher: Xxh3::new(), bytes: Vec::with_capacity(HASH_BUFFER_BYTES) };
         hashed.take([self.token_last.0, self.dedup.sends_since_forgetting]);
-        if let Some(PerQueue { secret, since }) = self.queues.scope().0 {
+        if let Some(PerQueueIdParams { secret, since }) = self.queues.scope().0 {
             hashed.take([secret, since.0]);
         }
         if self.features.operations {
-            hashed.take(self.counters_of_operations());
+            hashed.take(self.operation_counters());
             for record in self.send_keys.records.records() {
                 hashed.take([]);
                 record.write(self.features, &mut hashed.bytes);
             }
         }
         if self.features.calls {
-            hashed.take_encoded(&self.calls.deletions);
+            hashed.update_encoded(&self.calls.deletions);
             hashed.take(self.calls.counts());
-            self.calls.done.records().for_each(|record| hashed.take_encoded(record));
-            self.calls.receives.records().for_each(|record| hashed.take_encoded(record));
+            self.calls.done.records().for_each(|record| hashed.update_encoded(record));
+            self.calls.receives.records().for_each(|record| hashed.update_encoded(record));
         }
-        let ids = self.needed_queues();
+        let ids = self.queues_in_snapshot();
         hashed.take([ids.len() as u64]);
         for queue in ids {
             let queue = &self.queues[queue];
@@ -51,10 +51,10 @@ impl State {
             hashed.take(max.map(Option::unwrap_or_default));
             hashed.take([dead_letter.as_ref().map_or(0, |name| watch_key(name))]);
             if self.features.operations {
-                hashed.take_encoded(&queue.meta);
+                hashed.update_encoded(&queue.meta);
             }
             if self.features.calls {
-                hashed.take_encoded(&(&queue.history, queue.meta.tagged_settings()));
+                hashed.update_encoded(&(&queue.history, queue.meta.tagged_settings()));
             }
             for slot in queue.after(&self.messages, None) {
                 self.digest_message(slot, &mut hashed);
@@ -76,7 +76,8 @@ impl State {
     fn digest_message(&self, slot: Slot, hashed: &mut BufferedHasher) {
         let Key { low, high } = self.messages.key(slot);
         let Receipt { position, term, stamp } = self.messages.receipt(slot);
-        let message = self.messages.queued_at(At::Now, slot).expect("the message is queued");
+        let message =
+            self.messages.queued_at(StateVersion::Now, slot).expect("the message is queued");
         let offset_and_len = u64::from(position.offset) << 32 | u64::from(message.len);
         let flags =
             [message.is_dead_letter(), message.is_moved(), message.is_remembered()].map(u64::from);
@@ -88,10 +89,10 @@ impl State {
             let arrival = self.messages.arrival(slot).0;
             let deliveries = self.messages.deliveries(slot).into();
             hashed.take([index.0, offset.into(), arrival, deliveries]);
-            if let Some(sent_to) = self.messages.letter_sent_to(slot) {
+            if let Some(sent_to) = self.messages.dead_letter_original_queue(slot) {
                 hashed.take([self.queues[sent_to].key]);
             }
-            if let Some(source) = self.messages.letter_source(slot) {
+            if let Some(source) = self.messages.dead_letter_source(slot) {
                 hashed.take([self.queues[source].key]);
             }
         }
@@ -118,14 +119,14 @@ struct BufferedHasher {
 
 impl BufferedHasher {
     fn take<const N: usize>(&mut self, numbers: [u64; N]) {
-        if self.bytes.len() + N * 8 > HASHED_AT_ONCE_BYTES {
+        if self.bytes.len() + N * 8 > HASH_BUFFER_BYTES {
             self.hasher.update(&self.bytes);
             self.bytes.clear();
         }
         self.bytes.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
     }
 
-    fn take_encoded(&mut self, value: &impl Encode) {
+    fn update_encoded(&mut self, value: &impl Encode) {
         self.take([]);
         encoding::encode_into(value, &mut self.bytes);
     }

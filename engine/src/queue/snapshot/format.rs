@@ -41,7 +41,7 @@
 //! messages, in the order of their ends.
 //!
 //! Version 7 is written from level 8 on. After the number of keys it has the `Deletions`, and the numbers of calls and
-//! of receives, whose records follow the keys. Each queue ends with its `History` and its tagged settings,
+//! of receives, whose records follow the keys. Each queue ends with its `QueueHistory` and its tagged settings,
 //! and each dead letter with the queue
 //! in which it failed, counted from 1. `Extras` are longer, and each key ends with its scope.
 //!

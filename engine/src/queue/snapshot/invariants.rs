@@ -5,7 +5,7 @@ use crate::queue::state::State;
 use crate::queue::state::groups::Groups;
 use crate::queue::state::queue::Queue;
 use crate::queue::store::message::{MessageState, QueuedMessage, Slot};
-use crate::queue::store::slab::At;
+use crate::queue::store::slab::StateVersion;
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -22,7 +22,7 @@ impl State {
             queue.check_ages(&self.messages);
             let is_placed = self.features.operations || queue.ends_with_undelivered(&self.messages);
             assert!(is_placed, "fresh_messages_are_the_end");
-            let derived = queue.meta.is_grouped().then(|| self.derive_groups(queue));
+            let derived = queue.meta.is_grouped().then(|| self.rebuild_groups(queue));
             assert!(queue.groups.as_deref() == derived.as_ref(), "groups_have_their_messages");
         }
         assert!(in_queues == self.message_count, "counts_agree");
@@ -32,13 +32,13 @@ impl State {
         self.check_drops();
         self.accounts.check_invariants(&self.queues, &self.send_keys);
         self.queues.check_invariants(self.check_keys());
-        self.messages.check_lapsed();
+        self.messages.check_lapsed_leases();
     }
 
-    fn derive_groups(&self, queue: &Queue) -> Groups {
+    fn rebuild_groups(&self, queue: &Queue) -> Groups {
         let mut groups = Groups::default();
         for slot in queue.after(&self.messages, None) {
-            groups.derive_next(&self.messages, slot).expect("ready_groups_have_turns");
+            groups.add_restored_message(&self.messages, slot).expect("ready_groups_have_turns");
         }
         groups
     }
@@ -71,7 +71,7 @@ impl State {
         let (mut remembered, mut gone) = (0, 0);
         let mut before = Position::default();
         for slot in self.dedup.remembered() {
-            let message = self.messages.queued_at(At::Now, slot);
+            let message = self.messages.queued_at(StateVersion::Now, slot);
             assert!(
                 message.is_none_or(QueuedMessage::is_remembered),
                 "remembered_is_in_the_window"
@@ -84,7 +84,7 @@ impl State {
         }
         let slots = self.messages.used();
         assert!(slots == self.dedup.len(), "each_slot_is_found_by_its_id");
-        assert!(self.gone() == gone, "slot_is_in_a_queue_or_remembered");
+        assert!(self.remembered_removed_count() == gone, "slot_is_in_a_queue_or_remembered");
         assert!(slots == remembered + unremembered, "slot_is_in_a_queue_or_remembered");
     }
 
@@ -110,13 +110,18 @@ impl State {
     fn check_keys(&self) -> Vec<u64> {
         let mut references = vec![0; self.queues.id_count()];
         let (mut plain, mut indexed) = (0, 0);
-        let is_plain =
-            |slot: Slot| self.queues.scope().is_plain(self.messages.position(slot).index);
+        let has_global_ids =
+            |slot: Slot| self.queues.scope().has_global_ids(self.messages.position(slot).index);
         let queued = self.queues.iter().flat_map(|(_, queue)| queue.after(&self.messages, None));
         for slot in queued.chain(self.detached.iter(&self.messages)) {
-            plain += u64::from(is_plain(slot) && !self.messages[slot].is_remembered());
-            assert!(self.sent_to(slot).is_some() != is_plain(slot), "ids_are_plain_or_of_a_queue");
-            let Some(letter) = self.messages.dead_letter_at(At::Now, slot) else { continue };
+            plain += u64::from(has_global_ids(slot) && !self.messages[slot].is_remembered());
+            assert!(
+                self.sent_to(slot).is_some() != has_global_ids(slot),
+                "ids_are_plain_or_of_a_queue"
+            );
+            let Some(letter) = self.messages.dead_letter_at(StateVersion::Now, slot) else {
+                continue;
+            };
             letter
                 .source()
                 .into_iter()
@@ -128,7 +133,7 @@ impl State {
                 assert!(is_found, "letters_are_found_by_their_ids");
             }
         }
-        plain += self.dedup.remembered().filter(|slot| is_plain(*slot)).count() as u64;
+        plain += self.dedup.remembered().filter(|slot| has_global_ids(*slot)).count() as u64;
         let counted = if self.queues.scope().is_per_queue() { plain } else { 0 };
         assert!(counted == self.dedup.plain, "plain_ids_are_counted");
         assert!(indexed == self.dead_letters.len(), "letters_are_found_by_their_ids");

@@ -9,12 +9,12 @@ mod write;
 
 use super::state::State;
 use super::store::key::IdScope;
-use super::store::slab::At;
+use super::store::slab::StateVersion;
 use crate::limits::bounds::{RESTORE_STEPS_PER_TURN, SNAPSHOT_BYTES_PER_TURN, THAWED_PER_PIECE};
 use crate::state_machine::{RestoreError, RestoreProgress};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use restore::Restoring;
+use restore::IncrementalRestore;
 use write::{QueueHeaders, SnapshotWriter};
 
 /// Writing this many snapshot bytes counts as one unit of work.
@@ -22,7 +22,7 @@ const BYTES_PER_UNIT: usize = 32;
 
 /// Appends a whole snapshot.
 pub(crate) fn write(state: &State, out: &mut Vec<u8>) {
-    let mut writer = SnapshotWriter::new(state, At::Now, QueueHeaders::at_once(state));
+    let mut writer = SnapshotWriter::new(state, StateVersion::Now, QueueHeaders::copy_all(state));
     while !writer.write(state, usize::MAX, out) {}
 }
 
@@ -33,12 +33,12 @@ pub(crate) struct Snapshots {
     headers: QueueHeaders,
     writer: Option<Box<SnapshotWriter>>,
     /// The restore in progress; the machine's state is empty until it completes.
-    restoring: Option<Box<Restoring>>,
+    restoring: Option<Box<IncrementalRestore>>,
 }
 
 impl Snapshots {
     pub(crate) fn prepare(&mut self, state: &mut State, bytes_max: usize) -> bool {
-        self.headers.copy_some(state, bytes_max)
+        self.headers.copy_next_headers(state, bytes_max)
     }
 
     pub(crate) fn begin(&mut self, state: &mut State) {
@@ -48,9 +48,9 @@ impl Snapshots {
         let mut headers = core::mem::take(&mut self.headers);
         if !headers.is_complete(state) {
             state.messages.work.charge(state.queues.id_count() as u64);
-            headers = QueueHeaders::at_once(state);
+            headers = QueueHeaders::copy_all(state);
         }
-        self.writer = Some(Box::new(SnapshotWriter::new(state, At::Freeze, headers)));
+        self.writer = Some(Box::new(SnapshotWriter::new(state, StateVersion::Freeze, headers)));
         state.messages.freeze();
         state.send_keys.records.freeze();
         state.calls.done.freeze();
@@ -72,7 +72,10 @@ impl Snapshots {
             let is_whole = writer.write(state, bytes_max.max(1), out);
             let units = |bytes: usize| (bytes / BYTES_PER_UNIT) as u64;
             let done = if is_whole { bytes_max.min(out.len() - start) } else { bytes_max };
-            state.messages.work.charge_rationed(units(done), units(SNAPSHOT_BYTES_PER_TURN.get()));
+            state
+                .messages
+                .work
+                .charge_with_limit(units(done), units(SNAPSHOT_BYTES_PER_TURN.get()));
             if !is_whole {
                 self.writer = Some(writer);
                 return false;
@@ -84,10 +87,10 @@ impl Snapshots {
 
     /// Empties the state, and abandons any snapshot or restore that is under way.
     pub(crate) fn begin_restore(&mut self, state: &mut State) {
-        let mut old = core::mem::replace(state, state.emptied(IdScope::default()));
+        let mut old = core::mem::replace(state, state.empty_with_same_limits(IdScope::default()));
         let Self { writer, restoring, .. } = core::mem::take(self);
         writer.into_iter().for_each(|writer| writer.discard(&mut old.garbage));
-        self.restoring = Some(Box::new(Restoring::new(old, restoring.map(|it| *it))));
+        self.restoring = Some(Box::new(IncrementalRestore::new(old, restoring.map(|it| *it))));
     }
 
     pub(crate) fn restore_piece(
@@ -108,7 +111,7 @@ impl Snapshots {
         state
             .messages
             .work
-            .charge_rationed(steps.min(steps_max) as u64, RESTORE_STEPS_PER_TURN.get() as u64);
+            .charge_with_limit(steps.min(steps_max) as u64, RESTORE_STEPS_PER_TURN.get() as u64);
         Ok(progress)
     }
 }

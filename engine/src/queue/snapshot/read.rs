@@ -13,11 +13,11 @@ use crate::queue::compat::reorder::queue_of_buffer;
 use crate::queue::protocol::message::Receipt;
 use crate::queue::protocol::settings::{Retention, Setting};
 use crate::queue::state::State;
-use crate::queue::state::meta::{History, QueueMeta};
+use crate::queue::state::meta::{QueueHistory, QueueMeta};
 use crate::queue::store::entries::ENTRY_BYTES_MAX;
-use crate::queue::store::expiring::{Expiring, Record};
+use crate::queue::store::expiring::{ExpiringTable, Record};
 use crate::queue::store::holds::Hold;
-use crate::queue::store::key::{IdScope, Key, PerQueue};
+use crate::queue::store::key::{IdScope, Key, PerQueueIdParams};
 use crate::queue::store::message::{
     ATTEMPTS_MAX, DeadLetter, Extras, MessageState, NO_SLOT, QueueId, QueuedMessage, Slot,
 };
@@ -33,14 +33,15 @@ const COUNTER_MAX: u64 = 1 << 62;
 /// An upper bound on restored stamps. No clock reaches it, and it leaves room for greater stamps after a restore.
 const STAMP_MAX: u64 = 1 << 62;
 
-pub(super) const NOT_PLACED: &str = "a message's state fits neither its attempts nor its place";
+pub(super) const INCONSISTENT_MESSAGE_ERROR: &str =
+    "a message's state fits neither its attempts nor its place";
 
 /// The maximum size of one message's record in a snapshot.
 pub(super) const MESSAGE_BYTES_MAX: usize = 512;
 
 /// The item counts from a snapshot's header.
 #[derive(Default, Debug)]
-pub(super) struct Counts {
+pub(super) struct HeaderCounts {
     pub(super) queues: u64,
     pub(super) keys: u64,
     pub(super) calls: u64,
@@ -57,12 +58,12 @@ pub(super) struct RestoredQueue<'a> {
     dead_lettered: u64,
     retention: Retention,
     meta: Option<QueueMeta>,
-    history: Option<History>,
+    history: Option<QueueHistory>,
 }
 
 /// The state carried from one message to the next: the base for deltas and omitted fields.
 #[derive(Default, Debug)]
-pub(super) struct Last {
+pub(super) struct PreviousMessage {
     receipt: Receipt,
     queue: QueueId,
     len: u32,
@@ -80,11 +81,11 @@ pub(super) struct Last {
 
 impl State {
     /// Resets the state and reads the snapshot's header.
-    pub(super) fn read_head(
+    pub(super) fn read_header(
         &mut self,
         reader: &mut SnapshotReader<'_>,
-    ) -> Result<Counts, RestoreError> {
-        *self = self.emptied(IdScope::default());
+    ) -> Result<HeaderCounts, RestoreError> {
+        *self = self.empty_with_same_limits(IdScope::default());
         let [version] = reader.array("its version")?;
         if !(VERSION..=VERSION_CALLS).contains(&version) {
             return Err(RestoreError::Version { version });
@@ -92,9 +93,9 @@ impl State {
         if version >= VERSION_PER_QUEUE {
             let secret = reader.number(u64::MAX, "the secret of ids")?;
             let since = LogIndex(reader.number(COUNTER_MAX, "since when ids are of a queue")?);
-            *self = self.emptied(IdScope(Some(PerQueue { secret, since })));
+            *self = self.empty_with_same_limits(IdScope(Some(PerQueueIdParams { secret, since })));
         }
-        let mut counts = Counts::default();
+        let mut counts = HeaderCounts::default();
         if version >= VERSION_OPERATIONS {
             self.features.operations = true;
             self.queues.serial_last = reader.number(COUNTER_MAX, "the last serial number")?;
@@ -135,19 +136,19 @@ impl State {
         let (mut meta, mut history) = (None, None);
         if self.features.operations {
             let read: &QueueMeta = meta.insert(reader.value("a queue's settings")?);
-            reader.check(read.is_possible(name), "a queue's settings contradict each other")?;
+            reader.check(read.is_consistent(name), "a queue's settings contradict each other")?;
             reader.check(
                 read.settings.is_none() || queue_of_buffer(name).is_none(),
                 "a reorder buffer has settings",
             )?;
         }
         if self.features.calls {
-            let read: &History = history.insert(reader.value("a queue's history")?);
+            let read: &QueueHistory = history.insert(reader.value("a queue's history")?);
             let is_counted = read.skipped.iter().all(|it| it.count <= COUNTER_MAX);
             reader.check(is_counted, "a redrive has skipped too many messages")?;
             let is_deleted = meta.as_ref().is_some_and(|meta| meta.is_deleted);
             reader.check(
-                !is_deleted || *read == History::default(),
+                !is_deleted || *read == QueueHistory::default(),
                 "a deleted queue has a history",
             )?;
             read_tagged_settings(
@@ -179,7 +180,8 @@ impl State {
         queue: QueueId,
         retention: Retention,
     ) -> Result<(), RestoreError> {
-        let dead_letter = retention.dead_letter.as_deref().map(|name| self.queues.find_any(name));
+        let dead_letter =
+            retention.dead_letter.as_deref().map(|name| self.queues.find_including_deleted(name));
         reader.check(dead_letter != Some(None), "a dead-letter queue is not there")?;
         self.set_limits(queue, retention, dead_letter.flatten());
         Ok(())
@@ -197,7 +199,7 @@ impl State {
         reader.check(is_own, "a queue has the keys of another")?;
         let is_counted = self.queues[queue].history.returned <= self.queues[queue].available;
         reader.check(is_counted, "more messages have returned to a queue than it has")?;
-        self.queues.forget_changes();
+        self.queues.clear_changed_queues();
         self.accounts.recount(&mut self.queues, &self.send_keys, queue);
         Ok(())
     }
@@ -214,7 +216,7 @@ impl State {
     pub(super) fn read_message(
         &mut self,
         reader: &mut SnapshotReader<'_>,
-        last: &mut Last,
+        last: &mut PreviousMessage,
     ) -> Result<(), RestoreError> {
         let [flags] = reader.array("a message's flags")?;
         let key = Key::from_bytes(reader.array("a message's id")?);
@@ -233,7 +235,7 @@ impl State {
             let known = STATE_MASK | REMEMBERED | ENTRY;
             reader.check(flags & !known == 0, "a message that is gone has more than a receipt")?;
             let slot = self.restore_slot(key, 0, last);
-            self.messages.on_gone(slot);
+            self.messages.mark_removed(slot);
             return Ok(());
         }
         if flags & QUEUE != 0 {
@@ -252,7 +254,7 @@ impl State {
         };
         let letter = match attempts & 1 {
             0 => None,
-            _ => Some(self.read_letter(reader, last)?),
+            _ => Some(self.read_dead_letter(reader, last)?),
         };
         last.check_message_range(reader)?;
         let slot = self.restore_slot(key, last.len, last);
@@ -260,14 +262,17 @@ impl State {
             self.messages.become_dead_letter(slot, last.queue, letter);
             self.dead_letters.insert(&self.messages, &mut self.queues, slot);
             let taken = last.letters.insert((last.queue, letter.place()), slot);
-            reader.check(taken.is_none(), NOT_PLACED)?;
+            reader.check(taken.is_none(), INCONSISTENT_MESSAGE_ERROR)?;
         }
         if attempts & 0b10 != 0 {
             self.restore_body(reader, slot, last)?;
         }
         self.messages[slot].set_state(state);
         self.messages[slot].set_attempts(attempts >> shift);
-        reader.check(state != MessageState::Leased || attempts >> shift > 0, NOT_PLACED)?;
+        reader.check(
+            state != MessageState::Leased || attempts >> shift > 0,
+            INCONSISTENT_MESSAGE_ERROR,
+        )?;
         if self.features.operations && attempts & 0b100 != 0 {
             self.read_extras(reader, slot)?;
         }
@@ -291,7 +296,7 @@ impl State {
         let message = &self.messages[slot];
         let turn_max = self.queues[message.queue].groups.as_ref().map_or(0, |_| self.turn_last);
         reader.check(read.turn <= turn_max, "a message has a turn that was never given")?;
-        let is_back = message.state() != MessageState::Leased && !message.is_fresh();
+        let is_back = message.state() != MessageState::Leased && !message.is_never_delivered();
         let token_max = if is_back { self.token_last } else { LeaseToken::ZERO };
         reader
             .check(read.lapsed <= token_max, "a message is back from a lease that it never had")?;
@@ -299,7 +304,7 @@ impl State {
         reader.check(read.previous <= token_max, "a message has more leases than deliveries")?;
         reader
             .check(read.age_restart.0 <= STAMP_MAX, "a message's age begins at no possible time")?;
-        self.messages.set_lapsed(slot, read.lapsed);
+        self.messages.set_lapsed_lease(slot, read.lapsed);
         self.messages.change_extras(slot, |extras| *extras = read);
         Ok(())
     }
@@ -309,7 +314,7 @@ impl State {
         reader: &mut SnapshotReader<'_>,
         slot: Slot,
         flags: u8,
-        last: &mut Last,
+        last: &mut PreviousMessage,
     ) -> Result<(), RestoreError> {
         if flags & HOLD != 0 {
             let until = Hlc(reader.number(u64::MAX, "the end of a hold")?);
@@ -333,13 +338,13 @@ impl State {
     }
 
     /// Allocates a message's slot. Its key enters the dedup table later.
-    fn restore_slot(&mut self, key: Key, len: u32, last: &Last) -> Slot {
+    fn restore_slot(&mut self, key: Key, len: u32, last: &PreviousMessage) -> Slot {
         let Receipt { position: Position { index, offset }, term, stamp: log_time } = last.receipt;
         let context = CommandContext { term, index, log_time, offset };
         let slot = self.messages.insert(context, offset, len, key);
         let scope = self.queues.scope();
-        self.dedup.plain += u64::from(scope.is_per_queue() && scope.is_plain(index));
-        self.messages.begin_queued(slot, QueuedMessage::sent(last.queue, len, NO_SLOT));
+        self.dedup.plain += u64::from(scope.is_per_queue() && scope.has_global_ids(index));
+        self.messages.mark_queued(slot, QueuedMessage::sent(last.queue, len, NO_SLOT));
         if last.is_remembered {
             self.dedup.remember(slot);
         } else {
@@ -353,7 +358,7 @@ impl State {
         &mut self,
         reader: &mut SnapshotReader<'_>,
         slot: Slot,
-        last: &mut Last,
+        last: &mut PreviousMessage,
     ) -> Result<(), RestoreError> {
         let index = last.receipt.position.index;
         let step = reader.number(COUNTER_MAX - index.0, "a moved body's index")?;
@@ -368,10 +373,10 @@ impl State {
     }
 
     /// Reads the extra fields of a dead letter whose receipt was just read.
-    fn read_letter(
+    fn read_dead_letter(
         &self,
         reader: &mut SnapshotReader<'_>,
-        last: &Last,
+        last: &PreviousMessage,
     ) -> Result<DeadLetter, RestoreError> {
         let Receipt { position, stamp, .. } = last.receipt;
         let what = "a dead letter's place";
@@ -382,7 +387,7 @@ impl State {
         let stamp = Hlc(stamp.0 + reader.number(STAMP_MAX - stamp.0, "a dead letter's stamp")?);
         let deliveries = reader.number(u64::from(u32::MAX), "a dead letter's deliveries")? as u32;
         let mut sent_to = None;
-        if !self.queues.scope().is_plain(position.index) {
+        if !self.queues.scope().has_global_ids(position.index) {
             let queue_last = self.queues.id_count() as u64 - 1;
             sent_to =
                 Some(QueueId(reader.number(queue_last, "where a dead letter was sent to")? as u32));
@@ -400,7 +405,7 @@ impl State {
 /// Reads one record of an expiring table. Changes nothing if it fails.
 pub(super) fn read_record<'a, R: Record + BorrowDecode<'a, ()>>(
     reader: &mut SnapshotReader<'a>,
-    table: &mut Expiring<R>,
+    table: &mut ExpiringTable<R>,
 ) -> Result<(), RestoreError> {
     let is_new = table.insert(reader.value("a key")?);
     reader.check(is_new, "a key is there twice")
@@ -415,7 +420,7 @@ fn read_tagged_settings(
     if let Some(settings) = meta.settings.as_mut().map(Arc::make_mut) {
         tagged.iter().for_each(|setting| settings.set(setting.clone()));
     }
-    let is_possible = meta.tagged_settings() == tagged && meta.is_possible(name);
+    let is_possible = meta.tagged_settings() == tagged && meta.is_consistent(name);
     reader.check(is_possible, "a queue's settings contradict each other")
 }
 
@@ -432,7 +437,7 @@ fn read_retention(reader: &mut SnapshotReader<'_>) -> Result<Retention, RestoreE
     Ok(Retention { max_age_millis, max_bytes, max_messages, max_deliveries, dead_letter })
 }
 
-impl Last {
+impl PreviousMessage {
     /// Reads the next message's receipt.
     fn read_receipt(
         &mut self,

@@ -2,7 +2,9 @@
 //!
 //! This module sequences the stages. No step takes time in proportion to the state. Next: `read` for what a step reads.
 
-use super::read::{Counts, Last, MESSAGE_BYTES_MAX, NOT_PLACED, read_record};
+use super::read::{
+    HeaderCounts, INCONSISTENT_MESSAGE_ERROR, MESSAGE_BYTES_MAX, PreviousMessage, read_record,
+};
 use crate::hlc::Hlc;
 use crate::ids::Position;
 use crate::limits::PREFETCH_MAX;
@@ -21,7 +23,7 @@ const STEPS_PER_QUEUE: usize = 4;
 
 /// A restore that is under way.
 #[derive(Debug)]
-pub(super) struct Restoring {
+pub(super) struct IncrementalRestore {
     /// The containers of the old state that are not freed yet.
     garbage: Garbage,
     old_queues: Vec<QueueList>,
@@ -29,10 +31,10 @@ pub(super) struct Restoring {
     stage: Stage,
     /// Bytes that have been read.
     position: usize,
-    counts: Counts,
+    counts: HeaderCounts,
     /// The queues' limits, kept until all queues are restored, because they may name dead-letter queues.
     limits: VecDeque<Retention>,
-    last: Last,
+    last: PreviousMessage,
 }
 
 /// What the next step does.
@@ -48,21 +50,21 @@ enum Stage {
     Messages(u64),
     /// Adds message ids to the dedup table, starting at this slot.
     Ids(Slot),
-    Link(Linking),
+    Link(LinkProgress),
     Records,
     Done,
 }
 
 /// The progress of merging a queue's messages with its dead letters.
 #[derive(Clone, Copy, Default, Debug)]
-struct Linking {
+struct LinkProgress {
     queue: QueueId,
     /// The queue position and arrival time of the last linked message.
     last: Option<(Position, Hlc)>,
     has_fresh: bool,
 }
 
-impl Restoring {
+impl IncrementalRestore {
     /// Begins to replace the state `old`, and what an `abandoned` restore has built.
     pub(super) fn new(old: State, abandoned: Option<Self>) -> Self {
         let (mut garbage, mut old_queues) = (Garbage::default(), Vec::new());
@@ -73,7 +75,7 @@ impl Restoring {
             garbage.add(abandoned.limits);
             old_queues.push(abandoned.new.discard(&mut garbage));
         }
-        let new = old.emptied(IdScope::default());
+        let new = old.empty_with_same_limits(IdScope::default());
         old_queues.push(old.discard(&mut garbage));
         let (counts, limits, last) = Default::default();
         Self { garbage, old_queues, new, stage: Stage::Free, position: 0, counts, limits, last }
@@ -120,13 +122,13 @@ impl Restoring {
         let Self { new, counts, last, .. } = self;
         let next = match self.stage {
             Stage::Free => return Ok(Some(self.free(steps_max))),
-            Stage::Head => reader.attempt(is_end, |it| new.read_head(it))?.map(|read| {
+            Stage::Head => reader.try_read(is_end, |it| new.read_header(it))?.map(|read| {
                 *counts = read;
                 Stage::Queues
             }),
             Stage::Queues if counts.queues == 0 => Some(Stage::Limits(QueueId(0))),
             Stage::Queues => {
-                let Some(head) = reader.attempt(is_end, |it| new.read_queue(it))? else {
+                let Some(head) = reader.try_read(is_end, |it| new.read_queue(it))? else {
                     return Ok(None);
                 };
                 self.limits.push_back(new.add_restored_queue(head));
@@ -144,7 +146,7 @@ impl Restoring {
             Stage::MessageCount => {
                 let max = u64::from(u32::MAX) - 1;
                 reader
-                    .attempt(is_end, |it| it.number(max, "the number of messages"))?
+                    .try_read(is_end, |it| it.number(max, "the number of messages"))?
                     .map(Stage::Messages)
             }
             Stage::Messages(0) => {
@@ -169,12 +171,12 @@ impl Restoring {
                 self.stage = if count > 0 {
                     Stage::Ids(first + count)
                 } else {
-                    Stage::Link(Linking::default())
+                    Stage::Link(LinkProgress::default())
                 };
                 return Ok(Some(count as usize));
             }
             Stage::Link(at) if at.queue.index() == new.queues.id_count() => Some(Stage::Records),
-            Stage::Link(at) => Some(Stage::Link(new.link_next(reader, last, at)?)),
+            Stage::Link(at) => Some(Stage::Link(new.link_next_message(reader, last, at)?)),
             Stage::Records => self.read_next_record(reader, is_end)?,
             Stage::Done => Some(Stage::Done),
         };
@@ -204,11 +206,11 @@ impl Restoring {
     ) -> Result<Option<Stage>, RestoreError> {
         let Self { new, counts, .. } = self;
         let (left, read) = if counts.keys > 0 {
-            (&mut counts.keys, reader.attempt(is_end, |it| new.read_key(it))?)
+            (&mut counts.keys, reader.try_read(is_end, |it| new.read_key(it))?)
         } else if counts.calls > 0 {
-            (&mut counts.calls, reader.attempt(is_end, |it| read_record(it, &mut new.calls.done))?)
+            (&mut counts.calls, reader.try_read(is_end, |it| read_record(it, &mut new.calls.done))?)
         } else if counts.receives > 0 {
-            let read = reader.attempt(is_end, |it| read_record(it, &mut new.calls.receives))?;
+            let read = reader.try_read(is_end, |it| read_record(it, &mut new.calls.receives))?;
             (&mut counts.receives, read)
         } else {
             return Ok(Some(Stage::Done));
@@ -220,12 +222,12 @@ impl Restoring {
 
 impl State {
     /// Appends a queue's next message or dead letter, or finishes the queue.
-    fn link_next(
+    fn link_next_message(
         &mut self,
         reader: &SnapshotReader<'_>,
-        last: &mut Last,
-        mut at: Linking,
-    ) -> Result<Linking, RestoreError> {
+        last: &mut PreviousMessage,
+        mut at: LinkProgress,
+    ) -> Result<LinkProgress, RestoreError> {
         let Self { messages, queues, .. } = self;
         let (queue, (other, _)) = (&mut queues[at.queue], &mut last.chains[at.queue.index()]);
         let letter = last.letters.first_entry().filter(|letter| {
@@ -239,7 +241,10 @@ impl State {
             }
             None if *other == NO_SLOT => {
                 self.finish_queue(reader, at.queue)?;
-                return Ok(Linking { queue: QueueId(at.queue.0 + 1), ..Linking::default() });
+                return Ok(LinkProgress {
+                    queue: QueueId(at.queue.0 + 1),
+                    ..LinkProgress::default()
+                });
             }
             None => {
                 let next = core::mem::replace(&mut messages[*other].next, NO_SLOT);
@@ -252,13 +257,16 @@ impl State {
         // Without delays and groups, the messages that were never delivered are all available, and at the end of the
         // queue.
         let message = &messages[slot];
-        at.has_fresh |= message.is_fresh();
+        at.has_fresh |= message.is_never_delivered();
         let is_placed = self.features.operations
             || !at.has_fresh
-            || message.is_fresh() && message.state() == MessageState::Available;
-        reader.check(in_order && is_placed && queue.push_restored(messages, slot), NOT_PLACED)?;
+            || message.is_never_delivered() && message.state() == MessageState::Available;
+        reader.check(
+            in_order && is_placed && queue.push_restored(messages, slot),
+            INCONSISTENT_MESSAGE_ERROR,
+        )?;
         if let Some(groups) = &mut queue.groups {
-            let is_ready = groups.derive_next(messages, slot);
+            let is_ready = groups.add_restored_message(messages, slot);
             if is_ready
                 .ok_or_else(|| reader.damaged("other groups than the ready ones have turns"))?
             {

@@ -13,15 +13,15 @@ use crate::queue::protocol::message::Receipt;
 use crate::queue::protocol::settings::Retention;
 use crate::queue::state::State;
 use crate::queue::state::calls::Deletions;
-use crate::queue::state::meta::{History, QueueMeta};
+use crate::queue::state::meta::{QueueHistory, QueueMeta};
 use crate::queue::state::queue::Queue;
-use crate::queue::store::expiring::{End, Expiring, Record};
+use crate::queue::store::expiring::{ExpiringTable, Expiry, Record};
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::id_expiry::Cursor;
-use crate::queue::store::key::PerQueue;
+use crate::queue::store::key::PerQueueIdParams;
 use crate::queue::store::message::{Extras, MessageState, NO_SLOT, QueueId, QueuedMessage, Slot};
 use crate::queue::store::messages::Row;
-use crate::queue::store::slab::At;
+use crate::queue::store::slab::StateVersion;
 use alloc::collections::BinaryHeap;
 use alloc::sync::Arc;
 use alloc::vec;
@@ -34,7 +34,7 @@ const VARINT_BYTE_MAX: u8 = 250;
 
 /// The state carried from one message to the next: the base for deltas and omitted fields.
 #[derive(Default)]
-struct Last {
+struct PreviousMessage {
     receipt: Receipt,
     queue: u32,
     len: u32,
@@ -43,7 +43,7 @@ struct Last {
 
 /// Writes one of bincode's varints; the two shortest forms are encoded inline.
 #[inline(always)]
-fn put(number: u64, out: &mut Vec<u8>) {
+fn put_varint(number: u64, out: &mut Vec<u8>) {
     match u16::try_from(number).map(u16::to_le_bytes) {
         Ok([byte @ ..=VARINT_BYTE_MAX, 0]) => out.push(byte),
         Ok([low, high]) => out.extend_from_slice(&[VARINT_BYTE_MAX + 1, low, high]),
@@ -56,7 +56,7 @@ fn put(number: u64, out: &mut Vec<u8>) {
 fn put_if_changed(flag: u8, value: u32, last: &mut u32, flags: &mut u8, out: &mut Vec<u8>) {
     if value != *last {
         *flags |= flag;
-        put(u64::from(value), out);
+        put_varint(u64::from(value), out);
         *last = value;
     }
 }
@@ -67,7 +67,7 @@ struct QueueHeader {
     name: Arc<str>,
     meta: QueueMeta,
     /// `None` below level 8.
-    history: Option<History>,
+    history: Option<QueueHistory>,
     first: Slot,
     has_dead_letters: bool,
     /// The number of the queue's messages outside the dedup window that are still to be written.
@@ -88,27 +88,27 @@ pub(crate) struct QueueHeaders {
 }
 
 impl QueueHeaders {
-    pub(crate) fn at_once(state: &State) -> Self {
+    pub(crate) fn copy_all(state: &State) -> Self {
         let headers =
             state.queues.iter().map(|(_, queue)| QueueHeader::of(queue, state.features)).collect();
-        Self { of_entry: None, headers, by_name: state.needed_queues() }
+        Self { of_entry: None, headers, by_name: state.queues_in_snapshot() }
     }
 
     /// Copies the next headers for a snapshot at the current entry. All purged messages must have been freed. Returns
     /// whether all are copied.
-    pub(crate) fn copy_some(&mut self, state: &mut State, bytes_max: usize) -> bool {
+    pub(crate) fn copy_next_headers(&mut self, state: &mut State, bytes_max: usize) -> bool {
         if self.of_entry != Some(state.index) {
             let (headers, by_name) = (Vec::with_capacity(state.queues.id_count()), Vec::new());
             let fresh = Self { of_entry: Some(state.index), headers, by_name };
             state.garbage.add(core::mem::replace(self, fresh).headers);
         }
-        let (count, before) = (bytes_max.div_ceil(BYTES_PER_HEAD), self.headers.len());
+        let (count, before) = (bytes_max.div_ceil(COST_BYTES_PER_QUEUE_HEADER), self.headers.len());
         let next = state.queues.iter_from(before).take(count);
         self.headers.extend(next.map(|(_, queue)| QueueHeader::of(queue, state.features)));
         let last = self.by_name.last().map(|id| &*state.queues[*id].name);
-        self.by_name.extend(state.queues.named_after(last).take(count));
-        let ration = SNAPSHOT_BYTES_PER_TURN.get().div_ceil(BYTES_PER_HEAD);
-        state.messages.work.charge_rationed((self.headers.len() - before) as u64, ration as u64);
+        self.by_name.extend(state.queues.ids_by_name_after(last).take(count));
+        let ration = SNAPSHOT_BYTES_PER_TURN.get().div_ceil(COST_BYTES_PER_QUEUE_HEADER);
+        state.messages.work.charge_with_limit((self.headers.len() - before) as u64, ration as u64);
         // Names never outnumber ids, so all names are copied once all headers are.
         self.is_complete(state)
     }
@@ -136,11 +136,13 @@ impl QueueHeader {
 
     fn write(&self, features: Features, out: &mut Vec<u8>) {
         encoding::encode_into(&&*self.name, out);
-        [self.gone, self.dropped, self.dead_lettered].into_iter().for_each(|count| put(count, out));
+        [self.gone, self.dropped, self.dead_lettered]
+            .into_iter()
+            .for_each(|count| put_varint(count, out));
         let Retention { max_age_millis, max_bytes, max_messages, max_deliveries, dead_letter } =
             &self.retention;
         for max in [*max_age_millis, *max_bytes, *max_messages, max_deliveries.map(u64::from)] {
-            put(max.unwrap_or(0), out);
+            put_varint(max.unwrap_or(0), out);
         }
         encoding::encode_into(&dead_letter.as_deref().unwrap_or(""), out);
         if features.operations {
@@ -165,11 +167,11 @@ enum Stage {
     /// The messages in log order, merging those within the dedup window with the other queued ones.
     Messages,
     /// The deduplication keys, continuing after this expiry.
-    Keys(Option<End>),
+    Keys(Option<Expiry>),
     /// The records of idempotent calls, continuing after this expiry.
-    Calls(Option<End>),
+    Calls(Option<Expiry>),
     /// The records of idempotent receives, continuing after this expiry.
-    Receives(Option<End>),
+    Receives(Option<Expiry>),
     /// Everything is written; the frozen copies can be freed.
     Done,
 }
@@ -178,14 +180,14 @@ enum Stage {
 ///
 /// It reads the messages as of its start, and queue headers that were copied just before.
 pub(crate) struct SnapshotWriter {
-    at: At,
+    at: StateVersion,
     stage: Stage,
-    per_queue: Option<PerQueue>,
+    per_queue: Option<PerQueueIdParams>,
     features: Features,
     token_last: LeaseToken,
     sends_since_forgetting: u64,
     used: u64,
-    /// See `State::counters_of_operations`; `None` below level 7.
+    /// See `State::operation_counters`; `None` below level 7.
     counters: Option<[u64; 4]>,
     /// `None` below level 8.
     deletions: Option<Deletions>,
@@ -200,7 +202,7 @@ pub(crate) struct SnapshotWriter {
     /// letters is not in log order, so it contributes all such messages at once.
     heads: BinaryHeap<Reverse<(Position, Slot)>>,
     remembered: (Cursor, u64),
-    last: Last,
+    last: PreviousMessage,
 }
 
 impl core::fmt::Debug for SnapshotWriter {
@@ -212,18 +214,17 @@ impl core::fmt::Debug for SnapshotWriter {
 }
 
 /// Greater than the position of any message.
-const AFTER_ALL: Position = Position { index: LogIndex(u64::MAX), offset: u32::MAX };
+const POSITION_MAX: Position = Position { index: LogIndex(u64::MAX), offset: u32::MAX };
 
 /// Copying a queue's header is charged like writing this many snapshot bytes.
-const BYTES_PER_HEAD: usize = 128;
+const COST_BYTES_PER_QUEUE_HEADER: usize = 128;
 
 /// The cost charged per step, so that steps that write nothing also use up the byte budget.
 const BYTES_PER_STEP: usize = 4;
 
 impl SnapshotWriter {
-    pub(crate) fn new(state: &State, at: At, heads: QueueHeaders) -> Self {
-        let ([.., keys], [calls, receives]) =
-            (state.counters_of_operations(), state.calls.counts());
+    pub(crate) fn new(state: &State, at: StateVersion, heads: QueueHeaders) -> Self {
+        let ([.., keys], [calls, receives]) = (state.operation_counters(), state.calls.counts());
         Self {
             at,
             stage: Stage::Head,
@@ -231,16 +232,16 @@ impl SnapshotWriter {
             features: state.features,
             token_last: state.token_last,
             sends_since_forgetting: state.dedup.sends_since_forgetting,
-            used: state.message_count + state.gone(),
+            used: state.message_count + state.remembered_removed_count(),
             headers: heads.headers,
             by_name: heads.by_name,
-            counters: state.features.operations.then(|| state.counters_of_operations()),
+            counters: state.features.operations.then(|| state.operation_counters()),
             deletions: state.features.calls.then(|| state.calls.deletions.clone()),
             records_left: [keys, calls, receives],
             ordinals: vec![0; state.queues.id_count()],
             heads: BinaryHeap::new(),
             remembered: (state.dedup.remembered.front(), state.dedup.remembered.len()),
-            last: Last::default(),
+            last: PreviousMessage::default(),
         }
     }
 
@@ -255,18 +256,18 @@ impl SnapshotWriter {
         while out.len() - start + steps * BYTES_PER_STEP < bytes_max {
             steps += 1;
             self.stage = match core::mem::replace(&mut self.stage, Stage::Done) {
-                Stage::Head => self.write_head(out),
+                Stage::Head => self.write_header(out),
                 Stage::Names(ordinal) => self.write_queue(ordinal, out),
                 Stage::Firsts(queue) => self.collect_first_message(state, queue),
                 Stage::DeadLetters(queue, NO_SLOT) => Stage::Firsts(queue + 1),
                 Stage::DeadLetters(queue, slot) => {
                     let message = state.messages.queued_at(self.at, slot).expect("it is queued");
                     if !message.is_remembered() {
-                        self.push_head(state, slot);
+                        self.push_merge_candidate(state, slot);
                     }
                     Stage::DeadLetters(queue, message.next)
                 }
-                Stage::Messages => self.write_run(state, len_max, out),
+                Stage::Messages => self.write_consecutive_messages(state, len_max, out),
                 Stage::Keys(last) => self
                     .write_record(0, &state.send_keys.records, last, out)
                     .map_or(Stage::Calls(None), |end| Stage::Keys(Some(end))),
@@ -282,30 +283,30 @@ impl SnapshotWriter {
         matches!(self.stage, Stage::Done)
     }
 
-    fn write_head(&self, out: &mut Vec<u8>) -> Stage {
+    fn write_header(&self, out: &mut Vec<u8>) -> Stage {
         match self.per_queue {
             None => out.push(VERSION),
-            Some(PerQueue { secret, since }) => {
+            Some(PerQueueIdParams { secret, since }) => {
                 let version = self.counters.map_or(VERSION_PER_QUEUE, |_| VERSION_OPERATIONS);
                 out.push(self.deletions.as_ref().map_or(version, |_| VERSION_CALLS));
-                put(secret, out);
-                put(since.0, out);
-                self.counters.into_iter().flatten().for_each(|counter| put(counter, out));
+                put_varint(secret, out);
+                put_varint(since.0, out);
+                self.counters.into_iter().flatten().for_each(|counter| put_varint(counter, out));
                 if let Some(deletions) = &self.deletions {
                     let [_, calls, receives] = self.records_left;
                     encoding::encode_into(&(deletions, calls, receives), out);
                 }
             }
         }
-        put(self.token_last.0, out);
-        put(self.sends_since_forgetting, out);
-        put(self.by_name.len() as u64, out);
+        put_varint(self.token_last.0, out);
+        put_varint(self.sends_since_forgetting, out);
+        put_varint(self.by_name.len() as u64, out);
         Stage::Names(0)
     }
 
     fn write_queue(&mut self, ordinal: usize, out: &mut Vec<u8>) -> Stage {
         let Some(&id) = self.by_name.get(ordinal) else {
-            put(self.used, out);
+            put_varint(self.used, out);
             return Stage::Firsts(0);
         };
         self.ordinals[id.index()] = ordinal as u32;
@@ -318,13 +319,13 @@ impl SnapshotWriter {
     fn write_record<R: Record>(
         &mut self,
         counter: usize,
-        table: &Expiring<R>,
-        last: Option<End>,
+        table: &ExpiringTable<R>,
+        last: Option<Expiry>,
         out: &mut Vec<u8>,
-    ) -> Option<End> {
+    ) -> Option<Expiry> {
         // Stop by count: records added since the snapshot began could otherwise prolong the walk for ever.
         let left = Some(&mut self.records_left[counter]).filter(|left| **left > 0)?;
-        let next = table.after(last, self.at == At::Freeze);
+        let next = table.after(last, self.at == StateVersion::Freeze);
         let (record, belongs) = next.expect("as many as were counted");
         if belongs {
             *left -= 1;
@@ -338,22 +339,27 @@ impl SnapshotWriter {
             None => return Stage::Messages,
             Some(head) if head.unremembered == 0 => {}
             Some(head) if head.has_dead_letters => return Stage::DeadLetters(queue, head.first),
-            Some(head) => self.push_head(state, head.first),
+            Some(head) => self.push_merge_candidate(state, head.first),
         }
         Stage::Firsts(queue + 1)
     }
 
-    fn push_head(&mut self, state: &State, slot: Slot) {
+    fn push_merge_candidate(&mut self, state: &State, slot: Slot) {
         self.heads.push(Reverse((state.messages.position_at(self.at, slot), slot)));
     }
 
-    fn first_head(&self) -> Position {
-        self.heads.peek().map_or(AFTER_ALL, |Reverse((position, _))| *position)
+    fn next_unremembered_position(&self) -> Position {
+        self.heads.peek().map_or(POSITION_MAX, |Reverse((position, _))| *position)
     }
 
     /// Handles the next message in log order, and its successors in consecutive slots, until `out` is `len_max` bytes
     /// long.
-    fn write_run(&mut self, state: &State, len_max: usize, out: &mut Vec<u8>) -> Stage {
+    fn write_consecutive_messages(
+        &mut self,
+        state: &State,
+        len_max: usize,
+        out: &mut Vec<u8>,
+    ) -> Stage {
         let (cursor, left) = &mut self.remembered;
         let slots = (*left > 0).then(|| {
             let Range { start, end } =
@@ -362,8 +368,8 @@ impl SnapshotWriter {
             start..start + u32::try_from(*left).unwrap_or(u32::MAX).min(end - start)
         });
         let position = |it: &Range<Slot>| state.messages.position_at(self.at, it.start);
-        let remembered = slots.as_ref().map_or(AFTER_ALL, position);
-        if let Some(slots) = slots.filter(|_| remembered < self.first_head()) {
+        let remembered = slots.as_ref().map_or(POSITION_MAX, position);
+        if let Some(slots) = slots.filter(|_| remembered < self.next_unremembered_position()) {
             self.write_remembered(state, slots, len_max, out);
         } else if let Some(Reverse((_, slot))) = self.heads.pop() {
             self.write_unremembered(state, slot, remembered, len_max, out);
@@ -380,7 +386,7 @@ impl SnapshotWriter {
         len_max: usize,
         out: &mut Vec<u8>,
     ) {
-        let (end, mut written) = (self.first_head(), 0);
+        let (end, mut written) = (self.next_unremembered_position(), 0);
         for row in state.messages.rows(self.at, slots).take_while(|it| it.receipt.position < end) {
             self.write_message(state, &row, out);
             written += 1;
@@ -401,7 +407,7 @@ impl SnapshotWriter {
         len_max: usize,
         out: &mut Vec<u8>,
     ) {
-        let (end, mut next) = (self.first_head().min(remembered), first);
+        let (end, mut next) = (self.next_unremembered_position().min(remembered), first);
         for row in state.messages.rows(self.at, first..NO_SLOT) {
             if next != first && row.receipt.position >= end {
                 break;
@@ -420,7 +426,7 @@ impl SnapshotWriter {
                 break;
             }
         }
-        self.push_head(state, next);
+        self.push_merge_candidate(state, next);
     }
 
     #[inline(always)]
@@ -428,7 +434,8 @@ impl SnapshotWriter {
         let Row { slot, key, receipt, message, extras } = *row;
         // All purged messages were freed before the state was frozen, so only a snapshot of the live state must skip
         // them.
-        let message = message.filter(|_| self.at == At::Freeze || !state.is_detached(slot));
+        let message =
+            message.filter(|_| self.at == StateVersion::Freeze || !state.is_detached(slot));
         let message_state = message.map_or(MessageState::Gone, QueuedMessage::state);
         let last = &mut self.last;
         let flags_at = out.len();
@@ -439,13 +446,13 @@ impl SnapshotWriter {
 
         let Receipt { position: Position { index, offset }, term, stamp } = last.receipt;
         if receipt.position.index == index {
-            put(u64::from(receipt.position.offset - offset), out);
+            put_varint(u64::from(receipt.position.offset - offset), out);
         } else {
             flags |= ENTRY;
-            put(receipt.position.index.0 - index.0, out);
-            put(receipt.term.0 - term.0, out);
-            put(receipt.stamp.0 - stamp.0, out);
-            put(u64::from(receipt.position.offset), out);
+            put_varint(receipt.position.index.0 - index.0, out);
+            put_varint(receipt.term.0 - term.0, out);
+            put_varint(receipt.stamp.0 - stamp.0, out);
+            put_varint(u64::from(receipt.position.offset), out);
         }
         last.receipt = receipt;
 
@@ -458,7 +465,7 @@ impl SnapshotWriter {
             let attempts = message.attempts() << attempts_shift(self.features);
             put_if_changed(ATTEMPTS, attempts | what, &mut 0, &mut flags, out);
             if what != 0 {
-                self.write_optional(state, slot, extras, out);
+                self.write_optional_fields(state, slot, extras, out);
             }
             if message_state != MessageState::Available {
                 flags |= self.write_hold(state, out);
@@ -469,7 +476,7 @@ impl SnapshotWriter {
 
     /// Writes the current message's optional fields: dead-letter metadata, the position of a relocated body, and
     /// extras.
-    fn write_optional(
+    fn write_optional_fields(
         &self,
         state: &State,
         slot: Slot,
@@ -478,19 +485,22 @@ impl SnapshotWriter {
     ) {
         let receipt = self.last.receipt;
         if let Some(letter) = state.messages.dead_letter_at(self.at, slot) {
-            put(letter.place().index.0 - receipt.position.index.0, out);
-            put(u64::from(letter.place().offset), out);
-            put(letter.stamp.0 - receipt.stamp.0, out);
-            put(u64::from(letter.deliveries), out);
+            put_varint(letter.place().index.0 - receipt.position.index.0, out);
+            put_varint(u64::from(letter.place().offset), out);
+            put_varint(letter.stamp.0 - receipt.stamp.0, out);
+            put_varint(u64::from(letter.deliveries), out);
             let sent_to = letter.sent_to().map(|queue| self.ordinals[queue.index()]);
-            sent_to.into_iter().for_each(|ordinal| put(u64::from(ordinal), out));
+            sent_to.into_iter().for_each(|ordinal| put_varint(u64::from(ordinal), out));
             if self.features.calls {
-                put(letter.source().map_or(0, |it| u64::from(self.ordinals[it.index()]) + 1), out);
+                put_varint(
+                    letter.source().map_or(0, |it| u64::from(self.ordinals[it.index()]) + 1),
+                    out,
+                );
             }
         }
         if let Some(Position { index, offset }) = state.messages.moved_to_at(self.at, slot) {
-            put(index.0 - receipt.position.index.0, out);
-            put(u64::from(offset), out);
+            put_varint(index.0 - receipt.position.index.0, out);
+            put_varint(u64::from(offset), out);
         }
         extras.into_iter().for_each(|extras| extras.write(self.features, out));
     }
@@ -500,33 +510,35 @@ impl SnapshotWriter {
     fn write_hold(&mut self, state: &State, out: &mut Vec<u8>) -> u8 {
         let Receipt { position, stamp, .. } = self.last.receipt;
         let hold = match self.at {
-            At::Now => state.leases.find(position),
-            At::Freeze => state.leases.frozen(position),
+            StateVersion::Now => state.leases.find(position),
+            StateVersion::Freeze => state.leases.frozen(position),
         };
         let Some(hold) = hold.filter(|hold| (hold.until, hold.token) != self.last.hold) else {
             return 0;
         };
         self.last.hold = (hold.until, hold.token);
-        put(hold.until.0.wrapping_sub(stamp.0), out);
-        put(hold.token.0, out);
+        put_varint(hold.until.0.wrapping_sub(stamp.0), out);
+        put_varint(hold.token.0, out);
         HOLD
     }
 }
 
 impl State {
     /// The last serial number, the last group turn, the last key scope, and the number of deduplication keys.
-    pub(super) fn counters_of_operations(&self) -> [u64; 4] {
+    pub(super) fn operation_counters(&self) -> [u64; 4] {
         let keys = self.send_keys.records.records().len() as u64;
         [self.queues.serial_last, self.turn_last, self.send_keys.scope_last, keys]
     }
 
     /// The queues in the order of their names, without the tombstones that only purged, not yet freed messages refer
     /// to. Slow.
-    pub(super) fn needed_queues(&self) -> Vec<QueueId> {
+    pub(super) fn queues_in_snapshot(&self) -> Vec<QueueId> {
         let mut references: Vec<u64> =
             self.queues.iter().map(|(_, queue)| queue.references).collect();
         let detached = self.detached.iter(&self.messages);
-        for letter in detached.filter_map(|slot| self.messages.dead_letter_at(At::Now, slot)) {
+        for letter in
+            detached.filter_map(|slot| self.messages.dead_letter_at(StateVersion::Now, slot))
+        {
             letter
                 .source()
                 .into_iter()
@@ -535,7 +547,7 @@ impl State {
         }
         let is_needed =
             |id: &QueueId| references[id.index()] > 0 || !self.queues[*id].meta.is_deleted;
-        self.queues.named_after(None).filter(is_needed).collect()
+        self.queues.ids_by_name_after(None).filter(is_needed).collect()
     }
 }
 
@@ -547,7 +559,7 @@ mod tests {
     fn numbers_are_written_as_bincode_writes_them() {
         for number in (0..70_000).chain([u32::MAX.into(), u64::MAX]) {
             let mut written = Vec::new();
-            put(number, &mut written);
+            put_varint(number, &mut written);
             assert_eq!(written, encoding::encode(&number), "{number}");
         }
     }

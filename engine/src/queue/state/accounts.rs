@@ -100,7 +100,7 @@ impl Accounts {
     }
 
     /// A queue's usage of its byte quota and of its limit on deduplication keys, where these apply.
-    pub(crate) fn pools_of(
+    pub(crate) fn queue_limit_usage(
         &self,
         queues: &Catalog,
         keys: &SendKeys,
@@ -118,7 +118,7 @@ impl Accounts {
         keys: &SendKeys,
     ) -> Vec<(QueueUse, PoolUse)> {
         let near = self.nearly_full.values().flat_map(|id| {
-            let pools = self.pools_of(queues, keys, *id).into_iter().flatten();
+            let pools = self.queue_limit_usage(queues, keys, *id).into_iter().flatten();
             pools.filter(PoolUse::is_nearly_full).map(|pool| (self.queue_usage(queues, *id), pool))
         });
         near.take(NEARLY_FULL_LISTED_MAX).collect()
@@ -171,7 +171,7 @@ impl Accounts {
         class: u64,
     ) {
         let is_nearly_full =
-            self.pools_of(queues, keys, id).iter().flatten().any(PoolUse::is_nearly_full);
+            self.queue_limit_usage(queues, keys, id).iter().flatten().any(PoolUse::is_nearly_full);
         let account = &mut self.by_id[id.index()];
         if (class, is_nearly_full) == (class_before, account.is_nearly_full) {
             return;
@@ -201,7 +201,7 @@ impl Accounts {
     /// Checks that each queue's cached usage equals a fresh count, so that no change was missed.
     pub(crate) fn check_invariants(&self, queues: &Catalog, keys: &SendKeys) {
         let (mut sum, mut ranked) = (0, 0);
-        for id in queues.named_after(None) {
+        for id in queues.ids_by_name_after(None) {
             let queue = &queues[id];
             let bytes = bytes_without_labels(queue)
                 + queue.meta.settings.as_deref().map_or(0, labels_bytes);

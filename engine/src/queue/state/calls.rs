@@ -8,7 +8,7 @@ use super::queue::watch_key;
 use crate::encoding;
 use crate::ids::{LeaseToken, LogIndex, Position};
 use crate::queue::features::Features;
-use crate::queue::store::expiring::{End, Expiring, Record, ScopedKey};
+use crate::queue::store::expiring::{ExpiringTable, Expiry, Record, ScopedKey};
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
@@ -18,16 +18,16 @@ const BUCKETS: usize = 256;
 /// The idempotency records of all queues.
 #[derive(Debug)]
 pub(crate) struct Calls {
-    pub(crate) done: Expiring<CallRecord>,
-    pub(crate) receives: Expiring<ReceiveRecord>,
+    pub(crate) done: ExpiringTable<CallRecord>,
+    pub(crate) receives: ExpiringTable<ReceiveRecord>,
     pub(crate) deletions: Deletions,
 }
 
 impl Calls {
     pub(crate) fn new() -> Self {
         Self {
-            done: Expiring::new(),
-            receives: Expiring::new(),
+            done: ExpiringTable::new(),
+            receives: ExpiringTable::new(),
             deletions: Deletions::at(LogIndex::ZERO),
         }
     }
@@ -42,7 +42,7 @@ impl Calls {
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct CallRecord {
     pub(crate) key: ScopedKey,
-    pub(crate) end: End,
+    pub(crate) end: Expiry,
     pub(crate) result: u64,
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct CallRecord {
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct ReceiveRecord {
     pub(crate) key: ScopedKey,
-    pub(crate) end: End,
+    pub(crate) end: Expiry,
     pub(crate) token: LeaseToken,
     pub(crate) positions: Vec<Position>,
 }
@@ -60,7 +60,7 @@ impl Record for CallRecord {
         self.key
     }
 
-    fn end(&self) -> End {
+    fn end(&self) -> Expiry {
         self.end
     }
 
@@ -74,7 +74,7 @@ impl Record for ReceiveRecord {
         self.key
     }
 
-    fn end(&self) -> End {
+    fn end(&self) -> Expiry {
         self.end
     }
 

@@ -11,7 +11,7 @@ use crate::limits::{self, bounds::FREED_PER_STEP_MAX};
 use crate::queue::compat::reorder;
 use crate::queue::protocol::settings::Retention;
 use crate::queue::store::garbage::Garbage;
-use crate::queue::store::key::{IdScope, PerQueue};
+use crate::queue::store::key::{IdScope, PerQueueIdParams};
 use crate::queue::store::message::QueueId;
 use crate::queue::store::table::Table;
 use crate::timekeeping::Timeline;
@@ -81,7 +81,7 @@ fn timers(meta: &QueueMeta, id: QueueId) -> [Option<Timer>; 2] {
     [meta.ends_at.map(|at| (at, meta.revision, id)), redrive.map(|(at, it)| (at, it.id, id))]
 }
 
-fn later(after: Option<&str>) -> (Bound<&str>, Bound<&str>) {
+fn name_range_after(after: Option<&str>) -> (Bound<&str>, Bound<&str>) {
     (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)
 }
 
@@ -126,19 +126,19 @@ impl Catalog {
 
     /// The queue of the latest send, if it has this name.
     #[inline]
-    pub(crate) fn find_last(&self, name: &[u8]) -> Option<QueueId> {
+    pub(crate) fn find_cached_queue(&self, name: &[u8]) -> Option<QueueId> {
         self.get(self.last).is_some_and(|queue| queue.name.as_bytes() == name).then_some(self.last)
     }
 
-    pub(crate) fn set_last(&mut self, id: QueueId) {
+    pub(crate) fn cache_last_send_queue(&mut self, id: QueueId) {
         self.last = id;
     }
 
     /// The queue or tombstone of this name.
     #[inline(always)]
-    pub(crate) fn find_any(&self, name: &str) -> Option<QueueId> {
+    pub(crate) fn find_including_deleted(&self, name: &str) -> Option<QueueId> {
         // Receives and acknowledgements usually name the queue of the latest send.
-        self.find_last(name.as_bytes()).or_else(|| self.find_by_key(name))
+        self.find_cached_queue(name.as_bytes()).or_else(|| self.find_by_key(name))
     }
 
     #[inline(never)]
@@ -149,7 +149,7 @@ impl Catalog {
     /// The queue of this name, if it exists.
     #[inline(always)]
     pub(crate) fn find(&self, name: &str) -> Option<QueueId> {
-        self.find_any(name).filter(|id| !self[*id].meta.is_deleted)
+        self.find_including_deleted(name).filter(|id| !self[*id].meta.is_deleted)
     }
 
     /// The reorder buffer that is named after a queue, whether or not they are linked.
@@ -168,8 +168,8 @@ impl Catalog {
     }
 
     /// The queues and tombstones whose names are greater than `after`, in the order of their names.
-    pub(crate) fn named_after(&self, after: Option<&str>) -> impl Iterator<Item = QueueId> {
-        self.by_name.range::<str, _>(later(after)).map(|(_, id)| *id)
+    pub(crate) fn ids_by_name_after(&self, after: Option<&str>) -> impl Iterator<Item = QueueId> {
+        self.by_name.range::<str, _>(name_range_after(after)).map(|(_, id)| *id)
     }
 
     /// The existing queues whose names are greater than `after`, in the order of their names.
@@ -178,9 +178,12 @@ impl Catalog {
         after: Option<&str>,
         with_buffers: bool,
     ) -> impl Iterator<Item = QueueId> {
-        let mut queues = self.listed.range::<str, _>(later(after)).peekable();
-        let mut buffers =
-            self.buffers.range::<str, _>(later(after)).take_while(move |_| with_buffers).peekable();
+        let mut queues = self.listed.range::<str, _>(name_range_after(after)).peekable();
+        let mut buffers = self
+            .buffers
+            .range::<str, _>(name_range_after(after))
+            .take_while(move |_| with_buffers)
+            .peekable();
         core::iter::from_fn(move || {
             let buffer = buffers.next_if(|buffer| queues.peek().is_none_or(|queue| buffer < queue));
             buffer.or_else(|| queues.next()).map(|(_, id)| *id)
@@ -203,7 +206,7 @@ impl Catalog {
 /// Changing queues.
 impl Catalog {
     /// Makes message ids unique per queue instead of globally.
-    pub(crate) fn scope_ids(&mut self, per_queue: PerQueue) {
+    pub(crate) fn make_ids_per_queue(&mut self, per_queue: PerQueueIdParams) {
         self.scope = IdScope(Some(per_queue));
         self.list.iter_mut().for_each(|queue| queue.mask = self.scope.mask(&queue.name));
     }
@@ -302,7 +305,7 @@ impl Catalog {
     }
 
     /// Clears the list of changed queues. Used by a restore, which counts each queue's bytes once it is complete.
-    pub(crate) fn forget_changes(&mut self) {
+    pub(crate) fn clear_changed_queues(&mut self) {
         self.changed = Vec::new();
     }
 
@@ -415,7 +418,7 @@ impl Catalog {
             self.list.pop();
             popped += 1;
         }
-        work.charge_rationed(popped as u64, FREED_PER_STEP_MAX.get() as u64);
+        work.charge_with_limit(popped as u64, FREED_PER_STEP_MAX.get() as u64);
         if self.list.len() < self.list.capacity() / 4 {
             self.list.shrink_to_fit();
         }
@@ -445,7 +448,7 @@ impl Catalog {
         let (mut listed, mut timed) = (0, 0);
         for (name, &id) in &self.by_name {
             let queue = &self[id];
-            assert!(self.find_any(name) == Some(id), "each_queue_has_one_name");
+            assert!(self.find_including_deleted(name) == Some(id), "each_queue_has_one_name");
             assert!(queue.references == references[id.index()], "references_are_counted");
             assert!(queue.is_valid_tombstone(), "tombstones_are_empty_and_needed");
             listed += u64::from(!queue.meta.is_deleted && !queue.is_reorder_buffer());
@@ -459,7 +462,7 @@ impl Catalog {
         assert!(self.free.iter().all(|id| references[id.index()] == 0), "references_are_counted");
         assert!(timed == self.endings.len() + self.redrives.len(), "timers_are_set");
         assert!(listed == self.listed_count(), "counts_agree");
-        let existing = self.named_after(None).filter(|id| !self[*id].meta.is_deleted);
+        let existing = self.ids_by_name_after(None).filter(|id| !self[*id].meta.is_deleted);
         assert!(existing.eq(self.listed_after(None, true)), "each_queue_has_one_name");
     }
 }

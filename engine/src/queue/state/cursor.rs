@@ -13,7 +13,7 @@ use core::marker::PhantomData;
 use core::ops::Bound;
 
 /// The predicate that selects the messages at which a cursor stops.
-pub(crate) trait Kind {
+pub(crate) trait MessageFilter {
     fn has(messages: &Messages, slot: Slot) -> bool;
 }
 
@@ -32,7 +32,7 @@ impl<K> Default for Cursor<K> {
     }
 }
 
-impl<K: Kind> Cursor<K> {
+impl<K: MessageFilter> Cursor<K> {
     #[inline]
     pub(crate) fn at(&self) -> Option<Slot> {
         (self.at != NO_SLOT).then_some(self.at)
@@ -44,7 +44,11 @@ impl<K: Kind> Cursor<K> {
     }
 
     /// The start of the first run of matching messages that begins after the queue position `place`.
-    pub(crate) fn start_after(&self, messages: &Messages, place: Position) -> Option<Slot> {
+    pub(crate) fn next_run_start_after(
+        &self,
+        messages: &Messages,
+        place: Position,
+    ) -> Option<Slot> {
         let mut later = self.starts.range((Bound::Excluded(place), Bound::Unbounded));
         let at = self.at().filter(|at| messages.place(*at) > place);
         at.or_else(|| later.next().map(|(_, slot)| *slot))
@@ -57,12 +61,12 @@ impl<K: Kind> Cursor<K> {
         if self.at == NO_SLOT {
             self.at = slot;
         } else if !K::has(messages, messages[slot].previous) {
-            self.add_start(messages, slot);
+            self.add_run_start(messages, slot);
         }
     }
 
     #[inline(never)]
-    fn add_start(&mut self, messages: &Messages, slot: Slot) {
+    fn add_run_start(&mut self, messages: &Messages, slot: Slot) {
         self.starts.insert(messages.place(slot), slot);
     }
 
@@ -73,19 +77,19 @@ impl<K: Kind> Cursor<K> {
         if slot == self.at && self.starts.is_empty() {
             self.at = next.unwrap_or(NO_SLOT);
         } else {
-            self.leave_among_runs(messages, slot, next);
+            self.on_leave_slow_path(messages, slot, next);
         }
     }
 
     #[inline(never)]
-    fn leave_among_runs(&mut self, messages: &Messages, slot: Slot, next: Option<Slot>) {
+    fn on_leave_slow_path(&mut self, messages: &Messages, slot: Slot, next: Option<Slot>) {
         if slot == self.at {
             let first = self.starts.first_entry();
             let start = first.filter(|first| next.is_none_or(|next| next == *first.get()));
             self.at = start.map(|start| start.remove()).or(next).unwrap_or(NO_SLOT);
         } else if self.is_before(messages, messages.place(slot)) {
             self.starts.remove(&messages.place(slot));
-            next.into_iter().for_each(|next| self.add_start(messages, next));
+            next.into_iter().for_each(|next| self.add_run_start(messages, next));
         }
     }
 

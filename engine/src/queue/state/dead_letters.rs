@@ -15,18 +15,19 @@ use crate::queue::store::table::Table;
 pub(crate) struct DeadLetterIndex(Table<Slot>);
 
 /// The key that a dead letter would have if it had been sent to `queue`.
-fn key_in(messages: &Messages, queues: &Catalog, slot: Slot, queue: QueueId) -> Key {
-    let sent_to = messages.letter_sent_to(slot).expect("plain keys are not indexed");
+fn dedup_key_in_queue(messages: &Messages, queues: &Catalog, slot: Slot, queue: QueueId) -> Key {
+    let sent_to = messages.dead_letter_original_queue(slot).expect("plain keys are not indexed");
     queues[queue].mask.key(queues[sent_to].mask.id(messages.key(slot)))
 }
 
 impl DeadLetterIndex {
     /// Adds a dead letter that has just entered its queue.
     pub(crate) fn insert(&mut self, messages: &Messages, queues: &mut Catalog, slot: Slot) {
-        messages.letter_source(slot).into_iter().for_each(|source| queues.retain(source));
-        let Some(sent_to) = messages.letter_sent_to(slot) else { return };
+        messages.dead_letter_source(slot).into_iter().for_each(|source| queues.retain(source));
+        let Some(sent_to) = messages.dead_letter_original_queue(slot) else { return };
         queues.retain(sent_to);
-        let hash_of = |slot: &Slot| key_in(messages, queues, *slot, messages[*slot].queue).hash();
+        let hash_of =
+            |slot: &Slot| dedup_key_in_queue(messages, queues, *slot, messages[*slot].queue).hash();
         self.0.insert(hash_of(&slot), slot, hash_of);
     }
 
@@ -38,10 +39,12 @@ impl DeadLetterIndex {
         slot: Slot,
         queue: QueueId,
     ) {
-        messages.letter_source(slot).into_iter().for_each(|source| queues.release(source));
-        let Some(sent_to) = messages.letter_sent_to(slot) else { return };
+        messages.dead_letter_source(slot).into_iter().for_each(|source| queues.release(source));
+        let Some(sent_to) = messages.dead_letter_original_queue(slot) else { return };
         let found =
-            self.0.find_entry(key_in(messages, queues, slot, queue).hash(), |other| *other == slot);
+            self.0.find_entry(dedup_key_in_queue(messages, queues, slot, queue).hash(), |other| {
+                *other == slot
+            });
         found.expect("each dead letter is in the table").remove();
         queues.release(sent_to);
     }
@@ -57,11 +60,11 @@ impl DeadLetterIndex {
         self.0
             .find_all(key.hash())
             .copied()
-            .filter(move |slot| key_in(messages, queues, *slot, queue) == key)
+            .filter(move |slot| dedup_key_in_queue(messages, queues, *slot, queue) == key)
     }
 
     pub(crate) fn contains(&self, messages: &Messages, queues: &Catalog, slot: Slot) -> bool {
-        let key = key_in(messages, queues, slot, messages[slot].queue);
+        let key = dedup_key_in_queue(messages, queues, slot, messages[slot].queue);
         self.0.find(key.hash(), |other| *other == slot).is_some()
     }
 

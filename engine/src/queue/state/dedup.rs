@@ -10,7 +10,7 @@ use crate::hlc::Hlc;
 use crate::limits::PREFETCH_MAX;
 use crate::limits::bounds::FORGET_PER_ADVANCE_MIN;
 use crate::queue::features::Features;
-use crate::queue::store::expiring::LINGER_MILLIS;
+use crate::queue::store::expiring::CLEANUP_DELAY_MILLIS;
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::id_expiry::IdExpiry;
 use crate::queue::store::key::{IdScope, Key};
@@ -67,7 +67,7 @@ impl Dedup {
     }
 
     /// An empty table with the same limits.
-    pub(crate) fn emptied(&self) -> Self {
+    pub(crate) fn empty_with_same_limits(&self) -> Self {
         Self::new(self.window_millis, self.gone_max)
     }
 
@@ -125,7 +125,7 @@ impl Dedup {
     /// Frees a message that is neither in a queue nor remembered.
     #[inline]
     pub(crate) fn remove(&mut self, messages: &mut Messages, slot: Slot, scope: IdScope) {
-        if self.plain > 0 && scope.is_plain(messages.position(slot).index) {
+        if self.plain > 0 && scope.has_global_ids(messages.position(slot).index) {
             self.plain -= 1;
         }
         let hash = messages.key(slot).hash();
@@ -139,7 +139,7 @@ impl Dedup {
     pub(crate) fn deadline(&self, messages: &Messages) -> Option<Hlc> {
         let is_large = self.remembered.len() > FORGET_PER_ADVANCE_MIN.get();
         let oldest = is_large.then(|| self.remembered.first())??;
-        Some(messages.stamp(oldest).after_millis(self.window_millis + LINGER_MILLIS))
+        Some(messages.stamp(oldest).after_millis(self.window_millis + CLEANUP_DELAY_MILLIS))
     }
 
     /// The maximum number of ids to forget in this step. `gone` counts remembered ids of removed messages.
@@ -152,7 +152,7 @@ impl Dedup {
 
     /// Forgets the oldest id if its window is over or `gone` exceeds the limit. Returns its message, which may still be
     /// in a queue.
-    pub(crate) fn forget_next(
+    pub(crate) fn expire_oldest_id(
         &mut self,
         messages: &mut Messages,
         now: Hlc,

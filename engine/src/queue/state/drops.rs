@@ -11,12 +11,12 @@ use crate::queue::store::message::QueueId;
 use alloc::collections::BTreeSet;
 
 /// When the oldest available message of a queue is to be dropped, and its queue position as a tie-breaker.
-pub(crate) type Due = (Hlc, Position);
+pub(crate) type DropDeadline = (Hlc, Position);
 
 /// The schedule of drops, with at most one item per queue.
 #[derive(Debug)]
 pub(crate) struct DropSchedule {
-    due: BTreeSet<(Due, QueueId)>,
+    due: BTreeSet<(DropDeadline, QueueId)>,
     /// How many more messages may be dropped while the current log entry is applied.
     pub(crate) budget: u32,
 }
@@ -43,7 +43,12 @@ impl DropSchedule {
     }
 
     /// Reschedules a queue to `due`. `known` is the queue's own copy of its scheduled time, and is updated.
-    pub(crate) fn reschedule(&mut self, queue: QueueId, known: &mut Option<Due>, due: Option<Due>) {
+    pub(crate) fn reschedule(
+        &mut self,
+        queue: QueueId,
+        known: &mut Option<DropDeadline>,
+        due: Option<DropDeadline>,
+    ) {
         if let Some(before) = core::mem::replace(known, due) {
             self.due.remove(&(before, queue));
         }
@@ -51,11 +56,11 @@ impl DropSchedule {
     }
 
     /// The scheduled drops, earliest first.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (Due, QueueId)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (DropDeadline, QueueId)> {
         self.due.iter().copied()
     }
 
-    pub(crate) fn contains(&self, due: Due, queue: QueueId) -> bool {
+    pub(crate) fn contains(&self, due: DropDeadline, queue: QueueId) -> bool {
         self.due.contains(&(due, queue))
     }
 }

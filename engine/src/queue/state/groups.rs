@@ -16,17 +16,17 @@ use alloc::collections::BTreeMap;
 use core::ops::Bound;
 
 /// The hash of a message's group, and the message's position in its queue.
-pub(crate) type Member = (u64, Position);
+pub(crate) type GroupMemberKey = (u64, Position);
 
 /// The groups of one queue.
 #[derive(PartialEq, Default, Debug)]
 pub(crate) struct Groups {
-    members: BTreeMap<Member, Slot>,
+    members: BTreeMap<GroupMemberKey, Slot>,
     /// The first message of each group that can be received from, keyed by the group's rank in delivery order.
     ready: BTreeMap<u64, Slot>,
 }
 
-fn member(messages: &Messages, slot: Slot) -> Member {
+fn group_member_key(messages: &Messages, slot: Slot) -> GroupMemberKey {
     (messages.extras(slot).group, messages.place(slot))
 }
 
@@ -37,7 +37,7 @@ impl Groups {
 
     /// Adds a queue's next message while rebuilding the groups. Returns whether it is the first of a ready group;
     /// `None` if its stored rank (`turn`) contradicts that.
-    pub(crate) fn derive_next(&mut self, messages: &Messages, slot: Slot) -> Option<bool> {
+    pub(crate) fn add_restored_message(&mut self, messages: &Messages, slot: Slot) -> Option<bool> {
         let extras = messages.extras(slot);
         let is_available = messages[slot].state() == MessageState::Available;
         let is_ready = is_available && self.first(extras.group).is_none();
@@ -52,7 +52,7 @@ impl Groups {
 
     /// Adds a message, trusting its stored rank among the ready groups. Returns whether it is the first of a ready
     /// group.
-    pub(crate) fn add_with_turn(&mut self, messages: &Messages, slot: Slot) -> bool {
+    pub(crate) fn add_with_stored_rank(&mut self, messages: &Messages, slot: Slot) -> bool {
         let extras = messages.extras(slot);
         self.members.insert((extras.group, messages.place(slot)), slot);
         if extras.turn != 0 {
@@ -67,7 +67,7 @@ impl Groups {
     }
 
     /// The next message of the same group.
-    fn after(&self, member: Member) -> Option<Slot> {
+    fn after(&self, member: GroupMemberKey) -> Option<Slot> {
         let mut later = self.members.range((Bound::Excluded(member), Bound::Unbounded));
         later.next().filter(|((group, _), _)| *group == member.0).map(|(_, slot)| *slot)
     }
@@ -78,12 +78,12 @@ impl Groups {
 
     /// The message after this one in its group.
     pub(crate) fn successor(&self, messages: &Messages, slot: Slot) -> Option<Slot> {
-        self.after(member(messages, slot))
+        self.after(group_member_key(messages, slot))
     }
 
     /// The queue position of the message before this one in its group.
     pub(crate) fn place_before(&self, messages: &Messages, slot: Slot) -> Option<Position> {
-        let member = member(messages, slot);
+        let member = group_member_key(messages, slot);
         let (&(group, place), _) = self.members.range(..member).next_back()?;
         (group == member.0).then_some(place)
     }
@@ -93,12 +93,12 @@ impl Groups {
     pub(crate) fn next_to_deliver(
         &self,
         messages: &Messages,
-        last: &mut Option<Member>,
+        last: &mut Option<GroupMemberKey>,
     ) -> Option<Slot> {
         let next = last.and_then(|last| self.after(last));
         let next = next.filter(|next| messages[*next].state() == MessageState::Available);
         let next = next.or_else(|| self.ready.values().next().copied())?;
-        *last = Some(member(messages, next));
+        *last = Some(group_member_key(messages, next));
         Some(next)
     }
 
@@ -106,8 +106,8 @@ impl Groups {
     /// Returns whether it was on that list.
     pub(crate) fn update(&mut self, messages: &mut Messages, slot: Slot, stays: bool) -> bool {
         match stays {
-            true => self.members.insert(member(messages, slot), slot),
-            false => self.members.remove(&member(messages, slot)),
+            true => self.members.insert(group_member_key(messages, slot), slot),
+            false => self.members.remove(&group_member_key(messages, slot)),
         };
         let had_turn = self.ready.remove(&messages.extras(slot).turn).is_some();
         if had_turn {
@@ -118,7 +118,7 @@ impl Groups {
 
     /// Appends a group to the ready groups, if its first message is available and it is not among them. Returns that
     /// message.
-    pub(crate) fn grant_turn(
+    pub(crate) fn enqueue_if_ready(
         &mut self,
         messages: &mut Messages,
         group: u64,

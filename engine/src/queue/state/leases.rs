@@ -18,18 +18,18 @@ use crate::queue::store::holds::{Hold, Holds};
 pub(crate) struct Leases {
     holds: Holds,
     deadlines: Deadlines,
-    frozen: Option<Frozen>,
+    frozen: Option<SnapshotHolds>,
 }
 
 /// The leases and delays that have ended since the snapshot in progress began, kept for it to read.
 #[derive(Debug)]
-struct Frozen {
+struct SnapshotHolds {
     ended: Holds,
     /// A lease with a greater token is newer than the snapshot.
     token_last: LeaseToken,
 }
 
-impl Frozen {
+impl SnapshotHolds {
     /// Saves an ended lease or delay for the snapshot. Only the first to end on each message can predate the snapshot.
     fn keep(&mut self, hold: Hold) {
         if hold.token <= self.token_last && self.ended.find(hold.position).is_none() {
@@ -95,7 +95,7 @@ impl Leases {
 
     /// Preserves the current leases and delays for [`frozen`](Self::frozen).
     pub(crate) fn freeze(&mut self, token_last: LeaseToken) {
-        self.frozen = Some(Frozen { ended: Holds::default(), token_last });
+        self.frozen = Some(SnapshotHolds { ended: Holds::default(), token_last });
     }
 
     /// A message's lease or delay as of the start of the snapshot. The message must have had one then.

@@ -31,7 +31,7 @@ pub(crate) struct QueueMeta {
 
 /// Past events of a queue, recorded since level 8. Part of the snapshot format.
 #[derive(Clone, PartialEq, Default, Debug, Encode, Decode)]
-pub(crate) struct History {
+pub(crate) struct QueueHistory {
     /// The log entry that created the queue; for a queue older than level 8, the entry that enabled that level.
     pub(crate) created: LogIndex,
     /// The entry that started its last redrive.
@@ -80,7 +80,7 @@ impl QueueMeta {
     }
 
     /// Whether the fields are consistent with each other. Used to validate a snapshot.
-    pub(crate) fn is_possible(&self, queue: &str) -> bool {
+    pub(crate) fn is_consistent(&self, queue: &str) -> bool {
         let is_valid = |it: &Arc<QueueSettings>| {
             it.retention == Retention::default() && it.check(queue).is_ok()
         };

@@ -22,7 +22,7 @@ use super::store::garbage::Garbage;
 use super::store::key::IdScope;
 use super::store::message::{QueueId, QueuedMessage, Slot};
 use super::store::messages::Messages;
-use super::store::slab::At;
+use super::store::slab::StateVersion;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
 use crate::timekeeping::Timeline;
@@ -98,8 +98,8 @@ impl State {
     }
 
     /// An empty state with the same dedup window and limit on remembered ids.
-    pub(crate) fn emptied(&self, scope: IdScope) -> Self {
-        Self::new(self.dedup.emptied(), scope)
+    pub(crate) fn empty_with_same_limits(&self, scope: IdScope) -> Self {
+        Self::new(self.dedup.empty_with_same_limits(), scope)
     }
 
     /// Moves the large containers to `garbage`, to be freed incrementally. Returns the queues for the caller to free.
@@ -119,7 +119,7 @@ impl State {
 
     /// The number of removed messages whose ids are still remembered.
     #[inline]
-    pub(crate) fn gone(&self) -> u64 {
+    pub(crate) fn remembered_removed_count(&self) -> u64 {
         self.messages.used() - self.message_count - self.detached.unremembered
     }
 
@@ -133,12 +133,12 @@ impl State {
     /// The record of a message that is in a queue.
     #[inline]
     pub(crate) fn queued(&self, slot: Slot) -> Option<&QueuedMessage> {
-        self.messages.queued_at(At::Now, slot).filter(|_| !self.is_detached(slot))
+        self.messages.queued_at(StateVersion::Now, slot).filter(|_| !self.is_detached(slot))
     }
 
     /// Whether a message is in `queue` and not purged. Its state must not be `Gone`.
     #[inline]
-    pub(crate) fn is_in(&self, slot: Slot, queue: Option<QueueId>) -> bool {
+    pub(crate) fn is_in_queue(&self, slot: Slot, queue: Option<QueueId>) -> bool {
         Some(self.messages[slot].queue) == queue && !self.is_detached(slot)
     }
 
@@ -146,8 +146,9 @@ impl State {
     pub(crate) fn sent_to(&self, slot: Slot) -> Option<QueueId> {
         let message = &self.messages[slot];
         if message.is_dead_letter() {
-            return self.messages.letter_sent_to(slot);
+            return self.messages.dead_letter_original_queue(slot);
         }
-        (!self.queues.scope().is_plain(self.messages.position(slot).index)).then_some(message.queue)
+        (!self.queues.scope().has_global_ids(self.messages.position(slot).index))
+            .then_some(message.queue)
     }
 }

@@ -5,10 +5,10 @@
 //! available before the cursor keeps its place, and is noted as *returned*. Never looks at time.
 //! Next: `leases` for when messages return, `verbs::settle` for messages from another queue.
 
-use super::cursor::{Cursor, Kind};
-use super::drops::Due;
-use super::groups::{Groups, Member};
-use super::meta::{History, QueueMeta};
+use super::cursor::{Cursor, MessageFilter};
+use super::drops::DropDeadline;
+use super::groups::{GroupMemberKey, Groups};
+use super::meta::{QueueHistory, QueueMeta};
 use crate::hlc::Hlc;
 use crate::ids::Position;
 use crate::queue::compat::reorder;
@@ -29,7 +29,7 @@ const BROWSE_INDEX_STRIDE: u64 = 256;
 #[derive(Debug)]
 struct Available;
 
-impl Kind for Available {
+impl MessageFilter for Available {
     #[inline]
     fn has(messages: &Messages, slot: Slot) -> bool {
         messages[slot].state() == MessageState::Available
@@ -40,7 +40,7 @@ impl Kind for Available {
 #[derive(Debug)]
 struct AgedSinceArrival;
 
-impl Kind for AgedSinceArrival {
+impl MessageFilter for AgedSinceArrival {
     #[inline]
     fn has(messages: &Messages, slot: Slot) -> bool {
         Available::has(messages, slot) && !messages.is_age_restarted(slot)
@@ -57,7 +57,7 @@ pub(crate) enum QueueKind {
 
 /// A queue's messages that were purged and are not freed yet; see `detached`.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Purged {
+pub(crate) struct PurgedMessages {
     pub(crate) count: u64,
     pub(crate) place_last: Position,
 }
@@ -98,7 +98,7 @@ pub(crate) struct Queue {
     pub(crate) delayed: u64,
     /// The number of queued messages whose ids are outside the dedup window.
     pub(crate) unremembered: u64,
-    pub(crate) purged: Purged,
+    pub(crate) purged: PurgedMessages,
     pub(crate) sent_total: u64,
     pub(crate) dropped_total: u64,
     pub(crate) dead_lettered_total: u64,
@@ -112,7 +112,7 @@ pub(crate) struct Queue {
     /// Whether it may contain dead letters, whose queue order differs from log order.
     pub(crate) has_dead_letters: bool,
     /// A lower bound on when the next message must be dropped; see `drops`.
-    pub(crate) due: Option<Due>,
+    pub(crate) due: Option<DropDeadline>,
     /// Messages that became available since watchers were last woken.
     pub(crate) woken: u64,
     /// Its groups, if it is grouped.
@@ -120,7 +120,7 @@ pub(crate) struct Queue {
     /// The number of queues and dead letters that refer to its id; see `catalog`.
     pub(crate) references: u64,
     pub(crate) meta: QueueMeta,
-    pub(crate) history: History,
+    pub(crate) history: QueueHistory,
 }
 
 /// The hash of a queue's name, on which its watchers wait.
@@ -202,7 +202,7 @@ impl Queue {
     /// Appends a message that was just sent to this queue, whose id is `queue`.
     #[inline]
     pub(crate) fn push(&mut self, messages: &mut Messages, slot: Slot, queue: QueueId, len: u32) {
-        messages.begin_queued(slot, QueuedMessage::sent(queue, len, self.last));
+        messages.mark_queued(slot, QueuedMessage::sent(queue, len, self.last));
         self.add_available(messages, slot, len);
         self.update_age_cursor(messages, slot);
         self.append(messages, slot);
@@ -259,10 +259,12 @@ impl Queue {
         messages[slot].previous = self.last;
         let message = &messages[slot];
         let state = message.state();
-        if state == MessageState::Gone || state == MessageState::Leased && message.is_fresh() {
+        if state == MessageState::Gone
+            || state == MessageState::Leased && message.is_never_delivered()
+        {
             return false;
         }
-        if message.is_fresh() && state == MessageState::Available {
+        if message.is_never_delivered() && state == MessageState::Available {
             self.add_available(messages, slot, message.len);
             match messages.is_age_restarted(slot) {
                 true => self.add_to_age_index(messages, slot),
@@ -323,7 +325,7 @@ impl Queue {
             messages[slot].set_indexed(false);
             assert!(self.push_restored(messages, slot), "the message was in the queue");
             if let Some(groups) = &mut self.groups
-                && groups.add_with_turn(messages, slot)
+                && groups.add_with_stored_rank(messages, slot)
             {
                 self.aging.insert(messages.age_key(slot), slot);
             }
@@ -335,7 +337,7 @@ impl Queue {
     pub(crate) fn next_to_deliver(
         &self,
         messages: &Messages,
-        last: &mut Option<Member>,
+        last: &mut Option<GroupMemberKey>,
     ) -> Option<Slot> {
         match &self.groups {
             None => self.first_available(),
@@ -357,7 +359,7 @@ impl Queue {
         if groups.update(messages, slot, stays) {
             self.aging.remove(&messages.age_key(slot));
         }
-        let first = groups.grant_turn(messages, messages.extras(slot).group, turn_last);
+        let first = groups.enqueue_if_ready(messages, messages.extras(slot).group, turn_last);
         self.aging.extend(first.map(|first| (messages.age_key(first), first)));
         first.is_some()
     }
@@ -414,7 +416,7 @@ impl Queue {
             }
             let place = messages.place(slot);
             let returned = self.returned.range((Bound::Excluded(place), Bound::Unbounded)).next();
-            returned.map(|(_, it)| *it).or_else(|| self.fresh.start_after(messages, place))
+            returned.map(|(_, it)| *it).or_else(|| self.fresh.next_run_start_after(messages, place))
         };
         let first = self.after(messages, after).next().and_then(from);
         core::iter::successors(first, move |slot| from(messages[*slot].next))
@@ -541,8 +543,10 @@ impl Queue {
     /// without delays and groups.
     pub(crate) fn ends_with_undelivered(&self, messages: &Messages) -> bool {
         let all = self.after(messages, None).map(|slot| &messages[slot]);
-        let mut end = all.skip_while(|message| !message.is_fresh());
-        end.all(|message| message.is_fresh() && message.state() == MessageState::Available)
+        let mut end = all.skip_while(|message| !message.is_never_delivered());
+        end.all(|message| {
+            message.is_never_delivered() && message.state() == MessageState::Available
+        })
     }
 
     /// Checks this queue's part of the invariants and returns how many of its messages are past the dedup window.
@@ -581,7 +585,7 @@ impl Queue {
                 fresh = slot;
             }
             assert!(
-                !message.is_fresh() || message.state() != MessageState::Leased,
+                !message.is_never_delivered() || message.state() != MessageState::Leased,
                 "a_lease_is_a_delivery"
             );
             let is_returned = fresh == NO_SLOT && message.state() == MessageState::Available;

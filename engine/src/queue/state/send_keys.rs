@@ -13,7 +13,7 @@ use crate::ids::{LogIndex, MessageId, Position};
 use crate::limits::{self, bounds::FORGOTTEN_PER_ENTRY_MAX};
 use crate::queue::features::Features;
 use crate::queue::protocol::message::Receipt;
-use crate::queue::store::expiring::{End, Expiring, Record, ScopedKey};
+use crate::queue::store::expiring::{ExpiringTable, Expiry, Record, ScopedKey};
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::message::QueueId;
 use crate::state_machine::{RestoreError, SnapshotReader};
@@ -37,7 +37,7 @@ impl Record for KeyRecord {
         self.key
     }
 
-    fn end(&self) -> End {
+    fn end(&self) -> Expiry {
         (self.until, self.receipt.position)
     }
 
@@ -61,7 +61,7 @@ struct Scope {
 /// The deduplication keys of all queues.
 #[derive(Debug)]
 pub(crate) struct SendKeys {
-    pub(crate) records: Expiring<KeyRecord>,
+    pub(crate) records: ExpiringTable<KeyRecord>,
     pub(crate) scope_last: u64,
     /// The keys by scope. Derived from the records, so not part of a snapshot.
     scopes: BTreeMap<u64, Scope>,
@@ -70,7 +70,7 @@ pub(crate) struct SendKeys {
 }
 
 /// The log index up to which a purge or deletion has invalidated the keys of `queue`.
-fn purged_up_to(queues: &Catalog, queue: Option<QueueId>) -> LogIndex {
+fn keys_purged_up_to(queues: &Catalog, queue: Option<QueueId>) -> LogIndex {
     queue.map_or(LogIndex(u64::MAX), |queue| queues[queue].history.keys_purged)
 }
 
@@ -87,7 +87,7 @@ fn unindex(scopes: &mut BTreeMap<u64, Scope>, queues: &mut Catalog, record: &Key
 impl SendKeys {
     pub(crate) fn new() -> Self {
         Self {
-            records: Expiring::new(),
+            records: ExpiringTable::new(),
             scope_last: 0,
             scopes: BTreeMap::new(),
             purged: BTreeSet::new(),
@@ -144,12 +144,12 @@ impl SendKeys {
         let until = receipt.stamp.after_millis(window_millis);
         let scope = if features.calls { queues[queue].meta.key_scope } else { 0 };
         let record = KeyRecord { key, id, receipt, until, scope };
-        if let Some(displaced) = self.records.displace(key, receipt.stamp) {
+        if let Some(displaced) = self.records.evict_for_insert(key, receipt.stamp) {
             unindex(&mut self.scopes, queues, &displaced);
         }
         // Below level 8 a full table evicts a key; later levels refuse the send instead.
         if !features.calls && self.records.weight() >= limits::KEYS_MAX as u64 {
-            self.records.take_first();
+            self.records.pop_earliest_expiring();
         }
         self.records.insert(record);
         self.index(&record);
@@ -164,9 +164,9 @@ impl SendKeys {
     }
 
     /// Invalidates all deduplication keys of a queue.
-    pub(crate) fn end_all(&mut self, queues: &mut Catalog, queue: QueueId) {
+    pub(crate) fn invalidate_queue_keys(&mut self, queues: &mut Catalog, queue: QueueId) {
         let scope = core::mem::take(&mut queues[queue].meta.key_scope);
-        self.note_purged(scope);
+        self.schedule_scope_cleanup(scope);
         match self.scopes.get_mut(&scope) {
             Some(scope) if !scope.keys.is_empty() => scope.queue = None,
             Some(_) | None => drop(self.scopes.remove(&scope)),
@@ -175,13 +175,18 @@ impl SendKeys {
     }
 
     /// Invalidates a queue's deduplication keys that were stored at or before the log entry `index`.
-    pub(crate) fn end_up_to(&mut self, queues: &mut Catalog, queue: QueueId, index: LogIndex) {
+    pub(crate) fn invalidate_keys_up_to(
+        &mut self,
+        queues: &mut Catalog,
+        queue: QueueId,
+        index: LogIndex,
+    ) {
         let history = &mut queues[queue].history;
         history.keys_purged = history.keys_purged.max(index);
-        self.note_purged(queues[queue].meta.key_scope);
+        self.schedule_scope_cleanup(queues[queue].meta.key_scope);
     }
 
-    fn note_purged(&mut self, scope: u64) {
+    fn schedule_scope_cleanup(&mut self, scope: u64) {
         if self.count(scope) > 0 {
             self.purged.insert(scope);
         }
@@ -199,7 +204,7 @@ impl SendKeys {
     fn forget_purged(&mut self, queues: &mut Catalog, work: &Meter) {
         let mut forgotten = 0;
         while let Some(&scope) = self.purged.first() {
-            let Some(end) = self.first_purged(queues, scope) else {
+            let Some(end) = self.oldest_purged_key(queues, scope) else {
                 self.purged.remove(&scope);
                 continue;
             };
@@ -207,16 +212,16 @@ impl SendKeys {
                 break;
             }
             unindex(&mut self.scopes, queues, &self.records.remove(end));
-            work.charge_rationed(1, 1);
+            work.charge_with_limit(1, 1);
             forgotten += 1;
         }
     }
 
     /// The oldest key of a scope, if a purge or deletion has invalidated it.
-    fn first_purged(&self, queues: &Catalog, scope: u64) -> Option<End> {
+    fn oldest_purged_key(&self, queues: &Catalog, scope: u64) -> Option<Expiry> {
         let scope = self.scopes.get(&scope)?;
         let (position, until) = scope.keys.first_key_value()?;
-        (position.index <= purged_up_to(queues, scope.queue)).then_some((*until, *position))
+        (position.index <= keys_purged_up_to(queues, scope.queue)).then_some((*until, *position))
     }
 
     /// When to append a log entry just to free keys. `None` while they are few enough to wait for the next entry.
@@ -251,8 +256,8 @@ impl SendKeys {
         let is_alone = keys.is_none_or(|keys| !keys.contains_key(&record.receipt.position));
         reader.check(is_alone && self.records.insert(record), "a key is there twice")?;
         let queue = self.index(&record);
-        if record.receipt.position.index <= purged_up_to(queues, queue) {
-            self.note_purged(scope);
+        if record.receipt.position.index <= keys_purged_up_to(queues, queue) {
+            self.schedule_scope_cleanup(scope);
         }
         Ok(queue)
     }

@@ -15,20 +15,20 @@ use core::ops::Bound;
 /// When a message's lease or delay ends. The position makes each deadline unique.
 pub(crate) type Deadline = (Hlc, Position);
 
-type Part = VecDeque<Deadline>;
+type DeadlineChunk = VecDeque<Deadline>;
 
 /// The deadlines of all leases and delays: a sorted sequence, split into short deques (parts).
 #[derive(Debug)]
 pub(crate) struct Deadlines {
     /// Non-empty parts, each keyed by an upper bound on its deadlines. The deadlines of later parts exceed that bound.
-    earlier: BTreeMap<Deadline, Part>,
-    last: Part,
+    earlier: BTreeMap<Deadline, DeadlineChunk>,
+    last: DeadlineChunk,
     len: usize,
 }
 
 impl Deadlines {
     pub(crate) fn new() -> Self {
-        Self { earlier: BTreeMap::new(), last: Part::new(), len: 0 }
+        Self { earlier: BTreeMap::new(), last: DeadlineChunk::new(), len: 0 }
     }
 
     pub(crate) fn discard(self, garbage: &mut Garbage) {
@@ -38,7 +38,7 @@ impl Deadlines {
 
     /// The part that contains, or would contain, `deadline`, and its bound.
     #[inline]
-    fn part_of(&mut self, deadline: Deadline) -> (Option<Deadline>, &mut Part) {
+    fn part_of(&mut self, deadline: Deadline) -> (Option<Deadline>, &mut DeadlineChunk) {
         if self.last.front().is_none_or(|first| *first > deadline)
             && let Some((bound, part)) = self.earlier.range_mut(deadline..).next()
         {
@@ -61,16 +61,16 @@ impl Deadlines {
         if part.back() < Some(&deadline) {
             part.push_back(deadline);
         } else {
-            part.insert(place_in(part, &deadline), deadline);
+            part.insert(insertion_index(part, &deadline), deadline);
         }
     }
 
     /// Starts a new part if `deadline` sorts last in the full part; otherwise splits that part in half.
     fn insert_into_full(&mut self, deadline: Deadline) {
         let (_, second) = self.part_of(deadline);
-        let place = place_in(second, &deadline);
+        let place = insertion_index(second, &deadline);
         let len = second.len();
-        let mut first = core::mem::replace(second, Part::with_capacity(len));
+        let mut first = core::mem::replace(second, DeadlineChunk::with_capacity(len));
         if place < len {
             second.extend(first.drain(len / 2..));
         }
@@ -132,7 +132,7 @@ impl Deadlines {
 }
 
 /// The insertion index of a deadline that is not in `part`.
-fn place_in(part: &VecDeque<Deadline>, deadline: &Deadline) -> usize {
+fn insertion_index(part: &VecDeque<Deadline>, deadline: &Deadline) -> usize {
     part.binary_search(deadline).expect_err("a message is held once")
 }
 

@@ -14,16 +14,16 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 
 /// How long expired records wait for a command's log entry to free them, before an entry is appended just for that.
-pub(crate) const LINGER_MILLIS: u64 = 1_000;
+pub(crate) const CLEANUP_DELAY_MILLIS: u64 = 1_000;
 
 /// A keyed 128-bit hash of a client-chosen deduplication key or call id, together with its namespace.
 pub(crate) type ScopedKey = [u64; 2];
 /// When a record expires, and the log position of the request that created it. Later records have greater positions.
-pub(crate) type End = (Hlc, Position);
+pub(crate) type Expiry = (Hlc, Position);
 
 pub(crate) trait Record: Clone {
     fn key(&self) -> ScopedKey;
-    fn end(&self) -> End;
+    fn end(&self) -> Expiry;
     /// Appends the fields that exist at the current cluster level, for snapshots and digests.
     fn write(&self, features: Features, out: &mut Vec<u8>);
     /// How much the record counts against the table's size limit.
@@ -33,18 +33,18 @@ pub(crate) trait Record: Clone {
 }
 
 #[derive(Debug)]
-pub(crate) struct Expiring<R> {
-    records: BTreeMap<End, R>,
+pub(crate) struct ExpiringTable<R> {
+    records: BTreeMap<Expiry, R>,
     /// The expiry of each record by its key. Allocated when the first record is inserted.
-    ends: Option<Table<(ScopedKey, End)>>,
+    ends: Option<Table<(ScopedKey, Expiry)>>,
     weight: u64,
     /// The greatest position of any record.
     newest: Position,
     /// While a snapshot is open: `newest` at its start, and the records of that time that have since been removed.
-    frozen: Option<(Position, BTreeMap<End, R>)>,
+    frozen: Option<(Position, BTreeMap<Expiry, R>)>,
 }
 
-impl<R: Record> Expiring<R> {
+impl<R: Record> ExpiringTable<R> {
     pub(crate) fn new() -> Self {
         let newest = Position::default();
         Self { records: BTreeMap::new(), ends: None, weight: 0, newest, frozen: None }
@@ -56,7 +56,7 @@ impl<R: Record> Expiring<R> {
         self.weight
     }
 
-    fn end_of(&self, key: ScopedKey) -> Option<End> {
+    fn end_of(&self, key: ScopedKey) -> Option<Expiry> {
         self.ends.as_ref()?.find(key[0], |(other, _)| *other == key).map(|(_, end)| *end)
     }
 
@@ -67,17 +67,17 @@ impl<R: Record> Expiring<R> {
 
     /// Makes room for a record with this key: removes the record that has the key, or else an expired one, so that
     /// freeing keeps up with adding.
-    pub(crate) fn displace(&mut self, key: ScopedKey, now: Hlc) -> Option<R> {
+    pub(crate) fn evict_for_insert(&mut self, key: ScopedKey, now: Hlc) -> Option<R> {
         let end = self.end_of(key).or(self.first_end().filter(|(until, _)| *until <= now))?;
         Some(self.remove(end))
     }
 
     /// Removes the record that expires first.
-    pub(crate) fn take_first(&mut self) -> Option<R> {
+    pub(crate) fn pop_earliest_expiring(&mut self) -> Option<R> {
         Some(self.remove(self.first_end()?))
     }
 
-    fn first_end(&self) -> Option<End> {
+    fn first_end(&self) -> Option<Expiry> {
         self.records.first_key_value().map(|(end, _)| *end)
     }
 
@@ -94,7 +94,7 @@ impl<R: Record> Expiring<R> {
         true
     }
 
-    pub(crate) fn remove(&mut self, end: End) -> R {
+    pub(crate) fn remove(&mut self, end: Expiry) -> R {
         let record = self.records.remove(&end).expect("each end has its record");
         let ends = self.ends.as_mut().expect("there is a record");
         let key = record.key();
@@ -117,7 +117,7 @@ impl<R: Record> Expiring<R> {
             && !FORGOTTEN_PER_ENTRY_MAX.is_reached_by(forgotten)
         {
             then(self.remove(end));
-            work.charge_rationed(1, 1);
+            work.charge_with_limit(1, 1);
             forgotten += 1;
         }
     }
@@ -127,7 +127,7 @@ impl<R: Record> Expiring<R> {
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Hlc> {
         let is_large = self.records.len() > FORGOTTEN_PER_ENTRY_MAX.get();
-        Some(is_large.then(|| self.first_end())??.0.after_millis(LINGER_MILLIS))
+        Some(is_large.then(|| self.first_end())??.0.after_millis(CLEANUP_DELAY_MILLIS))
     }
 
     pub(crate) fn discard(self, garbage: &mut Garbage)
@@ -146,7 +146,7 @@ impl<R: Record> Expiring<R> {
 
     /// The first record that expires after `last`, and whether it belongs in the snapshot: of the frozen state if
     /// `of_open`, otherwise of the current state.
-    pub(crate) fn after(&self, last: Option<End>, of_open: bool) -> Option<(&R, bool)> {
+    pub(crate) fn after(&self, last: Option<Expiry>, of_open: bool) -> Option<(&R, bool)> {
         let later = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let frozen = self.frozen.as_ref().filter(|_| of_open);
         let ended = frozen.and_then(|(_, ended)| ended.range(later).next());

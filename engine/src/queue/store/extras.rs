@@ -8,7 +8,7 @@ use crate::ids::{LeaseToken, Position};
 impl Messages {
     /// Before a new lease, saves the token of the ended lease, if any, as `previous`.
     #[inline]
-    pub(crate) fn begin_lease(&mut self, slot: Slot) {
+    pub(crate) fn save_previous_lease_token(&mut self, slot: Slot) {
         if self.extras.find(slot).is_some() {
             self.change_extras(slot, |it| (it.previous, it.is_seen) = (it.lapsed, false));
         }
@@ -16,7 +16,7 @@ impl Messages {
 
     /// Forgets the leases and the age of a message that moves to another queue.
     pub(crate) fn reset_for_move(&mut self, slot: Slot) {
-        self.set_lapsed(slot, LeaseToken::ZERO);
+        self.set_lapsed_lease(slot, LeaseToken::ZERO);
         self.change_extras(slot, |extras| {
             (extras.previous, extras.is_seen, extras.age_restart) = Default::default();
         });
@@ -36,13 +36,13 @@ impl Messages {
 
     /// Sets the token of an ended lease with which the message can still be settled; zero for none.
     #[inline]
-    pub(crate) fn set_lapsed(&mut self, slot: Slot, token: LeaseToken) {
+    pub(crate) fn set_lapsed_lease(&mut self, slot: Slot, token: LeaseToken) {
         if token != self.extras.find(slot).map_or(LeaseToken::ZERO, |extras| extras.lapsed) {
-            self.change_lapsed(slot, token);
+            self.change_lapsed_lease(slot, token);
         }
     }
 
-    fn change_lapsed(&mut self, slot: Slot, token: LeaseToken) {
+    fn change_lapsed_lease(&mut self, slot: Slot, token: LeaseToken) {
         self.change_extras(slot, |extras| extras.lapsed = token);
         match token {
             LeaseToken::ZERO => self.lapsed.remove(&self.position(slot)),
@@ -51,17 +51,17 @@ impl Messages {
     }
 
     /// The message at this position, if its last lease has ended but can still be settled.
-    pub(crate) fn find_lapsed(&self, position: Position) -> Option<Slot> {
+    pub(crate) fn find_lapsed_lease(&self, position: Position) -> Option<Slot> {
         self.lapsed.get(&position).copied()
     }
 
     #[inline(never)]
     pub(crate) fn clear_extras(&mut self, slot: Slot) {
-        self.set_lapsed(slot, LeaseToken::ZERO);
+        self.set_lapsed_lease(slot, LeaseToken::ZERO);
         self.change_extras(slot, |extras| *extras = Extras::default());
     }
 
-    pub(crate) fn check_lapsed(&self) {
+    pub(crate) fn check_lapsed_leases(&self) {
         for (position, slot) in &self.lapsed {
             let is_back =
                 matches!(self.state(*slot), MessageState::Available | MessageState::Delayed);

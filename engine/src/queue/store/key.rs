@@ -65,7 +65,7 @@ impl Mask {
 
 /// The parameters of per-queue ids.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct PerQueue {
+pub(crate) struct PerQueueIdParams {
     /// The seed of the per-queue masks. Only cluster members know it.
     pub(crate) secret: u64,
     /// The entry in which the members agreed on per-queue ids.
@@ -74,7 +74,7 @@ pub(crate) struct PerQueue {
 
 /// Whether message ids are unique globally (`None`) or per queue.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct IdScope(pub(crate) Option<PerQueue>);
+pub(crate) struct IdScope(pub(crate) Option<PerQueueIdParams>);
 
 impl IdScope {
     #[inline]
@@ -87,7 +87,7 @@ impl IdScope {
     }
 
     /// Whether the log entry at `index` predates per-queue ids, so that its messages' keys are their bare ids.
-    pub(crate) fn is_plain(self, index: LogIndex) -> bool {
+    pub(crate) fn has_global_ids(self, index: LogIndex) -> bool {
         self.0.is_none_or(|per_queue| index <= per_queue.since)
     }
 

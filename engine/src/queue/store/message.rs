@@ -205,7 +205,7 @@ impl QueuedMessage {
     }
 
     /// Whether this queue has never delivered the message.
-    pub(crate) fn is_fresh(&self) -> bool {
+    pub(crate) fn is_never_delivered(&self) -> bool {
         self.attempts() == 0
     }
 }
@@ -217,7 +217,7 @@ pub(crate) struct Extras {
     /// For the first message of a group that can be received from: the group's rank in delivery order.
     pub(crate) turn: u64,
     pub(crate) first_delivered: Hlc,
-    /// The token of its last lease, once that has ended. Changed only by `Messages::set_lapsed`.
+    /// The token of its last lease, once that has ended. Changed only by `Messages::set_lapsed_lease`.
     pub(crate) lapsed: LeaseToken,
     /// The token of the previous lease, which is valid again if the last delivery is undone. Since level 8, like the
     /// fields below.

@@ -20,7 +20,7 @@ use super::entries::Entry;
 use super::garbage::Garbage;
 use super::key::Key;
 use super::message::{DeadLetter, Extras, MessageState, QueueId, QueuedMessage, Slot};
-use super::slab::{At, CHUNK_LEN, Column, SlotAllocator, chunk_of};
+use super::slab::{CHUNK_LEN, Column, SlotAllocator, StateVersion, chunk_of};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term, term_in_runs};
 use crate::queue::protocol::message::Receipt;
@@ -44,13 +44,13 @@ struct KeyAndPosition {
 
 /// The position of a relocated body.
 #[derive(Clone, Default, Debug)]
-struct Moved {
+struct RelocatedBody {
     /// The index in `entries` of the log entry that now holds the body.
     entry: u32,
     offset: u32,
 }
 
-const _: () = assert!(size_of::<KeyAndPosition>() == 24 && size_of::<Moved>() == 8);
+const _: () = assert!(size_of::<KeyAndPosition>() == 24 && size_of::<RelocatedBody>() == 8);
 
 /// Where the entry metadata of the latest message is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -78,7 +78,7 @@ pub(crate) struct Messages {
     entry_numbers: SlotAllocator,
     entries: Column<Entry>,
     /// The positions of relocated bodies.
-    moved: Column<Moved>,
+    moved: Column<RelocatedBody>,
     pub(crate) extras: Column<Extras>,
     /// The messages whose last lease has ended but can still be settled, by log position.
     pub(crate) lapsed: BTreeMap<Position, Slot>,
@@ -117,7 +117,7 @@ impl Messages {
         let joined = if is_first { self.join_run(context, offset) } else { None };
         let (entry, offset) = joined.unwrap_or_else(|| {
             let entry = self.entry_of(context);
-            assert!(self.refer_to(entry, len), "an entry is far shorter than 2 GiB");
+            assert!(self.add_entry_reference(entry, len), "an entry is far shorter than 2 GiB");
             (entry, offset)
         });
         if joined.is_some() {
@@ -129,30 +129,30 @@ impl Messages {
 
     /// Marks a newly inserted message as queued.
     #[inline]
-    pub(crate) fn begin_queued(&mut self, slot: Slot, message: QueuedMessage) {
+    pub(crate) fn mark_queued(&mut self, slot: Slot, message: QueuedMessage) {
         self.queued.put(slot, message);
-        self.count_queued(chunk_of(slot));
+        self.increment_queued_count(chunk_of(slot));
     }
 
     #[inline]
-    fn count_queued(&mut self, chunk: usize) {
+    fn increment_queued_count(&mut self, chunk: usize) {
         if chunk != self.chunk_latest {
-            self.change_chunk(chunk);
+            self.switch_latest_chunk(chunk);
         }
         self.queued_counts[chunk] += 1;
     }
 
-    fn change_chunk(&mut self, chunk: usize) {
+    fn switch_latest_chunk(&mut self, chunk: usize) {
         if chunk >= self.queued_counts.len() {
             self.queued_counts.resize(chunk + 1, 0);
         }
         let before = core::mem::replace(&mut self.chunk_latest, chunk);
         if self.queued_counts[before] == 0 {
-            self.release_queued(before);
+            self.free_queued_chunk(before);
         }
     }
 
-    fn release_queued(&mut self, chunk: usize) {
+    fn free_queued_chunk(&mut self, chunk: usize) {
         self.queued.release(chunk);
         self.moved.release(chunk);
         self.extras.release(chunk);
@@ -166,7 +166,7 @@ impl Messages {
     }
 
     /// The dead-letter metadata of a message, now or when the messages were frozen.
-    pub(crate) fn dead_letter_at(&self, at: At, slot: Slot) -> Option<DeadLetter> {
+    pub(crate) fn dead_letter_at(&self, at: StateVersion, slot: Slot) -> Option<DeadLetter> {
         self.queued_at(at, slot).filter(|message| message.is_dead_letter())?;
         self.dead_letters.at(at, slot).copied()
     }
@@ -184,12 +184,12 @@ impl Messages {
     }
 
     /// The queue that a dead letter was sent to; `None` if it was sent while ids were global.
-    pub(crate) fn letter_sent_to(&self, slot: Slot) -> Option<QueueId> {
+    pub(crate) fn dead_letter_original_queue(&self, slot: Slot) -> Option<QueueId> {
         self.dead_letters[slot].sent_to()
     }
 
     /// The queue in which a dead letter last failed, if that was noted.
-    pub(crate) fn letter_source(&self, slot: Slot) -> Option<QueueId> {
+    pub(crate) fn dead_letter_source(&self, slot: Slot) -> Option<QueueId> {
         self.dead_letters[slot].source()
     }
 
@@ -223,7 +223,7 @@ impl Messages {
     fn leave_run(&mut self, slot: Slot) -> u32 {
         let KeyAndPosition { entry: run, offset: step, .. } = self.known[slot];
         let (position, stamp) = (self.entries[run].position(step), self.entries[run].stamp(step));
-        let here = self.queued_at(At::Now, slot).filter(|message| !message.is_moved());
+        let here = self.queued_at(StateVersion::Now, slot).filter(|message| !message.is_moved());
         let len = here.map_or(0, |message| message.len);
         let mut entry = Entry::new(position.index, stamp);
         assert!(entry.add(len), "one body fits an empty entry");
@@ -268,7 +268,7 @@ impl Messages {
 
     /// Adds a reference and a live body of `len` bytes. Returns false if that exceeds the size of any entry.
     #[inline]
-    fn refer_to(&mut self, entry_number: u32, len: u32) -> bool {
+    fn add_entry_reference(&mut self, entry_number: u32, len: u32) -> bool {
         let entry = &mut self.entries[entry_number];
         let is_first = entry.live_bytes() == 0;
         let is_possible = entry.add(len);
@@ -295,7 +295,7 @@ impl Messages {
     /// chunk may be freed here.
     // Inlined for speed; see `State::remove_hidden`.
     #[inline(always)]
-    pub(crate) fn on_gone(&mut self, slot: Slot) -> (QueuedMessage, Position) {
+    pub(crate) fn mark_removed(&mut self, slot: Slot) -> (QueuedMessage, Position) {
         self.work.charge(1);
         if self.extras.find(slot).is_some() {
             self.clear_extras(slot);
@@ -313,7 +313,7 @@ impl Messages {
         let chunk = chunk_of(slot);
         self.queued_counts[chunk] -= 1;
         if self.queued_counts[chunk] == 0 && chunk != self.chunk_latest {
-            self.release_queued(chunk);
+            self.free_queued_chunk(chunk);
         }
         (before, position)
     }
@@ -331,7 +331,7 @@ impl Messages {
 
     /// Releases a relocated body and its reference to the entry that holds it.
     fn release_relocated_body(&mut self, slot: Slot, len: u32) {
-        let Moved { entry, offset } = self.moved[slot];
+        let RelocatedBody { entry, offset } = self.moved[slot];
         self.release_body(entry, offset, len);
         self.release_entry(entry);
     }
@@ -359,7 +359,7 @@ impl Messages {
 
     fn relocate_to(&mut self, slot: Slot, entry_number: u32, offset: u32) -> bool {
         let QueuedMessage { len, .. } = self.queued[slot];
-        if !self.refer_to(entry_number, len) {
+        if !self.add_entry_reference(entry_number, len) {
             return false;
         }
         if self.queued[slot].is_moved() {
@@ -368,7 +368,7 @@ impl Messages {
             let KeyAndPosition { entry, offset, .. } = self.known[slot];
             self.release_body(entry, offset, len);
         }
-        self.moved.put(slot, Moved { entry: entry_number, offset });
+        self.moved.put(slot, RelocatedBody { entry: entry_number, offset });
         self[slot].set_moved();
         true
     }
@@ -381,11 +381,14 @@ impl Messages {
 
     /// The entries of messages that are in a queue, in any order.
     pub(crate) fn live_entries(&self) -> impl Iterator<Item = LogIndex> {
-        (0..).map_while(|at| self.weigh(at)).flatten().map(|(index, _)| index)
+        (0..).map_while(|at| self.live_bytes_by_entry(at)).flatten().map(|(index, _)| index)
     }
 
     /// The live entries of chunk `at`, each with the bytes of its live bodies. `None` past the last chunk.
-    pub(crate) fn weigh(&self, at: usize) -> Option<impl Iterator<Item = (LogIndex, u32)>> {
+    pub(crate) fn live_bytes_by_entry(
+        &self,
+        at: usize,
+    ) -> Option<impl Iterator<Item = (LogIndex, u32)>> {
         let (entries, queued) = (self.entries.chunk(at), self.queued.chunk(at));
         if entries.is_none() && queued.is_none() {
             return None;
@@ -461,7 +464,7 @@ impl Messages {
     #[inline]
     pub(crate) fn moved_to(&self, slot: Slot) -> Option<Position> {
         self.queued[slot].is_moved().then(|| {
-            let Moved { entry, offset } = self.moved[slot];
+            let RelocatedBody { entry, offset } = self.moved[slot];
             self.entries[entry].position(offset)
         })
     }
@@ -545,7 +548,7 @@ pub(crate) struct Row<'a> {
 
 /// The messages as a snapshot reads them: now, or as they were when it began.
 impl Messages {
-    /// Preserves the current state for reads with [`At::Freeze`].
+    /// Preserves the current state for reads with [`StateVersion::Freeze`].
     pub(crate) fn freeze(&mut self) {
         self.is_frozen = true;
         self.known.freeze();
@@ -566,18 +569,18 @@ impl Messages {
     }
 
     /// A message that is in a queue.
-    pub(crate) fn queued_at(&self, at: At, slot: Slot) -> Option<&QueuedMessage> {
+    pub(crate) fn queued_at(&self, at: StateVersion, slot: Slot) -> Option<&QueuedMessage> {
         self.queued.at(at, slot).filter(|message| message.state() != MessageState::Gone)
     }
 
     /// The log position at which a message was sent.
-    pub(crate) fn position_at(&self, at: At, slot: Slot) -> Position {
+    pub(crate) fn position_at(&self, at: StateVersion, slot: Slot) -> Position {
         let known = self.known.at(at, slot).expect("the number was in use");
         self.entry_at(at, known.entry).position(known.offset)
     }
 
     /// The position of a queued message's body, if it was relocated.
-    pub(crate) fn moved_to_at(&self, at: At, slot: Slot) -> Option<Position> {
+    pub(crate) fn moved_to_at(&self, at: StateVersion, slot: Slot) -> Option<Position> {
         self.queued.at(at, slot).filter(|message| message.is_moved())?;
         let moved = self.moved.at(at, slot).expect("a moved body has a position");
         Some(self.entry_at(at, moved.entry).position(moved.offset))
@@ -586,7 +589,11 @@ impl Messages {
     /// The messages in these slots, stopping at the end of the first slot's chunk. Chunks are looked up once, and
     /// entries once for all their neighbouring messages.
     #[inline]
-    pub(crate) fn rows(&self, at: At, numbers: Range<Slot>) -> impl Iterator<Item = Row<'_>> {
+    pub(crate) fn rows(
+        &self,
+        at: StateVersion,
+        numbers: Range<Slot>,
+    ) -> impl Iterator<Item = Row<'_>> {
         let (chunk, first) = (chunk_of(numbers.start), numbers.start as usize % CHUNK_LEN);
         let known = self.known.chunk_at(at, chunk).expect("the number was in use");
         let (queued, extras) = (self.queued.chunk_at(at, chunk), self.extras.chunk_at(at, chunk));
@@ -614,7 +621,7 @@ impl Messages {
         )
     }
 
-    fn entry_at(&self, at: At, entry: u32) -> &Entry {
+    fn entry_at(&self, at: StateVersion, entry: u32) -> &Entry {
         self.entries.at(at, entry).expect("the entry was in use")
     }
 }

@@ -26,7 +26,7 @@ pub(crate) fn chunk_of(number: u32) -> usize {
 
 /// Which version of the state to read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum At {
+pub(crate) enum StateVersion {
     /// The current state.
     Now,
     /// The state when the columns were frozen.
@@ -98,7 +98,7 @@ impl<T: Clone + Default> Column<T> {
         Some(self.chunks.get(chunk)?.iter().flat_map(|chunk| chunk.iter()))
     }
 
-    /// Preserves the current values for reads with [`At::Freeze`].
+    /// Preserves the current values for reads with [`StateVersion::Freeze`].
     pub(crate) fn freeze(&mut self) {
         let kept = |chunk: &Option<Chunk<T>>| match chunk {
             Some(_) => FrozenChunk::Unchanged,
@@ -111,14 +111,14 @@ impl<T: Clone + Default> Column<T> {
 
     /// The value at index `number`, now or when the column was frozen; `None` if its chunk was not allocated.
     #[inline]
-    pub(crate) fn at(&self, at: At, number: u32) -> Option<&T> {
+    pub(crate) fn at(&self, at: StateVersion, number: u32) -> Option<&T> {
         Some(&self.chunk_at(at, chunk_of(number))?[number as usize % CHUNK_LEN])
     }
 
     /// A chunk, now or when the column was frozen; `None` if it was not allocated.
     #[inline]
-    pub(crate) fn chunk_at(&self, at: At, chunk: usize) -> Option<&[T; CHUNK_LEN]> {
-        if at == At::Freeze {
+    pub(crate) fn chunk_at(&self, at: StateVersion, chunk: usize) -> Option<&[T; CHUNK_LEN]> {
+        if at == StateVersion::Freeze {
             assert!(self.is_frozen);
             match self.kept.get(chunk)? {
                 FrozenChunk::Unchanged => {}
@@ -185,12 +185,12 @@ impl<T: Clone + Default> IndexMut<u32> for Column<T> {
     }
 }
 
-const WORDS: usize = CHUNK_LEN / 64;
+const BITMAP_WORDS_PER_CHUNK: usize = CHUNK_LEN / 64;
 
 /// A bitmap of the slots of one chunk that are in use.
 #[derive(Clone, Debug)]
-struct Used {
-    bits: [u64; WORDS],
+struct ChunkBitmap {
+    bits: [u64; BITMAP_WORDS_PER_CHUNK],
     count: u32,
     /// Where the search for a free slot starts: all earlier words of `bits` are full.
     word_first: u32,
@@ -202,7 +202,7 @@ struct Used {
 /// before empty ones, so that those stay empty.
 #[derive(Default, Debug)]
 pub(crate) struct SlotAllocator {
-    chunks: Vec<Used>,
+    chunks: Vec<ChunkBitmap>,
     /// A stack of the chunks that had free slots when they were pushed.
     partial: Vec<u32>,
     /// Chunks of which no number is in use.
@@ -240,7 +240,12 @@ impl SlotAllocator {
             self.partial.pop();
         }
         let chunk = self.empty.pop().unwrap_or_else(|| {
-            let used = Used { bits: [0; WORDS], count: 0, word_first: 0, is_listed: false };
+            let used = ChunkBitmap {
+                bits: [0; BITMAP_WORDS_PER_CHUNK],
+                count: 0,
+                word_first: 0,
+                is_listed: false,
+            };
             self.chunks.push(used);
             u32::try_from(self.chunks.len() - 1).expect("fewer chunks than numbers")
         });
@@ -251,7 +256,7 @@ impl SlotAllocator {
         Self::reserve_range_in(used, chunk)
     }
 
-    fn reserve_range_in(used: &mut Used, chunk: u32) -> (u32, u32) {
+    fn reserve_range_in(used: &mut ChunkBitmap, chunk: u32) -> (u32, u32) {
         while used.bits[used.word_first as usize] == u64::MAX {
             used.word_first += 1;
         }
@@ -268,7 +273,7 @@ impl SlotAllocator {
     pub(crate) fn free(&mut self, number: u32) -> bool {
         let chunk = chunk_of(number);
         let used = &mut self.chunks[chunk];
-        let (word, bit) = (number / 64 % WORDS as u32, number % 64);
+        let (word, bit) = (number / 64 % BITMAP_WORDS_PER_CHUNK as u32, number % 64);
         assert!(used.bits[word as usize] & 1 << bit != 0, "a number is given back once");
         used.bits[word as usize] &= !(1 << bit);
         used.count -= 1;
@@ -284,7 +289,8 @@ impl SlotAllocator {
     /// Whether a number that was once allocated is in use.
     #[inline]
     pub(crate) fn is_used(&self, number: u32) -> bool {
-        let word = self.chunks[chunk_of(number)].bits[number as usize / 64 % WORDS];
+        let word =
+            self.chunks[chunk_of(number)].bits[number as usize / 64 % BITMAP_WORDS_PER_CHUNK];
         word >> (number % 64) & 1 == 1 && !(self.run.0..self.run.1).contains(&number)
     }
 

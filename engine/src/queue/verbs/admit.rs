@@ -6,7 +6,7 @@
 //! for the bounds.
 
 use crate::limits::bounds::{CALLS_MAX, KEYS_MAX, REMEMBERED_IDS_MAX, STATE_BYTES_MAX};
-use crate::queue::protocol::request::{Outgoing, Verb};
+use crate::queue::protocol::request::{SendMessages, Verb};
 use crate::queue::protocol::settings::QueueSettings;
 use crate::queue::state::State;
 use crate::queue::state::accounts::labels_bytes;
@@ -17,13 +17,13 @@ use alloc::boxed::Box;
 use alloc::string::String;
 
 /// The error is boxed to keep the result small, as every send returns one.
-type Admitted = Result<(), Box<Full>>;
+type AdmissionResult = Result<(), Box<Full>>;
 
 impl State {
     #[inline]
     fn state_pool(&self, sessions_bytes: u64) -> PoolUse {
         let calls = self.calls.done.weight() + self.calls.receives.weight();
-        let records = self.gone() * weight::ID
+        let records = self.remembered_removed_count() * weight::ID
             + self.send_keys.records.weight() * weight::KEY
             + calls * weight::CALL;
         PoolUse::new(
@@ -35,7 +35,7 @@ impl State {
 
     #[inline]
     fn id_pool(&self) -> PoolUse {
-        PoolUse::new(Pool::Ids, self.gone(), self.quotas.ids)
+        PoolUse::new(Pool::Ids, self.remembered_removed_count(), self.quotas.ids)
     }
 
     fn key_pool(&self) -> PoolUse {
@@ -60,24 +60,33 @@ impl State {
     /// Admission check for a send: refuses it if a message that is not a duplicate needs a resource that is at its
     /// limit.
     #[inline]
-    pub(super) fn admit_send(&self, messages: &Outgoing<'_>, is_transient: bool) -> Admitted {
+    pub(super) fn admit_send(
+        &self,
+        messages: &SendMessages<'_>,
+        is_transient: bool,
+    ) -> AdmissionResult {
         let is_full =
             self.state_pool(self.accounts.sessions_bytes).is_full() || self.id_pool().is_full();
         let has_keys = messages.has_option(|options| options.key.is_some());
         match self.features.calls && (is_full || has_keys || self.queues.has_shares()) {
-            true => self.admit_each(messages, is_transient),
+            true => self.admit_each_message(messages, is_transient),
             false => Ok(()),
         }
     }
 
     #[inline(never)]
-    fn admit_each(&self, messages: &Outgoing<'_>, is_transient: bool) -> Admitted {
+    fn admit_each_message(
+        &self,
+        messages: &SendMessages<'_>,
+        is_transient: bool,
+    ) -> AdmissionResult {
         for (sent, options) in messages.iter() {
-            self.messages.work.charge_rationed(1, 1);
+            self.messages.work.charge_with_limit(1, 1);
             let queue = self.queues.find(sent.queue_name());
             let key = options.and_then(|options| options.key.as_ref()).map(|(key, _)| key);
-            let [share, own_keys] = queue
-                .map_or([None; 2], |it| self.accounts.pools_of(&self.queues, &self.send_keys, it));
+            let [share, own_keys] = queue.map_or([None; 2], |it| {
+                self.accounts.queue_limit_usage(&self.queues, &self.send_keys, it)
+            });
             let pools = [
                 share,
                 Some(self.state_pool(self.accounts.sessions_bytes)),
@@ -98,7 +107,7 @@ impl State {
 
     /// Admission check for new settings: refuses them if the state is at its size limit and they add a queue, tags or
     /// attributes. Retention limits and quotas can always be set.
-    pub(super) fn admit_settings(&self, name: &str, settings: &QueueSettings) -> Admitted {
+    pub(super) fn admit_settings(&self, name: &str, settings: &QueueSettings) -> AdmissionResult {
         let is_missing = |name: &String| self.queues.find(name).is_none();
         let grows = self.queues.find(name).is_none_or(|queue| {
             let (queue, dead_letter) = (&self.queues[queue], &settings.retention.dead_letter);
@@ -110,26 +119,26 @@ impl State {
     }
 
     /// Refuses a request that would enlarge the state, if the state is at its size limit.
-    pub(super) fn admit_growth(&self) -> Admitted {
-        self.admit_to(self.state_pool(self.accounts.sessions_bytes))
+    pub(super) fn admit_growth(&self) -> AdmissionResult {
+        self.refuse_if_full(self.state_pool(self.accounts.sessions_bytes))
     }
 
     /// Admission check for a call whose result is stored for retries. The last eighth of the pool is reserved for
     /// purges and deletions, which free state.
-    pub(super) fn admit_call(&self, verb: &Verb<'_>) -> Admitted {
+    pub(super) fn admit_call(&self, verb: &Verb<'_>) -> AdmissionResult {
         let max = match verb {
             Verb::Purge | Verb::Delete => self.quotas.calls,
             _ => unreserved_part(self.quotas.calls),
         };
-        self.admit_to(PoolUse::new(Pool::Calls, self.calls.done.weight(), max))
+        self.refuse_if_full(PoolUse::new(Pool::Calls, self.calls.done.weight(), max))
     }
 
     /// Admission check for a receive whose result is stored so that a retry gets the same messages.
-    pub(super) fn admit_receive(&self) -> Admitted {
-        self.admit_to(self.receive_pool())
+    pub(super) fn admit_receive(&self) -> AdmissionResult {
+        self.refuse_if_full(self.receive_pool())
     }
 
-    fn admit_to(&self, pool: PoolUse) -> Admitted {
+    fn refuse_if_full(&self, pool: PoolUse) -> AdmissionResult {
         if self.features.calls && pool.is_full() { Err(self.refusal(pool, None)) } else { Ok(()) }
     }
 

@@ -26,7 +26,7 @@ impl State {
 
     /// Before a leased or delayed message becomes available: restarts its age if it was delayed or its first lease
     /// outlasted the age limit, and restarts the age of the next message in its group.
-    pub(super) fn age_after_hold(&mut self, slot: Slot) {
+    pub(super) fn restart_ages_after_hold(&mut self, slot: Slot) {
         let message = &self.messages[slot];
         let max_age = self.queues[message.queue].retention().max_age_millis;
         let is_too_old = |max| self.messages.age_key(slot).0.after_millis(max) <= self.now;

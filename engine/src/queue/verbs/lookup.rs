@@ -6,22 +6,22 @@
 //! Next: `store::key` for plain keys.
 
 use crate::ids::{MessageId, Position};
-use crate::queue::protocol::views::{MessageView, SentView};
+use crate::queue::protocol::views::{MessageView, SentMessageView};
 use crate::queue::state::State;
 use crate::queue::store::key::Mask;
 use crate::queue::store::message::{QueueId, Slot};
-use crate::queue::store::slab::At;
+use crate::queue::store::slab::StateVersion;
 
 impl State {
     /// Finds the message that a send duplicates among those stored while ids were global. `None` if the target queue
     /// also knows the id under its per-queue key.
     #[inline]
-    pub(super) fn find_plain_duplicate(&self, sent: &SentView<'_>) -> Option<Slot> {
-        if self.dedup.plain == 0 { None } else { self.search_plain_duplicate(sent) }
+    pub(super) fn find_global_id_duplicate(&self, sent: &SentMessageView<'_>) -> Option<Slot> {
+        if self.dedup.plain == 0 { None } else { self.search_global_id_duplicate(sent) }
     }
 
     #[cold]
-    fn search_plain_duplicate(&self, sent: &SentView<'_>) -> Option<Slot> {
+    fn search_global_id_duplicate(&self, sent: &SentMessageView<'_>) -> Option<Slot> {
         if self.has_scoped_id(sent) {
             return None;
         }
@@ -29,22 +29,24 @@ impl State {
         let is_duplicate = |slot: &Slot| {
             self.queued(*slot).is_none_or(|it| it.is_dead_letter() || Some(it.queue) == queue)
         };
-        self.find_plain(sent.id()).filter(|slot| !self.is_forgotten(*slot)).filter(is_duplicate)
+        self.find_by_global_id(sent.id())
+            .filter(|slot| !self.is_purged_and_forgotten(*slot))
+            .filter(is_duplicate)
     }
 
-    fn has_scoped_id(&self, sent: &SentView<'_>) -> bool {
+    fn has_scoped_id(&self, sent: &SentMessageView<'_>) -> bool {
         let key = self.queues.scope().mask(sent.queue_name()).key(sent.id());
-        self.dedup.find(&self.messages, key).is_some_and(|slot| !self.is_forgotten(slot))
+        self.dedup.find(&self.messages, key).is_some_and(|slot| !self.is_purged_and_forgotten(slot))
     }
 
     /// Whether a sent message is a duplicate by its id. Ids must be per queue.
-    pub(super) fn is_duplicate(&self, sent: &SentView<'_>) -> bool {
-        self.has_scoped_id(sent) || self.find_plain_duplicate(sent).is_some()
+    pub(super) fn is_duplicate(&self, sent: &SentMessageView<'_>) -> bool {
+        self.has_scoped_id(sent) || self.find_global_id_duplicate(sent).is_some()
     }
 
     /// Whether a slot only waits to be freed: its message was purged and its id is outside the dedup window.
-    pub(super) fn is_forgotten(&self, slot: Slot) -> bool {
-        let message = self.messages.queued_at(At::Now, slot);
+    pub(super) fn is_purged_and_forgotten(&self, slot: Slot) -> bool {
+        let message = self.messages.queued_at(StateVersion::Now, slot);
         message.is_some_and(|message| !message.is_remembered() && self.is_detached(slot))
     }
 
@@ -54,7 +56,7 @@ impl State {
     }
 
     /// The message with this id that was stored while ids were global.
-    fn find_plain(&self, id: MessageId) -> Option<Slot> {
+    fn find_by_global_id(&self, id: MessageId) -> Option<Slot> {
         (self.dedup.plain > 0).then(|| self.dedup.find(&self.messages, Mask::NONE.key(id)))?
     }
 
@@ -71,19 +73,19 @@ impl State {
         let key = self.queues[queue].mask.key(id);
         let letters = self.dead_letters.find(&self.messages, &self.queues, queue, key);
         let letters = letters.filter(|slot| !self.is_detached(*slot));
-        let others = self.find_plain(id).filter(is_here).into_iter().chain(letters);
+        let others = self.find_by_global_id(id).filter(is_here).into_iter().chain(letters);
         own.into_iter().chain(others).min_by_key(|slot| self.messages.place(*slot))
     }
 
     /// The queued message that `body` encodes, if its body is currently stored at `position`.
     pub(crate) fn find_body(&self, position: Position, body: &[u8]) -> Option<Slot> {
         let MessageView { id, to, .. } = MessageView::parse(body).ok()?;
-        let queue = self.queues.find_any(core::str::from_utf8(to).ok()?);
+        let queue = self.queues.find_including_deleted(core::str::from_utf8(to).ok()?);
         let stored_at =
             |slot| self.messages.moved_to(slot).unwrap_or_else(|| self.messages.position(slot));
         let own = queue.and_then(|queue| self.find_sent_to(queue, id));
         own.into_iter()
-            .chain(self.find_plain(id))
+            .chain(self.find_by_global_id(id))
             .find(|slot| self.queued(*slot).is_some() && stored_at(*slot) == position)
     }
 }

@@ -11,7 +11,7 @@ use crate::queue::state::State;
 use crate::queue::state::calls::Deletions;
 use crate::queue::state::meta::QueueMeta;
 use crate::queue::state::quotas::Quotas;
-use crate::queue::store::key::PerQueue;
+use crate::queue::store::key::PerQueueIdParams;
 use crate::queue::store::message::QueueId;
 use alloc::sync::Arc;
 
@@ -22,11 +22,12 @@ impl State {
     /// Applies the level and settings that the members agreed on in the entry at `index`.
     pub(crate) fn agree(&mut self, index: LogIndex, agreement: &Agreement) {
         let before = self.features;
-        self.features = before.raised_to(agreement.level);
+        self.features = before.after_agreeing_on_level(agreement.level);
         self.dedup.limit(&agreement.settings, self.features);
         self.quotas = Quotas::of(agreement);
         if agreement.level >= LEVEL_SETTINGS && !self.queues.scope().is_per_queue() {
-            self.queues.scope_ids(PerQueue { secret: agreement.id_secret, since: index });
+            self.queues
+                .make_ids_per_queue(PerQueueIdParams { secret: agreement.id_secret, since: index });
             self.dedup.plain = self.messages.used();
         }
         if self.features.calls && !before.calls {
@@ -39,13 +40,14 @@ impl State {
     }
 
     pub(crate) fn find_or_create(&mut self, name: &str) -> QueueId {
-        let queue = self.queues.find_any(name).unwrap_or_else(|| self.queues.add(name));
-        self.revive(queue);
+        let queue =
+            self.queues.find_including_deleted(name).unwrap_or_else(|| self.queues.add(name));
+        self.create_from_tombstone(queue);
         queue
     }
 
     /// Turns a tombstone into a new queue; leaves a queue as it is.
-    pub(super) fn revive(&mut self, queue: QueueId) {
+    pub(super) fn create_from_tombstone(&mut self, queue: QueueId) {
         if self.queues[queue].meta.is_deleted {
             let created = if self.features.operations { self.now } else { Hlc::ZERO };
             self.queues.change_meta(queue, |meta| {
@@ -70,7 +72,7 @@ impl State {
         let queue = self.find_or_create(name);
         let dead_letter = retention.dead_letter.as_deref().map(|name| self.find_or_create(name));
         self.set_limits(queue, retention.clone(), dead_letter);
-        self.revise(queue);
+        self.bump_revision(queue);
         self.link_buffer(queue);
         Ok(Response::Done)
     }
@@ -103,7 +105,7 @@ impl State {
             .for_each(|old| settings.keep_unset_tagged(old, resets));
         self.set_limits(id, retention, dead_letter);
         self.queues.change_meta(id, |meta| meta.settings = Some(Arc::new(settings)));
-        self.revise(id);
+        self.bump_revision(id);
         self.schedule_drop(id);
         if was_paused && available > 0 {
             self.queues.wake(id);
@@ -114,7 +116,7 @@ impl State {
 
     /// After a change of settings: gives the queue a new revision and modification time, and restarts its inactivity
     /// timer.
-    fn revise(&mut self, queue: QueueId) {
+    fn bump_revision(&mut self, queue: QueueId) {
         if self.features.operations {
             let (revision, now) = (self.queues.next_serial(), self.now);
             self.queues.change_meta(queue, |meta| (meta.revision, meta.modified) = (revision, now));
@@ -127,7 +129,7 @@ impl State {
         let buffer = self.queues.find_buffer(queue);
         let count = self.detach(queue, &[]) + buffer.map_or(0, |buffer| self.delete_queue(buffer));
         self.set_limits(queue, Retention::default(), None);
-        self.send_keys.end_all(&mut self.queues, queue);
+        self.send_keys.invalidate_queue_keys(&mut self.queues, queue);
         if self.features.calls {
             self.calls.deletions.note(&self.queues[queue].name, self.index);
         }
@@ -145,12 +147,14 @@ impl State {
             if ENDINGS_PER_ENTRY_MAX.is_reached_by(count) {
                 return;
             }
-            self.messages.work.charge_rationed(1, u64::from(count < ENDINGS_PER_ENTRY_MAX.get()));
+            self.messages.work.charge_with_limit(1, u64::from(count < ENDINGS_PER_ENTRY_MAX.get()));
             let millis = self.queues[queue].meta.unused_millis_max().unwrap_or(0);
             let earliest = self.timeline.ages_from().after_millis(millis);
             if self.timeline.ages_from() != Hlc::ZERO && earliest > self.now {
                 self.queues.change_meta(queue, |meta| meta.ends_at = Some(earliest));
-            } else if self.is_empty(queue) && !(self.features.calls && self.is_needed(queue)) {
+            } else if self.is_empty(queue)
+                && !(self.features.calls && self.must_keep_unused_queue(queue))
+            {
                 self.delete_queue(queue);
             } else {
                 let ends_at = self.now.after_millis(millis.max(RECHECK_MILLIS_MIN));
@@ -161,7 +165,7 @@ impl State {
 
     /// Whether an unused queue must be kept: it is paused, or may get dead letters or redriven messages. If it were
     /// deleted, those would have no destination, or would recreate it without its settings.
-    fn is_needed(&self, id: QueueId) -> bool {
+    fn must_keep_unused_queue(&self, id: QueueId) -> bool {
         let buffer = self.queues.find_buffer(id);
         let by_its_buffer =
             u64::from(buffer.is_some_and(|it| self.queues[it].dead_letter == Some(id)));

@@ -38,8 +38,10 @@ impl State {
         request: &Request<'_>,
     ) -> Result<Response, Refused> {
         let Verb::Send { messages, is_transient } = &request.verb else {
-            return self
-                .execute_other(Position { index: context.index, offset: context.offset }, request);
+            return self.execute_non_send(
+                Position { index: context.index, offset: context.offset },
+                request,
+            );
         };
         self.check_precondition(request)?;
         self.send(context, request.queue, messages, *is_transient)
@@ -47,7 +49,7 @@ impl State {
 
     /// Applies the request at `position`, which is not a send, at most once per idempotency key.
     #[inline(always)]
-    fn execute_other(
+    fn execute_non_send(
         &mut self,
         position: Position,
         request: &Request<'_>,

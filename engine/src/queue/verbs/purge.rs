@@ -7,8 +7,8 @@ use crate::ids::{LogIndex, Position};
 use crate::limits::bounds::{
     ENDINGS_PER_ENTRY_MAX, EXPIRIES_PER_ADVANCE_MAX, FREED_PER_STEP_MAX, KEPT_PER_PURGE_MAX,
 };
-use crate::queue::protocol::views::SentView;
-use crate::queue::state::queue::Purged;
+use crate::queue::protocol::views::SentMessageView;
+use crate::queue::state::queue::PurgedMessages;
 use crate::queue::state::{Pausing, State};
 use crate::queue::store::key::Mask;
 use crate::queue::store::message::{MessageState, QueueId, Slot};
@@ -23,10 +23,10 @@ impl State {
     /// Returns the number of messages, unless the purge is [`Pausing::Paused`].
     pub(super) fn purge(&mut self, queue: QueueId, as_of: Option<LogIndex>) -> u64 {
         let Some(as_of) = as_of else {
-            self.send_keys.end_all(&mut self.queues, queue);
+            self.send_keys.invalidate_queue_keys(&mut self.queues, queue);
             return self.queues.with_buffer(queue).map(|queue| self.detach(queue, &[])).sum();
         };
-        self.send_keys.end_up_to(&mut self.queues, queue, as_of);
+        self.send_keys.invalidate_keys_up_to(&mut self.queues, queue, as_of);
         let end = place_before(as_of.next());
         for queue in self.queues.with_buffer(queue) {
             self.purged_so_far += self.purge_before(queue, end);
@@ -46,7 +46,9 @@ impl State {
         });
         let later = backwards.take_while(|slot| !is_early(slot));
         let mut kept: Vec<Slot> = later.take(KEPT_PER_PURGE_MAX.get() + 1).collect();
-        self.messages.work.charge_rationed(kept.len() as u64, KEPT_PER_PURGE_MAX.get() as u64 + 1);
+        self.messages
+            .work
+            .charge_with_limit(kept.len() as u64, KEPT_PER_PURGE_MAX.get() as u64 + 1);
         if KEPT_PER_PURGE_MAX.is_exceeded_by(kept.len()) {
             return self.remove_before(queue, end);
         }
@@ -93,7 +95,7 @@ impl State {
         detached.has_dead_letters |= queue.has_dead_letters;
         queue.keep_only(messages, kept, garbage);
         queue.purged =
-            Purged { count: queue.purged.count + count, place_last: messages.place(last) };
+            PurgedMessages { count: queue.purged.count + count, place_last: messages.place(last) };
         detached.unremembered += unremembered - queue.unremembered;
         detached.append(messages, first, last);
         self.message_count -= count;
@@ -126,7 +128,7 @@ impl State {
         if self.messages[slot].state() != MessageState::Available {
             self.end_hold(slot);
         }
-        let (message, _) = self.messages.on_gone(slot);
+        let (message, _) = self.messages.mark_removed(slot);
         self.detached.unlink(&mut self.messages, &message);
         self.release_slot(slot, &message);
         self.queues[message.queue].purged.count -= 1;
@@ -136,10 +138,10 @@ impl State {
     /// Before a send: frees any purged message with the same id, if that id is outside the dedup window. Also frees one
     /// more purged message, so that sends do not grow memory while any remain.
     #[cold]
-    pub(super) fn free_for_send(&mut self, sent: &SentView<'_>) {
+    pub(super) fn free_purged_before_send(&mut self, sent: &SentMessageView<'_>) {
         for mask in [self.queues.scope().mask(sent.queue_name()), Mask::NONE] {
             let known = self.dedup.find(&self.messages, mask.key(sent.id()));
-            if let Some(slot) = known.filter(|slot| self.is_forgotten(*slot)) {
+            if let Some(slot) = known.filter(|slot| self.is_purged_and_forgotten(*slot)) {
                 self.free_message(slot);
             }
         }
@@ -149,7 +151,7 @@ impl State {
     /// Frees a bounded number of the purged messages that would affect the entry at `log_time`: those whose expired
     /// leases or delays would use up its expiry budget, and dead letters that would prevent the deletion of an unused
     /// queue. Returns whether none is left.
-    pub(super) fn free_before_advance(&mut self, log_time: Hlc) -> bool {
+    pub(super) fn free_purged_before_advance(&mut self, log_time: Hlc) -> bool {
         if self.detached.is_empty() {
             return true;
         }
@@ -166,7 +168,7 @@ impl State {
         }
         self.messages
             .work
-            .charge_rationed((queued + found.len()) as u64, (expiries + ration) as u64);
+            .charge_with_limit((queued + found.len()) as u64, (expiries + ration) as u64);
         found.iter().for_each(|slot| self.free_message(*slot));
         let may_keep_queue =
             self.detached.has_dead_letters && self.is_due_queue_referenced(log_time);

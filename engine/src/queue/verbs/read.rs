@@ -110,7 +110,8 @@ impl State {
     pub(crate) fn find_leases(&self, name: &str, positions: &[Position]) -> Vec<Option<Lease>> {
         let queue = self.queues.find(name);
         let lease = |position: &Position| {
-            let hold = self.leases.find(*position).filter(|hold| self.is_in(hold.slot, queue))?;
+            let hold =
+                self.leases.find(*position).filter(|hold| self.is_in_queue(hold.slot, queue))?;
             let is_leased = self.messages[hold.slot].state() == MessageState::Leased;
             is_leased.then_some(Lease { token: hold.token, until: hold.until })
         };

@@ -4,12 +4,12 @@ use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use crate::limits::bounds::DELIVERY_BYTES_TARGET;
 use crate::queue::protocol::message::{Delivered, ReceiveMode};
-use crate::queue::protocol::response::{Batch, Notes, Refused};
+use crate::queue::protocol::response::{Batch, BatchMetadata, Refused};
 use crate::queue::state::State;
 use crate::queue::store::expiring::ScopedKey;
 use crate::queue::store::holds::Hold;
 use crate::queue::store::message::{QueueId, Slot};
-use crate::queue::store::slab::At;
+use crate::queue::store::slab::StateVersion;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
@@ -30,7 +30,7 @@ impl State {
             Batch { notes: notes_first_delivery.then(Box::default), ..Batch::default() };
         if let (ReceiveMode::Lease { millis }, Some((call, _))) = (mode, call) {
             if let Some(queue) = queue
-                && let Some(holds) = self.holds_of_receive(call, queue)
+                && let Some(holds) = self.leases_of_earlier_attempt(call, queue)
             {
                 self.queues.touch(queue, self.now);
                 self.deliver_again(&holds, self.now.after_millis(millis), &mut batch);
@@ -109,16 +109,16 @@ impl State {
             attempt: before.saturating_add(message.attempts()),
         };
         if self.features.calls {
-            self.messages.begin_lease(slot);
+            self.messages.save_previous_lease_token(slot);
         }
-        self.messages.set_lapsed(slot, LeaseToken::ZERO);
+        self.messages.set_lapsed_lease(slot, LeaseToken::ZERO);
         self.hold(Hold { position, until, token, slot });
         delivered
     }
 
     /// Delivers the same leased messages to a retried receive, and renews their leases until `until`.
     fn deliver_again(&mut self, holds: &[Hold], until: Hlc, batch: &mut Batch) {
-        self.messages.work.charge_rationed(holds.len() as u64, holds.len() as u64);
+        self.messages.work.charge_with_limit(holds.len() as u64, holds.len() as u64);
         for (at, &Hold { position, token, slot, .. }) in holds.iter().enumerate() {
             if let Some(notes) = &mut batch.notes {
                 notes.is_repeated = true;
@@ -135,7 +135,7 @@ impl State {
     }
 
     #[inline(never)]
-    fn note_delivery(&mut self, slot: Slot, notes: &mut Notes) {
+    fn note_delivery(&mut self, slot: Slot, notes: &mut BatchMetadata) {
         if let Some(source) = self.failed_in(slot) {
             notes
                 .sources
@@ -151,7 +151,7 @@ impl State {
 
     /// The other queue in which a message last failed. For a dead letter from before level 8, the one it was sent to.
     fn failed_in(&self, slot: Slot) -> Option<QueueId> {
-        let letter = self.messages.dead_letter_at(At::Now, slot)?;
+        let letter = self.messages.dead_letter_at(StateVersion::Now, slot)?;
         let source = letter.source().or(letter.sent_to().filter(|_| letter.deliveries > 0));
         source.filter(|source| *source != self.messages[slot].queue)
     }

@@ -9,7 +9,7 @@ use crate::queue::protocol::outcome::{Redrive, RedriveState, Refusal, Skipped};
 use crate::queue::state::State;
 use crate::queue::state::queue::Queue;
 use crate::queue::store::message::{DeadLetter, QueueId, Slot};
-use crate::queue::store::slab::At;
+use crate::queue::store::slab::StateVersion;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -23,8 +23,9 @@ impl State {
         if self.queues[queue].meta.redrive_at.is_some() {
             return Err(Refusal::RedriveRunning);
         }
-        if to.as_ref().is_some_and(|to| self.destination(queue, self.queues.find_any(to)).is_none())
-        {
+        if to.as_ref().is_some_and(|to| {
+            self.valid_destination(queue, self.queues.find_including_deleted(to)).is_none()
+        }) {
             return Err(Refusal::NoDestination);
         }
         let (id, started) = (self.queues.next_serial(), self.now);
@@ -47,7 +48,7 @@ impl State {
         let running = self.queues[queue].meta.running_redrive();
         let running = running.filter(|running| running.id == id).ok_or(Refusal::NoRedrive)?;
         let redrive = Redrive { state: RedriveState::Cancelled, ..running.clone() };
-        self.note_redrive(queue, redrive.clone(), None);
+        self.store_redrive_progress(queue, redrive.clone(), None);
         Ok(redrive)
     }
 
@@ -56,7 +57,7 @@ impl State {
         let Some(queue) = self.queues.redrive_due(self.now) else { return };
         let mut redrive = self.queues[queue].meta.redrives[0].clone();
         let mut budget = redrive.per_second.unwrap_or(u32::MAX).min(MOVES_PER_ENTRY_MAX.get());
-        let named = redrive.to.as_deref().map(|to| self.queues.find_any(to));
+        let named = redrive.to.as_deref().map(|to| self.queues.find_including_deleted(to));
         let skipped = self.queues[queue].history.skipped.first();
         let mut skipped = skipped.filter(|it| it.redrive == redrive.id).map_or(0, |it| it.count);
         let mut upcoming = self.next_to_redrive(queue, budget as usize + 1).into_iter();
@@ -71,13 +72,14 @@ impl State {
             }
             budget -= 1;
             let sent_to = self.sent_to(slot);
-            let failed_in = self.messages.dead_letter_at(At::Now, slot).and_then(|it| it.source());
+            let failed_in =
+                self.messages.dead_letter_at(StateVersion::Now, slot).and_then(|it| it.source());
             let source = failed_in.or(sent_to);
-            if let Some(to) = self.destination(queue, named.unwrap_or(source)) {
-                self.move_undelivered(slot, to, sent_to);
+            if let Some(to) = self.valid_destination(queue, named.unwrap_or(source)) {
+                self.move_and_reset_deliveries(slot, to, sent_to);
                 redrive.moved += 1;
             } else if self.features.calls && named.is_none() {
-                self.skip(queue, redrive.id, slot, source);
+                self.record_skipped_message(queue, redrive.id, slot, source);
                 skipped += 1;
             } else {
                 break RedriveState::Failed;
@@ -85,27 +87,36 @@ impl State {
         };
         let next_at = self.now.after_millis(redrive.per_second.map_or(0, |_| 1_000));
         let next_at = (redrive.state == RedriveState::Running).then_some(next_at);
-        self.note_redrive(queue, redrive, next_at);
+        self.store_redrive_progress(queue, redrive, next_at);
     }
 
     /// Returns `to` if it is a valid redrive destination: an existing queue other than `from`, and not a reorder
     /// buffer.
-    fn destination(&self, from: QueueId, to: Option<QueueId>) -> Option<QueueId> {
+    fn valid_destination(&self, from: QueueId, to: Option<QueueId>) -> Option<QueueId> {
         let queue = &self.queues[to?];
         to.filter(|to| *to != from && !queue.meta.is_deleted && !queue.is_reorder_buffer())
     }
 
     /// Moves an available message, which then counts as never delivered.
-    fn move_undelivered(&mut self, slot: Slot, to: QueueId, sent_to: Option<QueueId>) {
+    fn move_and_reset_deliveries(&mut self, slot: Slot, to: QueueId, sent_to: Option<QueueId>) {
         self.hide(slot);
         self.messages.change_extras(slot, |extras| extras.first_delivered = Hlc::ZERO);
-        let source = self.messages.dead_letter_at(At::Now, slot).and_then(|letter| letter.source());
+        let source = self
+            .messages
+            .dead_letter_at(StateVersion::Now, slot)
+            .and_then(|letter| letter.source());
         let letter = DeadLetter::new(self.place_next, 0, self.now, sent_to).failed_in(source);
         self.move_hidden(slot, to, letter);
     }
 
     /// Records that a redrive skips a message, because its `source` queue was deleted or it has none.
-    fn skip(&mut self, queue: QueueId, redrive: u64, slot: Slot, source: Option<QueueId>) {
+    fn record_skipped_message(
+        &mut self,
+        queue: QueueId,
+        redrive: u64,
+        slot: Slot,
+        source: Option<QueueId>,
+    ) {
         let source = source.map(|source| &self.queues[source]);
         let gone = source.filter(|it| it.meta.is_deleted).map(|it| it.name.clone());
         let history = &mut self.queues[queue].history;
@@ -127,7 +138,7 @@ impl State {
         found
     }
 
-    fn note_redrive(&mut self, queue: QueueId, redrive: Redrive, next_at: Option<Hlc>) {
+    fn store_redrive_progress(&mut self, queue: QueueId, redrive: Redrive, next_at: Option<Hlc>) {
         self.queues
             .change_meta(queue, |meta| (meta.redrives[0], meta.redrive_at) = (redrive, next_at));
     }

@@ -11,7 +11,7 @@
 use crate::hlc::Hlc;
 use crate::queue::compat::reorder::{queue_of_buffer, window_millis};
 use crate::queue::features::Reordering;
-use crate::queue::protocol::views::SentView;
+use crate::queue::protocol::views::SentMessageView;
 use crate::queue::state::State;
 use crate::queue::store::message::{QueueId, Slot};
 use alloc::vec::Vec;
@@ -41,7 +41,7 @@ impl State {
             }
             // Only the queue in the buffer's name counts, so a restored snapshot yields the same links.
             Reordering::Always => {
-                let queue = self.queues.find_any(name);
+                let queue = self.queues.find_including_deleted(name);
                 (queue, buffer.dead_letter == queue)
             }
         };
@@ -60,7 +60,12 @@ impl State {
 
     /// Delays a message that was just sent until its window ends.
     #[cold]
-    pub(super) fn append_to_buffer(&mut self, buffer: QueueId, slot: Slot, sent: &SentView<'_>) {
+    pub(super) fn append_to_buffer(
+        &mut self,
+        buffer: QueueId,
+        slot: Slot,
+        sent: &SentMessageView<'_>,
+    ) {
         let window = window_millis(self.queues[buffer].retention()).unwrap_or(0);
         let earliest = Hlc::from_millis(self.now.millis().saturating_sub(window));
         let sent_at = sent.sent_at.after_millis(self.timeline.ahead_millis());
@@ -94,13 +99,13 @@ mod tests {
     const WINDOW: u64 = 100;
 
     /// A test machine with a queue `q` that is ordered by send time. Each command is its own log entry.
-    struct Ordered {
+    struct OrderedQueueFixture {
         machine: Queues,
         context: CommandContext,
         level: u16,
     }
 
-    impl Ordered {
+    impl OrderedQueueFixture {
         fn new() -> Self {
             Self::at_level(LEVEL_LASTING_ROOMS)
         }
@@ -116,7 +121,7 @@ mod tests {
             ordered
         }
 
-        fn go_to(&mut self, millis: u64) {
+        fn advance_to(&mut self, millis: u64) {
             self.context.index = self.context.index.next();
             self.context.log_time = Hlc::from_millis(millis).max(self.context.log_time.next());
             self.machine.advance(self.context.index, self.context.log_time);
@@ -124,14 +129,14 @@ mod tests {
         }
 
         fn apply(&mut self, command: &Command) -> Reply {
-            self.go_to(0);
+            self.advance_to(0);
             let reply = self.machine.apply(self.context, &encoded(command));
             self.machine.check_invariants();
             reply
         }
 
         fn send(&mut self, id: u64, at: u64, sent_at: u64) -> (Position, bool) {
-            self.go_to(at);
+            self.advance_to(at);
             let message = Message { sent_at: Hlc::from_millis(sent_at), ..message(id) };
             match self.apply(&Command::Send { messages: vec![message] }) {
                 Reply::SentOne(sent) => (sent.receipt.position, sent.duplicate),
@@ -169,31 +174,31 @@ mod tests {
 
     #[test]
     fn messages_come_in_the_order_in_which_they_were_sent_and_no_later_than_the_window() {
-        let mut queue = Ordered::new();
+        let mut queue = OrderedQueueFixture::new();
         let (late, _) = queue.send(1, 2_050, 2_040);
         let (early, _) = queue.send(2, 2_060, 2_010);
         let (fast_clock, _) = queue.send(3, 2_070, 9_999_999);
         let (slow_clock, _) = queue.send(4, 2_080, 5);
         let mut queue = queue.restored();
-        queue.go_to(2_081);
+        queue.advance_to(2_081);
         assert_eq!(queue.take_all(), [slow_clock], "it could not be held longer");
-        queue.go_to(2_109);
+        queue.advance_to(2_109);
         assert_eq!(queue.take_all(), []);
-        queue.go_to(2_110);
+        queue.advance_to(2_110);
         assert_eq!(queue.take_all(), [early]);
-        queue.go_to(2_300);
+        queue.advance_to(2_300);
         assert_eq!(queue.take_all(), [late, fast_clock]);
     }
 
     #[test]
     fn a_message_that_waits_for_its_turn_is_there_for_whoever_names_it() {
-        let mut queue = Ordered::new();
+        let mut queue = OrderedQueueFixture::new();
         let first = queue.send(1, 2_000, 2_000);
         assert_eq!(queue.send(1, 2_001, 2_001), (first.0, true));
         let id = MessageId(1_u128.to_le_bytes());
         let found = queue.machine.query(&Query::Get { queue: "q".into(), id }.encode());
         assert!(matches!(found, Reply::Got(Some(_))), "{found:?}");
-        let list = |queue: &Ordered, after| match queue
+        let list = |queue: &OrderedQueueFixture, after| match queue
             .machine
             .query(&Query::List { after, max: 9 }.encode())
         {
@@ -212,12 +217,12 @@ mod tests {
 
     #[test]
     fn without_a_window_those_that_wait_still_come_and_others_come_at_once() {
-        let mut queue = Ordered::new();
+        let mut queue = OrderedQueueFixture::new();
         let (waits, _) = queue.send(1, 2_000, 2_000);
         queue.apply(&order_by_sent_at("q", None));
         let (at_once, _) = queue.send(2, 2_010, 2_010);
         assert_eq!(queue.take_all(), [at_once]);
-        queue.go_to(2_100);
+        queue.advance_to(2_100);
         assert_eq!(queue.take_all(), [waits]);
     }
 
@@ -225,18 +230,18 @@ mod tests {
     #[test]
     fn a_purge_reaches_the_reorder_buffer_of_a_queue_that_is_back_in_log_order() {
         for (level, purged) in [(LEVEL_LASTING_ROOMS - 1, 0), (LEVEL_LASTING_ROOMS, 1)] {
-            let mut queue = Ordered::at_level(level);
+            let mut queue = OrderedQueueFixture::at_level(level);
             queue.send(1, 2_000, 2_000);
             queue.apply(&order_by_sent_at("q", None));
             assert_eq!(queue.apply(&Command::Purge { queue: "q".into() }), Reply::Purged(purged));
-            queue.go_to(2_100);
+            queue.advance_to(2_100);
             assert_eq!(queue.take_all().len() as u64, 1 - purged);
         }
     }
 
     #[test]
     fn a_buffer_that_is_pointed_at_another_queue_acts_the_same_after_a_restore() {
-        let mut queue = Ordered::new();
+        let mut queue = OrderedQueueFixture::new();
         let Command::Configure { retention, .. } = order_by_sent_at("other", Some(WINDOW)) else {
             unreachable!()
         };
@@ -252,7 +257,7 @@ mod tests {
         fn whatever_was_sent_comes_once_and_in_order(
             sent in prop::collection::vec((0_u64..40, 0_u64..150), 1..60),
         ) {
-            let mut queue = Ordered::new();
+            let mut queue = OrderedQueueFixture::new();
             let (mut now, mut expected) = (2_000, Vec::new());
             for (id, (after, ago)) in (1..).zip(sent) {
                 now += after;
@@ -263,7 +268,7 @@ mod tests {
                 }
             }
             expected.sort_unstable();
-            queue.go_to(now + 2 * WINDOW);
+            queue.advance_to(now + 2 * WINDOW);
             let expected: Vec<Position> = expected.into_iter().map(|(_, position)| position).collect();
             prop_assert_eq!(queue.take_all(), expected);
         }

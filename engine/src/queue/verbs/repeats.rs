@@ -65,7 +65,7 @@ impl State {
             }
         };
         let end = (self.now.after_millis(self.dedup.window_millis()), position);
-        self.calls.done.displace(key, self.retry_time());
+        self.calls.done.evict_for_insert(key, self.retry_time());
         self.calls.done.insert(CallRecord { key, end, result });
     }
 
@@ -75,17 +75,21 @@ impl State {
             let end = (self.now.after_millis(limits::RECEIVE_REPEAT_MILLIS), position);
             let positions = batch.deliveries.iter().map(|it| it.position).collect();
             let record = ReceiveRecord { key, end, token: batch.token, positions };
-            self.calls.receives.displace(key, self.now);
+            self.calls.receives.evict_for_insert(key, self.now);
             self.calls.receives.insert(record);
         }
     }
 
     /// The leases of an earlier attempt of this receive, if all are still valid and the queue is not paused.
-    pub(super) fn holds_of_receive(&self, key: ScopedKey, queue: QueueId) -> Option<Vec<Hold>> {
+    pub(super) fn leases_of_earlier_attempt(
+        &self,
+        key: ScopedKey,
+        queue: QueueId,
+    ) -> Option<Vec<Hold>> {
         let record = self.calls.receives.find(key, self.now)?;
         let is_paused = self.queues[queue].meta.is_paused();
         let is_held = |hold: &Hold| {
-            let is_here = self.is_in(hold.slot, Some(queue));
+            let is_here = self.is_in_queue(hold.slot, Some(queue));
             hold.token == record.token && hold.until > self.now && is_here && !is_paused
         };
         record.positions.iter().map(|it| self.leases.find(*it).copied().filter(is_held)).collect()

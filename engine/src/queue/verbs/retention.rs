@@ -10,7 +10,7 @@ use crate::hlc::Hlc;
 use crate::limits::bounds::{CORRECTED_PER_STEP_MAX, DROPS_PER_ENTRY_MAX};
 use crate::queue::protocol::settings::Retention;
 use crate::queue::state::State;
-use crate::queue::state::drops::Due;
+use crate::queue::state::drops::DropDeadline;
 use crate::queue::store::message::{QueueId, Slot};
 use alloc::vec::Vec;
 
@@ -23,15 +23,15 @@ impl State {
         dead_letter: Option<QueueId>,
     ) {
         self.queues.set_retention(queue, retention, dead_letter);
-        self.register(queue, self.due(queue));
+        self.set_drop_deadline(queue, self.next_drop_deadline(queue));
     }
 
-    fn register(&mut self, queue: QueueId, due: Option<Due>) {
+    fn set_drop_deadline(&mut self, queue: QueueId, due: Option<DropDeadline>) {
         self.drops.reschedule(queue, &mut self.queues[queue].due, due);
     }
 
     /// When a queue's retention limits next require it to drop a message.
-    fn due(&self, queue: QueueId) -> Option<Due> {
+    fn next_drop_deadline(&self, queue: QueueId) -> Option<DropDeadline> {
         let queue = &self.queues[queue];
         let first = queue.first_available()?;
         if queue.is_over_limit() {
@@ -63,22 +63,22 @@ impl State {
     #[inline]
     pub(crate) fn schedule_drop(&mut self, queue: QueueId) {
         if self.queues[queue].drops_excess() {
-            self.schedule_drop_of(queue);
+            self.bring_drop_deadline_forward(queue);
         }
     }
 
-    fn schedule_drop_of(&mut self, queue: QueueId) {
-        let due = self.due(queue);
+    fn bring_drop_deadline_forward(&mut self, queue: QueueId) {
+        let due = self.next_drop_deadline(queue);
         let known = self.queues[queue].due;
         if due.is_some_and(|due| known.is_none_or(|known| due < known)) {
-            self.register(queue, due);
+            self.set_drop_deadline(queue, due);
         }
     }
 
     /// Recomputes a bounded number of the outdated drop times that an entry at `now` would find due. Returns whether
     /// none is left.
     #[inline]
-    pub(super) fn correct_stale(&mut self, now: Hlc) -> bool {
+    pub(super) fn refresh_stale_drop_deadlines(&mut self, now: Hlc) -> bool {
         self.drops.next_deadline().is_none_or(|at| at > now) || self.recompute_due_times(now)
     }
 
@@ -86,7 +86,7 @@ impl State {
         let (mut exact, mut stale) = (0, Vec::new());
         let is_due = |at| at <= now && !self.timeline.holds_back(at);
         for (known, queue) in self.drops.iter().take_while(|(known, _)| is_due(known.0)) {
-            match self.due(queue) == Some(known) {
+            match self.next_drop_deadline(queue) == Some(known) {
                 true => exact += 1,
                 false => stale.push(queue),
             }
@@ -95,8 +95,10 @@ impl State {
             }
         }
         let ration = u64::from(DROPS_PER_ENTRY_MAX.get()) + CORRECTED_PER_STEP_MAX.get() as u64;
-        self.messages.work.charge_rationed(u64::from(exact) + stale.len() as u64, ration);
-        stale.iter().for_each(|queue| self.register(*queue, self.due(*queue)));
+        self.messages.work.charge_with_limit(u64::from(exact) + stale.len() as u64, ration);
+        stale
+            .iter()
+            .for_each(|queue| self.set_drop_deadline(*queue, self.next_drop_deadline(*queue)));
         !CORRECTED_PER_STEP_MAX.is_reached_by(stale.len())
     }
 
@@ -118,7 +120,7 @@ impl State {
             && !self.timeline.holds_back(known.0)
         {
             self.messages.work.charge(1);
-            let due = self.due(queue);
+            let due = self.next_drop_deadline(queue);
             assert!(due.is_none_or(|due| due >= known), "nothing is due unnoticed");
             if due == Some(known) {
                 self.drops.budget -= 1;
@@ -127,14 +129,14 @@ impl State {
                 self.remove(slot);
                 self.messages.work.allow(1);
             }
-            self.register(queue, self.due(queue));
+            self.set_drop_deadline(queue, self.next_drop_deadline(queue));
         }
     }
 
     /// Checks that every queue is scheduled no later than its next drop.
     pub(crate) fn check_drops(&self) {
         for (id, queue) in self.queues.iter() {
-            let is_noticed = match (self.due(id), queue.due) {
+            let is_noticed = match (self.next_drop_deadline(id), queue.due) {
                 (Some(due), Some(known)) => known <= due,
                 (Some(_), None) => false,
                 (None, Some(_) | None) => true,

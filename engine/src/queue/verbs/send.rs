@@ -5,9 +5,9 @@ use crate::limits::PREFETCH_MAX;
 use crate::queue::protocol::message::{Receipt, Sent};
 use crate::queue::protocol::operation::SendOptions;
 use crate::queue::protocol::outcome::{Accepted, Refusal};
-use crate::queue::protocol::request::{MessageWithOptions, Outgoing};
+use crate::queue::protocol::request::{MessageWithOptions, SendMessages};
 use crate::queue::protocol::response::{Refused, Response};
-use crate::queue::protocol::views::{PackedMessages, SentView};
+use crate::queue::protocol::views::{PackedMessages, SentMessageView};
 use crate::queue::state::State;
 use crate::queue::store::key::Mask;
 use crate::queue::store::message::{QueueId, Slot};
@@ -23,7 +23,7 @@ impl State {
         &mut self,
         context: CommandContext,
         name: &str,
-        messages: &Outgoing<'_>,
+        messages: &SendMessages<'_>,
         is_transient: bool,
     ) -> Result<Response, Refused> {
         let is_grouped =
@@ -34,15 +34,17 @@ impl State {
         self.admit_send(messages, is_transient)?;
         Ok(match messages {
             // Fast path: a send of one message is parsed only once.
-            Outgoing::Plain(all) if all.count == 1 => {
+            SendMessages::Plain(all) if all.count == 1 => {
                 let sent = all.first().expect("there is one");
                 Response::SentOne(Accepted {
                     id: sent.id(),
                     sent: self.store(context, sent, None, is_transient),
                 })
             }
-            Outgoing::Plain(all) => Response::Sent(self.store_plain(context, all, is_transient)),
-            Outgoing::WithOptions(all) => {
+            SendMessages::Plain(all) => {
+                Response::Sent(self.store_plain(context, all, is_transient))
+            }
+            SendMessages::WithOptions(all) => {
                 Response::Sent(self.store_with_options(context, name, all))
             }
         })
@@ -74,7 +76,7 @@ impl State {
         name: &str,
         all: &[MessageWithOptions<'_>],
     ) -> Vec<Accepted> {
-        let queue = self.queue_of_send(name.as_bytes());
+        let queue = self.find_or_create_send_queue(name.as_bytes());
         let mut accepted = Vec::with_capacity(all.len());
         for some in all.chunks(PREFETCH_MAX) {
             self.prefetch_sends(some.iter().map(|sending| (sending.sent.id(), sending.sent.to)));
@@ -115,19 +117,20 @@ impl State {
     fn store(
         &mut self,
         context: CommandContext,
-        sent: SentView<'_>,
+        sent: SentMessageView<'_>,
         options: Option<&SendOptions>,
         is_transient: bool,
     ) -> Sent {
         self.messages.work.allow(1);
         if !self.is_tidy() {
-            self.free_for_send(&sent);
+            self.free_purged_before_send(&sent);
         }
-        if let Some(known) = self.find_plain_duplicate(&sent) {
+        if let Some(known) = self.find_global_id_duplicate(&sent) {
             return Sent { receipt: self.messages.receipt(known), duplicate: true };
         }
         // While ids are global, a duplicate send must not create its queue.
-        let queue = self.queues.scope().is_per_queue().then(|| self.queue_of_send(sent.to));
+        let queue =
+            self.queues.scope().is_per_queue().then(|| self.find_or_create_send_queue(sent.to));
         let key = queue.map_or(Mask::NONE, |queue| self.queues[queue].mask).key(sent.id());
         let vacant = match self.dedup.entry(&self.messages, key) {
             Entry::Vacant(vacant) => vacant,
@@ -139,7 +142,7 @@ impl State {
         let offset = context.offset.checked_add(sent.offset).expect(fits);
         let slot = self.messages.insert(context, offset, sent.len, key);
         vacant.insert(slot);
-        let queue = queue.unwrap_or_else(|| self.queue_of_send(sent.to));
+        let queue = queue.unwrap_or_else(|| self.find_or_create_send_queue(sent.to));
         self.message_count += 1;
         self.enqueue(queue, slot, &sent, options);
         if is_transient {
@@ -162,7 +165,7 @@ impl State {
         &mut self,
         queue: QueueId,
         slot: Slot,
-        sent: &SentView<'_>,
+        sent: &SentMessageView<'_>,
         options: Option<&SendOptions>,
     ) {
         self.queues.touch(queue, self.now);
@@ -182,12 +185,12 @@ impl State {
 
     /// Finds or creates the queue of a send; `name` is UTF-8.
     #[inline]
-    fn queue_of_send(&mut self, name: &[u8]) -> QueueId {
+    fn find_or_create_send_queue(&mut self, name: &[u8]) -> QueueId {
         // Consecutive sends usually go to the same queue.
-        self.queues.find_last(name).unwrap_or_else(|| {
+        self.queues.find_cached_queue(name).unwrap_or_else(|| {
             let queue =
                 self.find_or_create(core::str::from_utf8(name).expect("parsing checked UTF-8"));
-            self.queues.set_last(queue);
+            self.queues.cache_last_send_queue(queue);
             queue
         })
     }
@@ -199,8 +202,9 @@ impl State {
         let (mut name, mut mask) = (&[][..], Mask::NONE);
         for (id, to) in sends.take(PREFETCH_MAX) {
             if to != name {
-                let queue =
-                    core::str::from_utf8(to).ok().and_then(|name| self.queues.find_any(name));
+                let queue = core::str::from_utf8(to)
+                    .ok()
+                    .and_then(|name| self.queues.find_including_deleted(name));
                 (name, mask) = (to, queue.map_or(Mask::NONE, |queue| self.queues[queue].mask));
             }
             hashes[count] = mask.key(id).hash();

@@ -57,14 +57,14 @@ impl State {
         counts_late: bool,
     ) -> Vec<Settled> {
         let count = all().len() as u64;
-        self.messages.work.charge_rationed(count, count);
+        self.messages.work.charge_with_limit(count, count);
         if count > 1 {
             self.leases.prefetch(all().map(|(lease, _)| lease.position));
         }
         let mut results = Vec::with_capacity(count as usize);
         for (lease, settlement) in all() {
             let hold = match counts_late {
-                true => self.end_lease_late(queue, lease, settlement),
+                true => self.end_current_or_lapsed_lease(queue, lease, settlement),
                 false => self.end_lease(queue, lease).ok_or(Settled::Expired),
             };
             results.push(match hold {
@@ -106,7 +106,7 @@ impl State {
     /// Like [`end_lease`](Self::end_lease), but also accepts an ended or earlier lease where this kind of settlement
     /// allows it.
     #[inline(never)]
-    fn end_lease_late(
+    fn end_current_or_lapsed_lease(
         &mut self,
         queue: Option<QueueId>,
         mut lease: LeaseRef,
@@ -144,8 +144,8 @@ impl State {
         position: Position,
     ) -> Result<(Slot, LeaseToken), Settled> {
         let hold = self.leases.find(position);
-        let slot = hold.map(|hold| hold.slot).or_else(|| self.messages.find_lapsed(position));
-        let slot = slot.filter(|slot| self.is_in(*slot, queue)).ok_or(Settled::Gone)?;
+        let slot = hold.map(|hold| hold.slot).or_else(|| self.messages.find_lapsed_lease(position));
+        let slot = slot.filter(|slot| self.is_in_queue(*slot, queue)).ok_or(Settled::Gone)?;
         // An expired lease may still have its record, if more leases expired at once than one log entry processes.
         let held = hold.map_or(LeaseToken::ZERO, |hold| hold.token);
         Ok((slot, held.max(self.messages.extras(slot).lapsed)))
@@ -157,7 +157,7 @@ impl State {
         self.messages[slot].set_attempts(attempts - 1);
         let is_undelivered = self.messages.deliveries(slot) == 0;
         let previous = self.messages.extras(slot).previous;
-        self.messages.set_lapsed(slot, previous);
+        self.messages.set_lapsed_lease(slot, previous);
         self.messages.change_extras(slot, |extras| {
             // It is unknown whether the previous lease's receive was repeated, so assume that it was.
             (extras.previous, extras.is_seen) = (LeaseToken::ZERO, previous != LeaseToken::ZERO);
@@ -169,7 +169,7 @@ impl State {
     }
 
     fn release(&mut self, hold: Hold, delay_millis: u64) {
-        self.note_lapsed(hold);
+        self.record_lapsed_lease(hold);
         // A delay postpones the next delivery, so it does not apply after the last.
         if delay_millis == 0 || self.has_no_delivery_left(hold.slot) {
             return self.end_delivery(hold.slot);
@@ -184,7 +184,7 @@ impl State {
     /// Ends a lease or delay whose time is over. If a forward jump of log time ended the lease, the message is not
     /// dropped even if it has no deliveries left.
     pub(super) fn expire(&mut self, hold: Hold) {
-        self.note_lapsed(hold);
+        self.record_lapsed_lease(hold);
         let is_leapt = self.timeline.leap().is_some_and(|leap| hold.until <= leap.to);
         let queue = &self.queues[self.messages[hold.slot].queue];
         if is_leapt && hold.token != LeaseToken::ZERO && queue.dead_letter.is_none() {
@@ -196,9 +196,9 @@ impl State {
 
     /// Records the token of a lease that ended unacknowledged, so that it can still be settled. Does nothing for a
     /// delay.
-    fn note_lapsed(&mut self, hold: Hold) {
+    fn record_lapsed_lease(&mut self, hold: Hold) {
         if self.features.operations && hold.token != LeaseToken::ZERO {
-            self.messages.set_lapsed(hold.slot, hold.token);
+            self.messages.set_lapsed_lease(hold.slot, hold.token);
         }
     }
 
@@ -238,7 +238,7 @@ impl State {
             )
             .failed_in(self.features.calls.then_some(from))
         };
-        self.revive(to);
+        self.create_from_tombstone(to);
         self.move_hidden(slot, to, letter);
     }
 
@@ -249,7 +249,7 @@ impl State {
         ids: impl Iterator<Item = MessageId>,
     ) -> Vec<bool> {
         let remove = |id| {
-            self.messages.work.charge_rationed(1, 1);
+            self.messages.work.charge_with_limit(1, 1);
             queue
                 .and_then(|queue| self.find_by_id(queue, id))
                 .map(|slot| self.remove(slot))

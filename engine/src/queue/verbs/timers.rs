@@ -25,7 +25,7 @@ impl State {
     /// Does a bounded part of the cleanup that would otherwise make applying the entry at `log_time` slow. Returns
     /// whether none is left.
     pub(crate) fn prepare_advance(&mut self, log_time: Hlc) -> bool {
-        self.free_before_advance(log_time) && self.correct_stale(log_time)
+        self.free_purged_before_advance(log_time) && self.refresh_stale_drop_deadlines(log_time)
     }
 
     /// Advances log time to the entry at `index`, and processes everything that is due by then.
@@ -33,7 +33,7 @@ impl State {
         (self.index, self.now) = (index, log_time);
         self.place_next = place_before(index);
         if !self.is_tidy() {
-            while !self.free_before_advance(log_time) {}
+            while !self.free_purged_before_advance(log_time) {}
             // Free a few purged messages here too, for callers that never call `tidy`.
             self.free_detached(FREED_PER_STEP_MAX.get().div_ceil(16));
         }
@@ -54,7 +54,7 @@ impl State {
         self.finish_step();
         self.calls.done.forget_ended(self.retry_time(), &self.messages.work, drop);
         self.calls.receives.forget_ended(log_time, &self.messages.work, drop);
-        let budget = self.dedup.forget_budget(self.retry_time(), self.gone());
+        let budget = self.dedup.forget_budget(self.retry_time(), self.remembered_removed_count());
         if budget > 0 {
             self.forget_ids(self.retry_time(), budget);
         }
@@ -63,11 +63,11 @@ impl State {
     /// Forgets up to `budget` expired or excess ids.
     fn forget_ids(&mut self, log_time: Hlc, budget: u64) {
         for _ in 0..budget {
-            let gone = self.gone();
-            let Some(slot) = self.dedup.forget_next(&mut self.messages, log_time, gone) else {
+            let gone = self.remembered_removed_count();
+            let Some(slot) = self.dedup.expire_oldest_id(&mut self.messages, log_time, gone) else {
                 return;
             };
-            self.messages.work.charge_rationed(1, 1);
+            self.messages.work.charge_with_limit(1, 1);
             if self.messages.state(slot) == MessageState::Gone {
                 self.dedup.remove(&mut self.messages, slot, self.queues.scope());
             } else if self.is_detached(slot) {
@@ -111,19 +111,22 @@ impl State {
             self.queues
                 .iter_from(start)
                 .take(count)
-                .any(|(_, queue)| self.has_aged_before(queue, leap.to)),
+                .any(|(_, queue)| self.has_expiry_started_before(queue, leap.to)),
         )
     }
 
     /// Counts the queues whose age limit or inactivity timer is running, and would be suspended after a leap of log
     /// time. Scans all queues, so it is too slow for a running node.
     pub(crate) fn expiring_count(&self) -> usize {
-        self.queues.iter().filter(|(_, queue)| self.has_aged_before(queue, Hlc(u64::MAX))).count()
+        self.queues
+            .iter()
+            .filter(|(_, queue)| self.has_expiry_started_before(queue, Hlc(u64::MAX)))
+            .count()
     }
 
     /// Whether the queue has an age limit and a message that arrived before `stamp`, or an inactivity timer that
     /// started before `stamp`.
-    fn has_aged_before(&self, queue: &Queue, stamp: Hlc) -> bool {
+    fn has_expiry_started_before(&self, queue: &Queue, stamp: Hlc) -> bool {
         let first = queue.first().filter(|_| queue.retention().max_age_millis.is_some());
         let unused = queue.meta.ends_at.zip(queue.meta.unused_millis_max());
         first.is_some_and(|first| self.messages.arrival(first) < stamp)

@@ -15,7 +15,7 @@ impl State {
     pub(super) fn append(&mut self, queue: QueueId, slot: Slot, len: u32) {
         self.queues[queue].push(&mut self.messages, slot, queue, len);
         self.update_group(queue, slot);
-        self.announce(queue);
+        self.on_message_available(queue);
     }
 
     /// Appends a message that was just sent, and is not available before `until`.
@@ -66,7 +66,7 @@ impl State {
         if self.messages[slot].state() == MessageState::Delayed {
             self.restart_age(slot, self.now);
         }
-        self.messages.set_lapsed(slot, LeaseToken::ZERO);
+        self.messages.set_lapsed_lease(slot, LeaseToken::ZERO);
         self.set_state(slot, MessageState::Leased);
     }
 
@@ -74,12 +74,12 @@ impl State {
     pub(super) fn make_available(&mut self, slot: Slot) {
         let queue = self.messages[slot].queue;
         if self.features.calls {
-            self.age_after_hold(slot);
+            self.restart_ages_after_hold(slot);
             self.queues[queue].history.returned += 1;
         }
         self.set_state(slot, MessageState::Available);
         self.queues[queue].put_back(&self.messages, slot);
-        self.announce(queue);
+        self.on_message_available(queue);
     }
 
     /// Moves a hidden message to the end of the queue `to`. `letter` must have `place_next` as its queue position.
@@ -98,7 +98,7 @@ impl State {
         self.dead_letters.insert(&self.messages, &mut self.queues, slot);
         self.queues[to].push_dead_letter(&mut self.messages, slot);
         self.update_group(to, slot);
-        self.announce(to);
+        self.on_message_available(to);
     }
 
     /// Removes a message that is in a queue, whatever its state.
@@ -108,11 +108,11 @@ impl State {
     }
 
     /// Removes a message that is already hidden from receives. Returns a copy of its record, and its log position.
-    // Inlined, like `on_gone` and `unlink`: three calls per message make taking 256 messages a sixth slower.
+    // Inlined, like `mark_removed` and `unlink`: three calls per message make taking 256 messages a sixth slower.
     #[inline(always)]
     pub(super) fn remove_hidden(&mut self, slot: Slot) -> (QueuedMessage, Position) {
         self.leave_group(slot);
-        let (message, position) = self.messages.on_gone(slot);
+        let (message, position) = self.messages.mark_removed(slot);
         self.queues[message.queue].unlink(&mut self.messages, slot, &message);
         self.queues.mark_changed(message.queue);
         self.message_count -= 1;
@@ -143,7 +143,7 @@ impl State {
 
     /// For a newly available message: wakes a watcher of the queue, and reschedules its retention drops.
     #[inline]
-    fn announce(&mut self, queue: QueueId) {
+    fn on_message_available(&mut self, queue: QueueId) {
         self.queues.wake(queue);
         self.schedule_drop(queue);
     }

@@ -9,12 +9,12 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 
 /// Queues copied per iteration of the node's loop; this many take a fraction of a millisecond.
-const SLICE: usize = 4_096;
+const QUEUES_PER_TURN: usize = 4_096;
 
 /// One queue's counters. Message counts fit in 32 bits, because the engine's slot numbers do.
 #[derive(Default)]
 pub(super) struct Row {
-    /// The offset of the queue's name in [`Census::names`]. The name of its dead-letter queue follows.
+    /// The offset of the queue's name in [`QueueStatsSample::names`]. The name of its dead-letter queue follows.
     start: usize,
     name_len: u16,
     dead_letter_len: u16,
@@ -46,35 +46,35 @@ impl Row {
 
 /// The counters of all queues, sorted by name.
 #[derive(Default)]
-pub(super) struct Census {
+pub(super) struct QueueStatsSample {
     pub(super) names: String,
     pub(super) rows: Vec<Row>,
 }
 
-impl Census {
+impl QueueStatsSample {
     /// Samples all queues again, reusing the buffers. `None` if the node has stopped.
-    pub(super) async fn retake(mut self, node: &NodeView) -> Option<Self> {
+    pub(super) async fn refresh(mut self, node: &NodeView) -> Option<Self> {
         self.names.clear();
         self.rows.clear();
         loop {
             let (before, after) =
                 (self.rows.len(), self.rows.last().map(|it| self.name(it).to_owned()));
             // Allocate here, so that the node's thread does not have to.
-            self.rows.reserve(SLICE);
-            self.names.reserve(SLICE * 32);
+            self.rows.reserve(QUEUES_PER_TURN);
+            self.names.reserve(QUEUES_PER_TURN * 32);
             let copied = node.inspect(move |_, replica| {
-                let slice = replica.machine().summaries(after.as_deref()).take(SLICE);
-                slice.for_each(|queue| self.copy(&queue, replica.timeline()));
+                let slice = replica.machine().summaries(after.as_deref()).take(QUEUES_PER_TURN);
+                slice.for_each(|queue| self.push_summary(&queue, replica.timeline()));
                 self
             });
             self = copied.await?;
-            if self.rows.len() < before + SLICE {
+            if self.rows.len() < before + QUEUES_PER_TURN {
                 return Some(self);
             }
         }
     }
 
-    fn copy(&mut self, queue: &Summary<'_>, timeline: &Timeline) {
+    fn push_summary(&mut self, queue: &Summary<'_>, timeline: &Timeline) {
         let row = self.push(queue.name, queue.retention.dead_letter.as_deref().unwrap_or_default());
         row.available = queue.available as u32;
         row.leased = queue.leased as u32;

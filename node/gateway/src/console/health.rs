@@ -2,7 +2,7 @@
 //!
 //! The leader and the unreachable nodes come from the view, which needs no network call and records when each changed.
 
-use super::census::Census;
+use super::census::QueueStatsSample;
 use super::state::{Clock, DatedFinding, Node, State, Status};
 use super::timeline::{Since, Timeline, is_unreachable};
 use crate::doctor::{self, Examination, Finding, Urgency};
@@ -20,7 +20,8 @@ impl Findings {
     pub(super) fn update(&mut self, found: Vec<Finding>, now: u64) {
         let (new, before) = (Since { millis: now, is_exact: self.0.is_some() }, self.0.take());
         let dated = found.into_iter().map(|finding| {
-            let known = before.iter().flatten().find(|(it, _)| is_same(it, &finding));
+            let known =
+                before.iter().flatten().find(|(it, _)| is_same_ignoring_numbers(it, &finding));
             (finding, known.map_or(new, |(_, since)| *since))
         });
         self.0 = Some(dated.collect());
@@ -28,19 +29,19 @@ impl Findings {
 }
 
 /// Whether two findings are equal apart from the measurements in their text.
-fn is_same(a: &Finding, b: &Finding) -> bool {
-    fn words(text: &str) -> impl Iterator<Item = (&str, &str)> {
+fn is_same_ignoring_numbers(a: &Finding, b: &Finding) -> bool {
+    fn words_without_numbers(text: &str) -> impl Iterator<Item = (&str, &str)> {
         let pairs = [""].into_iter().chain(text.split(' ')).zip(text.split(' '));
         let is_figure = |word: &str| word.starts_with(|it: char| it.is_ascii_digit());
         pairs.filter(move |(before, word)| {
             *before == "node" || !is_figure(before) && !is_figure(word)
         })
     }
-    a.remedy == b.remedy && words(&a.what).eq(words(&b.what))
+    a.remedy == b.remedy && words_without_numbers(&a.what).eq(words_without_numbers(&b.what))
 }
 
 /// Findings for the queues whose dead-letter queue is not empty.
-pub(super) fn of_queues(census: &Census) -> Vec<Finding> {
+pub(super) fn dead_letter_findings(census: &QueueStatsSample) -> Vec<Finding> {
     let rows = census.rows.iter().filter(|row| row.dead_letters > 0);
     let found = rows.filter_map(|row| {
         let (name, dead_letter) = (census.name(row), census.dead_letter(row)?);
@@ -51,24 +52,24 @@ pub(super) fn of_queues(census: &Census) -> Vec<Finding> {
     found.take(DEAD_LETTER_FINDINGS_MAX).collect()
 }
 
-pub(super) fn of_cluster(examination: &Examination, now_millis: u64) -> Vec<Finding> {
+pub(super) fn cluster_findings(examination: &Examination, now_millis: u64) -> Vec<Finding> {
     let silent = examination.nodes.iter().filter(|it| it.status.is_err());
     silent
-        .map(|it| doctor::silent(it.node, &it.address))
+        .map(|it| doctor::no_answer_finding(it.node, &it.address))
         .chain(examination.of_answers(now_millis))
         .collect()
 }
 
 /// The results of the health checks, which only users with the `observe` right may see.
 #[derive(Default)]
-pub(super) struct Observed {
+pub(super) struct HealthChecks {
     pub(super) examination: Option<Examination>,
     pub(super) of_cluster: Findings,
     pub(super) of_queues: Findings,
 }
 
 /// Builds the console's state, except for the queues; `None` until the node has a view of the cluster.
-pub(super) fn state(timeline: &Timeline, observed: &Observed, now: u64) -> Option<State> {
+pub(super) fn state(timeline: &Timeline, observed: &HealthChecks, now: u64) -> Option<State> {
     let view = timeline.view()?;
     let (findings, since) = (findings(timeline, view, observed), timeline.leader_since());
     let node = |it: &NodeView| Node {
@@ -77,7 +78,7 @@ pub(super) fn state(timeline: &Timeline, observed: &Observed, now: u64) -> Optio
     };
     Some(State {
         now_millis: now,
-        sentence: sentence(&findings, view, observed.examination.is_some()),
+        sentence: summary_sentence(&findings, view, observed.examination.is_some()),
         findings,
         leader: view.leader.map(|leader| leader.0),
         term: view.term.0,
@@ -90,14 +91,14 @@ pub(super) fn state(timeline: &Timeline, observed: &Observed, now: u64) -> Optio
     })
 }
 
-fn findings(timeline: &Timeline, view: &ClusterView, observed: &Observed) -> Vec<DatedFinding> {
+fn findings(timeline: &Timeline, view: &ClusterView, observed: &HealthChecks) -> Vec<DatedFinding> {
     let mut all = Vec::new();
     if view.leader.is_none() {
-        all.push((doctor::leaderless(), timeline.leader_since()));
+        all.push((doctor::no_leader_finding(), timeline.leader_since()));
     }
     for it in view.nodes.iter().filter(|it| is_unreachable(view, it.node)) {
         let since = timeline.since(|view| is_unreachable(view, it.node));
-        all.push((doctor::silent(it.node, &it.address), since));
+        all.push((doctor::no_answer_finding(it.node, &it.address), since));
     }
     for (finding, since) in observed.of_cluster.0.iter().chain(&observed.of_queues.0).flatten() {
         if all.iter().all(|(known, _)| known != finding) {
@@ -115,7 +116,7 @@ fn findings(timeline: &Timeline, view: &ClusterView, observed: &Observed) -> Vec
     dated.collect()
 }
 
-fn sentence(findings: &[DatedFinding], view: &ClusterView, is_examined: bool) -> String {
+fn summary_sentence(findings: &[DatedFinding], view: &ClusterView, is_examined: bool) -> String {
     if let Some(first) = findings.first().filter(|first| first.urgency != Urgency::Later) {
         let mut sentence = first.finding.clone();
         sentence.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);

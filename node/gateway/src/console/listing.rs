@@ -1,7 +1,7 @@
 //! Searches, sorts and pages the sampled queues, and shows each user only the queues that it may describe.
 
-use super::census::{Census, Row};
-use super::rates::{Curve, Rates};
+use super::census::{QueueStatsSample, Row};
+use super::rates::{RateHistory, Rates};
 use super::state::{Figures, QueuePage, SORTS};
 use crate::exchange::Rejection;
 use crate::rest::Parameters;
@@ -55,20 +55,20 @@ impl Query {
         self.rights.as_ref().is_none_or(|rights| rights.allow(right, queue))
     }
 
-    fn sees(&self, queue: &str) -> bool {
+    fn can_see_queue(&self, queue: &str) -> bool {
         self.may_observe() || RIGHTS.iter().any(|(right, _)| self.may(*right, queue))
     }
 }
 
 /// One sample of all queues, and the result pages cached from it.
 pub(super) struct Listing {
-    pub(super) census: Census,
+    pub(super) census: QueueStatsSample,
     sampled_millis: u64,
     pages: Vec<(Query, QueuePage)>,
 }
 
 impl Listing {
-    pub(super) fn new(mut census: Census, sampled_millis: u64) -> Self {
+    pub(super) fn new(mut census: QueueStatsSample, sampled_millis: u64) -> Self {
         census.link_dead_letters();
         Self { census, sampled_millis, pages: Vec::new() }
     }
@@ -85,25 +85,34 @@ impl Listing {
         page
     }
 
-    pub(super) fn one(&self, name: &str, query: &Query, rates: &Rates) -> Option<Figures> {
-        self.census.find(name).filter(|_| query.sees(name)).map(|at| self.figures(at, query, rates))
+    pub(super) fn queue_figures(
+        &self,
+        name: &str,
+        query: &Query,
+        rates: &Rates,
+    ) -> Option<Figures> {
+        self.census
+            .find(name)
+            .filter(|_| query.can_see_queue(name))
+            .map(|at| self.figures(at, query, rates))
     }
 
     fn select(&self, query: &Query, rates: &Rates) -> QueuePage {
-        let Census { names, rows } = &self.census;
+        let QueueStatsSample { names, rows } = &self.census;
         let folded = (!query.search.is_empty()).then(|| names.to_ascii_lowercase());
         let (mut total, mut sum, mut found) = (0, Figures::default(), Vec::new());
-        for (at, row) in rows.iter().enumerate().filter(|(_, it)| query.sees(self.census.name(it)))
+        for (at, row) in
+            rows.iter().enumerate().filter(|(_, it)| query.can_see_queue(self.census.name(it)))
         {
             total += 1;
             add(&mut sum, row);
             sum.dead_letters += if row.takes_dead_letters { row.messages().into() } else { 0 };
             if folded.as_ref().is_none_or(|names| names[row.name_range()].contains(&query.search)) {
-                let weight = self.weight(at, query);
+                let weight = self.sort_key(at, query);
                 found.push((if query.reverse { weight } else { !weight }, at));
             }
         }
-        [sum.curve_in, sum.curve_out] = rates.points(&curve_of_all(query, rates));
+        [sum.curve_in, sum.curve_out] = rates.points(&total_rate_history(query, rates));
         let matching = found.len();
         let last_page = matching.saturating_sub(1) / query.max * query.max;
         let offset = if query.offset < matching { query.offset } else { last_page };
@@ -117,7 +126,7 @@ impl Listing {
     }
 
     /// The sort key of a row; rows are sorted by descending key.
-    fn weight(&self, at: usize, query: &Query) -> u64 {
+    fn sort_key(&self, at: usize, query: &Query) -> u64 {
         let row = &self.census.rows[at];
         let weights: [u64; SORTS.len()] = [
             !(at as u64),
@@ -134,7 +143,7 @@ impl Listing {
     }
 
     fn dead_letter(&self, row: &Row, query: &Query) -> Option<&str> {
-        self.census.dead_letter(row).filter(|name| query.sees(name))
+        self.census.dead_letter(row).filter(|name| query.can_see_queue(name))
     }
 
     fn figures(&self, at: usize, query: &Query, rates: &Rates) -> Figures {
@@ -170,11 +179,15 @@ fn add(sum: &mut Figures, row: &Row) {
     }
 }
 
-fn curve_of_all(query: &Query, rates: &Rates) -> Curve {
+fn total_rate_history(query: &Query, rates: &Rates) -> RateHistory {
     if query.may_observe() {
         return rates.of_all.clone();
     }
-    let mut sum = Curve::default();
-    rates.curves.iter().filter(|(name, _)| query.sees(name)).for_each(|(_, it)| sum.add(it));
+    let mut sum = RateHistory::default();
+    rates
+        .curves
+        .iter()
+        .filter(|(name, _)| query.can_see_queue(name))
+        .for_each(|(_, it)| sum.add(it));
     sum
 }

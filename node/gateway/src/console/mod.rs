@@ -18,8 +18,8 @@ use crate::exchange::{Rejection, Request, Response};
 use crate::gateway::Gateway;
 use crate::proxy;
 use crate::rest::Parameters;
-use census::Census;
-use health::Observed;
+use census::QueueStatsSample;
+use health::HealthChecks;
 use hyper::{Method, StatusCode};
 use listing::{Listing, Query};
 use rates::Rates;
@@ -37,12 +37,12 @@ use tokio::time::{Instant, sleep, timeout};
 const IN_USE_AFTER_REQUEST: Duration = Duration::from_secs(30);
 /// How long the first request waits for the queue counters and health checks; after that it is answered without them.
 const FIRST_DATA_TIMEOUT: Duration = Duration::from_secs(2);
-const EXAMINATION_PAUSE: Duration = Duration::from_secs(2);
+const HEALTH_CHECK_PAUSE: Duration = Duration::from_secs(2);
 /// The pause between two samples grows with the number of queues, so sampling takes a bounded share of the time.
-const CENSUS_PAUSE_PER_QUEUE: Duration = Duration::from_micros(50);
-const CENSUS_PAUSE_MIN: Duration = Duration::from_secs(1);
+const SAMPLE_PAUSE_PER_QUEUE: Duration = Duration::from_micros(50);
+const SAMPLE_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// How many times longer the pause between samples is while the console is not in use.
-const UNWATCHED_FACTOR: u32 = 10;
+const IDLE_PAUSE_FACTOR: u32 = 10;
 
 pub(crate) const PARAMETERS: &[&str] = &["search", "sort", "reverse", "offset", "max", "queue"];
 
@@ -58,7 +58,7 @@ pub(crate) struct Console {
     updated: Notify,
     rates: RefCell<Rates>,
     listing: RefCell<Option<Listing>>,
-    observed: RefCell<Observed>,
+    observed: RefCell<HealthChecks>,
 }
 
 /// An observer for the node, and the function that starts the console on the listener's thread.
@@ -77,7 +77,7 @@ pub(crate) fn prepare() -> (Box<dyn Observer>, impl FnOnce(Rc<Gateway>) -> Rc<Co
             listing: RefCell::default(),
             observed: RefCell::default(),
         });
-        spawn_local(console.clone().count_queues());
+        spawn_local(console.clone().sample_queues_forever());
         spawn_local(console.clone().examine_cluster());
         console
     };
@@ -99,16 +99,20 @@ impl Console {
             return page::file(request.uri().path(), proxy::base_path(request)).map(Ok);
         }
         let json = |state| serde_json::to_string(&state).expect("the state has no maps") + "\n";
-        Some(self.state(request).await.map(|state| page::confined("application/json", json(state))))
+        Some(
+            self.state(request)
+                .await
+                .map(|state| page::response_with_security_headers("application/json", json(state))),
+        )
     }
 
     async fn state(&self, request: &Request) -> Result<State, Rejection> {
         let caller = self.gateway.caller(request).await?;
         let parameters = Parameters::of(request, PARAMETERS)?;
         let query = Query::parse(&parameters, caller.user.as_ref().map(|it| it.rights.clone()))?;
-        self.look().await;
+        self.mark_in_use_and_await_data().await;
         let (observed, rates) = (self.observed.borrow(), self.rates.borrow());
-        let observed = if query.may_observe() { &observed } else { &Observed::default() };
+        let observed = if query.may_observe() { &observed } else { &HealthChecks::default() };
         let state = health::state(&self.timeline.borrow(), observed, self.now_millis());
         let mut state = state.ok_or_else(|| {
             Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "the node is starting; see its log")
@@ -119,13 +123,13 @@ impl Console {
         if let Some(listing) = &mut *self.listing.borrow_mut() {
             state.queues = listing.page(&query, &rates);
             state.selected =
-                parameters.text("queue").and_then(|it| listing.one(it, &query, &rates));
+                parameters.text("queue").and_then(|it| listing.queue_figures(it, &query, &rates));
         }
         Ok(state)
     }
 
     /// Marks the console as in use, and waits until it has data to show.
-    async fn look(&self) {
+    async fn mark_in_use_and_await_data(&self) {
         let now = Instant::now();
         self.watched_until.set(now + IN_USE_AFTER_REQUEST);
         self.wanted.notify_waiters();
@@ -139,7 +143,7 @@ impl Console {
         let _in_time = timeout(FIRST_DATA_TIMEOUT, ready).await;
     }
 
-    fn is_watched(&self) -> bool {
+    fn is_in_use(&self) -> bool {
         Instant::now() < self.watched_until.get()
     }
 
@@ -149,44 +153,45 @@ impl Console {
     }
 
     /// Samples the counters of all queues periodically until the node stops.
-    async fn count_queues(self: Rc<Self>) -> Option<()> {
-        let (node, start, mut spare) = (&self.gateway.node, Instant::now(), None::<Census>);
+    async fn sample_queues_forever(self: Rc<Self>) -> Option<()> {
+        let (node, start, mut spare) =
+            (&self.gateway.node, Instant::now(), None::<QueueStatsSample>);
         loop {
             let read =
                 node.inspect(|now, replica| (Instant::now(), timeline::millis(now, replica)));
             self.clock.set(read.await?);
-            let mut census = spare.take().unwrap_or_default().retake(node).await?;
-            self.rates.borrow_mut().note(&mut census, start.elapsed().as_millis() as u64);
-            let pause = CENSUS_PAUSE_MIN.max(CENSUS_PAUSE_PER_QUEUE * census.rows.len() as u32);
-            if self.is_watched() {
+            let mut census = spare.take().unwrap_or_default().refresh(node).await?;
+            self.rates.borrow_mut().record_sample(&mut census, start.elapsed().as_millis() as u64);
+            let pause = SAMPLE_PAUSE_MIN.max(SAMPLE_PAUSE_PER_QUEUE * census.rows.len() as u32);
+            if self.is_in_use() {
                 let listing = Listing::new(census, self.now_millis());
-                let found = health::of_queues(&listing.census);
+                let found = health::dead_letter_findings(&listing.census);
                 self.observed.borrow_mut().of_queues.update(found, self.now_millis());
                 spare = self.listing.replace(Some(listing)).map(|old| old.census);
                 self.updated.notify_waiters();
                 sleep(pause).await;
             } else {
                 drop((census, self.listing.take()));
-                let _is_wanted = timeout(pause * UNWATCHED_FACTOR, self.wanted.notified()).await;
+                let _is_wanted = timeout(pause * IDLE_PAUSE_FACTOR, self.wanted.notified()).await;
             }
         }
     }
 
     async fn examine_cluster(self: Rc<Self>) {
         loop {
-            if !self.is_watched() {
+            if !self.is_in_use() {
                 self.observed.take();
                 self.wanted.notified().await;
             }
-            if let Ok(own) = self.gateway.own().await {
+            if let Ok(own) = self.gateway.node_account().await {
                 let examination = Examination::of(&own.client).await;
-                let found = health::of_cluster(&examination, self.now_millis());
+                let found = health::cluster_findings(&examination, self.now_millis());
                 let mut observed = self.observed.borrow_mut();
                 observed.of_cluster.update(found, self.now_millis());
                 observed.examination = Some(examination);
                 self.updated.notify_waiters();
             }
-            sleep(EXAMINATION_PAUSE).await;
+            sleep(HEALTH_CHECK_PAUSE).await;
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Keeps 16 bytes per queue, and a rate history only for the busiest. Nothing is counted per message: the outflow is
 //! the inflow minus the growth of the queue.
 
-use super::census::Census;
+use super::census::QueueStatsSample;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const STEP_MILLIS: u64 = 5_000;
 const STEPS: usize = 60;
 /// The maximum number of queues with a rate history, about a megabyte in all. Further queues have only a current rate.
-const CURVES_MAX: usize = 2_048;
+const RATE_HISTORIES_MAX: usize = 2_048;
 
 /// A queue's counters in the last sample.
 struct QueueCounters {
@@ -22,15 +22,15 @@ struct QueueCounters {
 
 /// The numbers of messages that came in and went out, per time step. The last step is still in progress.
 #[derive(Clone)]
-pub(super) struct Curve([[f32; STEPS]; 2]);
+pub(super) struct RateHistory([[f32; STEPS]; 2]);
 
-impl Default for Curve {
+impl Default for RateHistory {
     fn default() -> Self {
         Self([[0.0; STEPS]; 2])
     }
 }
 
-impl Curve {
+impl RateHistory {
     fn shift(&mut self, steps: usize) {
         for counts in &mut self.0 {
             counts.copy_within(steps.., 0);
@@ -38,7 +38,7 @@ impl Curve {
         }
     }
 
-    fn spread(&mut self, rates: [f32; 2], seconds: &[f32; STEPS]) {
+    fn add_rates(&mut self, rates: [f32; 2], seconds: &[f32; STEPS]) {
         for (counts, rate) in self.0.iter_mut().zip(rates) {
             counts.iter_mut().zip(seconds).for_each(|(count, seconds)| *count += rate * seconds);
         }
@@ -54,7 +54,7 @@ impl Curve {
     }
 
     /// The rates over the last whole step and the current one; the current step alone would be too noisy.
-    fn latest(&self, at_millis: u64) -> [f32; 2] {
+    fn current_rates(&self, at_millis: u64) -> [f32; 2] {
         let seconds = seconds(STEP_MILLIS + at_millis % STEP_MILLIS);
         self.0.each_ref().map(|counts| (counts[STEPS - 2] + counts[STEPS - 1]) / seconds)
     }
@@ -69,13 +69,13 @@ pub(super) struct Rates {
     /// The time of the last sample, on a monotonic clock.
     at_millis: Option<u64>,
     marks: Vec<QueueCounters>,
-    pub(super) curves: BTreeMap<String, Curve>,
-    pub(super) of_all: Curve,
+    pub(super) curves: BTreeMap<String, RateHistory>,
+    pub(super) of_all: RateHistory,
 }
 
 impl Rates {
     /// Records a sample of the queues' counters, and sets the rates in its rows.
-    pub(super) fn note(&mut self, census: &mut Census, at_millis: u64) {
+    pub(super) fn record_sample(&mut self, census: &mut QueueStatsSample, at_millis: u64) {
         let marks = census.rows.iter().map(|row| QueueCounters {
             name_hash: xxh3_64(census.name(row).as_bytes()),
             sent: row.sent,
@@ -83,24 +83,26 @@ impl Rates {
         });
         let before = std::mem::replace(&mut self.marks, marks.collect());
         let Some(from_millis) = self.at_millis.replace(at_millis) else { return };
-        let mut moved = differences(&before, &self.marks);
+        let mut moved = counter_deltas(&before, &self.marks);
         let (elapsed, mut sum) = (seconds((at_millis - from_millis).max(1)), [0.0; 2]);
         for (at, counts) in &moved {
             let rates = counts.map(|count| count as f32 / elapsed);
             (census.rows[*at].rates, sum) = (rates, [sum[0] + rates[0], sum[1] + rates[1]]);
         }
         let covered = self.advance(from_millis, at_millis);
-        self.of_all.spread(sum, &covered);
-        if moved.len() > CURVES_MAX {
-            moved.select_nth_unstable_by_key(CURVES_MAX, |(_, [came, went])| !came.max(went));
+        self.of_all.add_rates(sum, &covered);
+        if moved.len() > RATE_HISTORIES_MAX {
+            moved.select_nth_unstable_by_key(RATE_HISTORIES_MAX, |(_, [came, went])| {
+                !came.max(went)
+            });
         }
-        for (at, _) in moved.iter().take(CURVES_MAX) {
+        for (at, _) in moved.iter().take(RATE_HISTORIES_MAX) {
             self.curves.entry(census.name(&census.rows[*at]).to_owned()).or_default();
         }
         self.curves.retain(|name, curve| {
             let Some(at) = census.find(name) else { return false };
-            curve.spread(census.rows[at].rates, &covered);
-            census.rows[at].rates = curve.latest(at_millis);
+            curve.add_rates(census.rows[at].rates, &covered);
+            census.rows[at].rates = curve.current_rates(at_millis);
             curve.0.as_flattened().iter().any(|count| *count > 0.0)
         });
         self.keep_busiest();
@@ -121,19 +123,19 @@ impl Rates {
     }
 
     fn keep_busiest(&mut self) {
-        if self.curves.len() > CURVES_MAX {
-            let mut totals = Vec::from_iter(self.curves.values().map(Curve::total).zip(0..));
-            totals.select_nth_unstable_by(CURVES_MAX, |a, b| b.0.total_cmp(&a.0));
+        if self.curves.len() > RATE_HISTORIES_MAX {
+            let mut totals = Vec::from_iter(self.curves.values().map(RateHistory::total).zip(0..));
+            totals.select_nth_unstable_by(RATE_HISTORIES_MAX, |a, b| b.0.total_cmp(&a.0));
             let mut stays = vec![false; totals.len()];
-            totals[..CURVES_MAX].iter().for_each(|(_, at)| stays[*at] = true);
+            totals[..RATE_HISTORIES_MAX].iter().for_each(|(_, at)| stays[*at] = true);
             let mut stays = stays.into_iter();
             self.curves.retain(|_, _| stays.next() == Some(true));
         }
     }
 
     /// Converts a history to its series of inflow and outflow rates, oldest first.
-    pub(super) fn points(&self, curve: &Curve) -> [Vec<f32>; 2] {
-        let latest = curve.latest(self.at_millis.unwrap_or_default());
+    pub(super) fn points(&self, curve: &RateHistory) -> [Vec<f32>; 2] {
+        let latest = curve.current_rates(self.at_millis.unwrap_or_default());
         [0, 1].map(|way| {
             let whole = curve.0[way][..STEPS - 1].iter().map(|it| it / seconds(STEP_MILLIS));
             whole.chain([latest[way]]).map(|rate| (rate * 100.0).round() / 100.0).collect()
@@ -142,7 +144,7 @@ impl Rates {
 }
 
 /// The rows whose counters have changed, with the numbers of messages in and out.
-fn differences(before: &[QueueCounters], now: &[QueueCounters]) -> Vec<(usize, [u32; 2])> {
+fn counter_deltas(before: &[QueueCounters], now: &[QueueCounters]) -> Vec<(usize, [u32; 2])> {
     // Both lists have the same order, so the index is needed only where queues were created or deleted.
     let index = LazyCell::new(|| {
         let mut index = Vec::from_iter(before.iter().map(|it| it.name_hash).zip(0_usize..));
@@ -173,29 +175,32 @@ mod tests {
     use super::*;
 
     /// Records a sample of queues given as (name, total sent, current messages), and returns their rates.
-    fn note(rates: &mut Rates, second: u64, queues: &[(&str, u32, u32)]) -> Vec<[f32; 2]> {
-        let mut census = Census::default();
+    fn record_sample(rates: &mut Rates, second: u64, queues: &[(&str, u32, u32)]) -> Vec<[f32; 2]> {
+        let mut census = QueueStatsSample::default();
         for (name, sent, available) in queues {
             let row = census.push(name, "");
             (row.sent, row.available) = (*sent, *available);
         }
-        rates.note(&mut census, second * 1_000);
+        rates.record_sample(&mut census, second * 1_000);
         census.rows.iter().map(|row| row.rates).collect()
     }
 
     #[test]
     fn rates_hold_through_creation_deletion_and_a_total_that_wraps() {
         let rates = &mut Rates::default();
-        note(
+        record_sample(
             rates,
             0,
             &[("again", 900, 0), ("gone", 5, 5), ("idle", 7, 7), ("wraps", u32::MAX, 10)],
         );
         let now = [("again", 10, 10), ("born", 20, 0), ("idle", 7, 7), ("wraps", 49, 30)];
-        assert_eq!(note(rates, 10, &now), [[1.0, 0.0], [2.0, 2.0], [0.0, 0.0], [5.0, 3.0]]);
+        assert_eq!(
+            record_sample(rates, 10, &now),
+            [[1.0, 0.0], [2.0, 2.0], [0.0, 0.0], [5.0, 3.0]]
+        );
         assert_eq!(rates.points(&rates.of_all)[0][STEPS - 4..], [0.0, 8.0, 8.0, 8.0]);
         assert_eq!(Vec::from_iter(rates.curves.keys()), ["again", "born", "wraps"]);
-        note(rates, 400, &now);
+        record_sample(rates, 400, &now);
         assert!(rates.curves.is_empty());
     }
 
@@ -204,11 +209,11 @@ mod tests {
         let rates = &mut Rates::default();
         let names = Vec::from_iter((0..5_000).map(|at| format!("{at:04}")));
         let mut queues = Vec::from_iter(names.iter().zip(1..).map(|(it, at)| (&**it, 5 * at, 0)));
-        note(rates, 0, &[]);
-        assert_eq!(note(rates, 5, &queues)[0], [1.0, 1.0]);
+        record_sample(rates, 0, &[]);
+        assert_eq!(record_sample(rates, 5, &queues)[0], [1.0, 1.0]);
         queues[0].1 = 1_000_000;
-        note(rates, 10, &queues);
-        assert_eq!(rates.curves.len(), CURVES_MAX);
+        record_sample(rates, 10, &queues);
+        assert_eq!(rates.curves.len(), RATE_HISTORIES_MAX);
         assert_eq!(
             ["0000", "0001", "4999"].map(|it| rates.curves.contains_key(it)),
             [true, false, true]

@@ -18,7 +18,7 @@ const HOUR_MILLIS: u64 = 3_600_000;
 const VIEWS_MAX: usize = 1_024;
 /// A starting node connects to its peers within this time; those first connections are not shown as the end of an
 /// outage.
-const START_MILLIS: u64 = 2_000;
+const STARTUP_GRACE_MILLIS: u64 = 2_000;
 /// A shorter period without a leader is normal during an election, and is not reported as a separate event.
 const LEADERLESS_MILLIS_MIN: u64 = 1_000;
 
@@ -59,7 +59,7 @@ fn phase(view: &ClusterView, node: NodeId) -> Phase {
     }
 }
 
-fn leadership(view: &ClusterView) -> Option<(NodeId, Term)> {
+fn leader_and_term(view: &ClusterView) -> Option<(NodeId, Term)> {
     view.leader.map(|leader| (leader, view.term))
 }
 
@@ -69,7 +69,8 @@ impl Timeline {
         moment.at_millis = moment.at_millis.max(last);
         let is_starting = matches!(&self.moments[..], [TimedView { view, .. }]
             if view.nodes.iter().any(|it| phase(view, it.node) >= Phase::Leaderless));
-        if is_starting && moment.at_millis < last + START_MILLIS || self.moments.len() == VIEWS_MAX
+        if is_starting && moment.at_millis < last + STARTUP_GRACE_MILLIS
+            || self.moments.len() == VIEWS_MAX
         {
             self.moments.remove(0);
         }
@@ -96,7 +97,7 @@ impl Timeline {
 
     /// Since when the current leader has led, or the cluster has had no leader.
     pub(super) fn leader_since(&self) -> Since {
-        let since = self.since(leadership);
+        let since = self.since(leader_and_term);
         Since { is_exact: since.is_exact || self.moments[0].is_handover.is_some(), ..since }
     }
 
@@ -117,7 +118,7 @@ impl Timeline {
     }
 
     pub(super) fn events(&self, now: u64) -> Vec<Event> {
-        let mut events = self.leaderships(now);
+        let mut events = self.leadership_events(now);
         for (before, moment) in self.moments.iter().zip(&self.moments[1..]) {
             for node in moment.view.nodes.iter().map(|it| it.node) {
                 let (kind, is) = match [before, moment].map(|it| is_unreachable(&it.view, node)) {
@@ -133,12 +134,13 @@ impl Timeline {
         events
     }
 
-    fn leaderships(&self, now: u64) -> Vec<Event> {
-        let runs = self.moments.chunk_by(|a, b| leadership(&a.view) == leadership(&b.view));
+    fn leadership_events(&self, now: u64) -> Vec<Event> {
+        let runs =
+            self.moments.chunk_by(|a, b| leader_and_term(&a.view) == leader_and_term(&b.view));
         let mut changes = runs.map(|run| &run[0]).enumerate().peekable();
         let (mut events, mut last_term) = (Vec::new(), None);
         while let Some((index, moment)) = changes.next() {
-            let Some((node, term)) = leadership(&moment.view) else {
+            let Some((node, term)) = leader_and_term(&moment.view) else {
                 let end = changes.peek().map_or(now, |(_, next)| next.at_millis);
                 let millis = end.saturating_sub(moment.at_millis);
                 if millis >= LEADERLESS_MILLIS_MIN {

@@ -14,7 +14,7 @@ pub(super) fn format_for(headers: &HeaderMap) -> Format {
     let ranges: Vec<(String, f32)> = accepts
         .filter_map(|accept| accept.to_str().ok())
         .flat_map(|accept| accept.split(','))
-        .map(read_range)
+        .map(parse_media_range)
         .collect();
     let quality = |kind: &str| {
         let named = ranges.iter().filter(|(range, _)| range == kind);
@@ -29,7 +29,7 @@ pub(super) fn format_for(headers: &HeaderMap) -> Format {
 }
 
 /// A media range without its parameters, and its quality value.
-fn read_range(range: &str) -> (String, f32) {
+fn parse_media_range(range: &str) -> (String, f32) {
     let mut parts = range.split(';').map(str::trim);
     let kind = parts.next().unwrap_or_default().to_ascii_lowercase();
     let quality = parts.find_map(|part| part.strip_prefix("q=").or(part.strip_prefix("Q=")));

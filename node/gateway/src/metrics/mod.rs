@@ -7,8 +7,8 @@ mod accept;
 mod page;
 
 use crate::connection::HEAD_BYTES_MAX;
-use crate::exchange::{Response, token_in};
-use crate::health::{self, plain, stopping};
+use crate::exchange::{Response, bearer_token};
+use crate::health::{self, stopping, text_response};
 use crate::lifecycle::Lifecycle;
 use crate::listener::{ConnectionSlot, ConnectionSlots};
 use crate::view::{self, NodeView};
@@ -104,18 +104,19 @@ impl Endpoint {
         let path = request.uri().path();
         if !matches!(path, "/metrics" | "/healthz" | "/readyz") {
             let known = "there is only GET /metrics, /healthz and /readyz";
-            return plain(StatusCode::NOT_FOUND, known);
+            return text_response(StatusCode::NOT_FOUND, known);
         }
         // The HTTP library drops the body of a response to HEAD.
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
-            let mut refusal = plain(StatusCode::METHOD_NOT_ALLOWED, "there is only GET and HEAD");
+            let mut refusal =
+                text_response(StatusCode::METHOD_NOT_ALLOWED, "there is only GET and HEAD");
             refusal.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return refusal;
         }
         match path {
             "/metrics" if is_plain && self.security.get().is_some_and(|it| !it.is_gradual()) => {
                 let way = "this cluster is secured: ask for https://, and show the token of a user who may observe";
-                plain(StatusCode::FORBIDDEN, way)
+                text_response(StatusCode::FORBIDDEN, way)
             }
             "/metrics" => self.metrics(request.headers()).await,
             "/healthz" => health::liveness(&self.node).await,
@@ -124,7 +125,7 @@ impl Endpoint {
     }
 
     async fn metrics(&self, headers: &HeaderMap) -> Response {
-        let (format, token) = (format_for(headers), token_in(headers));
+        let (format, token) = (format_for(headers), bearer_token(headers));
         let (security, flushes) = (self.security.clone(), self.node.flushes());
         let sample = self.node.inspect(move |now, replica| {
             let may = security.get().is_none_or(|it| may_observe(it, replica.access(), token));
@@ -134,7 +135,7 @@ impl Endpoint {
         let Some(sample) = sample else {
             let way = "show who you are, with `Authorization: Bearer TOKEN`: `posthaste pass token` prints it, and the user \
                        needs `--observe`";
-            let mut refusal = plain(StatusCode::UNAUTHORIZED, way);
+            let mut refusal = text_response(StatusCode::UNAUTHORIZED, way);
             refusal.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
             return refusal;
         };

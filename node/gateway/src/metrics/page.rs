@@ -61,7 +61,7 @@ type Metric = (&'static str, &'static str, Option<u64>);
 type ClockMetric = (&'static str, &'static str, Option<i64>);
 
 #[rustfmt::skip] // As below.
-fn of_clocks(now: Now, replica: &Replica<Queues>) -> [ClockMetric; 10] {
+fn clock_metrics(now: Now, replica: &Replica<Queues>) -> [ClockMetric; 10] {
     let (cluster, report) = (replica.cluster_time(now), replica.time_report(now));
     let micros = |time: Micros| time.0.cast_signed();
     let offset = |time: ClusterTime| micros(report.wall.middle()) - micros(time.claim.middle());
@@ -111,7 +111,7 @@ impl Sample {
             uptime: now.monotonic,
             level: replica.agreement().level,
             timeout: replica.raft().timeout_status(),
-            clocks: of_clocks(now, replica),
+            clocks: clock_metrics(now, replica),
             queues: queues.into_iter().map(with_bytes).collect(),
             usage: replica.usage(),
             resident_bytes: None,
@@ -123,7 +123,7 @@ impl Sample {
     }
 
     #[rustfmt::skip] // A table: a metric a line.
-    fn of_node(&self) -> Vec<Metric> {
+    fn node_metrics(&self) -> Vec<Metric> {
         let Self { status, wear, .. } = self;
         let room = &status.room;
         let memory = self.usage.memory.iter().find(|(node, _)| *node == status.node).map(|(_, bytes)| *bytes);
@@ -170,7 +170,7 @@ impl Sample {
 }
 
 #[rustfmt::skip] // As above.
-fn of_queue((queue, (bytes, share)): &(QueueInfo, (u64, Option<u64>))) -> [Metric; 9] {
+fn queue_metrics((queue, (bytes, share)): &(QueueInfo, (u64, Option<u64>))) -> [Metric; 9] {
     [
         ("posthaste_queue_available_messages", "messages that a receive would get now", Some(queue.available)),
         ("posthaste_queue_available_bytes", "bytes of the messages that a receive would get now", Some(queue.bytes)),
@@ -214,7 +214,7 @@ pub(super) fn write(sample: Sample, format: Format) -> String {
 
 impl Collector for Sample {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        for (name, meaning, value) in self.of_node() {
+        for (name, meaning, value) in self.node_metrics() {
             let (mut metric, kind) = describe(&mut encoder, name, meaning)?;
             value.map_or(Ok(()), |value| write_value(&mut metric, kind, value))?;
         }
@@ -229,8 +229,8 @@ impl Collector for Sample {
                 write_value(&mut metric.encode_family(&[("reason", *reason)])?, kind, *count)?;
             }
         }
-        type Figure = fn(&PoolUse) -> u64;
-        let of_pools: [(_, _, Figure); 2] = [
+        type PoolMetricGetter = fn(&PoolUse) -> u64;
+        let of_pools: [(_, _, PoolMetricGetter); 2] = [
             ("posthaste_pool_used", "how much of a bounded pool is in use", |it| it.used),
             ("posthaste_pool_max", "the pool's bound, in the same unit", |it| it.max),
         ];
@@ -243,7 +243,7 @@ impl Collector for Sample {
             }
         }
         // The samples of one metric must be adjacent.
-        let of_queues: Vec<_> = self.queues.iter().map(|it| (&it.0, of_queue(it))).collect();
+        let of_queues: Vec<_> = self.queues.iter().map(|it| (&it.0, queue_metrics(it))).collect();
         let Some((_, first)) = of_queues.first() else { return Ok(()) };
         for (at, (name, meaning, _)) in first.iter().enumerate() {
             let (mut metric, kind) = describe(&mut encoder, name, meaning)?;

@@ -26,20 +26,20 @@ impl Forwarded {
         if !is_trusted(peer) {
             return Self::default();
         }
-        let standard = Self::standard(headers, &is_trusted);
-        let customary = Self::customary(headers, &is_trusted);
+        let standard = Self::from_forwarded_header(headers, &is_trusted);
+        let customary = Self::from_x_forwarded_headers(headers, &is_trusted);
         // A proxy writes either `Forwarded` or `X-Forwarded-*`, and passes the other on. If they differ, the caller
         // forged one.
         Self {
-            client: agreed(standard.client, customary.client),
-            is_https: agreed(standard.is_https, customary.is_https),
-            host: agreed(standard.host, customary.host),
+            client: merge_unless_conflicting(standard.client, customary.client),
+            is_https: merge_unless_conflicting(standard.is_https, customary.is_https),
+            host: merge_unless_conflicting(standard.host, customary.host),
         }
     }
 
-    fn standard(headers: &HeaderMap, is_trusted: &dyn Fn(IpAddr) -> bool) -> Self {
+    fn from_forwarded_header(headers: &HeaderMap, is_trusted: &dyn Fn(IpAddr) -> bool) -> Self {
         let mut outermost = Self::default();
-        for element in from_the_right(headers, FORWARDED.as_str()) {
+        for element in entries_right_to_left(headers, FORWARDED.as_str()) {
             let pairs = element.split(';').filter_map(|pair| pair.trim().split_once('='));
             let value = |name: &str| {
                 let (_, value) = pairs.clone().find(|(key, _)| key.eq_ignore_ascii_case(name))?;
@@ -57,16 +57,16 @@ impl Forwarded {
         outermost
     }
 
-    fn customary(headers: &HeaderMap, is_trusted: &dyn Fn(IpAddr) -> bool) -> Self {
+    fn from_x_forwarded_headers(headers: &HeaderMap, is_trusted: &dyn Fn(IpAddr) -> bool) -> Self {
         let (mut client, mut hops) = (None, 0);
-        for entry in from_the_right(headers, "x-forwarded-for") {
+        for entry in entries_right_to_left(headers, "x-forwarded-for") {
             (client, hops) = (address(entry), hops + 1);
             if !client.is_some_and(is_trusted) {
                 break;
             }
         }
         // Most proxies replace the other `X-Forwarded-*` headers instead of appending to them.
-        let outermost = |name| from_the_right(headers, name).take(hops.max(1)).last();
+        let outermost = |name| entries_right_to_left(headers, name).take(hops.max(1)).last();
         let port = outermost("x-forwarded-port").and_then(|port| port.parse().ok());
         let is_https = outermost("x-forwarded-proto").map(is_https);
         let port = port.filter(|port| *port != if is_https == Some(true) { 443 } else { 80 });
@@ -76,7 +76,7 @@ impl Forwarded {
 
 /// The entries of a comma-separated header, last first. Quotes are ignored: no address, host or scheme has a comma, and
 /// a caller's open quote must not swallow what a proxy appends.
-fn from_the_right<'a>(
+fn entries_right_to_left<'a>(
     headers: &'a HeaderMap,
     name: &str,
 ) -> impl Iterator<Item = &'a str> + use<'a> {
@@ -85,7 +85,7 @@ fn from_the_right<'a>(
     entries.take(HOPS_MAX).map(|entry| str::from_utf8(entry).unwrap_or_default().trim())
 }
 
-fn agreed<T: PartialEq>(one: Option<T>, other: Option<T>) -> Option<T> {
+fn merge_unless_conflicting<T: PartialEq>(one: Option<T>, other: Option<T>) -> Option<T> {
     match (one, other) {
         (Some(one), Some(other)) => (one == other).then_some(one),
         (one, other) => one.or(other),

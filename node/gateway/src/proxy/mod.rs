@@ -10,7 +10,7 @@ mod public_url;
 pub use network::Network;
 pub use public_url::PublicUrl;
 
-use crate::exchange::{Arrival, Request, arrival, header};
+use crate::exchange::{ConnectionInfo, Request, arrival, header};
 use forwarded::Forwarded;
 use hyper::Uri;
 use hyper::header::{HOST, HeaderValue};
@@ -39,7 +39,7 @@ impl Ingress {
 
     /// Records how a request arrived, and strips the public URL's path from its target. Must run before any other
     /// handling.
-    pub(crate) fn resolve(&self, head: &mut Parts, mut arrival: Arrival) {
+    pub(crate) fn resolve(&self, head: &mut Parts, mut arrival: ConnectionInfo) {
         // RFC 9112 §3.2.2: the authority of an absolute target replaces `Host`.
         if let Some(Ok(host)) = head.uri.authority().map(|it| HeaderValue::try_from(it.as_str())) {
             head.headers.insert(HOST, host);

@@ -8,7 +8,8 @@ use std::str::FromStr;
 const BYTES_MAX: usize = 512;
 /// The first segments of the listener's own routes. A public URL's path must not begin with one: it would be unclear
 /// whether a proxy has already stripped it from a request.
-const OWN_SEGMENTS: [&str; 5] = ["queues", "console", "openapi.json", "readyz", "healthz"];
+const RESERVED_PATH_SEGMENTS: [&str; 5] =
+    ["queues", "console", "openapi.json", "readyz", "healthz"];
 
 /// A URL like `https://mq.example.com` or `http://example.com:8080/mq`, in the form that browsers and SDKs send: the
 /// host in lower case, and no default port.
@@ -84,7 +85,7 @@ impl FromStr for PublicUrl {
         if !path.split('/').skip(1).all(is_segment) {
             return Err(rule);
         }
-        if path.split('/').nth(1).is_some_and(|first| OWN_SEGMENTS.contains(&first)) {
+        if path.split('/').nth(1).is_some_and(|first| RESERVED_PATH_SEGMENTS.contains(&first)) {
             return Err(
                 "its path must not begin like one of the node's own; take another, like /mq",
             );

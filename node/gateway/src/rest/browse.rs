@@ -41,15 +41,15 @@ pub(super) async fn get(call: Call<'_>) -> Answer {
         .caller
         .fetch(call.queue.name(), get, |found| found.iter().map(|it| &it.message).collect())
         .await?;
-    ok(&describe(&call, &[found.ok_or_else(|| missing(&call))?], usize::MAX).await?[0])
+    ok(&describe(&call, &[found.ok_or_else(|| message_not_found(&call))?], usize::MAX).await?[0])
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {
     let found = call.caller.client.queue(call.queue.name()).remove(&[message_id(call.id)?]).await?;
-    if found == [true] { ok(&json!({"removed": 1})) } else { Err(missing(&call)) }
+    if found == [true] { ok(&json!({"removed": 1})) } else { Err(message_not_found(&call)) }
 }
 
-fn missing(Call { queue, id, .. }: &Call<'_>) -> Rejection {
+fn message_not_found(Call { queue, id, .. }: &Call<'_>) -> Rejection {
     Rejection::new(StatusCode::NOT_FOUND, format!("queue `{}` has no message {id}", queue.name()))
 }
 
@@ -66,7 +66,8 @@ async fn describe(
     found: &[Stored],
     body_max: usize,
 ) -> Result<Vec<Value>, Rejection> {
-    let mut values = Vec::from_iter(found.iter().map(|it| stored(call.caller, it, body_max)));
+    let mut values =
+        Vec::from_iter(found.iter().map(|it| stored_message_json(call.caller, it, body_max)));
     let user = call.caller.user.as_ref();
     let may = |right| user.is_none_or(|user| user.check(right, call.queue.name()).is_ok());
     let sees_leases =
@@ -97,7 +98,7 @@ async fn describe(
     Ok(values)
 }
 
-fn stored(caller: &Caller, it: &Stored, body_max: usize) -> Value {
+fn stored_message_json(caller: &Caller, it: &Stored, body_max: usize) -> Value {
     let mut value =
         message(&it.message, it.receipt.position, caller.utc_millis(it.receipt.stamp), body_max);
     value["attempts"] = it.attempts.into();

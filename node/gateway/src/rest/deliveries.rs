@@ -2,7 +2,7 @@
 
 use super::answer::{Answer, bad_request, message, ok, with_status};
 use super::call::Call;
-use super::json::{self, Bounded};
+use super::json::{self, BoundedList};
 use super::parameters::Parameters;
 use crate::exchange::Rejection;
 use crate::poll;
@@ -20,7 +20,7 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Handles {
-    handles: Option<Bounded<String, MESSAGES_PER_RECEIVE_MAX>>,
+    handles: Option<BoundedList<String, MESSAGES_PER_RECEIVE_MAX>>,
 }
 
 pub(super) async fn receive(call: Call<'_>) -> Answer {
@@ -82,7 +82,7 @@ pub(super) async fn extend(call: Call<'_>) -> Answer {
 /// The handles of the query string, and then those of the body.
 pub(super) fn handles(parameters: &Parameters<'_>, body: &[u8]) -> Result<Vec<Handle>, Rejection> {
     let Handles { handles } = json::read(body, PhantomData)?;
-    let listed = handles.map_or(Ok(Vec::new()), Bounded::into_items);
+    let listed = handles.map_or(Ok(Vec::new()), BoundedList::into_items);
     let count =
         parameters.all("handle").count() + listed.as_ref().map_or_else(|count| *count, Vec::len);
     match (count, listed) {

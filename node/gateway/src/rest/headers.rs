@@ -45,7 +45,7 @@ pub(super) fn content_encoding(request: &Request) -> Option<String> {
 }
 
 /// The headers that a receiver needs in order to read the body.
-pub(super) fn of_content(request: &Request) -> Vec<(String, String)> {
+pub(super) fn content_headers(request: &Request) -> Vec<(String, String)> {
     // `curl -d` and many libraries label every body as a form, so that content type is ignored.
     let kind = header(request, CONTENT_TYPE)
         .filter(|it| !["", "application/x-www-form-urlencoded"].contains(it));
@@ -55,7 +55,7 @@ pub(super) fn of_content(request: &Request) -> Vec<(String, String)> {
 }
 
 /// The headers with which a receiver continues the sender's trace.
-pub(super) fn of_trace(request: &Request) -> Vec<(String, String)> {
+pub(super) fn trace_headers(request: &Request) -> Vec<(String, String)> {
     let pair = |name: &str| {
         let value = header(request, name).filter(|it| (1..=TRACE_BYTES_MAX).contains(&it.len()))?;
         Some((name.to_owned(), value.to_owned()))
@@ -65,9 +65,9 @@ pub(super) fn of_trace(request: &Request) -> Vec<(String, String)> {
 
 /// The identity of a request with an `Idempotency-Key`, which is the same for all its retries.
 #[derive(Clone, Copy)]
-pub(super) struct Idempotent(u128);
+pub(super) struct IdempotencyHash(u128);
 
-impl Idempotent {
+impl IdempotencyHash {
     /// Hashes the whole request, so a caller who reuses a key for other messages does not lose them.
     pub(super) fn of(request: &Request, user: &str, queue: &str) -> Option<Self> {
         let key = request.headers().get("idempotency-key")?.as_bytes();

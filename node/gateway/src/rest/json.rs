@@ -26,19 +26,19 @@ pub(super) fn read<'a, S: DeserializeSeed<'a>>(
 }
 
 /// A list of which only the first `MAX` items are kept, and the others counted.
-pub(super) struct Bounded<T, const MAX: usize> {
+pub(super) struct BoundedList<T, const MAX: usize> {
     items: Vec<T>,
     count: usize,
 }
 
-impl<T, const MAX: usize> Bounded<T, MAX> {
+impl<T, const MAX: usize> BoundedList<T, MAX> {
     /// All items; or their number, if that is above `MAX`.
     pub(super) fn into_items(self) -> Result<Vec<T>, usize> {
         if self.count > MAX { Err(self.count) } else { Ok(self.items) }
     }
 }
 
-impl<'a, T: Deserialize<'a>, const MAX: usize> Deserialize<'a> for Bounded<T, MAX> {
+impl<'a, T: Deserialize<'a>, const MAX: usize> Deserialize<'a> for BoundedList<T, MAX> {
     fn deserialize<D: Deserializer<'a>>(parser: D) -> Result<Self, D::Error> {
         parser.deserialize_seq(ListVisitor(PhantomData))
     }
@@ -47,7 +47,7 @@ impl<'a, T: Deserialize<'a>, const MAX: usize> Deserialize<'a> for Bounded<T, MA
 struct ListVisitor<T, const MAX: usize>(PhantomData<T>);
 
 impl<'a, T: Deserialize<'a>, const MAX: usize> Visitor<'a> for ListVisitor<T, MAX> {
-    type Value = Bounded<T, MAX>;
+    type Value = BoundedList<T, MAX>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a list")
@@ -57,7 +57,7 @@ impl<'a, T: Deserialize<'a>, const MAX: usize> Visitor<'a> for ListVisitor<T, MA
         let mut items = Vec::new();
         while items.len() < MAX {
             let Some(item) = list.next_element()? else {
-                return Ok(Bounded { count: items.len(), items });
+                return Ok(BoundedList { count: items.len(), items });
             };
             items.push(item);
         }
@@ -65,7 +65,7 @@ impl<'a, T: Deserialize<'a>, const MAX: usize> Visitor<'a> for ListVisitor<T, MA
         while list.next_element::<IgnoredAny>()?.is_some() {
             count += 1;
         }
-        Ok(Bounded { items, count })
+        Ok(BoundedList { items, count })
     }
 }
 
@@ -75,10 +75,11 @@ pub(super) struct JsonInteger<T>(pub(super) T);
 impl<'a, T: TryFrom<u64>> Deserialize<'a> for JsonInteger<T> {
     fn deserialize<D: Deserializer<'a>>(parser: D) -> Result<Self, D::Error> {
         /// Above this value, a float may differ from the integer that was written.
-        const EXACT_MAX: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
+        const EXACT_FLOAT_INTEGER_MAX: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
         let number = serde_json::Number::deserialize(parser)?;
-        let float =
-            number.as_f64().filter(|it| it.fract() == 0.0 && (0.0..=EXACT_MAX).contains(it));
+        let float = number
+            .as_f64()
+            .filter(|it| it.fract() == 0.0 && (0.0..=EXACT_FLOAT_INTEGER_MAX).contains(it));
         let whole = number.as_u64().or(float.map(|it| it as u64)).and_then(|it| it.try_into().ok());
         let expected = "a whole number that is neither negative nor too large";
         whole.map(Self).ok_or_else(|| {

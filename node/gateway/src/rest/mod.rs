@@ -62,7 +62,8 @@ const ROUTES: &[Route] = &[
 /// The body size limit for a request whose headers do not identify it as SQS. The limit is lower than for SQS only
 /// under `/queues/`: on other paths the body may be an unsigned SQS form.
 pub(crate) fn body_bytes_max(method: &Method, path: &str) -> usize {
-    match ROUTES.iter().find(|route| route.0 == method.as_str() && fits(route.1, path)) {
+    match ROUTES.iter().find(|route| route.0 == method.as_str() && matches_template(route.1, path))
+    {
         Some((.., body, _)) => body.bytes_max(),
         None if path.starts_with("/queues/") => Body::None.bytes_max(),
         None => Body::Message.bytes_max(),
@@ -79,11 +80,11 @@ pub(crate) async fn answer(gateway: &Gateway, request: &Request, is_page: bool) 
         return Ok(respond(
             StatusCode::OK,
             "application/json",
-            document(proxy::base_path(request)),
+            openapi_document(proxy::base_path(request)),
         ));
     }
     let Some((_, _, names, body, handler)) =
-        ROUTES.iter().find(|route| route.0 == method && fits(route.1, path))
+        ROUTES.iter().find(|route| route.0 == method && matches_template(route.1, path))
     else {
         return Ok(no_route(method, path, is_page));
     };
@@ -109,14 +110,14 @@ pub(crate) async fn answer(gateway: &Gateway, request: &Request, is_page: bool) 
 }
 
 /// The OpenAPI document of a listener that is reached below `base`.
-fn document(base: &str) -> String {
+fn openapi_document(base: &str) -> String {
     match base {
         "" => OPENAPI.to_owned(),
         _ => OPENAPI.replacen('{', &format!("{{\n  \"servers\": [{{\"url\": \"{base}\"}}],"), 1),
     }
 }
 
-fn fits(template: &str, path: &str) -> bool {
+fn matches_template(template: &str, path: &str) -> bool {
     let mut segments = path.split('/');
     let mut next_fits =
         |wanted: &str| segments.next().is_some_and(|it| it == wanted || wanted.starts_with('{'));
@@ -133,7 +134,7 @@ fn queue_name(segment: &str) -> Result<String, Rejection> {
 
 /// Lists the methods that a path allows, as the answer to `OPTIONS` or as a refusal.
 fn no_route(method: &str, path: &str, is_page: bool) -> Response {
-    let routes = ROUTES.iter().filter(|route| path == "*" || fits(route.1, path));
+    let routes = ROUTES.iter().filter(|route| path == "*" || matches_template(route.1, path));
     let mut methods = BTreeSet::from_iter(routes.map(|route| route.0));
     if methods.contains("GET") || path == OPENAPI_PATH || is_page {
         methods.extend(["GET", "HEAD"]);

@@ -7,9 +7,9 @@ use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 /// The parameters that may be given many times.
-const LISTS: [&str; 2] = ["header", "handle"];
+const REPEATABLE_PARAMETERS: [&str; 2] = ["header", "handle"];
 /// The maximum number of query parameters: the handles of the largest ack, nack or extend, plus one option.
-const PAIRS_MAX: usize = engine::limits::MESSAGES_PER_RECEIVE_MAX + 1;
+const PARAMETERS_MAX: usize = engine::limits::MESSAGES_PER_RECEIVE_MAX + 1;
 
 /// A request's parameters, decoded and in order.
 pub(crate) struct Parameters<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
@@ -30,7 +30,7 @@ impl<'a> Parameters<'a> {
                 )));
             }
             // Only the last value counts. Drop earlier ones, so that a long poll does not keep them in memory.
-            let earlier = if LISTS.contains(&&*name) {
+            let earlier = if REPEATABLE_PARAMETERS.contains(&&*name) {
                 None
             } else {
                 pairs.iter().rposition(|it| it.0 == name)
@@ -39,9 +39,9 @@ impl<'a> Parameters<'a> {
                 pairs.remove(at);
             }
             pairs.push((name, value));
-            if pairs.len() > PAIRS_MAX {
+            if pairs.len() > PARAMETERS_MAX {
                 return Err(bad_request(format!(
-                    "more than {PAIRS_MAX} parameters; split the request"
+                    "more than {PARAMETERS_MAX} parameters; split the request"
                 )));
             }
         }

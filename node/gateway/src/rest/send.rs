@@ -2,8 +2,8 @@
 
 use super::answer::{Answer, bad_request, ok};
 use super::call::{Call, message_id};
-use super::headers::{self, Idempotent};
-use super::json::{self, Bounded};
+use super::headers::{self, IdempotencyHash};
+use super::json::{self, BoundedList};
 use super::parameters::millis;
 use crate::budget::PARSED_BYTES_MAX;
 use crate::exchange::Rejection;
@@ -27,25 +27,25 @@ const HEADER_OVERHEAD_BYTES: usize = 128;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Batch {
-    messages: Bounded<Draft, MESSAGES_PER_SEND_MAX>,
+    messages: BoundedList<MessageInput, MESSAGES_PER_SEND_MAX>,
 }
 
 /// One message as given in a send request, before validation.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Draft {
+struct MessageInput {
     body: Option<String>,
     body_base64: Option<String>,
     id: Option<String>,
     from: Option<String>,
-    headers: Option<Bounded<(String, String), OPERATION_HEADERS_MAX>>,
+    headers: Option<BoundedList<(String, String), OPERATION_HEADERS_MAX>>,
     delay: Option<String>,
     group: Option<String>,
     key: Option<String>,
     key_window: Option<String>,
 }
 
-impl Draft {
+impl MessageInput {
     fn parse(self) -> Result<(NewMessage, SendOptions), Rejection> {
         let body = match (self.body, self.body_base64) {
             (None, None) => {
@@ -71,7 +71,7 @@ impl Draft {
         options.key = self.key.map(|key| (key, window.unwrap_or(KEY_WINDOW_MILLIS_DEFAULT)));
         let id = self.id.as_deref().map(message_id).transpose()?;
         let headers =
-            self.headers.map_or(Ok(Vec::new()), Bounded::into_items).map_err(|count| {
+            self.headers.map_or(Ok(Vec::new()), BoundedList::into_items).map_err(|count| {
                 bad_request(format!(
                     "a message has {count} headers; give at most {OPERATION_HEADERS_MAX}"
                 ))
@@ -87,7 +87,7 @@ pub(super) async fn one(call: Call<'_>) -> Answer {
         Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
         None => Err(bad_request(format!("`{text}` is not a header; write header=NAME=VALUE"))),
     };
-    let draft = Draft {
+    let draft = MessageInput {
         id: text("id"),
         from: text("from"),
         body: Some(String::new()),
@@ -95,15 +95,15 @@ pub(super) async fn one(call: Call<'_>) -> Answer {
         group: text("group"),
         key: text("key"),
         key_window: text("key_window"),
-        ..Draft::default()
+        ..MessageInput::default()
     };
     let (mut message, options) = draft.parse()?;
     message.headers = call.parameters.all("header").map(header).collect::<Result<_, _>>()?;
-    for pair in headers::of_content(call.request) {
-        inherit(&mut message, &options, &[pair]);
+    for pair in headers::content_headers(call.request) {
+        inherit_headers(&mut message, &options, &[pair]);
     }
-    inherit(&mut message, &options, &headers::of_trace(call.request));
-    let id = message.id.or_else(|| Some(idempotent(&call)?.message_id(0)));
+    inherit_headers(&mut message, &options, &headers::trace_headers(call.request));
+    let id = message.id.or_else(|| Some(idempotency_hash(&call)?.message_id(0)));
     let id = id.unwrap_or_else(|| call.caller.client.mint_id());
     match call.queue.send(message.id(id).body(call.body), options).await.map_err(Rejection::from) {
         Ok(accepted) => ok(&receipt(&call, &accepted)),
@@ -115,7 +115,7 @@ pub(super) async fn one(call: Call<'_>) -> Answer {
 }
 
 pub(super) async fn batch(call: Call<'_>) -> Answer {
-    let trace = headers::of_trace(call.request);
+    let trace = headers::trace_headers(call.request);
     let mut messages = call.parse(parse_batch)?;
     let excess =
         overhead_bytes(&messages, &trace).saturating_sub(call.body.len()).min(PARSED_BYTES_MAX);
@@ -126,9 +126,9 @@ pub(super) async fn batch(call: Call<'_>) -> Answer {
         _taken = room.acquire_many(excess as u32).await.ok();
         messages = call.parse(parse_batch)?;
     }
-    let idempotent = idempotent(&call);
+    let idempotent = idempotency_hash(&call);
     for (index, (message, options)) in messages.iter_mut().enumerate() {
-        inherit(message, options, &trace);
+        inherit_headers(message, options, &trace);
         message.id = message.id.or(idempotent.map(|it| it.message_id(index)));
     }
     let accepted = call.queue.send_many(messages).await?;
@@ -140,7 +140,7 @@ pub(super) fn parse_batch(body: &[u8]) -> Result<Vec<(NewMessage, SendOptions)>,
     let drafts = messages.into_items().map_err(|count| {
         bad_request(format!("{count} messages; split them into batches of {MESSAGES_PER_SEND_MAX}"))
     })?;
-    drafts.into_iter().map(Draft::parse).collect()
+    drafts.into_iter().map(MessageInput::parse).collect()
 }
 
 /// The memory of parsed messages besides their text; for short messages it is many times their JSON.
@@ -152,12 +152,12 @@ fn overhead_bytes(messages: &[(NewMessage, SendOptions)], inherited: &[(String, 
     messages.len() * (MESSAGE_OVERHEAD_BYTES + inherited) + own
 }
 
-fn idempotent(call: &Call<'_>) -> Option<Idempotent> {
-    Idempotent::of(call.request, &call.caller.name, call.queue.name())
+fn idempotency_hash(call: &Call<'_>) -> Option<IdempotencyHash> {
+    IdempotencyHash::of(call.request, &call.caller.name, call.queue.name())
 }
 
 /// Copies a group of related request headers to a message, unless it has one of them or would have too many headers.
-fn inherit(message: &mut NewMessage, options: &SendOptions, headers: &[(String, String)]) {
+fn inherit_headers(message: &mut NewMessage, options: &SendOptions, headers: &[(String, String)]) {
     let has = |name: &str| message.headers.iter().any(|(own, _)| own.eq_ignore_ascii_case(name));
     // The message's group is stored as a header, so it counts towards the limit.
     let count = message.headers.len() + usize::from(options.group.is_some()) + headers.len();

@@ -6,7 +6,7 @@
 use super::call::Call;
 use super::error::{Error, Kind, Result};
 use super::input::Value;
-use super::names::queue_in;
+use super::names::queue_name_from_url_or_arn;
 use client::{Description, QueueSettings};
 use engine::hlc::Hlc;
 use engine::limits::QUEUE_LABELS_BYTES_MAX;
@@ -73,7 +73,7 @@ enum Rule {
     Share,
 }
 
-const OF_ALL_QUEUES: &[(&str, Rule)] = &[
+const COMMON_ATTRIBUTES: &[(&str, Rule)] = &[
     ("QueueArn", Rule::Arn),
     ("ApproximateNumberOfMessages", Rule::ReadOnly(|queue| queue.info.available)),
     ("ApproximateNumberOfMessagesNotVisible", Rule::ReadOnly(|queue| queue.info.leased)),
@@ -94,7 +94,7 @@ const OF_ALL_QUEUES: &[(&str, Rule)] = &[
     ("PosthasteShareBytes", Rule::Share),
 ];
 
-const OF_FIFO_QUEUES: &[(&str, Rule)] = &[
+const FIFO_ATTRIBUTES: &[(&str, Rule)] = &[
     (FIFO, Rule::Fifo),
     (CONTENT_DEDUPLICATION, Rule::Choice(["false", "true"])),
     (DEDUPLICATION_SCOPE, Rule::Choice(["queue", "messageGroup"])),
@@ -107,7 +107,7 @@ fn is_json(text: &str) -> bool {
 }
 
 fn rules(settings: &QueueSettings) -> impl Iterator<Item = (&'static str, Rule)> {
-    OF_ALL_QUEUES.iter().chain(if settings.grouped { OF_FIFO_QUEUES } else { &[] }).copied()
+    COMMON_ATTRIBUTES.iter().chain(if settings.grouped { FIFO_ATTRIBUTES } else { &[] }).copied()
 }
 
 fn rule_of(settings: &QueueSettings, name: &str) -> Result<Rule> {
@@ -165,7 +165,7 @@ fn value(call: &Call<'_>, queue: &Description, name: &str, rule: Rule) -> Option
 }
 
 /// The settings of a new queue with the request's attributes.
-pub(super) fn initial(call: &Call<'_>) -> Result<QueueSettings> {
+pub(super) fn initial_settings(call: &Call<'_>) -> Result<QueueSettings> {
     let mut settings = QueueSettings::default();
     let fifo = call.input.member("Attributes").text(FIFO)?;
     settings.grouped = fifo.is_some_and(|text| !text.eq_ignore_ascii_case("false"));
@@ -190,7 +190,10 @@ pub(super) fn set(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
 }
 
 /// The first of the request's attributes whose value differs from the queue's.
-pub(super) fn first_different<'a>(call: &Call<'a>, queue: &Description) -> Result<Option<&'a str>> {
+pub(super) fn first_conflicting_attribute<'a>(
+    call: &Call<'a>,
+    queue: &Description,
+) -> Result<Option<&'a str>> {
     let differs = |&(name, text): &(&str, &str)| {
         let mut changed = queue.clone();
         if write(&mut changed.settings, name, text).is_err() {
@@ -256,7 +259,8 @@ fn write(settings: &mut QueueSettings, name: &str, text: &str) -> Result<()> {
 fn parse_redrive(text: &str) -> Result<(String, u32)> {
     let parsed = || {
         let policy = Value::from_json(text.as_bytes()).ok()?;
-        let target = queue_in(policy.required("deadLetterTargetArn").ok()?, ':').into_owned();
+        let target = queue_name_from_url_or_arn(policy.required("deadLetterTargetArn").ok()?, ':')
+            .into_owned();
         Some((target, policy.number("maxReceiveCount", 1..=1_000).ok()??))
     };
     let rule = "Must be a JSON map with deadLetterTargetArn, and maxReceiveCount from 1 to 1000.";

@@ -6,7 +6,7 @@
 
 use super::error::{Error, Kind, Result};
 use super::input::Value;
-use super::names::{self, ACCOUNT, Seal, escaped};
+use super::names::{self, ACCOUNT, TokenCodec, escaped};
 use super::output::{Output, Protocol};
 use super::signature::Signature;
 use crate::account::{CALL_TIMEOUT, CachedQueue};
@@ -48,7 +48,7 @@ impl<'a> Call<'a> {
     }
 
     /// The answer of an action without a result.
-    pub(super) fn done(&self) -> Output<'a> {
+    pub(super) fn empty_output(&self) -> Output<'a> {
         Output::new(self.protocol, self.action, false)
     }
 
@@ -61,14 +61,14 @@ impl<'a> Call<'a> {
         format!("arn:aws:sqs:{}:{ACCOUNT}:{}", self.signature.region(), escaped(queue))
     }
 
-    pub(super) fn seal(&self, scope: &str) -> Seal {
-        Seal::new(self.cluster, scope)
+    pub(super) fn token_codec(&self, scope: &str) -> TokenCodec {
+        TokenCodec::new(self.cluster, scope)
     }
 
     /// The queue's name, taken from the parameter `QueueUrl` or, without it, from the request's path.
     pub(super) fn queue_name(&self) -> Result<Cow<'a, str>> {
         let url = self.input.text("QueueUrl")?.unwrap_or(self.request.uri().path());
-        let name = names::queue_in(url, '/');
+        let name = names::queue_name_from_url_or_arn(url, '/');
         match name.len() {
             0 => Err(Error::missing("QueueUrl")),
             1..=limits::NAME_BYTES_MAX => Ok(name),
@@ -93,12 +93,12 @@ impl<'a> Call<'a> {
     }
 
     /// A handle whose operations take effect only while the queue has these settings.
-    pub(super) fn unchanged(&self, queue: &Description) -> Queue {
+    pub(super) fn queue_at_revision(&self, queue: &Description) -> Queue {
         self.caller.client.queue(&queue.info.name).provided(Precondition::Revision(queue.revision))
     }
 
     /// Checks that the queue still has these settings, for an action that runs no operation with that precondition.
-    pub(super) async fn confirm(&self, queue: &Description) -> Result<()> {
+    pub(super) async fn check_revision_is_current(&self, queue: &Description) -> Result<()> {
         let is_current = self.describe().await?.description.revision == queue.revision;
         if is_current { Ok(()) } else { Err(Error::changed()) }
     }
@@ -110,7 +110,7 @@ impl<'a> Call<'a> {
 
     /// Runs an action with the queue's cached settings, and again with fresh ones if they may have been stale. The
     /// action must have had no effect if it fails with status 400.
-    pub(super) async fn on_cached_queue(
+    pub(super) async fn run_with_cached_settings(
         &self,
         action: impl AsyncFn(&Self, &Description) -> Result<Output<'a>>,
     ) -> Result<Output<'a>> {
@@ -150,7 +150,7 @@ impl<'a> Call<'a> {
         let mut entries: Vec<Entry<'a>> = Vec::with_capacity(count);
         for input in inputs {
             let id = input.text("Id")?.unwrap_or_default();
-            if !names::is_word(id) {
+            if !names::is_valid_sqs_name(id) {
                 return Err(Kind::InvalidBatchEntryId.because(
                     "A batch entry id can only contain alphanumeric characters, hyphens and underscores. It can be at \
                      most 80 letters long.",

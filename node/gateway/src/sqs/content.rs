@@ -17,7 +17,7 @@ const ATTRIBUTES_MAX: usize = 10;
 const NAME_CHARACTERS_MAX: usize = 256;
 
 /// Whether XML 1.0 allows this character.
-pub(super) fn is_allowed(character: char) -> bool {
+pub(super) fn is_xml_character(character: char) -> bool {
     matches!(character, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..)
 }
 
@@ -27,7 +27,7 @@ pub(super) fn check_characters(text: &str) -> Result<()> {
     if !text.bytes().fold(false, |found, byte| found | (byte < b' ') | (byte == 0xef)) {
         return Ok(());
     }
-    let Some(wrong) = text.chars().find(|it| !is_allowed(*it)) else { return Ok(()) };
+    let Some(wrong) = text.chars().find(|it| !is_xml_character(*it)) else { return Ok(()) };
     Err(Kind::InvalidMessageContents.because(format!(
         "The message contains the character #x{:X}. Allowed are #x9 | #xA | #xD | #x20 to #xD7FF | #xE000 to #xFFFD | \
          #x10000 to #x10FFFF.",
@@ -88,7 +88,7 @@ impl<'a> Attribute<'a> {
 
     fn new(name: &'a str, kind: &'a str, text: &'a str) -> Result<Self> {
         let invalid = |rule| Error::invalid(format!("Message attribute '{name:.300}' {rule}."));
-        if !is_name(name) {
+        if !is_valid_attribute_name(name) {
             return Err(invalid(
                 "must be named with 1 to 256 letters, digits, hyphens, underscores and inner periods, and without \
                  the prefix 'AWS.' or 'Amazon.'",
@@ -142,7 +142,8 @@ impl<'a> Attribute<'a> {
             return Err(Error::unsupported("Message attribute list values are not supported."));
         }
         let kind = value.text("DataType")?.unwrap_or_default();
-        let attribute = Self::new(name, kind, value.text(value_member(kind))?.unwrap_or_default())?;
+        let attribute =
+            Self::new(name, kind, value.text(value_field_name(kind))?.unwrap_or_default())?;
         // Number limits are checked only on send, so that the attributes of stored messages stay readable.
         if kind.starts_with("Number") && !is_within_number_limits(attribute.text) {
             return Err(Error::invalid(format!(
@@ -182,7 +183,7 @@ pub(super) fn sorted(mut attributes: Vec<Attribute<'_>>) -> Vec<Attribute<'_>> {
 }
 
 /// The name of the SQS field that holds an attribute value of this data type.
-pub(super) fn value_member(kind: &str) -> &'static str {
+pub(super) fn value_field_name(kind: &str) -> &'static str {
     if is_binary(kind) { "BinaryValue" } else { "StringValue" }
 }
 
@@ -197,7 +198,7 @@ fn is_within_number_limits(number: &str) -> bool {
     digits.is_empty() || is_in_range && digits.bytes().filter(u8::is_ascii_digit).count() <= 38
 }
 
-fn is_name(name: &str) -> bool {
+fn is_valid_attribute_name(name: &str) -> bool {
     let begins =
         |it: &str| name.get(..it.len()).is_some_and(|start| start.eq_ignore_ascii_case(it));
     let is_accented = |it: char| ('\u{c0}'..='\u{24f}').contains(&it) && it.is_alphabetic();

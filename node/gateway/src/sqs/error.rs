@@ -1,6 +1,6 @@
 //! Errors with Amazon's exact names, codes and messages, because clients match on them.
 
-use crate::exchange::{Rejection, abridged};
+use crate::exchange::{Rejection, truncate_middle};
 use client::{CallError, QueueError, Refusal, Rejected};
 use hyper::StatusCode;
 use std::fmt::Display;
@@ -95,7 +95,7 @@ impl Kind {
     }
 
     pub(super) fn because(self, message: impl Into<String>) -> Error {
-        Error { kind: self, message: abridged(message.into()) }
+        Error { kind: self, message: truncate_middle(message.into()) }
     }
 }
 

@@ -30,7 +30,7 @@ impl<'a> Value<'a> {
         // PHP encodes an empty map as a list.
         let json = if matches!(json, "" | "[]") { "{}" } else { json };
         let mut parser = serde_json::Deserializer::from_str(json);
-        let value = Counted(&Cell::new(0)).deserialize(&mut parser);
+        let value = NodeCountingVisitor(&Cell::new(0)).deserialize(&mut parser);
         match value.and_then(|value| parser.end().map(|()| value)).map_err(Error::malformed)? {
             object @ Self::Map(_) => Ok(object),
             Self::Null | Self::Text(_) | Self::List(_) => Err(mistyped("the body", "an object")),
@@ -105,9 +105,9 @@ fn mistyped(name: &str, kind: &str) -> Error {
 
 /// Builds a [`Value`], and counts the nodes of the whole tree.
 #[derive(Clone, Copy)]
-struct Counted<'c>(&'c Cell<usize>);
+struct NodeCountingVisitor<'c>(&'c Cell<usize>);
 
-impl<'a> DeserializeSeed<'a> for Counted<'_> {
+impl<'a> DeserializeSeed<'a> for NodeCountingVisitor<'_> {
     type Value = Value<'a>;
 
     fn deserialize<D: de::Deserializer<'a>>(self, parser: D) -> Result<Value<'a>, D::Error> {
@@ -118,7 +118,7 @@ impl<'a> DeserializeSeed<'a> for Counted<'_> {
     }
 }
 
-impl<'a> Visitor<'a> for Counted<'_> {
+impl<'a> Visitor<'a> for NodeCountingVisitor<'_> {
     type Value = Value<'a>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -21,7 +21,7 @@ pub(super) struct Invocation {
 }
 
 /// The outcome of a successful change.
-pub(super) enum Effect<T> {
+pub(super) enum ChangeOutcome<T> {
     Now(T),
     /// An earlier attempt made the change. Holds the id of its move task, if it has one.
     Earlier(u64),
@@ -35,12 +35,12 @@ impl Invocation {
         let counters = header(call.request, "amz-sdk-request").unwrap_or_default();
         let is_first = counters.split(';').any(|counter| counter.trim() == "attempt=1");
         let parts = [id, call.signature.access_key(), call.action];
-        (!id.is_empty()).then(|| Self { id: id_of(parts.map(str::as_bytes)), is_first })
+        (!id.is_empty()).then(|| Self { id: hash_to_call_id(parts.map(str::as_bytes)), is_first })
     }
 
     /// The id of one entry of the call.
     pub(super) fn entry_id<'a>(&'a self, entry: impl IntoIterator<Item = &'a [u8]>) -> CallId {
-        id_of([&self.id.0[..]].into_iter().chain(entry))
+        hash_to_call_id([&self.id.0[..]].into_iter().chain(entry))
     }
 
     /// Derives a message id from the call, the `names` that identify the entry, and the message's content.
@@ -53,7 +53,7 @@ impl Invocation {
 }
 
 /// Hashes these parts, each prefixed with its length, into a call id.
-pub(super) fn id_of<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> CallId {
+pub(super) fn hash_to_call_id<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> CallId {
     let mut hash = Xxh3Default::new();
     for part in parts {
         hash.update(&(part.len() as u64).to_le_bytes());
@@ -77,9 +77,12 @@ pub(super) fn once(call: &Call<'_>, queue: Queue) -> Queue {
 }
 
 /// Interprets the result of a change that was made through a handle from [`once`].
-pub(super) fn effect<T>(call: &Call<'_>, result: Result<T, QueueError>) -> Result<Effect<T>> {
+pub(super) fn change_outcome<T>(
+    call: &Call<'_>,
+    result: Result<T, QueueError>,
+) -> Result<ChangeOutcome<T>> {
     match result {
-        Ok(value) => Ok(Effect::Now(value)),
+        Ok(value) => Ok(ChangeOutcome::Now(value)),
         // A first attempt with a known id is either a different call that reuses the id, or a delayed attempt whose
         // disconnect a proxy has hidden. Applying it could destroy messages, and reporting success could be false.
         Err(QueueError::Refused { refusal: Refusal::Repeated { .. }, .. }) if is_first(call) => {
@@ -89,14 +92,14 @@ pub(super) fn effect<T>(call: &Call<'_>, result: Result<T, QueueError>) -> Resul
             ))
         }
         Err(QueueError::Refused { refusal: Refusal::Repeated { result }, .. }) => {
-            Ok(Effect::Earlier(result))
+            Ok(ChangeOutcome::Earlier(result))
         }
         Err(error) => Err(error.into()),
     }
 }
 
 /// Ignores a refused change of settings if an earlier attempt made the change, which may have caused the refusal.
-pub(super) async fn unless_made_earlier(
+pub(super) async fn ignore_refusal_if_already_applied(
     call: &Call<'_>,
     queue: &str,
     refusal: Error,

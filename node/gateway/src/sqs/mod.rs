@@ -39,7 +39,7 @@ const TARGET: &str = "x-amz-target";
 
 /// Whether a request is for SQS. The path does not matter, except that an unsigned form under `/queues/` is the body of
 /// a REST send.
-pub(crate) fn claims(request: &Request) -> bool {
+pub(crate) fn is_sqs_request(request: &Request) -> bool {
     let names_action =
         |form: &[u8]| form.split(|byte| *byte == b'&').any(|pair| pair.starts_with(b"Action="));
     protocol_of(request) == Protocol::Json
@@ -134,12 +134,12 @@ async fn perform<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     match call.action {
         identity::ACTION => Ok(identity::of_caller(call)),
         other if call.signature.is_for_sts() => Err(Error::unknown_action(other)),
-        "SendMessage" | "SendMessageBatch" => call.on_cached_queue(send::send).await,
-        "ReceiveMessage" => call.on_cached_queue(receive::receive).await,
+        "SendMessage" | "SendMessageBatch" => call.run_with_cached_settings(send::send).await,
+        "ReceiveMessage" => call.run_with_cached_settings(receive::receive).await,
         "DeleteMessage"
         | "DeleteMessageBatch"
         | "ChangeMessageVisibility"
-        | "ChangeMessageVisibilityBatch" => call.on_cached_queue(settle::settle).await,
+        | "ChangeMessageVisibilityBatch" => call.run_with_cached_settings(settle::settle).await,
         "CreateQueue" => queues::create(call).await,
         "GetQueueUrl" => queues::url(call).await,
         "ListQueues" => queues::list(call).await,

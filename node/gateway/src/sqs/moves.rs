@@ -3,8 +3,8 @@
 
 use super::call::Call;
 use super::error::{Error, Kind, Result};
-use super::invocation::{Effect, effect, once};
-use super::names::queue_in;
+use super::invocation::{ChangeOutcome, change_outcome, once};
+use super::names::queue_name_from_url_or_arn;
 use super::output::Output;
 use crate::account::CachedQueue;
 use crate::fence;
@@ -29,9 +29,10 @@ pub(super) async fn start<'a>(call: &Call<'a>) -> Result<Output<'a>> {
         to = Some(other.info.name.clone());
     }
     let start = async |queue| once(call, queue).redrive(to.as_deref(), per_second).await;
-    let id = match effect(call, fence::change(call.caller, &source.info.name, start).await)? {
-        Effect::Now(redrive) => redrive.id,
-        Effect::Earlier(id) => id,
+    let id = match change_outcome(call, fence::change(call.caller, &source.info.name, start).await)?
+    {
+        ChangeOutcome::Now(redrive) => redrive.id,
+        ChangeOutcome::Earlier(id) => id,
     };
     let mut output = call.output();
     output.text(HANDLE, &handle(call, &source.info.name, id));
@@ -49,14 +50,15 @@ pub(super) async fn list<'a>(call: &Call<'a>) -> Result<Output<'a>> {
 }
 
 pub(super) async fn cancel<'a>(call: &Call<'a>) -> Result<Output<'a>> {
-    let content = call.seal(HANDLE).open(call.input.required(HANDLE)?).unwrap_or_default();
+    let content =
+        call.token_codec(HANDLE).decode_token(call.input.required(HANDLE)?).unwrap_or_default();
     let task = content.split_once(' ').and_then(|(id, queue)| Some((id.parse().ok()?, queue)));
     let (id, queue) =
         task.ok_or_else(|| Error::invalid("Value for parameter TaskHandle is invalid."))?;
     let cancelled = once(call, call.caller.client.queue(queue)).cancel_redrive(id).await;
-    let moved = match effect(call, cancelled) {
-        Ok(Effect::Now(redrive)) => redrive.moved,
-        Ok(Effect::Earlier(_)) => {
+    let moved = match change_outcome(call, cancelled) {
+        Ok(ChangeOutcome::Now(redrive)) => redrive.moved,
+        Ok(ChangeOutcome::Earlier(_)) => {
             let known = call.find(queue).await?.ok_or_else(|| Error::no_resource("SourceArn"))?;
             let redrive = known.description.redrives.iter().find(|redrive| redrive.id == id);
             redrive.ok_or_else(|| Error::no_resource(HANDLE))?.moved
@@ -72,12 +74,12 @@ pub(super) async fn cancel<'a>(call: &Call<'a>) -> Result<Output<'a>> {
 }
 
 async fn queue_of(call: &Call<'_>, parameter: &str) -> Result<Rc<CachedQueue>> {
-    let name = queue_in(call.input.required(parameter)?, ':');
+    let name = queue_name_from_url_or_arn(call.input.required(parameter)?, ':');
     call.find(&name).await?.ok_or_else(|| Error::no_resource(parameter))
 }
 
 fn handle(call: &Call<'_>, source: &str, id: u64) -> String {
-    call.seal(HANDLE).close(format!("{id} {source}"))
+    call.token_codec(HANDLE).encode_token(format!("{id} {source}"))
 }
 
 fn write(call: &Call<'_>, output: &mut Output<'_>, queue: &Description, redrive: &Redrive) {

@@ -14,23 +14,23 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 pub(super) const ACCOUNT: &str = "000000000000";
 /// All but the unreserved characters of RFC 3986.
-pub(super) const ESCAPED: &AsciiSet =
+pub(super) const PERCENT_ENCODED_CHARACTERS: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 /// The longest name of a queue, a batch entry or a permission.
-pub(super) const WORD_BYTES_MAX: usize = 80;
+pub(super) const SQS_NAME_BYTES_MAX: usize = 80;
 
-pub(super) fn is_word(text: &str) -> bool {
-    (1..=WORD_BYTES_MAX).contains(&text.len())
+pub(super) fn is_valid_sqs_name(text: &str) -> bool {
+    (1..=SQS_NAME_BYTES_MAX).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
 }
 
 /// Percent-encodes a text. Queues of Posthaste's own clients may have any name.
 pub(super) fn escaped(text: &str) -> impl Display {
-    utf8_percent_encode(text, ESCAPED)
+    utf8_percent_encode(text, PERCENT_ENCODED_CHARACTERS)
 }
 
 /// The queue that the last part of a URL or an ARN names.
-pub(super) fn queue_in(text: &str, separator: char) -> Cow<'_, str> {
+pub(super) fn queue_name_from_url_or_arn(text: &str, separator: char) -> Cow<'_, str> {
     let last = text.trim_end_matches('/').rsplit(separator).next().unwrap_or_default();
     percent_decode_str(last).decode_utf8_lossy()
 }
@@ -55,21 +55,21 @@ pub(super) struct Receipt {
 
 /// Encodes and decodes opaque tokens, such as receipt handles. Their checksum only catches mistakes: access control is
 /// left to user rights.
-pub(super) struct Seal(u64);
+pub(super) struct TokenCodec(u64);
 
-impl Seal {
+impl TokenCodec {
     /// A codec that accepts only tokens that were encoded for the same cluster and scope.
     pub(super) fn new(cluster: ClusterId, scope: &str) -> Self {
         Self(xxh3_64_with_seed(scope.as_bytes(), xxh3_64(&cluster.0)))
     }
 
-    pub(super) fn close(&self, content: String) -> String {
+    pub(super) fn encode_token(&self, content: String) -> String {
         let mut bytes = content.into_bytes();
         bytes.extend(xxh3_64_with_seed(&bytes, self.0).to_le_bytes());
         BASE64_URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    pub(super) fn open(&self, sealed: &str) -> Option<String> {
+    pub(super) fn decode_token(&self, sealed: &str) -> Option<String> {
         let mut bytes = BASE64_URL_SAFE_NO_PAD.decode(sealed).ok()?;
         let (content, checksum) = bytes.split_last_chunk()?;
         let is_intact = xxh3_64_with_seed(content, self.0).to_le_bytes() == *checksum;
@@ -79,7 +79,7 @@ impl Seal {
 
     /// Makes a receipt handle, whose scope is its queue.
     pub(super) fn encode_receipt(&self, Receipt { handle, received_millis }: Receipt) -> String {
-        self.close(
+        self.encode_token(
             received_millis
                 .map_or_else(|| handle.to_string(), |millis| format!("{handle} {millis}")),
         )
@@ -94,7 +94,7 @@ impl Seal {
                 received_millis: millis.map(str::parse).transpose().ok()?,
             })
         };
-        self.open(sealed).and_then(parse).ok_or_else(|| {
+        self.decode_token(sealed).and_then(parse).ok_or_else(|| {
             Kind::ReceiptHandleIsInvalid.because(format!(
                 "The input receipt handle \"{sealed:.512}\" is not a valid receipt handle."
             ))
@@ -118,8 +118,8 @@ mod tests {
 
     #[test]
     fn a_receipt_handle_without_a_time_is_that_of_older_nodes() {
-        let seal = Seal::new(ClusterId::default(), "orders");
-        let old = seal.close("42.0.7".to_owned());
+        let seal = TokenCodec::new(ClusterId::default(), "orders");
+        let old = seal.encode_token("42.0.7".to_owned());
         let receipt = seal.open_receipt(&old).unwrap();
         assert_eq!((&*receipt.handle.to_string(), receipt.received_millis), ("42.0.7", None));
         assert_eq!(seal.encode_receipt(receipt), old);

@@ -1,6 +1,6 @@
 //! Writes answers as JSON or XML, straight into the response's buffer.
 
-use super::content::is_allowed;
+use super::content::is_xml_character;
 use super::error::{Error, Kind};
 use super::identity;
 use crate::exchange::{Response, respond};
@@ -37,7 +37,7 @@ impl<'a> Output<'a> {
         let (bytes, leases) = (Vec::with_capacity(2_048), Leases::default());
         let mut output = Self { protocol, action, has_result, bytes, leases };
         let namespace = if action == identity::ACTION { STS_NAMESPACE } else { NAMESPACE };
-        output.either(&["{"], &[XML_DECLARATION, "<", action, "Response", namespace]);
+        output.write_json_or_xml(&["{"], &[XML_DECLARATION, "<", action, "Response", namespace]);
         output.envelope(&["\"", action, "Response\":{"], &[]);
         if has_result {
             output.envelope(&["\"", action, "Result\":{"], &["<", action, "Result>"]);
@@ -73,9 +73,9 @@ impl<'a> Output<'a> {
             _ => json,
         };
         self.collection(json, ["[", "]"], items, |output, item| {
-            output.either(&[], &["<", xml, ">"]);
+            output.write_json_or_xml(&[], &["<", xml, ">"]);
             write(output, item);
-            output.either(&[], &["</", xml, ">"]);
+            output.write_json_or_xml(&[], &["</", xml, ">"]);
         });
     }
 
@@ -95,11 +95,11 @@ impl<'a> Output<'a> {
             });
         }
         self.collection(json, ["{", "}"], items, |output, (name, value)| {
-            output.either(&[], &["<", xml, "><", key, ">"]);
+            output.write_json_or_xml(&[], &["<", xml, "><", key, ">"]);
             output.string(name);
-            output.either(&[":"], &["</", key, "><Value>"]);
+            output.write_json_or_xml(&[":"], &["</", key, "><Value>"]);
             write(output, value);
-            output.either(&[], &["</Value></", xml, ">"]);
+            output.write_json_or_xml(&[], &["</Value></", xml, ">"]);
         });
     }
 
@@ -110,9 +110,9 @@ impl<'a> Output<'a> {
 
     /// Writes an object, whose members `write` adds.
     pub(super) fn object(&mut self, write: impl FnOnce(&mut Self)) {
-        self.either(&["{"], &[]);
+        self.write_json_or_xml(&["{"], &[]);
         write(self);
-        self.either(&["}"], &[]);
+        self.write_json_or_xml(&["}"], &[]);
     }
 
     pub(super) fn string(&mut self, text: &str) {
@@ -127,14 +127,14 @@ impl<'a> Output<'a> {
                 '>' => "&gt;",
                 // XML parsers turn a literal carriage return into a line feed.
                 '\r' => "&#13;",
-                _ if is_allowed(character) => continue,
+                _ if is_xml_character(character) => continue,
                 // XML cannot express this character. Messages never contain one, but tags and quoted input may.
                 _ => "\u{fffd}",
             };
-            self.either(&[], &[&text[written..at], escaped]);
+            self.write_json_or_xml(&[], &[&text[written..at], escaped]);
             written = at + character.len_utf8();
         }
-        self.either(&[], &[&text[written..]]);
+        self.write_json_or_xml(&[], &[&text[written..]]);
     }
 
     pub(super) fn finish(mut self, request_id: &str) -> Response {
@@ -151,7 +151,7 @@ impl<'a> Output<'a> {
     }
 
     fn into_response(mut self, status: StatusCode) -> Response {
-        self.either(&["}"], &["</", self.action, "Response>"]);
+        self.write_json_or_xml(&["}"], &["</", self.action, "Response>"]);
         let kind = match self.protocol {
             Protocol::Json => "application/x-amz-json-1.0",
             Protocol::Query => "text/xml",
@@ -164,9 +164,9 @@ impl<'a> Output<'a> {
     }
 
     fn member(&mut self, name: &str, write: impl FnOnce(&mut Self)) {
-        self.either(&[self.comma(), "\"", name, "\":"], &["<", name, ">"]);
+        self.write_json_or_xml(&[self.comma(), "\"", name, "\":"], &["<", name, ">"]);
         write(self);
-        self.either(&[], &["</", name, ">"]);
+        self.write_json_or_xml(&[], &["</", name, ">"]);
     }
 
     /// Writes a list or a map, or nothing if it has no items.
@@ -179,12 +179,12 @@ impl<'a> Output<'a> {
     ) {
         let mut items = items.into_iter().peekable();
         if items.peek().is_some() {
-            self.either(&[self.comma(), "\"", name, "\":", open], &[]);
+            self.write_json_or_xml(&[self.comma(), "\"", name, "\":", open], &[]);
             for item in items {
-                self.either(&[self.comma()], &[]);
+                self.write_json_or_xml(&[self.comma()], &[]);
                 write(self, item);
             }
-            self.either(&[close], &[]);
+            self.write_json_or_xml(&[close], &[]);
         } else {
             self.optional(name, None);
         }
@@ -197,11 +197,11 @@ impl<'a> Output<'a> {
     /// Writes part of the envelope, which only responses of the Query protocol have.
     fn envelope(&mut self, json: &[&str], xml: &[&str]) {
         if self.protocol != Protocol::Json {
-            self.either(json, xml);
+            self.write_json_or_xml(json, xml);
         }
     }
 
-    fn either(&mut self, json: &[&str], xml: &[&str]) {
+    fn write_json_or_xml(&mut self, json: &[&str], xml: &[&str]) {
         for part in if self.protocol == Protocol::Query { xml } else { json } {
             self.bytes.extend_from_slice(part.as_bytes());
         }
@@ -234,7 +234,7 @@ pub(super) fn failure(protocol: Protocol, error: &Error, request_id: &str) -> Re
             output.text("Type", fault);
             output.text("Code", &code);
             output.text("Message", message);
-            output.either(&[], &["<Detail/>"]);
+            output.write_json_or_xml(&[], &["<Detail/>"]);
         });
     });
     output.text("RequestId", request_id);

@@ -4,8 +4,8 @@ use super::attributes::{self, REDRIVE_ALLOW_POLICY, REDRIVE_POLICY};
 use super::call::Call;
 use super::error::{Error, Kind, Result};
 use super::input::Value;
-use super::invocation::{effect, once, unless_made_earlier};
-use super::names::{WORD_BYTES_MAX, is_word, queue_in};
+use super::invocation::{change_outcome, ignore_refusal_if_already_applied, once};
+use super::names::{SQS_NAME_BYTES_MAX, is_valid_sqs_name, queue_name_from_url_or_arn};
 use super::output::Output;
 use crate::fence;
 use client::{Precondition, QueueError, QueueSettings, ReadFrom, Refusal};
@@ -24,31 +24,31 @@ pub(super) async fn create<'a>(call: &Call<'a>) -> Result<Output<'a>> {
         if let Some(known) = call.find(name).await? {
             break known;
         }
-        let mut settings = attributes::initial(call)?;
+        let mut settings = attributes::initial_settings(call)?;
         check_name(name, settings.grouped)?;
         check_dead_letter_queue(call, name, &settings).await?;
         add_tags(call, &mut settings)?;
         let queue = once(call, fence::as_of_now(call.caller, name).await?);
-        match effect(call, queue.create(settings).await) {
+        match change_outcome(call, queue.create(settings).await) {
             Err(error) if call.should_repeat(&error) => {}
             created => return created.map(|_| url_output(call, name)),
         }
     };
-    let Some(different) = attributes::first_different(call, &known.description)? else {
+    let Some(different) = attributes::first_conflicting_attribute(call, &known.description)? else {
         return Ok(url_output(call, name));
     };
     // Validate the attributes, so that an invalid one is not reported as a conflict with the existing queue.
     attributes::set(call, &mut known.description.settings.clone())
-        .or_else(|_| attributes::initial(call).map(drop))?;
+        .or_else(|_| attributes::initial_settings(call).map(drop))?;
     let refusal = Kind::QueueNameExists.because(format!(
         "A queue already exists with the same name and a different value for attribute {different}"
     ));
-    unless_made_earlier(call, name, refusal).await.map(|()| url_output(call, name))
+    ignore_refusal_if_already_applied(call, name, refusal).await.map(|()| url_output(call, name))
 }
 
 fn check_name(name: &str, is_fifo: bool) -> Result<()> {
     let stem = if is_fifo { name.strip_suffix(".fifo") } else { Some(name) };
-    if name.len() <= WORD_BYTES_MAX && stem.is_some_and(is_word) {
+    if name.len() <= SQS_NAME_BYTES_MAX && stem.is_some_and(is_valid_sqs_name) {
         return Ok(());
     }
     let rule = "Can only include alphanumeric characters, hyphens, or underscores. 1 to 80 in length. Must end in \
@@ -86,9 +86,9 @@ fn allows_source(target: &QueueSettings, source: &str) -> bool {
     let Some(policy) = policy else { return true };
     match policy.text("redrivePermission") {
         Ok(Some("denyAll")) => false,
-        Ok(Some("byQueue")) => policy
-            .texts("sourceQueueArns")
-            .is_ok_and(|arns| arns.iter().any(|arn| queue_in(arn, ':') == source)),
+        Ok(Some("byQueue")) => policy.texts("sourceQueueArns").is_ok_and(|arns| {
+            arns.iter().any(|arn| queue_name_from_url_or_arn(arn, ':') == source)
+        }),
         _ => true,
     }
 }
@@ -106,14 +106,14 @@ fn url_output<'a>(call: &Call<'a>, name: &str) -> Output<'a> {
 
 pub(super) async fn delete<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let delete = async |queue| once(call, queue).delete().await;
-    effect(call, fence::change(call.caller, &call.queue_name()?, delete).await)?;
-    Ok(call.done())
+    change_outcome(call, fence::change(call.caller, &call.queue_name()?, delete).await)?;
+    Ok(call.empty_output())
 }
 
 pub(super) async fn purge<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let queue = once(call, fence::as_of_now(call.caller, &call.queue_name()?).await?);
-    effect(call, queue.provided(Precondition::Exists).purge().await)?;
-    Ok(call.done())
+    change_outcome(call, queue.provided(Precondition::Exists).purge().await)?;
+    Ok(call.empty_output())
 }
 
 pub(super) async fn attributes<'a>(call: &Call<'a>) -> Result<Output<'a>> {
@@ -132,10 +132,12 @@ pub(super) async fn update<'a>(
         match try_update(call, change).await {
             Ok(()) => break,
             Err(error) if call.should_repeat(&error) => {}
-            Err(refusal) => break unless_made_earlier(call, &call.queue_name()?, refusal).await?,
+            Err(refusal) => {
+                break ignore_refusal_if_already_applied(call, &call.queue_name()?, refusal).await?;
+            }
         }
     }
-    Ok(call.done())
+    Ok(call.empty_output())
 }
 
 async fn try_update(
@@ -154,7 +156,7 @@ async fn try_update(
         Err(QueueError::Refused { refusal: Refusal::Repeated { .. }, .. }) if is_so_already => {
             Ok(())
         }
-        set => effect(call, set).map(drop),
+        set => change_outcome(call, set).map(drop),
     }
 }
 
@@ -219,10 +221,10 @@ async fn page<'a>(
     is_wanted: &dyn Fn(&QueueInfo) -> bool,
 ) -> Result<Output<'a>> {
     let max = call.input.number("MaxResults", 1..=RESULTS_MAX)?.unwrap_or(RESULTS_MAX) as usize;
-    let seal = call.seal(call.action);
+    let seal = call.token_codec(call.action);
     let mut after = match call.input.text("NextToken")? {
-        None | Some("") => shortly_before(prefix),
-        Some(token) => Some(seal.open(token).ok_or_else(|| {
+        None | Some("") => name_just_before(prefix),
+        Some(token) => Some(seal.decode_token(token).ok_or_else(|| {
             Error::value("NextToken", token, "Must be the token of an earlier answer.")
         })?),
     };
@@ -240,13 +242,13 @@ async fn page<'a>(
     let urls = names.iter().take(max).map(|name| call.url(name));
     output.list([member, "QueueUrl"], urls, |output, url| output.string(&url));
     if names.len() > max {
-        output.text("NextToken", &seal.close(names.swap_remove(max - 1)));
+        output.text("NextToken", &seal.encode_token(names.swap_remove(max - 1)));
     }
     Ok(output)
 }
 
 /// A name that sorts just before `prefix`, after which a listing of that prefix can start.
-fn shortly_before(prefix: &str) -> Option<String> {
+fn name_just_before(prefix: &str) -> Option<String> {
     let mut name = prefix.to_owned();
     let previous = (' '..name.pop()?).next_back()?;
     name.extend([previous, char::MAX]);

@@ -4,8 +4,8 @@ use super::attributes::{VISIBILITY, WAIT};
 use super::call::Call;
 use super::content::{self, Attribute, DEDUPLICATION_HEADER, Digest, TRACE_HEADER};
 use super::error::Result;
-use super::invocation::id_of;
-use super::names::{ACCOUNT, Receipt, Seal, check_id, sequence_number};
+use super::invocation::hash_to_call_id;
+use super::names::{ACCOUNT, Receipt, TokenCodec, check_id, sequence_number};
 use super::output::Output;
 use crate::poll;
 use crate::receive::{Receive, settle};
@@ -22,7 +22,7 @@ const ENCODING_ATTRIBUTE: &str = "posthaste.encoding";
 struct Format<'a> {
     call: &'a Call<'a>,
     queue: &'a Description,
-    seal: Seal,
+    seal: TokenCodec,
     lease_millis: u64,
     system_names: Vec<&'a str>,
     patterns: Vec<&'a str>,
@@ -38,7 +38,8 @@ pub(super) async fn receive<'a>(call: &Call<'a>, queue: &Description) -> Result<
     let attempt_id = attempt_id.filter(|_| settings.grouped && call.caller.supports_call_ids());
     let mut system_names = input.texts("MessageSystemAttributeNames")?;
     system_names.extend(input.texts("AttributeNames")?);
-    let (seal, patterns) = (call.seal(&queue.info.name), input.texts("MessageAttributeNames")?);
+    let (seal, patterns) =
+        (call.token_codec(&queue.info.name), input.texts("MessageAttributeNames")?);
     let lease_millis = (visibility * 1_000).max(1);
     let format = Format { call, queue, seal, lease_millis, system_names, patterns };
     let receive = Receive {
@@ -46,7 +47,7 @@ pub(super) async fn receive<'a>(call: &Call<'a>, queue: &Description) -> Result<
         precondition: Precondition::Revision(queue.revision),
         max: input.number("MaxNumberOfMessages", 1..=10)?.unwrap_or(1),
         mode: ReceiveMode::Lease { millis: lease_millis },
-        id: attempt_id.map(|id| id_of([call.caller.name.as_bytes(), id.as_bytes()])),
+        id: attempt_id.map(|id| hash_to_call_id([call.caller.name.as_bytes(), id.as_bytes()])),
     };
     let wait = Duration::from_secs(wait.into()).saturating_sub(call.began.elapsed());
     let (messages, leases) = poll::receive(call.caller, receive, wait).await?;
@@ -94,7 +95,7 @@ impl Format<'_> {
             named,
             |output, attribute| {
                 output.object(|output| {
-                    output.text(content::value_member(attribute.kind), attribute.text);
+                    output.text(content::value_field_name(attribute.kind), attribute.text);
                     output.text("DataType", attribute.kind);
                 });
             },

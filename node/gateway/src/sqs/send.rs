@@ -62,8 +62,8 @@ pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Out
         )));
     }
     let mut accepted = match messages.is_empty() {
-        true => call.confirm(queue).await.map(|()| Vec::new())?,
-        false => call.unchanged(queue).send_many(messages).await?,
+        true => call.check_revision_is_current(queue).await.map(|()| Vec::new())?,
+        false => call.queue_at_revision(queue).send_many(messages).await?,
     };
     if invocation.is_some_and(|it| it.is_first) && accepted.iter().any(|it| it.sent.duplicate) {
         Box::pin(store_under_fresh_ids(call, queue, &valid, &mut accepted)).await?;

@@ -9,7 +9,7 @@ use super::output::Output;
 use client::{Description, Handle, QueueError, Refusal, Settled, Settlement};
 
 pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<Output<'a>> {
-    let (entries, seal) = (call.entries()?, call.seal(&queue.info.name));
+    let (entries, seal) = (call.entries()?, call.token_codec(&queue.info.name));
     let is_delete = call.action.starts_with("Delete");
     let now_millis = call.gateway.now_millis();
     let mut deliveries = Vec::with_capacity(entries.len());
@@ -17,20 +17,23 @@ pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<O
         let handle = entry.input.required("ReceiptHandle")?;
         let settlement = if is_delete { Settlement::Acknowledge } else { visibility(entry)? };
         let receipt = seal.open_receipt(handle)?;
-        check_total(receipt, settlement, now_millis)?;
-        deliveries.push((receipt.handle, for_any_handle(call, settlement)));
+        check_total_visibility_timeout(receipt, settlement, now_millis)?;
+        deliveries.push((receipt.handle, accepting_stale_handles(call, settlement)));
         Ok(handle)
     };
     let checked: Vec<Result<&str>> = entries.iter().map(check).collect();
     let mut settled = match deliveries.is_empty() {
-        true => call.confirm(queue).await.map(|()| Vec::new())?.into_iter(),
-        false => match Invocation::of(call)
-            .filter(|_| !is_delete && call.caller.supports_call_ids())
-        {
-            Some(invocation) => Box::pin(hide_once(call, queue, invocation, deliveries)).await?,
-            None => call.unchanged(queue).settle(&deliveries).await?,
+        true => call.check_revision_is_current(queue).await.map(|()| Vec::new())?.into_iter(),
+        false => {
+            match Invocation::of(call).filter(|_| !is_delete && call.caller.supports_call_ids()) {
+                Some(invocation) => {
+                    Box::pin(change_visibility_idempotently(call, queue, invocation, deliveries))
+                        .await?
+                }
+                None => call.queue_at_revision(queue).settle(&deliveries).await?,
+            }
+            .into_iter()
         }
-        .into_iter(),
     };
     let mut judge = |handle| {
         let reason = match settled.next().expect("one for each delivery") {
@@ -46,12 +49,12 @@ pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<O
     if call.is_batch() {
         return Ok(call.batch_output(&entries, &results, |_, ()| {}));
     }
-    results.remove(0).map(|()| call.done())
+    results.remove(0).map(|()| call.empty_output())
 }
 
 /// Converts a settlement to one that accepts outdated handles. On Amazon's standard queues, every handle that a message
 /// has had works, even after others have received it.
-fn for_any_handle(call: &Call<'_>, settlement: Settlement) -> Settlement {
+fn accepting_stale_handles(call: &Call<'_>, settlement: Settlement) -> Settlement {
     match settlement {
         _ if !call.caller.supports_call_ids() => settlement,
         Settlement::Acknowledge => Settlement::Remove,
@@ -62,7 +65,7 @@ fn for_any_handle(call: &Call<'_>, settlement: Settlement) -> Settlement {
 
 /// Changes visibility timeouts at most once, so that a delayed duplicate of the call cannot undo later changes. Each
 /// entry has an id of its own, so that a retry learns the outcome of each entry.
-async fn hide_once(
+async fn change_visibility_idempotently(
     call: &Call<'_>,
     queue: &Description,
     invocation: Invocation,
@@ -71,7 +74,7 @@ async fn hide_once(
     let start = |delivery: (Handle, Settlement)| {
         let millis = if let Settlement::Hide { millis } = delivery.1 { millis } else { 0 };
         let id = invocation.entry_id([delivery.0.to_string().as_bytes(), &millis.to_le_bytes()]);
-        let queue = call.unchanged(queue).once(id);
+        let queue = call.queue_at_revision(queue).once(id);
         // Spawn the calls concurrently, so that all entries are batched into one request to the leader.
         tokio::task::spawn_local(async move { queue.settle(&[delivery]).await })
     };
@@ -86,7 +89,11 @@ async fn hide_once(
 }
 
 /// A message stays hidden for at most 12 hours from its receive, counted in whole seconds.
-fn check_total(receipt: Receipt, settlement: Settlement, now_millis: u64) -> Result<()> {
+fn check_total_visibility_timeout(
+    receipt: Receipt,
+    settlement: Settlement,
+    now_millis: u64,
+) -> Result<()> {
     let (Settlement::Extend { lease_millis }, Some(received_millis)) =
         (settlement, receipt.received_millis)
     else {

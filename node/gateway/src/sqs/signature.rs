@@ -4,9 +4,9 @@
 //! secret key is one that every node derives; see `security::access_keys`.
 
 use super::error::{Error, Kind, Result};
-use super::names::{ESCAPED, escaped};
+use super::names::{PERCENT_ENCODED_CHARACTERS, escaped};
 use crate::caller::Caller;
-use crate::exchange::{Request, abridged, header};
+use crate::exchange::{Request, header, truncate_middle};
 use crate::gateway::{Gateway, Login};
 use crate::proxy;
 use engine::access::{ADMINISTRATOR, Access};
@@ -110,7 +110,7 @@ impl<'a> Signature<'a> {
                 let find = |it: &Security, access: &Access| self.login(request, user, it, access);
                 gateway.authenticate(request, &find, ACCESS_KEY_HINT).await
             }
-            None => gateway.stranger(request, ACCESS_KEY_HINT).await,
+            None => gateway.anonymous_caller(request, ACCESS_KEY_HINT).await,
         };
         caller.map_err(|rejection| match (rejection.status, user) {
             (StatusCode::UNAUTHORIZED, Some(_)) => self.mismatch(request),
@@ -132,7 +132,7 @@ impl<'a> Signature<'a> {
                 "If a proxy has changed the host or the path, give the nodes --public-url.\n\n\
                  The Canonical String for this request should have been\n'{}'\n\n\
                  The String-to-Sign should have been\n'{}'\n",
-                abridged(String::from_utf8_lossy(&canonical).into_owned()),
+                truncate_middle(String::from_utf8_lossy(&canonical).into_owned()),
                 self.string_to_sign(&canonical),
             ),
             None => {
@@ -224,7 +224,8 @@ impl<'a> Signature<'a> {
         };
         let (query, mut all) = (canonical_query(request), Vec::new());
         for path in proxy::possible_paths(request) {
-            let path = utf8_percent_encode(&path, const { &ESCAPED.remove(b'/') });
+            let path =
+                utf8_percent_encode(&path, const { &PERCENT_ENCODED_CHARACTERS.remove(b'/') });
             for host in proxy::possible_hosts(request) {
                 let mut text = format!("{}\n{path}\n{query}\n", request.method()).into_bytes();
                 for &name in &names {

@@ -37,7 +37,7 @@ pub(super) struct BackupArgs {
 
 pub(super) async fn backup(client: &Client, args: &BackupArgs, printer: Printer) -> Outcome {
     if args.file == Path::new(STDIO_PATH) {
-        return write_out(client, args, printer).await;
+        return write_to_stdout(client, args, printer).await;
     }
     if args.file.exists() {
         let what = format!("{} is there already; give another name", args.file.display());
@@ -69,7 +69,7 @@ pub(super) async fn backup(client: &Client, args: &BackupArgs, printer: Printer)
 
 /// Writes the backup to standard output. Output cannot be undone, so the next member is tried only if nothing was
 /// written yet. The reader can check it with `--verify -`.
-async fn write_out(client: &Client, args: &BackupArgs, printer: Printer) -> Outcome {
+async fn write_to_stdout(client: &Client, args: &BackupArgs, printer: Printer) -> Outcome {
     if io::stdout().is_terminal() {
         let what = "a backup is nothing for a terminal; give a file, or send `-` through a pipe";
         return Err(Failure::Usage(what.to_owned()));

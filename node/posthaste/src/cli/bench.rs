@@ -4,7 +4,7 @@
 //! call to the answer, waiting included.
 
 use super::output::Printer;
-use super::{Failure, Outcome, Shared};
+use super::{Failure, GlobalArgs, Outcome};
 use clap::{Args, Subcommand};
 use client::{
     CallError, Client, Handle, NewMessage, Options, Pending, QueueError, ReceiveOptions, Rejected,
@@ -73,12 +73,12 @@ impl Load {
     }
 
     /// How many of the messages connection `at` handles.
-    fn share(&self, at: usize) -> usize {
+    fn messages_for_connection(&self, at: usize) -> usize {
         let connections = usize::from(self.connections);
         self.messages / connections + usize::from(at < self.messages % connections)
     }
 
-    async fn connect(&self, shared: &Shared) -> Result<Vec<Client>, Failure> {
+    async fn connect(&self, shared: &GlobalArgs) -> Result<Vec<Client>, Failure> {
         let mut clients = Vec::new();
         for _ in 0..self.connections {
             let options = Options { window: usize::from(self.window), ..Options::default() };
@@ -170,13 +170,13 @@ impl Tally {
     }
 }
 
-pub(super) async fn run(shared: &Shared, command: BenchCommand, printer: Printer) -> Outcome {
+pub(super) async fn run(shared: &GlobalArgs, command: BenchCommand, printer: Printer) -> Outcome {
     match command {
         BenchCommand::Send(SendBench { load, payload }) => {
             let clients = load.connect(shared).await?;
             let bar = printer.progress(Some(load.messages as u64));
             let work = |at: usize, client: Client| {
-                send(client, load.clone(), load.share(at), payload, bar.clone())
+                send(client, load.clone(), load.messages_for_connection(at), payload, bar.clone())
             };
             let (tally, elapsed) = measure(clients, work).await;
             bar.finish_and_clear();
@@ -190,7 +190,7 @@ pub(super) async fn run(shared: &Shared, command: BenchCommand, printer: Printer
             check_enough_messages(&clients[0], &load).await?;
             let bar = printer.progress(Some(load.messages as u64));
             let work = |at: usize, client: Client| {
-                receive(client, load.clone(), at, load.share(at), bar.clone())
+                receive(client, load.clone(), at, load.messages_for_connection(at), bar.clone())
             };
             let (tally, elapsed) = measure(clients, work).await;
             bar.finish_and_clear();
@@ -406,7 +406,7 @@ mod tests {
     fn the_shares_of_all_connections_are_all_messages() {
         let load =
             Load { messages: 10, connections: 4, window: 1, queues: 1, prefix: String::new() };
-        let shares: Vec<usize> = (0..4).map(|at| load.share(at)).collect();
+        let shares: Vec<usize> = (0..4).map(|at| load.messages_for_connection(at)).collect();
         assert_eq!(shares, [3, 3, 2, 2]);
     }
 }

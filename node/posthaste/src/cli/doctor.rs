@@ -27,7 +27,7 @@ pub(super) async fn doctor(client: &Client, printer: Printer) -> Outcome {
             vec![urgency.name().to_owned(), format!("{}\n  {}", Escaped(what), Escaped(remedy))],
         )
     });
-    printer.table_of_lines(&["mend", "what is wrong, and what mends it"], rows)?;
+    printer.table_multiline(&["mend", "what is wrong, and what mends it"], rows)?;
     match found.iter().filter(|finding| finding.urgency == Now).count() {
         0 => Ok(()),
         count => Err(Failure::Refused(format!("{count} of these cannot wait"))),

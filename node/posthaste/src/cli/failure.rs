@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use std::io;
 
 /// Exit code: the outcome is unknown.
-const UNKNOWN: u8 = 3;
+const EXIT_OUTCOME_UNKNOWN: u8 = 3;
 /// Exit code: something could not be read or written.
-pub(super) const UNREADABLE: u8 = 6;
+pub(super) const EXIT_IO_ERROR: u8 = 6;
 /// Exit code: partial success.
 pub(super) const EXIT_PARTIAL_SUCCESS: u8 = 7;
 
@@ -85,7 +85,7 @@ impl Failure {
                 CallError::Rejected(Rejected::Deadline { .. }) => 4,
                 CallError::Rejected(Rejected::NoSuchNode { .. }) => 5,
                 CallError::Rejected(_) => 1,
-                CallError::Unknown(_) => UNKNOWN,
+                CallError::Unknown(_) => EXIT_OUTCOME_UNKNOWN,
             },
             Self::Connect(error) if error.denied().is_some() => 1,
             Self::Connect(_) => 4,
@@ -94,11 +94,11 @@ impl Failure {
             Self::Usage(_) => 2,
             Self::InPart(_) => EXIT_PARTIAL_SUCCESS,
             Self::Lines { exit_code, .. } => *exit_code,
-            Self::Input(_) | Self::Backup(_) | Self::Io(_) => UNREADABLE,
+            Self::Input(_) | Self::Backup(_) | Self::Io(_) => EXIT_IO_ERROR,
         }
     }
 
-    fn what(&self) -> String {
+    fn description(&self) -> String {
         match self {
             Self::Call(error) => error.to_string(),
             Self::Send(error @ CallError::Unknown(_), id) => {
@@ -144,8 +144,7 @@ impl Failure {
     }
 
     pub(super) fn to_json(&self) -> Value {
-        let mut value =
-            json!({"error": self.what(), "remedy": self.remedy(), "exit_code": self.exit_code()});
+        let mut value = json!({"error": self.description(), "remedy": self.remedy(), "exit_code": self.exit_code()});
         if let Self::Send(_, id) = self {
             value["id"] = json!(id.to_string());
         }
@@ -159,7 +158,7 @@ impl Failure {
             Self::Call(CallError::Rejected(Rejected::Invalid(_)))
                 | Self::Send(CallError::Rejected(Rejected::Invalid(_)), _)
         );
-        let what = Escaped(self.what());
+        let what = Escaped(self.description());
         match self.remedy().filter(|_| !is_obvious) {
             Some(remedy) => format!("{what}\n  next: {remedy}"),
             None => what.to_string(),

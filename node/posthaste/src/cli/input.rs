@@ -50,7 +50,7 @@ impl<R: BufRead> Lines<R> {
             self.input.skip_until(b'\n')?;
         }
         if std::mem::take(&mut self.is_first) {
-            if let Some(name) = wide_encoding(&line) {
+            if let Some(name) = detect_utf16_or_utf32(&line) {
                 let what = format!(
                     "standard input is {name}, in which lines cannot be told apart; save it as UTF-8, or send it as \
                      one message with --file"
@@ -74,7 +74,7 @@ impl<R: BufRead> Iterator for Lines<R> {
 }
 
 /// Detects UTF-16 or UTF-32 at the start of a text, by the byte order mark or by every other byte being zero.
-fn wide_encoding(text: &[u8]) -> Option<&'static str> {
+fn detect_utf16_or_utf32(text: &[u8]) -> Option<&'static str> {
     if text.starts_with(b"\xff\xfe\0\0") || text.starts_with(b"\0\0\xfe\xff") {
         return Some("UTF-32");
     }

@@ -16,7 +16,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// Characters of a body that a table shows.
 const PREVIEW_CHARS: usize = 60;
 /// Messages that one browse call asks for.
-const PAGE: usize = 256;
+const BROWSE_PAGE_SIZE: usize = 256;
 
 #[derive(Args, Debug)]
 pub(super) struct QueueArg {
@@ -143,7 +143,7 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
         return Ok(printer.raw(&message.body)?);
     }
     let (value, MetadataText { within, sender }) =
-        stored_json(&stored, &Metadata::ask(client).await);
+        stored_json(&stored, &Metadata::fetch(client).await);
     let mut lines = vec![
         format!("id           {}", message.id),
         format!("from         {}{sender}", escape(message.from.as_bytes())),
@@ -165,7 +165,7 @@ fn format_deadline(stamp: engine::hlc::Hlc) -> String {
 }
 
 /// Formats a deadline without its date, to fit a table: no lease or delay exceeds 12 hours.
-fn until_time_of_day(stamp: engine::hlc::Hlc) -> String {
+fn format_deadline_without_date(stamp: engine::hlc::Hlc) -> String {
     let text = time(stamp);
     let hour = text.split_once('T').and_then(|(_, rest)| rest.split('.').next());
     format!("until {}Z", hour.unwrap_or(&text))
@@ -176,7 +176,8 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
     let mut found: Vec<Stored> = Vec::new();
     while found.len() < args.max {
         let after = found.last().map(|stored| stored.place);
-        let page = reader.browse(&args.queue, after, PAGE.min(args.max - found.len())).await?;
+        let page =
+            reader.browse(&args.queue, after, BROWSE_PAGE_SIZE.min(args.max - found.len())).await?;
         if found.is_empty() {
             args.read.note_freshness(&page, printer);
         }
@@ -190,17 +191,17 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
     }
     // Only JSON output shows the metadata; the table has no column for it.
     let metadata =
-        if printer.is_json() { Metadata::ask(client).await } else { Metadata::default() };
+        if printer.is_json() { Metadata::fetch(client).await } else { Metadata::default() };
     let rows = found.iter().map(|stored| {
         let cells = vec![
             stored.message.id.to_string(),
             stored.attempts.to_string(),
-            stored.unavailable_until.map_or("available".to_owned(), until_time_of_day),
+            stored.unavailable_until.map_or("available".to_owned(), format_deadline_without_date),
             escape(&stored.message.body).chars().take(PREVIEW_CHARS).collect(),
         ];
         (stored_json(stored, &metadata).0, cells)
     });
-    Ok(printer.table_cut(&["id", "attempts", "state", "body"], rows)?)
+    Ok(printer.table_truncated(&["id", "attempts", "state", "body"], rows)?)
 }
 
 pub(super) async fn list(client: &Client, args: ListArgs, printer: Printer) -> Outcome {

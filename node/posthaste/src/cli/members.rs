@@ -4,7 +4,7 @@
 //! and only "has not caught up yet" is retried here.
 
 use super::output::{Printer, WaitProgress};
-use super::status::ask_all;
+use super::status::fetch_statuses;
 use super::values::parse_address;
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Timeout for one poll of the leader.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A healthy member reports its software version within this time.
-const RELEASE_TIMEOUT: Duration = Duration::from_millis(400);
+const VERSION_QUERY_TIMEOUT: Duration = Duration::from_millis(400);
 /// The limit of a wait without `--timeout`.
 const FOREVER: Duration = Duration::from_secs(365 * 86_400);
 
@@ -71,17 +71,17 @@ struct ChangeArgs {
     /// Node, by number
     node: u64,
     #[command(flatten)]
-    end: EndArgs,
+    end: JointConsensusArgs,
 }
 
 #[derive(Args, Debug)]
-struct EndArgs {
+struct JointConsensusArgs {
     /// Stop half-way, where the old and the new voters both count, until `members leave` or `cancel`
     #[arg(long)]
     stay_joint: bool,
 }
 
-impl EndArgs {
+impl JointConsensusArgs {
     fn joint_exit_mode(&self) -> Leave {
         if self.stay_joint { Leave::Explicit } else { Leave::Automatic }
     }
@@ -92,9 +92,9 @@ struct ReplaceArgs {
     /// Node to remove, by number
     old: u64,
     /// Its replacement: the number of a learner, or HOST:PORT of a node that has yet to join
-    new: Newcomer,
+    new: ReplacementNode,
     #[command(flatten)]
-    end: EndArgs,
+    end: JointConsensusArgs,
 }
 
 #[derive(Args, Debug)]
@@ -113,12 +113,12 @@ pub(super) struct TransferArgs {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Newcomer {
+enum ReplacementNode {
     Node(NodeId),
     Address(String),
 }
 
-impl FromStr for Newcomer {
+impl FromStr for ReplacementNode {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         match text.parse() {
@@ -170,8 +170,8 @@ pub(super) async fn transfer(client: &Client, args: TransferArgs, printer: Print
 impl Context<'_> {
     async fn show(&self) -> Outcome {
         let members = self.client.members().await?;
-        let releases = self.releases(&members).await;
-        let agreed = self.agreed().await?;
+        let releases = self.member_versions(&members).await;
+        let agreed = self.agreed_level().await?;
         let header = [
             "node", "address", "role", "leads", "health", "match", "lag", "fit", "priority",
             "release",
@@ -180,7 +180,7 @@ impl Context<'_> {
             let release = releases.get(&member.node);
             let mut value = member_json(&members, member);
             value["release"] = json!(release);
-            value["level"] = json!(agreed.of_member(member.node));
+            value["level"] = json!(agreed.max_level_of(member.node));
             value["cluster_level"] = json!(agreed.level);
             let mut cells = member_cells(&members, member);
             cells.push(release.map_or("?", String::as_str).to_owned());
@@ -202,15 +202,16 @@ impl Context<'_> {
     }
 
     /// The software version of each member that answers.
-    async fn releases(&self, members: &Members) -> BTreeMap<NodeId, String> {
-        let client = self.client.with_timeout(self.client.allow_for_distance(RELEASE_TIMEOUT));
+    async fn member_versions(&self, members: &Members) -> BTreeMap<NodeId, String> {
+        let client =
+            self.client.with_timeout(self.client.allow_for_distance(VERSION_QUERY_TIMEOUT));
         let nodes = members.list.iter().map(|member| member.node).collect();
-        let rows = ask_all(&client, &client.nodes(), nodes).await.into_iter();
+        let rows = fetch_statuses(&client, &client.nodes(), nodes).await.into_iter();
         rows.filter_map(|row| Some((row.node, row.answer.ok()?.version))).collect()
     }
 
     /// The cluster's protocol level, and the members that keep it from being raised.
-    async fn agreed(&self) -> Result<AgreedLevel, Failure> {
+    async fn agreed_level(&self) -> Result<AgreedLevel, Failure> {
         match self.client.agreement().await {
             Ok(status) => Ok(AgreedLevel::of(status)),
             Err(OperateError::TooOld { node, release }) => Ok(AgreedLevel {
@@ -256,8 +257,8 @@ impl Context<'_> {
     async fn replace(&self, args: ReplaceArgs) -> Outcome {
         let old = NodeId(args.old);
         let new = match args.new {
-            Newcomer::Node(node) => node,
-            Newcomer::Address(address) => self.find_or_reserve_member(&address).await?,
+            ReplacementNode::Node(node) => node,
+            ReplacementNode::Address(address) => self.find_or_reserve_member(&address).await?,
         };
         if old == new {
             return Err(Failure::Usage(format!("node {old} cannot replace itself")));
@@ -311,7 +312,7 @@ impl Context<'_> {
             "voters": voters,
             "outgoing": outgoing,
             "learners": learners,
-            "failures_survived": failures_survived(&voters, &outgoing),
+            "failures_survived": tolerated_failures(&voters, &outgoing),
         });
         let mut text = format!("done by entry {index}: the voters are {}", list(&voters));
         if membership.is_joint() {
@@ -325,7 +326,7 @@ impl Context<'_> {
         if !learners.is_empty() {
             text.push_str(&format!("; learners: {}", list(&learners)));
         }
-        if failures_survived(&voters, &outgoing) == 0 {
+        if tolerated_failures(&voters, &outgoing) == 0 {
             text.push_str(
                 "\nNo failure is survived now: if one of these voters is down, nothing can be sent or received. With three \
                  voters one may fail.",
@@ -336,7 +337,7 @@ impl Context<'_> {
 
     /// Makes a change, and shows its progress while waiting.
     async fn change(&self, request: ChangeRequest) -> Result<Changed, Failure> {
-        let mut waiting = self.printer.waiting();
+        let mut waiting = self.printer.wait_progress();
         let mut reason = "the leader was asked".to_owned();
         loop {
             let left = self.until.saturating_duration_since(Instant::now());
@@ -372,9 +373,9 @@ impl Context<'_> {
             match client.members().await {
                 Ok(members) => {
                     let words = members.under_way();
-                    waiting.tell(None, words.as_deref().unwrap_or("the leader was asked"));
+                    waiting.update(None, words.as_deref().unwrap_or("the leader was asked"));
                 }
-                Err(error) => waiting.tell(None, &error.to_string()),
+                Err(error) => waiting.update(None, &error.to_string()),
             }
         }
     }
@@ -389,7 +390,7 @@ impl Context<'_> {
             Some((share, words)) => (Some(share), format!("node {node} has {words}")),
             None => (None, format!("node {node} is not a member")),
         };
-        waiting.tell(share, &words);
+        waiting.update(share, &words);
         words
     }
 }
@@ -417,7 +418,7 @@ impl AgreedLevel {
     }
 
     /// The highest protocol level that a member supports, if it has reported one.
-    fn of_member(&self, node: NodeId) -> Option<u16> {
+    fn max_level_of(&self, node: NodeId) -> Option<u16> {
         self.members.iter().find(|member| member.node == node)?.level
     }
 }
@@ -431,7 +432,7 @@ fn describe_level_blocker(MemberLevel { node, level, is_there, .. }: &MemberLeve
 }
 
 /// How many voters may fail at once; in a joint membership, the minimum over both sets.
-fn failures_survived(voters: &[u64], outgoing: &[u64]) -> usize {
+fn tolerated_failures(voters: &[u64], outgoing: &[u64]) -> usize {
     let of = |voters: &[u64]| voters.len().saturating_sub(1) / 2;
     if outgoing.is_empty() { of(voters) } else { of(voters).min(of(outgoing)) }
 }
@@ -496,17 +497,17 @@ mod tests {
     fn a_majority_of_all_that_count_must_be_left() {
         for (voters, survived) in [(1, 0), (2, 0), (3, 1), (4, 1), (5, 2)] {
             let voters: Vec<u64> = (1..=voters).collect();
-            assert_eq!(failures_survived(&voters, &[]), survived);
-            assert_eq!(failures_survived(&voters, &[1, 2]), 0);
+            assert_eq!(tolerated_failures(&voters, &[]), survived);
+            assert_eq!(tolerated_failures(&voters, &[1, 2]), 0);
         }
     }
 
     #[test]
     fn a_newcomer_is_a_number_or_an_address() {
-        assert_eq!("4".parse(), Ok(Newcomer::Node(NodeId(4))));
-        assert_eq!("n4:7400".parse(), Ok(Newcomer::Address("n4:7400".to_owned())));
+        assert_eq!("4".parse(), Ok(ReplacementNode::Node(NodeId(4))));
+        assert_eq!("n4:7400".parse(), Ok(ReplacementNode::Address("n4:7400".to_owned())));
         for text in ["", "four", "n4", "n4:"] {
-            assert!(text.parse::<Newcomer>().is_err(), "{text}");
+            assert!(text.parse::<ReplacementNode>().is_err(), "{text}");
         }
     }
 }

@@ -32,15 +32,15 @@ pub(super) struct MetadataText {
 }
 
 impl Metadata {
-    pub(super) async fn ask(client: &Client) -> Self {
+    pub(super) async fn fetch(client: &Client) -> Self {
         let (bounds, senders) = tokio::join!(stamp_bounds(client), verified_senders(client));
         Self { bounds, senders, stamps: BTreeMap::new() }
     }
 
-    /// As `ask`, and also fetches the stamps of these deliveries.
-    pub(super) async fn ask_with_stamps(client: &Client, deliveries: &[Delivery]) -> Self {
+    /// As `fetch`, and also fetches the stamps of these deliveries.
+    pub(super) async fn fetch_with_stamps(client: &Client, deliveries: &[Delivery]) -> Self {
         let patient = client.with_timeout(client.allow_for_distance(STAMP_FETCH_TIMEOUT));
-        let (metadata, stamps) = tokio::join!(Self::ask(client), patient.stamps(deliveries));
+        let (metadata, stamps) = tokio::join!(Self::fetch(client), patient.stamps(deliveries));
         let positions = deliveries.iter().map(|delivery| delivery.handle.0.position);
         let stamps = positions.zip(stamps.unwrap_or_default());
         let stamps = stamps.filter_map(|(position, stamp)| Some((position, stamp?))).collect();

@@ -41,7 +41,7 @@ use values::parse_duration;
 /// Deadline of a call, if none is given.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default node address.
-const NODE: &str = "127.0.0.1:7400";
+const DEFAULT_NODE_ADDRESS: &str = "127.0.0.1:7400";
 /// Pause between attempts to connect to a cluster that is starting.
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -72,13 +72,13 @@ Exit codes:
 #[command(name = "posthaste", version, after_help = AFTER_HELP)]
 struct Cli {
     #[command(flatten)]
-    shared: Shared,
+    shared: GlobalArgs,
     #[command(subcommand)]
     command: Command,
 }
 
 #[derive(Args, Debug)]
-struct Shared {
+struct GlobalArgs {
     /// Nodes to ask, as host:port; one that answers is enough, the others are learned from it [default: those of the
     /// pass, or 127.0.0.1:7400]
     #[arg(
@@ -224,7 +224,7 @@ fn report(printer: Printer, failure: &Failure) -> ExitCode {
 }
 
 /// Runs a command, and connects only when the command needs it.
-async fn run(shared: &Shared, command: Command, printer: Printer) -> Outcome {
+async fn run(shared: &GlobalArgs, command: Command, printer: Printer) -> Outcome {
     match command {
         Command::Bench(command) => bench::run(shared, command, printer).await,
         Command::Backup(args) if args.verify => backup::verify(&args, printer),
@@ -242,7 +242,7 @@ async fn run(shared: &Shared, command: Command, printer: Printer) -> Outcome {
         }
         command => {
             let client = shared.connect(Options::default()).await?;
-            let outcome = ask(&client, shared, command, printer).await;
+            let outcome = run_with_client(&client, shared, command, printer).await;
             client.close(CLOSE_TIMEOUT).await;
             outcome
         }
@@ -252,7 +252,12 @@ async fn run(shared: &Shared, command: Command, printer: Printer) -> Outcome {
 /// Timeout for closing the session.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-async fn ask(client: &Client, shared: &Shared, command: Command, printer: Printer) -> Outcome {
+async fn run_with_client(
+    client: &Client,
+    shared: &GlobalArgs,
+    command: Command,
+    printer: Printer,
+) -> Outcome {
     let shows_stamps = matches!(
         command,
         Command::Receive(_)
@@ -296,13 +301,17 @@ async fn ask(client: &Client, shared: &Shared, command: Command, printer: Printe
     }
 }
 
-impl Shared {
+impl GlobalArgs {
     async fn connect(&self, options: Options) -> Result<Client, Failure> {
         let timeout = self.timeout.unwrap_or(CALL_TIMEOUT);
         let connect_timeout = options.connect_timeout.min(timeout);
         let options = Options { timeout, connect_timeout, ..options };
         let pass = self.read_pass()?;
-        let nodes = if self.nodes.is_empty() { vec![NODE.to_owned()] } else { self.nodes.clone() };
+        let nodes = if self.nodes.is_empty() {
+            vec![DEFAULT_NODE_ADDRESS.to_owned()]
+        } else {
+            self.nodes.clone()
+        };
         let connect = async |options| match &pass {
             Some(pass) => Client::connect_to_running_as(pass.clone(), options).await,
             None => Client::connect_to_running(&nodes, options).await,

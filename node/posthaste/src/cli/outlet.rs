@@ -31,7 +31,7 @@ impl StdoutMonitor {
     }
 
     /// Whether the reader has closed the pipe.
-    pub(super) fn is_abandoned(&self) -> bool {
+    pub(super) fn is_closed_by_reader(&self) -> bool {
         self.pipe.as_ref().is_some_and(|pipe| has_no_reader(pipe).unwrap_or(false))
     }
 

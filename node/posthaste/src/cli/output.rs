@@ -60,12 +60,12 @@ impl Printer {
     }
 
     /// As [`table`](Self::table), with the last column cut off where the terminal ends.
-    pub(super) fn table_cut(self, header: &[&str], rows: impl Rows) -> io::Result<()> {
+    pub(super) fn table_truncated(self, header: &[&str], rows: impl Rows) -> io::Result<()> {
         self.list(header, rows, LastColumn::IsCut)
     }
 
     /// As [`table`](Self::table), with cells of several lines. The caller escapes line breaks in what users wrote.
-    pub(super) fn table_of_lines(self, header: &[&str], rows: impl Rows) -> io::Result<()> {
+    pub(super) fn table_multiline(self, header: &[&str], rows: impl Rows) -> io::Result<()> {
         self.list(header, rows, LastColumn::HasLines)
     }
 
@@ -82,7 +82,7 @@ impl Printer {
             }
         }
         if !cells.is_empty() {
-            writeln!(out, "{}", arrange(header, cells, last, Table::new().width()))?;
+            writeln!(out, "{}", layout_table(header, cells, last, Table::new().width()))?;
         }
         out.flush()
     }
@@ -125,8 +125,8 @@ impl Printer {
     }
 
     /// Starts a progress display for a wait.
-    pub(super) fn waiting(self) -> WaitProgress {
-        WaitProgress { printer: self, bar: self.bar(Some(WAITING_STEPS)), told: None }
+    pub(super) fn wait_progress(self) -> WaitProgress {
+        WaitProgress { printer: self, bar: self.bar(Some(WAIT_PROGRESS_STEPS)), told: None }
     }
 
     /// Prints an error on standard error.
@@ -198,10 +198,10 @@ enum LastColumn {
 }
 
 /// Minimum width of the last column, in characters.
-const LAST_WIDTH_MIN: u16 = 12;
+const LAST_COLUMN_WIDTH_MIN: u16 = 12;
 
 /// Lays a table out for a terminal of this width, or at its natural width if `None`.
-fn arrange(
+fn layout_table(
     header: &[&str],
     rows: Vec<Vec<String>>,
     last: LastColumn,
@@ -218,7 +218,7 @@ fn arrange(
         table.add_row(row);
     }
     let mut constraints = vec![ColumnConstraint::ContentWidth; header.len() - 1];
-    constraints.push(ColumnConstraint::LowerBoundary(Width::Fixed(LAST_WIDTH_MIN)));
+    constraints.push(ColumnConstraint::LowerBoundary(Width::Fixed(LAST_COLUMN_WIDTH_MIN)));
     table.set_constraints(constraints);
     if let Some(width) = width {
         table.set_width(width);
@@ -227,7 +227,7 @@ fn arrange(
 }
 
 /// The number of steps in the progress bar of a wait.
-const WAITING_STEPS: u64 = 1_000;
+const WAIT_PROGRESS_STEPS: u64 = 1_000;
 /// Minimum interval between progress lines when there is no terminal.
 const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -241,13 +241,13 @@ pub(super) struct WaitProgress {
 
 impl WaitProgress {
     /// Shows the progress (0 to 1), if known, and the reason for waiting.
-    pub(super) fn tell(&mut self, share: Option<f64>, why: &str) {
+    pub(super) fn update(&mut self, share: Option<f64>, why: &str) {
         if self.printer.draws_bars() {
             let template = if share.is_some() { "{bar:30} {msg}" } else { "{spinner} {msg}" };
             let style = ProgressStyle::with_template(template).expect("a valid template");
             self.bar.set_style(style);
             self.bar.set_message(why.to_owned());
-            self.bar.set_position((share.unwrap_or(0.0) * WAITING_STEPS as f64) as u64);
+            self.bar.set_position((share.unwrap_or(0.0) * WAIT_PROGRESS_STEPS as f64) as u64);
             self.bar.tick();
             return;
         }
@@ -314,7 +314,7 @@ mod tests {
         let header = ["id", "attempts", "state", "body"];
         for width in [None, Some(20), Some(60), Some(80), Some(100), Some(300)] {
             let rows = vec![row.map(str::to_owned).to_vec(); 2];
-            let text = arrange(&header, rows, LastColumn::IsCut, width);
+            let text = layout_table(&header, rows, LastColumn::IsCut, width);
             assert_eq!(text.matches(id).count(), 2, "{text}");
             assert_eq!(text.lines().count(), 3, "{text}");
             let is_wide = width.is_some_and(|width| width >= 80);

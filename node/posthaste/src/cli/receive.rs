@@ -7,7 +7,7 @@
 use super::metadata::Metadata;
 use super::outlet::StdoutMonitor;
 use super::output::{Printer, message_json, time};
-use super::settle::all_held;
+use super::settle::check_all_leases_held;
 use super::values::parse_duration;
 use super::{Failure, Outcome};
 use clap::Args;
@@ -26,7 +26,7 @@ const FOLLOW_WAIT: Duration = Duration::from_secs(30);
 /// A reader that has not drained the pipe within this time is slow, or reads only after this program exits.
 const FAST_READER_TIMEOUT: Duration = Duration::from_millis(100);
 /// Minimum interval between lease extensions for unread messages.
-const EXTEND_MIN: Duration = Duration::from_millis(10);
+const LEASE_EXTEND_INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// For a fast reader, the batch size is the number of messages read so far divided by this, so that few messages are in
 /// flight when it exits.
 const BATCH_DIVISOR: usize = 16;
@@ -96,27 +96,27 @@ pub(super) async fn receive(client: &Client, args: ReceiveArgs, printer: Printer
             (false, 0) => args.wait,
             (false, _) => Duration::ZERO,
         };
-        let batch = if args.follow { relay.portion() } else { limits::MESSAGES_PER_RECEIVE_MAX };
+        let batch = if args.follow { relay.batch_size() } else { limits::MESSAGES_PER_RECEIVE_MAX };
         let options = ReceiveOptions { max: batch.min(total - received), mode, wait };
         let deliveries = client.queue(&args.queue).pull(options).await?;
-        relay.pass_on(&deliveries).await?;
+        relay.print_and_settle(&deliveries).await?;
         received += deliveries.len();
         if deliveries.is_empty() && !args.follow {
             break;
         }
-        if relay.outlet.is_abandoned() {
+        if relay.outlet.is_closed_by_reader() {
             return Ok(());
         }
     }
     if received == 0 {
-        let why = why_withheld(client, &args.queue).await.unwrap_or_default();
+        let why = why_nothing_is_delivered(client, &args.queue).await.unwrap_or_default();
         return Err(Failure::Nothing(format!("no message is available in `{}`{why}", args.queue)));
     }
     Ok(())
 }
 
 /// Explains why a queue delivers nothing although it may have messages: it is paused, or their groups are blocked.
-async fn why_withheld(client: &Client, queue: &str) -> Option<String> {
+async fn why_nothing_is_delivered(client: &Client, queue: &str) -> Option<String> {
     let Description { info, settings, is_ready, .. } = client.queue(queue).describe().await.ok()?;
     if settings.paused {
         return Some(": it is paused; `posthaste queue resume` ends that".to_owned());
@@ -158,7 +158,7 @@ impl<'a> Relay<'a> {
     }
 
     /// How many messages to print before checking that they were read.
-    fn portion(&self) -> usize {
+    fn batch_size(&self) -> usize {
         let max = usize::from(self.args.prefetch);
         if !self.outlet.is_pipe() || self.is_reader_late {
             return max;
@@ -167,17 +167,17 @@ impl<'a> Relay<'a> {
     }
 
     /// Prints messages, acknowledges them with `--ack`, and gives unread ones back.
-    async fn pass_on(&mut self, deliveries: &[Delivery]) -> Outcome {
+    async fn print_and_settle(&mut self, deliveries: &[Delivery]) -> Outcome {
         // Only JSON output shows the metadata, which costs requests to the leader.
         if self.printer.is_json() && !deliveries.is_empty() {
-            self.metadata = Metadata::ask_with_stamps(self.client, deliveries).await;
+            self.metadata = Metadata::fetch_with_stamps(self.client, deliveries).await;
         }
         let mut rest = deliveries;
         while !rest.is_empty() {
-            let (portion, later) = rest.split_at(self.portion().min(rest.len()));
+            let (portion, later) = rest.split_at(self.batch_size().min(rest.len()));
             let texts: Vec<Vec<u8>> = portion.iter().map(|delivery| self.text(delivery)).collect();
             let lens: Vec<usize> = texts.iter().map(Vec::len).collect();
-            let (written, mut printed) = self.hold(rest, write(texts)).await;
+            let (written, mut printed) = self.extending_leases_during(rest, write(texts)).await;
             if written > 0 {
                 self.note_redelivery(portion[0].handle);
             }
@@ -205,7 +205,7 @@ impl<'a> Relay<'a> {
         }
         if let Ok(drained) = tokio::time::timeout(FAST_READER_TIMEOUT, self.outlet.drained()).await
         {
-            self.taken += self.portion();
+            self.taken += self.batch_size();
             self.has_reader = true;
             return drained;
         }
@@ -215,15 +215,21 @@ impl<'a> Relay<'a> {
         if self.is_reader_late {
             return Ok(());
         }
-        self.hold(held, self.outlet.drained()).await
+        self.extending_leases_during(held, self.outlet.drained()).await
     }
 
     /// Does something that may take long, and extends the leases of `held` meanwhile.
-    async fn hold<T>(&self, held: &[Delivery], work: impl Future<Output = T>) -> T {
+    async fn extending_leases_during<T>(
+        &self,
+        held: &[Delivery],
+        work: impl Future<Output = T>,
+    ) -> T {
         let (handles, lease) = (handles(held), self.args.lease);
         let mut work = pin!(work);
         loop {
-            if let Ok(done) = tokio::time::timeout((lease / 3).max(EXTEND_MIN), &mut work).await {
+            if let Ok(done) =
+                tokio::time::timeout((lease / 3).max(LEASE_EXTEND_INTERVAL_MIN), &mut work).await
+            {
                 return done;
             }
             if !self.args.take {
@@ -238,7 +244,7 @@ impl<'a> Relay<'a> {
             return Ok(());
         }
         let handles = handles(read);
-        all_held(&handles, &self.client.queue(&self.args.queue).ack(&handles).await?)
+        check_all_leases_held(&handles, &self.client.queue(&self.args.queue).ack(&handles).await?)
     }
 
     async fn give_back(&self, unread: &[Delivery]) {

@@ -3,7 +3,7 @@
 //! Sends one message, from the command line, a file or standard input, or one message per line. Each line has its own
 //! outcome, so that the user knows which lines to resend. Next: `input` for how input is read.
 
-use super::failure::{EXIT_PARTIAL_SUCCESS, UNREADABLE};
+use super::failure::{EXIT_IO_ERROR, EXIT_PARTIAL_SUCCESS};
 use super::input::{Lines, read_whole, without_line_end};
 use super::output::{Printer, time};
 use super::time::{annotate_bound, stamp_bounds};
@@ -325,7 +325,7 @@ impl Tally {
     /// The overall outcome, after `read` lines were sent or refused.
     fn finish(self, read: u64) -> Outcome {
         let Self { stored, mut missing, exit_code, input_error, output_error, is_cut, .. } = self;
-        let input_code = input_error.as_ref().map(|_| UNREADABLE);
+        let input_code = input_error.as_ref().map(|_| EXIT_IO_ERROR);
         let Some(exit_code) = exit_code.or(input_code) else {
             return output_error.map_or(Ok(()), |error| Err(error.into()));
         };

@@ -6,7 +6,9 @@ use super::Outcome;
 use super::output::Printer;
 use clap::{Args, Subcommand};
 use client::{Client, OperateError, Pool, Usage};
-use engine::agreement::{LEVEL_CALLS, LEVEL_SETTINGS, ReplicatedSettings, SettingsChange};
+use engine::agreement::{
+    LEVEL_IDEMPOTENT_CALLS, LEVEL_SETTINGS, ReplicatedSettings, SettingsChange,
+};
 use engine::time::Micros;
 use node::settings::{Size, Span};
 use serde_json::json;
@@ -76,7 +78,9 @@ pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Print
     }
     let agreement = client.agreement().await?.agreement;
     let state = match client.usage().await {
-        Ok(usage) => state_row(&usage).filter(|_| lists_state && agreement.level >= LEVEL_CALLS),
+        Ok(usage) => {
+            state_row(&usage).filter(|_| lists_state && agreement.level >= LEVEL_IDEMPOTENT_CALLS)
+        }
         // An older cluster has no such setting, and only users with the right to observe see it.
         Err(OperateError::TooOld { .. } | OperateError::Refused(_)) => None,
         Err(error) => return Err(error.into()),

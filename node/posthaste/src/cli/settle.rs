@@ -43,7 +43,7 @@ pub(super) async fn ack(client: &Client, args: SettleArgs, printer: Printer) -> 
         true => args.settle_late(client, Settlement::Acknowledge).await?,
         false => client.queue(&args.queue).ack(&args.handles).await?,
     };
-    settled(printer, "acknowledged", &args.handles, &held)
+    print_settlement(printer, "acknowledged", &args.handles, &held)
 }
 
 pub(super) async fn nack(client: &Client, args: NackArgs, printer: Printer) -> Outcome {
@@ -53,7 +53,7 @@ pub(super) async fn nack(client: &Client, args: NackArgs, printer: Printer) -> O
         true => settle.settle_late(client, release).await?,
         false => client.queue(&settle.queue).nack(&settle.handles, delay).await?,
     };
-    settled(printer, "given back", &settle.handles, &held)
+    print_settlement(printer, "given back", &settle.handles, &held)
 }
 
 pub(super) async fn extend(client: &Client, args: ExtendArgs, printer: Printer) -> Outcome {
@@ -63,7 +63,7 @@ pub(super) async fn extend(client: &Client, args: ExtendArgs, printer: Printer) 
         true => settle.settle_late(client, extend).await?,
         false => client.queue(&settle.queue).extend(&settle.handles, lease).await?,
     };
-    settled(printer, "extended", &settle.handles, &held)
+    print_settlement(printer, "extended", &settle.handles, &held)
 }
 
 impl SettleArgs {
@@ -74,17 +74,17 @@ impl SettleArgs {
     }
 }
 
-fn settled(printer: Printer, done: &str, handles: &[Handle], held: &[bool]) -> Outcome {
+fn print_settlement(printer: Printer, done: &str, handles: &[Handle], held: &[bool]) -> Outcome {
     for (handle, held) in handles.iter().zip(held) {
         let value = json!({"handle": handle.to_string(), "held": held});
         let text = if *held { done } else { "no longer held" };
         printer.line(&value, &format!("{handle} {text}"))?;
     }
-    all_held(handles, held)
+    check_all_leases_held(handles, held)
 }
 
 /// Fails if any lease was no longer held.
-pub(super) fn all_held(handles: &[Handle], held: &[bool]) -> Outcome {
+pub(super) fn check_all_leases_held(handles: &[Handle], held: &[bool]) -> Outcome {
     let lost: Vec<String> = handles
         .iter()
         .zip(held)

@@ -50,7 +50,7 @@ pub(super) async fn status(
         args.numbers.iter().copied().map(NodeId).collect()
     };
     let timeout = timeout.unwrap_or_else(|| client.allow_for_distance(STATUS_TIMEOUT));
-    let rows = ask_all(&client.with_timeout(timeout), &cluster, nodes).await;
+    let rows = fetch_statuses(&client.with_timeout(timeout), &cluster, nodes).await;
     if args.numbers.is_empty() || printer.is_json() {
         print_table(&rows, args.wide, printer)?;
     } else {
@@ -64,7 +64,11 @@ pub(super) async fn status(
 }
 
 /// Asks nodes, all at once, and gives their answers in the order of `nodes`.
-pub(super) async fn ask_all(client: &Client, cluster: &Cluster, nodes: Vec<NodeId>) -> Vec<Row> {
+pub(super) async fn fetch_statuses(
+    client: &Client,
+    cluster: &Cluster,
+    nodes: Vec<NodeId>,
+) -> Vec<Row> {
     let mut asked = JoinSet::new();
     for (at, node) in nodes.into_iter().enumerate() {
         let known = cluster.nodes.iter().find(|known| known.node == node);
@@ -84,7 +88,7 @@ type Column = (&'static str, fn(&NodeStatus, u64) -> String);
 fn print_table(rows: &[Row], is_wide: bool, printer: Printer) -> Outcome {
     let newest = rows.iter().flat_map(|row| &row.answer).map(|status| status.applied_index.0).max();
     let newest = newest.unwrap_or_default();
-    let columns = if is_wide { WIDE } else { NARROW };
+    let columns = if is_wide { WIDE_COLUMNS } else { NARROW_COLUMNS };
     let header: Vec<&str> = columns.iter().map(|(title, _)| *title).collect();
     let state =
         header.iter().position(|title| *title == "state").expect("both tables have a state column");
@@ -121,7 +125,7 @@ fn row_json(row: &Row) -> Value {
 fn print_lists(rows: &[Row], printer: Printer) -> Outcome {
     for (at, row) in rows.iter().enumerate() {
         let Ok(status) = &row.answer else { continue };
-        let columns = WIDE.iter().filter(|(title, _)| *title != "lag");
+        let columns = WIDE_COLUMNS.iter().filter(|(title, _)| *title != "lag");
         let facts = columns.map(|(title, cell)| (title, cell(status, status.applied_index.0)));
         let mut lines: Vec<String> =
             facts.map(|(title, fact)| format!("{title:<12}{fact}")).collect();
@@ -133,7 +137,7 @@ fn print_lists(rows: &[Row], printer: Printer) -> Outcome {
 }
 
 /// The columns that fit into 80 characters.
-const NARROW: &[Column] = &[
+const NARROW_COLUMNS: &[Column] = &[
     ("node", |status, _| status.node.to_string()),
     ("role", |status, _| status.role.clone()),
     ("term", |status, _| status.term.to_string()),
@@ -143,7 +147,7 @@ const NARROW: &[Column] = &[
     ("state", |status, _| state(status).to_owned()),
 ];
 
-const WIDE: &[Column] = &[
+const WIDE_COLUMNS: &[Column] = &[
     ("node", |status, _| status.node.to_string()),
     ("role", |status, _| status.role.clone()),
     ("term", |status, _| status.term.to_string()),

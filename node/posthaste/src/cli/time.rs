@@ -69,12 +69,12 @@ pub(super) fn annotate_bound(
 
 pub(super) async fn time(client: &Client, args: TimeArgs, printer: Printer) -> Outcome {
     match args.command {
-        Some(command) => decide(client, command, printer).await,
+        Some(command) => run_leap_command(client, command, printer).await,
         None => show(client, printer).await,
     }
 }
 
-async fn decide(client: &Client, command: TimeCommand, printer: Printer) -> Outcome {
+async fn run_leap_command(client: &Client, command: TimeCommand, printer: Printer) -> Outcome {
     let request = match command {
         TimeCommand::Release => TimeRequest::Release,
         TimeCommand::Keep => TimeRequest::Keep,

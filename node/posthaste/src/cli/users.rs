@@ -4,7 +4,7 @@
 
 use super::failure::Failure;
 use super::output::Printer;
-use super::{Outcome, Shared, private_file};
+use super::{GlobalArgs, Outcome, private_file};
 use clap::{Args, Subcommand};
 use client::{Client, OperateError, Options, Pass};
 use engine::access::{ADMINISTRATOR, Rights, User, VerifiedSenders};
@@ -30,7 +30,7 @@ pub(super) enum UserCommand {
         /// Name of the user: 1 to 63 characters from a-z, 0-9 and -
         name: String,
         #[command(flatten)]
-        rights: GivenRights,
+        rights: RightsArgs,
         #[command(flatten)]
         out: PassOutputArgs,
     },
@@ -39,7 +39,7 @@ pub(super) enum UserCommand {
         /// Name of the user
         name: String,
         #[command(flatten)]
-        rights: GivenRights,
+        rights: RightsArgs,
     },
     /// Issue a new pass for a user; the previous pass stays valid until the next renewal
     Renew {
@@ -60,7 +60,7 @@ pub(super) enum UserCommand {
 
 /// A pattern is a queue name, or a prefix followed by *.
 #[derive(Args, Debug)]
-pub(super) struct GivenRights {
+pub(super) struct RightsArgs {
     /// May send to these queues, as in 'orders.*'; repeatable, like the next three options
     #[arg(long, value_name = "PATTERN")]
     send: Vec<String>,
@@ -84,10 +84,10 @@ pub(super) struct GivenRights {
     certificate: Vec<String>,
 }
 
-impl From<GivenRights> for Rights {
-    fn from(given: GivenRights) -> Self {
+impl From<RightsArgs> for Rights {
+    fn from(given: RightsArgs) -> Self {
         let mut rights = Self::default();
-        let GivenRights { send, receive, browse, manage, observe, administer, certificate } = given;
+        let RightsArgs { send, receive, browse, manage, observe, administer, certificate } = given;
         (rights.send, rights.receive, rights.browse, rights.manage) =
             (send, receive, browse, manage);
         (rights.observe, rights.administer) = (observe, administer);
@@ -125,7 +125,7 @@ impl PassOutputArgs {
 
 impl NewPassFile {
     /// Writes the pass, or deletes the file on failure.
-    fn fill(mut self, pass: Result<Pass, OperateError>, printer: Printer) -> Outcome {
+    fn write_pass(mut self, pass: Result<Pass, OperateError>, printer: Printer) -> Outcome {
         let written = pass.map_err(Failure::from).and_then(|pass| {
             self.file.write_all(pass.to_text().as_bytes()).and_then(|()| self.file.sync_all())?;
             Ok(pass)
@@ -148,11 +148,11 @@ pub(super) async fn user(client: &Client, command: UserCommand, printer: Printer
     match command {
         UserCommand::Add { name, rights, out } => {
             let file = out.make(&name)?;
-            file.fill(client.add_user(&name, rights.into()).await, printer)
+            file.write_pass(client.add_user(&name, rights.into()).await, printer)
         }
         UserCommand::Renew { name, at_once, out } => {
             let file = out.make(&name)?;
-            file.fill(client.renew_user(&name, at_once).await, printer)
+            file.write_pass(client.renew_user(&name, at_once).await, printer)
         }
         UserCommand::Set { name, rights } => {
             client.set_rights(&name, rights.into()).await?;
@@ -267,7 +267,7 @@ pub(super) fn annotate_sender(
 pub(super) async fn security(client: &Client, args: SecurityArgs, printer: Printer) -> Outcome {
     match args.command {
         Some(SecurityCommand::Require { anyway }) => {
-            if !anyway && let Some(obstacle) = obstacle(&security_statuses(client).await) {
+            if !anyway && let Some(obstacle) = lockout_risk(&security_statuses(client).await) {
                 return Err(Failure::Refused(format!(
                     "{obstacle}; --anyway turns them away nevertheless"
                 )));
@@ -293,7 +293,7 @@ async fn security_statuses(client: &Client) -> Vec<(NodeId, SecurityStatusResult
 }
 
 /// Describes a node or clients that requiring authentication might lock out.
-fn obstacle(nodes: &[(NodeId, SecurityStatusResult)]) -> Option<String> {
+fn lockout_risk(nodes: &[(NodeId, SecurityStatusResult)]) -> Option<String> {
     nodes.iter().find_map(|(node, status)| match status {
         Err(error) => Some(format!("node {node} does not say how it is: {error}")),
         Ok(SecurityStatus { fingerprint: None, .. }) => Some(format!(
@@ -340,7 +340,7 @@ pub(super) enum PassCommand {
     Update,
 }
 
-pub(super) async fn pass(shared: &Shared, command: &PassCommand, printer: Printer) -> Outcome {
+pub(super) async fn pass(shared: &GlobalArgs, command: &PassCommand, printer: Printer) -> Outcome {
     let Some(file) = &shared.pass else {
         return Err(Failure::Usage(
             "say which pass, with --pass FILE or POSTHASTE_PASS".to_owned(),
@@ -365,7 +365,7 @@ pub(super) async fn pass(shared: &Shared, command: &PassCommand, printer: Printe
 
 /// The CA certificates that HTTPS clients must trust, as the nodes report them. For nodes that do not answer, the CA
 /// certificate in the pass is used.
-async fn authorities(shared: &Shared, pass: &Pass, printer: Printer) -> String {
+async fn authorities(shared: &GlobalArgs, pass: &Pass, printer: Printer) -> String {
     let connecting = timeout(AUTHORITY_TIMEOUT, shared.connect(Options::default()));
     let (mut trusted, silent) = match connecting.await {
         Ok(Ok(client)) => client.with_timeout(AUTHORITY_TIMEOUT).https_authorities().await,
@@ -385,13 +385,13 @@ async fn authorities(shared: &Shared, pass: &Pass, printer: Printer) -> String {
 }
 
 /// Prints the user's AWS keys. The JSON form is the one that AWS clients expect of a `credential_process`.
-async fn aws_keys(shared: &Shared, printer: Printer) -> Outcome {
+async fn aws_keys(shared: &GlobalArgs, printer: Printer) -> Outcome {
     let (id, secret) = shared.connect(Options::default()).await?.aws_keys().await?;
     let keys = json!({"Version": 1, "AccessKeyId": id, "SecretAccessKey": *secret});
     Ok(printer.line(&keys, &format!("AWS_ACCESS_KEY_ID={id} AWS_SECRET_ACCESS_KEY={}", *secret))?)
 }
 
-async fn update(shared: &Shared, pass: Pass, file: &Path, printer: Printer) -> Outcome {
+async fn update(shared: &GlobalArgs, pass: Pass, file: &Path, printer: Printer) -> Outcome {
     if pass.user == ADMINISTRATOR {
         let why = "the pass of `admin` follows from the cluster's secret: take admin.pass of a node's data directory";
         return Err(Failure::Refused(why.to_owned()));
@@ -427,7 +427,7 @@ mod tests {
         let mut busy = whole.clone();
         busy.strangers = vec!["10.0.0.9:4000".to_owned()];
         let told = |second: SecurityStatus| {
-            obstacle(&[(NodeId(1), Ok(whole.clone())), (NodeId(2), Ok(second))])
+            lockout_risk(&[(NodeId(1), Ok(whole.clone())), (NodeId(2), Ok(second))])
         };
         assert_eq!(told(whole.clone()), None);
         assert!(told(busy).is_some_and(|it| it.contains("no pass, at 10.0.0.9:4000")));

@@ -1,7 +1,8 @@
 //! Backups of a running cluster, under load and while the serving node dies, and restores from them.
 
 use crate::support::{
-    Cluster, PATIENCE, assert_says, stderr_of, stderr_of_failure, posthaste, run, succeeded,
+    Cluster, TEST_TIMEOUT, assert_contains, posthaste, run, stderr_of, stderr_of_failure,
+    stdout_of_success,
 };
 use crate::{QUEUE, Sends, receive_all};
 use bytes::Bytes;
@@ -42,7 +43,7 @@ async fn make_traffic(client: &Client) {
 }
 
 /// Sends `count` messages and consumes the first `taken`. Returns the remaining ids, in order.
-async fn load(client: &Client, count: usize, taken: usize) -> Vec<MessageId> {
+async fn send_and_consume(client: &Client, count: usize, taken: usize) -> Vec<MessageId> {
     let sends = Sends::begin(client, count, count).await;
     let options = ReceiveOptions { max: taken, ..ReceiveOptions::default() };
     let deliveries = client.receive(QUEUE, options).await.unwrap();
@@ -57,18 +58,19 @@ async fn make_snapshots(client: &Client) {
     for node in (1..=3).map(NodeId) {
         while client.status(node).await.unwrap().snapshot_index == LogIndex::ZERO {
             client.send(NewMessage::to("traffic").body(vec![7; 500_000])).await.unwrap();
-            assert!(start.elapsed() < PATIENCE, "node {node} makes no snapshot");
+            assert!(start.elapsed() < TEST_TIMEOUT, "node {node} makes no snapshot");
         }
     }
 }
 
 /// Flags for frequent snapshots and log truncation.
-const SMALL: &[&str] = &["--snapshot-log-bytes", "1MiB", "--segment-bytes-max", "19MiB"];
+const FREQUENT_SNAPSHOT_FLAGS: &[&str] =
+    &["--snapshot-log-bytes", "1MiB", "--segment-bytes-max", "19MiB"];
 
 #[tokio::test]
-async fn what_was_acknowledged_before_a_backup_is_in_the_cluster_that_is_made_of_it() {
-    let (cluster, client, leader) = Cluster::with_leader(SMALL).await;
-    let waiting = load(&client, 900, 300).await;
+async fn a_restored_cluster_has_everything_acknowledged_before_the_backup() {
+    let (cluster, client, leader) = Cluster::with_leader(FREQUENT_SNAPSHOT_FLAGS).await;
+    let waiting = send_and_consume(&client, 900, 300).await;
     let follower = (1..=3).map(NodeId).find(|node| *node != leader).unwrap();
     let traffic = cluster.connect().await;
     let file = tokio::select! {
@@ -85,7 +87,7 @@ async fn what_was_acknowledged_before_a_backup_is_in_the_cluster_that_is_made_of
     let restored = Cluster::restore(&backup, &[]);
     let (data, address) = (restored.data(NodeId(1)), &restored.addresses[0]);
     let again = run(&["restore", &backup, "--data", &data, "--address", address]);
-    assert_says(&stderr_of(&again), "is not empty");
+    assert_contains(&stderr_of(&again), "is not empty");
     assert_ne!(restored.id, cluster.id);
 
     let client = restored.connect().await;
@@ -98,14 +100,14 @@ async fn what_was_acknowledged_before_a_backup_is_in_the_cluster_that_is_made_of
 /// Uses only the command line, as an operator does.
 #[tokio::test]
 async fn a_backup_by_the_command_line_is_verified_and_restored_by_it() {
-    let (cluster, client) = Cluster::with_client(3, SMALL).await;
+    let (cluster, client) = Cluster::with_client(3, FREQUENT_SNAPSHOT_FLAGS).await;
     // These snapshots predate the messages sent below.
     make_snapshots(&client).await;
-    let waiting = load(&client, 300, 100).await;
+    let waiting = send_and_consume(&client, 300, 100).await;
     let (file, nodes) = (cluster.file("all.posthaste"), cluster.addresses.join(","));
-    succeeded(&posthaste(&["--nodes", &nodes, "backup", &file]));
+    stdout_of_success(&posthaste(&["--nodes", &nodes, "backup", &file]));
     assert!(!std::path::Path::new(&cluster.file("all.posthaste.tmp")).exists());
-    succeeded(&posthaste(&["backup", "--verify", &file]));
+    stdout_of_success(&posthaste(&["backup", "--verify", &file]));
 
     let restored = Cluster::restore(&file, &[]);
     assert_ne!(
@@ -120,23 +122,23 @@ async fn a_backup_by_the_command_line_is_verified_and_restored_by_it() {
 #[tokio::test]
 async fn a_damaged_backup_is_refused_before_anything_is_written() {
     let (cluster, client) = Cluster::with_client(1, &[]).await;
-    load(&client, 50, 10).await;
+    send_and_consume(&client, 50, 10).await;
     let mut file = pull(&client, NodeId(1)).await.unwrap();
     let at = file.len() / 2;
     file[at] ^= 4;
     let (backup, data) = (cluster.file("backup"), cluster.file("data"));
     std::fs::write(&backup, &file).unwrap();
     let refused = run(&["restore", &backup, "--data", &data, "--address", "127.0.0.1:7400"]);
-    assert_says(&stderr_of_failure(1, &refused), "damaged at byte");
+    assert_contains(&stderr_of_failure(1, &refused), "damaged at byte");
     assert!(!std::path::Path::new(&data).exists());
 }
 
 #[tokio::test]
-async fn a_node_that_dies_in_the_middle_of_a_backup_leaves_it_to_another() {
-    let mut cluster = Cluster::start(3, SMALL);
+async fn another_node_serves_the_backup_if_the_first_dies_midway() {
+    let mut cluster = Cluster::start(3, FREQUENT_SNAPSHOT_FLAGS);
     let client = cluster.connect().await.with_timeout(std::time::Duration::from_secs(2));
     let leader = cluster.leader(&client).await;
-    let waiting = load(&client, 900, 100).await;
+    let waiting = send_and_consume(&client, 900, 100).await;
     let mut others = (1..=3).map(NodeId).filter(|node| *node != leader);
     let (first, second) = (others.next().unwrap(), others.next().unwrap());
     let died = Cell::new(false);
@@ -150,7 +152,7 @@ async fn a_node_that_dies_in_the_middle_of_a_backup_leaves_it_to_another() {
     assert!(died.get(), "it died in the middle");
 
     // Another member can serve the backup, and so can the restarted node.
-    cluster.start_node(first, SMALL);
+    cluster.start_node(first, FREQUENT_SNAPSHOT_FLAGS);
     let there = contents(&pull(&client, second).await.unwrap());
     assert_eq!(there.messages, waiting.len() as u64);
     let again = contents(&pull(&client, first).await.unwrap());

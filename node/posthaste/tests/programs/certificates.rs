@@ -1,7 +1,11 @@
 //! Client certificates instead of tokens, and certificates from an operator's own authority.
 
-use crate::secured::{as_user, curl, done, pass_file, refusal, secure, start_secured};
-use crate::support::{Cluster, assert_says, stderr_of, stderr_of_failure, free_addresses, run, succeeded};
+use crate::secured::{
+    as_user, curl, pass_file, run_expecting_refusal, run_ok_as_user, secure, start_secured,
+};
+use crate::support::{
+    Cluster, assert_contains, free_addresses, run, stderr_of, stderr_of_failure, stdout_of_success,
+};
 use client::Pass;
 use engine::ids::NodeId;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
@@ -35,7 +39,7 @@ impl Authority {
 }
 
 #[test]
-fn operators_show_browsers_a_certificate_of_their_own_and_renew_it_while_the_node_runs() {
+fn an_operator_supplied_certificate_is_served_and_renewed_without_a_restart() {
     let mut cluster = Cluster::init(1);
     secure(&cluster);
     let (first, second) = (Authority::new(), Authority::new());
@@ -66,7 +70,9 @@ fn operators_show_browsers_a_certificate_of_their_own_and_renew_it_while_the_nod
     node.wait_for_line("the certificate for browsers and scrapers ends in 12 days");
     assert!(is_trusted(&second) && !is_trusted(&first));
     // Clients are unaffected: they do not use this certificate.
-    assert!(done(&pass_file(&cluster), &["doctor"]).contains("the cluster has 1 voting node"));
+    assert!(
+        run_ok_as_user(&pass_file(&cluster), &["doctor"]).contains("the cluster has 1 voting node")
+    );
 }
 
 #[test]
@@ -81,11 +87,14 @@ fn a_check_refuses_the_certificates_and_secrets_that_a_start_refuses() {
     let other_key = write("other.pem", &Authority::new().issue("localhost", 1).1);
     let [hollow, hollow_key] = ["CERTIFICATE", "PRIVATE KEY"]
         .map(|kind| write(kind, &format!("-----BEGIN {kind}-----\nAAAA\n-----END {kind}-----\n")));
-    let other_secret = write("secret", &succeeded(&run(&["secret"])));
+    let other_secret = write("secret", &stdout_of_success(&run(&["secret"])));
     let data = cluster.data(NodeId(1));
     let refused = |flags: &[&str], why: &str| {
         for start in [&["start", "--check"][..], &["start"]] {
-            assert_says(&stderr_of_failure(1, &run(&[start, &["--data", &data], flags].concat())), why);
+            assert_contains(
+                &stderr_of_failure(1, &run(&[start, &["--data", &data], flags].concat())),
+                why,
+            );
         }
     };
     let pair = |certificate, key| ["--tls-certificate", certificate, "--tls-key", key];
@@ -101,18 +110,20 @@ fn a_check_refuses_the_certificates_and_secrets_that_a_start_refuses() {
     refused(&pair(&certificate, &hollow_key), "the key is none of RSA");
     refused(&pair(&hollow, &key), "CERTIFICATE and ");
     refused(&["--tls-clients-authority", &hollow], "CERTIFICATE: ");
-    succeeded(&run(
-        &[&["start", "--check", "--data", &data][..], &pair(&certificate, &key)].concat()
-    ));
+    stdout_of_success(&run(&[
+        &["start", "--check", "--data", &data][..],
+        &pair(&certificate, &key),
+    ]
+    .concat()));
 }
 
 #[test]
-fn a_certificate_ends_with_the_user_that_it_was_issued_for() {
+fn a_client_certificate_stops_working_when_its_user_is_removed() {
     let cluster = start_secured(3);
     let admin = pass_file(&cluster);
     let [token, pass] = ["token.pass", "shop.pass"].map(|name| cluster.file(name));
     let add = |out: &str| {
-        done(&admin, &["user", "add", "shop", "--send", "*", "--out", out]);
+        run_ok_as_user(&admin, &["user", "add", "shop", "--send", "*", "--out", out]);
     };
     let certify = || {
         let data = cluster.data(NodeId(1));
@@ -122,18 +133,23 @@ fn a_certificate_ends_with_the_user_that_it_was_issued_for() {
     add(&token);
     assert!(certify().status.success());
     assert!(stderr_of(&certify()).contains("cannot write the pass to"), "the file exists");
-    done(&pass, &["send", "q", "boots"]);
-    assert_says(&refusal(&["--pass", &pass, "pass", "token"]), "a certificate and no token");
-    assert!(done(&admin, &["receive", "q", "--json", "--take"]).contains("\"from\":\"shop\""));
+    run_ok_as_user(&pass, &["send", "q", "boots"]);
+    assert_contains(
+        &run_expecting_refusal(&["--pass", &pass, "pass", "token"]),
+        "a certificate and no token",
+    );
+    assert!(
+        run_ok_as_user(&admin, &["receive", "q", "--json", "--take"]).contains("\"from\":\"shop\"")
+    );
     // The certificate must not work for a later user with the same name.
-    done(&admin, &["user", "remove", "shop"]);
+    run_ok_as_user(&admin, &["user", "remove", "shop"]);
     add(&cluster.file("another.pass"));
-    let told = refusal(&["--pass", &pass, "send", "q", "x"]);
-    assert_says(&told, "the certificate in this pass does not make its holder `shop`");
+    let told = run_expecting_refusal(&["--pass", &pass, "send", "q", "x"]);
+    assert_contains(&told, "the certificate in this pass does not make its holder `shop`");
 }
 
 #[test]
-fn an_authority_of_the_operators_says_who_clients_are() {
+fn clients_authenticate_with_certificates_from_the_operators_ca() {
     let mut cluster = Cluster::init(1);
     secure(&cluster);
     let authority = Authority::new();
@@ -142,8 +158,11 @@ fn an_authority_of_the_operators_says_who_clients_are() {
     cluster.start_all(&["--tls-clients-authority", &trusted]);
     let admin = pass_file(&cluster);
     let name = "shop.example.com";
-    done(&admin, &["user", "add", "shop", "--send", "*", "--certificate", name, "--out", &token]);
-    assert!(done(&admin, &["users"]).contains(name));
+    run_ok_as_user(
+        &admin,
+        &["user", "add", "shop", "--send", "*", "--certificate", name, "--out", &token],
+    );
+    assert!(run_ok_as_user(&admin, &["users"]).contains(name));
     let with = |authority: &Authority, host: &str| {
         let (certificate, key) = authority.issue(host, 1);
         let pass = Pass::read(Path::new(&token)).unwrap();
@@ -152,9 +171,9 @@ fn an_authority_of_the_operators_says_who_clients_are() {
         std::fs::write(&file, pass.to_text().as_bytes()).unwrap();
         as_user(&file, &["--timeout", "2s", "send", "q", "x"])
     };
-    succeeded(&with(&authority, name));
+    stdout_of_success(&with(&authority, name));
     let told = stderr_of(&with(&authority, "other.example.com"));
-    assert_says(&told, "`posthaste user set shop --certificate NAME`");
+    assert_contains(&told, "`posthaste user set shop --certificate NAME`");
     let told = stderr_of_failure(1, &with(&Authority::new(), name));
-    assert_says(&told, "does not accept the certificate in this pass");
+    assert_contains(&told, "does not accept the certificate in this pass");
 }

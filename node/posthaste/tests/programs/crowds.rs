@@ -41,7 +41,7 @@ async fn many_receives_of_one_client_take_only_a_few_entries() {
 }
 
 #[tokio::test]
-async fn receives_that_share_a_block_get_their_messages_although_those_outgrow_any_answer() {
+async fn batched_receives_get_their_messages_even_if_those_exceed_one_response() {
     let (_cluster, client) = Cluster::with_client(1, &[]).await;
     for number in 0..24 {
         client.send(NewMessage::to(QUEUE).body(vec![number; 1 << 20])).await.unwrap();

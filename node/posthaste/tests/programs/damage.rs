@@ -22,13 +22,13 @@ const FLAGS: [&str; 2] = ["--segment-bytes-max=19MiB", "--snapshot-log-bytes=4Mi
 /// Default number of rounds: one per member.
 const ROUNDS: u64 = 3;
 /// How many places in the log are corrupted per round.
-const WOUNDS: usize = 3;
+const CORRUPTIONS_PER_ROUND: usize = 3;
 /// The bytes at the end of the log, padding included, that are never corrupted: damage there cannot be distinguished
 /// from a torn write.
-const UNSEALED_BYTES: u64 = (128 + 256) * 1_024;
+const SPARED_TAIL_BYTES: u64 = (128 + 256) * 1_024;
 const PAGE_BYTES: u64 = 4_096;
 /// Timeout for repair, generous for a busy machine.
-const REPAIR_PATIENCE: Duration = Duration::from_secs(90);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(90);
 
 fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
@@ -41,12 +41,12 @@ fn body_of(id: MessageId, len: usize) -> Vec<u8> {
 
 /// The acknowledged sends and the deliveries that the load's client recorded.
 #[derive(Default)]
-struct Seen {
+struct ClientHistory {
     promised: BTreeMap<MessageId, Position>,
     received: Vec<(MessageId, Position)>,
 }
 
-impl Seen {
+impl ClientHistory {
     /// Sends some messages and records their log positions.
     async fn send(&mut self, client: &Client, rng: &mut Xoshiro256PlusPlus) {
         let mut underway = Vec::new();
@@ -80,12 +80,16 @@ impl Seen {
 }
 
 /// Sends and receives in a thread of its own until it is told to stop; more is sent than received.
-fn spawn_load(cluster: &Cluster, seed: u64, is_over: &Arc<AtomicBool>) -> JoinHandle<Seen> {
+fn spawn_load(
+    cluster: &Cluster,
+    seed: u64,
+    is_over: &Arc<AtomicBool>,
+) -> JoinHandle<ClientHistory> {
     let (addresses, id) = (cluster.addresses.clone(), cluster.id);
     let is_over = is_over.clone();
     std::thread::spawn(move || {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let mut seen = Seen::default();
+        let mut seen = ClientHistory::default();
         block_on(async {
             let client = connect_to(&addresses, Some(id)).await;
             while !is_over.load(Ordering::Relaxed) {
@@ -110,7 +114,7 @@ fn files(data: &str) -> Vec<(PathBuf, u64)> {
 }
 
 /// Flips a bit in the node's `known` file, which holds the ids of its peers' data directories.
-fn wound_known(data: &str, rng: &mut Xoshiro256PlusPlus) -> String {
+fn corrupt_known_peers_file(data: &str, rng: &mut Xoshiro256PlusPlus) -> String {
     let path = Path::new(data).join("known");
     let mut bytes = std::fs::read(&path).unwrap();
     let at = rng.random_range(0..bytes.len());
@@ -120,12 +124,12 @@ fn wound_known(data: &str, rng: &mut Xoshiro256PlusPlus) -> String {
 }
 
 /// Corrupts a random segment or snapshot, and returns a description of the damage.
-fn wound(data: &str, rng: &mut Xoshiro256PlusPlus) -> String {
+fn corrupt_random_file(data: &str, rng: &mut Xoshiro256PlusPlus) -> String {
     let mut files = files(data);
     let last = files.iter_mut().rfind(|(path, _)| path.extension().is_some_and(|end| end == "seg"));
     let (unsealed, end) = last.expect("there is a segment");
     let unsealed = unsealed.clone();
-    *end = end.saturating_sub(UNSEALED_BYTES);
+    *end = end.saturating_sub(SPARED_TAIL_BYTES);
     files.retain(|(_, end)| *end > 0);
     let Some((path, end)) = files.get(rng.random_range(0..files.len().max(1))).cloned() else {
         return "nothing: all of it is too new".to_owned();
@@ -154,14 +158,14 @@ fn wound(data: &str, rng: &mut Xoshiro256PlusPlus) -> String {
 }
 
 /// Waits until a node reports no missing entries and has applied everything committed so far.
-async fn is_whole(client: &Client, node: NodeId) {
+async fn wait_until_repaired(client: &Client, node: NodeId) {
     let committed = |statuses: &[NodeStatus]| statuses.iter().map(|one| one.commit_index).max();
     let mut others = Vec::new();
     for other in (1..=3).map(NodeId) {
         others.extend(client.status(other).await);
     }
     let due = committed(&others).expect("somebody serves");
-    let deadline = Instant::now() + REPAIR_PATIENCE;
+    let deadline = Instant::now() + REPAIR_TIMEOUT;
     loop {
         let status = client.status(node).await;
         let is_whole = status.as_ref().is_ok_and(|status| {
@@ -177,7 +181,7 @@ async fn is_whole(client: &Client, node: NodeId) {
 }
 
 #[test]
-fn members_whose_files_decay_in_turn_repair_themselves_and_nothing_is_lost() {
+fn members_whose_files_are_corrupted_in_turn_repair_themselves_and_lose_nothing() {
     let (rounds, seed) = (setting("DAMAGE_ROUNDS", ROUNDS), setting("DAMAGE_SEED", 1));
     eprintln!("DAMAGE_ROUNDS={rounds} DAMAGE_SEED={seed}");
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
@@ -190,26 +194,26 @@ fn members_whose_files_decay_in_turn_repair_themselves_and_nothing_is_lost() {
         for round in 0..rounds {
             let node = NodeId(1 + (round + seed) % 3);
             // Ensures that both other nodes have every committed entry before this node's files are damaged.
-            write_some(&client).await;
+            send_filler_messages(&client).await;
             cluster.kill(node);
-            write_some(&client).await;
+            send_filler_messages(&client).await;
             let data = cluster.data(node);
-            let mut struck = vec![wound_known(&data, &mut rng)];
-            struck.extend((0..WOUNDS).map(|_| wound(&data, &mut rng)));
+            let mut struck = vec![corrupt_known_peers_file(&data, &mut rng)];
+            struck.extend((0..CORRUPTIONS_PER_ROUND).map(|_| corrupt_random_file(&data, &mut rng)));
             for wound in struck {
                 let wound = format!("node {node}, {wound}");
                 eprintln!("{wound}");
                 wounds.push(wound);
             }
             cluster.start_node(node, &FLAGS);
-            is_whole(&client, node).await;
+            wait_until_repaired(&client, node).await;
         }
         for node in (1..=3).map(NodeId) {
-            is_whole(&client, node).await;
+            wait_until_repaired(&client, node).await;
         }
     });
     is_over.store(true, Ordering::Relaxed);
-    let Seen { promised, received } = load.join().expect("every call was answered");
+    let ClientHistory { promised, received } = load.join().expect("every call was answered");
     let as_map: BTreeMap<_, _> = received.iter().copied().collect();
     assert_eq!(as_map.len(), received.len(), "nothing twice: {wounds:#?}");
     assert_eq!(as_map, promised, "nothing lost and nothing else: {wounds:#?}");
@@ -218,7 +222,7 @@ fn members_whose_files_decay_in_turn_repair_themselves_and_nothing_is_lost() {
 }
 
 /// Sends filler messages to a separate queue that is never consumed, and waits for their acknowledgements.
-async fn write_some(client: &Client) {
+async fn send_filler_messages(client: &Client) {
     let mut underway = Vec::new();
     for _ in 0..400 {
         let message = NewMessage::to("ballast").body(vec![7; 16_000]);

@@ -1,7 +1,10 @@
 //! Data directories of real nodes, in an operator's hands: damaged, inspected, and restored from an older copy.
 
 use crate::Sends;
-use crate::support::{Cluster, PATIENCE, assert_says, stderr_of, stderr_of_failure, parse_json_lines, run, succeeded};
+use crate::support::{
+    Cluster, TEST_TIMEOUT, assert_contains, parse_json_lines, run, stderr_of, stderr_of_failure,
+    stdout_of_success,
+};
 use client::Client;
 use engine::ids::NodeId;
 use engine::limits::VOUCHED_INTERVAL;
@@ -13,12 +16,12 @@ use std::process::Output;
 use std::time::{Duration, Instant};
 
 /// A long election timeout, so that a busy machine causes no leader change.
-const CALM: &[&str] = &["--election-timeout", "3s"];
+const LONG_ELECTION_TIMEOUT_FLAGS: &[&str] = &["--election-timeout", "3s"];
 
 /// Sends `count` messages, and waits until the leader knows that every node has them.
 async fn send(client: &Client, leader: NodeId, count: usize) {
     Sends::begin(client, count, count).await;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
         let status = client.status(leader).await.unwrap();
         let has_all = |follower: &FollowerStatus| follower.match_index == status.last_index;
@@ -30,7 +33,7 @@ async fn send(client: &Client, leader: NodeId, count: usize) {
 }
 
 /// Sends enough messages that some precede the last flush: damage in the last flush would look like a torn write.
-async fn fill(client: &Client, leader: NodeId) {
+async fn send_past_last_flush(client: &Client, leader: NodeId) {
     for _ in 0..3 {
         send(client, leader, 200).await;
     }
@@ -55,10 +58,10 @@ fn damage(data: &str) {
 }
 
 #[tokio::test]
-async fn what_a_start_finds_damaged_and_that_it_is_repaired_is_in_the_log_and_the_status() {
-    let (mut cluster, client, leader) = Cluster::with_leader(CALM).await;
+async fn damage_found_at_startup_and_its_repair_are_reported_in_the_log_and_the_status() {
+    let (mut cluster, client, leader) = Cluster::with_leader(LONG_ELECTION_TIMEOUT_FLAGS).await;
     let node = some_follower(leader);
-    fill(&client, leader).await;
+    send_past_last_flush(&client, leader).await;
     cluster.kill(node);
     damage(&cluster.data(node));
     let path = first_segment(&cluster.data(node));
@@ -66,9 +69,9 @@ async fn what_a_start_finds_damaged_and_that_it_is_repaired_is_in_the_log_and_th
     bytes.extend([7; 104]);
     fs::write(&path, bytes).unwrap();
 
-    cluster.start_node(node, CALM);
+    cluster.start_node(node, LONG_ELECTION_TIMEOUT_FLAGS);
     let process = cluster.process(node);
-    assert_says(&process.wait_for_line("cut off the end of the log"), "torn_bytes=104");
+    assert_contains(&process.wait_for_line("cut off the end of the log"), "torn_bytes=104");
     process.wait_for_line("the disk has damaged 0000000000000001.seg at byte ");
     process.wait_for_line("places=1");
     process.wait_for_line("repair is finished");
@@ -84,13 +87,13 @@ fn text(output: &Output) -> String {
 
 #[tokio::test]
 async fn an_inspection_shows_a_directory_and_fails_only_if_it_is_to_verify_a_damaged_one() {
-    let (mut cluster, client, leader) = Cluster::with_leader(CALM).await;
+    let (mut cluster, client, leader) = Cluster::with_leader(LONG_ELECTION_TIMEOUT_FLAGS).await;
     let node = some_follower(leader);
-    fill(&client, leader).await;
+    send_past_last_flush(&client, leader).await;
     let data = cluster.data(node);
     let refused = run(&["inspect", &data]);
     assert_eq!(refused.status.code(), Some(1), "its node runs");
-    assert_says(&stderr_of(&refused), "is in use by");
+    assert_contains(&stderr_of(&refused), "is in use by");
 
     cluster.kill(node);
     let whole = run(&["inspect", "--verify", &data]);
@@ -113,15 +116,16 @@ async fn an_inspection_shows_a_directory_and_fails_only_if_it_is_to_verify_a_dam
 }
 
 #[tokio::test]
-async fn every_record_of_a_directory_is_on_a_line_and_a_damaged_one_says_so() {
-    let (mut cluster, client, leader) = Cluster::with_leader(CALM).await;
+async fn inspect_lists_every_record_and_marks_damaged_ones() {
+    let (mut cluster, client, leader) = Cluster::with_leader(LONG_ELECTION_TIMEOUT_FLAGS).await;
     let node = some_follower(leader);
-    fill(&client, leader).await;
+    send_past_last_flush(&client, leader).await;
     let last_index = client.status(leader).await.unwrap().last_index;
     let data = cluster.data(node);
     cluster.kill(node);
-    let records =
-        |flags: &[&str]| succeeded(&run(&[&["inspect", &data, "--records"], flags].concat()));
+    let records = |flags: &[&str]| {
+        stdout_of_success(&run(&[&["inspect", &data, "--records"], flags].concat()))
+    };
     let list = || parse_json_lines(&records(&["--json"]));
     let whole = list();
     // Tick entries, which only advance time, may have been appended after `last_index`.
@@ -146,7 +150,7 @@ async fn every_record_of_a_directory_is_on_a_line_and_a_damaged_one_says_so() {
 }
 
 /// Flips a bit in the middle of a file.
-fn flip(path: &Path) {
+fn flip_middle_bit(path: &Path) {
     let mut bytes = fs::read(path).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
@@ -154,24 +158,27 @@ fn flip(path: &Path) {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_in_what_nodes_know_each_other_by_is_found_and_takes_no_other_node_along() {
-    let (mut cluster, client, leader) = Cluster::with_leader(CALM).await;
+async fn a_flipped_bit_in_an_identity_file_is_detected_and_affects_no_other_node() {
+    let (mut cluster, client, leader) = Cluster::with_leader(LONG_ELECTION_TIMEOUT_FLAGS).await;
     let node = some_follower(leader);
     send(&client, leader, 10).await;
     let data = cluster.data(node);
     for name in ["known", "claim"] {
         cluster.kill(node);
-        flip(&Path::new(&data).join(name));
+        flip_middle_bit(&Path::new(&data).join(name));
         let verified = run(&["inspect", "--verify", &data]);
         assert_eq!(verified.status.code(), Some(1));
         let told = format!("{data}/{name} is damaged");
         assert!(text(&verified).contains(&told), "{}", text(&verified));
         if name == "known" {
-            cluster.start_node(node, CALM);
+            cluster.start_node(node, LONG_ELECTION_TIMEOUT_FLAGS);
             send(&client, leader, 10).await;
         }
     }
-    assert_says(&stderr_of_failure(1, &run(&["start", "--data", &data])), "put it back from a copy");
+    assert_contains(
+        &stderr_of_failure(1, &run(&["start", "--data", &data])),
+        "put it back from a copy",
+    );
 }
 
 /// A copy of a directory, to overwrite it with later.
@@ -184,7 +191,7 @@ impl OlderCopy {
         cluster.kill(node);
         let paths = fs::read_dir(cluster.data(node)).unwrap().map(|entry| entry.unwrap().path());
         let files = paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect();
-        cluster.start_node(node, CALM);
+        cluster.start_node(node, LONG_ELECTION_TIMEOUT_FLAGS);
         // By this deadline the leader has told all members how far each member has acknowledged the log.
         let told_by = Instant::now() + 2 * Duration::from_micros(VOUCHED_INTERVAL.0);
         while Instant::now() < told_by {
@@ -204,31 +211,31 @@ fn assert_stops_on_an_older_copy(cluster: &mut Cluster, node: NodeId) {
     let process = cluster.process(node);
     let told = process.wait_for_line("is an older copy of itself");
     let remedy = format!("remove node {node} from the cluster");
-    assert_says(&told, &remedy);
+    assert_contains(&told, &remedy);
     assert_eq!(process.wait().code(), Some(1));
 }
 
 #[tokio::test]
 async fn a_node_on_an_older_copy_of_its_directory_stops_and_says_what_to_do() {
-    let (mut cluster, client, leader) = Cluster::with_leader(CALM).await;
+    let (mut cluster, client, leader) = Cluster::with_leader(LONG_ELECTION_TIMEOUT_FLAGS).await;
     let node = some_follower(leader);
     let older = OlderCopy::make(&mut cluster, &client, leader, node).await;
     cluster.kill(node);
     let next = NodeId(6 - leader.0 - node.0);
     assert_eq!(client.transfer(Some(next)).await.unwrap(), next);
     older.put_back(&cluster.data(node));
-    cluster.start_node(node, CALM);
+    cluster.start_node(node, LONG_ELECTION_TIMEOUT_FLAGS);
     assert_stops_on_an_older_copy(&mut cluster, node);
 }
 
 #[tokio::test]
-async fn an_older_copy_is_found_out_though_all_nodes_were_stopped_meanwhile() {
-    let (mut cluster, client, leader) = Cluster::with_leader(CALM).await;
+async fn a_stale_directory_copy_is_detected_even_after_all_nodes_were_stopped() {
+    let (mut cluster, client, leader) = Cluster::with_leader(LONG_ELECTION_TIMEOUT_FLAGS).await;
     let node = some_follower(leader);
     let older = OlderCopy::make(&mut cluster, &client, leader, node).await;
     let all = (1..=3).map(NodeId);
     all.clone().for_each(|node| assert!(cluster.process(node).terminate().success()));
     older.put_back(&cluster.data(node));
-    all.for_each(|node| cluster.start_node(node, CALM));
+    all.for_each(|node| cluster.start_node(node, LONG_ELECTION_TIMEOUT_FLAGS));
     assert_stops_on_an_older_copy(&mut cluster, node);
 }

@@ -1,6 +1,6 @@
 //! Nodes and clients behind links with high latency and low bandwidth.
 
-use crate::support::{Cluster, assert_says, free_addresses, posthaste};
+use crate::support::{Cluster, assert_contains, free_addresses, posthaste};
 use client::{NewMessage, ReceiveOptions};
 use engine::ids::NodeId;
 use std::io::{Read, Write};
@@ -9,13 +9,13 @@ use std::thread;
 use std::time::Duration;
 
 /// The relay's delay per chunk, however short. A round trip takes 60 ms or more, and a megabyte two seconds.
-const PIECE_TIME: Duration = Duration::from_millis(30);
-const PIECE_BYTES: usize = 16 * 1024;
+const CHUNK_DELAY: Duration = Duration::from_millis(30);
+const CHUNK_BYTES: usize = 16 * 1024;
 
-fn pass_on(mut from: TcpStream, mut to: TcpStream) {
-    let mut piece = vec![0; PIECE_BYTES];
+fn forward_slowly(mut from: TcpStream, mut to: TcpStream) {
+    let mut piece = vec![0; CHUNK_BYTES];
     while let Ok(count @ 1..) = from.read(&mut piece) {
-        thread::sleep(PIECE_TIME);
+        thread::sleep(CHUNK_DELAY);
         if to.write_all(&piece[..count]).is_err() {
             break;
         }
@@ -29,13 +29,13 @@ fn relay(listener: &TcpListener, node: &str) {
         for (from, to) in [(&caller, &node), (&node, &caller)] {
             let (from, to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
             to.set_nodelay(true).unwrap();
-            thread::spawn(move || pass_on(from, to));
+            thread::spawn(move || forward_slowly(from, to));
         }
     }
 }
 
 /// Three nodes, each of which everybody reaches through a relay.
-fn far_apart(flags: &[&str]) -> Cluster {
+fn start_cluster_with_slow_links(flags: &[&str]) -> Cluster {
     let relays = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let addresses = relays.iter().map(|relay| relay.local_addr().unwrap().to_string());
     let mut cluster = Cluster::init_at(addresses.collect());
@@ -48,7 +48,7 @@ fn far_apart(flags: &[&str]) -> Cluster {
 
 #[tokio::test]
 async fn a_megabyte_passes_links_on_which_it_takes_seconds_with_default_settings() {
-    let cluster = far_apart(&[]);
+    let cluster = start_cluster_with_slow_links(&[]);
     let client = cluster.connect().await;
     client.send(NewMessage::to("large").body(vec![7; 1_000_000])).await.unwrap();
     let deliveries = client.receive("large", ReceiveOptions::default()).await.unwrap();
@@ -59,12 +59,12 @@ async fn a_megabyte_passes_links_on_which_it_takes_seconds_with_default_settings
 }
 
 #[test]
-fn a_set_timeout_that_is_too_short_stays_and_is_named_by_the_log_and_the_doctor() {
-    let mut cluster = far_apart(&["--election-timeout", "150ms"]);
+fn a_configured_election_timeout_that_is_too_short_is_kept_and_reported() {
+    let mut cluster = start_cluster_with_slow_links(&["--election-timeout", "150ms"]);
     cluster
         .process(NodeId(1))
         .wait_for_line("election_timeout is set to 150ms, which is too short");
     let doctor = posthaste(&["--nodes", &cluster.addresses.join(","), "doctor"]);
     let findings = String::from_utf8(doctor.stdout).unwrap();
-    assert_says(&findings, "has election_timeout set to 150ms, too short for its round trip");
+    assert_contains(&findings, "has election_timeout set to 150ms, too short for its round trip");
 }

@@ -10,7 +10,7 @@
 //! | `4 stopped` | on machine 4, whose node is stopped before |
 //! | `untested` | not at all: it builds or installs something |
 //!
-//! Placeholders such as addresses and paths are replaced; see [`Story::fill_in`].
+//! Placeholders such as addresses and paths are replaced; see [`DocsRunner::replace_placeholders`].
 
 use crate::support::{Process, free_addresses};
 use std::collections::BTreeMap;
@@ -23,12 +23,12 @@ const MACHINES: usize = 5;
 
 #[test]
 fn the_commands_of_the_readme_do_what_they_say() {
-    follow(&[("README", include_str!("../../../../README.md"))]);
+    run_pages(&[("README", include_str!("../../../../README.md"))]);
 }
 
 #[test]
 fn the_commands_of_the_pages_for_operators_do_what_they_say() {
-    follow(&[
+    run_pages(&[
         ("operating", include_str!("../../../../docs/guide/operating.md")),
         ("queues", include_str!("../../../../docs/guide/queues.md")),
         ("failures", include_str!("../../../../docs/guide/failures.md")),
@@ -37,8 +37,8 @@ fn the_commands_of_the_pages_for_operators_do_what_they_say() {
 }
 
 /// Runs the commands of these pages in order; the machines keep their state from one page to the next.
-fn follow(pages: &[(&str, &str)]) {
-    let mut story = Story::begin();
+fn run_pages(pages: &[(&str, &str)]) {
+    let mut story = DocsRunner::begin();
     for (page, text) in pages {
         let blocks = blocks(text);
         assert!(!blocks.is_empty(), "{page} shows no commands");
@@ -76,7 +76,7 @@ fn blocks(page: &str) -> Vec<Block> {
 }
 
 /// Runs the commands of documentation pages, and holds the processes and environment that they create.
-struct Story {
+struct DocsRunner {
     /// The `posthasted cluster` process, if started; its nodes exit with it.
     toy: Option<Process>,
     /// `POSTHASTE_NODES=` and the addresses of `toy`.
@@ -94,7 +94,7 @@ struct Story {
     home: TempDir,
 }
 
-impl Story {
+impl DocsRunner {
     fn begin() -> Self {
         let home = tempfile::tempdir().unwrap();
         let programs = home.path().join("programs");
@@ -117,7 +117,7 @@ impl Story {
         let machines = if machines.is_empty() { vec![0] } else { machines };
         for command in &block.commands {
             for machine in &machines {
-                let command = self.fill_in(command, *machine);
+                let command = self.replace_placeholders(command, *machine);
                 self.perform(&command, *machine);
             }
             // Check only after all have started, since nodes may wait for each other.
@@ -128,7 +128,7 @@ impl Story {
     }
 
     /// Replaces a page's placeholders with real values.
-    fn fill_in(&self, command: &str, machine: usize) -> String {
+    fn replace_placeholders(&self, command: &str, machine: usize) -> String {
         let data = self.home.path().join(machine.to_string());
         let mut command = format!("{command} ")
             .replace("/var/lib", data.to_str().unwrap())
@@ -146,7 +146,7 @@ impl Story {
             [] => {}
             ["export", ..] => self.exports += &format!("{command}\n"),
             ["posthasted", "cluster", ..] => {
-                let toy = self.toy.insert(Process::start_toy(&[]));
+                let toy = self.toy.insert(Process::start_local_cluster(&[]));
                 self.toy_nodes = toy.wait_for_line("export POSTHASTE_NODES=").replace("export", "");
             }
             ["posthasted", how @ ("start" | "join"), ..] => {

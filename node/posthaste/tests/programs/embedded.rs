@@ -2,7 +2,7 @@
 
 use super::block_on;
 use super::time::time_server;
-use crate::support::{connect_to, free_addresses, patient, until};
+use crate::support::{connect_to, free_addresses, options_with_test_timeout, until};
 use bytes::Bytes;
 use client::{Client, MachineClient, MachineError, MemberRole, Options};
 use engine::ids::{LogIndex, NodeId, Position};
@@ -17,13 +17,13 @@ use tokio::task::{JoinHandle, yield_now};
 mod map_service;
 
 #[test]
-fn the_example_goes_on_without_its_leader_and_with_it_again() {
+fn the_example_service_survives_the_loss_and_return_of_its_leader() {
     let boots = block_on(map_service::story(&free_addresses(3))).unwrap();
     assert_eq!(boots.as_deref(), Some("black"));
 }
 
 /// The command that gets a reply of 4 MiB.
-const LONG: &[u8] = b"long";
+const LONG_REPLY_COMMAND: &[u8] = b"long";
 
 /// Replies with the number of commands so far and a reference to the command's bytes in the log.
 #[derive(Default)]
@@ -40,7 +40,7 @@ impl StateMachine for Echo {
         let CommandContext { index, offset, .. } = context;
         self.0 += 1;
         let body = BodyRef { position: Position { index, offset }, len: command.len() as u32 };
-        (self.0, body, vec![7; if command == LONG { 4 << 20 } else { 0 }])
+        (self.0, body, vec![7; if command == LONG_REPLY_COMMAND { 4 << 20 } else { 0 }])
     }
 
     fn query(&self, _: &[u8]) -> Self::Reply {
@@ -85,7 +85,7 @@ fn init(home: &Path, node: NodeId, addresses: &[String]) -> DataDirectory {
 }
 
 async fn connect(addresses: &[String]) -> MachineClient<Echo> {
-    MachineClient::connect(addresses, patient()).await.unwrap()
+    MachineClient::connect(addresses, options_with_test_timeout()).await.unwrap()
 }
 
 #[tokio::test]
@@ -129,7 +129,7 @@ async fn each_reply_arrives_with_its_bodies_however_large_all_are_together() {
         assert_eq!((answer.reply.0, answer.bodies), (count, vec![Bytes::from(command.clone())]));
     }
     // 32 MiB of replies, of which about half fit into one response.
-    let answers = client.commands(&[LONG; 8]).await.unwrap();
+    let answers = client.commands(&[LONG_REPLY_COMMAND; 8]).await.unwrap();
     assert!(answers.iter().all(|answer| answer.reply.2.len() == 4 << 20));
     assert_eq!(
         answers.iter().map(|answer| answer.reply.0).collect::<Vec<_>>(),
@@ -167,7 +167,7 @@ async fn a_node_that_joins_gets_the_state_and_votes() {
 }
 
 #[tokio::test]
-async fn the_client_of_queues_tells_how_the_nodes_of_a_state_machine_are() {
+async fn the_queue_client_reports_the_status_of_custom_state_machine_nodes() {
     let (home, addresses) = (tempfile::tempdir().unwrap(), free_addresses(1));
     let _node = start(init(home.path(), NodeId(1), &addresses));
     connect(&addresses).await.command(b"one").await.unwrap();

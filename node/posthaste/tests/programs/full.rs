@@ -9,7 +9,8 @@
 //! ```
 
 use crate::support::{
-    Cluster, PATIENCE, assert_says, stderr_of_failure, free_addresses, posthaste, succeeded, until,
+    Cluster, TEST_TIMEOUT, assert_contains, free_addresses, posthaste, stderr_of_failure,
+    stdout_of_success, until,
 };
 use client::{CallError, Client, Full, NewMessage, Pool, QueueError, QueueSettings, SendOptions};
 use engine::ids::NodeId;
@@ -21,12 +22,12 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 const CAP_BYTES: u64 = 400 << 20;
-const QUICK_BYTES: u64 = 1 << 20;
+const LOWERED_STATE_BYTES_MAX: u64 = 1 << 20;
 const BATCH: u64 = 100;
 const SENDERS: usize = 16;
 const DAY_MILLIS: u64 = 86_400_000;
 /// A long election timeout, so that a busy machine causes no leader change.
-const SLOW: [&str; 2] = ["--election-timeout", "1s"];
+const LONG_ELECTION_TIMEOUT_FLAGS: [&str; 2] = ["--election-timeout", "1s"];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Load {
@@ -82,7 +83,7 @@ async fn flood(client: &Client, load: Load, next: &Arc<AtomicU64>, span: Duratio
 /// The whole response to a request.
 fn http(address: &str, line: &str, headers: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let head = format!("Host: {address}\r\nConnection: close\r\nContent-Length: {}", body.len());
     write!(stream, "{line} HTTP/1.1\r\n{head}\r\n{headers}\r\n{body}").unwrap();
     let mut answer = String::new();
@@ -102,14 +103,15 @@ async fn fill_and_free(load: Load) {
     let (metrics, gateways) = (addresses.split_off(6), addresses.split_off(3));
     let mut cluster = Cluster::init_at(addresses);
     for (node, (metrics, sqs)) in (1..).zip(metrics.iter().zip(&gateways)) {
-        let flags = [&SLOW[..], &["--metrics", metrics, "--sqs", sqs]].concat();
-        cluster.start_node_within(NodeId(node), CAP_BYTES, &flags);
+        let flags =
+            [&LONG_ELECTION_TIMEOUT_FLAGS[..], &["--metrics", metrics, "--sqs", sqs]].concat();
+        cluster.start_node_with_memory_limit(NodeId(node), CAP_BYTES, &flags);
     }
-    let client = cluster.connect().await.with_timeout(3 * PATIENCE);
+    let client = cluster.connect().await.with_timeout(3 * TEST_TIMEOUT);
     let bound = async || client.usage().await.unwrap().pool(Pool::State).unwrap().max;
     until("the bound follows the cap", async || bound().await == CAP_BYTES / 4).await;
     if seconds.is_none() {
-        client.set_state_bytes_max(Some(QUICK_BYTES)).await.unwrap();
+        client.set_state_bytes_max(Some(LOWERED_STATE_BYTES_MAX)).await.unwrap();
     }
     let mut settings = QueueSettings::default();
     settings.grouped = load == Load::Grouped;
@@ -170,7 +172,7 @@ async fn sends_to_ever_new_queues_are_refused_until_they_are_deleted() {
 }
 
 #[tokio::test]
-async fn what_a_purge_frees_goes_back_to_the_system() {
+async fn memory_freed_by_a_purge_is_returned_to_the_operating_system() {
     let metrics = free_addresses(1).remove(0);
     let (_cluster, client) =
         Cluster::with_client(1, &["--metrics", &metrics, "--memory-bytes", "256MiB"]).await;
@@ -181,7 +183,7 @@ async fn what_a_purge_frees_goes_back_to_the_system() {
 }
 
 #[tokio::test]
-async fn ids_that_the_client_minted_are_not_kept_and_chosen_ones_are() {
+async fn client_generated_ids_are_not_retained_and_caller_chosen_ids_are() {
     let (_cluster, client) = Cluster::with_client(1, &[]).await;
     let ids = async || client.usage().await.unwrap().pool(Pool::Ids).unwrap().used;
     let send_and_purge = async || {
@@ -198,7 +200,7 @@ async fn ids_that_the_client_minted_are_not_kept_and_chosen_ones_are() {
 }
 
 #[tokio::test]
-async fn every_way_in_says_what_is_full_and_what_to_do() {
+async fn every_interface_reports_which_limit_is_reached_and_the_remedy() {
     let addresses = free_addresses(2);
     let (gateway, metrics) = (&addresses[0], &addresses[1]);
     let flags = ["--sqs", gateway, "--metrics", metrics, "--memory-bytes", "256MiB"];
@@ -221,27 +223,30 @@ async fn every_way_in_says_what_is_full_and_what_to_do() {
     };
     let stored = NewMessage::to("big").id(client.mint_id());
     let receipt = client.send(stored.clone()).await.unwrap().receipt;
-    assert_says(&succeeded(&run("settings")), "64MiB");
+    assert_contains(&stdout_of_success(&run("settings")), "64MiB");
 
-    succeeded(&run("queue create a --share 1k"));
+    stdout_of_success(&run("queue create a --share 1k"));
     let json = "Content-Type: application/json\r\n";
-    assert_says(&http(gateway, "PUT /queues/b", json, r#"{"share_bytes":1024}"#), "HTTP/1.1 201");
+    assert_contains(
+        &http(gateway, "PUT /queues/b", json, r#"{"share_bytes":1024}"#),
+        "HTTP/1.1 201",
+    );
     sqs("CreateQueue", r#"{"QueueName":"c","Attributes":{"PosthasteShareBytes":"1024"}}"#);
     for queue in ["a", "b", "c"] {
         for words in refusals(queue) {
-            assert_says(&words, &format!("queue `{queue}` is full: it has 2049 of 1024 bytes"));
-            assert_says(&words, "raise its share");
+            assert_contains(&words, &format!("queue `{queue}` is full: it has 2049 of 1024 bytes"));
+            assert_contains(&words, "raise its share");
         }
     }
-    assert_says(&String::from_utf8_lossy(&run("doctor").stdout), "queue `b` is full");
+    assert_contains(&String::from_utf8_lossy(&run("doctor").stdout), "queue `b` is full");
     assert_eq!(metric(metrics, r#"posthaste_queue_share_bytes{queue="c"}"#), 1_024);
-    succeeded(&run("queue share a --remove"));
-    succeeded(&run("send a x"));
+    stdout_of_success(&run("queue share a --remove"));
+    stdout_of_success(&run("send a x"));
 
-    succeeded(&run("settings set state_bytes_max=256k"));
+    stdout_of_success(&run("settings set state_bytes_max=256k"));
     flood(&client, Load::Plain, &Arc::default(), Duration::ZERO).await;
     // Halve the bound, so that the state stays full however many bytes the sessions take from now on.
-    succeeded(&run("settings set state_bytes_max=128k"));
+    stdout_of_success(&run("settings set state_bytes_max=128k"));
     let error = client.send(NewMessage::to("a")).await.unwrap_err();
     assert!(matches!(error, CallError::Rejected(_)), "{error}");
     let doctor = String::from_utf8_lossy(&run("doctor").stdout).into_owned();
@@ -249,13 +254,15 @@ async fn every_way_in_says_what_is_full_and_what_to_do() {
     for words in
         refusals("a").into_iter().chain([format!("{error}; {}", error.remedy()), doctor, log])
     {
-        ["the cluster is full", "`big`", "purge"].iter().for_each(|part| assert_says(&words, part));
+        ["the cluster is full", "`big`", "purge"]
+            .iter()
+            .for_each(|part| assert_contains(&words, part));
     }
     assert_eq!(metric(metrics, "posthaste_is_full"), 1);
     assert_eq!(metric(metrics, r#"posthaste_pool_max{pool="state_bytes"}"#), 128 << 10);
     assert_eq!(client.send(stored).await.unwrap().receipt, receipt);
-    assert_eq!(succeeded(&run("settings --json")).lines().count(), 3);
-    assert_says(&succeeded(&run("settings --all --json")), "128KiB");
-    succeeded(&run("settings set state_bytes_max=auto"));
-    succeeded(&run("send a x"));
+    assert_eq!(stdout_of_success(&run("settings --json")).lines().count(), 3);
+    assert_contains(&stdout_of_success(&run("settings --all --json")), "128KiB");
+    stdout_of_success(&run("settings set state_bytes_max=auto"));
+    stdout_of_success(&run("send a x"));
 }

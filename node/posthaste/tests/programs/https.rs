@@ -1,7 +1,7 @@
 //! The HTTP listener's TLS, verified by OpenSSL with the strict checks that Python 3.13 also applies.
 
-use crate::secured::{curl, done, pass_file, secure, secure_node};
-use crate::support::{Cluster, assert_says, free_addresses, run, succeeded, until};
+use crate::secured::{curl, pass_file, run_ok_as_user, secure, secure_node};
+use crate::support::{Cluster, assert_contains, free_addresses, run, stdout_of_success, until};
 use client::Pass;
 use engine::ids::NodeId;
 use std::io::Write;
@@ -18,7 +18,7 @@ fn start(nodes: usize) -> (Cluster, Vec<String>) {
     for (node, address) in (1..).zip(&addresses) {
         cluster.start_node(NodeId(node), &["--http", address]);
     }
-    done(&pass_file(&cluster), &["whoami"]);
+    run_ok_as_user(&pass_file(&cluster), &["whoami"]);
     (cluster, addresses)
 }
 
@@ -43,7 +43,7 @@ fn request(address: &str, trusted: &str, flags: &[&str]) -> Result<String, Strin
 #[test]
 fn callers_with_tls_1_2_or_without_ed25519_verify_the_chain_and_resume() {
     let (cluster, addresses) = start(1);
-    let trusted = done(&pass_file(&cluster), &["pass", "authority"]);
+    let trusted = run_ok_as_user(&pass_file(&cluster), &["pass", "authority"]);
     let session = cluster.file("session");
     for version in [&["-tls1_3"][..], &["-tls1_2"], &["-tls1_2", "-no_ticket"]] {
         for algorithms in [&[][..], &P256_ONLY] {
@@ -52,9 +52,9 @@ fn callers_with_tls_1_2_or_without_ed25519_verify_the_chain_and_resume() {
                 request(&addresses[0], &trusted, &flags).unwrap()
             };
             let first = with("-sess_out");
-            assert_says(&first, "New, TLS");
-            assert_says(&first, "Peer signature type: ECDSA");
-            assert_says(&with("-sess_in"), "Reused, TLS");
+            assert_contains(&first, "New, TLS");
+            assert_contains(&first, "Peer signature type: ECDSA");
+            assert_contains(&with("-sess_in"), "Reused, TLS");
         }
     }
 }
@@ -67,20 +67,20 @@ fn a_caller_that_trusts_only_the_authority_in_a_pass_verifies_the_chain() {
         request(&addresses[0], pass.authority(), &[version]).unwrap();
     }
     cluster.kill_all();
-    assert_eq!(done(&pass_file(&cluster), &["pass", "authority"]), pass.authority());
+    assert_eq!(run_ok_as_user(&pass_file(&cluster), &["pass", "authority"]), pass.authority());
 }
 
 #[test]
-fn callers_that_take_the_authorities_after_begin_live_through_the_replacement_of_the_secret() {
+fn clients_that_trust_both_cas_keep_working_throughout_a_secret_rotation() {
     let (mut cluster, addresses) = start(2);
     let admin = pass_file(&cluster);
-    let before = done(&admin, &["pass", "authority"]);
+    let before = run_ok_as_user(&admin, &["pass", "authority"]);
     let mut take = |step, node| {
         secure_node(&cluster, node, &["--replace", step]);
         cluster.process(NodeId(node)).wait_for_line("the secrets of this node have changed");
     };
     take("begin", 1);
-    let both = done(&admin, &["pass", "authority"]);
+    let both = run_ok_as_user(&admin, &["pass", "authority"]);
     assert!(both.starts_with(&before) && both.matches("BEGIN").count() == 2, "{both}");
     for (step, node) in [("begin", 2), ("switch", 1), ("switch", 2), ("end", 1), ("end", 2)] {
         take(step, node);
@@ -89,8 +89,11 @@ fn callers_that_take_the_authorities_after_begin_live_through_the_replacement_of
             request(address, &both, &P256_ONLY).unwrap();
         }
     }
-    assert_eq!(before.clone() + &done(&admin, &["pass", "authority"]), both);
-    assert_says(&request(&addresses[0], &before, &[]).unwrap_err(), "unable to get local issuer");
+    assert_eq!(before.clone() + &run_ok_as_user(&admin, &["pass", "authority"]), both);
+    assert_contains(
+        &request(&addresses[0], &before, &[]).unwrap_err(),
+        "unable to get local issuer",
+    );
 }
 
 #[tokio::test]
@@ -98,9 +101,9 @@ async fn a_pass_with_a_certificate_opens_http_and_top_while_its_user_exists() {
     let (cluster, addresses) = start(1);
     let (admin, data) = (pass_file(&cluster), cluster.data(NodeId(1)));
     let [token, pass, pem] = ["token.pass", "shop.pass", "shop.pem"].map(|name| cluster.file(name));
-    done(&admin, &["user", "add", "shop", "--send", "q", "--observe", "--out", &token]);
-    succeeded(&run(&["pass", "--data", &data, "--user", "shop", "--out", &pass]));
-    assert_says(&done(&pass, &["top", "--json"]), &cluster.id.to_string());
+    run_ok_as_user(&admin, &["user", "add", "shop", "--send", "q", "--observe", "--out", &token]);
+    stdout_of_success(&run(&["pass", "--data", &data, "--user", "shop", "--out", &pass]));
+    assert_contains(&run_ok_as_user(&pass, &["top", "--json"]), &cluster.id.to_string());
 
     let text = std::fs::read_to_string(&pass).unwrap();
     let field = |name| text.split(&format!("{name} = \"\"\"")).nth(1).unwrap().split('"').next();
@@ -109,23 +112,24 @@ async fn a_pass_with_a_certificate_opens_http_and_top_while_its_user_exists() {
         let url = format!("https://{}/queues/{queue}/messages", addresses[0]);
         curl(&["--insecure", "--cert", &pem, "--data", "boots", &url])
     };
-    assert_says(&send("q"), " 20");
-    assert_says(&done(&admin, &["receive", "q", "--json"]), "\"from\":\"shop\"");
-    assert_says(&send("other"), "`shop` may not send to `other`");
-    done(&admin, &["user", "remove", "shop"]);
+    assert_contains(&send("q"), " 20");
+    assert_contains(&run_ok_as_user(&admin, &["receive", "q", "--json"]), "\"from\":\"shop\"");
+    assert_contains(&send("other"), "`shop` may not send to `other`");
+    run_ok_as_user(&admin, &["user", "remove", "shop"]);
     until("the certificate is refused", async || send("q").ends_with(" 401")).await;
-    assert_says(&send("q"), "this certificate is that of no user");
+    assert_contains(&send("q"), "this certificate is that of no user");
 }
 
 #[test]
 fn the_poll_of_a_user_who_is_removed_is_denied() {
     let (mut cluster, addresses) = start(3);
     let (admin, shop) = (pass_file(&cluster), cluster.file("shop.pass"));
-    done(&admin, &["user", "add", "shop", "--receive", "q", "--out", &shop]);
-    let token = format!("Authorization: Bearer {}", done(&shop, &["pass", "token"]).trim());
+    run_ok_as_user(&admin, &["user", "add", "shop", "--receive", "q", "--out", &shop]);
+    let token =
+        format!("Authorization: Bearer {}", run_ok_as_user(&shop, &["pass", "token"]).trim());
     let url = format!("https://{}/queues/q/receive?wait=20s", addresses[0]);
     let poll = std::thread::spawn(move || curl(&["--insecure", "-XPOST", "-H", &token, &url]));
     cluster.process(NodeId(1)).wait_for_line("shop comes in");
-    done(&admin, &["user", "remove", "shop"]);
-    assert_says(&poll.join().unwrap(), "there is no user `shop` in this cluster");
+    run_ok_as_user(&admin, &["user", "remove", "shop"]);
+    assert_contains(&poll.join().unwrap(), "there is no user `shop` in this cluster");
 }

@@ -2,7 +2,8 @@
 
 use crate::metrics;
 use crate::support::{
-    Cluster, PATIENCE, assert_says, free_addresses, parse_json_lines, posthaste, run, succeeded,
+    Cluster, TEST_TIMEOUT, assert_contains, free_addresses, parse_json_lines, posthaste, run,
+    stdout_of_success,
 };
 use crate::time::{altered_time_server, time_server};
 use engine::ids::NodeId;
@@ -14,7 +15,7 @@ const FIRST: NodeId = NodeId(1);
 
 fn run_json(cluster: &Cluster, arguments: &[&str]) -> Vec<Value> {
     let nodes = ["--nodes", &cluster.addresses.join(","), "--timeout", "30s", "--json"];
-    parse_json_lines(&succeeded(&posthaste(&[&nodes, arguments].concat())))
+    parse_json_lines(&stdout_of_success(&posthaste(&[&nodes, arguments].concat())))
 }
 
 fn get(address: &str, path: &str) -> String {
@@ -30,26 +31,26 @@ fn await_finding(cluster: &Cluster, what: &str) {
         if found.contains(what) {
             return;
         }
-        assert!(start.elapsed() < PATIENCE, "no {what:?} in {found}");
+        assert!(start.elapsed() < TEST_TIMEOUT, "no {what:?} in {found}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
 /// A cluster with one message in a queue that limits its age.
-fn loaded(nodes: usize) -> Cluster {
+fn start_cluster_with_one_message(nodes: usize) -> Cluster {
     let cluster = Cluster::start(nodes, &[]);
     run_json(&cluster, &["queue", "create", "q", "--max-age", "1h"]);
     run_json(&cluster, &["send", "q", "old"]);
     cluster
 }
 
-fn waiting(cluster: &Cluster) -> u64 {
+fn available_count(cluster: &Cluster) -> u64 {
     let queues = run_json(cluster, &["list"]);
     queues.iter().find(|it| it["queue"] == "q").unwrap()["available"].as_u64().unwrap()
 }
 
 /// Sends a message to another queue. Returns its stamp, and by how many minutes the time shown for it is off.
-fn probe(cluster: &Cluster) -> (u64, u64) {
+fn send_stamp_probe(cluster: &Cluster) -> (u64, u64) {
     let sent = &run_json(cluster, &["send", "probe", "x"])[0];
     let now = u64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
     (
@@ -60,33 +61,33 @@ fn probe(cluster: &Cluster) -> (u64, u64) {
 
 #[test]
 fn log_time_does_not_leap_to_one_time_server_that_all_wall_clocks_contradict() {
-    let mut cluster = loaded(3);
+    let mut cluster = start_cluster_with_one_message(3);
     cluster.kill_all();
     cluster.start_all(&[&format!("--time-servers={}", time_server(MONTH_MS))]);
-    assert_eq!((probe(&cluster).1, waiting(&cluster)), (0, 1));
+    assert_eq!((send_stamp_probe(&cluster).1, available_count(&cluster)), (0, 1));
     let dispute = "the only time server is 30 days ahead of the clocks of all nodes";
     await_finding(&cluster, dispute);
     cluster.process(FIRST).wait_for_line(dispute);
 }
 
 #[test]
-fn a_leap_is_announced_and_drops_nothing_and_stamps_come_back() {
-    let (mut cluster, http) = (loaded(1), free_addresses(2));
+fn a_time_jump_is_reported_drops_no_message_and_can_be_stepped_back() {
+    let (mut cluster, http) = (start_cluster_with_one_message(1), free_addresses(2));
     let liars = format!("--time-servers={},{}", time_server(MONTH_MS), time_server(MONTH_MS));
     cluster.kill_all();
     cluster.start_all(&[&liars, "--metrics", &http[0]]);
-    let (wrong, off) = probe(&cluster);
-    assert!(off > 40_000 && waiting(&cluster) == 1, "{off} minutes");
-    assert_says(&cluster.process(FIRST).wait_for_line("held back"), "has leapt by 30 days");
+    let (wrong, off) = send_stamp_probe(&cluster);
+    assert!(off > 40_000 && available_count(&cluster) == 1, "{off} minutes");
+    assert_contains(&cluster.process(FIRST).wait_for_line("held back"), "has leapt by 30 days");
     await_finding(&cluster, "posthaste time release");
-    assert_says(&get(&http[0], "/metrics"), "\nposthaste_is_holding_back_drops 1\n");
+    assert_contains(&get(&http[0], "/metrics"), "\nposthaste_is_holding_back_drops 1\n");
 
     cluster.kill_all();
     cluster.start_all(&["--http", &http[1]]);
     await_finding(&cluster, "stamps are 30 days ahead");
     assert_eq!(run_json(&cluster, &["time", "step"])[0]["is_held"], false);
-    let (right, off) = probe(&cluster);
-    assert!(wrong < right && off == 0 && waiting(&cluster) == 1, "{off} minutes");
+    let (right, off) = send_stamp_probe(&cluster);
+    assert!(wrong < right && off == 0 && available_count(&cluster) == 1, "{off} minutes");
     run_json(&cluster, &["send", "probe", "x", "--settled"]);
     let shown = run_json(&cluster, &["browse", "probe"]);
     let page: Value = serde_json::from_str(&get(&http[1], "/queues/probe/messages")).unwrap();
@@ -96,22 +97,25 @@ fn a_leap_is_announced_and_drops_nothing_and_stamps_come_back() {
 
 #[test]
 fn a_restored_cluster_drops_what_is_too_old_only_when_it_is_told_to() {
-    let (start, cluster) = (Instant::now(), loaded(1));
+    let (start, cluster) = (Instant::now(), start_cluster_with_one_message(1));
     let backup = cluster.file("backup");
     run_json(&cluster, &["backup", &backup]);
     // An age limit that the message is under at the time of the backup, and over at the time of the restore.
     let max_age = start.elapsed();
     std::thread::sleep(max_age);
     let restore = ["restore", &backup, "--data", &cluster.file("new"), "--address", "127.0.0.1:1"];
-    assert_says(&succeeded(&run(&restore)), "`posthaste time release` drops what is too old");
+    assert_contains(
+        &stdout_of_success(&run(&restore)),
+        "`posthaste time release` drops what is too old",
+    );
 
     let restored = Cluster::restore(&backup, &[]);
     run_json(&restored, &["queue", "set", "q", "--max-age", &format!("{}ms", max_age.as_millis())]);
     await_finding(&restored, "held back");
     assert_eq!(run_json(&restored, &["time"])[0]["is_held"], true);
-    assert_eq!(waiting(&restored), 1);
+    assert_eq!(available_count(&restored), 1);
     assert_eq!(run_json(&restored, &["time", "release"])[0]["was_held"], true);
-    assert_eq!(waiting(&restored), 0);
+    assert_eq!(available_count(&restored), 0);
 }
 
 #[test]
@@ -124,12 +128,12 @@ fn time_servers_that_are_of_no_use_are_named() {
     let local =
         altered_time_server(MONTH_MS, |answer| answer[12..16].copy_from_slice(&[127, 127, 1, 1]));
     let mut cluster = Cluster::start(1, &[&format!("--time-servers={denying},{unset},{local}")]);
-    assert_eq!(probe(&cluster).1, 0);
+    assert_eq!(send_stamp_probe(&cluster).1, 0);
     await_finding(&cluster, "number 1 of node 1 denies access");
     await_finding(&cluster, "number 2 of node 1 is not synchronised");
     await_finding(&cluster, "number 3 of node 1 serves its own undisciplined clock");
     // The lines come in any order.
     let lines = [(); 3].map(|()| cluster.process(FIRST).wait_for_line("mend that server")).concat();
-    assert_says(&lines, &format!("{denying} denies access"));
-    assert_says(&lines, &format!("{unset} is not synchronised"));
+    assert_contains(&lines, &format!("{denying} denies access"));
+    assert_contains(&lines, &format!("{unset} is not synchronised"));
 }

@@ -1,8 +1,8 @@
 //! A majority is lost for good, and a survivor's directory becomes a cluster of one.
 
 use crate::support::{
-    Cluster, Process, assert_says, cluster_made, stderr_of, connect_to, stderr_of_failure, posthaste, run,
-    succeeded,
+    Cluster, Process, assert_contains, connect_to, created_cluster_id, posthaste, run, stderr_of,
+    stderr_of_failure, stdout_of_success,
 };
 use crate::{QUEUE, Sends};
 use client::NewMessage;
@@ -31,10 +31,10 @@ async fn everything_acknowledged_is_received_from_a_cluster_of_one_after_a_lost_
     let (from, new) = (cluster.data(leader), cluster.data(NodeId(9)));
     let before = files_of(&from);
     let mut arguments = vec!["recover-from-lost-quorum", "--from", &from, "--data", &new];
-    let text = succeeded(&run(&arguments));
+    let text = stdout_of_success(&run(&arguments));
     let (old, other) = (cluster.id.to_string(), ClusterId([7; 16]).to_string());
-    assert_says(&text, "Messages may be lost.");
-    assert_says(&text, &format!("--confirm-cluster {old}"));
+    assert_contains(&text, "Messages may be lost.");
+    assert_contains(&text, &format!("--confirm-cluster {old}"));
     assert!(!Path::new(&new).exists(), "a report makes nothing");
 
     arguments.extend(["--confirm-cluster", &other]);
@@ -42,10 +42,10 @@ async fn everything_acknowledged_is_received_from_a_cluster_of_one_after_a_lost_
     assert!(complaint_text.contains(&old) && complaint_text.contains(&other));
 
     *arguments.last_mut().unwrap() = &old;
-    let id = cluster_made(&run(&arguments));
+    let id = created_cluster_id(&run(&arguments));
     assert_eq!(files_of(&from), before, "the old directory is as it was");
     assert_ne!(id, cluster.id);
-    assert_says(&stderr_of(&run(&arguments)), "is not empty");
+    assert_contains(&stderr_of(&run(&arguments)), "is not empty");
 
     let process = Process::start(&["start", "--data", &new], &[]);
     process.wait_for_line("log recovered");
@@ -57,15 +57,15 @@ async fn everything_acknowledged_is_received_from_a_cluster_of_one_after_a_lost_
     sends.assert_kept(&client).await;
 }
 
-const WAITING: &str = "a body that waits";
-const CONSUMED: &str = "a body that was consumed";
+const UNCONSUMED_BODY: &str = "a body that waits";
+const CONSUMED_BODY: &str = "a body that was consumed";
 
-/// A stopped node with a full, archived log segment that contains the bodies `WAITING` and `CONSUMED`.
-async fn survivor_with_an_archive() -> Cluster {
+/// A stopped node with a full, archived log segment that contains the bodies `UNCONSUMED_BODY` and `CONSUMED_BODY`.
+async fn stopped_node_with_archived_segment() -> Cluster {
     let flags = ["--segment-bytes-max=19MiB", "--snapshot-log-bytes=1MiB"];
     let (mut cluster, client) = Cluster::with_client(1, &flags).await;
-    client.send(NewMessage::to(QUEUE).body(WAITING)).await.unwrap();
-    client.send(NewMessage::to("consumed").body(CONSUMED)).await.unwrap();
+    client.send(NewMessage::to(QUEUE).body(UNCONSUMED_BODY)).await.unwrap();
+    client.send(NewMessage::to("consumed").body(CONSUMED_BODY)).await.unwrap();
     client.purge("consumed").await.unwrap();
     while client.status(NodeId(1)).await.unwrap().segments < 4 {
         client.send(NewMessage::to("bulk").body(vec![7; 1 << 20])).await.unwrap();
@@ -82,25 +82,25 @@ fn damage(segment: &Path, body: &str) {
 }
 
 #[tokio::test]
-async fn a_rescue_passes_over_a_damaged_body_that_is_consumed_and_tells_of_one_that_waits() {
-    let cluster = survivor_with_an_archive().await;
+async fn quorum_recovery_ignores_damaged_consumed_bodies_and_reports_unconsumed_ones() {
+    let cluster = stopped_node_with_archived_segment().await;
     let (from, confirmed) = (cluster.data(NodeId(1)), format!("--confirm-cluster={}", cluster.id));
     let rescue = |new| {
         let new = cluster.data(NodeId(new));
         run(&["recover-from-lost-quorum", "--from", &from, "--data", &new, &confirmed])
     };
     let segment = Path::new(&from).join(FileName::Segment(1).to_string());
-    damage(&segment, CONSUMED);
+    damage(&segment, CONSUMED_BODY);
     let rescued = rescue(7);
-    assert!(!succeeded(&rescued).contains("missing"));
+    assert!(!stdout_of_success(&rescued).contains("missing"));
     let _node = Process::start(&["start", "--data", &cluster.data(NodeId(7))], &[]);
-    connect_to(&cluster.addresses, Some(cluster_made(&rescued))).await;
+    connect_to(&cluster.addresses, Some(created_cluster_id(&rescued))).await;
     let received = posthaste(&["--nodes", &cluster.addresses[0], "receive", QUEUE]);
-    assert_says(&succeeded(&received), WAITING);
+    assert_contains(&stdout_of_success(&received), UNCONSUMED_BODY);
 
-    damage(&segment, WAITING);
-    assert_says(&stderr_of(&rescue(8)), "cannot be read back");
+    damage(&segment, UNCONSUMED_BODY);
+    assert_contains(&stderr_of(&rescue(8)), "cannot be read back");
     // Without its index the segment is scanned, and the damaged entry never enters the archive.
     std::fs::remove_file(segment.with_extension("idx")).unwrap();
-    assert_says(&succeeded(&rescue(9)), "Bodies are missing here: 1 of the entries");
+    assert_contains(&stdout_of_success(&rescue(9)), "Bodies are missing here: 1 of the entries");
 }

@@ -2,7 +2,8 @@
 
 use super::{QUEUE, block_on, say_hello};
 use crate::support::{
-    Cluster, KillOnDrop, PATIENCE, assert_says, command, stderr_of, stderr_of_failure, init_alone,
+    Cluster, KillOnDrop, TEST_TIMEOUT, assert_contains, command, single_node_init_arguments,
+    stderr_of, stderr_of_failure,
 };
 use client::{Client, NewMessage};
 use engine::ids::NodeId;
@@ -61,14 +62,17 @@ fn a_command_whose_output_cannot_be_written_does_its_work_and_says_so() {
     let home = tempfile::tempdir().unwrap();
     let data = home.path().join("data").to_str().unwrap().to_owned();
     let full = File::options().write(true).open("/dev/full").unwrap();
-    let output = command(&init_alone(&data, "127.0.0.1:7400")).stdout(full).output().unwrap();
-    assert_says(&stderr_of_failure(1, &output), "No space left");
-    assert_says(&stderr_of(&output), "has done its work");
+    let output = command(&single_node_init_arguments(&data, "127.0.0.1:7400"))
+        .stdout(full)
+        .output()
+        .unwrap();
+    assert_contains(&stderr_of_failure(1, &output), "No space left");
+    assert_contains(&stderr_of(&output), "has done its work");
     assert!(command(&["inspect", &data]).output().unwrap().status.success());
 }
 
 #[test]
-fn more_clients_than_descriptors_leave_the_disk_and_a_new_client_theirs() {
+fn excess_connections_leave_descriptors_for_the_disk_and_for_a_new_client() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
     let cluster = Cluster::init(1);
@@ -92,7 +96,7 @@ fn more_clients_than_descriptors_leave_the_disk_and_a_new_client_theirs() {
 }
 
 #[test]
-fn a_restarted_node_gives_the_space_of_what_was_purged_back() {
+fn a_restarted_node_frees_the_disk_space_of_its_purged_log() {
     let cluster = Cluster::init(1);
     let data = cluster.data(NodeId(1));
     let flags = ["--segment-bytes-max=19MiB", "--snapshot-log-bytes=1MiB"];
@@ -109,7 +113,7 @@ fn a_restarted_node_gives_the_space_of_what_was_purged_back() {
         let begun_at = Instant::now();
         while client.status(NodeId(1)).await.unwrap().segments > 2 || node.deleted_files() > 0 {
             let open = node.deleted_files();
-            assert!(begun_at.elapsed() < PATIENCE, "{open} deleted files are still open");
+            assert!(begun_at.elapsed() < TEST_TIMEOUT, "{open} deleted files are still open");
             send(&client, 100_000).await;
         }
     });
@@ -129,6 +133,6 @@ fn a_service_that_is_told_to_reload_goes_on() {
     assert!(node.0.wait().unwrap().success());
     let mut log = String::new();
     node.0.stderr.take().unwrap().read_to_string(&mut log).unwrap();
-    assert_says(&log, "SIGHUP changes nothing");
+    assert_contains(&log, "SIGHUP changes nothing");
     assert!(log.contains(&format!("listening on {}", cluster.addresses[0])), "{log}");
 }

@@ -52,8 +52,8 @@ use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use support::{
-    Cluster, PATIENCE, assert_says, command, stderr_of_failure, free_addresses, init_alone, run, succeeded,
-    until, wait_for_view,
+    Cluster, TEST_TIMEOUT, assert_contains, command, free_addresses, run,
+    single_node_init_arguments, stderr_of_failure, stdout_of_success, until, wait_for_view,
 };
 
 const QUEUE: &str = "orders";
@@ -163,8 +163,8 @@ async fn an_id_sent_again_after_a_restart_of_everything_gets_its_first_receipt()
 /// Performs the client handshake for `cluster`, and returns the connection and the node's reply.
 fn say_hello(address: &str, cluster: Option<ClusterId>) -> (TcpStream, Greeting) {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    stream.set_write_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+    stream.set_write_timeout(Some(TEST_TIMEOUT)).unwrap();
     let mut bytes = BytesMut::new();
     write_frame(&mut bytes, &Hello::new(Caller::Client { cluster }), &[], TailCheck::Frame);
     stream.write_all(&bytes).unwrap();
@@ -192,7 +192,7 @@ fn a_client_of_another_cluster_is_refused_with_both_names() {
 }
 
 #[test]
-fn a_client_too_many_is_refused_until_another_goes() {
+fn a_client_over_the_connection_limit_is_refused_until_another_disconnects() {
     let cluster = Cluster::start(1, &["--client-connections-max", "1"]);
     let (first, greeting) = say_hello(&cluster.addresses[0], None);
     assert!(matches!(greeting, Greeting::Welcome(_)), "{greeting:?}");
@@ -222,20 +222,23 @@ fn a_node_on_a_taken_port_refuses_to_start_and_says_what_to_do() {
     let _taken = TcpListener::bind(&cluster.addresses[0]).unwrap();
     let complaint = stderr_of_failure(1, &run(&["start", "--data", &cluster.data(NodeId(1))]));
     let expected = format!("cannot listen on {}: another process has", cluster.addresses[0]);
-    assert_says(&complaint, &expected);
-    assert_says(&complaint, "--listen");
+    assert_contains(&complaint, &expected);
+    assert_contains(&complaint, "--listen");
 }
 
 #[test]
 fn a_second_process_on_a_directory_and_a_second_init_are_refused() {
     let cluster = Cluster::start(1, &[]);
     let data = cluster.data(NodeId(1));
-    assert_says(&stderr_of_failure(1, &run(&["start", "--data", &data])), "is in use by process");
+    assert_contains(
+        &stderr_of_failure(1, &run(&["start", "--data", &data])),
+        "is in use by process",
+    );
     drop(cluster);
 
     let cluster = Cluster::init(1);
-    let output = run(&init_alone(&cluster.data(NodeId(1)), &cluster.addresses[0]));
-    assert_says(&stderr_of_failure(1, &output), "choose an empty directory");
+    let output = run(&single_node_init_arguments(&cluster.data(NodeId(1)), &cluster.addresses[0]));
+    assert_contains(&stderr_of_failure(1, &output), "choose an empty directory");
 }
 
 /// Waits until clients are told that `node` is `health`.
@@ -256,12 +259,12 @@ async fn clients_are_told_that_a_node_is_gone_and_that_it_is_back() {
 }
 
 #[tokio::test]
-async fn garbage_on_the_port_disturbs_nobody_and_leaves_a_line() {
+async fn garbage_on_the_port_is_logged_and_disturbs_no_client() {
     let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
     let address = cluster.addresses[usize::try_from(leader.0).unwrap() - 1].clone();
     for garbage in [b"GET / HTTP/1.1\r\nHost: example\r\n\r\n".as_slice(), &[0; 64], &[255; 64]] {
         let mut stranger = TcpStream::connect(&address).unwrap();
-        stranger.set_read_timeout(Some(PATIENCE)).unwrap();
+        stranger.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         stranger.write_all(garbage).unwrap();
         // The node must close the connection, cleanly or by a reset, without answering.
         let answer = stranger.read(&mut [0; 1]);
@@ -320,7 +323,7 @@ async fn a_body_over_the_configured_limit_is_rejected_with_both_numbers() {
 
 #[test]
 fn the_demo_loses_repeats_and_reorders_nothing_and_says_so_in_json() {
-    let text = succeeded(&run(&["demo", "--messages", "3000", "--json"]));
+    let text = stdout_of_success(&run(&["demo", "--messages", "3000", "--json"]));
     let summary: serde_json::Value = serde_json::from_str(text.lines().last().unwrap()).unwrap();
     let counts = |keys: [&str; 3]| keys.map(|key| summary[key].as_u64().unwrap());
     assert_eq!(summary["nodes"], 3, "{summary}");

@@ -1,8 +1,8 @@
 //! Nodes that join, leave, are replaced and come back, as operators do it.
 
 use crate::support::{
-    Cluster, PATIENCE, assert_says, cluster_made, command, stderr_of_failure, free_addresses, member_flags,
-    run, wait_for_view,
+    Cluster, TEST_TIMEOUT, assert_contains, command, created_cluster_id, free_addresses,
+    member_flags, run, stderr_of_failure, wait_for_view,
 };
 use crate::{Sends, receive_all};
 use bytes::BytesMut;
@@ -33,7 +33,7 @@ async fn change_once_caught_up(client: &Client, steps: &[Step]) -> Changed {
     loop {
         match change(client, steps).await {
             Err(CallError::Rejected(Rejected::Change(ChangeError::NotCaughtUp { .. }))) => {
-                assert!(start.elapsed() < PATIENCE, "it never catches up");
+                assert!(start.elapsed() < TEST_TIMEOUT, "it never catches up");
             }
             changed => return changed.unwrap(),
         }
@@ -132,7 +132,10 @@ async fn a_wiped_node_cannot_come_back_as_itself_and_is_told_how_it_can() {
     let third = cluster.join();
     cluster.kill(node);
     std::fs::remove_dir_all(cluster.data(node)).unwrap();
-    assert_says(&stderr_of_failure(1, &run(&cluster.join_arguments(node))), "posthaste members remove 2");
+    assert_contains(
+        &stderr_of_failure(1, &run(&cluster.join_arguments(node))),
+        "posthaste members remove 2",
+    );
 
     change(&client, &[Step::Remove(node)]).await.unwrap();
     // Joins as a new node, with the data directory and directory id of the failed attempt.
@@ -145,18 +148,18 @@ async fn a_wiped_node_cannot_come_back_as_itself_and_is_told_how_it_can() {
 
 /// Wipes a founder's directory and initialises it again, like a script that runs `posthasted init` at every boot. The
 /// node must be refused.
-fn refuse_wiped_founder(cluster: &mut Cluster, node: NodeId) {
+fn assert_wiped_founder_is_refused(cluster: &mut Cluster, node: NodeId) {
     std::fs::remove_dir_all(cluster.data(node)).unwrap();
     cluster.init_node(node, &cluster.id.to_string());
-    refuse_founder_made_anew(cluster, node);
+    assert_reinitialised_founder_exits(cluster, node);
 }
 
 /// Starts a re-initialised founder, which must exit and explain why.
-fn refuse_founder_made_anew(cluster: &mut Cluster, node: NodeId) {
+fn assert_reinitialised_founder_exits(cluster: &mut Cluster, node: NodeId) {
     cluster.start_node(node, &[]);
     let told = cluster.process(node).wait_for_line("with another data directory");
-    assert_says(&told, &format!("posthaste members remove {node}"));
-    assert_says(&told, "posthasted join");
+    assert_contains(&told, &format!("posthaste members remove {node}"));
+    assert_contains(&told, "posthasted join");
     assert_eq!(cluster.process(node).wait().code(), Some(1));
 }
 
@@ -168,7 +171,7 @@ async fn a_founder_that_was_wiped_and_initialised_again_is_refused_and_can_come_
     let first = cluster.leader(&client).await;
     let [wiped, next] = [1, 2].map(|by| NodeId((first.0 - 1 + by) % 3 + 1));
     cluster.kill(wiped);
-    refuse_wiped_founder(&mut cluster, wiped);
+    assert_wiped_founder_is_refused(&mut cluster, wiped);
 
     // Repeat the check with a new leader that has never heard from the node in its term, and with members that were
     // restarted since they last saw it.
@@ -177,7 +180,7 @@ async fn a_founder_that_was_wiped_and_initialised_again_is_refused_and_can_come_
         cluster.kill(node);
         cluster.start_node(node, &[]);
     }
-    refuse_wiped_founder(&mut cluster, wiped);
+    assert_wiped_founder_is_refused(&mut cluster, wiped);
 
     change(&client, &[Step::Remove(wiped)]).await.unwrap();
     std::fs::remove_dir_all(cluster.data(wiped)).unwrap();
@@ -192,8 +195,7 @@ async fn a_founder_that_was_wiped_and_initialised_again_is_refused_and_can_come_
 /// Re-initialised, the founder would form a cluster of its own and contact nobody. So `posthasted init` refuses; if the
 /// directory exists anyway, the other members tell the node to stop.
 #[tokio::test]
-async fn a_wiped_founder_that_was_alone_at_first_is_not_made_anew_and_is_told_by_those_who_joined_it()
- {
+async fn a_wiped_sole_founder_is_refused_by_init_and_stopped_by_the_other_members() {
     let mut cluster = Cluster::start(1, &[]);
     let (second, third) = (cluster.join(), cluster.join());
     cluster.kill(NodeId(1));
@@ -201,11 +203,16 @@ async fn a_wiped_founder_that_was_alone_at_first_is_not_made_anew_and_is_told_by
     std::fs::remove_dir_all(&data).unwrap();
     let member = format!("--member=1={}", cluster.addresses[0]);
     let output = run(&["init", "--data", &data, "--cluster", &id, "--node", "1", &member]);
-    assert_says(&stderr_of_failure(1, &output), "run `posthasted join`");
+    assert_contains(&stderr_of_failure(1, &output), "run `posthasted join`");
     assert!(!Path::new(&data).exists(), "nothing was made");
 
-    forge(Path::new(&data), &id, NodeId(1), cluster.addresses[..1].to_vec());
-    refuse_founder_made_anew(&mut cluster, NodeId(1));
+    create_directory_bypassing_init(
+        Path::new(&data),
+        &id,
+        NodeId(1),
+        cluster.addresses[..1].to_vec(),
+    );
+    assert_reinitialised_founder_exits(&mut cluster, NodeId(1));
     let client = cluster.connect().await;
     let members = client.members().await.unwrap();
     assert_eq!(members.membership.incoming(), [NodeId(1), second, third]);
@@ -232,7 +239,7 @@ async fn founders_may_come_one_after_another_long_after_the_cluster_has_begun() 
 async fn a_node_that_was_killed_while_it_joined_goes_on_under_the_same_number() {
     let (mut cluster, client) = Cluster::with_client(1, &[]).await;
     let address = free_addresses(1).remove(0);
-    let node = cluster.make_room(address.clone());
+    let node = cluster.add_node_slot(address.clone());
     // The state of a node killed in mid-join: it has a directory id and has asked to be added.
     let data = cluster.data(node);
     std::fs::create_dir(&data).unwrap();
@@ -259,7 +266,7 @@ async fn a_joining_node_that_cannot_be_called_back_is_not_promoted_and_members_s
         if words.contains(&why) {
             break members;
         }
-        assert!(start.elapsed() < PATIENCE, "{words}");
+        assert!(start.elapsed() < TEST_TIMEOUT, "{words}");
     };
     assert_eq!(members.member(node).unwrap().role, MemberRole::Joining);
     assert_eq!(members.membership.incoming(), [NodeId(1)]);
@@ -286,7 +293,7 @@ async fn a_reserved_place_is_taken_by_the_first_node_that_comes() {
 }
 
 /// Sends and receives until the start of the node's log has been purged.
-async fn outgrow_the_log(client: &Client, node: NodeId) {
+async fn send_until_log_is_purged(client: &Client, node: NodeId) {
     let start = Instant::now();
     while client.status(node).await.unwrap().first_index <= LogIndex(1) {
         let message = |_| NewMessage::to(crate::QUEUE).body(vec![7; 500_000]);
@@ -294,16 +301,16 @@ async fn outgrow_the_log(client: &Client, node: NodeId) {
             client.send(message).await.unwrap();
         }
         receive_all(client).await;
-        assert!(start.elapsed() < PATIENCE, "the log is never cut");
+        assert!(start.elapsed() < TEST_TIMEOUT, "the log is never cut");
     }
 }
 
 #[tokio::test]
-async fn a_node_that_joins_after_the_log_was_cut_gets_a_snapshot_and_votes_on() {
+async fn a_node_that_joins_after_a_log_purge_gets_a_snapshot_and_becomes_a_voter() {
     // Flags that expire message ids and purge the log early.
     let flags = ["--snapshot-log-bytes=1MiB", "--segment-bytes-max=20MiB", "--dedup-window=1s"];
     let (mut cluster, client) = Cluster::with_client(1, &flags).await;
-    outgrow_the_log(&client, NodeId(1)).await;
+    send_until_log_is_purged(&client, NodeId(1)).await;
     let sends = Sends::begin(&client, 300, 300).await;
     for node in [2, 3].map(NodeId) {
         assert_eq!(cluster.begin_to_join(&flags), node);
@@ -351,20 +358,25 @@ fn two_lists_of_members_cannot_make_clusters_of_one_id() {
         let mut init = command(&["init", "--cluster", cluster, "--node", &node, "--data"]);
         init.arg(data).args(members.iter().map(|member| &flags[member - 1])).output().unwrap()
     };
-    let id = &cluster_made(&init(1, "new", &[1, 2, 3])).to_string();
+    let id = &created_cluster_id(&init(1, "new", &[1, 2, 3])).to_string();
     let said = stderr_of_failure(1, &init(2, id, &[1, 2]));
-    assert_says(&said, &format!("cluster {id} was not made for the members 1="));
+    assert_contains(&said, &format!("cluster {id} was not made for the members 1="));
     assert!(init(2, id, &[3, 2, 1]).status.success());
 
     // If such a directory is created without `init`, its node refuses to start.
     let data = home.path().join("forged");
-    forge(&data, id, NodeId(2), addresses[..2].to_vec());
+    create_directory_bypassing_init(&data, id, NodeId(2), addresses[..2].to_vec());
     let output = run(&["start", "--data", data.to_str().unwrap()]);
-    assert_says(&stderr_of_failure(1, &output), "was not made for the members");
+    assert_contains(&stderr_of_failure(1, &output), "was not made for the members");
 }
 
 /// Creates a founder's directory that `posthasted init` would refuse to create.
-fn forge(data: &Path, cluster: &str, node: NodeId, addresses: Vec<String>) {
+fn create_directory_bypassing_init(
+    data: &Path,
+    cluster: &str,
+    node: NodeId,
+    addresses: Vec<String>,
+) {
     let members = (1..).map(NodeId).zip(addresses).collect();
     let cluster = ClusterId(uuid::Uuid::parse_str(cluster).unwrap().into_bytes());
     let identity = Identity::founder(cluster, GroupId(0), node, members);
@@ -396,7 +408,7 @@ fn ask_node(address: &str, question: &AdminRequest) -> AdminResponse {
 
 /// A follower hears only from the leader, and would report all other members as absent.
 #[tokio::test]
-async fn only_the_leader_tells_who_keeps_the_cluster_from_a_level() {
+async fn only_the_leader_reports_which_members_block_a_protocol_upgrade() {
     let (cluster, _client, leader) = Cluster::with_leader(&[]).await;
     for (node, address) in (1..).map(NodeId).zip(&cluster.addresses) {
         match ask_node(address, &AdminRequest::Agreement) {

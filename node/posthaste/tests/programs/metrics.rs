@@ -1,7 +1,7 @@
 //! The metrics of a real node, as a scraper gets them.
 
 use crate::membership::change;
-use crate::support::{Cluster, PATIENCE, assert_says, free_addresses};
+use crate::support::{Cluster, TEST_TIMEOUT, assert_contains, free_addresses};
 use client::NewMessage;
 use engine::ids::NodeId;
 use engine::raft::Step;
@@ -16,9 +16,14 @@ fn get(address: &str, path: &str) -> (String, String) {
 }
 
 /// The response to a request with these extra header lines.
-pub(crate) fn http_request(address: &str, method: &str, path: &str, headers: &str) -> (String, String) {
+pub(crate) fn http_request(
+    address: &str,
+    method: &str,
+    path: &str,
+    headers: &str,
+) -> (String, String) {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     write!(stream, "{method} {path} HTTP/1.1\r\nHost: {address}\r\n{headers}\r\n").unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
@@ -39,7 +44,7 @@ impl Page {
     fn scrape(address: &str) -> Self {
         let (head, body) = get(address, "/metrics");
         assert!(head.starts_with("HTTP/1.1 200 OK"), "{head}");
-        assert_says(&head, "content-type: application/openmetrics-text; version=1.0.0");
+        assert_contains(&head, "content-type: application/openmetrics-text; version=1.0.0");
         Self::parse(body.strip_suffix("# EOF\n").expect("a whole page"))
     }
 
@@ -107,11 +112,11 @@ fn whoever_asks_for_anything_but_metrics_is_told_where_they_are() {
 /// In the Prometheus text format, HELP and TYPE lines must use the sample's full name, or scrapers treat a counter as
 /// untyped.
 #[test]
-fn who_asks_for_plain_text_gets_the_older_format_and_describes_every_sample() {
+fn accepting_plain_text_selects_the_prometheus_format_with_help_for_every_sample() {
     let address = free_addresses(1).remove(0);
     let _cluster = Cluster::start(1, &["--metrics", &address]);
     let (head, body) = http_request(&address, "GET", "/metrics", "Accept: text/plain\r\n");
-    assert_says(&head, "content-type: text/plain; version=0.0.4");
+    assert_contains(&head, "content-type: text/plain; version=0.0.4");
     let (mut described, mut samples) = (BTreeMap::new(), 0);
     for line in body.lines() {
         let words: Vec<&str> = line.split(' ').collect();
@@ -135,8 +140,8 @@ fn who_asks_for_plain_text_gets_the_older_format_and_describes_every_sample() {
 }
 
 /// Polls until the body starts with `words`, and returns the head.
-fn wait_until_told(address: &str, path: &str, words: &str) -> String {
-    let deadline = Instant::now() + PATIENCE;
+fn wait_for_body_prefix(address: &str, path: &str, words: &str) -> String {
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
         let (head, body) = get(address, path);
         if body.starts_with(words) {
@@ -147,12 +152,12 @@ fn wait_until_told(address: &str, path: &str, words: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_node_lives_from_its_start_on_and_is_ready_only_with_a_leader() {
+async fn a_node_is_live_from_startup_and_ready_only_with_a_leader() {
     let metrics = free_addresses(1).remove(0);
     let mut cluster = Cluster::init(3);
     cluster.start_node(NodeId(1), &["--metrics", &metrics]);
     assert!(get(&metrics, "/healthz").1.starts_with("alive"));
-    let head = wait_until_told(&metrics, "/readyz", "not ready: the node knows no leader");
+    let head = wait_for_body_prefix(&metrics, "/readyz", "not ready: the node knows no leader");
     assert!(head.starts_with("HTTP/1.1 503 "), "{head}");
 
     cluster.start_node(NodeId(2), &[]);
@@ -161,10 +166,10 @@ async fn a_node_lives_from_its_start_on_and_is_ready_only_with_a_leader() {
     cluster.leader(&client).await;
     client.send(NewMessage::to("orders")).await.unwrap();
     // The node may learn of the leader later than the client does.
-    let head = wait_until_told(&metrics, "/readyz", "ready");
+    let head = wait_for_body_prefix(&metrics, "/readyz", "ready");
     assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
     change(&client, &[Step::Remove(NodeId(1))]).await.unwrap();
     cluster.process(NodeId(1)).wait_for_line("REMOVED from the cluster");
-    wait_until_told(&metrics, "/readyz", "not ready: the node was removed");
+    wait_for_body_prefix(&metrics, "/readyz", "not ready: the node was removed");
     assert_eq!(get(&metrics, "/healthz").1, "alive\n");
 }

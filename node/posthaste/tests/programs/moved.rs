@@ -3,8 +3,8 @@
 
 use crate::Sends;
 use crate::support::{
-    Cluster, PATIENCE, Process, assert_says, stderr_of, connect_to, stderr_of_failure, free_addresses,
-    member_flags, posthaste, run, succeeded,
+    Cluster, Process, TEST_TIMEOUT, assert_contains, connect_to, free_addresses, member_flags,
+    posthaste, run, stderr_of, stderr_of_failure, stdout_of_success,
 };
 use client::Client;
 use engine::ids::NodeId;
@@ -21,7 +21,7 @@ async fn wait_for_addresses(client: &Client, expected: &[String]) {
         if found == expected {
             return;
         }
-        assert!(start.elapsed() < PATIENCE, "{found:?} and not {expected:?}");
+        assert!(start.elapsed() < TEST_TIMEOUT, "{found:?} and not {expected:?}");
     }
 }
 
@@ -54,7 +54,7 @@ async fn a_member_under_another_address_goes_on_while_the_others_serve() {
 }
 
 #[tokio::test]
-async fn three_that_have_all_moved_find_each_other_and_nothing_is_lost() {
+async fn three_nodes_that_all_change_address_find_each_other_and_lose_nothing() {
     let mut cluster = Cluster::start(3, &[]);
     let second = free_addresses(3);
     let third = free_addresses(3);
@@ -96,11 +96,14 @@ async fn an_operator_can_say_where_a_member_is() {
     let move_to = |address: &str| {
         posthaste(&["--nodes", &nodes, "members", "move", &node.to_string(), address])
     };
-    assert_says(&stderr_of(&move_to(&cluster.addresses[(at + 1) % 3])), "is the address of node");
+    assert_contains(
+        &stderr_of(&move_to(&cluster.addresses[(at + 1) % 3])),
+        "is the address of node",
+    );
     let nobody = posthaste(&["--nodes", &nodes, "members", "move", "9", &new]);
-    assert_says(&stderr_of(&nobody), "node 9 is not a member");
+    assert_contains(&stderr_of(&nobody), "node 9 is not a member");
 
-    succeeded(&move_to(&new));
+    stdout_of_success(&move_to(&new));
     cluster.addresses[at] = new.clone();
     // The node learns of the move at its old address, and uses the new one after a restart.
     cluster.process(node).wait_for_line(&format!("the cluster has this node at {new} now"));
@@ -128,9 +131,9 @@ async fn a_copy_of_a_directory_does_not_take_the_place_of_the_node_that_runs() {
     let twin = Process::start(&["start", "--data", &copy], &["--address", &elsewhere]);
     let line = cluster.process(leader).wait_for_line("runs TWICE");
     assert!(line.contains(&cluster.addresses[usize::try_from(node.0).unwrap() - 1]), "{line}");
-    assert_says(&line, &elsewhere);
+    assert_contains(&line, &elsewhere);
     let line = twin.wait_for_line("no other member has called this node");
-    assert_says(&line, "this is a copy of its data directory");
+    assert_contains(&line, "this is a copy of its data directory");
     wait_for_addresses(&client, &cluster.addresses).await;
 }
 
@@ -138,11 +141,12 @@ async fn a_copy_of_a_directory_does_not_take_the_place_of_the_node_that_runs() {
 fn wrong_addresses_are_refused_with_what_to_do() {
     let cluster = Cluster::init(3);
     let data = cluster.data(NodeId(2));
-    let refused = |flags: &[&str]| stderr_of_failure(1, &run(&[&["start", "--data", &data], flags].concat()));
+    let refused =
+        |flags: &[&str]| stderr_of_failure(1, &run(&[&["start", "--data", &data], flags].concat()));
     let first = format!("--member=1={}", cluster.addresses[0]);
     let taken = refused(&[&first, "--address", &cluster.addresses[0]]);
-    assert_says(&taken, "but --member has node 1 at");
+    assert_contains(&taken, "but --member has node 1 at");
     let elsewhere = format!("--address={}", free_addresses(1)[0]);
     let nothing = stderr_of(&run(&["start", "--data", &cluster.data(NodeId(8)), &elsewhere]));
-    assert_says(&nothing, "there is no node in");
+    assert_contains(&nothing, "there is no node in");
 }

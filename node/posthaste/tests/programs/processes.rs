@@ -26,7 +26,7 @@ static EVIDENCE: LazyLock<Evidence> = LazyLock::new(|| {
 
 /// Lets the closure `doctor` tamper with the recorded run, and returns the rule that the checker then reports as
 /// violated.
-fn verdict(doctor: impl FnOnce(&mut Evidence)) -> Rule {
+fn violated_rule_after(doctor: impl FnOnce(&mut Evidence)) -> Rule {
     let mut evidence = EVIDENCE.clone();
     doctor(&mut evidence);
     judge(&evidence).expect_err("the evidence is doctored").rule
@@ -38,7 +38,7 @@ fn is_delivery(operation: &&mut Operation) -> bool {
 }
 
 #[test]
-fn a_scenario_with_every_fault_that_processes_can_carry_breaks_no_rule() {
+fn a_scenario_with_every_fault_supported_on_real_processes_breaks_no_rule() {
     let Evidence { history, log, answers, .. } = &*EVIDENCE;
     let is_send = |it: &&Operation| matches!(it.action, Action::Command(Command::Send { .. }));
     let answered = history.operations.iter().filter(|it| it.reply().is_some());
@@ -48,7 +48,7 @@ fn a_scenario_with_every_fault_that_processes_can_carry_breaks_no_rule() {
 }
 
 #[test]
-fn clients_ask_what_stands_on_a_tape_and_nothing_else() {
+fn clients_issue_exactly_the_operations_of_a_recorded_tape() {
     let text = "seed = 1\nnodes = 3\nfaults_ms = 5\nhealing_ms = 20000\n[workload]\nclients = 2\n\
                 [tape]\noperations = [\"0.001 c0 send q0 m0.1 9 bytes\", \"0.002 c0 lease q0 1 for 900 ms\", \
                 \"0.003 c1 list from n2\", \"0.004 c0 acknowledge 1\", \"0.004 c1 nack 1 after 0 ms\"]\n\
@@ -78,8 +78,8 @@ fn clients_ask_what_stands_on_a_tape_and_nothing_else() {
 }
 
 #[test]
-fn an_answer_from_an_entry_that_is_not_on_the_disks_is_a_loss() {
-    let rule = verdict(|evidence| {
+fn an_acknowledged_entry_that_is_missing_from_the_disks_is_reported_as_a_loss() {
+    let rule = violated_rule_after(|evidence| {
         let answered = evidence.history.answers.iter().map(|answer| answer.index);
         let last = answered.max().unwrap();
         let mut log = CommittedLog::default();
@@ -91,8 +91,8 @@ fn an_answer_from_an_entry_that_is_not_on_the_disks_is_a_loss() {
 }
 
 #[test]
-fn a_delivery_that_the_log_does_not_give_breaks_linearizability() {
-    let rule = verdict(|evidence| {
+fn a_delivery_that_contradicts_the_log_breaks_linearizability() {
+    let rule = violated_rule_after(|evidence| {
         evidence.history.answers.clear();
         let operation = evidence.history.operations.iter_mut().find(is_delivery).unwrap();
         let Outcome::Replied { reply: Reply::Received { deliveries, .. }, .. } =
@@ -107,7 +107,7 @@ fn a_delivery_that_the_log_does_not_give_breaks_linearizability() {
 
 #[test]
 fn a_command_that_nobody_sent_is_noticed_in_the_log() {
-    let rule = verdict(|evidence| {
+    let rule = violated_rule_after(|evidence| {
         let operations = &mut evidence.history.operations;
         let effective =
             operations.iter().position(|it| it.command.is_some() && it.reply().is_some());
@@ -117,8 +117,8 @@ fn a_command_that_nobody_sent_is_noticed_in_the_log() {
 }
 
 #[test]
-fn a_node_whose_queues_hold_something_else_at_the_end_has_lost_it() {
-    let rule = verdict(|evidence| {
+fn a_final_queue_state_that_differs_is_reported_as_a_loss() {
+    let rule = violated_rule_after(|evidence| {
         let (_, questions) = evidence.answers.last_mut().unwrap();
         questions.retain(|(_, reply)| !matches!(reply, Reply::Queues(_)));
     });

@@ -2,8 +2,8 @@
 
 use crate::block_on;
 use crate::support::{
-    Cluster, Process, assert_says, command, stderr_of, stderr_of_failure, free_addresses, init_alone,
-    posthaste, run, succeeded, until,
+    Cluster, Process, assert_contains, command, free_addresses, posthaste, run,
+    single_node_init_arguments, stderr_of, stderr_of_failure, stdout_of_success, until,
 };
 use client::{Client, Members, NewMessage, Options, Pass, ReceiveOptions};
 use engine::ids::NodeId;
@@ -41,7 +41,7 @@ pub(crate) fn start_secured(nodes: usize) -> Cluster {
 pub(crate) fn secure_node(cluster: &Cluster, node: u64, flags: &[&str]) {
     let (data, secret) = (cluster.data(NodeId(node)), secret_file(cluster, 1));
     let given: &[&str] = if node == 1 { &[] } else { &["--secret-file", &secret] };
-    succeeded(&run(&[&["secure", "--data", &data], given, flags].concat()));
+    stdout_of_success(&run(&[&["secure", "--data", &data], given, flags].concat()));
 }
 
 pub(crate) async fn connect(cluster: &Cluster) -> Client {
@@ -50,7 +50,7 @@ pub(crate) async fn connect(cluster: &Cluster) -> Client {
 }
 
 /// Runs a `posthaste` that must be refused access, and returns its error text.
-pub(crate) fn refusal(arguments: &[&str]) -> String {
+pub(crate) fn run_expecting_refusal(arguments: &[&str]) -> String {
     stderr_of_failure(1, &posthaste(arguments))
 }
 
@@ -76,7 +76,7 @@ async fn an_open_cluster_is_secured_and_keeps_what_it_has() {
 }
 
 /// Stops one node after another, gives it the secret, and starts it again, while `client` keeps working.
-async fn secure_each(cluster: &mut Cluster, client: &Client, flags: &[&str]) {
+async fn secure_nodes_one_by_one(cluster: &mut Cluster, client: &Client, flags: &[&str]) {
     for node in 1..=3 {
         assert!(cluster.process(NodeId(node)).terminate().success());
         secure_node(cluster, node, flags);
@@ -92,11 +92,11 @@ async fn secure_each(cluster: &mut Cluster, client: &Client, flags: &[&str]) {
 }
 
 #[tokio::test]
-async fn a_cluster_is_secured_while_it_runs_and_nobody_is_kept_out_before_it_is_time() {
+async fn a_running_cluster_is_secured_gradually_without_locking_clients_out_early() {
     let (mut cluster, stranger) = Cluster::with_client(3, &[]).await;
-    secure_each(&mut cluster, &stranger, &["--gradually"]).await;
+    secure_nodes_one_by_one(&mut cluster, &stranger, &["--gradually"]).await;
     let known = connect(&cluster).await;
-    secure_each(&mut cluster, &known, &[]).await;
+    secure_nodes_one_by_one(&mut cluster, &known, &[]).await;
     assert!(stranger.with_timeout(Duration::from_millis(200)).members().await.is_err());
 
     let options = ReceiveOptions { max: 500, ..ReceiveOptions::default() };
@@ -104,32 +104,32 @@ async fn a_cluster_is_secured_while_it_runs_and_nobody_is_kept_out_before_it_is_
 }
 
 #[test]
-fn strangers_are_told_what_they_lack() {
+fn clients_without_valid_credentials_are_told_what_is_missing() {
     let mut cluster = start_secured(1);
     let address = cluster.addresses[0].clone();
     let open = Cluster::start(1, &[]);
     let other = start_secured(1);
 
-    let told = refusal(&["--nodes", &address, "list"]);
-    assert_says(&told, "clients need a pass (`--pass FILE` or POSTHASTE_PASS");
+    let told = run_expecting_refusal(&["--nodes", &address, "list"]);
+    assert_contains(&told, "clients need a pass (`--pass FILE` or POSTHASTE_PASS");
     assert!(!told.contains("name your nodes"), "{told}");
     cluster.process(NodeId(1)).wait_for_line("refused the connection from 127.0.0.1:");
     let pass = pass_file(&cluster);
     let told = stderr_of_failure(4, &as_user(&pass, &["--nodes", &open.addresses[0], "list"]));
-    assert_says(&told, "speaks no TLS, and a pass is shown only to nodes that do");
-    let told = refusal(&["--pass", &pass, "--nodes", &other.addresses[0], "list"]);
-    assert_says(&told, "belongs to another cluster than this pass");
+    assert_contains(&told, "speaks no TLS, and a pass is shown only to nodes that do");
+    let told = run_expecting_refusal(&["--pass", &pass, "--nodes", &other.addresses[0], "list"]);
+    assert_contains(&told, "belongs to another cluster than this pass");
 
     let text = std::fs::read_to_string(&pass).unwrap();
     let altered = |from: &str, to: &str| {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), text.replace(from, to)).unwrap();
-        refusal(&["--pass", file.path().to_str().unwrap(), "list"])
+        run_expecting_refusal(&["--pass", file.path().to_str().unwrap(), "list"])
     };
-    assert_says(&altered("\"admin\"", "\"shop\""), "there is no user `shop` in this cluster");
+    assert_contains(&altered("\"admin\"", "\"shop\""), "there is no user `shop` in this cluster");
     let token = text.lines().find(|line| line.starts_with("token")).unwrap();
     let told = altered(token, &format!("token = \"{}\"", "0".repeat(64)));
-    assert_says(&told, "the token in this pass is not that of `admin`");
+    assert_contains(&told, "the token in this pass is not that of `admin`");
     assert!(posthaste(&["--pass", &pass, "status"]).status.success());
 }
 
@@ -146,33 +146,40 @@ fn a_member_with_another_secret_or_none_is_kept_out_and_its_neighbours_say_why()
 }
 
 #[test]
-fn whoever_is_given_a_secret_uses_it_or_says_why_not() {
+fn a_command_that_is_given_a_secret_uses_it_or_reports_why_it_cannot() {
     let address = free_addresses(1).remove(0);
     let home = tempfile::tempdir().unwrap();
     let [data, open] = ["data", "open"].map(|name| home.path().join(name).display().to_string());
     let init = |data: &str, flags: &[&str]| {
-        command(&init_alone(data, &address)).args(flags).output().unwrap()
+        command(&single_node_init_arguments(data, &address)).args(flags).output().unwrap()
     };
     assert!(init(&data, &["--secure"]).status.success() && init(&open, &[]).status.success());
 
     let secret = format!("{data}/secret");
     let output = run(&["start", "--data", &open, "--secret-file", &secret]);
-    assert_says(&stderr_of(&output), "one of an open cluster");
+    assert_contains(&stderr_of(&output), "one of an open cluster");
     let mut start = command(&["start", "--data", &data]);
     let output = start.env("POSTHASTE_SECRET", "phs1_12").output().unwrap();
-    assert_says(&stderr_of(&output), "or not all of it");
+    assert_contains(&stderr_of(&output), "or not all of it");
     std::fs::set_permissions(&secret, Permissions::from_mode(0o644)).unwrap();
-    assert_says(&stderr_of(&run(&["start", "--data", &data])), &format!("chmod 600 {secret}"));
+    assert_contains(&stderr_of(&run(&["start", "--data", &data])), &format!("chmod 600 {secret}"));
 }
 
 #[test]
-fn what_was_secured_stays_so_when_it_is_rescued() {
+fn a_cluster_keeps_its_secret_after_recovery_from_a_lost_quorum() {
     let mut cluster = Cluster::start(1, &[]);
     cluster.kill_all();
     secure(&cluster);
     let [old, new] = [1, 2].map(|node| cluster.data(NodeId(node)));
     let confirmed = format!("--confirm-cluster={}", cluster.id);
-    succeeded(&run(&["recover-from-lost-quorum", "--from", &old, "--data", &new, &confirmed]));
+    stdout_of_success(&run(&[
+        "recover-from-lost-quorum",
+        "--from",
+        &old,
+        "--data",
+        &new,
+        &confirmed,
+    ]));
     let secret = |data: &str| std::fs::read(format!("{data}/secret")).unwrap();
     assert_eq!(secret(&old), secret(&new));
 }
@@ -205,8 +212,8 @@ pub(crate) fn as_user(pass: &str, arguments: &[&str]) -> Output {
 
 /// Runs a `posthaste` that must succeed, and returns its output.
 #[track_caller]
-pub(crate) fn done(pass: &str, arguments: &[&str]) -> String {
-    succeeded(&as_user(pass, arguments))
+pub(crate) fn run_ok_as_user(pass: &str, arguments: &[&str]) -> String {
+    stdout_of_success(&as_user(pass, arguments))
 }
 
 fn run_expecting_denial(pass: &str, arguments: &[&str]) -> String {
@@ -221,24 +228,24 @@ fn a_user_does_what_it_may_and_nothing_else() {
     let admin = pass_file(&cluster);
     let shop = cluster.file("shop.pass");
     let rights = ["--send", "orders.*", "--receive", "replies", "--out", &shop];
-    done(&admin, &[&["user", "add", "shop"], &rights[..]].concat());
+    run_ok_as_user(&admin, &[&["user", "add", "shop"], &rights[..]].concat());
     let mode = std::fs::metadata(&shop).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
 
     // The pass works on every node at once, even on nodes that have not applied the change yet.
     for address in &cluster.addresses {
-        let told = done(&shop, &["--nodes", address, "whoami"]);
-        assert_says(&told, "send to orders.*; receive from replies");
+        let told = run_ok_as_user(&shop, &["--nodes", address, "whoami"]);
+        assert_contains(&told, "send to orders.*; receive from replies");
     }
-    done(&shop, &["send", "orders.eu", "one pair of boots"]);
-    done(&shop, &["send", "orders.eu", "two", "--from", "shop/till-3"]);
-    let got = done(&admin, &["receive", "orders.eu", "--max", "2", "--json", "--take"]);
+    run_ok_as_user(&shop, &["send", "orders.eu", "one pair of boots"]);
+    run_ok_as_user(&shop, &["send", "orders.eu", "two", "--from", "shop/till-3"]);
+    let got = run_ok_as_user(&admin, &["receive", "orders.eu", "--max", "2", "--json", "--take"]);
     assert!(got.contains("\"from\":\"shop\"") && got.contains("\"from\":\"shop/till-3\""), "{got}");
 
     let told = run_expecting_denial(&shop, &["send", "invoices", "x"]);
-    assert_says(&told, "`shop` may not send to `invoices`, only orders.*;");
+    assert_contains(&told, "`shop` may not send to `invoices`, only orders.*;");
     let told = run_expecting_denial(&shop, &["send", "orders.eu", "x", "--from", "alice"]);
-    assert_says(&told, "is from `alice`, and `shop` sends it: leave `from` out");
+    assert_contains(&told, "is from `alice`, and `shop` sends it: leave `from` out");
     for arguments in [
         &["receive", "orders.eu"][..],
         &["browse", "replies"],
@@ -253,43 +260,43 @@ fn a_user_does_what_it_may_and_nothing_else() {
         let told = run_expecting_denial(&shop, arguments);
         assert!(told.contains("`shop` may not "), "{arguments:?}: {told}");
     }
-    done(&admin, &["user", "set", "shop", "--send", "*"]);
-    done(&shop, &["send", "invoices", "x"]);
+    run_ok_as_user(&admin, &["user", "set", "shop", "--send", "*"]);
+    run_ok_as_user(&shop, &["send", "invoices", "x"]);
     run_expecting_denial(&shop, &["receive", "replies"]);
 }
 
 #[test]
-fn whoever_is_no_user_any_more_is_sent_away() {
+fn a_revoked_pass_or_a_removed_user_is_denied_access() {
     let mut cluster = start_secured(1);
     let admin = pass_file(&cluster);
     let [first, second, third] = ["first", "second", "third"].map(|name| cluster.file(name));
-    done(&admin, &["user", "add", "shop", "--send", "*", "--out", &first]);
-    done(&admin, &["user", "renew", "shop", "--out", &second]);
-    done(&first, &["send", "q", "the one before still counts"]);
+    run_ok_as_user(&admin, &["user", "add", "shop", "--send", "*", "--out", &first]);
+    run_ok_as_user(&admin, &["user", "renew", "shop", "--out", &second]);
+    run_ok_as_user(&first, &["send", "q", "the one before still counts"]);
     block_on(async {
         let pass = Pass::read(Path::new(&second)).unwrap();
         let options = Options { timeout: Duration::from_secs(2), ..Options::default() };
         let client = Client::connect_as(pass, options).await.unwrap();
         client.send(NewMessage::to("q")).await.unwrap();
-        done(&admin, &["user", "renew", "shop", "--at-once", "--out", &third]);
+        run_ok_as_user(&admin, &["user", "renew", "shop", "--at-once", "--out", &third]);
         let error = client.send(NewMessage::to("q")).await.unwrap_err().to_string();
-        assert_says(&error, "this pass of `shop` was replaced by a newer one");
+        assert_contains(&error, "this pass of `shop` was replaced by a newer one");
     });
-    done(&third, &["send", "q", "x"]);
-    done(&admin, &["user", "remove", "shop"]);
+    run_ok_as_user(&third, &["send", "q", "x"]);
+    run_ok_as_user(&admin, &["user", "remove", "shop"]);
     let node = cluster.process(NodeId(1));
     for deed in ["makes the user `shop`", "renews the pass of `shop`", "removes the user `shop`"] {
         node.wait_for_line(&format!("admin {deed} from 127.0.0.1:"));
     }
-    let told = refusal(&["--pass", &third, "send", "q", "x"]);
-    assert_says(&told, "there is no user `shop` in this cluster");
+    let told = run_expecting_refusal(&["--pass", &third, "send", "q", "x"]);
+    assert_contains(&told, "there is no user `shop` in this cluster");
     let told = as_user(&admin, &["user", "remove", "shop"]);
     assert_eq!(told.status.code(), Some(5));
-    assert!(done(&admin, &["users"]).contains("no users but the administrator"));
+    assert!(run_ok_as_user(&admin, &["users"]).contains("no users but the administrator"));
 }
 
 #[tokio::test]
-async fn logins_crowd_no_change_out_of_the_audit_log() {
+async fn a_flood_of_logins_does_not_suppress_changes_in_the_audit_log() {
     let mut cluster = start_secured(1);
     let admin = connect(&cluster).await;
     admin.add_user("ann", Default::default()).await.unwrap();
@@ -301,7 +308,7 @@ async fn logins_crowd_no_change_out_of_the_audit_log() {
 }
 
 #[tokio::test]
-async fn a_denial_ends_waits_calls_and_connects_at_once() {
+async fn a_denial_ends_pending_receives_calls_and_connects_immediately() {
     let cluster = start_secured(3);
     let admin = connect(&cluster).await;
     let mut rights = engine::access::Rights::default();
@@ -325,23 +332,30 @@ async fn a_denial_ends_waits_calls_and_connects_at_once() {
             Client::connect_as(pass, options).await.unwrap_err().denied(),
         ]
     };
-    for denial in tokio::time::timeout(crate::PATIENCE, all).await.unwrap() {
-        assert_says(&denial.unwrap(), "there is no user `shop` in this cluster");
+    for denial in tokio::time::timeout(crate::TEST_TIMEOUT, all).await.unwrap() {
+        assert_contains(&denial.unwrap(), "there is no user `shop` in this cluster");
     }
-    let told = refusal(&["--nodes", &cluster.addresses[0], "--connect-timeout", "1h", "list"]);
-    assert_says(&told, "denied: this cluster serves only whom it knows");
+    let told = run_expecting_refusal(&[
+        "--nodes",
+        &cluster.addresses[0],
+        "--connect-timeout",
+        "1h",
+        "list",
+    ]);
+    assert_contains(&told, "denied: this cluster serves only whom it knows");
 }
 
 #[tokio::test]
-async fn strangers_are_sent_away_by_all_nodes_at_once_and_by_none_while_one_would_be_lost() {
+async fn requiring_authentication_applies_to_all_nodes_and_is_refused_while_it_would_lock_someone_out()
+ {
     let (mut cluster, stranger) = Cluster::with_client(3, &[]).await;
-    secure_each(&mut cluster, &stranger, &["--gradually"]).await;
+    secure_nodes_one_by_one(&mut cluster, &stranger, &["--gradually"]).await;
     let admin = pass_file(&cluster);
     let told = run_expecting_denial(&admin, &["security", "require"]);
-    assert_says(&told, "serves clients that have no pass, at 127.0.0.1:");
+    assert_contains(&told, "serves clients that have no pass, at 127.0.0.1:");
     let stranger_asks = posthaste(&["--nodes", &cluster.addresses[0], "users"]);
     assert!(stderr_of(&stranger_asks).contains("only an administrator sees and changes users"));
-    done(&admin, &["security", "require", "--anyway"]);
+    run_ok_as_user(&admin, &["security", "require", "--anyway"]);
     assert!(stranger.with_timeout(Duration::from_millis(500)).members().await.is_err());
     // The setting is also stored in the directory, where nodes read it before recovering the log.
     for node in 1..=3 {
@@ -349,16 +363,19 @@ async fn strangers_are_sent_away_by_all_nodes_at_once_and_by_none_while_one_woul
         // A follower applies the entry after the leader has answered.
         until("the node has stored the setting", async || !Path::new(&plain).exists()).await;
     }
-    done(&admin, &["security", "relax"]);
+    run_ok_as_user(&admin, &["security", "relax"]);
     assert!(stranger.members().await.is_ok());
 }
 
 #[test]
-fn another_secret_takes_the_place_of_a_clusters_and_no_call_is_lost() {
+fn the_cluster_secret_is_rotated_without_losing_a_call() {
     let mut cluster = start_secured(3);
     let admin = pass_file(&cluster);
     let shop = cluster.file("shop.pass");
-    done(&admin, &["user", "add", "shop", "--send", "*", "--receive", "*", "--out", &shop]);
+    run_ok_as_user(
+        &admin,
+        &["user", "add", "shop", "--send", "*", "--receive", "*", "--out", &shop],
+    );
     let old_pass = Pass::read(Path::new(&shop)).unwrap();
     let secret = secret_file(&cluster, 1);
 
@@ -388,18 +405,21 @@ fn another_secret_takes_the_place_of_a_clusters_and_no_call_is_lost() {
             cluster.process(NodeId(node)).wait_for_line("the secrets of this node have changed");
         }
         if step == "switch" {
-            done(&shop, &["pass", "update"]);
+            run_ok_as_user(&shop, &["pass", "update"]);
         }
     }
     let sent: usize = sending.join().unwrap();
     assert!(sent > 3, "{sent}");
     assert!(
-        done(&shop, &["receive", "q", "--take", "--max", "4000", "--json"]).lines().count() == sent
+        run_ok_as_user(&shop, &["receive", "q", "--take", "--max", "4000", "--json"])
+            .lines()
+            .count()
+            == sent
     );
-    assert!(done(&admin, &["doctor"]).contains("nothing is wrong"));
+    assert!(run_ok_as_user(&admin, &["doctor"]).contains("nothing is wrong"));
     let data = cluster.data(NodeId(1));
     let output = run(&["secure", "--replace", "begin", "--data", &data, "--secret-file", &secret]);
-    assert_says(&stderr_of(&output), "the secret that the node has already");
+    assert_contains(&stderr_of(&output), "the secret that the node has already");
 }
 
 #[test]
@@ -407,17 +427,20 @@ fn a_restored_cluster_has_the_users_of_its_backup_and_stays_secured() {
     let cluster = start_secured(1);
     let admin = pass_file(&cluster);
     let (shop, backup) = (cluster.file("shop.pass"), cluster.file("backup"));
-    done(&admin, &["user", "add", "shop", "--receive", "*", "--out", &shop]);
-    done(&admin, &["send", "q", "boots"]);
-    done(&admin, &["backup", &backup]);
+    run_ok_as_user(&admin, &["user", "add", "shop", "--receive", "*", "--out", &shop]);
+    run_ok_as_user(&admin, &["send", "q", "boots"]);
+    run_ok_as_user(&admin, &["backup", &backup]);
     let secret = secret_file(&cluster, 1);
     for (name, given) in [("same", &["--secret-file", &secret][..]), ("new", &[])] {
         let restored = Cluster::restore(&backup, given);
         let address = restored.addresses[0].clone();
-        assert_says(&refusal(&["--nodes", &address, "list"]), "clients need a pass");
+        assert_contains(
+            &run_expecting_refusal(&["--nodes", &address, "list"]),
+            "clients need a pass",
+        );
         let output = as_user(&shop, &["--nodes", &address, "receive", "q"]);
         assert_eq!(output.status.success(), name == "same", "{}", stderr_of(&output));
-        assert!(done(&pass_file(&restored), &["users"]).contains("shop"));
+        assert!(run_ok_as_user(&pass_file(&restored), &["users"]).contains("shop"));
     }
 }
 
@@ -438,17 +461,18 @@ fn metrics_of_a_secured_node_are_for_whoever_may_observe_and_its_health_for_all(
     let admin = pass_file(&cluster);
     let (watcher, shop, authority) =
         (cluster.file("watcher"), cluster.file("shop"), cluster.file("authority.pem"));
-    done(&admin, &["user", "add", "watcher", "--observe", "--out", &watcher]);
-    done(&admin, &["user", "add", "shop", "--send", "*", "--out", &shop]);
-    std::fs::write(&authority, done(&watcher, &["pass", "authority"])).unwrap();
-    let as_user =
-        |pass: &str| format!("Authorization: Bearer {}", done(pass, &["pass", "token"]).trim());
+    run_ok_as_user(&admin, &["user", "add", "watcher", "--observe", "--out", &watcher]);
+    run_ok_as_user(&admin, &["user", "add", "shop", "--send", "*", "--out", &shop]);
+    std::fs::write(&authority, run_ok_as_user(&watcher, &["pass", "authority"])).unwrap();
+    let as_user = |pass: &str| {
+        format!("Authorization: Bearer {}", run_ok_as_user(pass, &["pass", "token"]).trim())
+    };
     let port = address.rsplit_once(':').unwrap().1;
     let url = format!("https://localhost:{port}/metrics");
 
     let page = curl(&["--cacert", &authority, "--header", &as_user(&watcher), &url]);
     assert!(page.ends_with(" 200") && page.contains("posthaste_is_open 0"), "{page}");
-    assert_says(&page, "posthaste_refused_connections_total{reason=\"no_pass\"} 0");
+    assert_contains(&page, "posthaste_refused_connections_total{reason=\"no_pass\"} 0");
     for header in [as_user(&shop), "Authorization: Bearer 12".to_owned(), "X: y".to_owned()] {
         let refused = curl(&["--cacert", &authority, "--header", &header, &url]);
         assert!(refused.ends_with(" 401"), "{refused}");
@@ -460,21 +484,21 @@ fn metrics_of_a_secured_node_are_for_whoever_may_observe_and_its_health_for_all(
 }
 
 #[test]
-fn a_crowd_that_says_nothing_keeps_nobody_out() {
+fn many_silent_connections_do_not_block_other_clients() {
     let cluster = start_secured(1);
     let address = cluster.addresses[0].clone();
     let crowd: Vec<_> = (0..400).map(|_| std::net::TcpStream::connect(&address).unwrap()).collect();
     let began = std::time::Instant::now();
-    done(&pass_file(&cluster), &["nodes"]);
+    run_ok_as_user(&pass_file(&cluster), &["nodes"]);
     assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
     drop(crowd);
 }
 
 #[test]
-fn a_cluster_to_play_with_can_be_secured() {
-    let mut cluster = Process::start_toy(&["--secure", "--nodes", "1"]);
+fn a_local_demo_cluster_can_be_secured() {
+    let mut cluster = Process::start_local_cluster(&["--secure", "--nodes", "1"]);
     let line = cluster.wait_for_line("export POSTHASTE_PASS=");
-    assert_says(&done(line.split_once('=').unwrap().1, &["whoami"]), "admin");
+    assert_contains(&run_ok_as_user(line.split_once('=').unwrap().1, &["whoami"]), "admin");
     assert!(cluster.terminate().success());
 }
 
@@ -500,10 +524,10 @@ fn a_start_with_the_old_secret_writes_the_administrators_pass_of_the_new_one() {
     secure(&cluster);
     let (data, old) = (cluster.data(NodeId(1)), cluster.file("old"));
     std::fs::copy(secret_file(&cluster, 1), &old).unwrap();
-    let old_token = done(&pass_file(&cluster), &["pass", "token"]);
+    let old_token = run_ok_as_user(&pass_file(&cluster), &["pass", "token"]);
     for step in ["begin", "switch"] {
         assert!(run(&["secure", "--replace", step, "--data", &data]).status.success());
     }
     cluster.start_all(&["--secret-file", &old]);
-    assert_ne!(done(&pass_file(&cluster), &["pass", "token"]), old_token);
+    assert_ne!(run_ok_as_user(&pass_file(&cluster), &["pass", "token"]), old_token);
 }

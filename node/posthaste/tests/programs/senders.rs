@@ -2,22 +2,23 @@
 
 use crate::block_on;
 use crate::secured::{
-    as_user, connect, curl, done, pass_file, refusal, secure_node, start_secured,
+    as_user, connect, curl, pass_file, run_expecting_refusal, run_ok_as_user, secure_node,
+    start_secured,
 };
-use crate::support::{Cluster, assert_says, free_addresses, parse_json_lines, until};
+use crate::support::{Cluster, assert_contains, free_addresses, parse_json_lines, until};
 use client::NewMessage;
 use engine::ids::NodeId;
 use serde_json::Value;
 use std::time::Duration;
 
 /// Whether the sender of each message in `q` is verified, oldest first.
-fn verified(pass: &str) -> Vec<bool> {
-    let told = done(pass, &["--json", "browse", "q", "--max", "500"]);
+fn sender_verified_flags(pass: &str) -> Vec<bool> {
+    let told = run_ok_as_user(pass, &["--json", "browse", "q", "--max", "500"]);
     parse_json_lines(&told).iter().map(|message| message["verified"].as_bool().unwrap()).collect()
 }
 
 #[test]
-fn a_sender_is_known_since_strangers_were_sent_away_and_no_longer_than_that() {
+fn senders_count_as_verified_only_while_authentication_is_required() {
     let mut cluster = Cluster::start(1, &[]);
     let admin = pass_file(&cluster);
     block_on(async {
@@ -27,16 +28,16 @@ fn a_sender_is_known_since_strangers_were_sent_away_and_no_longer_than_that() {
         cluster.start_all(&[]);
         stranger.send(NewMessage::to("q").from("admin")).await.unwrap();
     });
-    assert_eq!(verified(&admin), [false]);
-    done(&admin, &["security", "require", "--anyway"]);
-    done(&admin, &["send", "q", "from whom it says"]);
-    assert_eq!(verified(&admin), [false, true]);
-    done(&admin, &["security", "relax"]);
-    assert_eq!(verified(&admin), [false, false]);
+    assert_eq!(sender_verified_flags(&admin), [false]);
+    run_ok_as_user(&admin, &["security", "require", "--anyway"]);
+    run_ok_as_user(&admin, &["send", "q", "from whom it says"]);
+    assert_eq!(sender_verified_flags(&admin), [false, true]);
+    run_ok_as_user(&admin, &["security", "relax"]);
+    assert_eq!(sender_verified_flags(&admin), [false, false]);
 }
 
 #[test]
-fn a_cluster_that_was_secured_from_the_start_knows_all_senders_and_so_do_its_backups() {
+fn all_senders_are_verified_in_a_cluster_secured_from_the_start_and_in_its_backups() {
     let cluster = start_secured(3);
     let admin = pass_file(&cluster);
     block_on(async {
@@ -44,41 +45,48 @@ fn a_cluster_that_was_secured_from_the_start_knows_all_senders_and_so_do_its_bac
         let is_known = async || client.verified_senders().await.unwrap().since.is_some();
         until("senders are known", is_known).await;
     });
-    done(&admin, &["send", "q", "one pair of boots"]);
-    let received = done(&admin, &["--json", "receive", "q"]);
-    assert_says(&received, "\"verified\":true");
+    run_ok_as_user(&admin, &["send", "q", "one pair of boots"]);
+    let received = run_ok_as_user(&admin, &["--json", "receive", "q"]);
+    assert_contains(&received, "\"verified\":true");
     let message: Value = serde_json::from_str(&received).unwrap();
-    assert_says(&done(&admin, &["get", "q", message["id"].as_str().unwrap()]), "admin, verified");
+    assert_contains(
+        &run_ok_as_user(&admin, &["get", "q", message["id"].as_str().unwrap()]),
+        "admin, verified",
+    );
 
     let backup = cluster.file("backup");
-    done(&admin, &["backup", &backup]);
+    run_ok_as_user(&admin, &["backup", &backup]);
     let restored = Cluster::restore(&backup, &[]);
-    assert_says(&refusal(&["--nodes", &restored.addresses[0], "list"]), "clients need a pass");
+    assert_contains(
+        &run_expecting_refusal(&["--nodes", &restored.addresses[0], "list"]),
+        "clients need a pass",
+    );
 }
 
 #[test]
-fn who_purges_and_configures_is_noted_and_who_has_no_pass_is_counted() {
+fn purges_and_configuration_changes_are_audited_and_anonymous_clients_are_counted() {
     let mut cluster = Cluster::init(1);
     secure_node(&cluster, 1, &["--gradually"]);
     let address = free_addresses(1).remove(0);
     cluster.start_all(&["--metrics", &address]);
     let admin = pass_file(&cluster);
-    done(&admin, &["send", "q", "x"]);
-    done(&admin, &["queue", "set", "q", "--max-messages", "5"]);
-    done(&admin, &["purge", "q"]);
+    run_ok_as_user(&admin, &["send", "q", "x"]);
+    run_ok_as_user(&admin, &["queue", "set", "q", "--max-messages", "5"]);
+    run_ok_as_user(&admin, &["purge", "q"]);
     let shop = cluster.file("shop");
     let node = cluster.process(NodeId(1));
     node.wait_for_line("admin configures \"q\" from 127.0.0.1:");
     node.wait_for_line("admin purges \"q\" from 127.0.0.1:");
     // A denied command must not be logged as done.
-    done(&admin, &["user", "add", "shop", "--send", "q", "--out", &shop]);
+    run_ok_as_user(&admin, &["user", "add", "shop", "--send", "q", "--out", &shop]);
     assert!(!as_user(&shop, &["purge", "q"]).status.success());
     node.wait_for_line("shop comes in from 127.0.0.1:");
-    assert_says(&node.wait_for_line("shop"), "denied to the client at 127.0.0.1:");
+    assert_contains(&node.wait_for_line("shop"), "denied to the client at 127.0.0.1:");
 
     let authority = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(authority.path(), done(&admin, &["pass", "authority"])).unwrap();
-    let token = format!("Authorization: Bearer {}", done(&admin, &["pass", "token"]).trim());
+    std::fs::write(authority.path(), run_ok_as_user(&admin, &["pass", "authority"])).unwrap();
+    let token =
+        format!("Authorization: Bearer {}", run_ok_as_user(&admin, &["pass", "token"]).trim());
     let url = format!("https://localhost:{}/metrics", address.rsplit_once(':').unwrap().1);
     let file = authority.path().to_str().unwrap();
     let count = async |count: u64| {

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// Nothing in these tests takes this long unless it hangs.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The server that is tested.
 pub(crate) const SERVER: &str = env!("CARGO_BIN_EXE_posthasted");
@@ -42,7 +42,7 @@ pub(crate) fn output_of(mut command: Command) -> Output {
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let (pid, (ended, is_ended)) = (Pid::from_child(&child), channel::<()>());
     std::thread::spawn(move || {
-        if is_ended.recv_timeout(3 * PATIENCE) == Err(RecvTimeoutError::Timeout) {
+        if is_ended.recv_timeout(3 * TEST_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
             kill_process(pid, Signal::KILL).unwrap();
         }
     });
@@ -55,7 +55,7 @@ pub(crate) fn output_of(mut command: Command) -> Output {
 pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let start = Instant::now();
     while !is_so().await {
-        assert!(start.elapsed() < 3 * PATIENCE, "timed out waiting until: {what}");
+        assert!(start.elapsed() < 3 * TEST_TIMEOUT, "timed out waiting until: {what}");
     }
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn stderr_of(output: &Output) -> String {
 
 /// The standard output of a process that must have succeeded.
 #[track_caller]
-pub(crate) fn succeeded(output: &Output) -> String {
+pub(crate) fn stdout_of_success(output: &Output) -> String {
     assert!(output.status.success(), "{}", stderr_of(output));
     String::from_utf8(output.stdout.clone()).unwrap()
 }
@@ -86,7 +86,7 @@ pub(crate) fn stderr_of_failure(code: i32, output: &Output) -> String {
 }
 
 #[track_caller]
-pub(crate) fn assert_says(text: &str, part: &str) {
+pub(crate) fn assert_contains(text: &str, part: &str) {
     assert!(text.contains(part), "no {part:?} in: {text}");
 }
 
@@ -96,31 +96,32 @@ pub(crate) fn parse_json_lines(lines: &str) -> Vec<serde_json::Value> {
 }
 
 /// Parses the id of a newly created cluster from a command's output.
-pub(crate) fn cluster_made(output: &Output) -> ClusterId {
-    let text = succeeded(output);
+pub(crate) fn created_cluster_id(output: &Output) -> ClusterId {
+    let text = stdout_of_success(output);
     let id = text.lines().find_map(|line| line.strip_prefix("cluster ")).unwrap();
     ClusterId(uuid::Uuid::parse_str(id).unwrap().into_bytes())
 }
 
 /// The arguments that make a new cluster with one founder.
-pub(crate) fn init_alone(data: &str, address: &str) -> Vec<String> {
+pub(crate) fn single_node_init_arguments(data: &str, address: &str) -> Vec<String> {
     let member = format!("--member=1={address}");
     ["init", "--data", data, "--cluster", "new", "--node", "1", &member].map(str::to_owned).to_vec()
 }
 
-pub(crate) fn patient() -> Options {
-    Options { timeout: PATIENCE, ..Options::default() }
+pub(crate) fn options_with_test_timeout() -> Options {
+    Options { timeout: TEST_TIMEOUT, ..Options::default() }
 }
 
 pub(crate) async fn connect_to(addresses: &[String], cluster: Option<ClusterId>) -> Client {
-    Client::connect(addresses, Options { cluster, ..patient() }).await.unwrap()
+    Client::connect(addresses, Options { cluster, ..options_with_test_timeout() }).await.unwrap()
 }
 
 /// Waits until the client's view of its cluster meets the condition.
 pub(crate) async fn wait_for_view(client: &Client, is_so: impl Fn(&View) -> bool) -> View {
     let mut view = client.nodes();
     while !is_so(&view) {
-        view = tokio::time::timeout(PATIENCE, client.nodes_changed(&view)).await.unwrap().unwrap();
+        view =
+            tokio::time::timeout(TEST_TIMEOUT, client.nodes_changed(&view)).await.unwrap().unwrap();
     }
     view
 }
@@ -155,7 +156,7 @@ impl Process {
     }
 
     /// Starts `posthasted cluster`, which reports its status on standard output.
-    pub(crate) fn start_toy(flags: &[&str]) -> Self {
+    pub(crate) fn start_local_cluster(flags: &[&str]) -> Self {
         let mut child = command(&["cluster"]).args(flags).stdout(Stdio::piped()).spawn().unwrap();
         let told = child.stdout.take().unwrap();
         Self::watch(child, told)
@@ -177,8 +178,8 @@ impl Process {
         let start = Instant::now();
         loop {
             // Bound the total wait too, as other lines may keep arriving.
-            let left = (3 * PATIENCE).saturating_sub(start.elapsed());
-            let line = self.lines.recv_timeout(left.min(PATIENCE));
+            let left = (3 * TEST_TIMEOUT).saturating_sub(start.elapsed());
+            let line = self.lines.recv_timeout(left.min(TEST_TIMEOUT));
             let line = line.unwrap_or_else(|_| panic!("no line with {what:?} in the node's log"));
             if line.contains(what) {
                 return line;
@@ -221,11 +222,11 @@ impl Cluster {
     }
 
     pub(crate) fn init_at(addresses: Vec<String>) -> Self {
-        Self::init_by(Path::new(SERVER), addresses)
+        Self::init_with_binary(Path::new(SERVER), addresses)
     }
 
     /// Initialises nodes with the given server binary, which may be of another version.
-    pub(crate) fn init_by(server: &Path, addresses: Vec<String>) -> Self {
+    pub(crate) fn init_with_binary(server: &Path, addresses: Vec<String>) -> Self {
         let mut cluster = Self::empty(server, addresses);
         cluster.id = cluster.init_node(NodeId(1), "new");
         for node in 2..=cluster.founders as u64 {
@@ -253,7 +254,7 @@ impl Cluster {
         let mut cluster = Self::empty(Path::new(SERVER), free_addresses(1));
         let data = cluster.data(NodeId(1));
         let restore = ["restore", backup, "--data", &data, "--address", &cluster.addresses[0]];
-        cluster.id = cluster_made(&run(&[&restore, flags].concat()));
+        cluster.id = created_cluster_id(&run(&[&restore, flags].concat()));
         cluster.start_all(&[]);
         cluster.process(NodeId(1)).wait_for_line("role=\"leader\"");
         cluster
@@ -266,10 +267,10 @@ impl Cluster {
         init.args(["--node", &node]).args(member_flags(&self.addresses[..self.founders]));
         let output = output_of(init);
         assert!(
-            succeeded(&output).starts_with("cluster "),
+            stdout_of_success(&output).starts_with("cluster "),
             "scripts read the id from the first line"
         );
-        cluster_made(&output)
+        created_cluster_id(&output)
     }
 
     pub(crate) fn start(count: usize, flags: &[&str]) -> Self {
@@ -303,34 +304,39 @@ impl Cluster {
         command.args(flags);
         let process = Process::spawn(command);
         process.wait_for_line("log recovered");
-        *self.place(node) = Some(process);
+        *self.process_slot(node) = Some(process);
     }
 
     /// Starts a node that aborts if its heap and stacks exceed `bytes`.
-    pub(crate) fn start_node_within(&mut self, node: NodeId, bytes: u64, flags: &[&str]) {
+    pub(crate) fn start_node_with_memory_limit(
+        &mut self,
+        node: NodeId,
+        bytes: u64,
+        flags: &[&str],
+    ) {
         let script = format!("ulimit -d {} && exec \"$0\" \"$@\"", bytes >> 10);
         let mut command = command_of(Path::new("sh"), &["-c", &script]);
         command.arg(&self.server).args(["start", "--data", &self.data(node)]).args(flags);
         let process = Process::spawn(command);
         process.wait_for_line("log recovered");
-        *self.place(node) = Some(process);
+        *self.process_slot(node) = Some(process);
     }
 
     /// Starts a node that was removed, and waits until it says so.
     pub(crate) fn restart_removed(&mut self, node: NodeId) {
         let process = Process::start(&["start", "--data", &self.data(node)], &[]);
         process.wait_for_line("REMOVED from the cluster, by entry");
-        *self.place(node) = Some(process);
+        *self.process_slot(node) = Some(process);
     }
 
     /// Starts `join` for a new node, and waits until it has been added as a member.
     pub(crate) fn begin_to_join(&mut self, flags: &[&str]) -> NodeId {
-        let node = self.make_room(free_addresses(1).remove(0));
+        let node = self.add_node_slot(free_addresses(1).remove(0));
         self.join_again(node, flags);
         node
     }
 
-    pub(crate) fn make_room(&mut self, address: String) -> NodeId {
+    pub(crate) fn add_node_slot(&mut self, address: String) -> NodeId {
         self.addresses.push(address);
         self.processes.push(None);
         NodeId(self.addresses.len() as u64)
@@ -338,7 +344,7 @@ impl Cluster {
 
     /// A new node joins at this address, and has become a voter when this returns.
     pub(crate) fn join_at(&mut self, address: String) -> NodeId {
-        let node = self.make_room(address);
+        let node = self.add_node_slot(address);
         self.join_again(node, &[]);
         self.process(node).wait_for_line(&format!("promoted: node {node} "));
         node
@@ -348,14 +354,14 @@ impl Cluster {
     pub(crate) fn join_as(&mut self, old: NodeId, new: NodeId) {
         let process = Process::start(&self.join_arguments(old), &[]);
         process.wait_for_line(&format!("promoted: node {new} "));
-        *self.place(old) = Some(process);
+        *self.process_slot(old) = Some(process);
     }
 
     /// Runs `join` for this node, keeping its directory.
     pub(crate) fn join_again(&mut self, node: NodeId, flags: &[&str]) {
         let process = Process::start(&self.join_arguments(node), flags);
         process.wait_for_line(&format!("log recovered node={node} "));
-        *self.place(node) = Some(process);
+        *self.process_slot(node) = Some(process);
     }
 
     /// A new node joins, and has become a voter when this returns.
@@ -377,7 +383,7 @@ impl Cluster {
     }
 
     pub(crate) fn kill(&mut self, node: NodeId) {
-        self.place(node).take().unwrap().kill();
+        self.process_slot(node).take().unwrap().kill();
     }
 
     /// Kills all nodes at once: none is waited for before the last is killed.
@@ -389,10 +395,10 @@ impl Cluster {
     }
 
     pub(crate) fn process(&mut self, node: NodeId) -> &mut Process {
-        self.place(node).as_mut().unwrap()
+        self.process_slot(node).as_mut().unwrap()
     }
 
-    fn place(&mut self, node: NodeId) -> &mut Option<Process> {
+    fn process_slot(&mut self, node: NodeId) -> &mut Option<Process> {
         &mut self.processes[usize::try_from(node.0).unwrap() - 1]
     }
 

@@ -1,7 +1,10 @@
 //! Cluster time, on real nodes with local time servers, some of which are wrong.
 
 use crate::block_on;
-use crate::support::{Cluster, KillOnDrop, PATIENCE, assert_says, patient, posthaste, succeeded};
+use crate::support::{
+    Cluster, KillOnDrop, TEST_TIMEOUT, assert_contains, options_with_test_timeout, posthaste,
+    stdout_of_success,
+};
 use client::{Client, NewMessage, Options, Order, ReceiveOptions};
 use engine::ids::NodeId;
 use engine::queue::ReceiveMode;
@@ -58,7 +61,7 @@ async fn until(client: &Client, knows: impl Fn(&TimeStatus) -> bool) -> TimeStat
         if knows(&status) {
             return status;
         }
-        assert!(began.elapsed() < PATIENCE, "{status:?}");
+        assert!(began.elapsed() < TEST_TIMEOUT, "{status:?}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -69,7 +72,7 @@ fn knows_all(status: &TimeStatus) -> bool {
 }
 
 #[test]
-fn liars_are_named_and_stamps_are_as_near_to_true_time_as_they_say() {
+fn wrong_time_servers_are_reported_and_stamps_stay_within_their_error_bound() {
     let (right, also_right, wrong) = (time_server(0), time_server(0), time_server(300));
     let mut cluster = Cluster::init(3);
     let all = format!("--time-servers={right},{wrong},{also_right}");
@@ -104,8 +107,8 @@ fn liars_are_named_and_stamps_are_as_near_to_true_time_as_they_say() {
     let output = posthaste(&["time", "--nodes", &addresses]);
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.starts_with("cluster time 20") && text.contains("by 3 of 3 voters"), "{text}");
-    assert_says(&text, "of its time servers number 2 is WRONG");
-    assert_says(&text, "its time servers are WRONG");
+    assert_contains(&text, "of its time servers number 2 is WRONG");
+    assert_contains(&text, "its time servers are WRONG");
 }
 
 #[test]
@@ -121,7 +124,7 @@ fn without_time_servers_the_wall_clocks_vote_and_that_is_said() {
     });
     let output = posthaste(&["time", "--nodes", &cluster.addresses.join(",")]);
     let text = String::from_utf8(output.stdout).unwrap();
-    assert_says(&text, "if their wall clocks are as good as assumed");
+    assert_contains(&text, "if their wall clocks are as good as assumed");
 }
 
 #[tokio::test]
@@ -133,7 +136,7 @@ async fn a_message_comes_with_its_stamp_which_has_passed_once_the_send_is_settle
     let posthaste = |arguments: &[&str]| -> Value {
         let nodes = ["--nodes", &cluster.addresses[0], "--json"];
         let output = posthaste(&[&nodes, arguments].concat());
-        succeeded(&output);
+        stdout_of_success(&output);
         serde_json::from_slice(&output.stdout).unwrap()
     };
     let sent = posthaste(&["send", "q", "x"]);
@@ -159,13 +162,13 @@ async fn a_message_comes_with_its_stamp_which_has_passed_once_the_send_is_settle
 }
 
 #[test]
-fn a_client_whose_clock_is_wrong_and_is_set_stamps_by_the_clusters_time() {
+fn a_client_stamps_with_cluster_time_even_if_its_clock_is_wrong_or_stepped() {
     let cluster = Cluster::start(1, &[&format!("--time-servers={}", time_server(0))]);
     let ahead_ms = Arc::new(AtomicU64::new(0));
     let clock = ahead_ms.clone();
     let now_millis =
         move || u64::try_from(now().as_millis()).unwrap() + clock.load(Ordering::Relaxed);
-    let options = Options { now_millis: Arc::new(now_millis), ..patient() };
+    let options = Options { now_millis: Arc::new(now_millis), ..options_with_test_timeout() };
     block_on(async {
         let client = Client::connect(&cluster.addresses, options).await.unwrap();
         until(&client, |status| knows_all(status) && status.cluster.is_some()).await;
@@ -191,7 +194,8 @@ fn senders_whose_clocks_differ_fill_a_queue_in_the_order_in_which_they_sent() {
         let connect = async |ahead_ms: i64| {
             let now_millis =
                 move || u64::try_from(now().as_millis()).unwrap().wrapping_add_signed(ahead_ms);
-            let options = Options { now_millis: Arc::new(now_millis), ..patient() };
+            let options =
+                Options { now_millis: Arc::new(now_millis), ..options_with_test_timeout() };
             Client::connect(&cluster.addresses, options).await.unwrap()
         };
         let senders = [connect(75).await, connect(-75).await];
@@ -210,7 +214,7 @@ fn senders_whose_clocks_differ_fill_a_queue_in_the_order_in_which_they_sent() {
         }
         let mut bodies = Vec::new();
         while bodies.len() < 20 {
-            let options = ReceiveOptions { max: 100, mode: ReceiveMode::Take, wait: PATIENCE };
+            let options = ReceiveOptions { max: 100, mode: ReceiveMode::Take, wait: TEST_TIMEOUT };
             let received = senders[0].receive("chat", options).await.unwrap();
             bodies
                 .extend(received.into_iter().map(|it| String::from_utf8(it.message.body).unwrap()));
@@ -260,7 +264,7 @@ fn wait_for_server(port: u16) {
     let mut packet = [0; 48];
     packet[0] = 0x23;
     while socket.send(&packet).is_err() || socket.recv(&mut [0; 48]).is_err() {
-        assert!(began.elapsed() < PATIENCE, "chronyd does not answer");
+        assert!(began.elapsed() < TEST_TIMEOUT, "chronyd does not answer");
     }
 }
 

@@ -6,14 +6,14 @@ mod measure;
 mod traffic;
 
 use crate::block_on;
-use crate::secured::{done, pass_file, secure};
-use crate::support::{Cluster, assert_says, stderr_of, free_addresses, output_of, until};
+use crate::secured::{pass_file, run_ok_as_user, secure};
+use crate::support::{Cluster, assert_contains, free_addresses, output_of, stderr_of, until};
 use builds::Build;
 use client::Client;
 use engine::agreement::LEVEL_MAX;
 use engine::ids::NodeId;
 use std::process::{Command, Stdio};
-use traffic::{Traffic, Via};
+use traffic::{ClientKind, Traffic};
 
 /// Flags for frequent snapshots, so that each build starts from snapshots that the other wrote.
 const FLAGS: &[&str] = &["--snapshot-log-bytes=1MiB", "--segment-bytes-max=19MiB"];
@@ -38,16 +38,16 @@ async fn replace(cluster: &mut Cluster, client: &Client, node: u64, build: &Buil
 }
 
 #[test]
-fn a_cluster_of_the_release_is_upgraded_under_load_and_can_go_back_until_its_last_node_is() {
+fn a_rolling_upgrade_under_load_can_be_rolled_back_until_the_last_node_is_upgraded() {
     let Some(released) = Build::released() else { return };
     let new = Build::new();
     block_on(async {
-        let mut cluster = Cluster::init_by(&released.server, free_addresses(3));
+        let mut cluster = Cluster::init_with_binary(&released.server, free_addresses(3));
         cluster.start_all(FLAGS);
         let client = cluster.connect().await;
-        let via = |build: &Build| Via::Posthaste(build.posthaste.clone());
+        let via = |build: &Build| ClientKind::Posthaste(build.posthaste.clone());
         let ends = [
-            (Via::Library, Via::Library),
+            (ClientKind::Library, ClientKind::Library),
             (via(&released), via(&new)),
             (via(&new), via(&released)),
         ];
@@ -57,14 +57,18 @@ fn a_cluster_of_the_release_is_upgraded_under_load_and_can_go_back_until_its_las
         for (node, build) in there_and_back.into_iter().chain(to_the_end) {
             replace(&mut cluster, &client, node, build, FLAGS).await;
         }
-        go_back_after_the_switch(&mut cluster, &client, &released).await;
+        assert_downgrade_fails_after_level_raise(&mut cluster, &client, &released).await;
         traffic.finish(&client).await;
     });
 }
 
 /// Once every node runs the new build, the cluster raises its protocol level, and the released version can no longer
 /// start.
-async fn go_back_after_the_switch(cluster: &mut Cluster, client: &Client, released: &Build) {
+async fn assert_downgrade_fails_after_level_raise(
+    cluster: &mut Cluster,
+    client: &Client,
+    released: &Build,
+) {
     until("all members speak the new level", async || {
         client.agreement().await.unwrap().agreement.level == LEVEL_MAX
     })
@@ -86,15 +90,15 @@ async fn go_back_after_the_switch(cluster: &mut Cluster, client: &Client, releas
 #[test]
 fn a_new_node_joins_a_cluster_of_the_release() {
     let Some(released) = Build::released() else { return };
-    let mut cluster = Cluster::init_by(&released.server, free_addresses(3));
+    let mut cluster = Cluster::init_with_binary(&released.server, free_addresses(3));
     cluster.start_all(&[]);
     assert_eq!(cluster.join(), NodeId(4));
 }
 
 #[test]
-fn what_the_release_has_stored_is_secured_and_its_clients_are_told_that_they_are_too_old() {
+fn data_of_the_release_can_be_secured_and_old_clients_are_told_to_upgrade() {
     let Some(released) = Build::released() else { return };
-    let mut cluster = Cluster::init_by(&released.server, free_addresses(1));
+    let mut cluster = Cluster::init_with_binary(&released.server, free_addresses(1));
     cluster.start_all(&[]);
     let address = cluster.addresses[0].clone();
     let ask = |arguments: &[&str]| {
@@ -107,9 +111,12 @@ fn what_the_release_has_stored_is_secured_and_its_clients_are_told_that_they_are
     secure(&cluster);
     cluster.server = Build::new().server;
     cluster.start_all(&[]);
-    assert_says(&done(&pass_file(&cluster), &["receive", "q"]), "stored by the release");
+    assert_contains(
+        &run_ok_as_user(&pass_file(&cluster), &["receive", "q"]),
+        "stored by the release",
+    );
     let told = ask(&["receive", "q"]);
     let complaint = String::from_utf8_lossy(&told.stderr);
     assert_eq!(told.status.code(), Some(4), "{complaint}");
-    assert_says(&complaint, "this node speaks protocols 3 to ");
+    assert_contains(&complaint, "this node speaks protocols 3 to ");
 }

@@ -48,7 +48,7 @@ use std::path::{Path, PathBuf};
 
 /// The name, magic bytes and repair advice of one of a node's metadata files.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Kind {
+pub(super) struct MetadataFile {
     pub(super) name: &'static str,
     magic: [u8; 3],
     /// The end of the error message if the file is damaged.
@@ -56,21 +56,28 @@ pub(super) struct Kind {
 }
 
 /// The file with the directory's own id (claim).
-pub(super) const CLAIM: Kind = Kind {
+pub(super) const CLAIM: MetadataFile = MetadataFile {
     name: "claim",
     magic: *b"PHC",
     remedy: "put it back from a copy, or join with an empty directory",
 };
 /// The file with the directory ids (claims) of other nodes.
-pub(super) const KNOWN: Kind =
-    Kind { name: "known", magic: *b"PHK", remedy: "it is learnt anew from the other nodes" };
+pub(super) const PEER_CLAIMS: MetadataFile = MetadataFile {
+    name: "known",
+    magic: *b"PHK",
+    remedy: "it is learnt anew from the other nodes",
+};
 /// The file that records how far each member's log has reached.
-pub(super) const VOUCHED: Kind = Kind { name: "vouched", magic: *b"PHP", remedy: KNOWN.remedy };
+pub(super) const MEMBER_LOG_POSITIONS: MetadataFile =
+    MetadataFile { name: "vouched", magic: *b"PHP", remedy: PEER_CLAIMS.remedy };
 /// The file with the replicated settings that applied before the cluster first agreed on settings.
-pub(super) const SETTINGS: Kind =
-    Kind { name: "settings", magic: *b"PHS", remedy: "the node's own settings are taken instead" };
+pub(super) const SETTINGS: MetadataFile = MetadataFile {
+    name: "settings",
+    magic: *b"PHS",
+    remedy: "the node's own settings are taken instead",
+};
 /// The file with the new address of a node that has moved.
-pub(super) const ADDRESS: Kind = Kind {
+pub(super) const ADDRESS: MetadataFile = MetadataFile {
     name: "address",
     magic: *b"PHA",
     remedy: "the node says that it is where it was made, until it is started with --address HOST:PORT",
@@ -137,17 +144,17 @@ impl NodeDirectory {
     }
 
     /// The directory of a joining node that has no node id yet.
-    pub(super) fn unnamed(data: &Path) -> Self {
+    pub(super) fn without_node_id(data: &Path) -> Self {
         let owner = Owner::new(ClusterId::default(), GroupId(0), NodeId::ZERO);
         Self { data: data.to_owned(), owner }
     }
 
-    fn file(&self, kind: Kind) -> String {
+    fn file(&self, kind: MetadataFile) -> String {
         self.data.join(kind.name).display().to_string()
     }
 
     /// Reads a file's content; `None` if the file does not exist.
-    fn read(&self, kind: Kind) -> Result<Option<Vec<u8>>, ClaimError> {
+    fn read(&self, kind: MetadataFile) -> Result<Option<Vec<u8>>, ClaimError> {
         let mut bytes = match fs::read(self.data.join(kind.name)) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -170,19 +177,19 @@ impl NodeDirectory {
         }
     }
 
-    pub(super) fn write(&self, kind: Kind, content: &[u8]) -> io::Result<()> {
+    pub(super) fn write(&self, kind: MetadataFile, content: &[u8]) -> io::Result<()> {
         let covered = [&kind.magic, &[VERSION][..], content].concat();
         let checksum = self.owner.checksum(&covered).to_le_bytes();
         let temporary = self.data.join(format!("{}.tmp", kind.name));
         let mut file = File::create(&temporary)?;
-        crate::ownership::give_to_owner(&temporary);
+        crate::ownership::chown_to_directory_owner(&temporary);
         file.write_all(&[&checksum, &covered[..]].concat())?;
         file.sync_all()?;
         fs::rename(&temporary, self.data.join(kind.name))?;
         File::open(&self.data)?.sync_all()
     }
 
-    fn damaged(&self, kind: Kind, reason: String) -> ClaimError {
+    fn damaged(&self, kind: MetadataFile, reason: String) -> ClaimError {
         ClaimError::Damaged { file: self.file(kind), reason, remedy: kind.remedy }
     }
 
@@ -216,14 +223,18 @@ impl NodeDirectory {
         Ok(Claim(claim))
     }
 
-    pub(super) fn read_known(&self) -> Result<BTreeMap<NodeId, Claim>, ClaimError> {
-        let Some(content) = self.read(KNOWN)? else { return Ok(BTreeMap::new()) };
-        decode("known claims", &content).map_err(|error| self.damaged(KNOWN, error.to_string()))
+    pub(super) fn read_peer_claims(&self) -> Result<BTreeMap<NodeId, Claim>, ClaimError> {
+        let Some(content) = self.read(PEER_CLAIMS)? else { return Ok(BTreeMap::new()) };
+        decode("known claims", &content)
+            .map_err(|error| self.damaged(PEER_CLAIMS, error.to_string()))
     }
 
-    pub(super) fn read_vouched(&self) -> Result<BTreeMap<NodeId, LogPosition>, ClaimError> {
-        let Some(content) = self.read(VOUCHED)? else { return Ok(BTreeMap::new()) };
-        decode("positions", &content).map_err(|error| self.damaged(VOUCHED, error.to_string()))
+    pub(super) fn read_member_log_positions(
+        &self,
+    ) -> Result<BTreeMap<NodeId, LogPosition>, ClaimError> {
+        let Some(content) = self.read(MEMBER_LOG_POSITIONS)? else { return Ok(BTreeMap::new()) };
+        decode("positions", &content)
+            .map_err(|error| self.damaged(MEMBER_LOG_POSITIONS, error.to_string()))
     }
 
     pub(super) fn read_settings(&self) -> Result<Option<ReplicatedSettings>, ClaimError> {

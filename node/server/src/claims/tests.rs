@@ -6,10 +6,11 @@ use super::*;
 use engine::ids::{ClusterId, GroupId, LogIndex, Term};
 
 const CALLER: NodeId = NodeId(2);
-const MADE_AT: &str = "a:1";
+const ORIGINAL_ADDRESS: &str = "a:1";
 
 fn identity(cluster: u8, node: u64) -> Identity {
-    let (cluster, members) = (ClusterId([cluster; 16]), vec![(NodeId(node), MADE_AT.into())]);
+    let (cluster, members) =
+        (ClusterId([cluster; 16]), vec![(NodeId(node), ORIGINAL_ADDRESS.into())]);
     Identity::founder(cluster, GroupId(0), NodeId(node), members)
 }
 
@@ -17,28 +18,28 @@ fn open(data: &Path) -> Result<Claims, ClaimError> {
     Claims::open(data, &identity(1, 1))
 }
 
-fn own(claims: &Claims) -> Option<Claim> {
+fn own_claim(claims: &Claims) -> Option<Claim> {
     claims.own.as_ref().map(|(claim, _)| *claim)
 }
 
-fn known(claims: &Claims) -> usize {
+fn known_peer_count(claims: &Claims) -> usize {
     claims.known.lock().unwrap().len()
 }
 
-fn said(caller: u8, callee: Option<Claim>) -> Option<DirectoryIds> {
+fn directory_ids(caller: u8, callee: Option<Claim>) -> Option<DirectoryIds> {
     Some(DirectoryIds { caller: Claim([caller; 16]), callee })
 }
 
 /// A data directory that has recorded one peer's directory id.
-fn some_home() -> tempfile::TempDir {
+fn directory_with_known_peer() -> tempfile::TempDir {
     let home = tempfile::tempdir().unwrap();
-    assert_eq!(open(home.path()).unwrap().meet(CALLER, said(7, None)), Ok(()));
+    assert_eq!(open(home.path()).unwrap().meet(CALLER, directory_ids(7, None)), Ok(()));
     assert_eq!(inspect(home.path(), &identity(1, 1)).len(), 0);
     home
 }
 
 /// Every single-bit flip and every truncation of a file.
-fn damages(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+fn corrupted_variants(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let flipped = (0..bytes.len() * 8).map(|bit| {
         let mut bytes = bytes.to_vec();
         bytes[bit / 8] ^= 1 << (bit % 8);
@@ -61,10 +62,10 @@ fn a_directory_keeps_its_claim_and_its_address() {
 #[test]
 fn a_node_keeps_the_claim_by_which_it_got_its_number_and_nobody_else_can_use_it() {
     let home = tempfile::tempdir().unwrap();
-    let claim = read_or_make_claim(home.path(), MADE_AT).unwrap();
+    let claim = read_or_make_claim(home.path(), ORIGINAL_ADDRESS).unwrap();
     assert_eq!(inspect(home.path(), &identity(1, 1)).len(), 0);
     for _ in 0..2 {
-        assert_eq!(own(&open(home.path()).unwrap()), Some(claim));
+        assert_eq!(own_claim(&open(home.path()).unwrap()), Some(claim));
     }
     for other in [identity(1, 2), identity(2, 1)] {
         let error = Claims::open(home.path(), &other).unwrap_err();
@@ -74,9 +75,9 @@ fn a_node_keeps_the_claim_by_which_it_got_its_number_and_nobody_else_can_use_it(
 
 #[test]
 fn a_damaged_claim_is_never_taken_for_another() {
-    let home = some_home();
+    let home = directory_with_known_peer();
     let path = home.path().join(CLAIM.name);
-    for damaged in damages(&fs::read(&path).unwrap()) {
+    for damaged in corrupted_variants(&fs::read(&path).unwrap()) {
         fs::write(&path, &damaged).unwrap();
         let error = open(home.path()).unwrap_err();
         assert!(matches!(error, ClaimError::Damaged { .. }), "{error}: {damaged:x?}");
@@ -87,31 +88,35 @@ fn a_damaged_claim_is_never_taken_for_another() {
 
 #[test]
 fn damaged_memories_of_others_are_made_anew() {
-    let home = some_home();
-    let path = home.path().join(KNOWN.name);
+    let home = directory_with_known_peer();
+    let path = home.path().join(PEER_CLAIMS.name);
     let whole = fs::read(&path).unwrap();
-    for damaged in damages(&whole) {
+    for damaged in corrupted_variants(&whole) {
         fs::write(&path, &damaged).unwrap();
         assert_eq!(inspect(home.path(), &identity(1, 1)).len(), 1, "{damaged:x?}");
-        assert_eq!(known(&open(home.path()).unwrap()), 0, "{damaged:x?}");
+        assert_eq!(known_peer_count(&open(home.path()).unwrap()), 0, "{damaged:x?}");
     }
-    assert_eq!(open(home.path()).unwrap().meet(CALLER, said(7, None)), Ok(()));
+    assert_eq!(open(home.path()).unwrap().meet(CALLER, directory_ids(7, None)), Ok(()));
     assert_eq!(fs::read(&path).unwrap(), whole);
 
     let by = BTreeMap::from([(CALLER, LogPosition { term: Term(3), index: LogIndex(70) })]);
     open(home.path()).unwrap().save_log_positions(&by);
     assert_eq!(open(home.path()).unwrap().saved_log_positions(), by);
-    let path = home.path().join(VOUCHED.name);
-    for damaged in damages(&fs::read(&path).unwrap()) {
+    let path = home.path().join(MEMBER_LOG_POSITIONS.name);
+    for damaged in corrupted_variants(&fs::read(&path).unwrap()) {
         fs::write(&path, &damaged).unwrap();
         assert_eq!(inspect(home.path(), &identity(1, 1)).len(), 1, "{damaged:x?}");
-        assert_eq!(open(home.path()).unwrap().saved_log_positions(), BTreeMap::new(), "{damaged:x?}");
+        assert_eq!(
+            open(home.path()).unwrap().saved_log_positions(),
+            BTreeMap::new(),
+            "{damaged:x?}"
+        );
     }
 }
 
 #[test]
 fn files_of_builds_before_the_first_release_and_of_later_ones_are_told_as_such() {
-    let home = some_home();
+    let home = directory_with_known_peer();
     let path = home.path().join(CLAIM.name);
     let mut bytes = fs::read(&path).unwrap();
     fs::write(&path, "{\"claim\":\"x\",\"address\":\"a:1\"}").unwrap();
@@ -130,15 +135,15 @@ fn files_of_builds_before_the_first_release_and_of_later_ones_are_told_as_such()
 fn the_first_directory_of_a_number_is_the_only_one_and_is_remembered_through_restarts() {
     let home = tempfile::tempdir().unwrap();
     let claims = open(home.path()).unwrap();
-    let own = own(&claims);
-    assert_eq!(claims.introduce(CALLER).unwrap().callee, None);
-    assert_eq!(claims.meet(CALLER, said(7, None)), Ok(()));
+    let own = own_claim(&claims);
+    assert_eq!(claims.directory_ids_for(CALLER).unwrap().callee, None);
+    assert_eq!(claims.meet(CALLER, directory_ids(7, None)), Ok(()));
     for claims in [claims, open(home.path()).unwrap()] {
-        assert_eq!(claims.introduce(CALLER).unwrap().callee, Some(Claim([7; 16])));
-        assert_eq!(claims.meet(CALLER, said(7, own)), Ok(()));
-        assert_eq!(claims.meet(CALLER, said(8, own)), Err(DirectoryMismatch::Caller));
+        assert_eq!(claims.directory_ids_for(CALLER).unwrap().callee, Some(Claim([7; 16])));
+        assert_eq!(claims.meet(CALLER, directory_ids(7, own)), Ok(()));
+        assert_eq!(claims.meet(CALLER, directory_ids(8, own)), Err(DirectoryMismatch::Caller));
         let other = Some(Claim([9; 16]));
-        assert_eq!(claims.meet(CALLER, said(7, other)), Err(DirectoryMismatch::Callee));
+        assert_eq!(claims.meet(CALLER, directory_ids(7, other)), Err(DirectoryMismatch::Callee));
         assert_eq!(claims.meet(CALLER, None), Ok(()), "a build that knows of no claims");
     }
 }
@@ -153,34 +158,36 @@ fn a_node_remembers_where_it_has_moved_and_its_claim_can_be_read_by_builds_that_
         located.address
     };
     let path = home.path().join(ADDRESS.name);
-    assert_eq!(locate(None), MADE_AT);
-    assert_eq!(locate(Some(MADE_AT)), MADE_AT);
+    assert_eq!(locate(None), ORIGINAL_ADDRESS);
+    assert_eq!(locate(Some(ORIGINAL_ADDRESS)), ORIGINAL_ADDRESS);
     assert!(!path.exists(), "nothing has moved");
     assert_eq!(locate(Some("b:1")), "b:1");
     assert_eq!(locate(None), "b:1");
     let whole = fs::read(&path).unwrap();
     assert_eq!(whole[8..], *b"PHA\x01\x03b:1");
-    for damaged in damages(&whole) {
+    for damaged in corrupted_variants(&whole) {
         fs::write(&path, &damaged).unwrap();
         assert_eq!(inspect(home.path(), &identity(1, 1)).len(), 1, "{damaged:x?}");
-        assert_eq!(locate(None), MADE_AT, "{damaged:x?}");
+        assert_eq!(locate(None), ORIGINAL_ADDRESS, "{damaged:x?}");
     }
-    assert_eq!(locate(Some(MADE_AT)), MADE_AT);
+    assert_eq!(locate(Some(ORIGINAL_ADDRESS)), ORIGINAL_ADDRESS);
 }
 
 #[test]
 fn what_a_caller_says_keeps_its_bytes() {
-    let bytes = encode(&said(7, Some(Claim([9; 16]))).unwrap());
+    let bytes = encode(&directory_ids(7, Some(Claim([9; 16]))).unwrap());
     assert_eq!(bytes, [&[7; 16][..], &[1], &[9; 16]].concat());
 }
 
 #[test]
 fn the_files_keep_their_bytes() {
-    let home = some_home();
-    NodeDirectory::of(home.path(), &identity(1, 1)).write_claim(Claim([9; 16]), MADE_AT).unwrap();
+    let home = directory_with_known_peer();
+    NodeDirectory::of(home.path(), &identity(1, 1))
+        .write_claim(Claim([9; 16]), ORIGINAL_ADDRESS)
+        .unwrap();
     let claim = fs::read(home.path().join(CLAIM.name)).unwrap();
     assert_eq!(claim[8..], [&b"PHC\x01"[..], &[9; 16], b"\x03a:1"].concat());
-    let known = fs::read(home.path().join(KNOWN.name)).unwrap();
+    let known = fs::read(home.path().join(PEER_CLAIMS.name)).unwrap();
     assert_eq!(known[8..], [&b"PHK\x01\x01\x02"[..], &[7; 16]].concat());
     let checksums = [claim, known].map(|bytes| bytes[..8].to_vec());
     let expected = [
@@ -194,8 +201,8 @@ fn the_files_keep_their_bytes() {
 fn a_full_table_keeps_the_claim_that_it_has_just_learnt() {
     let home = tempfile::tempdir().unwrap();
     let claims = open(home.path()).unwrap();
-    let others = (10..).take(KNOWN_MAX).map(|node| (NodeId(node), Claim([1; 16])));
+    let others = (10..).take(KNOWN_PEERS_MAX).map(|node| (NodeId(node), Claim([1; 16])));
     claims.known.lock().unwrap().extend(others);
-    assert_eq!(claims.meet(CALLER, said(7, None)), Ok(()));
-    assert_eq!(claims.meet(CALLER, said(8, None)), Err(DirectoryMismatch::Caller));
+    assert_eq!(claims.meet(CALLER, directory_ids(7, None)), Ok(()));
+    assert_eq!(claims.meet(CALLER, directory_ids(8, None)), Err(DirectoryMismatch::Caller));
 }

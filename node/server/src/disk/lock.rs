@@ -4,8 +4,8 @@
 //! that older builds know and that some network file systems support. A writer takes both; a reader skips the file if
 //! it does not exist. The OS releases them however the process ends.
 
-use super::{DirectoryError, refused};
-use crate::ownership::give_to_owner;
+use super::{DirectoryError, io_error};
+use crate::ownership::chown_to_directory_owner;
 use crate::program::program;
 use rustix::fs::{FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
@@ -18,7 +18,7 @@ const LOCK_FILE: &str = "lock";
 
 /// What a directory is opened for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Purpose {
+pub(super) enum AccessMode {
     /// To run a node in the directory, or to initialise one.
     Write,
     /// To inspect the directory. Nothing is written, so a read-only mount works.
@@ -29,30 +29,30 @@ pub(super) enum Purpose {
 pub(super) fn lock(
     path: &Path,
     directory: &OwnedFd,
-    purpose: Purpose,
+    purpose: AccessMode,
 ) -> Result<Option<OwnedFd>, DirectoryError> {
     // Ignore other errors: some network file systems cannot lock directories, and the lock file must suffice.
     if rustix::fs::flock(directory, operation(purpose)) == Err(Errno::WOULDBLOCK) {
         return Err(in_use(path, directory));
     }
     let flags = match purpose {
-        Purpose::Write => OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC,
-        Purpose::Look => OFlags::RDONLY | OFlags::CLOEXEC,
+        AccessMode::Write => OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC,
+        AccessMode::Look => OFlags::RDONLY | OFlags::CLOEXEC,
     };
     let mode = Mode::RUSR | Mode::WUSR | Mode::RGRP;
     let file = match rustix::fs::openat(directory, LOCK_FILE, flags, mode) {
         Ok(file) => file,
         // No node has ever run here, or somebody copied the directory without the lock file.
-        Err(Errno::NOENT) if purpose == Purpose::Look => return Ok(None),
-        Err(errno) => return Err(refused(path, &errno)),
+        Err(Errno::NOENT) if purpose == AccessMode::Look => return Ok(None),
+        Err(errno) => return Err(io_error(path, &errno)),
     };
     match rustix::fs::flock(&file, operation(purpose)) {
         Ok(()) => {}
         Err(Errno::WOULDBLOCK) => return Err(in_use(path, &file)),
-        Err(errno) => return Err(refused(path, &errno)),
+        Err(errno) => return Err(io_error(path, &errno)),
     }
-    if purpose == Purpose::Write {
-        give_to_owner(&path.join(LOCK_FILE));
+    if purpose == AccessMode::Write {
+        chown_to_directory_owner(&path.join(LOCK_FILE));
         // Recording the lock's holder may fail: a full disk must not keep a node from starting.
         let holder = format!("{}\n", this_process());
         if rustix::fs::ftruncate(&file, 0).is_ok() {
@@ -62,10 +62,10 @@ pub(super) fn lock(
     Ok(Some(file))
 }
 
-fn operation(purpose: Purpose) -> FlockOperation {
+fn operation(purpose: AccessMode) -> FlockOperation {
     match purpose {
-        Purpose::Write => FlockOperation::NonBlockingLockExclusive,
-        Purpose::Look => FlockOperation::NonBlockingLockShared,
+        AccessMode::Write => FlockOperation::NonBlockingLockExclusive,
+        AccessMode::Look => FlockOperation::NonBlockingLockShared,
     }
 }
 

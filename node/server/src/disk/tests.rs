@@ -161,7 +161,7 @@ fn the_lock_of_older_builds_is_respected_and_they_are_kept_out() {
     assert!(matches!(FileDisk::open(home.path()), Err(DirectoryError::Locked { .. })));
     assert!(matches!(Directory::open_to_look(home.path()), Err(DirectoryError::Locked { .. })));
     drop(older);
-    for purpose in [Purpose::Write, Purpose::Look] {
+    for purpose in [AccessMode::Write, AccessMode::Look] {
         let _newer = Directory::open(home.path(), purpose).unwrap();
         open().unwrap().try_lock().unwrap_err();
     }
@@ -201,7 +201,7 @@ fn a_file_system_that_does_not_count_has_room_and_one_without_inodes_has_none() 
 #[test]
 fn a_long_range_is_read_ahead_in_pieces_that_the_system_does_not_cut() {
     let range = 1_000..5 * READ_AHEAD_BYTES;
-    let pieces: Vec<_> = pieces(&range).collect();
+    let pieces: Vec<_> = read_ahead_chunks(&range).collect();
     assert_eq!((pieces[0].start, pieces[4].end, pieces.len()), (1_000, range.end, 5));
     assert!(pieces.iter().all(|piece| piece.end - piece.start <= READ_AHEAD_BYTES));
     assert!(pieces.windows(2).all(|pair| pair[0].end == pair[1].start));

@@ -29,9 +29,13 @@ pub(super) struct DiskThreads {
 
 impl DiskThreads {
     pub(super) fn start(directory: &Directory, done: UnboundedSender<JobDone>) -> Self {
-        let writer = Worker::start("disk-writer", directory.fresh(OPEN_FILES_MAX), done.clone());
+        let writer = Worker::start(
+            "disk-writer",
+            directory.clone_without_open_files(OPEN_FILES_MAX),
+            done.clone(),
+        );
         // The reader keeps no file open between jobs, or a deleted segment would hold its space.
-        let reader = Worker::start("disk-reader", directory.fresh(0), done);
+        let reader = Worker::start("disk-reader", directory.clone_without_open_files(0), done);
         Self { writer, reader }
     }
 
@@ -63,7 +67,7 @@ impl Worker {
                 let report = job.perform(&mut disk);
                 disk.directory.close_excess_files();
                 if job.lane == Lane::Write {
-                    full_disk_log.note(report.result.as_ref().err());
+                    full_disk_log.on_write_result(report.result.as_ref().err());
                 }
                 // Nobody listens once the driver has stopped; the rest of the queue is still done.
                 let _ = done.send(report);
@@ -139,7 +143,7 @@ struct FullDiskLog {
 impl FullDiskLog {
     /// Logs if a write job's result shows that the disk has filled up or recovered. The cluster also reports a lack of
     /// space, but only while a majority can still write.
-    fn note(&mut self, error: Option<&DiskError>) {
+    fn on_write_result(&mut self, error: Option<&DiskError>) {
         match error {
             Some(error) if error.may_be_repeated() && !self.is_logged => {
                 log::warn!("{error}; this node writes nothing until there is room, and tries on");

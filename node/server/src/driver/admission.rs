@@ -4,10 +4,10 @@
 //! leader. So new credentials work on every node at once. Next: `security` for the earlier checks.
 
 use super::Driver;
-use crate::clients::{ClientIdentity, PendingClient, Proof};
+use crate::clients::{AuthMethod, ClientIdentity, PendingClient};
 use crate::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
-use crate::security::{Claimed, Security, certified_name, hash, is_among};
+use crate::security::{PresentedIdentity, Security, certified_name, hash, is_among};
 use crate::service::{ReplyOf, Service};
 use bytes::Bytes;
 use engine::access::{AccessChange, User, Who};
@@ -21,20 +21,20 @@ use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The slot number (low 32 bits) in the tokens of the node's own requests; `clients` never allocates such a high slot.
-const SLOT: u64 = u32::MAX as u64 - 1;
+const INTERNAL_REQUEST_SLOT: u64 = u32::MAX as u64 - 1;
 
 /// The state of authentication.
 #[derive(Debug, Default)]
 pub(super) struct Admission {
     /// Clients whose authentication waits for a linearizable read, keyed by the number of that read.
-    unknown: BTreeMap<u64, (PendingClient, Claimed)>,
+    unknown: BTreeMap<u64, (PendingClient, PresentedIdentity)>,
     last: u64,
     /// The log index of the last change to users against which open connections were checked.
     seen: LogIndex,
 }
 
 /// Checksums of the certificate names that authenticate this user.
-fn names_of(user: &User) -> impl Iterator<Item = u64> {
+fn certificate_name_checksums(user: &User) -> impl Iterator<Item = u64> {
     let names = user.rights.certificates.iter().cloned().chain([certified_name(user)]);
     names.map(|name| xxh3_64(name.as_bytes()))
 }
@@ -47,57 +47,67 @@ impl Admission {
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     /// Authenticates a new client by the identity that it presents.
-    pub(super) fn on_claimed(&mut self, newcomer: PendingClient, claimed: Claimed) {
+    pub(super) fn on_client_identity(
+        &mut self,
+        newcomer: PendingClient,
+        claimed: PresentedIdentity,
+    ) {
         match claimed {
-            Claimed::Nobody => self.let_in(newcomer, ClientIdentity::Anybody),
-            Claimed::Administrator => self.let_in(newcomer, ClientIdentity::Administrator),
-            Claimed::User(_) | Claimed::Certified(..) => {
+            PresentedIdentity::Nobody => self.admit_client(newcomer, ClientIdentity::Anybody),
+            PresentedIdentity::Administrator => {
+                self.admit_client(newcomer, ClientIdentity::Administrator)
+            }
+            PresentedIdentity::User(_) | PresentedIdentity::Certified(..) => {
                 match self.authenticate_claimed(&claimed) {
-                    Ok(standing) => self.let_in(newcomer, standing),
+                    Ok(standing) => self.admit_client(newcomer, standing),
                     Err(_) => self.recheck_after_read(newcomer, claimed),
                 }
             }
         }
     }
 
-    fn let_in(&mut self, newcomer: PendingClient, standing: ClientIdentity) {
+    fn admit_client(&mut self, newcomer: PendingClient, standing: ClientIdentity) {
         let welcome = self.welcome(newcomer.protocol);
         let connection = newcomer.connection;
         self.clients.on_opened(self.now.monotonic, newcomer, standing, welcome);
         self.audit_login(connection);
     }
 
-    fn authenticate_claimed(&self, claimed: &Claimed) -> Result<ClientIdentity, Denial> {
+    fn authenticate_claimed(&self, claimed: &PresentedIdentity) -> Result<ClientIdentity, Denial> {
         let (user, certificate, token) = match claimed {
-            Claimed::User(Credentials { user, token }) => (user, None, token),
-            Claimed::Certified(user, certificate) => (user, Some(certificate), &[0; 32]),
-            Claimed::Nobody | Claimed::Administrator => return Err(Denial::Unknown),
+            PresentedIdentity::User(Credentials { user, token }) => (user, None, token),
+            PresentedIdentity::Certified(user, certificate) => (user, Some(certificate), &[0; 32]),
+            PresentedIdentity::Nobody | PresentedIdentity::Administrator => {
+                return Err(Denial::Unknown);
+            }
         };
         let known = self.replica.access().named(user);
         let known = known.ok_or_else(|| Denial::NoSuchUser { user: user.clone() })?;
         let proof = match certificate {
-            None if is_among(&known.tokens, token) => Proof::Token(*token),
+            None if is_among(&known.tokens, token) => AuthMethod::Token(*token),
             None => {
                 let security = self.dialling.security.as_ref();
                 let behind = security.and_then(|security| security.token_of_key(known, token));
-                Proof::SecretKey(behind.ok_or_else(|| Denial::OldToken { user: user.clone() })?)
+                AuthMethod::SecretKey(
+                    behind.ok_or_else(|| Denial::OldToken { user: user.clone() })?,
+                )
             }
             Some(certificate) => {
                 let name = certificate.name_of(known);
                 let name = name.ok_or_else(|| Denial::OtherCertificate { user: user.clone() })?;
-                Proof::Certificate(xxh3_64(name.as_bytes()))
+                AuthMethod::Certificate(xxh3_64(name.as_bytes()))
             }
         };
         Ok(ClientIdentity::User(known.id, proof))
     }
 
     /// Issues a linearizable read, since this node may lag: once it is answered, the applied state is recent enough.
-    fn recheck_after_read(&mut self, newcomer: PendingClient, claimed: Claimed) {
+    fn recheck_after_read(&mut self, newcomer: PendingClient, claimed: PresentedIdentity) {
         self.admission.last = self.admission.last.wrapping_add(1) & u64::from(u32::MAX);
         let number = self.admission.last;
         self.admission.unknown.insert(number, (newcomer, claimed));
         let request = Request::QueryHere(Bytes::new());
-        self.step(Input::Client { token: Token(number << 32 | SLOT), request });
+        self.step(Input::Client { token: Token(number << 32 | INTERNAL_REQUEST_SLOT), request });
     }
 
     /// Handles the response if `token` belongs to a request of this module, and returns whether it does.
@@ -106,14 +116,14 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         token: Token,
         response: &Response<ReplyOf<S>>,
     ) -> bool {
-        if token.0 & u64::from(u32::MAX) != SLOT {
+        if token.0 & u64::from(u32::MAX) != INTERNAL_REQUEST_SLOT {
             return false;
         }
         let Some((newcomer, claimed)) = self.admission.unknown.remove(&(token.0 >> 32)) else {
             return true;
         };
         match (response, self.authenticate_claimed(&claimed)) {
-            (_, Ok(standing)) => self.let_in(newcomer, standing),
+            (_, Ok(standing)) => self.admit_client(newcomer, standing),
             (Response::Answer { .. }, Err(denial)) => {
                 if let Some(security) = &self.dialling.security {
                     security.counts().refused(&denial);
@@ -139,12 +149,12 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         {
             let ask = Ask::Access(AccessChange::AdmitStrangers(false));
             // If the request fails, it is retried in the next loop iteration.
-            let _asked = self.replica.ask(self.now, Token(SLOT), &ask);
+            let _asked = self.replica.ask(self.now, Token(INTERNAL_REQUEST_SLOT), &ask);
         }
     }
 
     /// Disconnects clients whose access is revoked in the applied state.
-    pub(super) fn watch_users(&mut self) {
+    pub(super) fn enforce_access_changes(&mut self) {
         self.require_authentication();
         if let Some(security) = &self.dialling.security {
             security.counts().set_unauthenticated(self.clients.unauthenticated_count());
@@ -159,13 +169,15 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             security.set_gradual(admits);
         }
         let admits_strangers = security.is_gradual();
-        self.clients.keep(|standing| match standing {
+        self.clients.disconnect_unless(|standing| match standing {
             ClientIdentity::Anybody => admits_strangers,
             ClientIdentity::Administrator => true,
             ClientIdentity::User(id, proof) => access.user(id).is_some_and(|user| match proof {
-                Proof::Token(token) => is_among(&user.tokens, &token),
-                Proof::SecretKey(token) => user.tokens.contains(&token),
-                Proof::Certificate(name) => names_of(user).any(|known| known == name),
+                AuthMethod::Token(token) => is_among(&user.tokens, &token),
+                AuthMethod::SecretKey(token) => user.tokens.contains(&token),
+                AuthMethod::Certificate(name) => {
+                    certificate_name_checksums(user).any(|known| known == name)
+                }
             }),
         });
     }
@@ -176,7 +188,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         status.fingerprint = security.map(Security::fingerprint);
         status.admits_strangers = security.is_none_or(|security| security.is_gradual());
         status.certificate_ends_at = security.and_then(Security::certificate_ends_at);
-        status.strangers = self.clients.strangers();
+        status.strangers = self.clients.unauthenticated_addresses();
         status
     }
 
@@ -184,7 +196,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     /// none: otherwise it could trade its key for one derived from the next cluster secret, and keep access after a
     /// rotation.
     pub(super) fn secret_key(&self, connection: ConnectionId) -> AdminResponse {
-        match self.dialling.security.as_ref().zip(self.clients.token_shown(connection)) {
+        match self.dialling.security.as_ref().zip(self.clients.presented_token(connection)) {
             Some((security, token)) => AdminResponse::SecretKey(SecretKey(*security.secret_key(&hash(&token)))),
             None => AdminResponse::Refused(AskError::Denied(
                 "keys belong to a user's token, and this client has shown none: use a pass that `posthaste user add` \

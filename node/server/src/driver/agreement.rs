@@ -45,7 +45,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             log::info!(level, "all members speak level {level}, and the cluster does from now on");
         }
         if agreement.level >= LEVEL_SETTINGS {
-            for difference in differences(&self.logged_agreement.own, &agreement.settings) {
+            for difference in
+                describe_overridden_settings(&self.logged_agreement.own, &agreement.settings)
+            {
                 log::warn!("{difference}");
             }
         }
@@ -58,7 +60,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         question: &AdminRequest,
     ) {
         if let Err(error) = self.authorize_admin_request(connection, question) {
-            return self.clients.tell(connection, request, &AdminResponse::Refused(error));
+            return self.clients.send_admin_response(
+                connection,
+                request,
+                &AdminResponse::Refused(error),
+            );
         }
         let told = match question {
             // Only the leader knows which members are up.
@@ -130,12 +136,12 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             }
             _ => AdminResponse::Refused(AskError::Unknown),
         };
-        self.clients.tell(connection, request, &told);
+        self.clients.send_admin_response(connection, request, &told);
     }
 }
 
 /// A log line for each local setting that the cluster's agreed settings override, unless it was left at its default.
-fn differences(
+fn describe_overridden_settings(
     own: &ReplicatedSettings,
     agreed: &ReplicatedSettings,
 ) -> impl Iterator<Item = String> {
@@ -169,14 +175,15 @@ mod tests {
 
     #[test]
     fn a_setting_that_counts_otherwise_is_told_with_the_command_that_changes_it() {
-        let lines: Vec<String> = differences(&settings(3_600_000), &settings(90_000)).collect();
+        let lines: Vec<String> =
+            describe_overridden_settings(&settings(3_600_000), &settings(90_000)).collect();
         assert_eq!(
             lines,
             ["dedup_window is 1h on this node, and 90s counts, on which the cluster has agreed; \
               `posthaste settings set dedup_window=1h` changes it for all"]
         );
         let default = ReplicatedSettings::of(&Limits::default());
-        assert_eq!(differences(&default, &settings(90_000)).count(), 0);
-        assert_eq!(differences(&settings(90_000), &settings(90_000)).count(), 0);
+        assert_eq!(describe_overridden_settings(&default, &settings(90_000)).count(), 0);
+        assert_eq!(describe_overridden_settings(&settings(90_000), &settings(90_000)).count(), 0);
     }
 }

@@ -67,7 +67,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             && let Ok(block) = Block::parse(block)
         {
             for (_, command) in block.commands() {
-                let Some(deed) = S::deed(command) else { continue };
+                let Some(deed) = S::describe_for_audit(command) else { continue };
                 if self.will_execute(connection, |user| S::Machine::permits(user, command)) {
                     self.write_audit_line(connection, &deed);
                 }

@@ -41,7 +41,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         };
         let Some(token) = self.clients.on_call(connection, request) else { return };
         if let Request::Propose(block) = &asked {
-            self.clients.hold(token, share.split(block.len()));
+            self.clients.hold_reservation(token, share.split(block.len()));
         }
         if self.is_removed || self.stopping.is_some() {
             // The client picks another node from its view of the cluster.

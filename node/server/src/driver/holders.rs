@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
-    pub(super) fn note_holder(&mut self, token: Token, response: &Response<ReplyOf<S>>) {
+    pub(super) fn record_lease_holder(&mut self, token: Token, response: &Response<ReplyOf<S>>) {
         let Response::Applied { results, bodies, .. } = response else { return };
         if bodies.is_empty() {
             return;
@@ -24,7 +24,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let Some((who, address)) = self.clients.caller(token) else { return };
         let is_held = |position| S::stamp_of_held(self.replica.machine(), position).is_some();
         for last in results.iter().flatten().filter_map(S::last_lease) {
-            self.holders.note(Receive { last, who, address }, is_held);
+            self.holders.record(Receive { last, who, address }, is_held);
         }
     }
 
@@ -55,7 +55,7 @@ pub(super) struct Holders {
 }
 
 impl Holders {
-    fn note(&mut self, receive: Receive, is_held: impl FnOnce(Position) -> bool) {
+    fn record(&mut self, receive: Receive, is_held: impl FnOnce(Position) -> bool) {
         let Some(old) = insert(&mut self.recent, receive) else { return };
         if is_held(old.last.position) {
             insert(&mut self.lasting, old);
@@ -94,7 +94,7 @@ mod tests {
             let position = Position { index: LogIndex(token), offset: 0 };
             let (last, address) =
                 (LeaseRef { position, token: LeaseToken(token) }, ([127, 0, 0, 1], 1).into());
-            holders.note(Receive { last, who: Who::Anybody, address }, |it| it.index.0 == 7);
+            holders.record(Receive { last, who: Who::Anybody, address }, |it| it.index.0 == 7);
         }
         let known = [7, 8, 99_998, 99_999].map(|token| holders.find(LeaseToken(token)).is_some());
         assert_eq!(

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// A new election timeout is logged once it has lasted this long: a first round-trip sample may come from a node that
 /// was merely busy.
-const SETTLED_AFTER: Micros = Micros::from_secs(3);
+const LOG_DEBOUNCE: Micros = Micros::from_secs(3);
 
 /// The state of the election timeout that was logged last.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl LoggedTimeout {
             self.outdated_since = None;
             return false;
         }
-        let is_settled = now.since(*self.outdated_since.get_or_insert(now)) >= SETTLED_AFTER;
+        let is_settled = now.since(*self.outdated_since.get_or_insert(now)) >= LOG_DEBOUNCE;
         if is_settled {
             *self = Self { timeout, is_too_short, outdated_since: None };
         }
@@ -55,10 +55,10 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 
     /// Logs when the timeout changes, when a configured one turns out to be too short, and when it no longer is.
-    pub(super) fn watch_timeout(&mut self) {
+    pub(super) fn log_election_timeout_changes(&mut self) {
         let status = self.replica.raft().timeout_status();
         let (timeout, needed) = (status.election_timeout, status.needed());
-        self.peers.set_allowance(self.replica.raft().distance_allowance());
+        self.peers.set_latency_allowance(self.replica.raft().distance_allowance());
         let Some((node, round_trip)) = status.farthest() else { return };
         if !self.logged_timeout.should_log(self.now.monotonic, timeout, needed.is_some()) {
             return;

@@ -5,7 +5,7 @@ use crate::escape::Escaped;
 use crate::log;
 use crate::ports::{ClockPort, DiskPort};
 use crate::service::Service;
-use engine::agreement::LEVEL_CALLS;
+use engine::agreement::LEVEL_IDEMPOTENT_CALLS;
 use engine::usage::{Full, Pool};
 
 /// This node's memory limit, and which memory pools it has logged as full.
@@ -24,7 +24,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 
     /// Reports this node's memory and logs full pools. Called at every change of leader, and once per election timeout.
     pub(super) fn watch_memory(&mut self) {
-        if self.replica.agreement().level < LEVEL_CALLS {
+        if self.replica.agreement().level < LEVEL_IDEMPOTENT_CALLS {
             return;
         }
         if let Some((leader, bytes)) = self.replica.raft().leader().zip(self.memory.bytes) {

@@ -15,7 +15,7 @@ pub(super) struct Cancellation(Arc<AtomicBool>);
 
 impl Cancellation {
     /// Wraps a disk so that this flag cancels its operations.
-    pub(super) fn watch<'a, D>(&self, disk: &'a mut D) -> CancellableDisk<'a, D> {
+    pub(super) fn wrap_disk<'a, D>(&self, disk: &'a mut D) -> CancellableDisk<'a, D> {
         CancellableDisk { disk, cancellation: self.clone() }
     }
 }
@@ -89,13 +89,13 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let read_without_end = |cancellation: &Cancellation| {
             let mut disk = SimDisk::new();
-            while cancellation.watch(&mut disk).perform(&DiskOp::Space).is_ok() {}
+            while cancellation.wrap_disk(&mut disk).perform(&DiskOp::Space).is_ok() {}
         };
         let mut shutdown: Shutdown = Box::pin(std::future::ready(()));
         assert!(runtime.block_on(open_unless_stopped(&mut shutdown, read_without_end)).is_none());
 
         let mut shutdown: Shutdown = Box::pin(std::future::pending());
-        let open = |cancellation: &Cancellation| cancellation.watch(&mut SimDisk::new()).list();
+        let open = |cancellation: &Cancellation| cancellation.wrap_disk(&mut SimDisk::new()).list();
         let opened = runtime.block_on(open_unless_stopped(&mut shutdown, open));
         assert_eq!(opened, Some(Ok(Vec::new())));
     }

@@ -14,7 +14,7 @@ pub(super) fn log_listen_address(node: NodeId, local: SocketAddr, membership: &M
     log::info!("listening on {local}");
     let members = membership.members().iter();
     let members = members.map(|member| (member.node, member.address.as_str()));
-    if let Some((other, address)) = cut_off(node, local, members) {
+    if let Some((other, address)) = find_member_unable_to_connect(node, local, members) {
         log::warn!(
             "this node listens on {local}, where no other machine can call it, but node {other} is at {address}. \
              Start it with --listen 0.0.0.0:{}, or correct this machine's name in /etc/hosts",
@@ -24,7 +24,7 @@ pub(super) fn log_listen_address(node: NodeId, local: SocketAddr, membership: &M
 }
 
 /// Finds a member on another machine, if this node listens on loopback only.
-fn cut_off<'a>(
+fn find_member_unable_to_connect<'a>(
     node: NodeId,
     local: SocketAddr,
     members: impl Iterator<Item = (NodeId, &'a str)> + Clone,
@@ -47,7 +47,8 @@ mod tests {
 
     fn cut_off_from(local: &str, members: &[&str]) -> Option<u64> {
         let numbered = (1..).map(NodeId).zip(members.iter().copied());
-        cut_off(NodeId(1), local.parse().unwrap(), numbered).map(|(node, _)| node.0)
+        find_member_unable_to_connect(NodeId(1), local.parse().unwrap(), numbered)
+            .map(|(node, _)| node.0)
     }
 
     #[test]

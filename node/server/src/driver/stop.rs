@@ -13,7 +13,7 @@ use engine::time::Micros;
 /// election timeout.
 const HANDOVER_TIMEOUT: Micros = Micros::from_secs(1);
 /// The token of the transfer request; `clients` never allocates such a high slot.
-const HANDOVER: Token = Token(u64::MAX);
+const HANDOVER_TOKEN: Token = Token(u64::MAX);
 
 /// The state of a graceful shutdown in progress.
 #[derive(Clone, Copy, Debug)]
@@ -37,12 +37,16 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.stopping = Some(Stopping {
             until: now + HANDOVER_TIMEOUT + self.replica.raft().distance_allowance(),
         });
-        self.step(Input::Client { token: HANDOVER, request: Request::Transfer { to: None } });
+        self.step(Input::Client { token: HANDOVER_TOKEN, request: Request::Transfer { to: None } });
     }
 
     /// Handles the response if `token` belongs to the node's own transfer request, and returns whether it does.
-    pub(super) fn is_handover(&mut self, token: Token, response: &Response<ReplyOf<S>>) -> bool {
-        if token != HANDOVER {
+    pub(super) fn handle_handover_response(
+        &mut self,
+        token: Token,
+        response: &Response<ReplyOf<S>>,
+    ) -> bool {
+        if token != HANDOVER_TOKEN {
             return false;
         }
         if let Response::Rejected(rejection) = response {

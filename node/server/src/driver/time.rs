@@ -11,13 +11,13 @@ use engine::timekeeping::{ServerFault, TimeEffect, TimelineStatus};
 
 /// After a jump in time, message expiry is suspended. This is logged once it has lasted this long; a suspension that
 /// protects no data ends sooner.
-const HOLD_ANNOUNCED_AFTER: Micros = Micros::from_secs(1);
+const EXPIRY_HOLD_LOG_DELAY: Micros = Micros::from_secs(1);
 /// The interval at which a continuing suspension of message expiry is logged again.
-const HOLD_ANNOUNCED_EVERY: Micros = Micros::from_secs(3_600);
+const EXPIRY_HOLD_LOG_INTERVAL: Micros = Micros::from_secs(3_600);
 
 /// Which clock and time server problems this node has already logged.
 #[derive(Debug, Default)]
-pub(super) struct LoggedTime {
+pub(super) struct LoggedTimeProblems {
     is_wall_wrong: bool,
     is_disputed: bool,
     is_log_time_wrong: bool,
@@ -28,7 +28,7 @@ pub(super) struct LoggedTime {
 }
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
-    pub(super) fn ask_for_time(&mut self, servers: &[String]) {
+    pub(super) fn configure_time_servers(&mut self, servers: &[String]) {
         self.replica.set_time_servers(servers.iter().map(|name| time_servers::interval(name)));
         self.time_servers = TimeServers::new(servers, &self.dialling.inbox);
         self.logged_time.servers = servers.iter().map(|name| (name.clone(), None)).collect();
@@ -45,7 +45,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 
     /// Logs each problem with time once, when it begins.
-    pub(super) fn watch_time(&mut self) {
+    pub(super) fn log_time_problems(&mut self) {
         let status = self.replica.timeline_status(self.now);
         let logged = &mut self.logged_time;
         warn_once(&mut logged.is_disputed, time_findings::dispute(&status));
@@ -57,20 +57,20 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 (false, None) => log::info!("the time server {name} tells the time again"),
             }
         }
-        self.watch_hold(&status);
+        self.log_expiry_hold(&status);
         if !self.logged_time.is_disputed {
             self.watch_wall_clock();
         }
     }
 
-    fn watch_hold(&mut self, status: &TimelineStatus) {
+    fn log_expiry_hold(&mut self, status: &TimelineStatus) {
         let (now, logged) = (self.now.monotonic, &mut self.logged_time.hold);
         if status.timeline.hold().is_none() {
             if logged.take().is_some_and(|(_, is_announced)| is_announced) {
                 log::info!("the hold has ended: messages and unused queues expire again");
             }
-        } else if now >= logged.get_or_insert((now + HOLD_ANNOUNCED_AFTER, false)).0 {
-            *logged = Some((now + HOLD_ANNOUNCED_EVERY, true));
+        } else if now >= logged.get_or_insert((now + EXPIRY_HOLD_LOG_DELAY, false)).0 {
+            *logged = Some((now + EXPIRY_HOLD_LOG_INTERVAL, true));
             warn_once(&mut false, time_findings::hold(status));
         }
     }

@@ -68,7 +68,7 @@ impl Authority {
 }
 
 impl Root {
-    pub(super) fn above(authority: &Authority, secret: &Secret) -> Result<Self, Error> {
+    pub(super) fn for_authority(authority: &Authority, secret: &Secret) -> Result<Self, Error> {
         let name = format!("Posthaste root {}", authority.fingerprint());
         Self::self_signed(authority_params(&name, 1), RootKey::derive(secret))
     }
@@ -102,7 +102,7 @@ impl<Key: SigningKey> Authority<Key> {
         key: &KeyPair,
     ) -> Result<Certificate, Error> {
         let mut params = CertificateParams::new(names)?;
-        params.distinguished_name = called("Posthaste");
+        params.distinguished_name = distinguished_name("Posthaste");
         // Also adds the Subject Key Identifier.
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
@@ -171,13 +171,13 @@ pub(super) fn fresh_key(holder: Holder, secret: &Secret, name: &str) -> Result<K
 
 fn authority_params(name: &str, intermediates_max: u8) -> CertificateParams {
     let mut params = CertificateParams::default();
-    params.distinguished_name = called(name);
+    params.distinguished_name = distinguished_name(name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(intermediates_max));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     params
 }
 
-fn called(name: &str) -> DistinguishedName {
+fn distinguished_name(name: &str) -> DistinguishedName {
     let mut called = DistinguishedName::new();
     called.push(DnType::CommonName, name);
     called
@@ -197,7 +197,7 @@ mod tests {
                 .parse()
                 .unwrap();
         let authority = Authority::new(&secret).unwrap();
-        let root = Root::above(&authority, &secret).unwrap();
+        let root = Root::for_authority(&authority, &secret).unwrap();
         let digests = [authority.to_pem(), root.to_pem()]
             .map(|pem| hex::encode(&digest(&SHA256, pem.as_bytes()).as_ref()[..16]));
         assert_eq!(

@@ -4,10 +4,10 @@
 //! `resumption` for sessions.
 
 use super::authority::{Authority, Holder, Root, fresh_key};
-use super::broken;
 use super::own::Own;
 use super::resumption::Sessions;
 use super::secret::{Secret, SecretError};
+use super::tls_error;
 use crate::log;
 use ring::digest::{SHA256, digest};
 use rustls::crypto::CryptoProvider;
@@ -21,7 +21,7 @@ use std::sync::{Arc, Once};
 /// The configurations of a node's HTTP listeners.
 pub(super) struct Https {
     /// The TLS configurations for each cluster secret; the active secret comes first.
-    issued: Vec<Issued>,
+    issued: Vec<SecretTlsConfigs>,
     /// The configuration with the operator-supplied certificate.
     own: Option<Arc<ServerConfig>>,
     /// The root certificate derived from each cluster secret, in PEM.
@@ -30,7 +30,7 @@ pub(super) struct Https {
     logged: Once,
 }
 
-struct Issued {
+struct SecretTlsConfigs {
     /// The server name (SNI) that a client with a credentials file requests.
     name: String,
     /// The configuration whose chain is valid both for callers that trust the root and for those that trust only the
@@ -64,16 +64,16 @@ impl Https {
         own: &Own,
         clients: &Arc<dyn ClientCertVerifier>,
     ) -> Result<Self, SecretError> {
-        let sessions = Sessions::new().map_err(broken)?;
+        let sessions = Sessions::new().map_err(tls_error)?;
         let serve = |clients: &Arc<dyn ClientCertVerifier>,
                      chain: Vec<CertificateDer<'static>>,
                      key: &PrivateKeyDer<'static>| {
             let mut config = ServerConfig::builder_with_provider(provider())
                 .with_safe_default_protocol_versions()
-                .map_err(broken)?
+                .map_err(tls_error)?
                 .with_client_cert_verifier(clients.clone())
                 .with_single_cert(chain, key.clone_key())
-                .map_err(broken)?;
+                .map_err(tls_error)?;
             sessions.attach(&mut config);
             Ok::<_, SecretError>(Arc::new(config))
         };
@@ -83,18 +83,18 @@ impl Https {
         let operators = if own.clients.is_empty() { &nobody } else { clients };
         let (mut issued, mut roots) = (Vec::new(), String::new());
         for (secret, authority) in authorities {
-            let root = Root::above(authority, secret).map_err(broken)?;
+            let root = Root::for_authority(authority, secret).map_err(tls_error)?;
             let name = format!("{}.posthaste", authority.fingerprint());
             let (holder, names) =
                 (Holder::HttpListener, [hosts, std::slice::from_ref(&name)].concat());
-            let key = fresh_key(holder, secret, "key for HTTP").map_err(broken)?;
+            let key = fresh_key(holder, secret, "key for HTTP").map_err(tls_error)?;
             let chain = vec![
-                authority.issue(holder, names.clone(), &key).map_err(broken)?.into(),
-                root.cross_sign(authority).map_err(broken)?.into(),
+                authority.issue(holder, names.clone(), &key).map_err(tls_error)?.into(),
+                root.cross_sign(authority).map_err(tls_error)?.into(),
             ];
-            let direct = root.issue(holder, names, &key).map_err(broken)?;
+            let direct = root.issue(holder, names, &key).map_err(tls_error)?;
             let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-            issued.push(Issued {
+            issued.push(SecretTlsConfigs {
                 name,
                 by_root_digest: hex::encode(digest(&SHA256, direct.der())),
                 by_authority: serve(clients, chain, &key)?,

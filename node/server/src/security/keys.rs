@@ -8,7 +8,7 @@ use super::authority::{Authority, Holder, fresh_key};
 use super::https::Https;
 use super::own::Own;
 use super::secret::{Secret, SecretError};
-use super::{broken, hash, name_of};
+use super::{hash, name_of, tls_error};
 use crate::address_book::host_of;
 use client::tls;
 use engine::access::TokenHash;
@@ -48,13 +48,13 @@ pub(super) struct Keys {
 }
 
 /// This node's certificate, issued by the authority of one cluster secret.
-struct Issued {
+struct NodeCertificate {
     fingerprint: String,
     certificate: CertificateDer<'static>,
     key: PrivateKeyDer<'static>,
 }
 
-impl Issued {
+impl NodeCertificate {
     fn new(
         secret: &Secret,
         authority: &Authority,
@@ -65,10 +65,11 @@ impl Issued {
             name_of(identity.node, identity.cluster),
             format!("{fingerprint}.posthaste"),
             "localhost".to_owned(),
-            bare(host_of(&identity.address)),
+            without_ipv6_brackets(host_of(&identity.address)),
         ];
-        let key = fresh_key(Holder::Node, secret, &names[0]).map_err(broken)?;
-        let certificate = authority.issue(Holder::Node, names, &key).map_err(broken)?.der().clone();
+        let key = fresh_key(Holder::Node, secret, &names[0]).map_err(tls_error)?;
+        let certificate =
+            authority.issue(Holder::Node, names, &key).map_err(tls_error)?.der().clone();
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
         Ok(Self { fingerprint, certificate, key })
     }
@@ -82,18 +83,18 @@ impl Issued {
         verifier: &Arc<dyn ClientCertVerifier>,
     ) -> Result<Arc<ServerConfig>, SecretError> {
         let (chain, key) = self.chain();
-        let config = serving().with_client_cert_verifier(verifier.clone());
+        let config = server_config_builder().with_client_cert_verifier(verifier.clone());
         let config = config.with_single_cert(chain, key);
-        Ok(without_session_tickets(config.map_err(broken)?))
+        Ok(without_session_tickets(config.map_err(tls_error)?))
     }
 }
 
 /// A host as certificates name it: an IPv6 address has no brackets.
-fn bare(host: &str) -> String {
+fn without_ipv6_brackets(host: &str) -> String {
     host.trim_matches(['[', ']']).to_owned()
 }
 
-fn serving() -> rustls::ConfigBuilder<ServerConfig, rustls::WantsVerifier> {
+fn server_config_builder() -> rustls::ConfigBuilder<ServerConfig, rustls::WantsVerifier> {
     let builder = ServerConfig::builder_with_provider(tls::provider());
     builder.with_protocol_versions(&[&version::TLS13]).expect("the provider supports TLS 1.3")
 }
@@ -112,49 +113,54 @@ impl Keys {
         own: Own,
         http_names: Vec<String>,
     ) -> Result<Self, SecretError> {
-        let authorities = secrets.iter().map(|secret| Authority::new(secret).map_err(broken));
+        let authorities = secrets.iter().map(|secret| Authority::new(secret).map_err(tls_error));
         let authorities = authorities.collect::<Result<Vec<_>, _>>()?;
         let first = authorities.first().ok_or(SecretError::Form)?;
         let mut roots = RootCertStore::empty();
         for authority in &authorities {
-            roots.add(authority.certificate().clone()).map_err(broken)?;
+            roots.add(authority.certificate().clone()).map_err(tls_error)?;
         }
         let roots = Arc::new(roots);
         let verify = |roots| WebPkiClientVerifier::builder_with_provider(roots, tls::provider());
-        let verifier = verify(roots.clone()).build().map_err(broken)?;
+        let verifier = verify(roots.clone()).build().map_err(tls_error)?;
         // Client certificates are optional: most clients send a token.
         let mut believed = RootCertStore::clone(&roots);
         for authority in &own.clients {
-            believed.add(authority.clone()).map_err(broken)?;
+            believed.add(authority.clone()).map_err(tls_error)?;
         }
         let believed = verify(Arc::new(believed)).allow_unauthenticated().build();
-        let believed = believed.map_err(broken)?;
+        let believed = believed.map_err(tls_error)?;
         let pairs = secrets.iter().zip(&authorities);
-        let issued = pairs.map(|(secret, authority)| Issued::new(secret, authority, identity));
+        let issued =
+            pairs.map(|(secret, authority)| NodeCertificate::new(secret, authority, identity));
         let issued = issued.collect::<Result<Vec<_>, _>>()?;
         let (chain, key) = issued[0].chain();
-        let for_nodes = serving().with_client_cert_verifier(verifier.clone());
+        let for_nodes = server_config_builder().with_client_cert_verifier(verifier.clone());
         let for_nodes = for_nodes.with_single_cert(chain, key);
         let (chain, key) = issued[0].chain();
         let calling = tls::calling().with_root_certificates(roots);
         let for_clients =
             issued.iter().map(|it| Ok((it.fingerprint.clone(), it.for_clients(&believed)?)));
         let for_others = own.shown.as_ref().map(|(chain, key)| {
-            let config = serving().with_client_cert_verifier(believed.clone());
-            config.with_single_cert(chain.clone(), key.clone_key()).map(without_session_tickets).map_err(broken)
+            let config = server_config_builder().with_client_cert_verifier(believed.clone());
+            config
+                .with_single_cert(chain.clone(), key.clone_key())
+                .map(without_session_tickets)
+                .map_err(tls_error)
         });
         let for_others = for_others.transpose()?;
         let hosts = ["localhost", host_of(&identity.address)].into_iter();
-        let hosts: Vec<_> = hosts.chain(http_names.iter().map(String::as_str)).map(bare).collect();
+        let hosts: Vec<_> =
+            hosts.chain(http_names.iter().map(String::as_str)).map(without_ipv6_brackets).collect();
         let https = Https::new(secrets.iter().zip(&authorities), &hosts, &own, &believed)?;
         Ok(Self {
             secrets: secrets.to_vec(),
             fingerprint: issued[0].fingerprint.clone(),
             authority: first.to_pem(),
             tokens: secrets.iter().map(|it| hash(&it.derive(ADMINISTRATOR_TOKEN))).collect(),
-            for_nodes: without_session_tickets(for_nodes.map_err(broken)?),
+            for_nodes: without_session_tickets(for_nodes.map_err(tls_error)?),
             for_clients: for_clients.collect::<Result<_, SecretError>>()?,
-            calling: tls::finished(calling.with_client_auth_cert(chain, key).map_err(broken)?),
+            calling: tls::finished(calling.with_client_auth_cert(chain, key).map_err(tls_error)?),
             for_others,
             https,
             own,
@@ -169,7 +175,7 @@ impl Keys {
         let asked = name.and_then(|name| name.strip_suffix(".posthaste"));
         let of_client = |asked| self.for_clients.iter().find(|(known, _)| known == asked);
         match asked {
-            Some(asked) if asked.starts_with(super::NODE) => &self.for_nodes,
+            Some(asked) if asked.starts_with(super::PEER_SERVER_NAME_PREFIX) => &self.for_nodes,
             Some(asked) => &of_client(asked).unwrap_or(&self.for_clients[0]).1,
             None => self.for_others.as_ref().unwrap_or(&self.for_clients[0].1),
         }

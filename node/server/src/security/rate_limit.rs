@@ -23,7 +23,7 @@ impl RateLimit {
 
     /// Uses up the rate limit for the next hour.
     #[cfg(all(test, not(feature = "sim")))]
-    pub(super) fn exhaust(&self) {
+    pub(super) fn block_for_an_hour(&self) {
         *self.next.lock().expect(LOCK_NOT_POISONED) =
             Some(Instant::now() + Duration::from_secs(3_600));
     }

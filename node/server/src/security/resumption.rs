@@ -43,33 +43,34 @@ impl Sessions {
     /// resumption only after it has answered. A fragmented hello is rate-limited as a full handshake, but still resumes
     /// its session.
     pub(super) fn is_resumed_by(&self, first: &[u8]) -> bool {
-        let Some((id, ticket)) = offered(first) else { return false };
+        let Some((id, ticket)) = offered_session_id_and_ticket(first) else { return false };
         let opens = |(ticket, keys): (_, &Arc<dyn ProducesTickets>)| keys.decrypt(ticket).is_some();
         self.cache.get(id).is_some() || ticket.zip(self.tickets.as_ref()).is_some_and(opens)
     }
 }
 
 /// The session id and the ticket of a ClientHello.
-fn offered(record: &[u8]) -> Option<(&[u8], Option<&[u8]>)> {
+fn offered_session_id_and_ticket(record: &[u8]) -> Option<(&[u8], Option<&[u8]>)> {
     let mut rest = record.get(BYTES_BEFORE_SESSION_ID..)?;
-    let id = vector(&mut rest, 1)?;
-    let (_cipher_suites, _compressions) = (vector(&mut rest, 2)?, vector(&mut rest, 1)?);
-    let mut extensions = vector(&mut rest, 2)?;
+    let id = take_length_prefixed(&mut rest, 1)?;
+    let (_cipher_suites, _compressions) =
+        (take_length_prefixed(&mut rest, 2)?, take_length_prefixed(&mut rest, 1)?);
+    let mut extensions = take_length_prefixed(&mut rest, 2)?;
     let mut ticket = None;
     while let Some(kind) = extensions.split_off(..2) {
-        let mut body = vector(&mut extensions, 2)?;
+        let mut body = take_length_prefixed(&mut extensions, 2)?;
         if kind == SESSION_TICKET {
             ticket = Some(body);
         } else if kind == PRE_SHARED_KEY {
-            let mut identities = vector(&mut body, 2)?;
-            ticket = vector(&mut identities, 2);
+            let mut identities = take_length_prefixed(&mut body, 2)?;
+            ticket = take_length_prefixed(&mut identities, 2);
         }
     }
     Some((id, ticket))
 }
 
 /// Takes a length-prefixed field off the front of `rest`.
-fn vector<'a>(rest: &mut &'a [u8], length_bytes: usize) -> Option<&'a [u8]> {
+fn take_length_prefixed<'a>(rest: &mut &'a [u8], length_bytes: usize) -> Option<&'a [u8]> {
     let length = rest.split_off(..length_bytes)?;
     rest.split_off(..length.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)))
 }
@@ -119,7 +120,7 @@ mod tests {
                 Arc::new(config.with_root_certificates(roots.clone()).with_no_client_auth())
             });
             assert!(serves(&security, &known).await);
-            security.0.handshakes.http_callers.exhaust();
+            security.0.handshakes.http_callers.block_for_an_hour();
             assert!(serves(&security, &known).await && !serves(&security, &new).await);
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! It grants full access. Next: `authority`, which is derived from it.
 
-use crate::ownership::give_to_owner;
+use crate::ownership::chown_to_directory_owner;
 use ring::hkdf::{HKDF_SHA256, Salt};
 use std::fmt;
 use std::fs::{self, File};
@@ -20,9 +20,9 @@ const ALLOW_UNAUTHENTICATED_FILE: &str = "plain";
 /// What every secret begins with.
 const PREFIX: &str = "phs1_";
 /// Starts a comment in the file.
-const NOTE: char = '#';
+const COMMENT_PREFIX: char = '#';
 /// The length of the checksum that detects a wrongly copied secret.
-const CHECK_BYTES: usize = 4;
+const CHECKSUM_BYTES: usize = 4;
 
 /// A cluster's secret.
 #[derive(Clone)]
@@ -94,11 +94,11 @@ impl FromStr for Secret {
     type Err = SecretError;
     fn from_str(text: &str) -> Result<Self, SecretError> {
         let digits = text.trim().strip_prefix(PREFIX).ok_or(SecretError::Form)?;
-        let mut bytes = Zeroizing::new([0; 32 + CHECK_BYTES]);
+        let mut bytes = Zeroizing::new([0; 32 + CHECKSUM_BYTES]);
         hex::decode_to_slice(digits, &mut *bytes).map_err(|_| SecretError::Form)?;
         let (secret, check) = bytes.split_first_chunk::<32>().expect("the buffer exceeds 32 bytes");
         let secret = Self(Zeroizing::new(*secret));
-        if check == secret.check() { Ok(secret) } else { Err(SecretError::Form) }
+        if check == secret.checksum() { Ok(secret) } else { Err(SecretError::Form) }
     }
 }
 
@@ -135,7 +135,7 @@ impl Secret {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             Err(error) => return Err(failed(error)),
         };
-        if is_exposed(&path).map_err(failed)? {
+        if is_accessible_to_other_users(&path).map_err(failed)? {
             return Err(SecretError::Exposed { file: file() });
         }
         let secrets = Self::all_in(&text);
@@ -150,7 +150,8 @@ impl Secret {
         // Some editors add an invisible byte order mark.
         let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         let text = std::str::from_utf8(text).map_err(|_| SecretError::Form)?;
-        let lines = text.lines().map(|line| line.split(NOTE).next().unwrap_or(line).trim());
+        let lines =
+            text.lines().map(|line| line.split(COMMENT_PREFIX).next().unwrap_or(line).trim());
         let secrets = lines
             .filter(|line| !line.is_empty())
             .map(str::parse)
@@ -167,7 +168,7 @@ impl Secret {
         for (at, secret) in secrets.iter().enumerate() {
             text.push_str(&secret.line());
             if at > 0 {
-                text.push_str(&format!(" {NOTE} {note}"));
+                text.push_str(&format!(" {COMMENT_PREFIX} {note}"));
             }
             text.push('\n');
         }
@@ -178,7 +179,7 @@ impl Secret {
     #[must_use]
     pub fn has_note(note: &str, data: &Path) -> bool {
         let text = fs::read_to_string(data.join(FILE)).map(Zeroizing::new);
-        text.is_ok_and(|text| text.contains(&format!("{NOTE} {note}")))
+        text.is_ok_and(|text| text.contains(&format!("{COMMENT_PREFIX} {note}")))
     }
 
     /// Whether two secrets are equal.
@@ -232,12 +233,12 @@ impl Secret {
     /// The secret as text, with prefix and checksum.
     #[must_use]
     pub fn line(&self) -> Zeroizing<String> {
-        let bytes = Zeroizing::new([&self.0[..], &self.check()].concat());
+        let bytes = Zeroizing::new([&self.0[..], &self.checksum()].concat());
         let digits = Zeroizing::new(hex::encode(&*bytes));
         Zeroizing::new(format!("{PREFIX}{}", *digits))
     }
 
-    fn check(&self) -> [u8; CHECK_BYTES] {
+    fn checksum(&self) -> [u8; CHECKSUM_BYTES] {
         let [check @ .., _, _, _, _] = xxh3_64(&*self.0).to_le_bytes();
         check
     }
@@ -256,7 +257,7 @@ impl Secret {
 
 /// Whether users other than its owner have access to a file. Group access does not count if the whole directory is
 /// shared with that group: Kubernetes assigns a volume to the pod's `fsGroup` at every mount.
-fn is_exposed(file: &Path) -> io::Result<bool> {
+fn is_accessible_to_other_users(file: &Path) -> io::Result<bool> {
     const SETGID_OR_GROUP_WRITES: u32 = 0o2020;
     // The file may be a symlink into a mounted Kubernetes Secret.
     let file = file.canonicalize()?;
@@ -270,7 +271,7 @@ pub(super) fn write_private(data: &Path, name: &str, text: &str) -> Result<(), S
     let failed = |error| SecretError::Io { file: data.join(name).display().to_string(), error };
     // The temporary file is created with mode 0600.
     let mut file = tempfile::NamedTempFile::new_in(data).map_err(failed)?;
-    give_to_owner(file.path());
+    chown_to_directory_owner(file.path());
     file.write_all(text.as_bytes()).map_err(failed)?;
     file.as_file().sync_all().map_err(failed)?;
     file.persist(data.join(name)).map_err(|error| failed(error.error))?;

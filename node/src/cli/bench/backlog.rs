@@ -165,7 +165,7 @@ impl Backlog {
         }
         while let Some(ended) = senders.join_next().await {
             if let Err(error) = ended? {
-                let words = nodes.ended().unwrap_or_default();
+                let words = nodes.describe_unexpected_exit().unwrap_or_default();
                 return Err(format!("{error}; {words}").into());
             }
         }

@@ -17,7 +17,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often disk use is sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Sending pauses while the queue exceeds the target backlog by more than this many messages.
-const AHEAD_MAX: u64 = 4_096;
+const BACKLOG_EXCESS_MAX: u64 = 4_096;
 
 /// Keeps a backlog while messages are sent, received and acknowledged at full speed, and compares disk use with the
 /// backlog's size.
@@ -89,7 +89,7 @@ impl Space {
     async fn send(&self, client: Client, counts: &Counts, end: Instant) -> Result<(), Failure> {
         let messages = self.shared.messages(self.shared.batch());
         while Instant::now() < end {
-            if counts.waiting.get() > self.backlog + counts.kept.get() + AHEAD_MAX {
+            if counts.waiting.get() > self.backlog + counts.kept.get() + BACKLOG_EXCESS_MAX {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 continue;
             }

@@ -53,7 +53,7 @@ struct ProgressPrinter {
 }
 
 impl ProgressPrinter {
-    fn tell(&self, line: std::fmt::Arguments<'_>) {
+    fn print_line(&self, line: std::fmt::Arguments<'_>) {
         self.bar.suspend(|| {
             if self.on_stderr {
                 anstream::eprintln!("{line}");
@@ -64,8 +64,8 @@ impl ProgressPrinter {
     }
 
     /// Prints a line with the elapsed time.
-    fn at(&self, line: std::fmt::Arguments<'_>) {
-        self.tell(format_args!("{:>6.2} s  {line}", self.began.elapsed().as_secs_f64()));
+    fn print_with_elapsed_time(&self, line: std::fmt::Arguments<'_>) {
+        self.print_line(format_args!("{:>6.2} s  {line}", self.began.elapsed().as_secs_f64()));
     }
 }
 
@@ -92,13 +92,17 @@ impl Demo {
         if self.keep {
             let members = nodes.members;
             let home = nodes.home.keep();
-            teller.tell(format_args!("\nThe data is kept in {}. To go on:", home.display()));
+            teller.print_line(format_args!("\nThe data is kept in {}. To go on:", home.display()));
             for member in &members {
-                teller.tell(format_args!("  {} start --data {}", program(), quoted(&member.data)));
+                teller.print_line(format_args!(
+                    "  {} start --data {}",
+                    program(),
+                    quoted(&member.data)
+                ));
             }
         }
         let tally = told?;
-        Ok(self.conclude(&teller, &tally))
+        Ok(self.print_summary(&teller, &tally))
     }
 
     async fn run_failover_demo(
@@ -110,60 +114,73 @@ impl Demo {
         for member in &nodes.members {
             let (node, address) = (member.node, &member.address);
             let process = member.process_id().unwrap_or_default();
-            teller.at(format_args!("node {node} starts: process {process} at {address}"));
+            teller.print_with_elapsed_time(format_args!(
+                "node {node} starts: process {process} at {address}"
+            ));
         }
         let (client, leader) = nodes.wait_for_leader().await?;
         let term = client.nodes().term;
-        teller.at(format_args!("node {leader} is elected leader, in term {term}"));
+        teller.print_with_elapsed_time(format_args!(
+            "node {leader} is elected leader, in term {term}"
+        ));
 
         let tally = Rc::new(RefCell::new(Tally::default()));
         let messages = self.messages;
-        teller.at(format_args!("sending {messages} messages, some of them more than once"));
+        teller.print_with_elapsed_time(format_args!(
+            "sending {messages} messages, some of them more than once"
+        ));
         let mut traffic = Traffic::start(&client, nodes, messages, &tally, &teller.bar).await?;
         traffic.acknowledged(messages / 2, nodes).await?;
 
         nodes.member(leader).kill();
         tally.borrow_mut().on_kill();
-        teller.at(format_args!(
+        teller.print_with_elapsed_time(format_args!(
             "{STRONG}kill -9 of node {leader}, the leader{STRONG:#}; the senders go on"
         ));
         let (new_leader, term) = wait_for_successor(&client, nodes, term).await?;
         // Wait for an acknowledgement by the new leader; the old leader's have all arrived by now.
         let before = tally.borrow().acknowledged();
         traffic.acknowledged(before + 1, nodes).await?;
-        teller.at(format_args!("node {new_leader} leads, in term {term}; sends are stored again"));
+        teller.print_with_elapsed_time(format_args!(
+            "node {new_leader} leads, in term {term}; sends are stored again"
+        ));
         nodes.member(leader).start()?;
-        teller.at(format_args!("node {leader} starts again with what is on its disk"));
+        teller.print_with_elapsed_time(format_args!(
+            "node {leader} starts again with what is on its disk"
+        ));
 
         let repeated = traffic.finish(nodes).await?;
         teller.bar.finish_and_clear();
         let recognised = tally.borrow().recognised;
-        teller.at(format_args!(
+        teller.print_with_elapsed_time(format_args!(
             "all are acknowledged; {recognised} of {repeated} repeated sends recognised by their ids"
         ));
         let index = wait_until_caught_up(&client, nodes, leader).await?;
-        teller.at(format_args!("node {leader} has caught up to entry {index}"));
+        teller
+            .print_with_elapsed_time(format_args!("node {leader} has caught up to entry {index}"));
         traffic::receive_all(&client, &tally).await?;
-        teller.at(format_args!("everything is received and acknowledged; the queue is empty"));
+        teller.print_with_elapsed_time(format_args!(
+            "everything is received and acknowledged; the queue is empty"
+        ));
         drop(traffic);
         let tally = Rc::try_unwrap(tally).map_err(|_| "a sender is still running")?;
         Ok(tally.into_inner())
     }
 
-    fn conclude(&self, teller: &ProgressPrinter, tally: &Tally) -> ExitCode {
+    fn print_summary(&self, teller: &ProgressPrinter, tally: &Tally) -> ExitCode {
         let (sent, acked, received) = (tally.sent, tally.acknowledged(), tally.received());
         let (lost, duplicated, out_of_order) = (tally.lost(), tally.duplicated, tally.out_of_order);
-        let failover_ms = tally.fail_over().as_millis();
+        let failover_ms = tally.failover_duration().as_millis();
         let elapsed_s = teller.began.elapsed().as_secs_f64();
-        teller.tell(format_args!(
+        teller.print_line(format_args!(
             "\n{STRONG}sent {sent}, acknowledged {acked}, received {received}, lost {lost}, \
              duplicated {duplicated}, out of order {out_of_order}, fail-over {failover_ms} ms{STRONG:#}"
         ));
         if tally.unrecognised > 0 {
             let unrecognised = tally.unrecognised;
-            teller.tell(format_args!("{unrecognised} repeated sends got another receipt"));
+            teller.print_line(format_args!("{unrecognised} repeated sends got another receipt"));
         }
-        teller.tell(format_args!(
+        teller.print_line(format_args!(
             "\nNext:\n  {program} cluster            three nodes to play with, and the commands to try\n  \
              {program} demo --nodes 5     the same with five\n  \
              {program} init --help        a cluster of your own",
@@ -183,7 +200,7 @@ impl Demo {
             });
             say!("{summary}");
         }
-        if tally.is_flawless() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        if tally.are_guarantees_met() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 }
 

@@ -89,12 +89,12 @@ impl Tally {
     }
 
     /// The longest gap between two successive acknowledgements from the kill on.
-    pub(super) fn fail_over(&self) -> Duration {
+    pub(super) fn failover_duration(&self) -> Duration {
         self.gap.longest
     }
 
     /// Whether every send was acknowledged, and no message was lost, duplicated or reordered.
-    pub(super) fn is_flawless(&self) -> bool {
+    pub(super) fn are_guarantees_met(&self) -> bool {
         let faults = self.lost() + self.duplicated + self.out_of_order + self.unrecognised;
         faults == 0 && self.acknowledged() == self.sent
     }
@@ -120,10 +120,10 @@ mod tests {
         tally.on_acknowledged(id(2), at(2), Instant::now());
         tally.on_received(id(2), at(2), "a", 2);
         assert_eq!((tally.lost(), tally.received()), (1, 1));
-        assert!(!tally.is_flawless());
+        assert!(!tally.are_guarantees_met());
         tally.on_received(id(1), at(1), "a", 1);
         assert_eq!((tally.lost(), tally.out_of_order), (0, 1));
-        assert!(!tally.is_flawless());
+        assert!(!tally.are_guarantees_met());
     }
 
     #[test]
@@ -160,6 +160,6 @@ mod tests {
         tally.on_kill();
         tally.on_acknowledged(id(3), at(3), millis(700));
         tally.on_acknowledged(id(4), at(4), millis(750));
-        assert_eq!(tally.fail_over(), Duration::from_millis(200));
+        assert_eq!(tally.failover_duration(), Duration::from_millis(200));
     }
 }

@@ -119,7 +119,7 @@ impl Sender {
     /// Sends all messages; returns some for another session to repeat.
     async fn run(self) -> Result<Vec<NewMessage>, Failure> {
         let (underway, answers) = mpsc::channel(WINDOW);
-        let answered = self.take_answers(answers);
+        let answered = self.record_send_results(answers);
         let sent = self.send_all(underway);
         let (repeat_later, answered) = tokio::join!(sent, answered);
         answered?;
@@ -153,7 +153,10 @@ impl Sender {
         Ok(repeat_later)
     }
 
-    async fn take_answers(&self, mut answers: mpsc::Receiver<PendingSend>) -> Result<(), Failure> {
+    async fn record_send_results(
+        &self,
+        mut answers: mpsc::Receiver<PendingSend>,
+    ) -> Result<(), Failure> {
         while let Some(PendingSend { id, is_repetition, answer }) = answers.recv().await {
             let Sent { receipt, duplicate } = answer.await?;
             let mut tally = self.tally.borrow_mut();

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// Timeouts for the node to load changed secrets, and to answer one handshake.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether the directory's node has loaded the changed secrets, as far as is known.
 pub(super) enum Confirmation {
@@ -43,7 +43,7 @@ pub(super) fn confirm(
         loop {
             match has_reloaded(data, kept, dropped).await {
                 Ok(true) => return Ok(Confirmation::Taken),
-                Ok(false) | Err(_) if Instant::now() < until => sleep(PAUSE).await,
+                Ok(false) | Err(_) if Instant::now() < until => sleep(POLL_INTERVAL).await,
                 Ok(false) => return Err(not_reloaded_error(data)),
                 Err(why) => return Ok(Confirmation::Unknown(why.to_string())),
             }

@@ -11,8 +11,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 /// Comments that mark the inactive secret in the file.
-const NEW: &str = "is used after `--replace switch`";
-const OLD: &str = "counts until `--replace end`";
+const NEW_SECRET_COMMENT: &str = "is used after `--replace switch`";
+const OLD_SECRET_COMMENT: &str = "counts until `--replace end`";
 
 /// A step of the rotation.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -28,7 +28,7 @@ pub(super) enum Step {
 impl Step {
     pub(super) fn take(self, data: &Path, given: Vec<Secret>) -> Result<ExitCode, Failure> {
         let mut secrets = Secret::all_of(data)?;
-        let is_switched = secrets.len() > 1 && Secret::has_note(OLD, data);
+        let is_switched = secrets.len() > 1 && Secret::has_note(OLD_SECRET_COMMENT, data);
         let missing = match self {
             _ if secrets.is_empty() => Some("it has no secret yet, so run this without --replace"),
             Self::Switch | Self::End if secrets.len() == 1 => Some("`--replace begin` comes first"),
@@ -52,11 +52,11 @@ impl Step {
                     );
                 }
                 secrets.push(new);
-                Secret::keep_all(&secrets, NEW, data)?;
+                Secret::keep_all(&secrets, NEW_SECRET_COMMENT, data)?;
             }
             Self::Switch if !is_switched => {
                 secrets.swap(0, 1);
-                Secret::keep_all(&secrets, OLD, data)?;
+                Secret::keep_all(&secrets, OLD_SECRET_COMMENT, data)?;
             }
             Self::End => {
                 dropped = secrets.split_off(1);

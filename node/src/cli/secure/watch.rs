@@ -51,7 +51,7 @@ pub(in crate::cli) fn watch(
     let (data, nodes, security) = (data.to_owned(), nodes(identity), security.clone());
     let mut watcher = Watcher { data, nodes, files, security, secrets, own, seen, told_on: 0 };
     let look = move || loop {
-        watcher.look();
+        watcher.reload_if_changed();
         thread::sleep(POLL_INTERVAL);
     };
     // The thread ends with the process. If it cannot start, changes take effect at the next start.
@@ -60,7 +60,7 @@ pub(in crate::cli) fn watch(
 }
 
 impl Watcher {
-    fn look(&mut self) {
+    fn reload_if_changed(&mut self) {
         let now = (std::fs::read(self.data.join("secret")).ok(), contents(&self.files));
         let before = std::mem::replace(&mut self.seen, now);
         if before.0 != self.seen.0 {

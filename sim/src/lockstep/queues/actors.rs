@@ -44,7 +44,7 @@ impl World<'_, QueueTest> {
     /// Replaces an actor's scheduled wake-up.
     pub(super) fn wake_after(&mut self, span_us: u64, actor: u64) {
         self.own.wakes.insert(actor, self.now_us + span_us);
-        self.after(span_us, QueueTestEvent::Wake { actor });
+        self.schedule_after(span_us, QueueTestEvent::Wake { actor });
     }
 
     pub(super) fn on_wake(&mut self, actor: u64) {
@@ -106,7 +106,12 @@ impl World<'_, QueueTest> {
     }
 
     /// Checks a response against the model, if it answers a read.
-    fn judge_read(&mut self, client: u64, number: u64, response: &Response<Reply>) -> Checked {
+    fn check_read_response(
+        &mut self,
+        client: u64,
+        number: u64,
+        response: &Response<Reply>,
+    ) -> Checked {
         let (Response::Answer { at, reply, .. } | Response::Stale { at, reply, .. }) = response
         else {
             return Ok(());
@@ -140,7 +145,7 @@ impl World<'_, QueueTest> {
         machine.seen.wake_ups.answered(now_us, NodeId(node), token, &response)?;
         let life = machine.life;
         if let Some((client, number)) = machine.resolve(now_us, token)? {
-            self.judge_read(client, number, &response)?;
+            self.check_read_response(client, number, &response)?;
             let payload = Payload::Response(number, life, response);
             self.send(Address::Node(node), address_of(client), payload);
         }

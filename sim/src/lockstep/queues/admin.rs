@@ -67,22 +67,22 @@ impl Admin {
             tape,
             recorder: recorder.clone(),
         };
-        admin.look_ahead();
+        admin.schedule_from_tape();
         admin
     }
 
     /// Schedules the next request from the replay tape, if there is one.
-    fn look_ahead(&mut self) {
+    fn schedule_from_tape(&mut self) {
         if let Some(tape) = &self.tape {
             self.is_active = !tape.is_empty();
             self.next_deed_us = tape.front().map_or(0, |next| next.at_us);
         }
     }
 
-    fn next_deed(&mut self, now_us: u64, membership: &Membership) -> Option<Deed> {
+    fn take_next_request(&mut self, now_us: u64, membership: &Membership) -> Option<Deed> {
         if let Some(tape) = &mut self.tape {
             let next = tape.pop_front();
-            self.look_ahead();
+            self.schedule_from_tape();
             return next.map(|next| next.deed);
         }
         self.next_deed_us = now_us + self.operator.draw_pause_us();
@@ -90,7 +90,7 @@ impl Admin {
     }
 
     /// The random stream for decisions until the next request.
-    fn chance(&self) -> Stream {
+    fn decision_stream(&self) -> Stream {
         Stream::decision(self.seed, "operator", [self.next_request])
     }
 
@@ -123,12 +123,12 @@ impl Admin {
         wishes: &mut Vec<ClientOutput>,
     ) {
         let is_due = self.under_way.is_none() && self.is_active && self.next_deed_us <= now_us;
-        if is_due && let Some(deed) = self.next_deed(now_us, membership) {
+        if is_due && let Some(deed) = self.take_next_request(now_us, membership) {
             let line = TimedDeed { at_us: now_us, deed: deed.clone() };
             self.recorder.note(|tape| tape.deeds.push(line));
             self.begin(now_us, deed);
         }
-        let elsewhere = self.chance().between(1, self.machines);
+        let elsewhere = self.decision_stream().between(1, self.machines);
         let Some(under_way) = &mut self.under_way else { return };
         if let Some((_, asked_us)) = under_way.asked
             && asked_us + REQUEST_TIMEOUT_US <= now_us
@@ -209,7 +209,7 @@ impl Admin {
             Response::Rejected(Rejection::Full { .. } | Rejection::ShuttingDown) => {
                 self.try_again(now_us, None);
             }
-            Response::Rejected(Rejection::Change(error)) => self.refused(now_us, &error),
+            Response::Rejected(Rejection::Change(error)) => self.on_refusal(now_us, &error),
             Response::Rejected(Rejection::Transfer(_)) => self.under_way = None,
             response => {
                 let explanation = format!("the operator got {response:?}");
@@ -220,14 +220,14 @@ impl Admin {
     }
 
     fn try_again(&mut self, now_us: u64, leader: Option<u64>) {
-        self.target = leader.unwrap_or_else(|| self.chance().between(1, self.machines));
+        self.target = leader.unwrap_or_else(|| self.decision_stream().between(1, self.machines));
         if let Some(under_way) = &mut self.under_way {
             under_way.again_us = now_us + PAUSE_US;
         }
     }
 
     /// Mostly retries after a transient refusal; sometimes cancels the pending change; otherwise gives up.
-    fn refused(&mut self, now_us: u64, error: &ChangeError) {
+    fn on_refusal(&mut self, now_us: u64, error: &ChangeError) {
         let may_pass = matches!(
             error,
             ChangeError::Pending { .. }
@@ -236,7 +236,7 @@ impl Admin {
         );
         if !may_pass {
             self.under_way = None;
-        } else if !self.chance().one_in(4) {
+        } else if !self.decision_stream().one_in(4) {
             self.try_again(now_us, Some(self.target));
         } else if matches!(error, ChangeError::Pending { .. }) {
             self.begin(now_us, Deed::Change(ChangeRequest::Cancel));

@@ -5,7 +5,7 @@
 //! what to send. Writes the history. Deliberately not the real client library, whose retries would hide bugs in nodes.
 //! Next: `workload` for its operations, `actors` for its driver.
 
-use super::session::{Finished, Session};
+use super::session::{BlockOutcome, Session};
 use crate::envelope;
 use crate::history::{Action, Answer, History, OpenedSession, OperationId, Outcome, StaleRead};
 use crate::lockstep::clock::EPOCH_US;
@@ -35,7 +35,7 @@ pub(super) enum ClientOutput {
 
 /// The kind of a request, with the data needed to handle its response.
 #[derive(Clone, Debug)]
-enum Purpose {
+enum RequestKind {
     Open,
     Close,
     Block { session: SessionId, first: Sequence, bytes: Bytes },
@@ -47,14 +47,14 @@ enum Purpose {
 struct Request {
     to: u64,
     sent_us: u64,
-    purpose: Purpose,
+    purpose: RequestKind,
     /// Whether the request has timed out or was superseded by a retry. An answer may still arrive, and must still be
     /// correct.
     is_late: bool,
 }
 
 /// The maximum number of timed-out or superseded requests that a client remembers.
-const LATE_MAX: usize = 64;
+const LATE_REQUESTS_MAX: usize = 64;
 
 /// Limit on blocks in flight.
 const BLOCKS_MAX: usize = 64;
@@ -63,7 +63,7 @@ const REQUEST_TIMEOUT_US_MAX: u64 = 3_000_000;
 /// After this many consecutive redirects the pause doubles each time, up to about 25 ms.
 const REDIRECTS_BEFORE_BACKOFF: u32 = 8;
 /// The request timeout doubles at most this many times.
-const DOUBLINGS_MAX: u32 = 5;
+const TIMEOUT_DOUBLINGS_MAX: u32 = 5;
 
 #[derive(Debug)]
 pub(super) struct Client {
@@ -162,26 +162,30 @@ impl Client {
     /// The history's id for a request, if that is a read which the client still tracks.
     pub(super) fn read(&self, request: u64) -> Option<OperationId> {
         match self.requests.get(&request)?.purpose {
-            Purpose::Query { operation } => Some(operation),
-            Purpose::Open | Purpose::Close | Purpose::Block { .. } | Purpose::Watch { .. } => None,
+            RequestKind::Query { operation } => Some(operation),
+            RequestKind::Open
+            | RequestKind::Close
+            | RequestKind::Block { .. }
+            | RequestKind::Watch { .. } => None,
         }
     }
 
     /// When [`wake`](Self::wake) should come next.
     pub(super) fn next_wake_us(&self) -> Option<u64> {
-        let timeout = self.awaited().next().map(|request| request.sent_us + self.timeout_us());
+        let timeout =
+            self.pending_requests().next().map(|request| request.sent_us + self.timeout_us());
         let operation = self.next_operation_us.filter(|_| self.is_generating);
         [timeout, operation, self.retry_at_us].into_iter().flatten().min()
     }
 
     /// The requests in flight that have neither timed out nor been superseded, oldest first.
-    fn awaited(&self) -> impl Iterator<Item = &Request> {
+    fn pending_requests(&self) -> impl Iterator<Item = &Request> {
         self.requests.values().filter(|request| !request.is_late)
     }
 
     fn timeout_us(&self) -> u64 {
         let longest_us = self.request_timeout_us.max(REQUEST_TIMEOUT_US_MAX);
-        longest_us.min(self.request_timeout_us << self.failures.min(DOUBLINGS_MAX))
+        longest_us.min(self.request_timeout_us << self.failures.min(TIMEOUT_DOUBLINGS_MAX))
     }
 
     /// Handles the timeouts, operations and retries that are due.
@@ -199,7 +203,7 @@ impl Client {
             }
             // Resent blocks supersede the ones in flight, whose answers are still accepted.
             for request in self.requests.values_mut() {
-                request.is_late |= matches!(request.purpose, Purpose::Block { .. });
+                request.is_late |= matches!(request.purpose, RequestKind::Block { .. });
             }
         }
         self.send_pending(around);
@@ -246,12 +250,12 @@ impl Client {
                     };
                     session.invoke(self.id, around.now_us, command, around.history);
                 }
-                Intent::Query(query) => self.ask(query, place, around),
+                Intent::Query(query) => self.send_query(query, place, around),
                 Intent::Watch { queue, timeout_ms, then } => {
                     let query = Query::Available { queue };
                     let query = Bytes::from(query.encode());
                     let call = Call::Watch { query, timeout_us: timeout_ms * 1_000 };
-                    self.request(call, Purpose::Watch { then }, around);
+                    self.request(call, RequestKind::Watch { then }, around);
                 }
             }
         }
@@ -261,7 +265,8 @@ impl Client {
         if self.retry_at_us.is_some() {
             return;
         }
-        let blocks = self.awaited().filter(|it| matches!(it.purpose, Purpose::Block { .. }));
+        let blocks =
+            self.pending_requests().filter(|it| matches!(it.purpose, RequestKind::Block { .. }));
         let mut room = self.blocks_max.saturating_sub(blocks.count());
         while let Some(session) = &mut self.session
             && room > 0
@@ -271,12 +276,12 @@ impl Client {
             let Some((first, bytes)) = session.next_block(commands_max, around.history) else {
                 break;
             };
-            let purpose = Purpose::Block { session: session.id(), first, bytes: bytes.clone() };
+            let purpose = RequestKind::Block { session: session.id(), first, bytes: bytes.clone() };
             self.request(Call::Propose(bytes), purpose, around);
         }
     }
 
-    fn ask(&mut self, query: Query, place: Place, around: &mut ClientContext<'_>) {
+    fn send_query(&mut self, query: Query, place: Place, around: &mut ClientContext<'_>) {
         let bytes = Bytes::from(envelope::encode_query(&query));
         let (call, action) = match place {
             Place::Stale(_) => (Call::QueryStale(bytes), Action::StaleQuery(query)),
@@ -286,15 +291,16 @@ impl Client {
         let operation = around.history.invoke(self.id, around.now_us, None, action);
         let target = self.target;
         self.target = place.node().unwrap_or(target);
-        self.request(call, Purpose::Query { operation }, around);
+        self.request(call, RequestKind::Query { operation }, around);
         self.target = target;
     }
 
     fn open_session(&mut self, around: &mut ClientContext<'_>) {
-        let is_asked = self.awaited().any(|request| matches!(request.purpose, Purpose::Open));
+        let is_asked =
+            self.pending_requests().any(|request| matches!(request.purpose, RequestKind::Open));
         if !is_asked && self.retry_at_us.is_none() {
             let block = Bytes::from(BlockBuilder::open_session());
-            self.request(Call::Propose(block), Purpose::Open, around);
+            self.request(Call::Propose(block), RequestKind::Open, around);
         }
     }
 
@@ -304,7 +310,7 @@ impl Client {
         let Some(session) = self.session.take() else { return };
         if session.unanswered() == 0 || self.stream.one_in(2) {
             let block = Bytes::from(BlockBuilder::close_session(session.id()));
-            self.request(Call::Propose(block), Purpose::Close, around);
+            self.request(Call::Propose(block), RequestKind::Close, around);
         }
     }
 
@@ -318,7 +324,7 @@ impl Client {
         self.retry_with(None, around.now_us);
     }
 
-    fn request(&mut self, call: Call, purpose: Purpose, around: &mut ClientContext<'_>) {
+    fn request(&mut self, call: Call, purpose: RequestKind, around: &mut ClientContext<'_>) {
         let (request, to) = (self.next_request, self.target);
         self.next_request += 1;
         let sent_us = around.now_us;
@@ -337,7 +343,8 @@ impl Client {
             }
         }
         let late = self.requests.iter().filter(|(_, request)| request.is_late);
-        let oldest: Vec<u64> = late.rev().skip(LATE_MAX).map(|(number, _)| *number).collect();
+        let oldest: Vec<u64> =
+            late.rev().skip(LATE_REQUESTS_MAX).map(|(number, _)| *number).collect();
         for number in oldest {
             self.requests.remove(&number);
         }
@@ -386,14 +393,14 @@ impl Client {
                 | Response::BodyMissing { is_lost: false, .. }
         );
         // Reads are not retried: a refused read gives the oracles nothing to check.
-        let is_read = matches!(request.purpose, Purpose::Query { .. });
+        let is_read = matches!(request.purpose, RequestKind::Query { .. });
         if is_refusal && (request.is_late || is_read) {
             return Ok(());
         }
         match (response, request.purpose) {
             (
                 Response::Applied { index, results, bodies },
-                Purpose::Block { session, first, bytes },
+                RequestKind::Block { session, first, bytes },
             ) => {
                 self.failures = 0;
                 self.blocks_max = (self.blocks_max + 1).min(BLOCKS_MAX);
@@ -402,15 +409,17 @@ impl Client {
                 around.history.answers.push(answer);
                 self.on_results(session, first, index, results, bodies, around)?;
             }
-            (Response::SessionOpened(session), Purpose::Open) => self.on_opened(session, around),
-            (Response::SessionClosed, Purpose::Close) => {}
-            (Response::Answer { at, reply, bodies }, Purpose::Query { operation }) => {
+            (Response::SessionOpened(session), RequestKind::Open) => {
+                self.on_opened(session, around)
+            }
+            (Response::SessionClosed, RequestKind::Close) => {}
+            (Response::Answer { at, reply, bodies }, RequestKind::Query { operation }) => {
                 let messages = decode(around.now_us, &reply, &mut bodies.into_iter())?;
                 self.on_read(&reply, Place::Here(request.to));
                 let outcome = Outcome::Replied { index: at, reply, messages };
                 around.history.conclude(operation, around.now_us, outcome);
             }
-            (Response::Stale { at, log_time, reply, bodies }, Purpose::Query { operation }) => {
+            (Response::Stale { at, log_time, reply, bodies }, RequestKind::Query { operation }) => {
                 let messages = decode(around.now_us, &reply, &mut bodies.into_iter())?;
                 self.on_read(&reply, Place::Stale(request.to));
                 let outcome = Outcome::Replied { index: at, reply, messages };
@@ -418,12 +427,12 @@ impl Client {
                 let by = (NodeId(request.to), life);
                 around.history.stale_reads.push(StaleRead { operation, by, log_time });
             }
-            (Response::Ready, Purpose::Watch { then }) => {
+            (Response::Ready, RequestKind::Watch { then }) => {
                 if self.is_generating {
                     self.script.push_back((Intent::Command(then), Place::Leader));
                 }
             }
-            (Response::TimedOut, Purpose::Watch { .. }) => {}
+            (Response::TimedOut, RequestKind::Watch { .. }) => {}
             (Response::Rejected(Rejection::NotLeader { leader }), _)
             | (Response::Unknown { leader }, _) => {
                 self.retry_with(leader.map(|leader| leader.0), around.now_us);
@@ -492,7 +501,7 @@ impl Client {
         }
         let Some(session) = self.session.as_mut().filter(|it| it.id() == id) else { return Ok(()) };
         match session.finish(at_us, first, index, decoded, around.history)? {
-            Finished::Replies(replies) => {
+            BlockOutcome::Replies(replies) => {
                 for operation in replies {
                     let (_, reply) = around.history.operations[operation]
                         .reply()
@@ -500,8 +509,8 @@ impl Client {
                     self.generator.learn(around.history.command(operation), reply);
                 }
             }
-            Finished::Gap => self.retry_with(Some(self.target), at_us),
-            Finished::Expired(lost) => {
+            BlockOutcome::Gap => self.retry_with(Some(self.target), at_us),
+            BlockOutcome::Expired(lost) => {
                 self.session = None;
                 self.send_in_next_session(&lost, around.history);
             }

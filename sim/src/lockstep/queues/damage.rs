@@ -35,7 +35,7 @@ impl DamageSurvey {
 
 impl World<'_, QueueTest> {
     /// Damages stored bytes. Losing a whole file also stops the process.
-    pub(super) fn rot(&mut self, node: u64, how: Decay) {
+    pub(super) fn corrupt_disk(&mut self, node: u64, how: Decay) {
         self.node(node).drive.aim.begin(Harm::Decay(how));
         if !self.allow_partial_damage(node, how) {
             return;
@@ -57,20 +57,20 @@ impl World<'_, QueueTest> {
 
     /// Erases the machine's whole disk, if the damage budget allows it.
     pub(super) fn vanish(&mut self, node: u64) {
-        if self.strike(node) {
+        if self.try_allow_data_loss(node) {
             self.node(node).stop(DownReason::Crashed, false);
             self.node(node).drive.vanish();
         }
     }
 
     /// Decides whether to misdirect the write job that is about to be performed.
-    pub(super) fn aim(&mut self, node: u64) {
+    pub(super) fn decide_misdirected_write(&mut self, node: u64) {
         let machine = self.node(node);
         if machine.drive.faults.misdirects == 0 || !machine.drive.is_about_to_write() {
             return;
         }
         machine.drive.faults.misdirects -= 1;
-        if self.strike(node) {
+        if self.try_allow_data_loss(node) {
             let machine = self.node(node);
             machine.drive.faults.misdirects = 0;
             machine.drive.faults.misdirects_next_job = true;
@@ -79,7 +79,7 @@ impl World<'_, QueueTest> {
 
     /// Whether the damage budget allows this machine to lose all its data now; if so, the oracle also forgets its
     /// votes.
-    pub(super) fn strike(&mut self, node: u64) -> bool {
+    pub(super) fn try_allow_data_loss(&mut self, node: u64) -> bool {
         let survey = self.survey(node);
         self.allow_total_loss(node, &survey)
     }
@@ -97,12 +97,12 @@ impl World<'_, QueueTest> {
     fn allow_partial_damage(&mut self, node: u64, how: Decay) -> bool {
         // Losing a whole file also ends the process and its pending writes.
         if how == Decay::File {
-            return self.strike(node);
+            return self.try_allow_data_loss(node);
         }
         let survey = self.survey(node);
         let verdict = survey.may_damage(true);
-        // `will_remember` is called last, because it takes several copies of the disk.
-        if verdict.is_ok() && !self.will_remember(node, how) {
+        // `promises_survive_damage` is called last, because it takes several copies of the disk.
+        if verdict.is_ok() && !self.promises_survive_damage(node, how) {
             return self.allow_total_loss(node, &survey);
         }
         self.record_damage_verdict(node, &verdict)
@@ -110,9 +110,13 @@ impl World<'_, QueueTest> {
 
     /// Whether a machine that is about to lose some bytes will still know its term, its vote and how much of the log it
     /// has acknowledged.
-    fn will_remember(&self, node: u64, how: Decay) -> bool {
+    fn promises_survive_damage(&self, node: u64, how: Decay) -> bool {
         let machine = &self.nodes[slot(node)];
-        Promises::outlive(&machine.drive.disk, &machine.drive.decayed(how), &self.config(machine))
+        Promises::outlive(
+            &machine.drive.disk,
+            &machine.drive.damaged_copy(how),
+            &self.config(machine),
+        )
     }
 
     fn record_damage_verdict(
@@ -172,7 +176,7 @@ impl World<'_, QueueTest> {
     }
 
     /// Stops a process whose disk is damaged, so that recovery finds the damage.
-    pub(super) fn find_damage(&mut self, node: u64) {
+    pub(super) fn stop_if_damaged(&mut self, node: u64) {
         if self.is_damaged(&self.nodes[slot(node)]) {
             self.node(node).stop(DownReason::Crashed, false);
         }
@@ -192,7 +196,7 @@ impl World<'_, QueueTest> {
             }
             found.push(format!("node {node} is not whole"));
             if !std::mem::replace(&mut self.node(node).drive.is_rechecked, true) {
-                self.find_damage(node);
+                self.stop_if_damaged(node);
                 QueueTest::start_node(self, node)?;
             }
         }

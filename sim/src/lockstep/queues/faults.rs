@@ -10,9 +10,9 @@ use crate::scenario::{Fault, LeaderFault, Moment, follow_time_server};
 use engine::engine::RoleName;
 
 impl World<'_, QueueTest> {
-    pub(super) fn on_own_fault(&mut self, fault: Fault) -> Checked {
+    pub(super) fn on_engine_fault(&mut self, fault: Fault) -> Checked {
         match fault {
-            Fault::StrikeLeader { blow, for_ms } => self.strike_leader(blow, for_ms)?,
+            Fault::StrikeLeader { blow, for_ms } => self.inject_leader_fault(blow, for_ms)?,
             Fault::Ambush { moments, blink } => self.own.ambush = (moments.into(), blink),
             Fault::TimeServer { nodes, by_ms, slew_ppm } => {
                 for (after_ms, step) in follow_time_server(&nodes, by_ms, slew_ppm) {
@@ -37,9 +37,9 @@ impl World<'_, QueueTest> {
             // Every node gets the operator's request; all but the leader refuse it.
             Fault::DecideOnTime { decision } => (1..=self.scenario.machines())
                 .for_each(|node| self.arrive(node, Arrival::Decision(decision.into()))),
-            Fault::DiskRot { node, how } => self.rot(node, how),
+            Fault::DiskRot { node, how } => self.corrupt_disk(node, how),
             Fault::DiskMisdirect { node } => self.misdirect(node),
-            Fault::DiskLies { node, lies } => self.node(node).drive.set_lying(lies),
+            Fault::DiskLies { node, lies } => self.node(node).drive.set_syncs_ignored(lies),
             Fault::DiskVanish { node } => self.vanish(node),
             other => unreachable!("already applied to a link or a machine: {other:?}"),
         }
@@ -54,7 +54,7 @@ impl World<'_, QueueTest> {
             moments.pop_front();
             self.own.ambushed = Some(leader);
             let blink = *blink;
-            self.after(0, QueueTestEvent::Ambush { leader, blink });
+            self.schedule_after(0, QueueTestEvent::Ambush { leader, blink });
         }
     }
 
@@ -79,7 +79,7 @@ impl World<'_, QueueTest> {
         Ok(())
     }
 
-    fn strike_leader(&mut self, blow: LeaderFault, for_ms: u64) -> Checked {
+    fn inject_leader_fault(&mut self, blow: LeaderFault, for_ms: u64) -> Checked {
         let leads = |machine: &&Node| machine.is_running() && machine.role.0 == RoleName::Leader;
         let leaders = self.nodes.iter().filter(leads);
         let Some(leader) = leaders.max_by_key(|machine| machine.role.1) else { return Ok(()) };

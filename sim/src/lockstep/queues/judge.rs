@@ -86,11 +86,16 @@ impl Judge {
         let mut answers = answers.iter();
         let judged = followed
             .and_then(|()| answers.try_for_each(|it| self.replay.check_answer(history, log, it)));
-        judged.map_err(|violation| self.most_specific(now_us, history, violation))
+        judged.map_err(|violation| self.most_specific_violation(now_us, history, violation))
     }
 
     /// Prefers the violation of a specific rule, which explains more than a mismatch with the model.
-    fn most_specific(&self, now_us: u64, history: &History, violation: Violation) -> Violation {
+    fn most_specific_violation(
+        &self,
+        now_us: u64,
+        history: &History,
+        violation: Violation,
+    ) -> Violation {
         let narrower = oracle::check_told(history, self.dedup_window_millis).err();
         Violation { at_us: now_us, ..narrower.unwrap_or(violation) }
     }
@@ -121,7 +126,8 @@ impl Judge {
         }
         if at == self.replay.last_index() {
             let judged = self.replay.state().check_read(history, read, reply, now_us);
-            return judged.map_err(|violation| self.most_specific(now_us, history, violation));
+            return judged
+                .map_err(|violation| self.most_specific_violation(now_us, history, violation));
         }
         let late = LateRead { read, reply: reply.clone(), at_us: now_us };
         self.late_reads.insert((at, self.late_reads_total), late);

@@ -63,7 +63,7 @@ impl World<'_, QueueTest> {
         if new.replica.machine().message_count() > 0 {
             self.own.coverage.add_slow_event(SlowEvent::LateRestore);
         }
-        let Some(queue) = dropped_for_age(&mut new, session) else { return Ok(()) };
+        let Some(queue) = find_queue_dropping_by_age(&mut new, session) else { return Ok(()) };
         let explanation =
             format!("{queue:?} drops messages for the time between backup and restore");
         self.fail(Rule::NothingLost, explanation)
@@ -144,7 +144,7 @@ fn open_session(host: &mut QueueHost) -> Option<Session> {
 }
 
 /// Sets every queue's maximum message age to a day, and returns a queue that then drops a message, if any.
-fn dropped_for_age(host: &mut QueueHost, mut session: Session) -> Option<String> {
+fn find_queue_dropping_by_age(host: &mut QueueHost, mut session: Session) -> Option<String> {
     let before = queues(host);
     let retention = Retention { max_age_millis: Some(DAY_SECONDS * 1_000), ..Retention::default() };
     for queue in &before {

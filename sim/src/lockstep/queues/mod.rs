@@ -178,7 +178,7 @@ impl Subject for QueueTest {
         if !was_running && let Some(replica) = &mut machine.replica {
             replica.set_time_servers(world.own.time_servers.intervals());
             world.schedule_turn(node);
-            world.shake_hands(node);
+            world.report_round_trips(node);
         }
         Ok(())
     }
@@ -195,8 +195,8 @@ impl Subject for QueueTest {
                     world.on_packet(from, to, *payload)?;
                 }
             }
-            QueueTestEvent::Part(crossing) => world.on_part(crossing),
-            QueueTestEvent::PartHeard(crossing) => world.on_part_heard(crossing),
+            QueueTestEvent::Part(crossing) => world.on_frame_progress(crossing),
+            QueueTestEvent::PartHeard(crossing) => world.on_frame_progress_acked(crossing),
             QueueTestEvent::Time { from, to, message } => {
                 world.hash(kind::TIME, from << 8 | to, [0, 0]);
                 if world.handshake(NodeId(from), to) {
@@ -232,7 +232,7 @@ impl Subject for QueueTest {
     }
 
     fn on_fault(world: &mut World<Self>, fault: Fault) -> Checked {
-        world.on_own_fault(fault)
+        world.on_engine_fault(fault)
     }
 
     fn on_repair(world: &mut World<Self>) {
@@ -302,18 +302,18 @@ impl Subject for QueueTest {
     }
 
     fn before_job(world: &mut World<Self>, node: u64) {
-        world.aim(node);
+        world.decide_misdirected_write(node);
     }
 
     /// Whether a power failure takes place. If the disk's syncs do nothing, it would lose acknowledged data, so it
     /// happens only if other nodes have that data.
     fn loses_power(world: &mut World<Self>, node: u64) -> bool {
         world.node(node).drive.power.begin();
-        !world.node(node).drive.is_lying || world.strike(node)
+        !world.node(node).drive.is_lying || world.try_allow_data_loss(node)
     }
 
     fn before_restart(world: &mut World<Self>, node: u64) {
-        world.find_damage(node);
+        world.stop_if_damaged(node);
     }
 
     fn after_event(world: &mut World<Self>) {

@@ -21,7 +21,7 @@ use engine::timekeeping::{PACKET_BYTES, TimeEffect};
 use engine::wire::{peer, take_frame};
 
 /// The initial capacity of an encoding buffer: enough for most peer messages, excluding their log records.
-const HEAD_BYTES: usize = 128;
+const ENCODE_BUFFER_BYTES: usize = 128;
 
 /// How many recent peer messages are kept, so that the network can repeat them.
 const RECENT_MESSAGES_MAX: usize = 32;
@@ -89,32 +89,34 @@ impl World<'_, QueueTest> {
         for effect in replica.take_time_effects() {
             match effect {
                 TimeEffect::Send { to: NodeId(to), message } if to <= self.scenario.machines() => {
-                    let arrival = self.links.time_arrival(self.now_us, node, to);
+                    let arrival = self.links.time_message_latency_us(self.now_us, node, to);
                     let ends = (Address::Node(node), Address::Node(to));
                     let arrivals = self.add_link_delay(ends, None, [arrival, None]);
                     self.deliver(arrivals, QueueTestEvent::Time { from: node, to, message });
                 }
-                TimeEffect::AskServer { server, packet } => self.ask_server(node, server, &packet),
+                TimeEffect::AskServer { server, packet } => {
+                    self.poll_time_server(node, server, &packet)
+                }
                 _ => {}
             }
         }
     }
 
-    fn ask_server(&mut self, node: u64, server: usize, question: &[u8; PACKET_BYTES]) {
+    fn poll_time_server(&mut self, node: u64, server: usize, question: &[u8; PACKET_BYTES]) {
         let Some([there_us, back_us]) = self.links.server_latencies_us(node, server) else {
             return;
         };
         let answer = self.own.time_servers.answer(server, question, self.now_us + there_us);
         if let Some(packet) = answer.map(Box::new) {
             let life = self.node(node).life;
-            self.after(back_us, QueueTestEvent::ServerTime { node, life, server, packet });
+            self.schedule_after(back_us, QueueTestEvent::ServerTime { node, life, server, packet });
         }
     }
 
     pub(super) fn send_message(&mut self, from: u64, to: u64, message: Message) -> Checked {
         self.check_message(from, to, &message)?;
         let payload = if self.scenario.network.encode {
-            let mut bytes = BytesMut::with_capacity(HEAD_BYTES);
+            let mut bytes = BytesMut::with_capacity(ENCODE_BUFFER_BYTES);
             peer::write_message(&mut bytes, GROUP, &message);
             Payload::PeerBytes(Kind::of(&message.body), bytes.freeze())
         } else {
@@ -176,7 +178,7 @@ impl World<'_, QueueTest> {
 
     fn on_message(&mut self, from: NodeId, node: u64, message: Message) -> Checked {
         self.hash(kind::PEER, from.0 << 8 | node, fingerprint(&message));
-        self.observe(from, node, &message);
+        self.record_state_coverage(from, node, &message);
         if self.handshake(from, node) {
             let receiver = (NodeId(node), self.node(node).life);
             self.own.timeliness.received(self.now_us, from, receiver, &message)?;
@@ -188,7 +190,8 @@ impl World<'_, QueueTest> {
     /// Simulates the connection handshake, which tells the receiver the sender's feature level. Returns false, as if
     /// there were no connection, if either build is older than an agreed level that either node knows.
     pub(super) fn handshake(&mut self, from: NodeId, node: u64) -> bool {
-        let agreed = |machine: &Node| machine.latest().map_or(LEVEL_MIN, |it| it.agreement().level);
+        let agreed =
+            |machine: &Node| machine.latest_replica().map_or(LEVEL_MIN, |it| it.agreement().level);
         let (caller, callee) = (self.node(from.0).life, self.node(node).life);
         let spoken = self.scenario.level(from, caller);
         let common = spoken.min(self.scenario.level(NodeId(node), callee));
@@ -202,9 +205,11 @@ impl World<'_, QueueTest> {
     }
 
     /// Records, for coverage, the protocol state in which a message reaches a node.
-    fn observe(&mut self, from: NodeId, node: u64, message: &Message) {
+    fn record_state_coverage(&mut self, from: NodeId, node: u64, message: &Message) {
         let (hears, speaks) = (&self.nodes[slot(node)], &self.nodes[slot(from.0)]);
-        let (Some(receiver), Some(sender)) = (&hears.replica, speaks.latest()) else { return };
+        let (Some(receiver), Some(sender)) = (&hears.replica, speaks.latest_replica()) else {
+            return;
+        };
         let state = State::of(receiver.raft(), sender.raft(), message);
         // A disk that loses acknowledged data can cause otherwise impossible states.
         let may_have_forgotten = hears.drive.is_broken() || speaks.drive.is_broken();

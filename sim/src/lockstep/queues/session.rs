@@ -34,7 +34,7 @@ pub(super) struct Session {
 
 /// The outcome of a block, according to its results.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum Finished {
+pub(super) enum BlockOutcome {
     /// The commands that this block answered for the first time.
     Replies(Vec<OperationId>),
     /// An earlier command is missing: send again.
@@ -110,7 +110,7 @@ impl Session {
         index: LogIndex,
         results: Vec<DecodedResult>,
         history: &mut History,
-    ) -> Result<Finished, Violation> {
+    ) -> Result<BlockOutcome, Violation> {
         let (mut replies, mut has_gap, mut is_expired) = (Vec::new(), false, false);
         for (sequence, result) in (first.0..).zip(results) {
             let place = sequence.checked_sub(self.first.0).and_then(|at| usize::try_from(at).ok());
@@ -150,9 +150,13 @@ impl Session {
         }
         if is_expired {
             let lost = self.pending.drain(..).filter(|pending| !pending.is_answered);
-            return Ok(Finished::Expired(lost.map(|pending| pending.operation).collect()));
+            return Ok(BlockOutcome::Expired(lost.map(|pending| pending.operation).collect()));
         }
         // A sequence gap needs no further retry if its commands were answered or resent in the meantime.
-        Ok(if has_gap && replies.is_empty() { Finished::Gap } else { Finished::Replies(replies) })
+        Ok(if has_gap && replies.is_empty() {
+            BlockOutcome::Gap
+        } else {
+            BlockOutcome::Replies(replies)
+        })
     }
 }

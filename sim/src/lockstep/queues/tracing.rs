@@ -63,7 +63,10 @@ impl World<'_, QueueTest> {
             let (topic, what) = self.describe(payload);
             let arrives_us = arrivals.iter().flatten().map(|span_us| self.now_us + span_us);
             let arrives_us = arrives_us.collect();
-            self.trace_with_role(from.into(), What::Sends { to: to.into(), topic, what, arrives_us });
+            self.trace_with_role(
+                from.into(),
+                What::Sends { to: to.into(), topic, what, arrives_us },
+            );
         }
     }
 
@@ -82,7 +85,9 @@ impl World<'_, QueueTest> {
                 Ok(message) => format::message(&message),
                 Err(violation) => (Topic::Log, violation.explanation),
             },
-            Payload::Call(number, call) => (Topic::Client, format!("{number}: {}", asked(call))),
+            Payload::Call(number, call) => {
+                (Topic::Client, format!("{number}: {}", format_call(call)))
+            }
             Payload::Disconnect => (Topic::Client, "goodbye".to_owned()),
             Payload::Response(number, _, response) => {
                 (Topic::Client, format!("{number}: {}", format::response(response)))
@@ -104,7 +109,7 @@ impl World<'_, QueueTest> {
     fn trace_nodes(&mut self, told: &mut LastTraced) {
         told.nodes.resize(self.nodes.len(), NodeState::default());
         for (node, before) in (1..).zip(&mut told.nodes) {
-            let (now_us, deaf_to) = (self.now_us, self.deaf_to(node));
+            let (now_us, deaf_to) = (self.now_us, self.cut_senders_mask(node));
             let after = state(self.node(node), NodeState { deaf_to, ..*before }, now_us);
             if !after.differs_from(before) {
                 continue;
@@ -117,7 +122,7 @@ impl World<'_, QueueTest> {
         }
     }
 
-    fn deaf_to(&self, node: u64) -> u64 {
+    fn cut_senders_mask(&self, node: u64) -> u64 {
         let others = (1..=self.scenario.machines()).filter(|other| *other != node);
         let cut =
             others.filter(|other| !self.links.is_up(Address::Node(*other), Address::Node(node)));
@@ -139,28 +144,31 @@ impl World<'_, QueueTest> {
                 return true;
             }
             let (client, what) = (one.client, format::outcome(&one.outcome));
-            self.trace_with_role(Party::Client(client), What::IsTold { operation: *operation, what });
+            self.trace_with_role(
+                Party::Client(client),
+                What::IsTold { operation: *operation, what },
+            );
             false
         });
     }
 }
 
-fn asked(call: &Call) -> String {
+fn format_call(call: &Call) -> String {
     match call {
         Call::Propose(block) => format::block(block),
-        Call::Query(query) => read(query),
-        Call::QueryHere(query) => format!("{}, here", read(query)),
-        Call::QueryStale(query) => format!("{}, however old", read(query)),
+        Call::Query(query) => format_query(query),
+        Call::QueryHere(query) => format!("{}, here", format_query(query)),
+        Call::QueryStale(query) => format!("{}, however old", format_query(query)),
         Call::Deed(deed) => format!("{deed:?}"),
         Call::OfUser(id, block) => format!("{}, as user {id}", format::block(block)),
         Call::Access(change) => format!("{change:?}"),
         Call::Watch { query, timeout_us } => {
-            format!("{}, wait {} ms", read(query), timeout_us / 1_000)
+            format!("{}, wait {} ms", format_query(query), timeout_us / 1_000)
         }
     }
 }
 
-fn read(query: &[u8]) -> String {
+fn format_query(query: &[u8]) -> String {
     let query = envelope::decode_query(query);
     query.map_or_else(|_| "a bad query".to_owned(), |query| format::query(&query))
 }

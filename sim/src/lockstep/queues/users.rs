@@ -78,7 +78,8 @@ impl Users {
         Self {
             seed: scenario.seed,
             machines: scenario.machines(),
-            is_active: Stream::new(scenario.seed, "users").one_in(3) && !scenario.is_gentle(),
+            is_active: Stream::new(scenario.seed, "users").one_in(3)
+                && !scenario.has_only_restart_faults(),
             number: 1,
             standing: RightState::Coming,
             next_request: 1,
@@ -112,7 +113,7 @@ impl Users {
         self.is_active.then_some(both)
     }
 
-    fn chance(&self) -> Stream {
+    fn decision_stream(&self) -> Stream {
         Stream::decision(self.seed, "after a user's request", [self.next_request])
     }
 
@@ -145,7 +146,8 @@ impl Users {
             return;
         }
         if self.change.is_some_and(|asked| asked.sent_us + REQUEST_TIMEOUT_US <= now_us) {
-            (self.change, self.targets[0]) = (None, self.chance().between(1, self.machines));
+            (self.change, self.targets[0]) =
+                (None, self.decision_stream().between(1, self.machines));
         }
         if self.change.is_none() && self.change_us <= now_us {
             if let RightState::May(id) = self.standing {
@@ -169,7 +171,7 @@ impl Users {
             return;
         };
         if self.call.is_some_and(|asked| asked.sent_us + REQUEST_TIMEOUT_US <= now_us) {
-            (self.call, self.targets[1]) = (None, self.chance().between(1, self.machines));
+            (self.call, self.targets[1]) = (None, self.decision_stream().between(1, self.machines));
         }
         if self.call.is_some() || self.call_us > now_us {
             return;
@@ -221,14 +223,14 @@ impl Users {
         access: Option<&Access>,
         history: &mut History,
     ) -> Result<(), Violation> {
-        let pause_us = self.chance().skewed(1, PAUSE_US_MAX);
+        let pause_us = self.decision_stream().skewed(1, PAUSE_US_MAX);
         if self.change.is_some_and(|asked| asked.request == request) {
             self.change = None;
             self.change_us = now_us + pause_us;
             if let Response::Changed { .. } = response {
-                self.changed(now_us, access);
+                self.on_change_confirmed(now_us, access);
             } else {
-                self.targets[0] = self.other_node(from, response);
+                self.targets[0] = self.next_target_node(from, response);
             }
             return Ok(());
         }
@@ -250,21 +252,21 @@ impl Users {
                     self.session = None;
                     return Ok(());
                 }
-                self.check_done(now_us)
+                self.check_command_was_allowed(now_us)
             }
             Response::Rejected(Rejection::Malformed { reason }) => {
                 // An earlier copy of the command may still take effect, so continue in a new session.
                 (self.session, self.block) = (None, Bytes::new());
-                self.check_refused(now_us, asked, reason)
+                self.check_refusal_was_justified(now_us, asked, reason)
             }
             other => {
-                self.targets[1] = self.other_node(from, other);
+                self.targets[1] = self.next_target_node(from, other);
                 Ok(())
             }
         }
     }
 
-    fn changed(&mut self, now_us: u64, access: Option<&Access>) {
+    fn on_change_confirmed(&mut self, now_us: u64, access: Option<&Access>) {
         self.standing = match self.standing {
             RightState::Coming => match access.and_then(|access| access.named(&self.name())) {
                 Some(user) => RightState::May(user.id),
@@ -277,7 +279,7 @@ impl Users {
         };
     }
 
-    fn check_done(&self, now_us: u64) -> Result<(), Violation> {
+    fn check_command_was_allowed(&self, now_us: u64) -> Result<(), Violation> {
         match self.standing {
             RightState::MayNot(id, since_us) if since_us < self.command.1 => {
                 let (sequence, asked_us) = self.command;
@@ -291,7 +293,7 @@ impl Users {
         }
     }
 
-    fn check_refused(
+    fn check_refusal_was_justified(
         &self,
         now_us: u64,
         asked: PendingRequest,
@@ -306,7 +308,7 @@ impl Users {
     }
 
     /// The node to try after this response.
-    fn other_node(&self, from: u64, response: &Response<Reply>) -> u64 {
+    fn next_target_node(&self, from: u64, response: &Response<Reply>) -> u64 {
         match response {
             Response::Rejected(Rejection::NotLeader { leader: Some(leader) })
                 if (1..=self.machines).contains(&leader.0) =>
@@ -315,7 +317,7 @@ impl Users {
             }
             // An overloaded node is still the leader.
             Response::Rejected(Rejection::Full { .. }) => from,
-            _ => self.chance().between(1, self.machines),
+            _ => self.decision_stream().between(1, self.machines),
         }
     }
 }

@@ -117,7 +117,11 @@ impl World<'_, QueueTest> {
         let has_applied = applied != machine.seen.indices.applied;
         let has_committed = commit > machine.seen.indices.commit;
         machine.seen.indices.advance(now_us, NodeId(node), Indices { term, commit, applied })?;
-        machine.seen.wake_ups.settle(now_us, replica, has_applied || replica.is_within_entry())?;
+        machine.seen.wake_ups.settle(
+            now_us,
+            replica,
+            has_applied || replica.is_entry_partly_applied(),
+        )?;
         if leads && raft.term_at(raft.last_index()) == Some(term) {
             let at = machine.clock.steady(now_us);
             machine.seen.pace.note_steps(raft);
@@ -131,7 +135,7 @@ impl World<'_, QueueTest> {
             self.digests.saw(now_us, NodeId(node), applied, digest)?;
         }
         if leads {
-            self.check_fitness(node)?;
+            self.check_leader_health(node)?;
         }
         self.check_time(node)?;
         self.check_timeliness(node)?;
@@ -172,7 +176,7 @@ impl World<'_, QueueTest> {
     }
 
     /// A leader whose disk is stalled must consider itself unhealthy, so that it transfers leadership.
-    fn check_fitness(&mut self, node: u64) -> Checked {
+    fn check_leader_health(&mut self, node: u64) -> Checked {
         let (now_us, machine) = (self.now_us, &self.nodes[slot(node)]);
         let Some(raft) = machine.replica.as_ref().map(Replica::raft) else { return Ok(()) };
         // Twice the current election timeout, which adapts to the round-trip time.
@@ -202,7 +206,8 @@ impl World<'_, QueueTest> {
         let holds = |voter: NodeId| {
             let mut machines = self.nodes.iter();
             // A damaged disk may lack entries that it acknowledged; the damage budget ensures that it is the only one.
-            let has_it = |machine: &Node| machine.drive.is_struck || machine.has_durable_entry(commit, term);
+            let has_it =
+                |machine: &Node| machine.drive.is_struck || machine.has_durable_entry(commit, term);
             machines.any(|machine| machine.id == voter && has_it(machine))
         };
         quorums::check_commit(now_us, NodeId(node), commit, [before, now], holds)
@@ -252,7 +257,7 @@ impl World<'_, QueueTest> {
         self.own.history.operations.iter().rev().any(|operation| {
             operation.client == probe
                 && matches!(&operation.outcome, Outcome::Replied { messages, reply, .. }
-                    if !messages.is_empty() || pools::full(reply).is_some())
+                    if !messages.is_empty() || pools::full_pool_refusal(reply).is_some())
         })
     }
 

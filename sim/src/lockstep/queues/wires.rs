@@ -97,41 +97,42 @@ impl World<'_, QueueTest> {
                 *wire = Wire::default();
             }
             let busy_us = link.busy_us(payload.map_or(SMALL_FRAME_BYTES, Payload::bytes));
-            last_us = wire.carry(last_us, busy_us).end + link.way_us();
+            last_us = wire.carry(last_us, busy_us).end + link.one_way_latency_us();
             let has_tail = matches!(
                 payload.map(Payload::kind),
                 Some(Kind::Append | Kind::Snapshot | Kind::Fetched)
             );
             if let Some((from, to)) = sender.zip(receiver).filter(|_| has_tail) {
-                self.schedule_part(
+                self.schedule_frame_progress(
                     last_us - busy_us,
                     FrameInTransit { from, to, connection, ends_us: last_us },
                 );
             }
-            self.own.timeliness.carried(sender.and(receiver).is_some(), busy_us);
+            self.own.timeliness.note_frame_duration(sender.and(receiver).is_some(), busy_us);
         }
         arrivals.map(|span_us| Some(span_us? + last_us - self.now_us))
     }
 
     /// Schedules a progress event for a long frame one heartbeat interval after `since_us`, unless the frame has fully
     /// arrived by then.
-    fn schedule_part(&mut self, since_us: u64, crossing: FrameInTransit) {
+    fn schedule_frame_progress(&mut self, since_us: u64, crossing: FrameInTransit) {
         let at_us = since_us + self.scenario.engine.heartbeat_interval_ms * 1_000;
         if at_us < crossing.ends_us {
-            self.after(at_us - self.now_us, QueueTestEvent::Part(crossing));
+            self.schedule_after(at_us - self.now_us, QueueTestEvent::Part(crossing));
         }
     }
 
-    pub(super) fn on_part(&mut self, crossing: FrameInTransit) {
+    pub(super) fn on_frame_progress(&mut self, crossing: FrameInTransit) {
         let FrameInTransit { from, to, connection, .. } = crossing;
         if self.report_bytes_moving(from, to, connection) && self.node(to).is_running() {
-            let way_us = self.physics.link(to, Some(from)).map_or(0, |link| link.way_us());
-            self.after(way_us, QueueTestEvent::PartHeard(crossing));
+            let way_us =
+                self.physics.link(to, Some(from)).map_or(0, |link| link.one_way_latency_us());
+            self.schedule_after(way_us, QueueTestEvent::PartHeard(crossing));
         }
-        self.schedule_part(self.now_us, crossing);
+        self.schedule_frame_progress(self.now_us, crossing);
     }
 
-    pub(super) fn on_part_heard(
+    pub(super) fn on_frame_progress_acked(
         &mut self,
         FrameInTransit { from, to, connection, .. }: FrameInTransit,
     ) {
@@ -150,7 +151,7 @@ impl World<'_, QueueTest> {
     }
 
     /// Measures the round-trip times between a node that has just started and the running nodes.
-    pub(super) fn shake_hands(&mut self, node: u64) {
+    pub(super) fn report_round_trips(&mut self, node: u64) {
         for other in 1..=self.scenario.machines() {
             let Some(link) = self.physics.link(node, Some(other)) else { continue };
             if self.node(other).replica.is_some() {

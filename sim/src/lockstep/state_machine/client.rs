@@ -25,7 +25,7 @@ pub enum Operation {
 
 /// What a client does after an answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Next {
+pub(super) enum NextStep {
     /// The session is open: send the command now.
     Ask,
     /// Retry after a pause.
@@ -70,7 +70,7 @@ impl Client {
     ///
     /// # Panics
     /// If there is no current operation.
-    pub(super) fn ask(&mut self) -> (u64, Call) {
+    pub(super) fn next_request(&mut self) -> (u64, Call) {
         if self.is_waiting {
             self.target = self.stream.between(1, self.nodes);
         }
@@ -93,17 +93,17 @@ impl Client {
     ///
     /// # Errors
     /// The answer contradicts the log, or rejects the request as malformed.
-    pub(super) fn hear<S: StateMachine>(
+    pub(super) fn on_response<S: StateMachine>(
         &mut self,
         now_us: u64,
         response: Response<S::Reply>,
         reference: &mut Reference<'_, S>,
-    ) -> Result<Next, Violation> {
+    ) -> Result<NextStep, Violation> {
         self.is_waiting = false;
         match response {
             Response::SessionOpened(session) => {
                 self.session = Some((session, Sequence(1)));
-                return Ok(Next::Ask);
+                return Ok(NextStep::Ask);
             }
             Response::Applied { results, .. } => {
                 let (session, sequence) = self.session.expect("it has sent a command");
@@ -131,10 +131,10 @@ impl Client {
             Response::Rejected(Rejection::NotLeader { leader }) => {
                 let other = self.stream.between(1, self.nodes);
                 self.target = leader.map_or(other, |leader| leader.0);
-                return Ok(Next::Retry);
+                return Ok(NextStep::Retry);
             }
             Response::Rejected(_) | Response::Unknown { .. } | Response::BodyMissing { .. } => {
-                return Ok(Next::Retry);
+                return Ok(NextStep::Retry);
             }
             Response::SessionClosed
             | Response::Stale { .. }
@@ -144,17 +144,17 @@ impl Client {
             | Response::Ready
             | Response::TimedOut => unreachable!("this client sends no such request"),
         }
-        Ok(self.rest())
+        Ok(self.finish_operation())
     }
 
-    fn give_up(&mut self) -> Next {
+    fn give_up(&mut self) -> NextStep {
         self.session = None;
-        self.rest()
+        self.finish_operation()
     }
 
-    fn rest(&mut self) -> Next {
+    fn finish_operation(&mut self) -> NextStep {
         self.operation = None;
         self.left = self.left.map(|left| left.saturating_sub(1));
-        Next::Rest
+        NextStep::Rest
     }
 }

@@ -5,7 +5,7 @@
 //! expected results.
 
 use super::Simulation;
-use super::client::{Client, Next, Operation};
+use super::client::{Client, NextStep, Operation};
 use super::reference::Reference;
 use crate::coverage::Coverage;
 use crate::lockstep::event::Event;
@@ -62,7 +62,7 @@ pub(super) fn run<S: StateMachine>(
     let clients = (0..scenario.workload.clients).map(|id| Client::new(scenario, id)).collect();
     let reference = Reference::new(make(REFERENCE), &scenario.limits(), invariant);
     let own = MachineTest { make, draw, clients, reference, counts: Counts::default() };
-    let mut world = World::new(scenario, own, sweep::users_trace(), &Recorder::default());
+    let mut world = World::new(scenario, own, sweep::trace_for_user_test(), &Recorder::default());
     let result = world.run();
     world.outcome(result, world.own.counts, Coverage::default())
 }
@@ -75,7 +75,9 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
 
     fn start_clients(world: &mut World<Self>) {
         for (client, it) in (0..).zip(&world.own.clients) {
-            world.events.push(world.now_us, Event::Own(MachineTestEvent::Wake { client, asked: it.asked }));
+            world
+                .events
+                .push(world.now_us, Event::Own(MachineTestEvent::Wake { client, asked: it.asked }));
         }
     }
 
@@ -92,7 +94,8 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
 
     fn send_message(world: &mut World<Self>, from: u64, to: u64, message: Message) -> Checked {
         let kind = Kind::of(&message.body);
-        let event = MachineTestEvent::AtNode { node: to, arrival: Arrival::Peer(NodeId(from), message) };
+        let event =
+            MachineTestEvent::AtNode { node: to, arrival: Arrival::Peer(NodeId(from), message) };
         world.send(Address::Node(from), Address::Node(to), kind, event);
         Ok(())
     }
@@ -253,10 +256,10 @@ impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
             it.operation = Some(operation);
             self.own.counts.operations += 1;
         }
-        let (node, call) = it.ask();
+        let (node, call) = it.next_request();
         let asked = it.asked;
         let timeout_us = self.scenario.workload.request_timeout_ms * 1_000;
-        self.after(timeout_us, MachineTestEvent::Wake { client, asked });
+        self.schedule_after(timeout_us, MachineTestEvent::Wake { client, asked });
         let event = MachineTestEvent::AtNode { node, arrival: Arrival::Call(client, asked, call) };
         self.send(Address::Client(client), Address::Node(node), Kind::Request, event);
     }
@@ -270,10 +273,10 @@ impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
         self.hash(kind::RESPONSE, client, [asked, 0]);
         self.trace_step(Party::Client(client), || What::Words(format!("is told {response:?}")));
         let it = &mut self.own.clients[client as usize];
-        let after_us = match it.hear(now_us, response, &mut self.own.reference)? {
-            Next::Ask => 0,
-            Next::Retry => RETRY_US,
-            Next::Rest => {
+        let after_us = match it.on_response(now_us, response, &mut self.own.reference)? {
+            NextStep::Ask => 0,
+            NextStep::Retry => RETRY_US,
+            NextStep::Rest => {
                 self.own.counts.answered += 1;
                 it.stream.between(0, 2 * pause_us)
             }
@@ -281,7 +284,7 @@ impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
         // A new request number makes the pending timeout event obsolete.
         it.asked += 1;
         let asked = it.asked;
-        self.after(after_us, MachineTestEvent::Wake { client, asked });
+        self.schedule_after(after_us, MachineTestEvent::Wake { client, asked });
         Ok(())
     }
 }

@@ -44,7 +44,7 @@ impl Cache {
         Self { mistake, counts: Rc::default(), gone: 0 }
     }
 
-    fn key_to_go(&self) -> Option<u8> {
+    fn key_to_evict(&self) -> Option<u8> {
         let counts = self.counts.borrow();
         match self.mistake {
             Mistake::None | Mistake::HalfASnapshot | Mistake::OtherVersion => {
@@ -75,7 +75,7 @@ impl StateMachine for Cache {
         let key = command.first().copied().unwrap_or_default();
         let is_new = !self.counts.borrow().contains_key(&key);
         if is_new && self.counts.borrow().len() == KEYS_MAX {
-            let gone = self.key_to_go().expect("there are some");
+            let gone = self.key_to_evict().expect("there are some");
             self.counts.borrow_mut().remove(&gone);
             self.gone += 1;
         }
@@ -113,13 +113,13 @@ impl StateMachine for Cache {
     }
 }
 
-fn name_a_key(stream: &mut Stream) -> Operation {
+fn random_operation(stream: &mut Stream) -> Operation {
     let key = vec![stream.between(0, 9) as u8];
     if stream.one_in(3) { Operation::Query(key) } else { Operation::Command(key) }
 }
 
 fn simulate(seed: u64, mistake: Mistake) -> Outcome {
-    Simulation::from_seed(seed, move |_| Cache::new(mistake)).run(name_a_key)
+    Simulation::from_seed(seed, move |_| Cache::new(mistake)).run(random_operation)
 }
 
 /// Runs seeds until one fails, and returns the broken rule with its explanation.
@@ -144,7 +144,7 @@ fn commands_are_applied_and_queries_answered_while_nodes_come_and_go() {
     let sum = |count: fn(&Outcome) -> u64| outcomes.iter().map(count).sum::<u64>();
     assert!(sum(|outcome| outcome.counts.answered) > 1_000);
     assert!(sum(|outcome| outcome.counts.lives) > 100);
-    let calm = Simulation::calm(1, |_| Cache::new(Mistake::None)).run(name_a_key);
+    let calm = Simulation::calm(1, |_| Cache::new(Mistake::None)).run(random_operation);
     assert!(calm.verdict.is_ok() && calm.counts.lives == 3 && calm.counts.answered > 100);
 }
 
@@ -169,7 +169,7 @@ fn a_store_of_its_own_to_which_commands_are_applied_again_after_a_restart_is_fou
             let mut stores = stores.borrow_mut();
             stores.entry(node).or_insert_with(|| Cache::new(Mistake::None)).clone()
         };
-        Simulation::from_seed(seed, open).run(name_a_key)
+        Simulation::from_seed(seed, open).run(random_operation)
     });
     assert_eq!(rule, Rule::EqualState, "{explanation}");
 }
@@ -191,7 +191,7 @@ fn an_invariant_that_does_not_hold_is_told_with_the_entry_that_broke_it() {
     let (rule, explanation) = broken_rule(|seed| {
         Simulation::from_seed(seed, |_| Cache::new(Mistake::None))
             .invariant(|cache| assert!(cache.gone < 3, "three keys have gone"))
-            .run(name_a_key)
+            .run(random_operation)
     });
     assert_eq!(rule, Rule::Application);
     assert!(explanation.starts_with("after entry ") && explanation.contains("three keys"));
@@ -202,7 +202,7 @@ fn a_cluster_that_forgets_what_it_has_committed_is_found() {
     let run = |seed| {
         let mut scenario = Scenario::from_seed(seed);
         scenario.disk.lying_sync = true;
-        Simulation::of(scenario, |_| Cache::new(Mistake::None)).run(name_a_key)
+        Simulation::of(scenario, |_| Cache::new(Mistake::None)).run(random_operation)
     };
     assert!((0..40).any(|seed| matches!(run(seed).verdict, Verdict::Safety(_))));
 }
@@ -210,6 +210,6 @@ fn a_cluster_that_forgets_what_it_has_committed_is_found() {
 #[test]
 fn a_cluster_that_has_no_time_to_converge_is_told_from_one_that_has() {
     let simulation = Simulation::calm(1, |_| Cache::new(Mistake::None)).limit(Duration::ZERO);
-    let verdict = simulation.run(name_a_key).verdict;
+    let verdict = simulation.run(random_operation).verdict;
     assert!(matches!(verdict, Verdict::Liveness(_)), "{verdict}");
 }

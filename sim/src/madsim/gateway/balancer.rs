@@ -35,7 +35,7 @@ async fn probe(context: &Context, node: u64, kept: &mut Option<Connection>) -> i
         Some(connection) => connection,
         None => Connection::open(node, context.pass.as_deref()).await?,
     };
-    let request = Request::new("GET", "/readyz", String::new()).to(node);
+    let request = Request::new("GET", "/readyz", String::new()).with_host_of(node);
     let response = connection.exchange(&request).await?;
     *kept = (!response.closes).then_some(connection);
     Ok(response.status)

@@ -1,7 +1,7 @@
 //! What the HTTP clients of a run share: the history, which nodes are ready, and the phase of the run.
 
 use super::super::world::{Shared, World};
-use super::history::{Conditions, History, Limits, NEVER, SECOND_US, Stop};
+use super::history::{FaultSummary, History, Limits, NEVER, SECOND_US, Stop};
 use crate::oracle::Violation;
 use crate::real_nodes::lock;
 use crate::real_nodes::pause::pause_us;
@@ -100,14 +100,14 @@ impl Context {
         state.phase = state.phase.max(phase);
     }
 
-    pub(super) async fn reached(&self, phase: Phase) {
+    pub(super) async fn wait_for_phase(&self, phase: Phase) {
         while self.phase() < phase {
             pause_us(POLL_INTERVAL_US).await;
         }
     }
 
     /// A summary of the faults injected so far, which decides which guarantees are checked.
-    pub(super) fn conditions(&self) -> Conditions {
+    pub(super) fn conditions(&self) -> FaultSummary {
         let has_greedy_caller = self.lock().has_greedy_caller;
         let world = self.shared.lock();
         let stops = world.machines.iter().flat_map(|machine| {
@@ -117,7 +117,7 @@ impl Context {
                 restarted_us: stop.restarted_us.unwrap_or(NEVER),
             })
         });
-        Conditions {
+        FaultSummary {
             nodes: world.scenario.nodes,
             calm_until_us: first_disallowed_fault_us(&world, |fault| {
                 matches!(fault, Fault::Stop { .. } | Fault::Restart { .. })

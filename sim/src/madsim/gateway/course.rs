@@ -1,7 +1,7 @@
 //! The phases of a run: start the nodes and their HTTP clients, inject faults, repair, drain, judge.
 
 use super::super::admin::Admin;
-use super::super::course::Stage;
+use super::super::course::RunningCluster;
 use super::super::faults::Faults;
 use super::super::hosts::Subnet;
 use super::super::world::{Shared, World};
@@ -34,8 +34,8 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Outcome {
     let deadline_us = scenario.end_us();
     let on_repair = || context.enter(Phase::Finishing);
     let obstacles = |world: &World| Ok(world.obstacles(&[], context.phase() == Phase::Drained));
-    let stage = Stage { shared: shared.clone(), scenario, faults, admin };
-    let result = stage.play(deadline_us, on_repair, obstacles).await;
+    let stage = RunningCluster { shared: shared.clone(), scenario, faults, admin };
+    let result = stage.run_to_convergence(deadline_us, on_repair, obstacles).await;
 
     let (conditions, state) = (context.conditions(), context.lock());
     let result = result.and_then(|()| judge::check(&state.history, &conditions));
@@ -64,7 +64,7 @@ fn start_clients(context: &Context, scenario: &Scenario) -> Vec<NodeHandle> {
     let workers = Vec::from_iter((0..).zip(&hosts).map(work));
 
     let (owner, greedy) = (host(count), host(count + 1));
-    let mut sdk = Sdk::new(context, count, ClientBehaviour::careful(Dialect::Plain));
+    let mut sdk = Sdk::new(context, count, ClientBehaviour::well_behaved(Dialect::Plain));
     owner.spawn(async move {
         workload.set_up(&mut sdk).await;
         for worker in workers {
@@ -72,8 +72,8 @@ fn start_clients(context: &Context, scenario: &Scenario) -> Vec<NodeHandle> {
         }
         workload.drain(&mut sdk).await;
     });
-    greedy.spawn(greedy::act(context.clone()));
-    greedy.spawn(crowd::act(context.clone(), scenario.clone()));
+    greedy.spawn(greedy::generate_load(context.clone()));
+    greedy.spawn(crowd::generate_load(context.clone(), scenario.clone()));
     let balancer = Subnet::Visitors.host(3, "balancer");
     for node in 1..=context.machines {
         balancer.spawn(balancer::watch(context.clone(), node));

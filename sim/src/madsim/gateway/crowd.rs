@@ -11,7 +11,7 @@ use std::io;
 const RECEIVERS: usize = 192;
 /// The number of receivers if `ANSWER_BYTES_TARGET` is lowered and latency is not checked: enough to fill one batch of
 /// commands. More would delay other callers.
-const RECEIVERS_UNJUDGED: usize = 12;
+const RECEIVERS_WITHOUT_LATENCY_CHECK: usize = 12;
 /// The number of single receives that measure the baseline latency.
 const SAMPLES: usize = 4;
 /// All concurrent receives together may take at most this many times the latency of a single one.
@@ -19,17 +19,17 @@ const SLOWDOWN_MAX: u64 = 7;
 
 /// Runs the concurrent-receive test once if the scenario has no faults and lowers no limit. If it lowers
 /// `ANSWER_BYTES_TARGET`, makes the receives without checking their latency.
-pub(super) async fn act(context: Context, scenario: Scenario) {
+pub(super) async fn generate_load(context: Context, scenario: Scenario) {
     let is_judged = scenario.faults.is_empty()
         && context.pass.is_none()
         && !Scenario::has_greedy_reader(scenario.seed);
     if !is_judged && scenario.lowered_bounds().all(|(name, _)| name != "ANSWER_BYTES_TARGET") {
         return;
     }
-    context.reached(Phase::Working).await;
+    context.wait_for_phase(Phase::Working).await;
     context.lock().has_greedy_caller = true;
     let node = Stream::new(context.seed, "crowd").between(1, context.machines);
-    let receivers = if is_judged { RECEIVERS } else { RECEIVERS_UNJUDGED };
+    let receivers = if is_judged { RECEIVERS } else { RECEIVERS_WITHOUT_LATENCY_CHECK };
     // A connection that fails only ends the measurement.
     let Ok((alone_us, crowd_us)) = measure(&context, node, receivers).await else { return };
     if is_judged
@@ -48,7 +48,7 @@ pub(super) async fn act(context: Context, scenario: Scenario) {
 async fn measure(context: &Context, node: u64, receivers: usize) -> io::Result<(u64, u64)> {
     let request = |method, path: &str, body| {
         let request = Request::new(method, format!("/queues/crowd{path}"), body);
-        request.to(node).with_bearer_token(context.pass.as_deref())
+        request.with_host_of(node).with_bearer_token(context.pass.as_deref())
     };
     let mut connections = Vec::new();
     for _ in 0..receivers {

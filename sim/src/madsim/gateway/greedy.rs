@@ -11,19 +11,19 @@ const QUEUE: &str = "/queues/bulk";
 /// Message body size; four such messages fill one page of a browse response.
 const BODY_BYTES: usize = 1_000_000;
 /// The number of concurrent browses. Together their answers far exceed the 64 MiB that a node keeps for one connection.
-const BROWSES: usize = 24;
-const STALLS: usize = 12;
+const CONCURRENT_BROWSES: usize = 24;
+const STALLED_UPLOADS: usize = 12;
 /// How long connections stay stalled, in microseconds.
 const STALL_US: u64 = 3_000_000;
 
 /// In some seeds, overloads one node once with large reads or stalled uploads.
-pub(super) async fn act(context: Context) {
+pub(super) async fn generate_load(context: Context) {
     let stream = &mut Stream::new(context.seed, "greedy caller");
     let (reads, stalls) = (Scenario::has_greedy_reader(context.seed), stream.one_in(6));
     if !reads && !stalls {
         return;
     }
-    context.reached(Phase::Working).await;
+    context.wait_for_phase(Phase::Working).await;
     context.lock().has_greedy_caller = true;
     let node = stream.between(1, context.machines);
     // A connection error only ends that kind of load early, so it is ignored.
@@ -43,7 +43,7 @@ fn request(
     body: String,
 ) -> Request {
     Request::new(method, format!("{QUEUE}{path}"), body)
-        .to(node)
+        .with_host_of(node)
         .with_bearer_token(context.pass.as_deref())
 }
 
@@ -57,7 +57,7 @@ async fn open(context: &Context, node: u64, count: usize) -> io::Result<Vec<Conn
 
 /// Asks for many pages of large messages at once, and reads only some of the answers.
 async fn browse(context: &Context, node: u64, stream: &mut Stream) -> io::Result<()> {
-    let mut connections = open(context, node, BROWSES).await?;
+    let mut connections = open(context, node, CONCURRENT_BROWSES).await?;
     let send = request(context, node, "POST", "/messages", "x".repeat(BODY_BYTES));
     for _ in 0..4 {
         connections[0].exchange(&send).await?;
@@ -67,7 +67,7 @@ async fn browse(context: &Context, node: u64, stream: &mut Stream) -> io::Result
     for connection in &mut connections {
         connection.write(&browse).await?;
     }
-    for connection in &mut connections[..stream.below(BROWSES) + 1] {
+    for connection in &mut connections[..stream.below(CONCURRENT_BROWSES) + 1] {
         connection.read().await?;
     }
     connections[0].exchange(&request(context, node, "DELETE", "", String::new())).await.map(drop)
@@ -75,7 +75,7 @@ async fn browse(context: &Context, node: u64, stream: &mut Stream) -> io::Result
 
 /// Begins uploads, and stalls each at a random byte.
 async fn stall(context: &Context, node: u64, stream: &mut Stream) -> io::Result<()> {
-    let mut connections = open(context, node, STALLS).await?;
+    let mut connections = open(context, node, STALLED_UPLOADS).await?;
     let upload = request(context, node, "POST", "/messages", "x".repeat(20_000)).encode();
     for connection in &mut connections {
         connection.write(&upload[..stream.skewed(0, upload.len() as u64 - 1) as usize]).await?;

@@ -51,7 +51,7 @@ impl Queue {
     }
 
     /// The queue to which this queue's messages were first sent; it differs only for the dead-letter queue.
-    pub(super) fn origin(self) -> Self {
+    pub(super) fn source_queue(self) -> Self {
         if self == Self::DeadLetters { Self::Redriven } else { self }
     }
 }
@@ -183,7 +183,7 @@ pub(super) struct Invocation {
 
 /// How an attempt ended for its client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum End {
+pub(super) enum AttemptResult {
     Answered {
         status: u16,
         closes: bool,
@@ -206,7 +206,7 @@ pub(super) struct Attempt {
     pub(super) ended_us: u64,
     /// When the node could see that the client stopped waiting. Later than `ended_us` if the close was delayed.
     pub(super) closed_us: u64,
-    pub(super) end: End,
+    pub(super) end: AttemptResult,
 }
 
 /// A call of an SDK, with all its attempts.
@@ -242,7 +242,7 @@ pub(super) struct Stop {
 
 /// A summary of the injected faults, which decides which guarantees clients may expect.
 #[derive(Clone, Debug)]
-pub(super) struct Conditions {
+pub(super) struct FaultSummary {
     pub(super) nodes: u64,
     /// Until this time, the only faults were orderly stops and restarts.
     pub(super) calm_until_us: u64,

@@ -32,7 +32,7 @@ impl Request {
     }
 
     /// Adds the `Host` header for a node.
-    pub(super) fn to(self, node: u64) -> Self {
+    pub(super) fn with_host_of(self, node: u64) -> Self {
         self.header("host", http_address(node))
     }
 

@@ -4,7 +4,7 @@
 
 use super::super::world::kind;
 use super::context::Context;
-use super::history::{Action, Attempt, Call, End, Invocation, Queue, Reply, SECOND_US};
+use super::history::{Action, Attempt, AttemptResult, Call, Invocation, Queue, Reply, SECOND_US};
 use super::http::{Connection, Request, Response};
 use super::sqs::Protocol;
 use super::{balancer, judge, plain, signature, sqs};
@@ -28,7 +28,7 @@ const DIRECTED_TIMEOUT_US_MAX: u64 = 300_000;
 /// Longest pause in the middle of a request, in microseconds.
 const UPLOAD_PAUSE_US_MAX: u64 = 700_000;
 /// On a rate-limited link, a request is written in pieces of this many bytes.
-const PIECE_BYTES: usize = 256;
+const WRITE_CHUNK_BYTES: usize = 256;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Dialect {
@@ -55,7 +55,7 @@ pub(super) struct ClientBehaviour {
 
 impl ClientBehaviour {
     /// A client that uses the load balancer, has a long timeout, and injects no faults of its own.
-    pub(super) const fn careful(dialect: Dialect) -> Self {
+    pub(super) const fn well_behaved(dialect: Dialect) -> Self {
         Self {
             dialect,
             uses_balancer: true,
@@ -155,10 +155,10 @@ impl Sdk {
                 if let Some(connection) = connection.filter(|_| keeps_alive && !closes) {
                     self.pool.insert(node, (connection, connected_us));
                 }
-                (End::Answered { status: *status, closes: *closes }, 0)
+                (AttemptResult::Answered { status: *status, closes: *closes }, 0)
             }
-            Some(Err(_)) => (End::Broken, 0),
-            None => (End::GaveUp, self.hang_up(connection)),
+            Some(Err(_)) => (AttemptResult::Broken, 0),
+            None => (AttemptResult::GaveUp, self.hang_up(connection)),
         };
         let closed_us = ended_us + linger_us;
         let attempt =
@@ -188,13 +188,13 @@ impl Sdk {
             connection.write(bytes).await?;
             return connection.read().await;
         };
-        pause_us(link.way_us()).await;
-        for piece in bytes.chunks(PIECE_BYTES) {
+        pause_us(link.one_way_latency_us()).await;
+        for piece in bytes.chunks(WRITE_CHUNK_BYTES) {
             pause_us(link.busy_us(piece.len() as u64)).await;
             connection.write(piece).await?;
         }
         let response = connection.read().await?;
-        pause_us(link.way_us() + link.busy_us(response.body.len() as u64)).await;
+        pause_us(link.one_way_latency_us() + link.busy_us(response.body.len() as u64)).await;
         Ok(response)
     }
 
@@ -216,9 +216,10 @@ impl Sdk {
         let Context { limits, ref pass, .. } = self.context;
         let Dialect::Sqs(protocol) = self.habits.dialect else {
             let request = plain::request(call.queue, &call.action, call.invocation, limits);
-            return request.to(node).with_bearer_token(pass.as_deref());
+            return request.with_host_of(node).with_bearer_token(pass.as_deref());
         };
-        let mut request = sqs::request(protocol, call.queue, &call.action, limits).to(node);
+        let mut request =
+            sqs::request(protocol, call.queue, &call.action, limits).with_host_of(node);
         if let Some(Invocation { id, is_numbered }) = call.invocation {
             request = request.header("amz-sdk-invocation-id", format!("{id:032x}"));
             if is_numbered {
@@ -246,7 +247,7 @@ impl Sdk {
         if reply.is_none() {
             let what =
                 format!("{call} is valid, and is answered {} {}", response.status, response.body);
-            self.context.shared.lock().violate(Rule::Integrity, what);
+            self.context.shared.lock().report_violation(Rule::Integrity, what);
         }
         reply
     }

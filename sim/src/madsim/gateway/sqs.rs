@@ -162,7 +162,7 @@ pub(super) fn reply(protocol: Protocol, action: &Action, response: &Response) ->
     let output = match protocol {
         _ if *status != 200 => return None,
         Protocol::Json => serde_json::from_str(body).ok()?,
-        Protocol::Query => result_of(body)?,
+        Protocol::Query => parse_xml_result(body)?,
     };
     let entry = |list: &str, id: usize| items(&output[list]).find(|it| it["Id"] == *id.to_string());
     Some(match action {
@@ -229,7 +229,7 @@ fn number(value: &Value) -> Option<u64> {
 }
 
 /// Converts the result in an XML response to the JSON protocol's form; null for an action without a result.
-fn result_of(xml: &str) -> Option<Value> {
+fn parse_xml_result(xml: &str) -> Option<Value> {
     let (_, root) = xml.split_once("Response ")?;
     let members = read_element(&mut root.split_once('>')?.1)?;
     let mut members = members.as_object()?.iter();

@@ -16,7 +16,7 @@ use crate::streams::Stream;
 use std::sync::{Arc, Mutex};
 
 /// Most received messages that a client keeps to settle later; it forgets older ones.
-const HELD_MAX: usize = 8;
+const UNSETTLED_DELIVERIES_MAX: usize = 8;
 /// Pause between two rounds of the final drain, which waits for invisible messages, in microseconds.
 const DRAIN_PAUSE_US: u64 = 300_000;
 /// The lowest `MaximumMessageSize` that clients set, far above the size of any message.
@@ -34,11 +34,11 @@ pub(super) struct Workload {
     weights: [u32; 5],
     /// Probability that a client repeats the invocation id of another, as after a fork, in parts per million.
     fork_ppm: u32,
-    latest: Arc<Mutex<Latest>>,
+    latest: Arc<Mutex<WorkloadState>>,
 }
 
 #[derive(Default, Debug)]
-struct Latest {
+struct WorkloadState {
     /// A counter that makes messages, attribute values and invocation ids unique.
     number: u64,
     /// No queue is purged or deleted after this time, because a later purge could hide the loss of a message.
@@ -52,14 +52,15 @@ struct Latest {
 impl Workload {
     pub(super) fn new(context: &Context, scenario: &Scenario) -> Self {
         let stream = &mut Stream::new(context.seed, "http workload");
-        let origins = Vec::from_iter(Queue::ALL.into_iter().filter(|it| it.origin() == *it));
+        let origins = Vec::from_iter(Queue::ALL.into_iter().filter(|it| it.source_queue() == *it));
         let chosen = Vec::from_iter((0..stream.between(1, 3)).map(|_| stream.pick(&origins)));
-        let queues = Queue::ALL.into_iter().filter(|it| chosen.contains(&it.origin())).collect();
+        let queues =
+            Queue::ALL.into_iter().filter(|it| chosen.contains(&it.source_queue())).collect();
         let weights =
             [40, stream.pick(&[5, 20, 40]), 10, stream.pick(&[0, 4]), stream.pick(&[5, 20])];
         let fork_ppm = stream.pick(&[0, 0, 100_000]);
         let removes_until_us = scenario.healed_us() * stream.between(25, 75) / 100;
-        let latest = Latest { removes_until_us, ..Latest::default() };
+        let latest = WorkloadState { removes_until_us, ..WorkloadState::default() };
         Self {
             context: context.clone(),
             queues,
@@ -87,7 +88,7 @@ impl Workload {
         })
     }
 
-    fn may_remove(&self) -> bool {
+    fn may_purge_or_delete(&self) -> bool {
         self.context.now_us() < lock(&self.latest).removes_until_us
     }
 
@@ -130,7 +131,7 @@ impl Workload {
 
     /// The main loop of a client.
     pub(super) async fn work(self, client: u64) {
-        self.context.reached(Phase::Working).await;
+        self.context.wait_for_phase(Phase::Working).await;
         let mut worker = Worker::new(self, client);
         while worker.workload.context.phase() == Phase::Working {
             pause_us(worker.stream.between(0, 2 * worker.workload.pause_us)).await;
@@ -180,7 +181,7 @@ impl Worker {
         {
             return self.change_queue_via(node).await;
         }
-        if let Some((invocation, queue, action)) = self.fork() {
+        if let Some((invocation, queue, action)) = self.copy_other_clients_call() {
             self.sdk.call(queue, action, Some(invocation)).await;
             return;
         }
@@ -195,11 +196,11 @@ impl Worker {
         match (self.stream.weighted(&self.workload.weights), queue) {
             (0, _) => {
                 let entries = self.draw_entries(queue);
-                self.call(queue.origin(), Action::Send(entries)).await;
+                self.call(queue.source_queue(), Action::Send(entries)).await;
             }
             (1, _) => self.receive(queue).await,
             (3, _) if !self.is_plain() => self.set_attribute(queue).await,
-            (4, Queue::Purged | Queue::Recreated) if self.workload.may_remove() => {
+            (4, Queue::Purged | Queue::Recreated) if self.workload.may_purge_or_delete() => {
                 self.remove(queue).await;
             }
             _ => {
@@ -216,7 +217,7 @@ impl Worker {
         self.sdk.aim = Some(node);
         let mut queues = self.workload.queues.iter().copied();
         match queues.find(|queue| matches!(queue, Queue::Purged | Queue::Recreated)) {
-            Some(queue) if self.workload.may_remove() => {
+            Some(queue) if self.workload.may_purge_or_delete() => {
                 lock(&self.workload.latest).removes_until_us = 0;
                 self.remove(queue).await;
             }
@@ -252,7 +253,7 @@ impl Worker {
 
     /// Sometimes copies another client's last call with its invocation id, as a forked process would. The copy is
     /// identical, or has other attributes or groups.
-    fn fork(&mut self) -> Option<(Invocation, Queue, Action)> {
+    fn copy_other_clients_call(&mut self) -> Option<(Invocation, Queue, Action)> {
         if self.is_plain() || !self.stream.chance(self.workload.fork_ppm) {
             return None;
         }
@@ -303,7 +304,7 @@ impl Worker {
         let Some(Reply::Received(deliveries)) = self.call(queue, action).await else { return };
         if self.stream.one_in(3) {
             self.held.extend(deliveries.into_iter().map(|delivery| (queue, delivery)));
-            self.held.drain(..self.held.len().saturating_sub(HELD_MAX));
+            self.held.drain(..self.held.len().saturating_sub(UNSETTLED_DELIVERIES_MAX));
         } else if !deliveries.is_empty() {
             self.settle(queue, deliveries).await;
         }

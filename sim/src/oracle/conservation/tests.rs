@@ -4,7 +4,7 @@ use super::Ledger;
 use crate::oracle::queues::QueueModel;
 use crate::scenario::Workload;
 use crate::workload::{Generator, Intent};
-use engine::agreement::{Agreement, LEVEL_CALLS, LEVEL_OPERATIONS};
+use engine::agreement::{Agreement, LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Term};
 use engine::limits::Limits;
@@ -12,7 +12,7 @@ use engine::state_machine::CommandContext;
 
 /// Runs tasks on one queue of a model at `level`, 10 ms apart, and checks it against the guarantees of the newest
 /// level. For `asked => done` in the script, the queues do `done` instead of `asked`.
-fn judge(level: u16, script: &str) -> Result<(), String> {
+fn check_script(level: u16, script: &str) -> Result<(), String> {
     let (mut model, mut ledger) = (QueueModel::new(1_000), Ledger::default());
     let mut generator = Generator::new(1, 0, &Workload::default());
     let mut agreement = Agreement::newest(&Limits::default());
@@ -33,11 +33,11 @@ fn judge(level: u16, script: &str) -> Result<(), String> {
             let (index, log_time) = (LogIndex(step), Hlc::from_millis(10 * step));
             ledger.begin_entry(index, log_time);
             model.advance(index, log_time);
-            ledger.book(&mut model, None)?;
+            ledger.record_changes(&mut model, None)?;
             let reply =
                 model.apply(CommandContext { term: Term(1), index, log_time, offset: 0 }, &done);
             generator.learn(&asked, &reply);
-            ledger.book(&mut model, Some((&asked, &reply)))?;
+            ledger.record_changes(&mut model, Some((&asked, &reply)))?;
             ledger.end_entry(&mut model)
         })
         .map_err(|violation| violation.explanation)
@@ -59,9 +59,9 @@ fn the_losses_of_the_level_before_are_noticed() {
         ("create limit 1 messages; send m0.1 after 30 ms; send m0.2", "to make room"),
     ] {
         let script = format!("{script}; {wait}");
-        let explanation = judge(LEVEL_OPERATIONS, &script).expect_err(&script);
+        let explanation = check_script(LEVEL_OPERATIONS, &script).expect_err(&script);
         assert!(explanation.contains(why), "{script}: {explanation}");
-        assert_eq!(judge(LEVEL_CALLS, &script), Ok(()), "{script}");
+        assert_eq!(check_script(LEVEL_IDEMPOTENT_CALLS, &script), Ok(()), "{script}");
     }
 }
 
@@ -73,7 +73,7 @@ fn a_removal_that_nobody_asked_for_is_noticed() {
         "send m0.1; receive 1 for 99 ms; settle release after 0 ms => settle acknowledge",
         "send m0.1; send m0.2; as-of 1 purge => purge",
     ] {
-        let explanation = judge(LEVEL_CALLS, script).expect_err(script);
+        let explanation = check_script(LEVEL_IDEMPOTENT_CALLS, script).expect_err(script);
         assert!(explanation.contains("left \"q0\""), "{script}: {explanation}");
     }
 }

@@ -10,13 +10,13 @@ impl QueueModel {
     /// When the next message is dropped, if nothing else happens.
     #[must_use]
     pub fn next_drop(&self) -> Option<Hlc> {
-        let all = self.limited.iter().filter_map(|queue| Some(self.due(*queue)?.0.0));
-        all.min().filter(|at| !self.leaps.holds_back(*at))
+        let all = self.limited.iter().filter_map(|queue| Some(self.next_drop_from(*queue)?.0.0));
+        all.min().filter(|at| !self.leaps.postpones_expiry(*at))
     }
 
     /// The next drop from a queue: when it is due, with a sort key as tie-breaker, and the sort key of the message to
     /// drop.
-    pub(super) fn due(&self, queue: QueueNumber) -> Option<((Hlc, Position), Position)> {
+    pub(super) fn next_drop_from(&self, queue: QueueNumber) -> Option<((Hlc, Position), Position)> {
         let queue = &self.queues[queue];
         let Retention { max_age_millis, max_bytes, max_messages, .. } = queue.settings.retention;
         let Counts { available, bytes, .. } = queue.counts;

@@ -18,7 +18,7 @@ type Name = (String, CallId);
 /// Recent call ids and queue deletions, kept to recognise retried and outdated calls.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Calls {
-    /// The entry that raised the level to `LEVEL_CALLS`. Changes up to it were not tracked, so any queue may have
+    /// The entry that raised the level to `LEVEL_IDEMPOTENT_CALLS`. Changes up to it were not tracked, so any queue may have
     /// changed in it.
     pub(super) since: LogIndex,
     /// Completed calls, each with the time until which it is remembered, and its result.
@@ -108,7 +108,7 @@ impl QueueModel {
 
     /// Performs a receive operation, or repeats an earlier one with the same call id. Returns the outcome and its
     /// details.
-    pub(super) fn receive_once(
+    pub(super) fn receive_idempotently(
         &mut self,
         name: &str,
         (max, mode): (u32, ReceiveMode),
@@ -116,14 +116,18 @@ impl QueueModel {
     ) -> Result<(Outcome, Vec<Detail>), Full> {
         let call = call.map(|call| (name.to_owned(), call));
         let queue = self.numbers.get(name).copied();
-        let repeated = queue.zip(call.as_ref()).and_then(|(it, call)| self.repeat(it, call, mode));
+        let repeated = queue
+            .zip(call.as_ref())
+            .and_then(|(it, call)| self.redeliver_for_retry(it, call, mode));
         if call.is_some() && repeated.is_none() && mode != ReceiveMode::Take {
             self.admit_receive()?;
         }
         // Look up the source queues first, because a take removes the messages.
         let sources: BTreeMap<Position, String> = queue.map_or_else(BTreeMap::new, |queue| {
             let letters = self.letters.keys().filter_map(|it| self.message(queue, *it));
-            letters.filter_map(|it| Some((it.receipt.position, self.source(queue, it)?))).collect()
+            letters
+                .filter_map(|it| Some((it.receipt.position, self.source_queue_name(queue, it)?)))
+                .collect()
         });
         let mut details = Vec::from_iter(repeated.as_ref().map(|_| Detail::Repeated));
         let (token, until, handouts) =
@@ -148,13 +152,13 @@ impl QueueModel {
     }
 
     /// The name of the queue that dead-lettered a message which is now in `queue`.
-    fn source(&self, queue: QueueNumber, message: &QueuedMessage) -> Option<String> {
+    fn source_queue_name(&self, queue: QueueNumber, message: &QueuedMessage) -> Option<String> {
         let source = message.source.or(message.name.1.filter(|_| message.attempts_before > 0));
         source.filter(|source| *source != queue).map(|source| self.queues[source].name.clone())
     }
 
     /// Delivers the messages of an earlier attempt of this call again, if that attempt still holds all their leases.
-    fn repeat(
+    fn redeliver_for_retry(
         &mut self,
         queue: QueueNumber,
         call: &Name,

@@ -33,8 +33,10 @@ pub(super) fn length_prefixed_len(len: usize) -> usize {
 /// The size of an encoded message: the id, then varints and length-prefixed strings and lists.
 pub(super) fn encoded_len(message: &Message) -> u32 {
     let Message { id, from, to, sent_at, headers, body } = message;
-    let headers_len: usize =
-        headers.iter().map(|(name, value)| length_prefixed_len(name.len()) + length_prefixed_len(value.len())).sum();
+    let headers_len: usize = headers
+        .iter()
+        .map(|(name, value)| length_prefixed_len(name.len()) + length_prefixed_len(value.len()))
+        .sum();
     let len = id.0.len()
         + length_prefixed_len(from.len())
         + length_prefixed_len(to.len())
@@ -46,7 +48,11 @@ pub(super) fn encoded_len(message: &Message) -> u32 {
 }
 
 impl QueueModel {
-    pub(super) fn apply_one(&mut self, context: CommandContext, command: &Command) -> Reply {
+    pub(super) fn apply_plain_command(
+        &mut self,
+        context: CommandContext,
+        command: &Command,
+    ) -> Reply {
         let now = context.log_time;
         match command {
             Command::Send { messages } => self.send(context, messages),
@@ -96,7 +102,7 @@ impl QueueModel {
                 }
                 let queue = self.find_or_create(queue);
                 self.queues[queue].settings.retention = retention.clone();
-                self.revise(queue);
+                self.note_settings_changed(queue);
                 Reply::Configured
             }
         }
@@ -134,7 +140,7 @@ impl QueueModel {
             self.find_or_create(&message.to);
             return Sent { receipt, duplicate: true };
         }
-        if let Some(known) = self.repeated_globally(message) {
+        if let Some(known) = self.find_duplicate_by_global_id(message) {
             return Sent { receipt: known.receipt, duplicate: true };
         }
         let queue = self.find_or_create(&message.to);
@@ -192,7 +198,7 @@ impl QueueModel {
     /// The message that `message` duplicates, among those sent before ids were scoped per queue. Once ids are per
     /// queue, `message` is not a duplicate if the earlier message was clearly sent to another queue, where it still
     /// waits.
-    pub(super) fn repeated_globally(&self, message: &Message) -> Option<&KnownId> {
+    pub(super) fn find_duplicate_by_global_id(&self, message: &Message) -> Option<&KnownId> {
         let known = self.ids.get(&(message.id, None))?;
         let is_elsewhere = known.is_waiting
             && Some(&known.queue) != self.numbers.get(&message.to)

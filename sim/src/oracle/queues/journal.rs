@@ -8,7 +8,7 @@ use engine::queue::{QueueSettings, Retention};
 
 /// A state change of a message.
 #[derive(Clone, Debug)]
-pub(crate) enum Fact {
+pub(crate) enum MessageChange {
     /// The message was sent, or moved to the end of a queue.
     Arrived {
         queue: QueueNumber,
@@ -37,7 +37,7 @@ pub(crate) struct Departure {
 
 impl QueueModel {
     /// Returns the changes since the last call. The first call starts the recording.
-    pub(crate) fn take_journal(&mut self) -> Vec<(Position, Fact)> {
+    pub(crate) fn take_journal(&mut self) -> Vec<(Position, MessageChange)> {
         self.journal.replace(Vec::new()).unwrap_or_default()
     }
 
@@ -45,7 +45,7 @@ impl QueueModel {
         &self.queues[queue].settings
     }
 
-    fn note(&mut self, position: Position, fact: impl FnOnce(&Self) -> Fact) {
+    fn note(&mut self, position: Position, fact: impl FnOnce(&Self) -> MessageChange) {
         if let Some(mut journal) = self.journal.take() {
             journal.push((position, fact(self)));
             self.journal = Some(journal);
@@ -55,15 +55,15 @@ impl QueueModel {
     pub(super) fn note_arrival(&mut self, queue: QueueNumber, position: Position) {
         self.note(position, |model| {
             let group = model.message(queue, position).and_then(|message| message.group.clone());
-            Fact::Arrived { queue, group }
+            MessageChange::Arrived { queue, group }
         });
     }
 
     pub(super) fn note_holder(&mut self, position: Position, holder: Holder) {
         self.note(position, |_| match holder {
-            Holder::Nobody => Fact::Freed,
-            Holder::Receiver { .. } => Fact::Leased,
-            Holder::Delay { .. } => Fact::Delayed,
+            Holder::Nobody => MessageChange::Freed,
+            Holder::Receiver { .. } => MessageChange::Leased,
+            Holder::Delay { .. } => MessageChange::Delayed,
         });
     }
 
@@ -72,7 +72,7 @@ impl QueueModel {
             let message = model.message(queue, position).expect("the caller found the message");
             let queue = &model.queues[queue];
             let Counts { available, bytes, .. } = queue.counts;
-            Fact::Departed(Box::new(Departure {
+            MessageChange::Departed(Box::new(Departure {
                 id: message.name.0,
                 queue: queue.name.clone(),
                 limits: queue.settings.retention.clone(),

@@ -34,17 +34,17 @@ pub(crate) struct Expiry {
 impl Leaps {
     /// Whether an expiry of a message or queue that is due at `deadline` is postponed, because expiry is suspended
     /// after a leap of log time.
-    pub(super) fn holds_back(&self, deadline: Hlc) -> bool {
+    pub(super) fn postpones_expiry(&self, deadline: Hlc) -> bool {
         self.is_held && self.latest.is_some_and(|(from, _)| deadline > from)
     }
 
     /// Whether a lease that expired at `until` did so by the end of the latest leap of log time, and so before its
     /// receiver could reach the cluster again.
-    pub(super) fn has_ended_lease(&self, until: Hlc) -> bool {
+    pub(super) fn is_lease_ended_by_leap(&self, until: Hlc) -> bool {
         self.latest.is_some_and(|(_, to)| until <= to)
     }
 
-    fn keep(&mut self) {
+    fn restart_ages_after_leap(&mut self) {
         if let Some((_, to)) = self.latest.filter(|_| self.is_held) {
             (self.ages_from, self.is_held) = (to, false);
         }
@@ -62,14 +62,14 @@ impl QueueModel {
             None => begins_hold = is_large && entry.kind == EntryKind::Noop,
             Some(TimeChange::Step { ahead_millis }) => {
                 match ahead_millis > leaps.ahead_millis {
-                    true => leaps.keep(),
+                    true => leaps.restart_ages_after_leap(),
                     false => begins_hold = is_large,
                 }
                 leaps.ahead_millis = ahead_millis;
             }
             Some(TimeChange::Restored) => begins_hold = true,
             Some(TimeChange::Release) => leaps.is_held = false,
-            Some(TimeChange::Keep) => leaps.keep(),
+            Some(TimeChange::Keep) => leaps.restart_ages_after_leap(),
             Some(other) => unimplemented!("the model does not know {other:?}"),
         }
         if begins_hold && self.level >= LEVEL_TIMELINE {

@@ -36,12 +36,12 @@ impl QueueModel {
         }
         self.queues[queue].settings = settings.clone();
         self.register_timer(queue);
-        self.revise(queue);
+        self.note_settings_changed(queue);
         Ok(Outcome::Done)
     }
 
     /// Notes that a queue's settings have changed.
-    pub(super) fn revise(&mut self, number: QueueNumber) {
+    pub(super) fn note_settings_changed(&mut self, number: QueueNumber) {
         self.limited.retain(|limited| *limited != number);
         if self.queues[number].settings.retention != Retention::default() {
             self.limited.push(number);
@@ -67,7 +67,7 @@ impl QueueModel {
     }
 
     /// Whether a queue is paused, or is where dead letters or redriven messages may go.
-    fn is_needed(&self, queue: QueueNumber) -> bool {
+    fn is_exempt_from_expiry(&self, queue: QueueNumber) -> bool {
         let (name, queue) = (Some(&self.queues[queue].name), Some(queue));
         let needs_it = |other: &Queue| {
             let is_its_room = other.name.strip_prefix(REORDER_PREFIX) == name.map(String::as_str);
@@ -100,13 +100,13 @@ impl QueueModel {
         count
     }
 
-    pub(super) fn end_unused(&mut self) {
+    pub(super) fn delete_unused_queues(&mut self) {
         let mut timed = self.timed.clone();
         timed.sort_by_key(|queue| (self.queues[*queue].ends_at, self.queues[*queue].revision));
         timed.dedup();
         timed.retain(|queue| self.queues[*queue].ends_at.is_some());
         for queue in timed.into_iter().take(ENDINGS_PER_ENTRY_MAX.get()) {
-            let is_due = |at: &Hlc| *at <= self.now && !self.leaps.holds_back(*at);
+            let is_due = |at: &Hlc| *at <= self.now && !self.leaps.postpones_expiry(*at);
             if let Some(at) = self.queues[queue].ends_at.filter(is_due) {
                 let (it, ages_from) = (&mut self.queues[queue], self.leaps.ages_from);
                 let millis = it.settings.unused_millis_max.unwrap_or(0);
@@ -116,7 +116,8 @@ impl QueueModel {
                 }
                 it.touch(self.now);
                 it.ends_at = it.ends_at.max(Some(self.now.after_millis(RECHECK_MILLIS_MIN)));
-                if self.is_empty(queue) && !(self.has_calls() && self.is_needed(queue)) {
+                if self.is_empty(queue) && !(self.has_calls() && self.is_exempt_from_expiry(queue))
+                {
                     self.note_expiry(queue, at, millis);
                     self.delete(queue);
                 }
@@ -196,7 +197,11 @@ impl QueueModel {
                 self.move_to_end(from, position, to);
                 self.queues[from].redrives[0].moved += 1;
             } else if to.is_none() && self.has_calls() {
-                self.skip(from, position, name.filter(|name| !self.numbers.contains_key(name)));
+                self.skip_in_redrive(
+                    from,
+                    position,
+                    name.filter(|name| !self.numbers.contains_key(name)),
+                );
             } else {
                 return self.end_redrive(from, RedriveState::Failed);
             }
@@ -213,7 +218,7 @@ impl QueueModel {
     }
 
     /// Records that the running redrive skips a message. `gone` names its source queue if that was deleted.
-    fn skip(&mut self, from: QueueNumber, position: Position, gone: Option<String>) {
+    fn skip_in_redrive(&mut self, from: QueueNumber, position: Position, gone: Option<String>) {
         let place = self.place(position);
         let queue = &mut self.queues[from];
         if queue.skipped_last.replace(place).is_none() {

@@ -17,11 +17,14 @@ const SEND_HEADER_BYTES: usize = 3;
 /// The size of encoded options; each optional value begins with a byte.
 fn options_len(options: &SendOptions) -> u32 {
     let group = options.group.as_ref().map_or(0, |group| length_prefixed_len(group.len()));
-    let key = options.key.as_ref().map_or(0, |(key, millis)| length_prefixed_len(key.len()) + varint_len(*millis));
+    let key = options
+        .key
+        .as_ref()
+        .map_or(0, |(key, millis)| length_prefixed_len(key.len()) + varint_len(*millis));
     (varint_len(options.delay_millis) + 1 + group + 1 + key) as u32
 }
 
-fn needs_calls(operation: &Operation) -> bool {
+fn needs_level_calls(operation: &Operation) -> bool {
     let is_new = |(_, how): &(LeaseRef, Settlement)| {
         matches!(how, Settlement::Return | Settlement::Remove | Settlement::Hide { .. })
     };
@@ -49,7 +52,7 @@ impl From<Full> for Refused {
 impl QueueModel {
     pub(super) fn perform(&mut self, context: CommandContext, operation: &Operation) -> Reply {
         let Operation { action, queue: name, options, .. } = operation;
-        if !self.has_operations() || !self.has_calls() && needs_calls(operation) {
+        if !self.has_operations() || !self.has_calls() && needs_level_calls(operation) {
             return Reply::Invalid(Invalid::Undecodable);
         }
         let mut details = Vec::new();
@@ -100,7 +103,8 @@ impl QueueModel {
             }
             Action::Receive { max, mode } => {
                 let outcome;
-                (outcome, *details) = self.receive_once(name, (*max, *mode), options.once)?;
+                (outcome, *details) =
+                    self.receive_idempotently(name, (*max, *mode), options.once)?;
                 outcome
             }
             Action::Settle(all) => {

@@ -36,7 +36,7 @@ impl<N: PartialEq> Table<N> {
         self.0.insert(end, (name, weight));
     }
 
-    fn forget_ended(&mut self, now: Hlc) {
+    fn free_expired(&mut self, now: Hlc) {
         let ended = self.0.keys().take_while(|end| end.0 <= now).count();
         for _ in 0..FORGOTTEN_PER_ENTRY_MAX.get().min(ended) {
             self.0.pop_first();
@@ -101,7 +101,7 @@ impl QueueModel {
     }
 
     /// The keys that count against their queues' limits, with their scopes: those stored since the cluster reached
-    /// `LEVEL_CALLS`.
+    /// `LEVEL_IDEMPOTENT_CALLS`.
     fn scoped_keys(&self) -> impl Iterator<Item = (u64, Position, Hlc)> {
         let all =
             self.pools.keys.0.iter().map(|((until, at), ((scope, _), _))| (*scope, *at, *until));
@@ -110,9 +110,9 @@ impl QueueModel {
 
     /// Frees expired and purged records of each kind, up to the limit for one entry.
     pub(super) fn free_records(&mut self) {
-        self.pools.keys.forget_ended(self.now);
-        self.pools.calls.forget_ended(self.retry_time());
-        self.pools.receives.forget_ended(self.now);
+        self.pools.keys.free_expired(self.now);
+        self.pools.calls.free_expired(self.retry_time());
+        self.pools.receives.free_expired(self.now);
         let is_purged = |(scope, position, _): &(u64, Position, Hlc)| {
             let owner = self.queues.iter().find(|queue| queue.key_scope == *scope);
             owner.is_none_or(|queue| position.index <= queue.keys_purged)
@@ -125,49 +125,49 @@ impl QueueModel {
     }
 
     /// After a command or an advance of time, caps each queue's `returned` count at its number of available messages.
-    pub(super) fn cap_returned(&mut self) {
+    pub(super) fn cap_returned_counts(&mut self) {
         self.queues.iter_mut().for_each(|it| it.returned = it.returned.min(it.counts.available));
     }
 
-    fn keys_of(&self, queue: QueueNumber) -> u64 {
+    fn key_count(&self, queue: QueueNumber) -> u64 {
         self.scoped_keys().filter(|(scope, ..)| *scope == self.queues[queue].key_scope).count()
             as u64
     }
 
-    fn own_bytes(&self, queue: QueueNumber) -> u64 {
-        bytes_without_keys(&self.queues[queue]) + self.keys_of(queue) * weight::KEY
+    fn bytes_with_keys(&self, queue: QueueNumber) -> u64 {
+        bytes_without_keys(&self.queues[queue]) + self.key_count(queue) * weight::KEY
     }
 
     /// The bytes of state that a queue uses, including its reorder buffer.
     pub(super) fn queue_use(&self, queue: QueueNumber) -> QueueUse {
-        let room = self.rooms.get(&queue).map_or(0, |room| self.own_bytes(*room));
+        let room = self.rooms.get(&queue).map_or(0, |room| self.bytes_with_keys(*room));
         let name = &self.queues[queue].name;
         QueueUse::new(
             name.strip_prefix(REORDER_PREFIX).unwrap_or(name),
-            self.own_bytes(queue) + room,
+            self.bytes_with_keys(queue) + room,
         )
     }
 
     /// The largest queue. Sizes are compared by their four most significant bits, and the last name wins a tie.
-    fn largest(&self) -> Option<QueueUse> {
+    fn largest_queue(&self) -> Option<QueueUse> {
         let rounded = |queue: &&QueueNumber| {
-            let bytes = self.own_bytes(**queue);
+            let bytes = self.bytes_with_keys(**queue);
             bytes - bytes % (1 << (bytes.ilog2() - 3))
         };
         self.numbers.values().max_by_key(rounded).map(|queue| self.queue_use(*queue))
     }
 
-    fn gone(&self) -> u64 {
-        self.ids.len() as u64 - self.waiting()
+    fn removed_id_count(&self) -> u64 {
+        self.ids.len() as u64 - self.message_count()
     }
 
-    fn state(&self) -> PoolUse {
+    fn state_usage(&self) -> PoolUse {
         let Pools { keys, calls, receives, sessions_bytes, state_bytes_max, .. } = &self.pools;
         let queues: u64 =
             self.numbers.values().map(|it| bytes_without_keys(&self.queues[*it])).sum();
         let records =
             keys.weight() * weight::KEY + (calls.weight() + receives.weight()) * weight::CALL;
-        let used = queues + self.gone() * weight::ID + records + sessions_bytes;
+        let used = queues + self.removed_id_count() * weight::ID + records + sessions_bytes;
         PoolUse::new(Pool::State, used, *state_bytes_max)
     }
 
@@ -181,7 +181,7 @@ impl QueueModel {
     }
 
     pub(super) fn admit_growth(&self) -> Result<(), Full> {
-        self.check(self.state(), || self.largest())
+        self.check(self.state_usage(), || self.largest_queue())
     }
 
     /// Refuses a message that would be stored, if one of its pools is full.
@@ -196,7 +196,7 @@ impl QueueModel {
         let own_id = self.number_of(&message.to).map(|to| (message.id, Some(to)));
         if keys.any(|(known, until, ..)| Some(known) == key && self.now < *until)
             || own_id.is_some_and(|name| self.ids.contains_key(&name))
-            || self.repeated_globally(message).is_some()
+            || self.find_duplicate_by_global_id(message).is_some()
         {
             return Ok(());
         }
@@ -208,11 +208,13 @@ impl QueueModel {
         }
         self.admit_growth()?;
         let ids_max = self.pools.ids_max.min(REMEMBERED_IDS_MAX.get());
-        self.check(PoolUse::new(Pool::Ids, self.gone(), ids_max), || None)?;
+        self.check(PoolUse::new(Pool::Ids, self.removed_id_count(), ids_max), || None)?;
         if key.is_some() {
-            let (used, max) = (queue.map_or(0, |queue| self.keys_of(queue)), KEYS_MAX.get());
+            let (used, max) = (queue.map_or(0, |queue| self.key_count(queue)), KEYS_MAX.get());
             self.check(PoolUse::new(Pool::QueueKeys, used, seven_eighths(max)), own)?;
-            self.check(PoolUse::new(Pool::Keys, self.pools.keys.weight(), max), || self.largest())?;
+            self.check(PoolUse::new(Pool::Keys, self.pools.keys.weight(), max), || {
+                self.largest_queue()
+            })?;
         }
         Ok(())
     }

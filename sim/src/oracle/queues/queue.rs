@@ -135,7 +135,7 @@ impl Queue {
 
     /// Updates `ready` after a change in `group`: if its first message has changed, the group moves to the end, or is
     /// removed if that message is not available.
-    fn regroup(&mut self, group: Option<String>) {
+    fn update_ready_groups(&mut self, group: Option<String>) {
         if !self.settings.grouped {
             return;
         }
@@ -170,13 +170,13 @@ impl Queue {
         self.count(message.holder, message.len, 1);
         let group = message.group.clone();
         self.messages.insert(place, message);
-        self.regroup(group);
+        self.update_ready_groups(group);
     }
 
     pub(super) fn remove(&mut self, place: Position) -> QueuedMessage {
         let message = self.messages.remove(&place).expect("the caller found the message");
         self.count(message.holder, message.len, -1);
-        self.regroup(message.group.clone());
+        self.update_ready_groups(message.group.clone());
         message
     }
 
@@ -187,7 +187,7 @@ impl Queue {
         let group = message.group.clone();
         self.count(before, len, -1);
         self.count(holder, len, 1);
-        self.regroup(group);
+        self.update_ready_groups(group);
         before
     }
 }

@@ -51,13 +51,13 @@ fn any_command(stream: &mut Stream, held: &mut Vec<LeaseRef>) -> Command {
 }
 
 /// The real queues and the model, after the same entries.
-struct Both {
+struct QueuesAndModel {
     queues: Queues,
     model: QueueModel,
     index: LogIndex,
 }
 
-impl Both {
+impl QueuesAndModel {
     fn advance(&mut self) -> CommandContext {
         self.index = self.index.next();
         let (index, log_time) = (self.index, Hlc::from_millis(self.index.0 * 3));
@@ -106,7 +106,8 @@ fn ids_count_as_in_the_real_queues_before_and_after_an_agreement() {
         ));
         let agreement = wire::decode("an agreement", &agreement).expect("these are its parts");
         let model = QueueModel::new(limits.dedup_window_millis);
-        let mut both = Both { queues: Queues::new(&limits), model, index: LogIndex::ZERO };
+        let mut both =
+            QueuesAndModel { queues: Queues::new(&limits), model, index: LogIndex::ZERO };
         for queue in ["a", "b"].map(str::to_owned) {
             let (max_deliveries, dead_letter) = (Some(1), Some("dead".to_owned()));
             let retention = Retention { max_deliveries, dead_letter, ..Retention::default() };

@@ -13,7 +13,7 @@ use engine::limits::Limits;
 use engine::state_machine::CommandContext;
 
 /// Runs tasks on one queue, 10 ms apart. For `asked => done`, faulty queues do `done`; otherwise they do what is asked.
-fn judge(script: &str, is_faulty: bool) -> Result<(), String> {
+fn check_script(script: &str, is_faulty: bool) -> Result<(), String> {
     let (mut history, mut model) = (History::default(), QueueModel::new(1_000));
     let mut generator = Generator::new(1, 0, &Workload::default());
     model.agree(&Agreement::newest(&Limits::default()));
@@ -38,20 +38,20 @@ fn judge(script: &str, is_faulty: bool) -> Result<(), String> {
 }
 
 #[track_caller]
-fn breaks(rule: &str, script: &str) {
-    assert_eq!(judge(script, false), Ok(()));
-    let explanation = judge(script, true).expect_err(script);
+fn assert_breaks_rule(rule: &str, script: &str) {
+    assert_eq!(check_script(script, false), Ok(()));
+    let explanation = check_script(script, true).expect_err(script);
     assert!(explanation.contains(rule), "{explanation}");
 }
 
 #[test]
 fn a_message_that_overtakes_one_of_its_group_is_noticed() {
     let second = "send m0.2 group a => send m0.2 group b";
-    breaks(
+    assert_breaks_rule(
         "order within a group",
         &format!("create grouped; send m0.1 after 25 ms group a; {second}; receive 1; receive 1"),
     );
-    breaks(
+    assert_breaks_rule(
         "order within a group",
         &format!(
             "create grouped; send m0.1 group a; {second}; receive 1 for 99 ms; receive 1; settle acknowledge"
@@ -61,7 +61,7 @@ fn a_message_that_overtakes_one_of_its_group_is_noticed() {
 
 #[test]
 fn a_second_holder_after_a_late_extension_is_noticed() {
-    breaks(
+    assert_breaks_rule(
         "one holder at a time",
         "send m0.1; receive 1 for 1 ms; settle extend by 99 ms => settle extend by 1 ms; receive 1 for 5 ms",
     );
@@ -69,7 +69,7 @@ fn a_second_holder_after_a_late_extension_is_noticed() {
 
 #[test]
 fn a_delivery_after_a_late_acknowledgement_is_noticed() {
-    breaks(
+    assert_breaks_rule(
         "had removed it",
         "send m0.1; receive 1 for 1 ms; settle acknowledge => settle extend by 1 ms; receive 1 for 5 ms",
     );
@@ -79,15 +79,18 @@ fn a_delivery_after_a_late_acknowledgement_is_noticed() {
 fn a_key_that_lasts_too_long_or_too_briefly_is_noticed() {
     let (long, brief, again) =
         ("send m0.1 key k for 99 ms", "send m0.1 key k for 5 ms", "send m0.2 key k for 5 ms");
-    breaks("nothing lost by a key", &format!("{brief} => {long}; send m0.9; {again}"));
-    breaks("nothing lost by a key", &format!("{long}; purge => update; {again}"));
-    breaks("once for a key", &format!("{long} => {brief}; {again}"));
+    assert_breaks_rule("nothing lost by a key", &format!("{brief} => {long}; send m0.9; {again}"));
+    assert_breaks_rule("nothing lost by a key", &format!("{long}; purge => update; {again}"));
+    assert_breaks_rule("once for a key", &format!("{long} => {brief}; {again}"));
 }
 
 #[test]
 fn a_delivery_during_a_delay_or_a_pause_is_noticed() {
-    breaks("nothing before its delay", "send m0.1 after 11 ms => send m0.1; receive 1; receive 1");
-    breaks(
+    assert_breaks_rule(
+        "nothing before its delay",
+        "send m0.1 after 11 ms => send m0.1; receive 1; receive 1",
+    );
+    assert_breaks_rule(
         "nothing from a paused queue",
         "create paused => create; send m0.1; receive 1; update; receive 1",
     );

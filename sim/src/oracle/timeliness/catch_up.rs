@@ -56,7 +56,7 @@ impl CatchUp {
     }
 
     /// Restarts the tracking of every running member, because there is a new leader.
-    pub(super) fn begin_for_all(&mut self, at_us: u64) {
+    pub(super) fn restart_tracking_of_all(&mut self, at_us: u64) {
         for node in (1..=self.twins.len() as u64).map(NodeId) {
             if self.twins[slot(node)].is_some() {
                 self.begin(at_us, node);
@@ -68,7 +68,7 @@ impl CatchUp {
         self.twins[slot(node)] = None;
     }
 
-    pub(super) fn gets_snapshot(&mut self, at_us: u64, node: NodeId, bytes: u64) {
+    pub(super) fn allow_for_snapshot(&mut self, at_us: u64, node: NodeId, bytes: u64) {
         let cost_us = cost_us(&self.physics, bytes);
         if let Some(twin) = &mut self.twins[slot(node)] {
             twin.wire.carry(at_us.saturating_sub(self.patience_us), cost_us);

@@ -46,7 +46,7 @@ impl Elections {
     }
 
     /// Records that a member's process has stopped, or was asked to stop.
-    pub(super) fn ended(&mut self, at_us: u64, node: NodeId) {
+    pub(super) fn note_stopped(&mut self, at_us: u64, node: NodeId) {
         let member = &mut self.members[slot(node)];
         (member.is_up, member.view.leader) = (false, None);
         let is_unharmed = |view: View| {
@@ -59,7 +59,7 @@ impl Elections {
 
     /// Restarts the time limit for an election, because a leader that was asked to stop still leads while its clients
     /// disconnect.
-    pub(super) fn saw_draining(&mut self, at_us: u64) {
+    pub(super) fn note_leader_draining(&mut self, at_us: u64) {
         if self.settled.is_none() {
             self.since_us = at_us;
         }
@@ -75,7 +75,12 @@ impl Elections {
     }
 
     /// Records a running member's view after a turn. Returns whether all running members have just agreed on a leader.
-    pub(super) fn saw(&mut self, at_us: u64, node: NodeId, view: View) -> Result<bool, Violation> {
+    pub(super) fn check_view(
+        &mut self,
+        at_us: u64,
+        node: NodeId,
+        view: View,
+    ) -> Result<bool, Violation> {
         self.members[slot(node)].view = view;
         if let Some(settled) = self.settled {
             return self.check_leader_stays(at_us, node, settled).map(|()| false);
@@ -148,7 +153,7 @@ mod tests {
     fn settled() -> Elections {
         let mut elections = Elections::new(3, 1_000);
         NODES.into_iter().for_each(|node| elections.started(0, node));
-        let settles = NODES.map(|node| elections.saw(10, node, view(1, Some(1))));
+        let settles = NODES.map(|node| elections.check_view(10, node, view(1, Some(1))));
         assert_eq!(settles, [Ok(false), Ok(false), Ok(true)]);
         elections
     }
@@ -160,11 +165,11 @@ mod tests {
     #[test]
     fn a_leader_that_steps_down_or_is_deposed_for_nothing_is_noticed() {
         assert_eq!(
-            broken(settled().saw(20, NODES[0], view(1, None))),
+            broken(settled().check_view(20, NODES[0], view(1, None))),
             Some(Rule::NeedlessElection)
         );
         assert_eq!(
-            broken(settled().saw(20, NODES[1], view(2, None))),
+            broken(settled().check_view(20, NODES[1], view(2, None))),
             Some(Rule::NeedlessElection)
         );
     }
@@ -173,16 +178,19 @@ mod tests {
     fn the_end_of_one_follower_excuses_no_election_and_that_of_two_does() {
         for (ended, rule) in [(1, Some(Rule::NeedlessElection)), (2, None)] {
             let mut elections = settled();
-            NODES[1..=ended].iter().for_each(|node| elections.ended(20, *node));
-            assert_eq!(broken(elections.saw(30, NODES[0], view(1, None))), rule);
+            NODES[1..=ended].iter().for_each(|node| elections.note_stopped(20, *node));
+            assert_eq!(broken(elections.check_view(30, NODES[0], view(1, None))), rule);
         }
     }
 
     #[test]
     fn a_dead_leader_must_be_replaced_in_time() {
         let mut elections = settled();
-        elections.ended(20, NODES[0]);
-        assert_eq!(elections.saw(1_020, NODES[1], view(2, None)), Ok(false));
-        assert_eq!(broken(elections.saw(1_021, NODES[1], view(3, None))), Some(Rule::FailOver));
+        elections.note_stopped(20, NODES[0]);
+        assert_eq!(elections.check_view(1_020, NODES[1], view(2, None)), Ok(false));
+        assert_eq!(
+            broken(elections.check_view(1_021, NODES[1], view(3, None))),
+            Some(Rule::FailOver)
+        );
     }
 }

@@ -1,9 +1,9 @@
-//! No turn exceeds its work limit: besides work that has its own bound, it does at most [`engine::work::turn_ration`]
+//! No turn exceeds its work limit: besides work that has its own bound, it does at most [`engine::work::turn_work_budget`]
 //! units.
 
 use crate::oracle::{Rule, Violation};
 use engine::ids::NodeId;
-use engine::work::{Work, turn_ration};
+use engine::work::{Work, turn_work_budget};
 
 pub(super) fn check(at_us: u64, node: NodeId, work: Work) -> Result<(), Violation> {
     if work.units <= work.max() {
@@ -13,7 +13,7 @@ pub(super) fn check(at_us: u64, node: NodeId, work: Work) -> Result<(), Violatio
         "a turn of node {node} did {} units of work; bounds allow {} of them, and the ration for the rest is {}",
         work.units,
         work.allowed,
-        turn_ration()
+        turn_work_budget()
     );
     Err(Violation::new(Rule::Ration, at_us, explanation))
 }
@@ -25,7 +25,7 @@ mod tests {
     #[test]
     fn work_beyond_what_is_allowed_and_rationed_is_noticed() {
         let mut work = Work::bounded(100);
-        work.units += turn_ration();
+        work.units += turn_work_budget();
         assert_eq!(check(0, NodeId(1), work), Ok(()));
         work.units += 1;
         assert_eq!(check(0, NodeId(1), work).map_err(|it| it.rule), Err(Rule::Ration));

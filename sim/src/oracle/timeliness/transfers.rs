@@ -91,14 +91,14 @@ mod tests {
     const NODE: NodeId = NodeId(2);
 
     /// A single chunk that holds a whole snapshot of 100 bytes.
-    fn whole(last: u64, life: u64) -> Chunk {
+    fn whole_snapshot_chunk(last: u64, life: u64) -> Chunk {
         let (from, term, last) = (NodeId(1), Term(1), LogIndex(last));
         Chunk { from, term, life, last, size: 100, offset: 0, len: 100 }
     }
 
-    fn second(is_installed: bool, chunk: Chunk) -> Result<bool, Rule> {
+    fn check_second_chunk(is_installed: bool, chunk: Chunk) -> Result<bool, Rule> {
         let mut transfers = Transfers::default();
-        assert_eq!(transfers.received(0, NODE, whole(5, 1)), Ok(true));
+        assert_eq!(transfers.received(0, NODE, whole_snapshot_chunk(5, 1)), Ok(true));
         if is_installed {
             transfers.installed(NODE);
         }
@@ -107,15 +107,21 @@ mod tests {
 
     #[test]
     fn a_snapshot_that_is_sent_twice_or_given_up_for_another_is_noticed() {
-        assert_eq!(second(false, Chunk { len: 50, ..whole(5, 1) }), Ok(false));
-        assert_eq!(second(false, Chunk { len: 51, ..whole(5, 1) }), Err(Rule::TransferSize));
-        assert_eq!(second(true, whole(5, 1)), Err(Rule::TransferSize));
-        assert_eq!(second(false, whole(9, 1)), Err(Rule::TransferSize));
+        assert_eq!(
+            check_second_chunk(false, Chunk { len: 50, ..whole_snapshot_chunk(5, 1) }),
+            Ok(false)
+        );
+        assert_eq!(
+            check_second_chunk(false, Chunk { len: 51, ..whole_snapshot_chunk(5, 1) }),
+            Err(Rule::TransferSize)
+        );
+        assert_eq!(check_second_chunk(true, whole_snapshot_chunk(5, 1)), Err(Rule::TransferSize));
+        assert_eq!(check_second_chunk(false, whole_snapshot_chunk(9, 1)), Err(Rule::TransferSize));
     }
 
     #[test]
     fn a_restart_or_an_install_ends_a_transfer() {
-        assert_eq!(second(false, whole(5, 2)), Ok(true));
-        assert_eq!(second(true, whole(9, 1)), Ok(true));
+        assert_eq!(check_second_chunk(false, whole_snapshot_chunk(5, 2)), Ok(true));
+        assert_eq!(check_second_chunk(true, whole_snapshot_chunk(9, 1)), Ok(true));
     }
 }

@@ -21,9 +21,9 @@ const MESSAGE_OVERHEAD_BYTES: u64 = 500;
 /// Extra time to converge after the fault phase, because links stay slow.
 const HEALING_MS: u64 = 60_000;
 /// How long a unit of work takes on a real processor, in nanoseconds.
-const REAL_UNIT_NS: u64 = 150;
+const REAL_WORK_UNIT_NS: u64 = 150;
 /// The names of the limits on the work done in one event-loop iteration.
-const RATIONS: &[&str] = &[
+const WORK_LIMIT_NAMES: &[&str] = &[
     "APPLY_BYTES_PER_TURN",
     "APPLY_WORK_PER_TURN",
     "CORRECTED_PER_STEP_MAX",
@@ -212,8 +212,8 @@ impl Scenario {
     /// Makes processing `factor` times slower than on a real processor, and divides the work limits per loop iteration
     /// by it.
     fn slow_down_processing(&mut self, factor: u64) {
-        self.add_condition(Fault::WorkPrice { unit_ns: factor * REAL_UNIT_NS });
-        for name in RATIONS {
+        self.add_condition(Fault::WorkPrice { unit_ns: factor * REAL_WORK_UNIT_NS });
+        for name in WORK_LIMIT_NAMES {
             let bound = bounds::named(name).expect("each ration is a bound");
             self.lower(name, (bound.default / factor).max(bound.lowest));
         }
@@ -246,7 +246,7 @@ mod tests {
             assert_eq!(&Scenario::parse(&scenario.to_text()).expect("it can be run"), scenario);
         }
         let faultless = scenarios.iter().filter(|it| it.is_faultless()).count();
-        let gentle = scenarios.iter().filter(|it| it.is_gentle()).count();
+        let gentle = scenarios.iter().filter(|it| it.has_only_restart_faults()).count();
         assert!(faultless > 50 && gentle > faultless + 50 && gentle < 250, "{faultless}, {gentle}");
     }
 }

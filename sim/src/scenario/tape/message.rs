@@ -249,7 +249,7 @@ impl fmt::Display for MessageFate {
     }
 }
 
-fn read_late(words: &mut Words<'_>) -> Result<u64, String> {
+fn read_delay_us(words: &mut Words<'_>) -> Result<u64, String> {
     if !words.takes("late") {
         return Ok(0);
     }
@@ -267,8 +267,8 @@ impl FromStr for MessageFate {
         let fate = if words.takes("lost") {
             Fate { first: None, copy: None }
         } else {
-            let first = Some(read_late(&mut words)?);
-            let copy = if words.takes("again") { Some(read_late(&mut words)?) } else { None };
+            let first = Some(read_delay_us(&mut words)?);
+            let copy = if words.takes("again") { Some(read_delay_us(&mut words)?) } else { None };
             Fate { first, copy }
         };
         words.end()?;

@@ -81,8 +81,10 @@ impl Task {
     /// Parses the rest of a tape line after the word `on`.
     pub(super) fn read(words: &mut Words<'_>) -> Result<Self, String> {
         let queue = words.number("q")?;
-        let guard =
-            GUARDS.iter().find(|(word, _)| words.takes(word)).map_or(Guard::None, |it| it.1);
+        let guard = PRECONDITION_KEYWORDS
+            .iter()
+            .find(|(word, _)| words.takes(word))
+            .map_or(Guard::None, |it| it.1);
         let call = Call {
             once: words.takes("once").then(|| words.number("")).transpose()?,
             as_of: words.takes("as-of").then(|| words.number("")).transpose()?,
@@ -112,7 +114,7 @@ impl Task {
     }
 }
 
-const GUARDS: [(&str, Guard); 2] =
+const PRECONDITION_KEYWORDS: [(&str, Guard); 2] =
     [("if-exists", Guard::Exists), ("if-unchanged", Guard::Unchanged)];
 
 fn list<T>(
@@ -177,20 +179,20 @@ impl SendSpec {
 
     fn text(&self) -> String {
         let Self { id, bytes, is_wide, options } = self;
-        let size = part(*bytes > 0, format_args!(" {bytes} bytes"));
-        format!("{id}{size}{}{}", part(*is_wide, format_args!(" wide")), options_text(options))
+        let size = text_if(*bytes > 0, format_args!(" {bytes} bytes"));
+        format!("{id}{size}{}{}", text_if(*is_wide, format_args!(" wide")), options_text(options))
     }
 }
 
 /// The options that are set, each after a space.
 pub(crate) fn options_text(SendOptions { delay_millis, group, key, .. }: &SendOptions) -> String {
-    let mut text = part(*delay_millis > 0, format_args!(" after {delay_millis} ms"));
+    let mut text = text_if(*delay_millis > 0, format_args!(" after {delay_millis} ms"));
     text.extend(group.as_ref().map(|group| format!(" group {group}")));
     text.extend(key.as_ref().map(|(key, millis)| format!(" key {key} for {millis} ms")));
     text
 }
 
-fn part(is_there: bool, text: fmt::Arguments<'_>) -> String {
+fn text_if(is_there: bool, text: fmt::Arguments<'_>) -> String {
     if is_there { text.to_string() } else { String::new() }
 }
 
@@ -217,7 +219,9 @@ impl fmt::Display for Settings {
 impl fmt::Display for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "q{} ", self.queue)?;
-        if let Some((word, _)) = GUARDS.iter().find(|(_, guard)| *guard == self.guard) {
+        if let Some((word, _)) =
+            PRECONDITION_KEYWORDS.iter().find(|(_, guard)| *guard == self.guard)
+        {
             write!(f, "{word} ")?;
         }
         let Call { once, as_of, is_detailed } = self.call;

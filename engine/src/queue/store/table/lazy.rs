@@ -4,7 +4,7 @@
 //! swept when it is full or mostly stale. A stale number is either free or has been reused for another key: lookups
 //! compare keys, and so skip it. Next: `dedup`, which uses it.
 
-use super::{Table, hashed};
+use super::{Table, with_hashes};
 use crate::limits::PREFETCH_MAX;
 use crate::limits::bounds::{IDS_PER_SMALL_SHARD_MAX, VALUES_PER_SHARD_MAX};
 use crate::queue::store::garbage::Garbage;
@@ -17,7 +17,7 @@ use hashbrown::hash_table::Entry;
 const GROUP_LEN: usize = 16;
 /// When a full shard is rebuilt, this many adjacent shards (which have similar sizes) are considered for rebuilding
 /// too.
-const NEIGHBOURS: usize = 32;
+const NEIGHBOUR_SHARDS_SWEPT: usize = 32;
 
 /// Slot numbers by the hash of their key. Each `hash_of` gives the hash of a number's current key; `None` if it is free.
 #[derive(Debug)]
@@ -112,9 +112,9 @@ impl LazyTable {
     #[cold]
     fn grow(&mut self, full: usize, hash_of: impl Fn(&u32) -> Option<u64> + Copy) {
         let (first, mut values) =
-            (full.saturating_sub(NEIGHBOURS / 2), self.table.shards[full].len());
+            (full.saturating_sub(NEIGHBOUR_SHARDS_SWEPT / 2), self.table.shards[full].len());
         self.sweep(full, hash_of);
-        for at in (first..self.stale.len()).take(NEIGHBOURS) {
+        for at in (first..self.stale.len()).take(NEIGHBOUR_SHARDS_SWEPT) {
             let (len, capacity) = (self.table.shards[at].len(), self.table.shards[at].capacity());
             if len * 16 > capacity * 15 && values + len <= 4 * VALUES_PER_SHARD_MAX.get() {
                 self.sweep(at, hash_of);
@@ -130,7 +130,7 @@ impl LazyTable {
         let old = core::mem::take(&mut self.table.shards[at]);
         let live = old.len() - stale;
         let mut shard = HashTable::with_capacity(live + live.div_ceil(2));
-        for (hash, number) in hashed(old, hash_of) {
+        for (hash, number) in with_hashes(old, hash_of) {
             let Some(hash) = hash else { continue };
             if stale == 0 {
                 shard.insert_unique(hash, number, live_hasher(hash_of));
@@ -164,13 +164,13 @@ mod tests {
     use proptest::prelude::*;
 
     /// A table, and the key of each number.
-    struct Keyed {
+    struct TableFixture {
         table: LazyTable,
         keys: Vec<Option<u64>>,
         hash: fn(u64) -> u64,
     }
 
-    impl Keyed {
+    impl TableFixture {
         fn new(numbers: usize, hash: fn(u64) -> u64) -> Self {
             Self { table: LazyTable::new(), keys: vec![None; numbers], hash }
         }
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn a_table_whose_keys_come_and_go_stays_small_and_gives_its_memory_back() {
         let count = 200_000;
-        let mut keyed = Keyed::new(count, |key| fold(key, 0));
+        let mut keyed = TableFixture::new(count, |key| fold(key, 0));
         (0..4 * count).for_each(|key| keyed.set(key % count, Some(key as u64)));
         assert!(keyed.has_all_keys() && keyed.capacity() < 3 * count, "{}", keyed.capacity());
         (0..count).for_each(|number| keyed.set(number, None));
@@ -217,7 +217,7 @@ mod tests {
         fn every_key_is_found_whichever_numbers_are_reused(
             steps in prop::collection::vec((0..600_usize, prop::option::weighted(0.8, 0..2_000_u64)), 0..3_000),
         ) {
-            let mut keyed = Keyed::new(600, |key| fold(key, 0) & (1 << 55 | 0xffff));
+            let mut keyed = TableFixture::new(600, |key| fold(key, 0) & (1 << 55 | 0xffff));
             steps.into_iter().for_each(|(number, key)| keyed.set(number, key));
             prop_assert!(keyed.has_all_keys());
         }

@@ -20,7 +20,7 @@ const SHARDS: usize = 256;
 const HASH_RANGE: usize = 1 << 16;
 
 /// A table of this size is never shrunk, so that a backlog of thousands that comes and goes allocates nothing.
-const TABLE_BYTES_KEPT: usize = SHARDS * 16 * 1_024;
+const SHRINK_THRESHOLD_BYTES: usize = SHARDS * 16 * 1_024;
 
 /// Folds two words into 64 well-mixed bits: one multiplication, the same on every platform.
 #[inline]
@@ -99,7 +99,7 @@ impl<T> Table<T> {
         let half = self.shards[from].len() / 2;
         self.shards.push(HashTable::with_capacity(half));
         let whole = core::mem::replace(&mut self.shards[from], HashTable::with_capacity(half));
-        for (hash, value) in hashed(whole, &hash_of) {
+        for (hash, value) in with_hashes(whole, &hash_of) {
             let at = self.shard(hash);
             self.shards[at].insert_unique(hash, value, &hash_of);
         }
@@ -142,7 +142,7 @@ impl<T> Table<T> {
         let (at, count) = (self.shard(hash), self.shards.len());
         let shard = &mut self.shards[at];
         let buckets = shard.num_buckets();
-        if shard.len() < buckets / 16 && buckets * size_of::<T>() * count > TABLE_BYTES_KEPT {
+        if shard.len() < buckets / 16 && buckets * size_of::<T>() * count > SHRINK_THRESHOLD_BYTES {
             shrink(shard, rehash);
         }
     }
@@ -170,7 +170,10 @@ impl<T> Table<T> {
 }
 
 /// The values with their hashes. Hashes all keys first, so that the cache misses overlap.
-fn hashed<T, H>(shard: HashTable<T>, hash_of: impl Fn(&T) -> H) -> impl Iterator<Item = (H, T)> {
+fn with_hashes<T, H>(
+    shard: HashTable<T>,
+    hash_of: impl Fn(&T) -> H,
+) -> impl Iterator<Item = (H, T)> {
     let values: Vec<T> = shard.into_iter().collect();
     let hashes: Vec<H> = values.iter().map(hash_of).collect();
     hashes.into_iter().zip(values)
@@ -180,7 +183,7 @@ fn hashed<T, H>(shard: HashTable<T>, hash_of: impl Fn(&T) -> H) -> impl Iterator
 #[cold]
 fn shrink<T>(shard: &mut HashTable<T>, hash_of: impl Fn(&T) -> u64) {
     let smaller = HashTable::with_capacity(2 * shard.len());
-    for (hash, value) in hashed(core::mem::replace(shard, smaller), &hash_of) {
+    for (hash, value) in with_hashes(core::mem::replace(shard, smaller), &hash_of) {
         shard.insert_unique(hash, value, &hash_of);
     }
 }
@@ -193,7 +196,7 @@ mod tests {
         u64::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15)
     }
 
-    fn room_in(table: &Table<u32>) -> usize {
+    fn total_capacity(table: &Table<u32>) -> usize {
         table.shards.iter().map(HashTable::capacity).sum()
     }
 
@@ -203,7 +206,7 @@ mod tests {
         for number in 0..1 << 20 {
             table.insert(hash_of(number), number, |number| hash_of(*number));
             if number >= 1 << 19 {
-                let room = room_in(&table) as f64 / f64::from(number + 1);
+                let room = total_capacity(&table) as f64 / f64::from(number + 1);
                 assert!((1.3..1.6).contains(&room), "room for {room} times {number}");
             }
         }
@@ -224,10 +227,14 @@ mod tests {
     fn a_table_that_is_emptied_gives_its_memory_back() {
         let (mut table, count) = (Table::new(), 1 << 22);
         (0..count).for_each(|number| table.insert(hash_of(number), number, |n| hash_of(*n)));
-        let before = room_in(&table);
+        let before = total_capacity(&table);
         for number in 0..count {
             assert!(table.remove(hash_of(number), |n| *n == number, |n| hash_of(*n)).is_some());
         }
-        assert!(room_in(&table) < before / 5, "room for {} of {before}", room_in(&table));
+        assert!(
+            total_capacity(&table) < before / 5,
+            "room for {} of {before}",
+            total_capacity(&table)
+        );
     }
 }

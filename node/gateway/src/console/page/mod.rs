@@ -6,26 +6,28 @@ use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderValue};
 
 /// The Content-Security-Policy: only this node's files run, no other site may frame them, and the browser refuses to
 /// parse a string as markup.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+const CSP_HEADER_VALUE: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
-const MARKUP: &str = "text/html; charset=utf-8";
-const SCRIPT: &str = "text/javascript; charset=utf-8";
+const HTML_CONTENT_TYPE: &str = "text/html; charset=utf-8";
+const SCRIPT_CONTENT_TYPE: &str = "text/javascript; charset=utf-8";
 
 /// Serves a static file, without authentication: the files contain no cluster data. `base` is their URL prefix as the
 /// browser sees it.
 pub(super) fn file(path: &str, base: &str) -> Option<Response> {
     let (kind, text) = find(path)?;
-    if kind != MARKUP || base.is_empty() {
-        return Some(confined(kind, text.to_owned()));
+    if kind != HTML_CONTENT_TYPE || base.is_empty() {
+        return Some(response_with_security_headers(kind, text.to_owned()));
     }
     // Relative links would resolve outside `base` if the page's URL has no trailing slash.
-    Some(confined(kind, text.replace("=\"./", &format!("=\"{base}/"))))
+    Some(response_with_security_headers(kind, text.replace("=\"./", &format!("=\"{base}/"))))
 }
 
-pub(super) fn confined(kind: &'static str, body: String) -> Response {
+pub(super) fn response_with_security_headers(kind: &'static str, body: String) -> Response {
     let mut response = respond(StatusCode::OK, kind, body);
-    response.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+    response
+        .headers_mut()
+        .insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(CSP_HEADER_VALUE));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
@@ -33,19 +35,19 @@ pub(super) fn confined(kind: &'static str, body: String) -> Response {
 /// The content type and the text of the file at a path.
 pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
     Some(match path {
-        "/" | "/console" => (MARKUP, include_str!("index.html")),
+        "/" | "/console" => (HTML_CONTENT_TYPE, include_str!("index.html")),
         "/console/style.css" => ("text/css; charset=utf-8", include_str!("style.css")),
         "/console/icon.svg" => ("image/svg+xml", include_str!("icon.svg")),
-        "/console/actions.js" => (SCRIPT, include_str!("actions.js")),
-        "/console/api.js" => (SCRIPT, include_str!("api.js")),
-        "/console/cluster.js" => (SCRIPT, include_str!("cluster.js")),
-        "/console/dom.js" => (SCRIPT, include_str!("dom.js")),
-        "/console/format.js" => (SCRIPT, include_str!("format.js")),
-        "/console/main.js" => (SCRIPT, include_str!("main.js")),
-        "/console/parts.js" => (SCRIPT, include_str!("parts.js")),
-        "/console/queue.js" => (SCRIPT, include_str!("queue.js")),
-        "/console/queues.js" => (SCRIPT, include_str!("queues.js")),
-        "/console/route.js" => (SCRIPT, include_str!("route.js")),
+        "/console/actions.js" => (SCRIPT_CONTENT_TYPE, include_str!("actions.js")),
+        "/console/api.js" => (SCRIPT_CONTENT_TYPE, include_str!("api.js")),
+        "/console/cluster.js" => (SCRIPT_CONTENT_TYPE, include_str!("cluster.js")),
+        "/console/dom.js" => (SCRIPT_CONTENT_TYPE, include_str!("dom.js")),
+        "/console/format.js" => (SCRIPT_CONTENT_TYPE, include_str!("format.js")),
+        "/console/main.js" => (SCRIPT_CONTENT_TYPE, include_str!("main.js")),
+        "/console/parts.js" => (SCRIPT_CONTENT_TYPE, include_str!("parts.js")),
+        "/console/queue.js" => (SCRIPT_CONTENT_TYPE, include_str!("queue.js")),
+        "/console/queues.js" => (SCRIPT_CONTENT_TYPE, include_str!("queues.js")),
+        "/console/route.js" => (SCRIPT_CONTENT_TYPE, include_str!("route.js")),
         _ => return None,
     })
 }

@@ -60,12 +60,12 @@ fn row(node: &Node, state: &State, strip_width: u16) -> Row<'static> {
         alarm(cell(free), status.is_some_and(|it| it.is_short)),
         alarm(cell(offset), clock.is_some_and(|it| it.is_wrong)),
         cell(status.map(|it| escape_for_terminal(&it.version))),
-        strip(node, state, strip_width.into()),
+        timeline_strip(node, state, strip_width.into()),
     ])
 }
 
 /// A node's timeline: each character shows the most noteworthy phase within its interval.
-fn strip(node: &Node, state: &State, width: u64) -> Line<'static> {
+fn timeline_strip(node: &Node, state: &State, width: u64) -> Line<'static> {
     let start = state.history_since_millis;
     let edge = |at| start + state.now_millis.saturating_sub(start) * at / width;
     Line::from_iter((0..width).map(|at| {

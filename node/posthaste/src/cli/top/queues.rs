@@ -1,7 +1,7 @@
 //! The table of queues, and the view of one queue's first messages.
 
 use super::view::View;
-use super::words::{age, count, curve, escape_for_terminal, peak, rate, time};
+use super::words::{age, count, escape_for_terminal, peak, rate, sparkline, time};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use node::cli::console::{Figures, SORTS};
@@ -17,7 +17,7 @@ const TITLES: [&str; SORTS.len()] =
     ["QUEUE", "WAITING", "HELD", "DELAYED", "OLDEST", "DEAD", "IN/s", "OUT/s"];
 
 pub(super) fn draw_all(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
-    view.fit(area.height.saturating_sub(2).into());
+    view.request_page_at_cursor(area.height.saturating_sub(2).into());
     let page = &view.state.queues;
     let all = page.sampled_millis.map_or("counting".to_owned(), |_| format!("all {}", page.total));
     let mut rows = vec![row(all, &page.sum, view, area).bold()];
@@ -87,8 +87,8 @@ fn row(name: String, it: &Figures, view: &View, area: Rect) -> Row<'static> {
         count(it.delayed),
         it.oldest_millis.map_or("-".to_owned(), |oldest| age(view.state.now_millis, oldest)),
         count(it.dead_letters),
-        format!("{}{:>6}", curve(&it.curve_in, top, width), rate(it.rate_in)),
-        format!("{}{:>6}", curve(&it.curve_out, top, width), rate(it.rate_out)),
+        format!("{}{:>6}", sparkline(&it.curve_in, top, width), rate(it.rate_in)),
+        format!("{}{:>6}", sparkline(&it.curve_out, top, width), rate(it.rate_out)),
     ];
     aligned(cells.into_iter())
 }

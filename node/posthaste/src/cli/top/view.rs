@@ -26,7 +26,7 @@ impl View {
     }
 
     /// Sets the query to fetch the page of `rows` rows that contains the cursor.
-    pub(super) fn fit(&mut self, rows: usize) {
+    pub(super) fn request_page_at_cursor(&mut self, rows: usize) {
         let rows = rows.clamp(1, 500);
         self.cursor = self.cursor.min(self.state.queues.matching.saturating_sub(1));
         (self.wanted.offset, self.wanted.max) = (self.cursor / rows * rows, Some(rows));

@@ -38,7 +38,7 @@ pub(super) fn peak(rates: &[f32]) -> f32 {
 }
 
 /// A sparkline of at most `width` characters, whose full height is `top`.
-pub(super) fn curve(rates: &[f32], top: f32, width: usize) -> String {
+pub(super) fn sparkline(rates: &[f32], top: f32, width: usize) -> String {
     const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let parts = rates.chunks(rates.len().div_ceil(width).max(1));
     parts.map(|part| BARS[((8.0 * peak(part) / top).ceil() as usize).min(8)]).collect()

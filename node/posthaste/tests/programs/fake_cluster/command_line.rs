@@ -2,14 +2,14 @@
 
 use super::FakeCluster;
 use crate::shell::run;
-use crate::support::{assert_says, parse_json_lines};
+use crate::support::{assert_contains, parse_json_lines};
 use engine::ids::NodeId;
 use engine::raft::{Change, ChangeError, Step};
 
 /// Reserves a place in the membership for node 4.
 fn reserve(cluster: &FakeCluster) {
     let step = Step::Add { address: "n4:1".to_owned(), claim: None, is_joining: false };
-    let mut world = cluster.world();
+    let mut world = cluster.shared_state();
     let change = Change { steps: vec![step], ..Change::default() };
     world.membership = world.membership.changed(&change).unwrap();
 }
@@ -32,7 +32,7 @@ async fn members_are_shown_with_their_roles_for_people_and_for_programs() {
 }
 
 #[tokio::test]
-async fn the_status_tells_what_disks_have_damaged_and_what_was_made_good() {
+async fn status_shows_the_counts_of_disk_damage_and_repairs() {
     let cluster = FakeCluster::start().await;
     let shown = run(&cluster, "posthaste status --json").await;
     let row = &parse_json_lines(&shown.out)[0];
@@ -54,7 +54,7 @@ async fn a_backup_that_no_member_can_give_leaves_no_file_and_says_why() {
     let unserved = run(&cluster, &line).await.expect_code(6);
     let said = unserved.err;
     for node in 1..=3 {
-        assert_says(&said, &format!("node {node}: node {node} has let go"));
+        assert_contains(&said, &format!("node {node}: node {node} has let go"));
     }
     assert!(!home.exists() && !home.with_extension("tmp").exists());
 
@@ -62,7 +62,7 @@ async fn a_backup_that_no_member_can_give_leaves_no_file_and_says_why() {
     let damaged = run(&cluster, &format!("posthaste backup --verify {}", home.display()))
         .await
         .expect_code(6);
-    assert_says(&damaged.err, "this is not a backup");
+    assert_contains(&damaged.err, "this is not a backup");
     let taken = run(&cluster, &line).await;
     std::fs::remove_file(&home).unwrap();
     assert_eq!(taken.code, Some(2), "a file that is there is left alone");
@@ -74,12 +74,12 @@ async fn adding_a_node_reserves_its_place_and_says_how_it_joins() {
     for _ in 0..2 {
         let added = run(&cluster, "posthaste members add n4:1").await;
         let said = added.out;
-        assert_says(&said, "Node 4 has a place at n4:1");
-        assert_says(&said, "posthasted join --data DIR --address n4:1 --cluster-address");
+        assert_contains(&said, "Node 4 has a place at n4:1");
+        assert_contains(&said, "posthasted join --data DIR --address n4:1 --cluster-address");
     }
     let taken = cluster.addresses[0].clone();
     let refused = run(&cluster, &format!("posthaste members add {taken}")).await.expect_code(1);
-    assert_says(&refused.err, &format!("{taken} is the address of node 1"));
+    assert_contains(&refused.err, &format!("{taken} is the address of node 1"));
 }
 
 #[tokio::test]
@@ -87,11 +87,11 @@ async fn a_replacement_waits_for_the_newcomer_and_says_so() {
     let cluster = FakeCluster::start().await;
     reserve(&cluster);
     let lag = ChangeError::NotCaughtUp { node: NodeId(4), matched: 1, last: 10 };
-    cluster.world().refusals = [lag.clone(), lag].into();
+    cluster.shared_state().refusals = [lag.clone(), lag].into();
     let replaced = run(&cluster, "posthaste members replace 3 n4:1").await.expect_code(0);
-    assert_says(&replaced.err, "waiting: node 4 has");
-    assert_says(&replaced.out, "the voters are 1, 2, 4");
-    assert_eq!(cluster.world().operations, 3);
+    assert_contains(&replaced.err, "waiting: node 4 has");
+    assert_contains(&replaced.out, "the voters are 1, 2, 4");
+    assert_eq!(cluster.shared_state().operations, 3);
 }
 
 #[tokio::test]
@@ -99,14 +99,14 @@ async fn a_wait_ends_at_its_timeout_with_the_reason() {
     let cluster = FakeCluster::start().await;
     reserve(&cluster);
     let lag = ChangeError::NotCaughtUp { node: NodeId(4), matched: 1, last: 10 };
-    cluster.world().refusals = std::iter::repeat_n(lag, 1_000).collect();
+    cluster.shared_state().refusals = std::iter::repeat_n(lag, 1_000).collect();
     let given_up =
         run(&cluster, "posthaste members promote 4 --timeout 700ms").await.expect_code(4);
-    assert_says(&given_up.err, "no answer within 700 ms: node 4 has");
+    assert_contains(&given_up.err, "no answer within 700 ms: node 4 has");
 }
 
 #[tokio::test]
-async fn what_cannot_be_is_refused_at_once_with_its_exit_code() {
+async fn invalid_membership_commands_fail_at_once_with_their_exit_codes() {
     let cluster = FakeCluster::start().await;
     for (line, code) in [
         ("posthaste members remove 9", 1),
@@ -121,7 +121,7 @@ async fn what_cannot_be_is_refused_at_once_with_its_exit_code() {
 }
 
 #[tokio::test]
-async fn leadership_moves_and_reads_say_how_old_they_are() {
+async fn leadership_is_transferred_and_reads_report_their_staleness() {
     let cluster = FakeCluster::start().await;
     let moved = run(&cluster, "posthaste transfer 2").await;
     assert_eq!(moved.out, "node 2 leads\n");

@@ -1,7 +1,7 @@
 //! How a client handles leader changes, silent leaders and lost answers.
 
-use super::{FakeCluster, Mood};
-use crate::support::{assert_says, wait_for_view};
+use super::{FakeCluster, LeaderBehavior};
+use crate::support::{assert_contains, wait_for_view};
 use client::{CallError, NewMessage, Options, ReceiveOptions, Rejected, Unknown};
 use engine::limits::Limits;
 use engine::queue::Invalid;
@@ -49,33 +49,33 @@ async fn what_a_killed_leader_applied_without_answering_is_stored_once_and_in_or
     for (number, body) in numbered(600).into_iter().enumerate() {
         pending.push_back(client.enqueue(NewMessage::to("q").body(body)).await.unwrap());
         if number == 200 {
-            cluster.world().mood = Mood::AppliesAndHangsUp;
+            cluster.shared_state().mood = LeaderBehavior::AppliesAndHangsUp;
         }
         if number == 300 {
             cluster.kill(1);
             cluster.elect(None);
         }
         if number == 310 {
-            cluster.recover(3);
+            cluster.elect_healthy_leader(3);
         }
     }
     for answer in pending {
         assert!(!answer.await.unwrap().duplicate);
     }
-    assert_eq!(cluster.world().bodies("q"), numbered(600));
+    assert_eq!(cluster.shared_state().bodies("q"), numbered(600));
 }
 
 #[tokio::test]
 async fn a_leader_that_stays_silent_is_left_as_soon_as_another_is_known() {
     let (cluster, client) = FakeCluster::with_client(3).await;
     client.send(NewMessage::to("q").body("message 0")).await.unwrap();
-    cluster.world().mood = Mood::Ignores;
+    cluster.shared_state().mood = LeaderBehavior::Ignores;
     let stuck = client.enqueue(NewMessage::to("q").body("message 1")).await.unwrap();
     let read = client.list().await.unwrap();
     assert_eq!(read[0].available, 1);
-    cluster.recover(2);
+    cluster.elect_healthy_leader(2);
     stuck.await.unwrap();
-    assert_eq!(cluster.world().bodies("q"), numbered(2));
+    assert_eq!(cluster.shared_state().bodies("q"), numbered(2));
 }
 
 #[tokio::test]
@@ -98,10 +98,10 @@ async fn many_receives_at_once_get_each_message_once() {
 }
 
 #[tokio::test]
-async fn refusals_for_want_of_room_delay_messages_and_keep_their_order() {
+async fn overload_refusals_delay_messages_and_keep_their_order() {
     let cluster = FakeCluster::start().await;
     let client = cluster.client(4, Options { window: 8, ..Options::default() }).await;
-    cluster.world().mood = Mood::Full(5);
+    cluster.shared_state().mood = LeaderBehavior::Full(5);
     let mut pending = Vec::new();
     for body in numbered(100) {
         pending.push(client.enqueue(NewMessage::to("q").body(body)).await.unwrap());
@@ -109,7 +109,7 @@ async fn refusals_for_want_of_room_delay_messages_and_keep_their_order() {
     for answer in pending {
         answer.await.unwrap();
     }
-    assert_eq!(cluster.world().bodies("q"), numbered(100));
+    assert_eq!(cluster.shared_state().bodies("q"), numbered(100));
 }
 
 #[tokio::test]
@@ -133,19 +133,19 @@ async fn an_invalid_message_is_rejected_and_its_neighbours_are_stored() {
     }
     let wanted: Vec<String> =
         numbered(30).into_iter().enumerate().filter(|(n, _)| n % 10 != 7).map(|(_, b)| b).collect();
-    assert_eq!(cluster.world().bodies("q"), wanted);
+    assert_eq!(cluster.shared_state().bodies("q"), wanted);
 }
 
 #[tokio::test]
 async fn a_session_that_expired_while_idle_is_replaced_without_the_caller_noticing() {
     let (cluster, client) = FakeCluster::with_client(6).await;
     client.send(NewMessage::to("q").body("message 0")).await.unwrap();
-    cluster.world().sessions = engine::session::Sessions::new(&Limits::default());
+    cluster.shared_state().sessions = engine::session::Sessions::new(&Limits::default());
     // Use up session id 1: the replaced session table would issue it again, which a real one never does.
-    cluster.world().sessions.open(engine::hlc::Hlc::ZERO);
-    cluster.world().sessions.close(engine::ids::SessionId(1));
+    cluster.shared_state().sessions.open(engine::hlc::Hlc::ZERO);
+    cluster.shared_state().sessions.close(engine::ids::SessionId(1));
     client.send(NewMessage::to("q").body("message 1")).await.unwrap();
-    assert_eq!(cluster.world().bodies("q"), numbered(2));
+    assert_eq!(cluster.shared_state().bodies("q"), numbered(2));
 }
 
 #[tokio::test]
@@ -157,31 +157,31 @@ async fn a_call_that_reached_no_leader_is_rejected_at_its_deadline() {
     assert!(matches!(error, CallError::Rejected(Rejected::Deadline { .. })), "{error}");
     cluster.elect(Some(2));
     client.send(NewMessage::to("q").body("message 0")).await.unwrap();
-    assert_eq!(cluster.world().bodies("q"), numbered(1));
+    assert_eq!(cluster.shared_state().bodies("q"), numbered(1));
 }
 
 #[tokio::test]
 async fn a_call_that_was_given_up_is_not_carried_out_by_the_next_leader() {
     let (cluster, client) = FakeCluster::with_client(8).await;
     client.send(NewMessage::to("q").body("message 0")).await.unwrap();
-    cluster.world().mood = Mood::Ignores;
+    cluster.shared_state().mood = LeaderBehavior::Ignores;
     let hasty = client.with_timeout(Duration::from_millis(30));
     let error = hasty.send(NewMessage::to("q").body("given up")).await.unwrap_err();
     assert!(matches!(error, CallError::Unknown(Unknown::Deadline { .. })), "{error}");
-    cluster.recover(3);
+    cluster.elect_healthy_leader(3);
     client.send(NewMessage::to("q").body("message 1")).await.unwrap();
-    assert_eq!(cluster.world().bodies("q"), numbered(2));
+    assert_eq!(cluster.shared_state().bodies("q"), numbered(2));
 }
 
 #[tokio::test]
 async fn closing_a_client_closes_its_session() {
     let (cluster, client) = FakeCluster::with_client(9).await;
     client.send(NewMessage::to("q").body("x")).await.unwrap();
-    assert_eq!(cluster.world().sessions.len(), 1);
+    assert_eq!(cluster.shared_state().sessions.len(), 1);
     client.close(Duration::from_secs(10)).await;
     // The close request is written by now; poll through another client until it is applied.
     let other = cluster.client(10, Options::default()).await;
-    while !cluster.world().sessions.is_empty() {
+    while !cluster.shared_state().sessions.is_empty() {
         other.list().await.unwrap();
     }
 }
@@ -190,16 +190,16 @@ async fn closing_a_client_closes_its_session() {
 async fn a_node_that_freezes_with_its_connections_open_is_noticed_by_its_silence() {
     let (cluster, client) = FakeCluster::with_client(12).await;
     wait_for_view(&client, |view| view.nodes[0].connected).await;
-    cluster.world().frozen = Some(engine::ids::NodeId(1));
+    cluster.shared_state().frozen = Some(engine::ids::NodeId(1));
     let stuck = client.enqueue(NewMessage::to("q").body("message 0")).await.unwrap();
     wait_for_view(&client, |view| !view.nodes[0].connected).await;
     cluster.elect(Some(2));
     stuck.await.unwrap();
-    assert_eq!(cluster.world().bodies("q"), numbered(1));
+    assert_eq!(cluster.shared_state().bodies("q"), numbered(1));
 }
 
 #[tokio::test]
-async fn nobody_home_is_an_error_that_names_each_address() {
+async fn a_failed_connect_names_each_address_that_was_tried() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     drop(listener);
@@ -214,18 +214,18 @@ async fn nobody_home_is_an_error_that_names_each_address() {
 }
 
 #[tokio::test]
-async fn a_missing_body_is_not_the_reason_for_what_fails_later() {
+async fn a_later_timeout_does_not_report_an_earlier_missing_body_as_its_cause() {
     let (cluster, client) = FakeCluster::with_client(9).await;
     let client = client.with_timeout(Duration::from_millis(100));
-    cluster.world().mood = Mood::LacksBodies;
-    assert_says(&client.list().await.unwrap_err().to_string(), "is still getting entry 9");
-    cluster.world().mood = Mood::Serves;
+    cluster.shared_state().mood = LeaderBehavior::LacksBodies;
+    assert_contains(&client.list().await.unwrap_err().to_string(), "is still getting entry 9");
+    cluster.shared_state().mood = LeaderBehavior::Serves;
     cluster.elect(None);
-    assert_says(&client.list().await.unwrap_err().to_string(), "no leader is known");
+    assert_contains(&client.list().await.unwrap_err().to_string(), "no leader is known");
 }
 
 #[tokio::test]
-async fn a_cluster_that_is_starting_is_waited_for_and_one_that_should_run_is_not() {
+async fn connect_waits_for_a_starting_cluster_but_connect_to_running_fails_at_once() {
     let addresses = crate::support::free_addresses(2);
     let connect_timeout = Duration::from_secs(2);
     let options = Options { connect_timeout, ..Options::default() };
@@ -236,10 +236,10 @@ async fn a_cluster_that_is_starting_is_waited_for_and_one_that_should_run_is_not
 }
 
 #[tokio::test]
-async fn a_name_stands_for_all_of_its_addresses() {
+async fn a_host_name_is_tried_at_all_of_its_addresses() {
     let cluster = FakeCluster::start().await;
     let by_name = cluster.addresses[0].replace("127.0.0.1", "localhost");
     let client = client::Client::connect(&[by_name], Options::default()).await.unwrap();
     client.send(NewMessage::to("q").body("message 0")).await.unwrap();
-    assert_eq!(cluster.world().bodies("q"), numbered(1));
+    assert_eq!(cluster.shared_state().bodies("q"), numbered(1));
 }

@@ -1,8 +1,8 @@
 //! How a `MachineClient` handles leaders that die, stay silent or lose answers. The queues stand in for a custom state
 //! machine.
 
-use super::{FakeCluster, Mood};
-use crate::support::PATIENCE;
+use super::{FakeCluster, LeaderBehavior};
+use crate::support::TEST_TIMEOUT;
 use client::{MachineClient, MachineError, Options};
 use engine::hlc::Hlc;
 use engine::ids::MessageId;
@@ -10,17 +10,17 @@ use engine::queue::{Command, Message, Query, Queues, ReceiveMode, Reply};
 use std::time::Duration;
 use tokio::task::yield_now;
 
-const IMPATIENCE: Duration = Duration::from_millis(50);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(50);
 
 async fn start() -> (FakeCluster, MachineClient<Queues>) {
     let cluster = FakeCluster::start().await;
-    cluster.answer_as_a_machine();
+    cluster.use_state_machine_protocol();
     let client = connect(&cluster).await;
     (cluster, client)
 }
 
 async fn connect(cluster: &FakeCluster) -> MachineClient<Queues> {
-    let options = Options { seed: Some(1), timeout: PATIENCE, ..Options::default() };
+    let options = Options { seed: Some(1), timeout: TEST_TIMEOUT, ..Options::default() };
     MachineClient::connect(&cluster.addresses[1..2], options).await.unwrap()
 }
 
@@ -47,8 +47,8 @@ fn purge() -> Vec<u8> {
 }
 
 /// Waits until the queue holds `count` messages.
-async fn until_there_are(cluster: &FakeCluster, count: usize) {
-    while cluster.world().bodies("q").len() != count {
+async fn wait_for_message_count(cluster: &FakeCluster, count: usize) {
+    while cluster.shared_state().bodies("q").len() != count {
         yield_now().await;
     }
 }
@@ -57,18 +57,18 @@ async fn until_there_are(cluster: &FakeCluster, count: usize) {
 async fn what_a_killed_leader_applied_without_answering_takes_effect_once_and_keeps_its_answer() {
     let (cluster, mut client) = start().await;
     client.commands(&[send("1"), send("22"), send("333")]).await.unwrap();
-    cluster.world().mood = Mood::AppliesAndHangsUp;
+    cluster.shared_state().mood = LeaderBehavior::AppliesAndHangsUp;
     let change_leader = async {
-        until_there_are(&cluster, 2).await;
+        wait_for_message_count(&cluster, 2).await;
         cluster.kill(1);
-        cluster.recover(3);
+        cluster.elect_healthy_leader(3);
     };
     let take = take_one();
     let (taken, ()) = tokio::join!(client.command(&take), change_leader);
     let taken = taken.unwrap();
     assert!(matches!(&taken.reply, Reply::Received { deliveries, .. } if deliveries.len() == 1));
     assert_eq!(Message::decode(&taken.bodies[0]).unwrap().body, b"1");
-    assert_eq!(cluster.world().bodies("q"), ["22", "333"]);
+    assert_eq!(cluster.shared_state().bodies("q"), ["22", "333"]);
 
     let browse = Query::Browse { queue: "q".to_owned(), after: None, max: 9 };
     assert_eq!(client.query(&browse.encode()).await.unwrap().bodies.len(), 2);
@@ -86,15 +86,15 @@ async fn a_refused_command_keeps_the_whole_call_from_taking_effect_and_the_next_
 }
 
 #[tokio::test]
-async fn a_call_without_an_answer_is_unknown_and_the_next_is_not_taken_for_it() {
+async fn an_unanswered_call_has_an_unknown_outcome_and_the_next_is_not_mistaken_for_its_retry() {
     let (cluster, mut client) = start().await;
     client.commands(&[send("1"), send("22")]).await.unwrap();
-    cluster.world().mood = Mood::AppliesAndHangsUp;
-    client.set_timeout(IMPATIENCE);
+    cluster.shared_state().mood = LeaderBehavior::AppliesAndHangsUp;
+    client.set_timeout(SHORT_TIMEOUT);
     let error = client.command(&take_one()).await.unwrap_err();
-    client.set_timeout(PATIENCE);
+    client.set_timeout(TEST_TIMEOUT);
     assert!(matches!(error, MachineError::Unknown { .. }) && !error.has_no_effect(), "{error}");
-    cluster.world().mood = Mood::Serves;
+    cluster.shared_state().mood = LeaderBehavior::Serves;
     assert_eq!(client.command(&purge()).await.unwrap().reply, Reply::Purged(1));
 }
 
@@ -102,13 +102,13 @@ async fn a_call_without_an_answer_is_unknown_and_the_next_is_not_taken_for_it() 
 async fn the_answer_to_a_call_that_was_dropped_goes_to_no_other() {
     let (cluster, mut client) = start().await;
     client.commands(&[send("1"), send("22")]).await.unwrap();
-    cluster.world().mood = Mood::AppliesAndHangsUp;
+    cluster.shared_state().mood = LeaderBehavior::AppliesAndHangsUp;
     let take = take_one();
     tokio::select! {
         _ = client.command(&take) => panic!("nobody answers"),
-        () = until_there_are(&cluster, 1) => {}
+        () = wait_for_message_count(&cluster, 1) => {}
     }
-    cluster.world().mood = Mood::Serves;
+    cluster.shared_state().mood = LeaderBehavior::Serves;
     assert_eq!(client.command(&purge()).await.unwrap().reply, Reply::Purged(1));
 }
 
@@ -116,9 +116,9 @@ async fn the_answer_to_a_call_that_was_dropped_goes_to_no_other() {
 async fn without_a_leader_a_call_has_no_effect_and_says_why() {
     let (cluster, mut client) = start().await;
     cluster.elect(None);
-    client.set_timeout(IMPATIENCE);
+    client.set_timeout(SHORT_TIMEOUT);
     let error = client.command(&purge()).await.unwrap_err();
-    client.set_timeout(PATIENCE);
+    client.set_timeout(TEST_TIMEOUT);
     assert!(error.has_no_effect(), "{error}");
     assert!(error.to_string().contains("no leader is known"), "{error}");
     cluster.elect(Some(2));
@@ -126,7 +126,7 @@ async fn without_a_leader_a_call_has_no_effect_and_says_why() {
 }
 
 #[tokio::test]
-async fn a_cluster_of_queues_is_told_from_one_of_a_state_machine() {
+async fn a_state_machine_client_gets_a_clear_error_from_a_queue_cluster() {
     let cluster = FakeCluster::start().await;
     let mut client = connect(&cluster).await;
     let error = client.command(&purge()).await.unwrap_err();

@@ -37,7 +37,7 @@ pub(crate) const STALE_TIME: Hlc = Hlc::from_millis(77);
 
 /// How the fake leader handles the next requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Mood {
+pub(crate) enum LeaderBehavior {
     Serves,
     /// Applies the request, and closes the connection instead of answering.
     AppliesAndHangsUp,
@@ -50,10 +50,10 @@ pub(crate) enum Mood {
 }
 
 /// The state that all fake nodes share, in place of replication.
-pub(crate) struct World {
+pub(crate) struct ClusterState {
     pub(crate) sessions: Sessions<Reply>,
     pub(crate) queues: Queues,
-    pub(crate) mood: Mood,
+    pub(crate) mood: LeaderBehavior,
     /// A node that keeps its connections open but never responds.
     pub(crate) frozen: Option<NodeId>,
     pub(crate) membership: Membership,
@@ -70,7 +70,7 @@ pub(crate) struct World {
 
 pub(crate) struct FakeCluster {
     pub(crate) addresses: Vec<String>,
-    world: Arc<Mutex<World>>,
+    world: Arc<Mutex<ClusterState>>,
     nodes: Vec<JoinHandle<()>>,
 }
 
@@ -99,10 +99,10 @@ impl FakeCluster {
             listeners.push(listener);
         }
         let addresses = view.nodes.iter().map(|node| node.address.clone()).collect();
-        let world = World {
+        let world = ClusterState {
             sessions: Sessions::new(&limits),
             queues: Queues::new(&limits),
-            mood: Mood::Serves,
+            mood: LeaderBehavior::Serves,
             frozen: None,
             membership: Membership::founding(
                 view.nodes.iter().map(|node| (node.node, node.address.clone())).collect(),
@@ -127,13 +127,13 @@ impl FakeCluster {
         Client::connect(&self.addresses[1..2], options).await.unwrap()
     }
 
-    pub(crate) fn world(&self) -> MutexGuard<'_, World> {
+    pub(crate) fn shared_state(&self) -> MutexGuard<'_, ClusterState> {
         self.world.lock().unwrap()
     }
 
     /// Serves the queues as a generic state machine, for a `MachineClient`.
-    pub(crate) fn answer_as_a_machine(&self) {
-        self.world().write_response = wire::machine::write_response::<Queues>;
+    pub(crate) fn use_state_machine_protocol(&self) {
+        self.shared_state().write_response = wire::machine::write_response::<Queues>;
     }
 
     /// Closes the node's connections and its port.
@@ -141,20 +141,20 @@ impl FakeCluster {
         self.nodes[node as usize - 1].abort();
     }
 
-    /// Elects a leader that serves, whatever the previous leader's [`Mood`] was.
-    pub(crate) fn recover(&self, leader: u64) {
-        let mut world = self.world();
-        world.mood = Mood::Serves;
+    /// Elects a leader that serves, whatever the previous leader's [`LeaderBehavior`] was.
+    pub(crate) fn elect_healthy_leader(&self, leader: u64) {
+        let mut world = self.shared_state();
+        world.mood = LeaderBehavior::Serves;
         world.elect(Some(leader));
     }
 
     /// Tells every client of a new leader, or of none.
     pub(crate) fn elect(&self, leader: Option<u64>) {
-        self.world().elect(leader);
+        self.shared_state().elect(leader);
     }
 }
 
-impl World {
+impl ClusterState {
     pub(crate) fn elect(&mut self, leader: Option<u64>) {
         self.view.send_modify(|view| {
             view.term = view.term.next();
@@ -190,7 +190,7 @@ impl World {
             _ if leader != Some(node) => Some(Response::Rejected(Rejection::NotLeader { leader })),
             Call::Query => Some(self.read(call, tail)),
             Call::Propose => self.propose(tail),
-            _ => self.operate(node, call),
+            _ => self.handle_admin_request(node, call),
         }
     }
 
@@ -198,7 +198,7 @@ impl World {
         let reply = self.queues.query(query);
         let (at, bodies) = (LogIndex(1), self.read_bodies(&reply));
         match call {
-            Call::Query if self.mood == Mood::LacksBodies => {
+            Call::Query if self.mood == LeaderBehavior::LacksBodies => {
                 Response::BodyMissing { entry: LogIndex(9), is_lost: false }
             }
             Call::QueryStale => Response::Stale { at, log_time: STALE_TIME, reply, bodies },
@@ -210,13 +210,19 @@ impl World {
         let block = Block::parse(bytes).unwrap();
         if block.kind == BlockKind::Commands {
             match self.mood {
-                Mood::Ignores => return None,
-                Mood::Full(left) => {
-                    self.mood = if left > 1 { Mood::Full(left - 1) } else { Mood::Serves };
+                LeaderBehavior::Ignores => return None,
+                LeaderBehavior::Full(left) => {
+                    self.mood = if left > 1 {
+                        LeaderBehavior::Full(left - 1)
+                    } else {
+                        LeaderBehavior::Serves
+                    };
                     let what = engine::api::Bounded::UncommittedBytes;
                     return Some(Response::Rejected(Rejection::Full { what, used: 1, max: 1 }));
                 }
-                Mood::Serves | Mood::AppliesAndHangsUp | Mood::LacksBodies => {}
+                LeaderBehavior::Serves
+                | LeaderBehavior::AppliesAndHangsUp
+                | LeaderBehavior::LacksBodies => {}
             }
         }
         for (at, (_, command)) in block.commands().enumerate() {
@@ -225,7 +231,8 @@ impl World {
             }
         }
         let response = self.apply(bytes, &block);
-        let is_lost = self.mood == Mood::AppliesAndHangsUp && block.kind == BlockKind::Commands;
+        let is_lost =
+            self.mood == LeaderBehavior::AppliesAndHangsUp && block.kind == BlockKind::Commands;
         (!is_lost).then_some(response)
     }
 
@@ -270,9 +277,9 @@ impl World {
     }
 
     /// Handles an operator's request; `None` if no answer is to be sent.
-    fn operate(&mut self, node: NodeId, call: &Call) -> Option<Response<Reply>> {
+    fn handle_admin_request(&mut self, node: NodeId, call: &Call) -> Option<Response<Reply>> {
         self.operations += 1;
-        if self.mood == Mood::Ignores {
+        if self.mood == LeaderBehavior::Ignores {
             return None;
         }
         if let Some(refusal) = self.refusals.pop_front() {
@@ -294,7 +301,7 @@ impl World {
             }
             _ => Response::Rejected(Rejection::Change(ChangeError::NotJoint)),
         };
-        (self.mood != Mood::AppliesAndHangsUp).then_some(response)
+        (self.mood != LeaderBehavior::AppliesAndHangsUp).then_some(response)
     }
 
     fn status(&self, node: NodeId) -> NodeStatus {
@@ -352,7 +359,7 @@ impl World {
     }
 }
 
-async fn run_node(node: NodeId, listener: TcpListener, world: Arc<Mutex<World>>) {
+async fn run_node(node: NodeId, listener: TcpListener, world: Arc<Mutex<ClusterState>>) {
     let mut connections = tokio::task::JoinSet::new();
     loop {
         let (stream, _) = listener.accept().await.unwrap();
@@ -360,7 +367,7 @@ async fn run_node(node: NodeId, listener: TcpListener, world: Arc<Mutex<World>>)
     }
 }
 
-async fn serve(node: NodeId, mut stream: TcpStream, world: Arc<Mutex<World>>) -> Option<()> {
+async fn serve(node: NodeId, mut stream: TcpStream, world: Arc<Mutex<ClusterState>>) -> Option<()> {
     let (mut inbound, mut outbound) = (BytesMut::new(), BytesMut::new());
     let (mut views, mut woken, write_response) = {
         let world = world.lock().unwrap();
@@ -399,7 +406,7 @@ async fn serve(node: NodeId, mut stream: TcpStream, world: Arc<Mutex<World>>) ->
                 ClientFrame::Call { request, call } => {
                     match world.respond(node, &call, &frame.tail) {
                         Some(response) => write_response(&mut outbound, request, response),
-                        None if world.mood == Mood::AppliesAndHangsUp => return None,
+                        None if world.mood == LeaderBehavior::AppliesAndHangsUp => return None,
                         None => {}
                     }
                 }

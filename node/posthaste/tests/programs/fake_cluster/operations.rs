@@ -1,6 +1,6 @@
 //! Operator requests, and reads that followers answer.
 
-use super::{FakeCluster, Mood, STALE_TIME};
+use super::{FakeCluster, LeaderBehavior, STALE_TIME};
 use crate::support::wait_for_view;
 use client::{CallError, Client, MemberRole, NewMessage, ReadFrom, Rejected, Unknown};
 use engine::ids::NodeId;
@@ -26,13 +26,13 @@ async fn connect_to_all(client: &Client) {
 #[tokio::test]
 async fn a_change_whose_answer_is_lost_is_asked_of_the_next_leader_and_made_once() {
     let (cluster, client) = FakeCluster::with_client(1).await;
-    cluster.world().mood = Mood::AppliesAndHangsUp;
+    cluster.shared_state().mood = LeaderBehavior::AppliesAndHangsUp;
     let request = client.clone();
     let changing = tokio::spawn(async move { request.change_membership(join()).await });
-    while cluster.world().operations == 0 {
+    while cluster.shared_state().operations == 0 {
         tokio::task::yield_now().await;
     }
-    cluster.recover(2);
+    cluster.elect_healthy_leader(2);
     let changed = changing.await.unwrap().unwrap();
     assert_eq!(changed.claimed_by(CLAIM).unwrap().node, NodeId(4));
     assert_eq!(changed.membership.members().len(), 4);
@@ -45,31 +45,31 @@ async fn a_change_whose_answer_is_lost_is_asked_of_the_next_leader_and_made_once
 #[tokio::test]
 async fn a_change_that_a_leader_cannot_make_yet_is_asked_for_again() {
     let (cluster, client) = FakeCluster::with_client(2).await;
-    cluster.world().refusals = [ChangeError::LeaderTooNew, ChangeError::LeaderTooNew].into();
+    cluster.shared_state().refusals = [ChangeError::LeaderTooNew, ChangeError::LeaderTooNew].into();
     client.change_membership(remove(3)).await.unwrap();
-    assert_eq!(cluster.world().operations, 3);
+    assert_eq!(cluster.shared_state().operations, 3);
 }
 
 #[tokio::test]
 async fn a_change_under_way_is_waited_for_only_if_it_may_be_the_same() {
     let (cluster, client) = FakeCluster::with_client(3).await;
-    cluster.world().refusals = [ChangeError::Joint].into();
+    cluster.shared_state().refusals = [ChangeError::Joint].into();
     let error = client.change_membership(remove(3)).await.unwrap_err();
     assert_eq!(error, CallError::Rejected(Rejected::Change(ChangeError::Joint)));
     // After a lost answer, the change in progress may be the client's own.
-    cluster.world().mood = Mood::AppliesAndHangsUp;
+    cluster.shared_state().mood = LeaderBehavior::AppliesAndHangsUp;
     let request = client.clone();
     let changing = tokio::spawn(async move { request.change_membership(remove(3)).await });
-    while cluster.world().operations == 1 {
+    while cluster.shared_state().operations == 1 {
         tokio::task::yield_now().await;
     }
     {
-        let mut world = cluster.world();
-        world.mood = Mood::Serves;
+        let mut world = cluster.shared_state();
+        world.mood = LeaderBehavior::Serves;
         world.refusals = [ChangeError::Joint, ChangeError::Pending { at: 7 }].into();
     }
     changing.await.unwrap().unwrap();
-    assert_eq!(cluster.world().operations, 5);
+    assert_eq!(cluster.shared_state().operations, 5);
 }
 
 #[tokio::test]
@@ -77,14 +77,14 @@ async fn a_change_that_makes_no_sense_is_rejected_with_the_reason() {
     let (cluster, client) = FakeCluster::with_client(4).await;
     let error = client.change_membership(remove(9)).await.unwrap_err();
     assert!(error.to_string().contains("node 9 is not a member"), "{error}");
-    assert_eq!(cluster.world().operations, 1);
+    assert_eq!(cluster.shared_state().operations, 1);
 }
 
 #[tokio::test]
 async fn a_change_that_reached_a_leader_and_is_not_answered_is_unknown_and_otherwise_rejected() {
     let (cluster, client) = FakeCluster::with_client(5).await;
     let hasty = client.with_timeout(Duration::from_millis(100));
-    cluster.world().mood = Mood::Ignores;
+    cluster.shared_state().mood = LeaderBehavior::Ignores;
     let error = hasty.change_membership(remove(3)).await.unwrap_err();
     assert!(matches!(error, CallError::Unknown(Unknown::Deadline { .. })), "{error}");
     cluster.elect(None);
@@ -98,13 +98,13 @@ async fn a_transfer_names_the_new_leader_also_when_its_answer_is_lost() {
     let (cluster, client) = FakeCluster::with_client(6).await;
     connect_to_all(&client).await;
     assert_eq!(client.transfer(Some(NodeId(3))).await.unwrap(), NodeId(3));
-    cluster.world().mood = Mood::AppliesAndHangsUp;
+    cluster.shared_state().mood = LeaderBehavior::AppliesAndHangsUp;
     assert_eq!(client.transfer(None).await.unwrap(), NodeId(1));
-    assert_eq!(cluster.world().operations, 2, "the lost one is not asked of the new leader");
+    assert_eq!(cluster.shared_state().operations, 2, "the lost one is not asked of the new leader");
 }
 
 #[tokio::test]
-async fn reads_from_anywhere_leave_the_leader_alone_and_stale_ones_need_none() {
+async fn follower_reads_bypass_the_leader_and_stale_reads_work_without_one() {
     let (cluster, client) = FakeCluster::with_client(7).await;
     client.send(NewMessage::to("q").body("hello")).await.unwrap();
     connect_to_all(&client).await;
@@ -120,7 +120,7 @@ async fn reads_from_anywhere_leave_the_leader_alone_and_stale_ones_need_none() {
 }
 
 #[tokio::test]
-async fn members_are_asked_of_the_leader_whoever_that_is() {
+async fn the_member_list_is_fetched_from_the_current_leader() {
     let (cluster, client) = FakeCluster::with_client(8).await;
     assert_eq!(client.members().await.unwrap().leader, NodeId(1));
     cluster.elect(Some(3));

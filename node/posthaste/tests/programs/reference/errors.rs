@@ -15,7 +15,7 @@ fn variants(path: &str, name: &str) -> Vec<[String; 2]> {
             said.push(words);
         } else if line.starts_with(char::is_uppercase) {
             let variant = line.split(|c: char| !c.is_alphanumeric()).next().unwrap();
-            found.push([format!("`{variant}`"), unlinked(&said.join(" "))]);
+            found.push([format!("`{variant}`"), strip_doc_links(&said.join(" "))]);
             said.clear();
         }
     }
@@ -23,7 +23,7 @@ fn variants(path: &str, name: &str) -> Vec<[String; 2]> {
 }
 
 /// The text without rustdoc's links.
-fn unlinked(text: &str) -> String {
+fn strip_doc_links(text: &str) -> String {
     let mut parts = text.split("](");
     let first = parts.next().unwrap_or_default().to_owned();
     let text = parts.fold(first, |all, part| all + part.split_once(')').map_or(part, |it| it.1));

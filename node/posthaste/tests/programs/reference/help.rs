@@ -21,7 +21,8 @@ impl Help {
         let text = String::from_utf8(output.stdout).unwrap();
         let (about, rest) = text.split_once("Usage: ").unwrap();
         let (usage, rest) = rest.split_once("\n\n").unwrap();
-        let about = about.split("\n\n").map(unwrapped).filter(|it| !it.is_empty()).collect();
+        let about =
+            about.split("\n\n").map(join_wrapped_lines).filter(|it| !it.is_empty()).collect();
         let mut sections: Vec<(String, Vec<[String; 2]>)> = Vec::new();
         for line in rest.lines().filter(|line| !line.trim().is_empty()) {
             let (words, indent) = (line.trim(), line.len() - line.trim_start().len());
@@ -32,11 +33,11 @@ impl Help {
             let items = &mut sections.last_mut().unwrap().1;
             match items.last_mut() {
                 Some([_, said]) if indent > 6 || indent > 2 && !words.starts_with("--") => {
-                    *said = unwrapped(&format!("{said} {words}"));
+                    *said = join_wrapped_lines(&format!("{said} {words}"));
                 }
                 _ => {
                     let (name, said) = words.split_once("  ").unwrap_or((words, ""));
-                    items.push([name.to_owned(), unwrapped(said)]);
+                    items.push([name.to_owned(), join_wrapped_lines(said)]);
                 }
             }
         }
@@ -53,7 +54,7 @@ impl Help {
     }
 }
 
-fn unwrapped(text: &str) -> String {
+fn join_wrapped_lines(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 

@@ -10,17 +10,20 @@ fn count(value: impl TryInto<u64, Error: std::fmt::Debug>) -> String {
 }
 
 /// The value in the first unit that divides it.
-fn scaled(value: u64, units: &[(u64, &str)]) -> String {
+fn format_with_unit(value: u64, units: &[(u64, &str)]) -> String {
     let (size, unit) = units.iter().find(|(size, _)| value.is_multiple_of(*size)).unwrap();
     format!("{} {unit}", count(value / size))
 }
 
 fn bytes(value: impl TryInto<u64, Error: std::fmt::Debug>) -> String {
-    scaled(value.try_into().unwrap(), &[(1 << 20, "MiB"), (1 << 10, "KiB"), (1, "bytes")])
+    format_with_unit(value.try_into().unwrap(), &[(1 << 20, "MiB"), (1 << 10, "KiB"), (1, "bytes")])
 }
 
 fn span(millis: u64) -> String {
-    scaled(millis, &[(86_400_000, "days"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")])
+    format_with_unit(
+        millis,
+        &[(86_400_000, "days"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")],
+    )
 }
 
 fn section<const N: usize>(heading: &str, rows: [(&str, String, &str); N]) -> String {

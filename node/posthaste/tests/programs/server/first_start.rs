@@ -1,7 +1,8 @@
 //! The same command line for the first start and all later ones, as in a unit file or a container.
 
 use crate::support::{
-    Process, assert_says, stderr_of, connect_to, stderr_of_failure, free_addresses, posthaste, run, succeeded,
+    Process, assert_contains, connect_to, free_addresses, posthaste, run, stderr_of,
+    stderr_of_failure, stdout_of_success,
 };
 use client::{Client, NewMessage, ReceiveOptions};
 use node::security::Secret;
@@ -62,7 +63,7 @@ impl Machines {
 }
 
 /// Asserts that the node refuses to recreate its directory, names the remedy and exits.
-fn refuse(node: &mut Process) {
+fn assert_refuses_to_start(node: &mut Process) {
     node.wait_for_line("has lost its data directory");
     node.wait_for_line("members remove");
     node.wait_for_line("posthasted join");
@@ -93,12 +94,12 @@ async fn a_founder_that_lost_its_directory_is_not_made_anew_and_comes_back_as_a_
     nodes[0].kill();
     machines.wipe(1);
     for _ in 0..2 {
-        refuse(&mut machines.start(1));
+        assert_refuses_to_start(&mut machines.start(1));
         assert!(!Path::new(&machines.data(1)).join("identity").exists(), "nothing was made");
     }
 
     let others = machines.addresses[1..].join(",");
-    succeeded(&posthaste(&["--nodes", &others, "members", "remove", "1"]));
+    stdout_of_success(&posthaste(&["--nodes", &others, "members", "remove", "1"]));
     let (data, address) = (machines.data(1), &machines.addresses[0]);
     let join = ["join", "--data", &data, "--address", address, "--cluster-address", &others];
     let mut joined = Process::start(&join, &[]);
@@ -109,7 +110,7 @@ async fn a_founder_that_lost_its_directory_is_not_made_anew_and_comes_back_as_a_
 }
 
 #[test]
-fn founders_with_a_secret_listen_to_nobody_else_and_recognise_a_lost_directory_all_the_same() {
+fn secured_founders_reject_unsecured_peers_and_still_detect_a_wiped_directory() {
     let mut machines = Machines::new();
     let secret = machines.home.path().join("given").to_str().unwrap().to_owned();
     std::fs::write(&secret, &*Secret::mint().unwrap().line()).unwrap();
@@ -123,11 +124,11 @@ fn founders_with_a_secret_listen_to_nobody_else_and_recognise_a_lost_directory_a
     let mut nodes = machines.start_all();
     nodes[0].kill();
     machines.wipe(1);
-    refuse(&mut machines.start(1));
+    assert_refuses_to_start(&mut machines.start(1));
 }
 
 #[test]
-fn founders_that_lost_their_directories_together_wait_for_the_one_that_remembers() {
+fn a_wiped_majority_of_founders_waits_for_the_intact_one_instead_of_founding_a_new_cluster() {
     let machines = Machines::new();
     drop(machines.start_all());
     machines.wipe(1);
@@ -138,7 +139,7 @@ fn founders_that_lost_their_directories_together_wait_for_the_one_that_remembers
         node.wait_for_line("waiting for node 3");
     }
     let _third = machines.start(3);
-    wiped.iter_mut().for_each(refuse);
+    wiped.iter_mut().for_each(assert_refuses_to_start);
 }
 
 /// Both cases leave only the `claim` file, which holds the directory id: an interrupted first start, and an established
@@ -178,16 +179,16 @@ fn a_first_start_that_cannot_be_right_is_refused_with_what_to_do() {
         stderr_of_failure(1, &run(&[&["start", "--data", &data], arguments].concat()))
     };
     let list = "1=127.0.0.1:7400,2=127.0.0.1:7401";
-    assert_says(&refusal(&["--cluster", "orders"]), "both --cluster NAME and a --member");
+    assert_contains(&refusal(&["--cluster", "orders"]), "both --cluster NAME and a --member");
     let told = refusal(&["--cluster", "orders", "--member", list]);
-    assert_says(&told, "say which this is with --node N");
+    assert_contains(&told, "say which this is with --node N");
     let told = refusal(&["--cluster", "orders", "--member", "1=127.0.0.1:7400"]);
-    assert_says(&told, "only founder is not made by `start`");
+    assert_contains(&told, "only founder is not made by `start`");
     assert_eq!(refusal(&["--cluster", "orders", "--member", "1=127.0.0.1:7400", "--check"]), told);
     assert!(told.contains("init --data '") && told.contains("n 9' --cluster new"), "{told}");
     assert!(!Path::new(&machines.data(9)).exists(), "nothing was made");
 
     drop(machines.start_all());
     let arguments = machines.arguments(1).into_iter().map(|it| it.replace("orders", "bills"));
-    assert_says(&stderr_of(&run(&arguments.collect::<Vec<_>>())), "that is not bills");
+    assert_contains(&stderr_of(&run(&arguments.collect::<Vec<_>>())), "that is not bills");
 }

@@ -1,7 +1,8 @@
 //! Settings from a file, the environment and flags, and `start --check`.
 
 use crate::support::{
-    Cluster, Process, assert_says, command, stderr_of, stderr_of_failure, free_addresses, run, succeeded,
+    Cluster, Process, assert_contains, command, free_addresses, run, stderr_of, stderr_of_failure,
+    stdout_of_success,
 };
 use engine::ids::NodeId;
 use std::net::TcpStream;
@@ -29,7 +30,7 @@ fn a_check_tells_everything_that_is_wrong_and_starts_nothing() {
     ] {
         assert!(told.contains(part), "{part}: {told}");
     }
-    succeeded(&check("data = \"/nowhere\"\ndedup_window = \"36h\"", &[]));
+    stdout_of_success(&check("data = \"/nowhere\"\ndedup_window = \"36h\"", &[]));
 }
 
 #[test]
@@ -53,7 +54,7 @@ fn a_node_can_be_configured_by_its_environment_alone_and_flags_win() {
 }
 
 #[test]
-fn an_address_that_nobody_can_call_is_refused_wherever_a_member_gets_one() {
+fn an_undialable_member_address_is_refused_by_every_command_that_takes_one() {
     let home = tempfile::tempdir().unwrap();
     let data = home.path().join("node").to_str().unwrap().to_owned();
     let init = |members: &[&str]| {
@@ -65,11 +66,11 @@ fn an_address_that_nobody_can_call_is_refused_wherever_a_member_gets_one() {
     let cluster = format!("--cluster-address={}", free_addresses(1)[0]);
     let join = run(&["join", "--data", &data, "--address", "0.0.0.0:7400", &cluster]);
     for output in [init(&["1=0.0.0.0:7400"]), init(&["1=[::]:7400"]), join] {
-        assert_says(&stderr_of_failure(2, &output), "is for --listen");
+        assert_contains(&stderr_of_failure(2, &output), "is for --listen");
     }
     assert!(stderr_of(&init(&["1=a:0"])).contains("port 0"));
     // An address reserved for documentation (RFC 5737); `init` connects to no member.
     let output = init(&["1=localhost:7400", "2=198.51.100.2:7400"]);
-    assert_says(&stderr_of(&output), "would call itself there");
+    assert_contains(&stderr_of(&output), "would call itself there");
     assert!(!home.path().join("node").exists(), "nothing was made");
 }

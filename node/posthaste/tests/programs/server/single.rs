@@ -1,7 +1,8 @@
 //! `posthasted single`. What the container image does with it is tested in tests/clients.
 
 use crate::support::{
-    Process, assert_says, command, connect_to, stderr_of_failure, free_addresses, init_alone, run, succeeded,
+    Process, assert_contains, command, connect_to, free_addresses, run, single_node_init_arguments,
+    stderr_of_failure, stdout_of_success,
 };
 use client::{NewMessage, ReceiveOptions};
 use node::security::Secret;
@@ -44,14 +45,17 @@ fn a_single_node_without_a_directory_leaves_nothing_behind() {
 fn single_does_not_run_a_member_of_a_real_cluster() {
     let home = tempfile::tempdir().unwrap();
     let data = home.path().join("data").to_str().unwrap().to_owned();
-    succeeded(&run(&init_alone(&data, &free_addresses(1)[0])));
-    assert_says(&stderr_of_failure(1, &run(&["single", "--data", &data])), "`posthasted start`");
+    stdout_of_success(&run(&single_node_init_arguments(&data, &free_addresses(1)[0])));
+    assert_contains(
+        &stderr_of_failure(1, &run(&["single", "--data", &data])),
+        "`posthasted start`",
+    );
     let named = command(&["single"]).env("POSTHASTE_CLUSTER", "orders").output().unwrap();
-    assert_says(&stderr_of_failure(1, &named), "POSTHASTE_CLUSTER is set");
+    assert_contains(&stderr_of_failure(1, &named), "POSTHASTE_CLUSTER is set");
 }
 
 #[test]
 fn each_secret_that_is_printed_is_a_new_one() {
-    let print = || succeeded(&run(&["secret"])).parse::<Secret>().unwrap();
+    let print = || stdout_of_success(&run(&["secret"])).parse::<Secret>().unwrap();
     assert!(!print().is(&print()));
 }

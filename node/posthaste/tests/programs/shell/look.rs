@@ -1,15 +1,15 @@
 //! The program's output about clusters, about itself, and on errors.
 
 use super::{run, sh};
-use crate::fake_cluster::{FakeCluster, Mood};
-use crate::support::{Cluster, assert_says, free_addresses, parse_json_lines};
+use crate::fake_cluster::{FakeCluster, LeaderBehavior};
+use crate::support::{Cluster, assert_contains, free_addresses, parse_json_lines};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 #[tokio::test]
-async fn where_nothing_listens_that_is_said_at_once_with_what_to_do() {
+async fn a_refused_connection_is_reported_at_once_with_a_remedy() {
     let start = Instant::now();
     let refused = sh(&free_addresses(3), "posthaste list").await;
     assert!(start.elapsed() < Duration::from_secs(4), "{:?}", start.elapsed());
@@ -37,7 +37,7 @@ async fn a_cluster_that_is_just_starting_is_waited_for_by_whoever_asks() {
 }
 
 #[tokio::test]
-async fn the_metrics_port_is_told_from_a_node() {
+async fn the_metrics_port_is_recognised_as_not_being_a_node_port() {
     let page = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = page.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
@@ -48,7 +48,7 @@ async fn the_metrics_port_is_told_from_a_node() {
         }
     });
     let refused = sh(&[address], "posthaste list").await.expect_code(4);
-    assert_says(&refused.err, "this is HTTP, not a node");
+    assert_contains(&refused.err, "this is HTTP, not a node");
 }
 
 #[tokio::test]
@@ -67,11 +67,11 @@ async fn a_node_that_is_down_is_a_row_of_the_status() {
     assert_eq!(rows[2]["state"], "unreachable");
     let named = run(&cluster, "posthaste status 3").await.expect_code(4);
     let why = format!("node 3 cannot be reached; {}: cannot connect", cluster.addresses[2]);
-    assert_says(&named.err, &why);
+    assert_contains(&named.err, &why);
 }
 
 #[tokio::test]
-async fn all_of_one_node_is_a_list() {
+async fn the_status_of_a_single_node_is_printed_one_field_per_line() {
     let cluster = FakeCluster::start().await;
     let shown = run(&cluster, "posthaste status 2").await.expect_code(0);
     for line in ["node        2", "role        follower", "damaged     5", "torn bytes  104"] {
@@ -82,30 +82,30 @@ async fn all_of_one_node_is_a_list() {
 #[tokio::test]
 async fn a_bench_ends_when_the_cluster_does_not_answer() {
     let cluster = FakeCluster::start().await;
-    cluster.world().mood = Mood::Ignores;
+    cluster.shared_state().mood = LeaderBehavior::Ignores;
     let line = "timeout 20 posthaste bench send --messages 100000 --window 10 --timeout 300ms";
     let ended = run(&cluster, line).await;
     assert!(matches!(ended.code, Some(3 | 4)), "{:?}: {}", ended.code, ended.err);
 }
 
 #[tokio::test]
-async fn a_bench_says_what_it_leaves() {
+async fn a_bench_reports_the_queues_and_messages_that_it_leaves_behind() {
     let cluster = FakeCluster::start().await;
     let sent = run(&cluster, "posthaste bench send --messages 10 --queues 2").await;
-    assert_says(&sent.err, "10 messages in queues bench-0 to bench-1");
+    assert_contains(&sent.err, "10 messages in queues bench-0 to bench-1");
     let received = run(&cluster, "posthaste bench receive --messages 10 --queues 2").await;
-    assert_says(&received.err, "stays in the list: queues bench-0 to bench-1");
+    assert_contains(&received.err, "stays in the list: queues bench-0 to bench-1");
 }
 
 #[tokio::test]
-async fn a_change_after_which_no_failure_is_survived_says_so() {
+async fn a_membership_change_that_leaves_no_fault_tolerance_prints_a_warning() {
     let cluster = FakeCluster::start().await;
     let removed = run(&cluster, "posthaste members remove 3").await;
     assert!(removed.out.contains("No failure is survived now"), "{}{}", removed.out, removed.err);
 }
 
 #[tokio::test]
-async fn limits_come_back_as_they_were_given() {
+async fn queue_limits_are_printed_in_the_units_in_which_they_were_given() {
     let cluster = FakeCluster::start().await;
     let set = run(&cluster, "posthaste queue set q --max-age 48h --max-bytes 2GB").await;
     assert_eq!(set.out, "q keeps: 48h, 2GB\n", "{}", set.err);
@@ -115,7 +115,7 @@ async fn limits_come_back_as_they_were_given() {
 }
 
 #[tokio::test]
-async fn wrong_usage_is_an_object_for_programs() {
+async fn a_usage_error_is_printed_as_json_with_the_json_flag() {
     let cluster = FakeCluster::start().await;
     let wrong = run(&cluster, "posthaste --json send").await.expect_code(2);
     let told = &parse_json_lines(&wrong.err)[0];
@@ -130,13 +130,14 @@ async fn numbers_and_times_can_be_read_by_every_language() {
     assert_eq!(sent["stamp_text"], sent["stamp"].to_string());
     let seen = parse_json_lines(&run(&cluster, "posthaste browse q --json").await.out).remove(0);
     assert!(seen["stored_at_millis"].is_u64() && seen["sent_at"].is_string(), "{seen}");
-    let received = parse_json_lines(&run(&cluster, "posthaste receive q --json").await.out).remove(0);
+    let received =
+        parse_json_lines(&run(&cluster, "posthaste receive q --json").await.out).remove(0);
     assert_eq!((&received["attempt"], &received["attempts"]), (&1.into(), &1.into()));
     assert!(received["leased_until_millis"].is_u64(), "{received}");
 }
 
 #[tokio::test]
-async fn shells_and_manuals_get_their_pages() {
+async fn completions_and_manual_pages_are_generated() {
     let home = tempfile::tempdir().unwrap();
     let line = format!(
         "posthaste version && posthaste completions bash | bash -n && posthaste man | head -n 1 && posthaste man --folder {}",
@@ -152,7 +153,7 @@ async fn shells_and_manuals_get_their_pages() {
 }
 
 #[tokio::test]
-async fn a_backup_goes_through_a_pipe_and_is_whole_behind_it() {
+async fn a_backup_written_to_a_pipe_passes_verification() {
     let cluster = Cluster::start(1, &[]);
     let line = "posthaste send q kept >&2 && posthaste backup - | posthaste backup --verify -";
     let checked = sh(&cluster.addresses, line).await.expect_code(0);

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// Runs a line of shell in which `posthaste` is the program under test, configured for these nodes.
-async fn sh(nodes: &[String], line: &str) -> Said {
+async fn sh(nodes: &[String], line: &str) -> ShellOutput {
     let program = Path::new(env!("CARGO_BIN_EXE_posthaste"));
     let path = std::env::var("PATH").unwrap();
     let mut command = Command::new("sh");
@@ -21,17 +21,17 @@ async fn sh(nodes: &[String], line: &str) -> Said {
         .stdin(Stdio::null());
     let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
-    Said { code: output.status.code(), out: text(output.stdout), err: text(output.stderr) }
+    ShellOutput { code: output.status.code(), out: text(output.stdout), err: text(output.stderr) }
 }
 
 /// The exit code and output of a shell command.
-pub(crate) struct Said {
+pub(crate) struct ShellOutput {
     pub(crate) code: Option<i32>,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-impl Said {
+impl ShellOutput {
     #[track_caller]
     pub(crate) fn expect_code(self, code: i32) -> Self {
         assert_eq!(self.code, Some(code), "{}{}", self.out, self.err);
@@ -39,6 +39,6 @@ impl Said {
     }
 }
 
-pub(crate) async fn run(cluster: &FakeCluster, line: &str) -> Said {
+pub(crate) async fn run(cluster: &FakeCluster, line: &str) -> ShellOutput {
     sh(&cluster.addresses, line).await
 }

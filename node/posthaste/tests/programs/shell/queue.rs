@@ -1,7 +1,7 @@
 //! `posthaste queue`, and sends and settlements with options, on a real node.
 
-use super::{Said, sh};
-use crate::support::{Cluster, assert_says, parse_json_lines, until};
+use super::{ShellOutput, sh};
+use crate::support::{Cluster, assert_contains, parse_json_lines, until};
 use engine::agreement::LEVEL_OPERATIONS;
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ async fn start() -> Cluster {
     cluster
 }
 
-async fn run(cluster: &Cluster, code: i32, arguments: &str) -> Said {
+async fn run(cluster: &Cluster, code: i32, arguments: &str) -> ShellOutput {
     sh(&cluster.addresses, &format!("posthaste {arguments}")).await.expect_code(code)
 }
 
@@ -26,7 +26,7 @@ async fn a_queue_is_created_tagged_paused_and_deleted_and_a_restart_changes_noth
     let create = "queue create q --grouped --max-age 1h --max-unused 2h --tag a=1";
     assert_eq!(json(&cluster, create).await["created"], true);
     assert_eq!(json(&cluster, create).await["created"], false);
-    assert_says(&run(&cluster, 1, "queue create q").await.err, "other settings");
+    assert_contains(&run(&cluster, 1, "queue create q").await.err, "other settings");
     run(&cluster, 0, "queue tag q b=2 --remove a && posthaste queue pause q").await;
     sh(&cluster.addresses, "seq 3 | posthaste send q - --group g").await.expect_code(0);
     let before = json(&cluster, "queue show q").await;
@@ -34,13 +34,13 @@ async fn a_queue_is_created_tagged_paused_and_deleted_and_a_restart_changes_noth
     cluster.kill_all();
     cluster.start_all(&[]);
     assert_eq!(json(&cluster, "queue show q").await, before);
-    assert_says(&run(&cluster, 0, "queue show q").await.out, "when empty and unused for 2h");
-    assert_says(&run(&cluster, 5, "receive q").await.err, "it is paused");
+    assert_contains(&run(&cluster, 0, "queue show q").await.out, "when empty and unused for 2h");
+    assert_contains(&run(&cluster, 5, "receive q").await.err, "it is paused");
     run(&cluster, 0, "queue resume q").await;
     assert_eq!(json(&cluster, "receive q --lease 1h").await["body"], "1");
-    assert_says(&run(&cluster, 5, "receive q").await.err, "2 wait behind");
+    assert_contains(&run(&cluster, 5, "receive q").await.err, "2 wait behind");
     assert_eq!(json(&cluster, "queue delete q").await["removed"], 3);
-    assert_says(&run(&cluster, 5, "queue delete q").await.err, "does not exist");
+    assert_contains(&run(&cluster, 5, "queue delete q").await.err, "does not exist");
     run(&cluster, 5, "queues").await;
 }
 
@@ -51,7 +51,10 @@ async fn a_send_takes_a_delay_a_key_and_long_headers_and_is_acknowledged_late() 
     let again = json(&cluster, "send q other --key k").await;
     assert_eq!((&again["id"], &again["duplicate"]), (&first["id"], &json!(true)));
     run(&cluster, 1, "send q x --delay 15d").await;
-    assert_says(&run(&cluster, 1, "send q x --group g").await.err, "does not deliver by groups");
+    assert_contains(
+        &run(&cluster, 1, "send q x --group g").await.err,
+        "does not deliver by groups",
+    );
     let long = "x".repeat(5_000);
     run(&cluster, 0, &format!("send q soon --delay 50ms --header a={long}")).await;
     let received = json(&cluster, "receive q --wait 1m --lease 1ms").await;
@@ -63,13 +66,13 @@ async fn a_send_takes_a_delay_a_key_and_long_headers_and_is_acknowledged_late() 
 }
 
 #[tokio::test]
-async fn a_redrive_says_how_far_it_came() {
+async fn a_redrive_reports_its_progress() {
     let cluster = start().await;
     run(&cluster, 0, "queue create q --max-deliveries 1 --dead-letter dead && posthaste send q x")
         .await;
     let received = json(&cluster, "receive q --lease 1h").await;
     run(&cluster, 0, &format!("nack q {} && posthaste send dead own", received["handle"])).await;
-    assert_says(&run(&cluster, 7, "queue redrive dead").await.err, "1 of 2 messages moved");
+    assert_contains(&run(&cluster, 7, "queue redrive dead").await.err, "1 of 2 messages moved");
     assert_eq!(json(&cluster, "queue redrive dead --to q").await["state"], "completed");
     run(&cluster, 5, "queue redrive dead --cancel").await;
     assert_eq!(json(&cluster, "queue show q").await["available"], 2);

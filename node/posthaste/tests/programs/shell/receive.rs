@@ -4,27 +4,27 @@ use super::run;
 use crate::fake_cluster::FakeCluster;
 
 /// A cluster with this many messages in `q`.
-async fn filled(count: u64) -> FakeCluster {
+async fn cluster_with_messages(count: u64) -> FakeCluster {
     let cluster = FakeCluster::start().await;
     run(&cluster, &format!("seq 1 {count} | posthaste send q -")).await.expect_code(0);
     cluster
 }
 
 #[tokio::test]
-async fn what_a_reader_leaves_is_given_back_when_it_goes() {
+async fn unread_messages_are_given_back_when_the_reader_exits() {
     for flags in ["--follow --ack", "--max 100 --ack", "--follow --ack --raw"] {
-        let cluster = filled(100).await;
+        let cluster = cluster_with_messages(100).await;
         let line = format!("posthaste receive q {flags} | head -n 2");
         let received = run(&cluster, &line).await;
         assert_eq!(received.out.lines().count(), 2, "{}", received.err);
-        let left = cluster.world().queue("q");
+        let left = cluster.shared_state().queue("q");
         assert_eq!((left.available, left.leased), (98, 0), "{flags}: {}", received.err);
     }
 }
 
 #[tokio::test]
 async fn a_slow_worker_leaves_the_rest_to_others() {
-    let cluster = filled(100).await;
+    let cluster = cluster_with_messages(100).await;
     let other = "posthaste receive q --max 200 --take";
     let line = format!("posthaste receive q --follow --ack | (read line; {other})");
     let received = run(&cluster, &line).await;
@@ -34,8 +34,8 @@ async fn a_slow_worker_leaves_the_rest_to_others() {
 }
 
 #[tokio::test]
-async fn people_are_told_that_a_message_comes_again_and_programs_are_not() {
-    let cluster = filled(9).await;
+async fn the_redelivery_note_is_printed_in_text_output_and_not_in_json() {
+    let cluster = cluster_with_messages(9).await;
     let held = run(&cluster, "posthaste receive q --max 2").await;
     assert_eq!(held.err.matches("held for 30s, then it comes again").count(), 1, "{}", held.err);
     assert!(held.err.contains("posthaste ack q ") && held.err.contains("--take"), "{}", held.err);
@@ -46,8 +46,8 @@ async fn people_are_told_that_a_message_comes_again_and_programs_are_not() {
 }
 
 #[tokio::test]
-async fn a_program_that_reads_when_all_is_over_gets_everything() {
-    let cluster = filled(5).await;
+async fn a_reader_that_reads_only_after_the_command_exits_gets_everything() {
+    let cluster = cluster_with_messages(5).await;
     let home = tempfile::tempdir().unwrap();
     let line = format!(
         "cd {} && mkfifo pipe && exec 3<>pipe && posthaste receive q --max 5 --ack > pipe && head -n 5 <&3",
@@ -55,5 +55,5 @@ async fn a_program_that_reads_when_all_is_over_gets_everything() {
     );
     let received = run(&cluster, &line).await;
     assert_eq!(received.out.lines().count(), 5, "{}", received.err);
-    assert_eq!(cluster.world().bodies("q").len(), 0);
+    assert_eq!(cluster.shared_state().bodies("q").len(), 0);
 }

@@ -1,8 +1,8 @@
 //! Sending from pipes and files.
 
 use super::run;
-use crate::fake_cluster::{FakeCluster, Mood};
-use crate::support::assert_says;
+use crate::fake_cluster::{FakeCluster, LeaderBehavior};
+use crate::support::assert_contains;
 
 #[tokio::test]
 async fn what_is_piped_in_is_one_message_without_the_line_end_of_echo() {
@@ -16,7 +16,7 @@ async fn what_is_piped_in_is_one_message_without_the_line_end_of_echo() {
         let sent = run(&cluster, line).await;
         assert_eq!(sent.code, Some(0), "{line}: {}", sent.err);
     }
-    assert_eq!(cluster.world().bodies("q"), ["hello", "two\nlines", "", "given"]);
+    assert_eq!(cluster.shared_state().bodies("q"), ["hello", "two\nlines", "", "given"]);
 }
 
 #[tokio::test]
@@ -33,17 +33,17 @@ async fn a_file_is_one_message_and_comes_out_as_it_went_in() {
     run(&cluster, &line).await.expect_code(0);
 
     let missing = run(&cluster, "posthaste send q --file /no/such/file").await.expect_code(6);
-    assert_says(&missing.err, "cannot read /no/such/file");
+    assert_contains(&missing.err, "cannot read /no/such/file");
 }
 
 #[tokio::test]
-async fn lines_of_windows_are_lines_and_utf_16_is_refused_by_name() {
+async fn windows_line_endings_are_accepted_and_utf_16_is_refused_by_name() {
     let cluster = FakeCluster::start().await;
     run(&cluster, r"printf '\357\273\277one\r\ntwo\r\n' | posthaste send q -").await.expect_code(0);
     let refused =
         run(&cluster, r"printf '\377\376o\000\n\000' | posthaste send q -").await.expect_code(6);
-    assert_says(&refused.err, "UTF-16");
-    assert_eq!(cluster.world().bodies("q"), ["one", "two"]);
+    assert_contains(&refused.err, "UTF-16");
+    assert_eq!(cluster.shared_state().bodies("q"), ["one", "two"]);
 }
 
 #[tokio::test]
@@ -51,10 +51,10 @@ async fn a_line_that_is_refused_is_named_and_all_others_are_stored_with_their_re
     let cluster = FakeCluster::start().await;
     let lines = "(echo 1; head -c 2000000 /dev/zero | tr '\\0' x; echo; echo 3; echo 4)";
     let sent = run(&cluster, &format!("{lines} | posthaste send q -")).await.expect_code(7);
-    assert_eq!(cluster.world().bodies("q"), ["1", "3", "4"]);
+    assert_eq!(cluster.shared_state().bodies("q"), ["1", "3", "4"]);
     assert_eq!(sent.out.lines().count(), 3, "{}", sent.out);
-    assert_says(&sent.err, "line 2: rejected");
-    assert_says(&sent.err, "3 of 4 lines are stored, all but line 2");
+    assert_contains(&sent.err, "line 2: rejected");
+    assert_contains(&sent.err, "3 of 4 lines are stored, all but line 2");
 
     let sent = run(&cluster, &format!("{lines} | posthaste send q - --json")).await;
     let told: Vec<serde_json::Value> =
@@ -68,25 +68,25 @@ async fn all_lines_are_sent_though_nobody_reads_the_receipts() {
     let cluster = FakeCluster::start().await;
     let sent = run(&cluster, "seq 1 3000 | posthaste send q - | head -n 1").await;
     assert_eq!(sent.out.lines().count(), 1, "{}", sent.err);
-    assert_eq!(cluster.world().bodies("q").len(), 3_000);
+    assert_eq!(cluster.shared_state().bodies("q").len(), 3_000);
 
     let sent = run(&cluster, "seq 1 5 | posthaste send full - > /dev/full").await;
     assert_eq!(sent.code, Some(6), "the receipts are lost, and that is said: {}", sent.err);
-    assert_eq!(cluster.world().bodies("full").len(), 5);
+    assert_eq!(cluster.shared_state().bodies("full").len(), 5);
 }
 
 #[tokio::test]
 async fn a_send_whose_outcome_is_unknown_can_be_repeated_under_the_id_that_it_tells() {
     let cluster = FakeCluster::start().await;
-    cluster.world().mood = Mood::AppliesAndHangsUp;
+    cluster.shared_state().mood = LeaderBehavior::AppliesAndHangsUp;
     let unknown = run(&cluster, "posthaste send q boots --timeout 500ms").await.expect_code(3);
     let id = unknown.err.split("--id ").nth(1).unwrap().split(',').next().unwrap();
-    cluster.world().mood = Mood::Serves;
+    cluster.shared_state().mood = LeaderBehavior::Serves;
     let again = run(&cluster, &format!("posthaste send q boots --id {id}")).await;
     assert!(again.out.contains("sent before"), "{}{}", again.out, again.err);
-    assert_eq!(cluster.world().bodies("q"), ["boots"]);
+    assert_eq!(cluster.shared_state().bodies("q"), ["boots"]);
 
-    cluster.world().mood = Mood::AppliesAndHangsUp;
+    cluster.shared_state().mood = LeaderBehavior::AppliesAndHangsUp;
     let unknown =
         run(&cluster, "seq 1 3 | posthaste send lines - --timeout 500ms").await.expect_code(3);
     assert!(unknown.err.contains("line 1: ") && unknown.err.contains("--id "), "{}", unknown.err);

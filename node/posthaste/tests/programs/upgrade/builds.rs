@@ -28,7 +28,9 @@ impl Build {
         static RELEASED: LazyLock<Option<Build>> = LazyLock::new(|| {
             let released = build_release();
             if released.is_none() {
-                tell(&format!("NOT TESTED with programs of the release: no commit {RELEASE} here"));
+                print_uncaptured(&format!(
+                    "NOT TESTED with programs of the release: no commit {RELEASE} here"
+                ));
             }
             released
         });
@@ -37,7 +39,7 @@ impl Build {
 }
 
 /// Prints a line, bypassing the test harness's output capture.
-fn tell(line: &str) {
+fn print_uncaptured(line: &str) {
     std::io::stderr().write_all(format!("{line}\n").as_bytes()).unwrap();
 }
 
@@ -56,7 +58,7 @@ fn build_release() -> Option<Build> {
     }
     let (source, built) = (home.join("source"), home.join("target"));
     unpack_release(&source)?;
-    tell("building the programs of the release, once: a minute or two");
+    print_uncaptured("building the programs of the release, once: a minute or two");
     compile(&source, &built);
     for program in ["node", "posthaste"] {
         std::fs::rename(built.join(name).join(program), home.join(program)).unwrap();

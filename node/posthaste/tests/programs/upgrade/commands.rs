@@ -1,7 +1,7 @@
 //! The usual commands between programs of one build and nodes of the other.
 
 use super::builds::Build;
-use crate::support::{Cluster, assert_says, stderr_of, free_addresses};
+use crate::support::{Cluster, assert_contains, free_addresses, stderr_of};
 use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -11,13 +11,13 @@ const ID: &str = "8590d130-3b5b-4025-9360-d9fcb5734fc5";
 #[test]
 fn posthaste_of_the_release_does_everything_with_new_nodes() {
     let Some(released) = Build::released() else { return };
-    use_commands(&released, &Build::new());
+    exercise_commands(&released, &Build::new());
 }
 
 #[test]
 fn posthaste_does_everything_with_nodes_of_the_release() {
     let Some(released) = Build::released() else { return };
-    use_commands(&Build::new(), &released);
+    exercise_commands(&Build::new(), &released);
 }
 
 /// A `posthaste` binary and the addresses of the nodes that it connects to.
@@ -29,7 +29,7 @@ struct Shell<'a> {
 
 impl Shell<'_> {
     /// Runs a command, and returns its exit code and the JSON objects on standard output and standard error.
-    fn end(&self, line: &str) -> (i32, Vec<Value>) {
+    fn run_with_exit_code(&self, line: &str) -> (i32, Vec<Value>) {
         let mut command = Command::new(self.posthaste);
         command.args(line.split(' ')).args(["--json", "--nodes", &self.nodes]);
         let output = command.stdin(Stdio::null()).output().unwrap();
@@ -40,27 +40,27 @@ impl Shell<'_> {
     }
 
     fn run(&self, line: &str) -> Vec<Value> {
-        let (code, objects) = self.end(line);
+        let (code, objects) = self.run_with_exit_code(line);
         assert_eq!(code, 0, "posthaste {line}: {objects:?}");
         objects
     }
 }
 
-fn use_commands(client: &Build, nodes: &Build) {
-    let mut cluster = Cluster::init_by(&nodes.server, free_addresses(3));
+fn exercise_commands(client: &Build, nodes: &Build) {
+    let mut cluster = Cluster::init_with_binary(&nodes.server, free_addresses(3));
     cluster.start_all(&[]);
     let shell = Shell { posthaste: &client.posthaste, nodes: cluster.addresses.join(",") };
-    use_messages(&shell);
-    look_at_nodes(&shell, &cluster);
+    exercise_message_commands(&shell);
+    check_node_commands(&shell, &cluster);
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("all.posthaste").to_str().unwrap().to_owned();
-    let (code, told) = shell.end(&format!("backup {file}"));
+    let (code, told) = shell.run_with_exit_code(&format!("backup {file}"));
     if code != 0 {
         // The cluster has agreed on a new protocol level by now, and the released version cannot verify a backup of
         // that level.
         assert!(client.posthaste != Build::new().posthaste, "{told:?}");
         let words = told.last().unwrap()["error"].as_str().unwrap();
-        return assert_says(words, "unknown to this build; upgrade");
+        return assert_contains(words, "unknown to this build; upgrade");
     }
     for posthaste in [&client.posthaste, &nodes.posthaste] {
         let verified = Shell { posthaste, ..shell.clone() }.run(&format!("backup --verify {file}"));
@@ -69,7 +69,7 @@ fn use_commands(client: &Build, nodes: &Build) {
 }
 
 /// Exercises the message commands: sends two messages and consumes one.
-fn use_messages(shell: &Shell<'_>) {
+fn exercise_message_commands(shell: &Shell<'_>) {
     let send = format!("send q one --id {ID} --from me --header a=b");
     assert_eq!(shell.run(&send)[0]["duplicate"], false);
     assert_eq!(shell.run(&send)[0]["duplicate"], true);
@@ -84,15 +84,15 @@ fn use_messages(shell: &Shell<'_>) {
     assert_eq!((&received["id"], &received["attempt"]), (&ID.into(), &1.into()));
     let ack = format!("ack q {}", received["handle"].as_str().unwrap());
     assert_eq!(shell.run(&ack)[0]["held"], true);
-    let (code, objects) = shell.end(&ack);
+    let (code, objects) = shell.run_with_exit_code(&ack);
     assert_eq!((code, &objects[0]["held"]), (5, &false.into()));
     assert!(objects[1]["error"].as_str().unwrap().contains("no longer held"), "{objects:?}");
-    assert_eq!(shell.end(&format!("get q {ID}")).0, 5);
+    assert_eq!(shell.run_with_exit_code(&format!("get q {ID}")).0, 5);
     let queue = shell.run("queues").remove(0);
     assert_eq!((&queue["available"], &queue["sent_total"]), (&1.into(), &2.into()));
 }
 
-fn look_at_nodes(shell: &Shell<'_>, cluster: &Cluster) {
+fn check_node_commands(shell: &Shell<'_>, cluster: &Cluster) {
     let id = Value::from(cluster.id.to_string());
     for (command, key, expected) in [("status", "cluster", id), ("members", "votes", true.into())] {
         let nodes = shell.run(command);

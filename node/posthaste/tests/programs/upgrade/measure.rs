@@ -6,7 +6,7 @@
 
 use super::builds::Build;
 use super::replace;
-use super::traffic::{Traffic, Via};
+use super::traffic::{ClientKind, Traffic};
 use crate::block_on;
 use crate::support::{Cluster, free_addresses};
 use serde_json::Value;
@@ -29,7 +29,7 @@ fn upgrades_under_full_load_lose_nothing() {
     let released = Build::released().expect("a checkout with its history");
     for round in 1..=ROUNDS {
         let seen = block_on(upgrade(&released));
-        let Seen { sent, lost, doubled, gap_max, elapsed } = seen;
+        let UpgradeStats { sent, lost, doubled, gap_max, elapsed } = seen;
         println!(
             "upgrade {round}: {sent} messages in {elapsed:.1?}, {lost} lost, {doubled} doubled, longest gap {gap_max:.1?}"
         );
@@ -38,7 +38,7 @@ fn upgrades_under_full_load_lose_nothing() {
 }
 
 /// What clients measured during one upgrade.
-struct Seen {
+struct UpgradeStats {
     sent: u64,
     lost: u64,
     doubled: u64,
@@ -47,8 +47,9 @@ struct Seen {
     elapsed: Duration,
 }
 
-async fn upgrade(released: &Build) -> Seen {
-    let (new, mut cluster) = (Build::new(), Cluster::init_by(&released.server, free_addresses(3)));
+async fn upgrade(released: &Build) -> UpgradeStats {
+    let (new, mut cluster) =
+        (Build::new(), Cluster::init_with_binary(&released.server, free_addresses(3)));
     cluster.start_all(FLAGS);
     let client = cluster.connect().await;
     let is_over = Arc::new(AtomicBool::new(false));
@@ -57,7 +58,7 @@ async fn upgrade(released: &Build) -> Seen {
         let programs = [released.posthaste.clone(), new.posthaste.clone()];
         std::thread::spawn(move || bench(&programs, &nodes, &is_over))
     };
-    let probe = Traffic::begin(&cluster, &[(Via::Library, Via::Library)]);
+    let probe = Traffic::begin(&cluster, &[(ClientKind::Library, ClientKind::Library)]);
     let start = Instant::now();
     for node in 1..=3 {
         replace(&mut cluster, &client, node, &new, FLAGS).await;
@@ -69,7 +70,7 @@ async fn upgrade(released: &Build) -> Seen {
     let queues = client.list().await.unwrap();
     // As many messages were received as sent, so any that remain are duplicates.
     let doubled = queues.iter().map(|queue| queue.available + queue.leased).sum();
-    Seen { sent, lost: sent - received, doubled, gap_max, elapsed }
+    UpgradeStats { sent, lost: sent - received, doubled, gap_max, elapsed }
 }
 
 /// Sends batches with the first program and receives finished batches with the second. Returns both message counts.

@@ -4,7 +4,7 @@
 //! shows as a wrong number. Either end is the client library or a `posthaste` of some build.
 
 use crate::block_on;
-use crate::support::{Cluster, KillOnDrop, PATIENCE, connect_to};
+use crate::support::{Cluster, KillOnDrop, TEST_TIMEOUT, connect_to};
 use client::{Client, NewMessage, ReceiveOptions};
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Write};
@@ -18,17 +18,17 @@ use std::time::{Duration, Instant};
 
 /// The longest allowed gap in service, and the timeout of calls. A fail-over takes a fraction of a second; the rest is
 /// a margin for a busy machine.
-const GAP_MAX: Duration = PATIENCE;
+const GAP_MAX: Duration = TEST_TIMEOUT;
 /// How many sends the client library keeps in flight.
 const WINDOW: usize = 32;
 /// Message numbers are padded to this many digits, so that bodies have a realistic size and trigger snapshots.
-const DIGITS: usize = 1_000;
+const BODY_DIGITS: usize = 1_000;
 /// The body of the last message.
-const LAST: &str = "last";
+const LAST_MESSAGE_BODY: &str = "last";
 
 /// How messages are sent or received: through the client library or a `posthaste` binary.
 #[derive(Clone, Debug)]
-pub(super) enum Via {
+pub(super) enum ClientKind {
     Library,
     Posthaste(PathBuf),
 }
@@ -54,7 +54,7 @@ impl Tally {
 }
 
 /// One queue with its sender and its receiver.
-struct Lane {
+struct QueueWorkers {
     queue: String,
     sender: JoinHandle<Tally>,
     receiver: JoinHandle<Tally>,
@@ -62,21 +62,21 @@ struct Lane {
 
 pub(super) struct Traffic {
     is_over: Arc<AtomicBool>,
-    lanes: Vec<Lane>,
+    lanes: Vec<QueueWorkers>,
 }
 
 impl Traffic {
     /// Starts traffic on a separate queue for each pair of a sender and a receiver.
-    pub(super) fn begin(cluster: &Cluster, ends: &[(Via, Via)]) -> Self {
+    pub(super) fn begin(cluster: &Cluster, ends: &[(ClientKind, ClientKind)]) -> Self {
         let is_over = Arc::new(AtomicBool::new(false));
-        let lane = |(at, (sender, receiver)): (usize, &(Via, Via))| {
-            let end = |via: &Via| End {
+        let lane = |(at, (sender, receiver)): (usize, &(ClientKind, ClientKind))| {
+            let end = |via: &ClientKind| QueueClient {
                 via: via.clone(),
                 queue: format!("lane-{at}"),
                 nodes: cluster.addresses.clone(),
             };
             let (sender, receiver, is_over) = (end(sender), end(receiver), is_over.clone());
-            Lane {
+            QueueWorkers {
                 queue: sender.queue.clone(),
                 sender: std::thread::spawn(move || sender.send(&is_over)),
                 receiver: std::thread::spawn(move || receiver.receive()),
@@ -92,7 +92,7 @@ impl Traffic {
         self.is_over.store(true, Ordering::Relaxed);
         let mut gap_max = Duration::ZERO;
         // Join all threads before unwrapping, so that a failure leaves no program running.
-        let end = |lane: Lane| (lane.queue, lane.sender.join(), lane.receiver.join());
+        let end = |lane: QueueWorkers| (lane.queue, lane.sender.join(), lane.receiver.join());
         let lanes: Vec<_> = self.lanes.into_iter().map(end).collect();
         for (queue, sent, received) in lanes {
             let (sent, received) = (sent.unwrap(), received.unwrap());
@@ -113,24 +113,24 @@ fn body(number: u64) -> String {
 }
 
 /// The sender or the receiver of a queue.
-struct End {
-    via: Via,
+struct QueueClient {
+    via: ClientKind,
     queue: String,
     nodes: Vec<String>,
 }
 
-impl End {
+impl QueueClient {
     fn send(&self, is_over: &AtomicBool) -> Tally {
         match &self.via {
-            Via::Library => block_on(self.send_by_library(is_over)),
-            Via::Posthaste(program) => self.send_by_program(program, is_over),
+            ClientKind::Library => block_on(self.send_by_library(is_over)),
+            ClientKind::Posthaste(program) => self.send_by_program(program, is_over),
         }
     }
 
     fn receive(&self) -> Tally {
         match &self.via {
-            Via::Library => block_on(self.receive_by_library()),
-            Via::Posthaste(program) => self.receive_by_program(program),
+            ClientKind::Library => block_on(self.receive_by_library()),
+            ClientKind::Posthaste(program) => self.receive_by_program(program),
         }
     }
 
@@ -147,7 +147,7 @@ impl End {
             assert!(!answer.await.unwrap().duplicate);
             tally.count();
         }
-        client.send(NewMessage::to(&self.queue).body(LAST)).await.unwrap();
+        client.send(NewMessage::to(&self.queue).body(LAST_MESSAGE_BODY)).await.unwrap();
         tally
     }
 
@@ -169,7 +169,7 @@ impl End {
     }
 
     fn send_by_program(&self, program: &Path, is_over: &AtomicBool) -> Tally {
-        let mut posthaste = Running::start(program, &["send", &self.queue, "-"], &self.nodes);
+        let mut posthaste = RunningCli::start(program, &["send", &self.queue, "-"], &self.nodes);
         let mut input = posthaste.child.0.stdin.take().unwrap();
         let mut tally = Tally::begin();
         while !is_over.load(Ordering::Relaxed) {
@@ -177,7 +177,7 @@ impl End {
             assert_eq!(posthaste.next()["duplicate"], false);
             tally.count();
         }
-        writeln!(input, "{LAST}").unwrap();
+        writeln!(input, "{LAST_MESSAGE_BODY}").unwrap();
         drop(input);
         assert!(posthaste.child.0.wait().unwrap().success());
         tally
@@ -185,7 +185,7 @@ impl End {
 
     fn receive_by_program(&self, program: &Path) -> Tally {
         let arguments = ["receive", &self.queue, "--follow", "--ack"];
-        let posthaste = Running::start(program, &arguments, &self.nodes);
+        let posthaste = RunningCli::start(program, &arguments, &self.nodes);
         let mut tally = Tally::begin();
         while self.check_next_message(&mut tally, posthaste.next()["body"].as_str().unwrap()) {}
         tally
@@ -193,7 +193,7 @@ impl End {
 
     /// Checks that a message has the next number, and counts it. Returns false for the end marker.
     fn check_next_message(&self, tally: &mut Tally, found: &str) -> bool {
-        if found == LAST {
+        if found == LAST_MESSAGE_BODY {
             return false;
         }
         let found: u64 = found.parse().unwrap();
@@ -204,12 +204,12 @@ impl End {
 }
 
 /// A running `posthaste` process that prints JSON objects.
-struct Running {
+struct RunningCli {
     child: KillOnDrop,
     lines: Receiver<String>,
 }
 
-impl Running {
+impl RunningCli {
     fn start(program: &Path, arguments: &[&str], nodes: &[String]) -> Self {
         let timeout = format!("--timeout={}s", GAP_MAX.as_secs());
         let mut command = Command::new(program);

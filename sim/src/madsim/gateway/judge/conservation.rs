@@ -10,18 +10,23 @@ use super::sends::copies_max;
 use crate::oracle::{Rule, Violation};
 
 /// Without faults, a long poll must not end empty if a message has been available for this many microseconds.
-const WAKE_UP_US: u64 = 300_000;
+const LONG_POLL_WAKE_UP_US: u64 = 300_000;
 
 pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
     let end_us = model.effects.iter().map(|call| call.ended_us()).fold(0, u64::max);
-    if let Some(message) = model.messages.values().find(|it| !model.may_have_left(it, end_us)) {
-        return Err(loss(model, message, end_us, "nobody deleted it, and the queue is empty"));
+    if let Some(message) = model.messages.values().find(|it| !model.may_be_removed(it, end_us)) {
+        return Err(loss_violation(
+            model,
+            message,
+            end_us,
+            "nobody deleted it, and the queue is empty",
+        ));
     }
     for call in model.effects.iter().map(|effect| effect.call()) {
         match (&call.action, &call.reply) {
             (_, Some(Reply::Described(description))) => check_counts(model, call, *description)?,
             (Action::Receive { .. }, Some(Reply::Received(got))) if got.is_empty() => {
-                check_empty(model, call)?;
+                check_empty_receive(model, call)?;
             }
             _ => {}
         }
@@ -29,7 +34,12 @@ pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
     Ok(())
 }
 
-fn loss(model: &Model<'_>, message: &Message<'_>, at_us: u64, witness: &str) -> Violation {
+fn loss_violation(
+    model: &Model<'_>,
+    message: &Message<'_>,
+    at_us: u64,
+    witness: &str,
+) -> Violation {
     let (stored_us, delay_us) = (message.stored_us(), message.delay_us);
     let what =
         format!("{message} was stored by {stored_us} us with a delay of {delay_us} us; {witness}");
@@ -63,17 +73,17 @@ fn check_counts(model: &Model<'_>, call: &Call, told: Description) -> Result<(),
         };
         let witness =
             format!("it is one of {count} that must be there when {call} is told {told:?}");
-        return Err(loss(model, lost, until_us, &witness));
+        return Err(loss_violation(model, lost, until_us, &witness));
     }
     let available = present.iter().filter(|it| model.is_available(it, from_us, until_us)).count();
     if told.available < available as u64 {
         return fail(Rule::Counts, format!("and {available} messages are available"));
     }
 
-    let offers = model.offers.iter().filter(|(_, offer)| offer.queue == call.queue.origin());
+    let offers = model.offers.iter().filter(|(_, offer)| offer.queue == call.queue.source_queue());
     let stored: usize = offers.map(|(content, _)| copies_max(model, *content, until_us)).sum();
-    let all = model.messages.values().filter(|it| it.queue == call.queue.origin());
-    let gone = all.filter(|it| model.remover(it, call.queue, from_us).is_some()).count();
+    let all = model.messages.values().filter(|it| it.queue == call.queue.source_queue());
+    let gone = all.filter(|it| model.removing_call(it, call.queue, from_us).is_some()).count();
     let max = stored.saturating_sub(gone) as u64;
     if told.total() > max {
         return fail(Rule::Counts, format!("and at most {max} messages can be there"));
@@ -81,7 +91,7 @@ fn check_counts(model: &Model<'_>, call: &Call, told: Description) -> Result<(),
     Ok(())
 }
 
-fn check_empty(model: &Model<'_>, call: &Call) -> Result<(), Violation> {
+fn check_empty_receive(model: &Model<'_>, call: &Call) -> Result<(), Violation> {
     let (attempt, conditions) = (call.last(), model.conditions);
     let until_us = attempt.ended_us;
     let mut stops = conditions
@@ -94,7 +104,7 @@ fn check_empty(model: &Model<'_>, call: &Call) -> Result<(), Violation> {
         return Ok(());
     }
     let from_us = if is_calm {
-        attempt.began_us.max(until_us.saturating_sub(WAKE_UP_US))
+        attempt.began_us.max(until_us.saturating_sub(LONG_POLL_WAKE_UP_US))
     } else {
         attempt.began_us
     };
@@ -105,7 +115,7 @@ fn check_empty(model: &Model<'_>, call: &Call) -> Result<(), Violation> {
     let witness = format!("it must be available when {call} gets nothing");
     let is_lost = last_seen_us(message) < from_us;
     Err(match is_lost {
-        true => loss(model, message, until_us, &witness),
+        true => loss_violation(model, message, until_us, &witness),
         false => Violation::new(Rule::Visibility, until_us, format!("{message}: {witness}")),
     })
 }

@@ -1,15 +1,15 @@
 //! Checks deliveries: no hidden or removed message is delivered, each delivery counts once, and FIFO groups keep order.
 
 use super::super::history::{Action, Queue, Reply};
-use super::model::{Message, Model, Seen, PossibleSettlement};
+use super::model::{Message, Model, ObservedDelivery, PossibleSettlement};
 use crate::oracle::{Rule, Violation};
 
 pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
     for message in model.messages.values() {
         for seen in &message.seen {
-            let found = removed(model, message, seen)
-                .or_else(|| miscounted(model, message, seen))
-                .or_else(|| hidden(model, message, seen))
+            let found = check_not_removed(model, message, seen)
+                .or_else(|| check_receive_count(model, message, seen))
+                .or_else(|| check_visibility(model, message, seen))
                 .or_else(|| check_group_order(model, message, seen));
             if let Some((rule, what)) = found {
                 let what = format!("{} gets {}, {what}", seen.receive.call(), seen.delivery);
@@ -23,24 +23,34 @@ pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
 /// The rule that a delivery breaks, and how.
 type Finding = Option<(Rule, String)>;
 
-fn removed<'a>(model: &Model<'a>, message: &Message<'a>, seen: &Seen<'_>) -> Finding {
-    if let Some(remover) = model.remover(message, seen.receive.queue, seen.from_us) {
+fn check_not_removed<'a>(
+    model: &Model<'a>,
+    message: &Message<'a>,
+    seen: &ObservedDelivery<'_>,
+) -> Finding {
+    if let Some(remover) = model.removing_call(message, seen.receive.queue, seen.from_us) {
         return Some((Rule::Linearizability, format!("after {} has succeeded", remover.call())));
     }
-    let mut dead = message.seen_in(Queue::DeadLetters);
+    let mut dead = message.deliveries_from(Queue::DeadLetters);
     (seen.receive.queue == Queue::Redriven && dead.any(|dead| dead.until_us <= seen.from_us))
         .then(|| (Rule::Linearizability, "which is a dead letter by now".to_owned()))
 }
 
-fn miscounted(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>) -> Finding {
+fn check_receive_count(
+    model: &Model<'_>,
+    message: &Message<'_>,
+    seen: &ObservedDelivery<'_>,
+) -> Finding {
     let (queue, count) = (seen.receive.queue, seen.delivery.receive_count);
     let (max, limit) = (model.deliveries_max(message, seen.until_us), model.limits.receives_max);
-    let is_other = |other: &&Seen<'_>| !std::ptr::eq(other.delivery, seen.delivery);
-    let is_not_lower = |other: &&Seen<'_>| {
+    let is_other = |other: &&ObservedDelivery<'_>| !std::ptr::eq(other.delivery, seen.delivery);
+    let is_not_lower = |other: &&ObservedDelivery<'_>| {
         let theirs = other.delivery.receive_count;
         theirs == count || theirs > count && other.until_us <= seen.from_us
     };
-    let what = if let Some(other) = message.seen_in(queue).filter(is_other).find(is_not_lower) {
+    let what = if let Some(other) =
+        message.deliveries_from(queue).filter(is_other).find(is_not_lower)
+    {
         format!("and {} got {}", other.receive.call(), other.delivery)
     } else if queue == Queue::DeadLetters {
         (max < limit).then(|| format!("a dead letter after at most {max} of {limit} deliveries"))?
@@ -52,22 +62,32 @@ fn miscounted(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>) -> Find
     Some((Rule::Counts, what))
 }
 
-fn hidden(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>) -> Finding {
+fn check_visibility(
+    model: &Model<'_>,
+    message: &Message<'_>,
+    seen: &ObservedDelivery<'_>,
+) -> Finding {
     let due_us = message.sent_us + message.delay_us;
-    if model.is_surely_pending(seen.until_us, due_us) {
+    if model.is_timer_surely_running(seen.until_us, due_us) {
         return Some((Rule::Visibility, format!("which is delayed until {due_us} us")));
     }
-    let is_earlier = |other: &&Seen<'_>| other.delivery.receive_count < seen.delivery.receive_count;
-    message.seen_in(seen.receive.queue).filter(is_earlier).find_map(|earlier| {
+    let is_earlier =
+        |other: &&ObservedDelivery<'_>| other.delivery.receive_count < seen.delivery.receive_count;
+    message.deliveries_from(seen.receive.queue).filter(is_earlier).find_map(|earlier| {
         let until_us = hidden_until_us(model, message, earlier, seen.until_us);
         let holder = earlier.receive.call();
         let what = || format!("which is hidden for {holder} until {until_us} us");
-        model.is_surely_pending(seen.until_us, until_us).then(|| (Rule::Visibility, what()))
+        model.is_timer_surely_running(seen.until_us, until_us).then(|| (Rule::Visibility, what()))
     })
 }
 
 /// The earliest end of a delivery's visibility timeout, given the visibility changes requested before `at_us`.
-fn hidden_until_us(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>, at_us: u64) -> u64 {
+fn hidden_until_us(
+    model: &Model<'_>,
+    message: &Message<'_>,
+    seen: &ObservedDelivery<'_>,
+    at_us: u64,
+) -> u64 {
     let changes = message.settlements.iter().filter(|it| it.effect.began_us() <= at_us);
     let changes = Vec::from_iter(changes.filter_map(|it| Some((it, it.hides_us?))));
     let earliest_us = |from_us: u64, span_us: u64| {
@@ -80,7 +100,7 @@ fn hidden_until_us(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>, at
         it.is_sure
             && it.effect.queue == seen.receive.queue
             && seen.until_us <= it.effect.began_us()
-            && model.is_surely_pending(it.effect.ended_us(), until_us)
+            && model.is_timer_surely_running(it.effect.ended_us(), until_us)
     };
     let extensions = changes.iter().filter(|(it, _)| is_in_time(it));
     extensions
@@ -89,7 +109,11 @@ fn hidden_until_us(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>, at
 }
 
 /// Checks FIFO order: each earlier message of the group must be deleted, or come earlier in the same answer.
-fn check_group_order(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>) -> Finding {
+fn check_group_order(
+    model: &Model<'_>,
+    message: &Message<'_>,
+    seen: &ObservedDelivery<'_>,
+) -> Finding {
     let group = message.key.0.group?;
     let Some(Reply::Received(answer)) = &seen.receive.reply else { return None };
     let ahead = answer.iter().take_while(|it| !std::ptr::eq(*it, seen.delivery));
@@ -106,7 +130,7 @@ fn check_group_order(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>) 
         content.group == Some(group)
             && (other.stored_us() < message.sent_us || batch.contains(&content))
             && !ahead.contains(&content)
-            && !model.may_have_left(other, seen.until_us)
+            && !model.may_be_removed(other, seen.until_us)
     };
     let other = model.messages.values().find(is_overtaken)?;
     Some((Rule::QueueOrder, format!("while the earlier {other} is still there")))

@@ -5,7 +5,7 @@
 //! the messages may be stored twice. Without an id, each attempt that was written and not answered may take effect at
 //! any later time.
 
-use super::super::history::{Action, Attempt, Call, End, NEVER, Reply, SECOND_US};
+use super::super::history::{Action, Attempt, AttemptResult, Call, NEVER, Reply, SECOND_US};
 use std::ops::Deref;
 
 /// A call, with what its attempts imply about when and how often it took effect.
@@ -37,18 +37,18 @@ impl<'a> Effect<'a> {
     }
 
     /// Whether the call certainly took effect: it succeeded, and was not mistaken for a retry of another call.
-    pub(super) fn is_sure(&self) -> bool {
+    pub(super) fn surely_took_effect(&self) -> bool {
         self.is_acknowledged() && !self.may_be_merged
     }
 
     /// Whether the call may have taken effect.
-    pub(super) fn is_possible(&self) -> bool {
-        self.is_acknowledged() || self.lost().next().is_some()
+    pub(super) fn may_have_taken_effect(&self) -> bool {
+        self.is_acknowledged() || self.unanswered_attempts().next().is_some()
     }
 
     /// The most times that the call may have taken effect.
     pub(super) fn effects_max(&self) -> usize {
-        let written = self.lost().count() + usize::from(self.is_acknowledged());
+        let written = self.unanswered_attempts().count() + usize::from(self.is_acknowledged());
         match self.invocation {
             Some(_) => written.min(1 + usize::from(self.is_first_hang_up_delayed())),
             None => written,
@@ -70,7 +70,10 @@ impl<'a> Effect<'a> {
         let is_bounded = matches!(self.action, Action::DeleteQueue | Action::CreateQueue)
             && self.reply.is_some()
             && self.closed_us() <= self.ended_us();
-        if self.lost().next().is_none() || self.is_final_once_answered() || is_bounded {
+        if self.unanswered_attempts().next().is_none()
+            || self.is_final_once_answered()
+            || is_bounded
+        {
             self.ended_us()
         } else {
             NEVER
@@ -116,7 +119,7 @@ impl Call {
     }
 
     /// The attempts whose request was sent in full but got no final response.
-    pub(super) fn lost(&self) -> impl Iterator<Item = &Attempt> {
+    pub(super) fn unanswered_attempts(&self) -> impl Iterator<Item = &Attempt> {
         let count = self.attempts.len() - usize::from(self.reply.is_some());
         self.attempts[..count].iter().filter(|attempt| attempt.written_us.is_some())
     }
@@ -143,7 +146,7 @@ impl Call {
         let first = &self.attempts[0];
         matches!(self.action, Action::Send(_))
             && self.invocation.is_some_and(|it| it.is_numbered)
-            && first.end == End::GaveUp
+            && first.end == AttemptResult::GaveUp
             && first.written_us.is_some()
             && first.closed_us > first.ended_us
     }

@@ -26,12 +26,12 @@ mod tests;
 
 pub(super) use service::check_served;
 
-use super::history::{Conditions, History};
+use super::history::{FaultSummary, History};
 use crate::oracle::Violation;
 use model::Model;
 
 /// Checks all rules over a whole run.
-pub(super) fn check(history: &History, conditions: &Conditions) -> Result<(), Violation> {
+pub(super) fn check(history: &History, conditions: &FaultSummary) -> Result<(), Violation> {
     let model = Model::new(history, conditions);
     sends::check(&model)?;
     conservation::check(&model)?;

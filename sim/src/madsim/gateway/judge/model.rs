@@ -3,7 +3,7 @@
 //! Next: `conservation` and `deliveries`, which check answers against the model.
 
 use super::super::history::{
-    Action, Attempt, Conditions, Content, Delivery, History, Limits, NEVER, Queue, Reply,
+    Action, Attempt, Content, Delivery, FaultSummary, History, Limits, NEVER, Queue, Reply,
     SECOND_US, Settlement,
 };
 use super::effects::Effect;
@@ -13,20 +13,20 @@ use std::fmt;
 /// How far the cluster's timers may be from true time: machines' clocks are up to 0.1 s off in either direction.
 const CLOCK_ERROR_US: u64 = 300_000;
 /// The time in which a healthy node notices a closed connection, and cancels that caller's request.
-const HANG_UP_US: u64 = 50_000;
-/// Like [`HANG_UP_US`], but during an orderly stop, when the leader may change.
-const HANG_UP_AT_STOP_US: u64 = 5 * SECOND_US;
+const DISCONNECT_DETECTION_US: u64 = 50_000;
+/// Like [`DISCONNECT_DETECTION_US`], but during an orderly stop, when the leader may change.
+const SHUTDOWN_DISCONNECT_DETECTION_US: u64 = 5 * SECOND_US;
 
 /// All calls of a run, and the messages that they may have stored.
 pub(super) struct Model<'a> {
     pub(super) limits: Limits,
-    pub(super) conditions: &'a Conditions,
+    pub(super) conditions: &'a FaultSummary,
     pub(super) effects: Vec<Effect<'a>>,
     /// For each message payload: the send calls that may have stored it, with their queue and delay.
     pub(super) offers: BTreeMap<Content, SendsOfContent<'a>>,
     /// The messages that appeared in the reply to a send or a receive.
     pub(super) messages: BTreeMap<Key<'a>, Message<'a>>,
-    lost_receives: Vec<LostReceive>,
+    lost_receives: Vec<UnansweredReceive>,
     /// The purges and the deletions of queues.
     removals: Vec<Effect<'a>>,
 }
@@ -55,13 +55,13 @@ pub(super) struct Message<'a> {
     pub(super) delay_us: u64,
     /// When a send of this message was first acknowledged.
     pub(super) acknowledged_us: u64,
-    pub(super) seen: Vec<Seen<'a>>,
+    pub(super) seen: Vec<ObservedDelivery<'a>>,
     pub(super) settlements: Vec<PossibleSettlement<'a>>,
 }
 
 /// A delivery of a message, with the start and end time of the HTTP request that returned it.
 #[derive(Clone, Copy)]
-pub(super) struct Seen<'a> {
+pub(super) struct ObservedDelivery<'a> {
     pub(super) receive: Effect<'a>,
     pub(super) delivery: &'a Delivery,
     pub(super) from_us: u64,
@@ -79,7 +79,7 @@ pub(super) struct PossibleSettlement<'a> {
 }
 
 /// A receive request that was sent but not answered, so it is unknown which messages it leased.
-struct LostReceive {
+struct UnansweredReceive {
     queue: Queue,
     began_us: u64,
     /// The receive can count as a delivery only of messages that were sent before this time.
@@ -88,7 +88,7 @@ struct LostReceive {
 }
 
 impl<'a> Model<'a> {
-    pub(super) fn new(history: &'a History, conditions: &'a Conditions) -> Self {
+    pub(super) fn new(history: &'a History, conditions: &'a FaultSummary) -> Self {
         let calls = &history.calls;
         let effects = Vec::from_iter(calls.iter().map(|call| Effect::of(call, calls)));
         let mut model = Self {
@@ -100,13 +100,13 @@ impl<'a> Model<'a> {
             lost_receives: Vec::new(),
             removals: Vec::new(),
         };
-        let possible = || effects.iter().copied().filter(Effect::is_possible);
-        possible().for_each(|effect| model.add_offers(effect));
+        let possible = || effects.iter().copied().filter(Effect::may_have_taken_effect);
+        possible().for_each(|effect| model.add_sends(effect));
         possible().for_each(|effect| model.add(effect));
         model
     }
 
-    fn add_offers(&mut self, effect: Effect<'a>) {
+    fn add_sends(&mut self, effect: Effect<'a>) {
         let Action::Send(entries) = &effect.action else { return };
         for entry in entries {
             let (queue, delay_us) = (effect.queue, entry.delay_s * SECOND_US);
@@ -129,14 +129,15 @@ impl<'a> Model<'a> {
             }
             (Action::Receive { visibility_s, .. }, reply) => {
                 let visibility_us = visibility_s * SECOND_US;
-                call.lost().for_each(|lost| self.add_lost_receive(call.queue, lost, visibility_us));
+                call.unanswered_attempts()
+                    .for_each(|lost| self.add_lost_receive(call.queue, lost, visibility_us));
                 let Some(Reply::Received(deliveries)) = reply else { return };
                 let (from_us, until_us) = (call.last().began_us, call.ended_us());
                 for delivery in deliveries {
                     let Some(message) = self.message(delivery.content, &delivery.id) else {
                         continue;
                     };
-                    message.seen.push(Seen {
+                    message.seen.push(ObservedDelivery {
                         receive: effect,
                         delivery,
                         from_us,
@@ -153,7 +154,7 @@ impl<'a> Model<'a> {
                 };
                 for (at, delivery) in deliveries.iter().enumerate() {
                     let is_sure = matches!(reply, Some(Reply::Settled(results)) if results[at]);
-                    if (is_sure || call.lost().next().is_some())
+                    if (is_sure || call.unanswered_attempts().next().is_some())
                         && let Some(message) = self.message(delivery.content, &delivery.id)
                     {
                         message.settlements.push(PossibleSettlement { effect, hides_us, is_sure });
@@ -187,19 +188,26 @@ impl<'a> Model<'a> {
     fn add_lost_receive(&mut self, queue: Queue, attempt: &Attempt, visibility_us: u64) {
         let Attempt { began_us, closed_us, .. } = *attempt;
         let mut stops = self.conditions.stops.iter();
-        let is_at_stop =
-            stops.any(|it| it.asked_us <= closed_us + HANG_UP_US && began_us <= it.restarted_us);
-        let ends_us = closed_us + if is_at_stop { HANG_UP_AT_STOP_US } else { HANG_UP_US };
+        let is_at_stop = stops.any(|it| {
+            it.asked_us <= closed_us + DISCONNECT_DETECTION_US && began_us <= it.restarted_us
+        });
+        let ends_us = closed_us
+            + if is_at_stop { SHUTDOWN_DISCONNECT_DETECTION_US } else { DISCONNECT_DETECTION_US };
         let (counts_until_us, hides_until_us) =
             match ends_us + SECOND_US < self.conditions.calm_until_us {
-                true => (closed_us + HANG_UP_US, ends_us + visibility_us),
+                true => (closed_us + DISCONNECT_DETECTION_US, ends_us + visibility_us),
                 false => (NEVER, NEVER),
             };
-        self.lost_receives.push(LostReceive { queue, began_us, counts_until_us, hides_until_us });
+        self.lost_receives.push(UnansweredReceive {
+            queue,
+            began_us,
+            counts_until_us,
+            hides_until_us,
+        });
     }
 
     /// Whether a timer that was to run until `due_us` must still be running at `at_us`.
-    pub(super) const fn is_surely_pending(&self, at_us: u64, due_us: u64) -> bool {
+    pub(super) const fn is_timer_surely_running(&self, at_us: u64, due_us: u64) -> bool {
         self.conditions.are_clocks_sound && at_us + CLOCK_ERROR_US < due_us
     }
 
@@ -212,7 +220,7 @@ impl<'a> Model<'a> {
 
     /// The most times that a message may have been delivered from its original queue by `until_us`.
     pub(super) fn deliveries_max(&self, message: &Message<'_>, until_us: u64) -> u64 {
-        let seen = message.seen_in(message.queue).filter(|seen| seen.from_us <= until_us);
+        let seen = message.deliveries_from(message.queue).filter(|seen| seen.from_us <= until_us);
         let lost = self.lost_receives.iter().filter(|lost| {
             lost.queue == message.queue
                 && lost.began_us <= until_us
@@ -223,9 +231,10 @@ impl<'a> Model<'a> {
 
     /// Whether the message may be gone by `until_us`: deleted by a receiver, purged, deleted with its queue, or
     /// expired.
-    pub(super) fn may_have_left(&self, message: &Message<'_>, until_us: u64) -> bool {
+    pub(super) fn may_be_removed(&self, message: &Message<'_>, until_us: u64) -> bool {
         let seen_us = message.seen.iter().map(|seen| seen.from_us).fold(0, u64::max);
-        let deletes = |it: &PossibleSettlement<'_>| it.hides_us.is_none() && it.effect.began_us() <= until_us;
+        let deletes =
+            |it: &PossibleSettlement<'_>| it.hides_us.is_none() && it.effect.began_us() <= until_us;
         let removes = |it: &Effect<'_>| {
             it.queue == message.queue
                 && it.began_us() <= until_us
@@ -235,14 +244,14 @@ impl<'a> Model<'a> {
         let aged_us = message.age_begins_us() + self.limits.age_us;
         message.settlements.iter().any(deletes)
             || self.removals.iter().any(removes)
-            || message.queue == Queue::Aging && !self.is_surely_pending(until_us, aged_us)
+            || message.queue == Queue::Aging && !self.is_timer_surely_running(until_us, aged_us)
     }
 
     /// Whether a message must be in the queue to which it was sent, throughout the interval.
     pub(super) fn is_present(&self, message: &Message<'_>, from_us: u64, until_us: u64) -> bool {
         let may_be_dead = message.queue == Queue::Redriven
             && self.deliveries_max(message, until_us) >= self.limits.receives_max;
-        message.stored_us() <= from_us && !may_be_dead && !self.may_have_left(message, until_us)
+        message.stored_us() <= from_us && !may_be_dead && !self.may_be_removed(message, until_us)
     }
 
     /// Whether a message must be available throughout the interval. Never in a FIFO queue, where others may block it.
@@ -271,7 +280,7 @@ impl<'a> Model<'a> {
     }
 
     /// The call that must have taken a message out of `queue` before `at_us`, if there is one.
-    pub(super) fn remover(
+    pub(super) fn removing_call(
         &self,
         message: &Message<'a>,
         queue: Queue,
@@ -279,14 +288,16 @@ impl<'a> Model<'a> {
     ) -> Option<Effect<'a>> {
         let deletes = message.settlements.iter().filter(|it| it.is_sure && it.hides_us.is_none());
         let removals = self.removals.iter().copied();
-        let removals = removals.filter(|it| it.is_sure() && message.stored_us() <= it.began_us());
+        let removals =
+            removals.filter(|it| it.surely_took_effect() && message.stored_us() <= it.began_us());
         let mut all = deletes.map(|it| it.effect).chain(removals);
         all.find(|it| it.queue == queue && it.ended_us() <= at_us)
     }
 
     /// A purge or queue deletion that ended before `sent_us`, but has an unanswered attempt that may have run later.
     pub(super) fn late_removal(&self, queue: Queue, sent_us: u64) -> Option<Effect<'a>> {
-        let is_suspect = |it: &&Effect<'_>| it.queue == queue && it.lost().next().is_some();
+        let is_suspect =
+            |it: &&Effect<'_>| it.queue == queue && it.unanswered_attempts().next().is_some();
         self.removals
             .iter()
             .filter(is_suspect)
@@ -317,7 +328,10 @@ impl<'a> Message<'a> {
         nack_ends.fold(self.sent_us + self.delay_us, u64::max)
     }
 
-    pub(super) fn seen_in(&self, queue: Queue) -> impl Iterator<Item = &Seen<'a>> {
+    pub(super) fn deliveries_from(
+        &self,
+        queue: Queue,
+    ) -> impl Iterator<Item = &ObservedDelivery<'a>> {
         self.seen.iter().filter(move |seen| seen.receive.queue == queue)
     }
 }

@@ -24,13 +24,13 @@ pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
     }
     for queue in Queue::ALL {
         let calls = Vec::from_iter(model.effects.iter().filter(|call| call.queue == queue));
-        check_register("the number of such queues", &calls, existence)?;
+        check_register("the number of such queues", &calls, existence_access)?;
         check_register("the attribute", &calls, attribute)?;
     }
     Ok(())
 }
 
-fn existence(call: &Effect<'_>) -> Access {
+fn existence_access(call: &Effect<'_>) -> Access {
     let written = match call.action {
         Action::CreateQueue => Some(1),
         Action::DeleteQueue => Some(0),
@@ -39,8 +39,8 @@ fn existence(call: &Effect<'_>) -> Access {
     let proved = match call.reply {
         Some(Reply::NoQueue) => Some(0),
         Some(Reply::Described(_)) => Some(1),
-        Some(Reply::Sent(_)) if call.is_sure() => Some(1),
-        _ => written.filter(|_| call.is_sure()),
+        Some(Reply::Sent(_)) if call.surely_took_effect() => Some(1),
+        _ => written.filter(|_| call.surely_took_effect()),
     };
     (written, proved)
 }
@@ -48,7 +48,9 @@ fn existence(call: &Effect<'_>) -> Access {
 fn attribute(call: &Effect<'_>) -> Access {
     match (&call.action, &call.reply) {
         (Action::CreateQueue, _) => (Some(ATTRIBUTE_DEFAULT), None),
-        (Action::SetAttribute(value), _) => (Some(*value), call.is_sure().then_some(*value)),
+        (Action::SetAttribute(value), _) => {
+            (Some(*value), call.surely_took_effect().then_some(*value))
+        }
         (_, Some(Reply::Described(description))) => (None, description.attribute),
         _ => (None, None),
     }
@@ -59,7 +61,7 @@ fn check_register(
     calls: &[&Effect<'_>],
     access: fn(&Effect<'_>) -> Access,
 ) -> Result<(), Violation> {
-    let possible = calls.iter().filter(|call| call.is_possible());
+    let possible = calls.iter().filter(|call| call.may_have_taken_effect());
     let writes = Vec::from_iter(possible.filter_map(|call| Some((*call, access(call).0?))));
     let proofs = Vec::from_iter(calls.iter().filter_map(|call| Some((*call, access(call).1?))));
     for (read, value) in &proofs {
@@ -75,16 +77,17 @@ fn check_register(
             continue;
         }
         let what = format!("{} shows that {name} is {value}", read.call());
-        let (rule, what) = match (other, sources.iter().rfind(|it| it.lost().next().is_some())) {
-            (Some(other), Some(late)) => (
-                Rule::NoLateEffect,
-                format!("{what}, after {}; {} may have run late", other.call(), late.call()),
-            ),
-            (Some(other), None) => {
-                (Rule::Linearizability, format!("{what}, after {}", other.call()))
-            }
-            (None, _) => (Rule::Linearizability, format!("{what}, which nobody asked for")),
-        };
+        let (rule, what) =
+            match (other, sources.iter().rfind(|it| it.unanswered_attempts().next().is_some())) {
+                (Some(other), Some(late)) => (
+                    Rule::NoLateEffect,
+                    format!("{what}, after {}; {} may have run late", other.call(), late.call()),
+                ),
+                (Some(other), None) => {
+                    (Rule::Linearizability, format!("{what}, after {}", other.call()))
+                }
+                (None, _) => (Rule::Linearizability, format!("{what}, which nobody asked for")),
+            };
         return Err(Violation::new(rule, read.ended_us(), what));
     }
     Ok(())

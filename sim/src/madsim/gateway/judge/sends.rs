@@ -6,13 +6,13 @@ use crate::oracle::{Rule, Violation};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
-    check_distinct(model)?;
-    check_origins(model)?;
+    check_distinct_ids(model)?;
+    check_deliveries_were_sent(model)?;
     check_copies(model)
 }
 
 /// Checks that two sends get the same message id only if they can be one call, or share a FIFO deduplication id.
-fn check_distinct(model: &Model<'_>) -> Result<(), Violation> {
+fn check_distinct_ids(model: &Model<'_>) -> Result<(), Violation> {
     let mut told: BTreeMap<&str, Vec<(&Call, Content)>> = BTreeMap::new();
     for call in model.effects.iter().map(|effect| effect.call()) {
         let (Action::Send(entries), Some(Reply::Sent(ids))) = (&call.action, &call.reply) else {
@@ -35,7 +35,7 @@ fn check_distinct(model: &Model<'_>) -> Result<(), Violation> {
     Ok(())
 }
 
-fn check_origins(model: &Model<'_>) -> Result<(), Violation> {
+fn check_deliveries_were_sent(model: &Model<'_>) -> Result<(), Violation> {
     for call in &model.effects {
         let (Action::Receive { max, .. }, Some(Reply::Received(deliveries))) =
             (&call.action, &call.reply)
@@ -48,7 +48,8 @@ fn check_origins(model: &Model<'_>) -> Result<(), Violation> {
         }
         for delivery in deliveries {
             let offer = model.offers.get(&delivery.content);
-            let sends = offer.filter(|it| it.queue == call.queue.origin()).map(|it| &it.sends);
+            let sends =
+                offer.filter(|it| it.queue == call.queue.source_queue()).map(|it| &it.sends);
             if !sends.into_iter().flatten().any(|send| send.began_us() <= call.ended_us()) {
                 return fail(format!(
                     "{} gets {delivery}, which nobody has sent there",

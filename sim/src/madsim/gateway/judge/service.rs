@@ -1,25 +1,25 @@
 //! Checks availability: a graceful shutdown drops no request, a node that reports ready serves requests, and no caller
 //! blocks another.
 //!
-//! These are timing guarantees, so they are checked only under [`Conditions`] in which they can be met.
+//! These are timing guarantees, so they are checked only under [`FaultSummary`] in which they can be met.
 
 use super::super::history::{
-    Attempt, Call, Conditions, End, History, NEVER, Probe, SECOND_US, Stop,
+    Attempt, AttemptResult, Call, FaultSummary, History, NEVER, Probe, SECOND_US, Stop,
 };
 use crate::oracle::{Rule, Violation};
 
 /// The time in which a healthy cluster answers, beyond the wait of a long poll.
-const ANSWER_US: u64 = SECOND_US;
-/// Like [`ANSWER_US`], but while another node stops, which may be the leader.
-const ANSWER_AT_STOP_US: u64 = 3 * SECOND_US;
+const RESPONSE_US_MAX: u64 = SECOND_US;
+/// Like [`RESPONSE_US_MAX`], but while another node stops, which may be the leader.
+const SHUTDOWN_RESPONSE_US_MAX: u64 = 3 * SECOND_US;
 /// For this long a node that was asked to stop takes new requests, so that balancers can notice.
 const STOP_GRACE_US: u64 = 1_900_000;
 /// Longest delay from the request to stop until the node begins to stop.
-const STOP_NOTICE_US: u64 = 20_000;
+const SHUTDOWN_START_DELAY_US_MAX: u64 = 20_000;
 /// A node that still reports ready this long after a request must have served that request.
-const READY_US: u64 = 4 * SECOND_US;
+const READY_RESPONSE_US_MAX: u64 = 4 * SECOND_US;
 
-pub(super) fn check(history: &History, conditions: &Conditions) -> Result<(), Violation> {
+pub(super) fn check(history: &History, conditions: &FaultSummary) -> Result<(), Violation> {
     for call in &history.calls {
         for attempt in &call.attempts {
             check_served(conditions, &history.probes, call, attempt)?;
@@ -34,9 +34,9 @@ fn is_unserved(call: &Call, attempt: &Attempt, limit_us: u64) -> bool {
     let due_us = attempt.written_us.map_or(NEVER, |at_us| at_us + call.wait_us() + limit_us);
     attempt.ended_us > due_us
         || match attempt.end {
-            End::Answered { status, .. } => status >= 500 || matches!(status, 408 | 429),
-            End::Broken => true,
-            End::GaveUp => false,
+            AttemptResult::Answered { status, .. } => status >= 500 || matches!(status, 408 | 429),
+            AttemptResult::Broken => true,
+            AttemptResult::GaveUp => false,
         }
 }
 
@@ -50,7 +50,7 @@ fn ready_us(probes: &[Probe], node: u64, life_us: u64) -> u64 {
 /// Checks that, without faults, a node that has reported ready serves every request in time, until it stops accepting.
 /// Uses no event after the attempt, so it can be called during the run.
 pub(in super::super) fn check_served(
-    conditions: &Conditions,
+    conditions: &FaultSummary,
     probes: &[Probe],
     call: &Call,
     attempt: &Attempt,
@@ -71,8 +71,9 @@ pub(in super::super) fn check_served(
         && connected_us >= life_us
         && began_us >= ready_us(probes, node, life_us)
         && is_accepting
-        && (has_majority || attempt.end == End::Broken);
-    let limit_us = conditions.slowness_us + if out > 0 { ANSWER_AT_STOP_US } else { ANSWER_US };
+        && (has_majority || attempt.end == AttemptResult::Broken);
+    let limit_us =
+        conditions.slowness_us + if out > 0 { SHUTDOWN_RESPONSE_US_MAX } else { RESPONSE_US_MAX };
     if !is_promised || !is_unserved(call, attempt, limit_us) {
         return Ok(());
     }
@@ -86,13 +87,13 @@ pub(in super::super) fn check_served(
 
 /// Checks that, while links between nodes stay cut, a node either serves a request or stops reporting ready.
 fn check_ready(
-    conditions: &Conditions,
+    conditions: &FaultSummary,
     probes: &[Probe],
     call: &Call,
     attempt: &Attempt,
 ) -> Result<(), Violation> {
     let Some(written_us) = attempt.written_us else { return Ok(()) };
-    let limit_us = READY_US + conditions.slowness_us;
+    let limit_us = READY_RESPONSE_US_MAX + conditions.slowness_us;
     let until_us = written_us + call.wait_us() + limit_us;
     let of_node = || probes.iter().filter(|probe| probe.node == attempt.node);
     let before = of_node().rfind(|probe| probe.ended_us <= attempt.began_us);
@@ -111,12 +112,12 @@ fn check_ready(
 /// Checks that a stopping node does not report ready, and that its answers have `Connection: close`.
 fn check_stop_announced(
     history: &History,
-    conditions: &Conditions,
+    conditions: &FaultSummary,
     stop: &Stop,
 ) -> Result<(), Violation> {
     let is_during = |node, began_us, ended_us: u64| {
         node == stop.node
-            && began_us > stop.asked_us + STOP_NOTICE_US
+            && began_us > stop.asked_us + SHUTDOWN_START_DELAY_US_MAX
             && ended_us < stop.restarted_us.min(conditions.calm_until_us)
     };
     let fail = |at_us, what: &str| {
@@ -131,7 +132,8 @@ fn check_stop_announced(
         return fail(probe.ended_us, "says that it is ready");
     }
     let attempts = history.calls.iter().flat_map(|call| &call.attempts);
-    let mut kept = attempts.filter(|it| matches!(it.end, End::Answered { closes: false, .. }));
+    let mut kept =
+        attempts.filter(|it| matches!(it.end, AttemptResult::Answered { closes: false, .. }));
     match kept.find(|it| is_during(it.node, it.began_us, it.ended_us)) {
         Some(attempt) => fail(attempt.ended_us, "answers without `Connection: close`"),
         None => Ok(()),

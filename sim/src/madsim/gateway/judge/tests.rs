@@ -4,18 +4,18 @@ use super::super::history::*;
 use super::check;
 use crate::oracle::Rule;
 
-const ANSWERED: End = End::Answered { status: 200, closes: false };
+const ANSWERED: AttemptResult = AttemptResult::Answered { status: 200, closes: false };
 const NUMBERED: Option<Invocation> = Some(Invocation { id: 7, is_numbered: true });
 
 /// A run of three nodes that have reported ready, and in which nothing breaks.
 struct Run {
     history: History,
-    conditions: Conditions,
+    conditions: FaultSummary,
     queue: Queue,
 }
 
 /// An attempt at node 1 that takes 10 ms.
-fn attempt(at_ms: u64, end: End) -> Attempt {
+fn attempt(at_ms: u64, end: AttemptResult) -> Attempt {
     let (began_us, ended_us) = (at_ms * 1_000, at_ms * 1_000 + 10_000);
     let written_us = Some(began_us);
     Attempt { node: 1, connected_us: 0, began_us, written_us, ended_us, closed_us: ended_us, end }
@@ -29,11 +29,11 @@ fn delivery(body: u64, queue: Queue, receive_count: u64) -> Delivery {
 impl Call {
     /// Adds an earlier attempt that the client abandoned by disconnecting.
     fn after_hang_up(&mut self, at_ms: u64) -> &mut Self {
-        self.attempts.insert(0, attempt(at_ms, End::GaveUp));
+        self.attempts.insert(0, attempt(at_ms, AttemptResult::GaveUp));
         self
     }
 
-    fn under(&mut self, invocation: Option<Invocation>) -> &mut Self {
+    fn with_invocation(&mut self, invocation: Option<Invocation>) -> &mut Self {
         self.invocation = invocation;
         self
     }
@@ -43,7 +43,7 @@ impl Run {
     fn on(queue: Queue) -> Self {
         let limits = Limits { receives_max: 2, age_us: 2 * SECOND_US };
         let probes = vec![Probe { node: 1, began_us: 0, ended_us: 0, is_ready: true }];
-        let conditions = Conditions {
+        let conditions = FaultSummary {
             slowness_us: 0,
             nodes: 3,
             calm_until_us: NEVER,
@@ -102,7 +102,7 @@ impl Run {
     }
 
     /// Adds a call whose only attempt ends with `end`.
-    fn fail(&mut self, at_ms: u64, took_ms: u64, end: End) {
+    fn fail(&mut self, at_ms: u64, took_ms: u64, end: AttemptResult) {
         let call = self.call(at_ms, Action::Describe, Reply::Done);
         call.reply = None;
         call.attempts[0] = Attempt { ended_us: (at_ms + took_ms) * 1_000, ..attempt(at_ms, end) };
@@ -115,7 +115,7 @@ impl Run {
 
 /// Asserts that the history that `story` builds is valid if its flag is false, and violates `rule` if it is true.
 #[track_caller]
-fn assert_judged(queue: Queue, rule: Rule, story: impl Fn(&mut Run, bool)) {
+fn assert_detects(queue: Queue, rule: Rule, story: impl Fn(&mut Run, bool)) {
     let [right, doctored] = [false, true].map(|is_doctored| {
         let mut run = Run::on(queue);
         story(&mut run, is_doctored);
@@ -127,7 +127,7 @@ fn assert_judged(queue: Queue, rule: Rule, story: impl Fn(&mut Run, bool)) {
 
 #[test]
 fn an_acknowledged_message_must_come_out() {
-    assert_judged(Queue::Standard, Rule::Conservation, |run, is_doctored| {
+    assert_detects(Queue::Standard, Rule::Conservation, |run, is_doctored| {
         run.send(100, 1, 0);
         if !is_doctored {
             run.consume(200, 1, 1);
@@ -138,8 +138,10 @@ fn an_acknowledged_message_must_come_out() {
 #[test]
 fn a_purge_takes_nothing_that_is_sent_after_its_answer() {
     for invocation in [NUMBERED, None] {
-        assert_judged(Queue::Purged, Rule::NoLateEffect, |run, is_doctored| {
-            run.call(500, Action::Purge, Reply::Done).after_hang_up(100).under(invocation);
+        assert_detects(Queue::Purged, Rule::NoLateEffect, |run, is_doctored| {
+            run.call(500, Action::Purge, Reply::Done)
+                .after_hang_up(100)
+                .with_invocation(invocation);
             run.send(if is_doctored { 600 } else { 300 }, 1, 0);
         });
     }
@@ -147,16 +149,16 @@ fn a_purge_takes_nothing_that_is_sent_after_its_answer() {
 
 #[test]
 fn a_purge_without_an_id_reaches_as_far_as_its_hang_up_is_held_back() {
-    assert_judged(Queue::Purged, Rule::NoLateEffect, |run, is_doctored| {
+    assert_detects(Queue::Purged, Rule::NoLateEffect, |run, is_doctored| {
         let purge = run.call(500, Action::Purge, Reply::Done).after_hang_up(100);
-        purge.under(NUMBERED.filter(|_| is_doctored)).attempts[0].closed_us = SECOND_US;
+        purge.with_invocation(NUMBERED.filter(|_| is_doctored)).attempts[0].closed_us = SECOND_US;
         run.send(600, 1, 0);
     });
 }
 
 #[test]
 fn a_purge_leaves_nothing_that_was_stored_before() {
-    assert_judged(Queue::Purged, Rule::Linearizability, |run, is_doctored| {
+    assert_detects(Queue::Purged, Rule::Linearizability, |run, is_doctored| {
         run.send(if is_doctored { 100 } else { 200 }, 1, 0);
         run.call(200, Action::Purge, Reply::Done);
         run.consume(300, 1, 1);
@@ -165,7 +167,7 @@ fn a_purge_leaves_nothing_that_was_stored_before() {
 
 #[test]
 fn a_deletion_does_not_take_the_next_queue_of_that_name() {
-    assert_judged(Queue::Recreated, Rule::NoLateEffect, |run, is_doctored| {
+    assert_detects(Queue::Recreated, Rule::NoLateEffect, |run, is_doctored| {
         run.call(500, Action::DeleteQueue, Reply::Done).after_hang_up(100);
         run.call(600, Action::CreateQueue, Reply::Done);
         run.call(if is_doctored { 700 } else { 550 }, Action::Describe, Reply::NoQueue);
@@ -174,9 +176,9 @@ fn a_deletion_does_not_take_the_next_queue_of_that_name() {
 
 #[test]
 fn a_late_copy_does_not_set_an_attribute_back() {
-    assert_judged(Queue::Standard, Rule::NoLateEffect, |run, is_doctored| {
+    assert_detects(Queue::Standard, Rule::NoLateEffect, |run, is_doctored| {
         let set = run.call(500, Action::SetAttribute(1), Reply::Done).after_hang_up(100);
-        set.under(NUMBERED.filter(|_| is_doctored));
+        set.with_invocation(NUMBERED.filter(|_| is_doctored));
         run.call(600, Action::SetAttribute(2), Reply::Done);
         run.describe(700, 0, Some(1));
     });
@@ -184,9 +186,9 @@ fn a_late_copy_does_not_set_an_attribute_back() {
 
 #[test]
 fn equal_sends_under_a_forked_id_merge_only_if_one_was_repeated() {
-    assert_judged(Queue::Standard, Rule::DistinctCalls, |run, is_doctored| {
-        run.send(100, 1, 0).under(NUMBERED);
-        let second = run.send(300, 1, 0).under(NUMBERED);
+    assert_detects(Queue::Standard, Rule::DistinctCalls, |run, is_doctored| {
+        run.send(100, 1, 0).with_invocation(NUMBERED);
+        let second = run.send(300, 1, 0).with_invocation(NUMBERED);
         if !is_doctored {
             second.after_hang_up(200);
         }
@@ -196,9 +198,9 @@ fn equal_sends_under_a_forked_id_merge_only_if_one_was_repeated() {
 
 #[test]
 fn sends_with_different_attributes_never_merge() {
-    assert_judged(Queue::Standard, Rule::DistinctCalls, |run, is_doctored| {
-        run.send(100, 1, 0).under(NUMBERED);
-        let second = run.send(300, 1, 0).under(NUMBERED).after_hang_up(200);
+    assert_detects(Queue::Standard, Rule::DistinctCalls, |run, is_doctored| {
+        run.send(100, 1, 0).with_invocation(NUMBERED);
+        let second = run.send(300, 1, 0).with_invocation(NUMBERED).after_hang_up(200);
         if let Action::Send(entries) = &mut second.action {
             entries[0].content.customer = is_doctored.into();
         }
@@ -208,19 +210,20 @@ fn sends_with_different_attributes_never_merge() {
 
 #[test]
 fn only_a_call_with_a_twin_is_refused_as_a_repetition() {
-    assert_judged(Queue::Purged, Rule::DistinctCalls, |run, is_doctored| {
-        run.call(100, Action::Purge, Reply::Done).under(NUMBERED.filter(|_| !is_doctored));
-        run.call(200, Action::Purge, Reply::Refused).under(NUMBERED);
+    assert_detects(Queue::Purged, Rule::DistinctCalls, |run, is_doctored| {
+        run.call(100, Action::Purge, Reply::Done)
+            .with_invocation(NUMBERED.filter(|_| !is_doctored));
+        run.call(200, Action::Purge, Reply::Refused).with_invocation(NUMBERED);
     });
 }
 
 #[test]
 fn a_repeated_send_is_stored_twice_only_without_an_id_or_behind_a_hidden_hang_up() {
     for (invocation, closed_us) in [(None, 110_000), (NUMBERED, SECOND_US)] {
-        assert_judged(Queue::Standard, Rule::ExactlyOnce, |run, is_doctored| {
-            let send = run.send(200, 1, 0).after_hang_up(100).under(NUMBERED);
+        assert_detects(Queue::Standard, Rule::ExactlyOnce, |run, is_doctored| {
+            let send = run.send(200, 1, 0).after_hang_up(100).with_invocation(NUMBERED);
             if !is_doctored {
-                send.under(invocation).attempts[0].closed_us = closed_us;
+                send.with_invocation(invocation).attempts[0].closed_us = closed_us;
             }
             run.consume(300, 1, 1);
             let copy = Delivery { id: "copy".to_owned(), ..delivery(1, run.queue, 1) };
@@ -236,7 +239,7 @@ fn a_repeated_send_is_stored_twice_only_without_an_id_or_behind_a_hidden_hang_up
 
 #[test]
 fn nothing_comes_out_that_was_not_sent() {
-    assert_judged(Queue::Standard, Rule::Integrity, |run, is_doctored| {
+    assert_detects(Queue::Standard, Rule::Integrity, |run, is_doctored| {
         run.send(if is_doctored { 300 } else { 100 }, 1, 0);
         run.consume(200, 1, 1);
     });
@@ -244,7 +247,7 @@ fn nothing_comes_out_that_was_not_sent() {
 
 #[test]
 fn a_delayed_message_is_available_before_it_leaves_by_its_age() {
-    assert_judged(Queue::Aging, Rule::Conservation, |run, is_doctored| {
+    assert_detects(Queue::Aging, Rule::Conservation, |run, is_doctored| {
         run.send(100, 1, 4);
         run.receive(if is_doctored { 5_000 } else { 6_500 }, &[]);
     });
@@ -252,7 +255,7 @@ fn a_delayed_message_is_available_before_it_leaves_by_its_age() {
 
 #[test]
 fn a_nacked_message_is_available_before_it_leaves_by_its_age() {
-    assert_judged(Queue::Aging, Rule::Conservation, |run, is_doctored| {
+    assert_detects(Queue::Aging, Rule::Conservation, |run, is_doctored| {
         run.send(100, 1, 0);
         run.deliver(200, 1, 1);
         run.settle(300, 1, Settlement::Nack { delay_s: 4 });
@@ -263,7 +266,7 @@ fn a_nacked_message_is_available_before_it_leaves_by_its_age() {
 #[test]
 fn counts_have_bounds_on_both_sides() {
     for wrong in [0, 2] {
-        assert_judged(Queue::Standard, Rule::Counts, |run, is_doctored| {
+        assert_detects(Queue::Standard, Rule::Counts, |run, is_doctored| {
             run.send(100, 1, 0);
             run.describe(200, if is_doctored { wrong } else { 1 }, None);
             run.consume(300, 1, 1);
@@ -273,7 +276,7 @@ fn counts_have_bounds_on_both_sides() {
 
 #[test]
 fn a_receive_finds_what_is_available_unless_a_lost_one_hides_it() {
-    assert_judged(Queue::Standard, Rule::Visibility, |run, is_doctored| {
+    assert_detects(Queue::Standard, Rule::Visibility, |run, is_doctored| {
         run.send(100, 1, 0);
         let receive = run.receive(300, &[]);
         if !is_doctored {
@@ -286,7 +289,7 @@ fn a_receive_finds_what_is_available_unless_a_lost_one_hides_it() {
 #[test]
 fn a_message_is_hidden_for_its_delay_its_timeout_and_an_extension() {
     for early in 0..3 {
-        assert_judged(Queue::Standard, Rule::Visibility, |run, is_doctored| {
+        assert_detects(Queue::Standard, Rule::Visibility, |run, is_doctored| {
             let at_ms =
                 |step, at_ms| if is_doctored && step == early { at_ms - 1_000 } else { at_ms };
             run.send(100, 1, 2);
@@ -300,7 +303,7 @@ fn a_message_is_hidden_for_its_delay_its_timeout_and_an_extension() {
 
 #[test]
 fn a_deleted_message_stays_gone() {
-    assert_judged(Queue::Standard, Rule::Linearizability, |run, is_doctored| {
+    assert_detects(Queue::Standard, Rule::Linearizability, |run, is_doctored| {
         run.send(100, 1, 0);
         run.consume(200, 1, 1);
         if is_doctored {
@@ -311,7 +314,7 @@ fn a_deleted_message_stays_gone() {
 
 #[test]
 fn a_receive_that_hung_up_before_a_send_does_not_count_as_its_delivery() {
-    assert_judged(Queue::Standard, Rule::Counts, |run, is_doctored| {
+    assert_detects(Queue::Standard, Rule::Counts, |run, is_doctored| {
         run.send(500, 1, 0);
         run.deliver(3_000, 1, 2).after_hang_up(if is_doctored { 100 } else { 600 });
         run.settle(3_100, 1, Settlement::Delete);
@@ -320,7 +323,7 @@ fn a_receive_that_hung_up_before_a_send_does_not_count_as_its_delivery() {
 
 #[test]
 fn a_dead_letter_has_had_its_deliveries() {
-    assert_judged(Queue::Redriven, Rule::Counts, |run, is_doctored| {
+    assert_detects(Queue::Redriven, Rule::Counts, |run, is_doctored| {
         run.send(100, 1, 0);
         run.deliver(200, 1, 1);
         if !is_doctored {
@@ -334,7 +337,7 @@ fn a_dead_letter_has_had_its_deliveries() {
 
 #[test]
 fn a_fifo_group_delivers_in_order() {
-    assert_judged(Queue::Fifo, Rule::QueueOrder, |run, is_doctored| {
+    assert_detects(Queue::Fifo, Rule::QueueOrder, |run, is_doctored| {
         run.send(100, 1, 0);
         run.send(200, 2, 0);
         run.consume(if is_doctored { 500 } else { 300 }, 1, 1);
@@ -344,38 +347,38 @@ fn a_fifo_group_delivers_in_order() {
 
 #[test]
 fn an_orderly_stop_answers_what_was_written_before_it_stopped_accepting() {
-    assert_judged(Queue::Standard, Rule::OrderlyStop, |run, is_doctored| {
+    assert_detects(Queue::Standard, Rule::OrderlyStop, |run, is_doctored| {
         run.stop(1_000);
-        run.fail(if is_doctored { 900 } else { 4_000 }, 200, End::Broken);
+        run.fail(if is_doctored { 900 } else { 4_000 }, 200, AttemptResult::Broken);
     });
 }
 
 #[test]
 fn a_node_that_stops_says_so_to_balancers_and_callers() {
-    assert_judged(Queue::Standard, Rule::OrderlyStop, |run, is_doctored| {
+    assert_detects(Queue::Standard, Rule::OrderlyStop, |run, is_doctored| {
         run.stop(1_000);
         run.probe(1_100, is_doctored);
     });
-    assert_judged(Queue::Standard, Rule::OrderlyStop, |run, is_doctored| {
+    assert_detects(Queue::Standard, Rule::OrderlyStop, |run, is_doctored| {
         run.stop(1_000);
         run.receive(1_100, &[]).attempts[0].end =
-            End::Answered { status: 200, closes: !is_doctored };
+            AttemptResult::Answered { status: 200, closes: !is_doctored };
     });
 }
 
 #[test]
 fn a_node_that_is_cut_off_does_not_go_on_saying_ready() {
-    assert_judged(Queue::Standard, Rule::ReadyServes, |run, is_doctored| {
+    assert_detects(Queue::Standard, Rule::ReadyServes, |run, is_doctored| {
         (run.conditions.calm_until_us, run.conditions.steady_until_us) = (50_000, NEVER);
-        run.fail(100, 5_000, End::GaveUp);
+        run.fail(100, 5_000, AttemptResult::GaveUp);
         run.probe(3_000, is_doctored);
     });
 }
 
 #[test]
 fn a_greedy_caller_holds_up_no_other() {
-    assert_judged(Queue::Standard, Rule::Isolation, |run, is_doctored| {
+    assert_detects(Queue::Standard, Rule::Isolation, |run, is_doctored| {
         run.conditions.has_greedy_caller = true;
-        run.fail(100, if is_doctored { 1_200 } else { 300 }, End::GaveUp);
+        run.fail(100, if is_doctored { 1_200 } else { 300 }, AttemptResult::GaveUp);
     });
 }
