@@ -8,7 +8,7 @@ const FIXED: &[(&str, &str)] = &[
     (
         "the range of a format or a protocol: another value would be another format",
         "ANSWER_BODIES_BYTES_MAX ATTEMPTS_MAX COUNTER_MAX ENTRY_BYTES_MAX EXPONENT_MAX FRAME_BYTES_MAX FRAME_HEAD_BYTES_MAX \
-         IDENTITY_BYTES_MAX LEVEL_MAX MESSAGE_BYTES_MAX MILLIS_MAX PROTOCOL_MAX SECTION_BYTES_MAX STAMP_MAX TERM_MAX \
+         IDENTITY_BYTES_MAX LEVEL_MAX MESSAGE_BYTES_MAX MILLIS_MAX POSITION_MAX PROTOCOL_MAX SECTION_BYTES_MAX STAMP_MAX TERM_MAX \
          VALUE_BYTES_MAX VARINT_BYTES_MAX VARINT_BYTE_MAX WALL_MILLIS_MAX",
     ),
     (
@@ -24,14 +24,14 @@ const FIXED: &[(&str, &str)] = &[
     ),
     (
         "no simulated actor comes near it: backups, users, snapshots held in memory",
-        "PULLS_MAX USERS_MAX SNAPSHOT_BYTES_MAX",
+        "BACKUP_READS_MAX USERS_MAX SNAPSHOT_BYTES_MAX",
     ),
     (
         "it tunes a cache, a report or a check, and no answer depends on it",
         "AHEAD_BYTES_MAX NEARLY_FULL_LISTED_MAX CURSORS_MAX ENTRIES_CHECKED_MAX PREFETCH_MAX ROUNDS_MAX SLOTS_KEPT_MAX \
          UNITS_PER_ITEM_MAX",
     ),
-    ("a factor of a bound that is lowered", "INTERVALS_MAX UNPAGED_PAGES_MAX"),
+    ("a factor of a bound that is lowered", "LAG_SNAPSHOT_INTERVALS_MAX UNPAGED_PAGES_MAX"),
     (
         "a duration or tolerance of timekeeping and timeouts, which no amount of work or state runs into",
         "ANSWER_MAX ASK_AGAIN_MAX ERROR_PPB_MAX MEMBER_AGE_MAX PAUSE_MAX REFERENCE_AGE_MAX REFUSED_PAUSE_MAX \
