@@ -17,7 +17,7 @@
 //!
 //! `length` counts all bytes after the header, and `table` those of the page table. Version 1 has no table. Version 2
 //! has one, with a checksum for each page of the payload (`pages`); a leader writes it for long payloads from
-//! [`LEVEL_PAGE_CHECKSUMS`](crate::agreement::LEVEL_PAGES) on.
+//! [`LEVEL_PAGE_CHECKSUMS`](crate::agreement::LEVEL_PAGE_CHECKSUMS) on.
 
 pub(crate) mod compat;
 pub(crate) mod pages;

@@ -4,7 +4,7 @@
 //!
 //! The reference model and the engine could both lose the same message. So this rule takes from the model only what has
 //! happened to each message, keeps its own ledger, and demands a reason for every removal. The other rules check the
-//! nodes against that model. Below [`LEVEL_IDEMPOTENT_CALLS`](engine::agreement::LEVEL_CALLS) any exceeded limit justifies a
+//! nodes against that model. Below [`LEVEL_IDEMPOTENT_CALLS`](engine::agreement::LEVEL_IDEMPOTENT_CALLS) any exceeded limit justifies a
 //! removal, so that old logs replay as they were applied. Next: `replay`, the caller.
 
 use super::queues::{Departure, MessageChange, QueueModel, REORDER_PREFIX};

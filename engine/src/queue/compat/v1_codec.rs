@@ -191,7 +191,7 @@ impl Command {
     }
 
     /// Appends a send whose ids no sender can reuse, so that each id is forgotten when its message leaves the queues.
-    /// Needs [`LEVEL_IDEMPOTENT_CALLS`](crate::agreement::LEVEL_CALLS), and decodes as an ordinary send.
+    /// Needs [`LEVEL_IDEMPOTENT_CALLS`](crate::agreement::LEVEL_IDEMPOTENT_CALLS), and decodes as an ordinary send.
     #[doc(hidden)]
     pub fn encode_transient(messages: &[Message], out: &mut Vec<u8>) {
         out.extend_from_slice(&[TAG_TRANSIENT, COMMAND_VERSION]);

@@ -34,7 +34,7 @@ pub struct Operation {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Encode, Decode)]
 pub struct CallId(pub [u8; 16]);
 
-/// Optional modifiers of an operation. Each needs [`LEVEL_IDEMPOTENT_CALLS`](crate::agreement::LEVEL_CALLS).
+/// Optional modifiers of an operation. Each needs [`LEVEL_IDEMPOTENT_CALLS`](crate::agreement::LEVEL_IDEMPOTENT_CALLS).
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
