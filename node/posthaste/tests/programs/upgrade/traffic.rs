@@ -109,7 +109,7 @@ impl Traffic {
 }
 
 fn body(number: u64) -> String {
-    format!("{number:0DIGITS$}")
+    format!("{number:0BODY_DIGITS$}")
 }
 
 /// The sender or the receiver of a queue.
