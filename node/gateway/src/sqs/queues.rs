@@ -133,7 +133,8 @@ pub(super) async fn update<'a>(
             Ok(()) => break,
             Err(error) if call.should_repeat(&error) => {}
             Err(refusal) => {
-                break ignore_refusal_if_already_applied(call, &call.queue_name()?, refusal).await?;
+                break ignore_refusal_if_already_applied(call, &call.queue_name()?, refusal)
+                    .await?;
             }
         }
     }
