@@ -1,7 +1,8 @@
 """The client that docs/reference/wire-protocol.md prints works, also across a fail-over."""
 
-import pytest
 import tomllib
+
+import pytest
 from cluster import Cluster, Secured
 from manual import block
 
