@@ -44,9 +44,9 @@ const RESOLVER_EXTRA_TIMEOUT: Duration = Duration::from_secs(10);
 /// A handle on a cluster. Clones share one background task, its connections and its session; the
 /// task ends when the last clone is dropped and every call is answered.
 ///
-/// If a process is copied with its memory (a virtual machine snapshot, CRIU), each copy mints different message ids,
-/// but the copies share any open session: a command of one may be mistaken for a retry by the other. Reconnect in each
-/// copy, or copy before the first call that changes state.
+/// If a process is copied with its memory (a virtual machine snapshot, CRIU), each copy generates different message
+/// ids, but the copies share any open session: a command of one may be mistaken for a retry by the other. Reconnect in
+/// each copy, or copy before the first call that changes state.
 #[derive(Clone, Debug)]
 pub struct Client {
     ports: Arc<DriverChannels>,
@@ -103,7 +103,7 @@ impl Client {
         Self::connect_within(&pass.nodes.clone(), options, Some(pass), Duration::ZERO).await
     }
 
-    /// Connects, retrying for at least `patience` even if every address refuses the connection.
+    /// Connects, retrying for at least the duration `patience` even if every address refuses the connection.
     async fn connect_within(
         addresses: &[String],
         options: Options,
@@ -152,7 +152,7 @@ impl Client {
         timeout + self.ports.published.borrow().round_trip * TIMEOUT_EXTRA_ROUND_TRIPS
     }
 
-    /// A handle on this client whose calls are cancelled when `withdrawal` is withdrawn.
+    /// A handle on this client whose calls are cancelled through the cancellation token `withdrawal`.
     #[doc(hidden)]
     #[must_use]
     pub fn with_withdrawal(&self, withdrawal: &Withdrawal) -> Self {
@@ -173,7 +173,7 @@ impl Client {
         let mut published = self.ports.published.clone();
         drop(self.ports);
         let ended = async { while published.changed().await.is_ok() {} };
-        // A timeout is harmless: the session expires by itself.
+        // Timing out here is harmless: the cluster expires a session that was not closed.
         let _in_time = tokio::time::timeout(timeout, ended).await;
     }
 
@@ -190,7 +190,7 @@ impl Client {
         Ok(message)
     }
 
-    /// A fresh message id, for a caller that wants to know it before sending.
+    /// Generates a new message id, for a caller that wants to know the id before sending.
     #[must_use]
     pub fn mint_id(&self) -> MessageId {
         self.entropy.message_id()
@@ -217,7 +217,8 @@ impl Client {
         let (watches, now) = (&self.unfinished.watches, Instant::now());
         let fits =
             |asked: &InFlightRequest<bool>| asked.queue == queue && asked.until <= Some(until);
-        // A later receive may resume a dropped watch (a wait for messages), unless the watch can be cancelled.
+        // If the future of a watch (a long poll for messages) is dropped, a later receive may take over its request.
+        // This does not apply to calls with a cancellation token.
         let is_resumable = self.withdrawal.is_none();
         if let Some(asked) = watches.take(now, |asked| is_resumable && fits(asked)) {
             return watches.answer(asked).await;
@@ -241,7 +242,7 @@ impl Client {
             .await
     }
 
-    /// The members as their leader sees them, and any change in progress.
+    /// The cluster's members as the leader sees them, and any membership change in progress.
     ///
     /// # Errors
     /// As [`list`](Self::list).
@@ -367,7 +368,7 @@ async fn connect_timed_out(news: &watch::Receiver<DriverStatus>, connect_timeout
     }
 }
 
-/// Completes once `patience` has elapsed and every address has failed definitively.
+/// Completes once the minimum retry time `patience` has elapsed and every address has failed permanently.
 async fn all_addresses_failed(news: &watch::Receiver<DriverStatus>, patience: Duration) {
     tokio::time::sleep(patience).await;
     wait_for(news, |news| news.is_nobody_there).await;

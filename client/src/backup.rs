@@ -63,7 +63,7 @@ pub enum BackupError {
     Absent {
         /// The member that was serving the backup.
         node: NodeId,
-        /// The index of the missing entry.
+        /// The index of the missing log entry.
         index: LogIndex,
     },
     /// The member is serving another backup.
@@ -97,7 +97,7 @@ pub enum BackupProgress {
     Preparing,
     /// Snapshot bytes received so far, and the snapshot's total size.
     State(u64, u64),
-    /// Records received so far, and their total.
+    /// Log records received so far, and their total number.
     Records(u64, u64),
 }
 
@@ -148,7 +148,8 @@ impl BackupDownload<'_> {
         let state = self.pull_state(&header.meta, &mut encoder, write, tell).await?;
         let state = state.finish().map_err(|error| self.invalid_response(error.to_string()))?;
         let live = state.live_entries();
-        // Free the snapshot early: pulling the records, which may be many, needs only their list.
+        // Free the snapshot's memory early: downloading the log records, which may take long, needs only the list of
+        // them.
         drop(state);
         self.pull_records(header.record_seed(), &live, &mut encoder, write, tell).await?;
         write(&encoder.finish())?;

@@ -99,16 +99,16 @@ impl From<String> for DialError {
     }
 }
 
-/// The cluster that a client expects, and its credentials.
+/// The parameters of a client's handshake: the expected cluster id and the client's credentials.
 #[derive(Clone, Debug)]
 pub(crate) struct Handshake {
-    /// `None` accepts any cluster.
+    /// The expected cluster id; `None` accepts any cluster.
     pub(crate) cluster: Option<ClusterId>,
-    /// `None` connects anonymously, without TLS.
+    /// The client's credentials; `None` connects anonymously, without TLS.
     pub(crate) pass: Option<Arc<Pass>>,
 }
 
-/// Connects and performs the handshake, within `patience` plus the round trips that the handshake needs.
+/// Connects and performs the handshake, within the timeout `patience` plus the round trips that the handshake needs.
 ///
 /// # Errors
 /// The TCP connection, TLS or the handshake failed.
@@ -138,7 +138,8 @@ pub(crate) async fn dial(
         perform_handshake(wire, cluster, encode(&pass.credentials()).into()).await
     });
     let (mut connection, welcome) = greeted.await.map_err(|_| DialError::timed_out(patience))??;
-    // Take the shorter of the TCP connect and the handshake: packet loss or a busy node delays only one of them.
+    // Estimate the round-trip time as the shorter of the TCP connect time and the handshake time: packet loss or a busy
+    // node inflates only one of them.
     connection.round_trip = connection.round_trip.min(connected_in);
     Ok((connection, welcome))
 }

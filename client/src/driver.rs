@@ -60,7 +60,7 @@ pub(crate) struct DriverStatus {
 pub(crate) struct DriverChannels {
     pub(crate) commands: mpsc::Sender<CommandCall>,
     pub(crate) asks: mpsc::Sender<IdempotentRequest>,
-    /// Tells the driver that calls were withdrawn.
+    /// Notifies the background task that calls were cancelled.
     pub(crate) withdrawals: mpsc::Sender<()>,
     pub(crate) keeps_to_leader: Arc<AtomicBool>,
     pub(crate) published: watch::Receiver<DriverStatus>,
@@ -69,7 +69,7 @@ pub(crate) struct DriverChannels {
 enum Session {
     /// No session is open. `opening` is the id of the open-session request, while one is in flight.
     Closed { opening: Option<u64> },
-    /// The session is open; the window holds its unanswered commands.
+    /// The session is open; its sliding window tracks the unanswered commands.
     Open(Window<Caller>),
     /// The close request is being written; `until` is its deadline.
     Closing { until: Instant },
@@ -85,7 +85,7 @@ pub(crate) struct Driver {
     published: watch::Sender<DriverStatus>,
     peers: Peers,
     leadership: Leadership,
-    /// The connection last used for the session's blocks and for requests to the leader.
+    /// The connection last used for command batches and other requests to the leader.
     target: Option<LinkId>,
     /// Commands that have no sequence number yet.
     waiting: VecDeque<CommandCall>,
@@ -247,7 +247,7 @@ impl Driver {
         self.peers.on_view(view, now);
     }
 
-    /// Updates the presumed leader and the retry pause after a rejection.
+    /// Updates the presumed leader and the retry delay after a node has rejected a request.
     fn on_rejection(&mut self, now: Instant, node: NodeId, rejection: &Rejection) {
         if let Some(pause) = self.leadership.on_rejection(node, rejection) {
             self.paused_until = Some(now + self.entropy.jittered(pause));
@@ -292,7 +292,8 @@ impl Driver {
         Ok(())
     }
 
-    /// The call took effect, but a body in its answer cannot be read. The call is retried until its deadline.
+    /// Handles a call that took effect, but whose response lacks a message body that the node cannot read. The call is
+    /// retried until its deadline.
     fn on_body_missing(&mut self, now: Instant, node: NodeId, entry: LogIndex, is_lost: bool) {
         self.body_trouble = Some(if is_lost {
             format!(
@@ -341,7 +342,7 @@ impl Driver {
         self.handles_gone = commands_gone && asks_gone;
     }
 
-    /// Fails the calls whose deadline has passed, or that were withdrawn.
+    /// Fails the calls whose deadline has passed, or that were cancelled.
     fn fail_timed_out(&mut self, now: Instant) {
         if self.next_overdue.is_none_or(|at| at > now) {
             return;
@@ -369,8 +370,8 @@ impl Driver {
             next = window.callers().map(|caller| caller.deadline).chain(next).min();
         }
         self.next_overdue = next;
-        // The timeout errors above have reported the missing body. The next response sets this again if it is still
-        // missing.
+        // Any missing message body was reported in the timeout errors above, so forget it. If the body is still
+        // missing, the next response records that again.
         self.body_trouble = None;
     }
 
@@ -412,7 +413,7 @@ impl Driver {
         } else {
             self.guess_at = None;
         }
-        // Keep the old target until a leader is reachable: it may still answer requests in flight.
+        // Stay with the previous connection until a leader is reachable: its node may still answer requests in flight.
         if let Some(link) = self.leader_link()
             && self.target != Some(link)
         {
@@ -443,7 +444,7 @@ impl Driver {
         for (link, outgoing) in self.asks.take_outbound() {
             match outgoing {
                 Outgoing::Frame(frame, tail) => peers.write(link, &frame, &[tail]),
-                // A node too old to support cancellation keeps the watch until it times out.
+                // A node too old to support cancellation keeps the watch (long poll) open until it times out.
                 Outgoing::Unwatch(request) => {
                     peers.write_question(link, request, &AdminRequest::Unwatch { request });
                 }
@@ -507,7 +508,7 @@ impl Driver {
         nodes.sort_by_key(|node| node.node);
         let news = DriverStatus {
             cluster: Cluster {
-                // A configured cluster id is published only once a node has answered.
+                // Even if the options name the cluster id, report it only once a node has answered.
                 cluster: self.peers.cluster().filter(|_| self.has_answer),
                 leader,
                 term: self.leadership.term(),

@@ -5,8 +5,8 @@
 //! counter mode.
 //!
 //! Without a seed the keys are refreshed continually, because a process may be copied with its memory (virtual machine
-//! snapshots, CRIU). The copies must not mint the same ids: the second message with an id is dropped as a duplicate.
-//! The operating system's entropy differs in each copy.
+//! snapshots, CRIU). The copies must not generate the same ids: the second message with an id is dropped as a
+//! duplicate. The operating system's entropy differs in each copy.
 
 use engine::ids::MessageId;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,8 +14,9 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
-/// How long the generator uses its random keys before it fetches new ones from the operating system. That takes up to a
-/// microsecond, half of a busy client's CPU time per message. A mostly idle client fetches them for every id.
+/// How long the generator uses its random keys before it fetches new ones from the operating system. A fetch takes up
+/// to a microsecond, which would be half of a busy client's CPU time per message. A mostly idle client fetches keys for
+/// every id.
 const KEYS_LIFETIME: Duration = Duration::from_millis(1);
 
 /// A source of ids and jitter. One per client.
@@ -45,12 +46,12 @@ impl OsKeys {
         Ok(Self { keys: keys.map(u64::from_le_bytes), at: Instant::now() })
     }
 
-    /// Returns the keys and their age in nanoseconds. The age distinguishes two copies of a process until the keys are
-    /// next refreshed.
+    /// Returns the random keys, refreshed if they have expired, and their age in nanoseconds. Until the next refresh,
+    /// only the age makes two clones of a process (from a virtual machine snapshot) generate different ids.
     fn refreshed(&mut self) -> ([u64; 2], u64) {
         let age = self.at.elapsed();
         if age >= KEYS_LIFETIME {
-            // Should not fail after succeeding once; if it does, fall back to the old keys and their age.
+            // Reading the system's entropy should not fail after it has succeeded once; if it does, keep the old keys.
             *self = Self::now().unwrap_or(*self);
         }
         (self.keys, u64::try_from(age.as_nanos()).unwrap_or(u64::MAX))
@@ -80,8 +81,8 @@ impl Entropy {
         }
     }
 
-    /// A fresh message id: a version 4 UUID. Under the same keys the first half is a bijection of the counter, so
-    /// one client never mints the same id twice.
+    /// A fresh message id: a version 4 UUID. While the random keys are unchanged, its first half is a bijection of a
+    /// counter, so one client never generates the same id twice.
     pub(crate) fn message_id(&self) -> MessageId {
         let count = self.counter.fetch_add(1, Ordering::Relaxed);
         let (keys, moment) = self.keys();

@@ -1,4 +1,4 @@
-//! How fresh a read must be, and how fresh its answer is. Next: `reader` for the queries.
+//! Read consistency levels, and query results that report how fresh they are. Next: `reader` for the queries.
 
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, NodeId};

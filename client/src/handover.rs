@@ -27,12 +27,12 @@ pub(crate) struct Caller<R = ReplyWithBodies> {
     pub(crate) deadline: Instant,
     timeout: Duration,
     withdrawal: Option<Withdrawal>,
-    /// Whether the call is a receive. A receive that is withdrawn after its command was sent still gets its answer.
+    /// Whether the call is a receive. A receive that is cancelled after its command was sent still gets its response.
     pub(crate) is_receiver: bool,
 }
 
 impl<R> Caller<R> {
-    /// A caller that gives up after `timeout`, and the receiver for its answer.
+    /// Creates a caller that times out after `timeout`, and the receiving end of its answer channel.
     pub(crate) fn new(
         timeout: Duration,
         withdrawal: Option<Withdrawal>,
@@ -90,13 +90,14 @@ pub(crate) struct CommandCall {
     pub(crate) payload: Payload,
     /// Upper bound on the encoded size.
     pub(crate) bytes_max: usize,
-    /// The maximum number of items in the command's reply. Items count towards the size limit of the response frame's
-    /// head; see `BLOCK_ITEMS_MAX`.
+    /// The maximum number of items in the command's reply. An item is one element of a result list, and counts towards
+    /// the size limit of the response frame's header; see `BLOCK_ITEMS_MAX`.
     pub(crate) reply_items: usize,
     pub(crate) caller: Caller,
 }
 
-/// The maximum number of items in a command's reply. An item takes less than 40 bytes, not counting a body.
+/// An upper bound on the size of a command's reply, in items (list elements). An item takes less than 40 bytes, not
+/// counting a message body.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReplySize {
     Items(usize),
@@ -108,10 +109,10 @@ pub(crate) enum ReplySize {
 #[derive(Debug)]
 pub(crate) enum Payload {
     Fresh(Command),
-    /// A send whose ids the client generated and will never resend, so the cluster need not remember them; see
-    /// `transient`.
+    /// A send whose message ids the client generated and never reuses, so the cluster need not remember them for
+    /// deduplication; see `transient`.
     Transient(Vec<Message>),
-    /// A send with options, whose messages have no `sent_at` stamp yet.
+    /// A send with options, whose messages have no `sent_at` timestamp yet.
     Unstamped(Box<Operation>),
     /// An already encoded command: any other operation, or a command taken over from an expired session.
     Encoded(Bytes),
@@ -142,7 +143,8 @@ pub(crate) enum IdempotentRequest {
     Transfer { to: Option<NodeId>, asked: Option<NodeId>, unanswered: u32, caller: Caller<NodeId> },
 }
 
-/// Evaluates `$then` with the caller of any kind of request; the callers differ in the type of their answer.
+/// Evaluates `$then` with the `caller` field of any request variant. A macro, because the field's type differs between
+/// variants.
 macro_rules! with_caller {
     ($ask:expr, |$caller:ident| $then:expr) => {
         match $ask {

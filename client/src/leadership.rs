@@ -73,8 +73,8 @@ impl Leadership {
         self.guess = self.guess.filter(|guess| *guess != from);
     }
 
-    /// Picks `node` as the one to try while no leader is known; its knowledge of the leader is at least as good as this
-    /// client's.
+    /// Selects `node` as the target of requests while no leader is known: any node knows at least as much about the
+    /// leader as this client.
     pub(crate) fn guess(&mut self, node: NodeId) {
         self.guess = Some(node);
     }

@@ -2,7 +2,7 @@
 //!
 //! [`Client`] is the entry point. One background task (`driver`) owns every connection, the session and the deadlines,
 //! so that calls share system calls and wake-ups and need no locks. The task never reorders or renumbers commands: a
-//! command keeps its session and sequence through every retry, so it takes effect once (Ongaro's thesis, §6.3).
+//! command keeps its session and sequence number through every retry, so it takes effect once (Ongaro's thesis, §6.3).
 //!
 //! Every call ends in one of three ways before its deadline: acknowledged (`Ok`), rejected
 //! ([`CallError::Rejected`]: no effect, now or later) or unknown ([`CallError::Unknown`]).

@@ -1,7 +1,7 @@
 //! The client of a custom state machine: one call at a time, each command applied at most once.
 //!
-//! Owns the session. A command keeps its sequence through every retry. If its outcome stays unknown, the session is
-//! closed, so that it cannot take effect after a later command. Next: `conversation` for how a request finds the
+//! Owns the session. A command keeps its sequence number through every retry. If its outcome stays unknown, the session
+//! is closed, so that it cannot take effect after a later command. Next: `conversation` for how a request finds the
 //! leader, `engine::wire::machine` for how replies are encoded.
 
 mod conversation;
@@ -262,7 +262,7 @@ impl<M: StateMachine> MachineClient<M> {
         let (Session::Open { id, .. } | Session::Doubtful(id)) = self.session else {
             return Ok(());
         };
-        // Safe to repeat, so an unanswered attempt does not matter.
+        // Closing a session is safe to repeat, so an attempt with an unknown outcome does not matter.
         let block = Bytes::from(BlockBuilder::close_session(id));
         match self.conversation.ask(&Call::Propose, &block, until).await.answer {
             Some((Answer::SessionClosed, _)) => self.session = Session::Closed,
@@ -278,7 +278,7 @@ impl<M: StateMachine> MachineClient<M> {
         }
         // Close the old session first, so that its unanswered commands cannot take effect later.
         self.close_session(until).await?;
-        // Safe to repeat, so an unanswered attempt does not matter.
+        // Opening a session is safe to repeat, so an attempt with an unknown outcome does not matter.
         let block = Bytes::from(BlockBuilder::open_session());
         match self.conversation.ask(&Call::Propose, &block, until).await.answer {
             Some((Answer::SessionOpened(id), _)) => Ok((id, Sequence(1))),
@@ -322,7 +322,7 @@ impl<M: StateMachine> MachineClient<M> {
                     let MachineAnswer { reply, .. } = read::<M>(&reply, &mut bodies.into_iter())?;
                     return Err(MachineError::Refused { command: command as usize, reply });
                 }
-                // The commands are applied; resending them in smaller blocks only fetches their replies.
+                // The commands are applied; resending them in smaller batches only fetches their replies.
                 Some((Answer::TooLarge { .. }, _)) if part.len() > 1 => {
                     (at_a_time, is_doubtful) = (part.len() / 2, true);
                 }

@@ -1,4 +1,4 @@
-//! The members of a cluster as their leader sees them, for people and for programs.
+//! The members of a cluster as the leader sees them, as data and as human-readable text.
 //!
 //! Pure: interprets one status of a leader. Never sends a request. Next: `engine::raft::Membership` for what the roles
 //! mean.
@@ -14,7 +14,8 @@ const REACHABLE_SILENCE_MAX: Duration = Duration::from_secs(1);
 /// The result of a completed membership change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Changed {
-    /// The entry that completed the change; for a repeated request, the entry that set the membership.
+    /// The index of the log entry that completed the change. If the change had already been made, the index of the
+    /// entry that set the current membership.
     pub index: LogIndex,
     /// The resulting membership.
     pub membership: Membership,
@@ -85,7 +86,8 @@ pub struct MemberStatus {
     pub flow: Option<FlowStatus>,
     /// Whether the member is healthy enough to lead: its disk, clock and state machine all keep up.
     pub is_fit: bool,
-    /// Whether the member stores every log record that its state refers to, apart from those that no member has.
+    /// Whether the member has a copy of every log record that its state refers to, not counting records lost on all
+    /// members.
     pub is_complete: bool,
     /// The member with the highest priority is preferred as leader.
     pub priority: u8,

@@ -16,8 +16,9 @@ use std::time::Duration;
 /// A message to be sent.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NewMessage {
-    /// The message id; the client mints one if `None`. Sending the same id again has no effect. An id that
-    /// [`Client`](crate::Client) mints by itself may be forgotten as soon as its message has left the queue.
+    /// The message id; the client generates one if `None`. Sending the same id again has no effect. An id that
+    /// [`Client`](crate::Client) generates by itself may be dropped from deduplication as soon as its message has left
+    /// the queue.
     pub id: Option<MessageId>,
     /// The sender's name, at most 255 bytes. In a secured cluster it must be the user's name (the default) or a name
     /// under it, such as `shop/till-3`.
@@ -65,8 +66,8 @@ impl NewMessage {
         self
     }
 
-    /// Validates the message locally and converts it to the engine's type. The stamp is filled in when the message is
-    /// encoded.
+    /// Validates the message locally and converts it to the engine's type. The `sent_at` timestamp is filled in when
+    /// the message is encoded.
     pub(crate) fn into_message(self, mint: impl FnOnce() -> MessageId) -> Result<Message, Invalid> {
         let id = self.id.unwrap_or_else(mint);
         check_queue(&self.to)?;
@@ -151,11 +152,11 @@ pub enum Order {
     /// The order in which messages entered the log.
     #[default]
     Log,
-    /// The order of sending, in cluster time. Each message is held back until `window` after it was sent, so that
-    /// earlier messages can arrive.
+    /// The order of sending, in cluster time. Each message is delayed until `window` after it was sent, so that earlier
+    /// messages can arrive.
     SentAt {
-        /// How long each message is held back, 1 ms to 1 minute. Choose a little more than the slowest sender's
-        /// latency.
+        /// The reordering window: how long each message is delayed, 1 ms to 1 minute. Choose a little more than the
+        /// slowest sender's latency.
         window: Duration,
     },
 }
@@ -169,7 +170,8 @@ pub struct Delivery {
     pub message: Message,
     /// The number of deliveries, including this one. For a dead letter, summed over all its queues.
     pub attempt: u32,
-    /// When the lease ends, by the log's clock. Meaningless if the message was removed on delivery.
+    /// When the lease ends, on the clock that timestamps log entries. Meaningless if the message was removed on
+    /// delivery.
     pub leased_until: Hlc,
 }
 
@@ -193,7 +195,7 @@ pub struct Stored {
     pub attempts: u32,
     /// When the lease or delay ends, if there is one.
     pub unavailable_until: Option<Hlc>,
-    /// The message's place in its queue. Pass it as `after` to continue browsing.
+    /// The message's position in its queue. Pass it as `after` to continue browsing.
     pub place: Position,
 }
 

@@ -78,7 +78,8 @@ impl Client {
         self.admin_change(AdminRequest::Ask(Ask::StateBytesMax(bytes))).await
     }
 
-    /// The cluster time, its error bound, each member's time interval, and the accuracy of message stamps.
+    /// The cluster time, its error bound, the interval in which each member estimates the true time to lie, and the
+    /// accuracy of message timestamps.
     ///
     /// # Errors
     /// See [`CallError`]. Also, the leader's release may be too old.
@@ -90,7 +91,7 @@ impl Client {
     }
 
     /// The jumps of the log's clock and the status of the time servers, as known to `node`, or to the leader if `None`.
-    /// [`Timeline::utc`](engine::timekeeping::Timeline::utc) turns stamps into UTC.
+    /// [`Timeline::utc`](engine::timekeeping::Timeline::utc) converts log timestamps to UTC.
     ///
     /// # Errors
     /// See [`CallError`]. Also, the node's release may be too old.
@@ -105,14 +106,14 @@ impl Client {
     /// Idempotent.
     ///
     /// # Errors
-    /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or for a
-    /// step while the nodes do not agree on the time.
+    /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or for
+    /// setting the clock while the nodes do not agree on the time.
     pub async fn change_time(&self, request: TimeRequest) -> Result<Changed, OperateError> {
         self.admin_change(AdminRequest::Ask(Ask::Time(request))).await
     }
 
     /// For each delivery, in order: when its message was stored, in cluster time. `None` for a message that is no
-    /// longer held, or was removed on delivery. Accepts at most as many deliveries as one receive returns.
+    /// longer leased, or was removed on delivery. Accepts at most as many deliveries as one receive returns.
     ///
     /// # Errors
     /// See [`CallError`]. Also, the leader's release may be too old.
@@ -124,8 +125,8 @@ impl Client {
         }
     }
 
-    /// The consumer that received each of these leases (at most 4,096), in order. `None` where the leader does not
-    /// know: an earlier leader answered the receive, or too many receives have followed it. Needs the right to observe.
+    /// The consumer that holds each of these leases (at most 4,096), in order. `None` where the leader does not know:
+    /// an earlier leader answered the receive, or too many receives have followed it. Needs the right to observe.
     ///
     /// # Errors
     /// See [`CallError`]. Also, the leader's release may be too old.
@@ -161,8 +162,8 @@ impl Client {
         }
     }
 
-    /// Waits until a message's stamp is certainly in the past, about twice the error bound of cluster time. After that,
-    /// every observer with a correct clock sees the stamp as past.
+    /// Waits until a message's timestamp is certainly in the past (commit wait), which takes about twice the error
+    /// bound of cluster time. After that, every observer with a correct clock sees the timestamp as past.
     ///
     /// # Errors
     /// See [`CallError`]. [`Unknown::Deadline`] if the cluster does not know the time: the message is stored all the same.

@@ -15,15 +15,15 @@ pub struct Options {
     /// How long [`Client::connect`](crate::Client::connect) looks for a node. Default 5 s. Raise it to wait for a
     /// cluster that is starting: `connect` retries even while every address refuses the connection.
     pub connect_timeout: Duration,
-    /// The maximum number of commands in flight, 1 to 4,096. Default 1,024. Further ones wait.
+    /// The maximum number of commands in flight, 1 to 4,096. Default 1,024. Further commands wait.
     pub window: usize,
     /// The only cluster to talk to; `None` accepts whichever cluster answers first.
     pub cluster: Option<ClusterId>,
-    /// Seeds ids and jitter. `None`, the default, asks the operating system; only a simulation
-    /// gives a seed, as two clients with one seed mint the same message ids.
+    /// Seeds ids and jitter. `None`, the default, asks the operating system; only a simulation gives a seed, as two
+    /// clients with one seed generate the same message ids.
     pub seed: Option<u64>,
-    /// The wall clock, in milliseconds since 1970-01-01 UTC. Stamps `sent_at` until a node has reported the cluster
-    /// time.
+    /// The wall clock, in milliseconds since 1970-01-01 UTC. Provides the `sent_at` timestamps of messages until a node
+    /// has reported the cluster time.
     pub now_millis: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
 

@@ -29,13 +29,13 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 const DUPLICATE_ADDRESS_REDIAL_DELAY: Duration = Duration::from_secs(10);
 /// The timeout for connecting and the handshake at each address of a node; the handshake's round trips are added.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// The dial timeout after a failure, which may be due to a high-latency link. With a longer one, TCP would back off for
-/// more than a second between attempts, and a healed partition would be noticed late.
+/// The connect timeout after a failed attempt, raised in case the link has high latency. With an even longer timeout,
+/// TCP would back off for more than a second between attempts, and a healed partition would be noticed late.
 const REDIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection is pinged after this much silence.
 const PING_AFTER: Duration = Duration::from_millis(250);
-/// Idle time before a ping on a connection that has carried no call, such as one to a follower. It is half the idle
-/// time after which a node at its connection limit evicts a client.
+/// Idle time before a ping on a connection that has carried no call, such as one to a follower. A node at its
+/// connection limit evicts clients that are idle for twice as long.
 const PING_AFTER_UNUSED: Duration = Duration::from_secs(1);
 /// Idle time before a ping, for an idle client that connects only to the leader. A node drops a client that is silent
 /// for three times as long.
@@ -63,7 +63,7 @@ type DialFuture = Pin<Box<dyn Future<Output = Result<(Connection, Welcome), Dial
 enum State {
     /// Waiting to be dialled.
     Down { retry_at: Instant },
-    /// Not dialled until it is needed.
+    /// Deliberately disconnected; dialled again only when needed.
     Parked,
     /// The DNS lookup of the peer's name is in progress.
     Resolving { since: Instant },
@@ -103,14 +103,14 @@ struct Peer {
     resolver: Resolver,
     /// Whether the user supplied this address; such an address is never removed.
     is_seed: bool,
-    /// The node last seen at this address, or listed for it by the cluster.
+    /// The id of the node at this address, from the last handshake or from the cluster's member list.
     node: Option<NodeId>,
     state: State,
     backoff: Duration,
     trouble: Option<DialError>,
     /// When the latest dial began.
     dialled_at: Instant,
-    /// When the last failed connection attempt, whose error is `trouble`, began.
+    /// The start time of the last failed connection attempt.
     troubled_since: Instant,
 }
 
@@ -162,7 +162,7 @@ impl Peers {
         }
     }
 
-    /// The cluster, once known.
+    /// The cluster id, once known.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
         self.handshake.cluster
     }
@@ -194,7 +194,7 @@ impl Peers {
         self.list.iter().filter_map(of).max().unwrap_or_default()
     }
 
-    /// The members in the newest view.
+    /// The members listed in the newest cluster view.
     pub(crate) fn members(&self) -> &[NodeView] {
         &self.view.nodes
     }
@@ -307,7 +307,7 @@ impl Peers {
         self.list.iter().any(|peer| matches!(peer.state, State::Resolving { .. }))
     }
 
-    /// Adopts a cluster view unless it is outdated: nodes that lag or were removed push theirs as well.
+    /// Adopts a cluster view unless it is outdated, as the views pushed by lagging or removed nodes can be.
     pub(crate) fn on_view(&mut self, view: ClusterView, now: Instant) {
         let age = |view: &ClusterView| (view.term, view.membership_index);
         if !view.nodes.is_empty() && age(&view) >= age(&self.view) {
@@ -316,8 +316,9 @@ impl Peers {
         }
     }
 
-    /// Dials the members that have neither a connection nor a listed address, and forgets learned addresses that no
-    /// member has. Also needed after a connection is lost, when another address of that node may have to take over.
+    /// Reconciles the address list with the membership: adds the address of each unconnected member if it is missing,
+    /// and drops discovered addresses that belong to no member. Also needed after a connection is lost, when another
+    /// address of that node may have to take over.
     pub(crate) fn sync_member_addresses(&mut self, now: Instant) {
         let view = &self.view;
         self.list.retain(|peer| {
@@ -402,7 +403,7 @@ impl Peers {
             return;
         };
         if *self.handshake.cluster.get_or_insert(welcome.cluster) != welcome.cluster {
-            // Concurrent dials reached two clusters: the first to answer wins.
+            // Concurrent connection attempts reached two different clusters: keep the cluster that answered first.
             let trouble = format!("belongs to another cluster, {}", welcome.cluster);
             return peer.fail(trouble.into(), now, &self.entropy);
         }
@@ -454,8 +455,8 @@ impl Link {
     fn on_data_received(&mut self, now: Instant) {
         self.heard_at = now;
         self.pinged_at = None;
-        // Ping during a long answer too: the connection is never idle then, but a node drops a client that sends
-        // nothing.
+        // Also ping while a large response is arriving: the idle timer does not fire then, but a node drops a client
+        // that sends nothing.
         if self.connection.has_partial_frame() && now >= self.keepalive_at {
             self.keepalive_at = now + PING_AFTER_UNUSED;
             self.connection.write(&ClientFrame::Ping(self.id.0), &[]);
@@ -588,7 +589,7 @@ impl Peer {
     fn next_deadline(&self) -> Option<Instant> {
         match &self.state {
             State::Down { retry_at } => Some(*retry_at),
-            // A connection attempt has its own timer, and a parked peer needs none.
+            // A connection attempt has its own timer, and a deliberately disconnected (parked) peer needs none.
             State::Parked | State::Dialling(_) => None,
             State::Resolving { since } => self.resolver.next_deadline(*since),
             State::Up(link) => Some(match link.pinged_at {
@@ -672,7 +673,7 @@ mod tests {
         }
         assert!(matches!(peers.events[0], PeerEvent::Up { .. }), "{:?}", peers.events);
 
-        // Pings are rare until the connection carries a call.
+        // A connection is pinged less often until the first call is sent on it.
         let unused = peers.next_deadline().unwrap();
         peers.write(LinkId(1), &ClientFrame::Ping(0), &[]);
         assert_eq!(unused - peers.next_deadline().unwrap(), PING_AFTER_UNUSED - PING_AFTER);

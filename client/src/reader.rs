@@ -1,7 +1,7 @@
 //! Read-only queries on queues, with a choice of consistency.
 //!
-//! A [`Reader`] reads linearizably from the leader or any node, or reads a node's possibly stale state. Never takes a
-//! message. Next: `api` for the calls that change state.
+//! A [`Reader`] reads linearizably from the leader or any node, or reads a node's possibly stale state. Never leases or
+//! removes a message. Next: `api` for the calls that change state.
 
 use crate::api::Client;
 use crate::error::{CallError, invalid, unexpected};
@@ -14,7 +14,7 @@ use engine::limits;
 use engine::queue::{Browsed, Query, QueueInfo, Reply};
 
 /// The maximum number of queues that one call lists: their names, 255 bytes each at most, must fit into one frame's
-/// head.
+/// header.
 const QUEUES_PER_PAGE: u32 = 1_024;
 const _: () = assert!(QUEUES_PER_PAGE as usize * 512 <= limits::FRAME_HEAD_BYTES_MAX);
 

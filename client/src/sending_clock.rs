@@ -72,8 +72,9 @@ impl SendingClock {
         is_sound.then(|| claim.aged(measured, &MONOTONIC_CLOCK_DRIFT))
     }
 
-    /// The next `sent_at` timestamp, later than all earlier ones that came from cluster time. It may precede one that
-    /// came from a fast local clock: staying above that would keep timestamps wrong for as long as the clock is off.
+    /// The next `sent_at` timestamp, later than all earlier ones that came from cluster time. It may be lower than an
+    /// earlier timestamp from a local clock that was ahead: enforcing monotonicity there would carry that clock's error
+    /// into later timestamps.
     pub(crate) fn stamp(&mut self, now: Now) -> Hlc {
         self.last = self.last.next();
         let Some(claim) = self.estimated_time_range(now) else {

@@ -12,9 +12,9 @@
 //! ```
 //!
 //! A block is answered as a whole. If it was applied but its answer cannot be delivered, it is split, and its parts are
-//! resent to fetch the replies that the session has cached. A command whose caller gave up keeps its sequence. If its
-//! block must be resent, a no-op placeholder replaces the command, so that later commands proceed and no unwanted work
-//! is done.
+//! resent to fetch the replies that the session has cached. A command whose caller gave up keeps its sequence number.
+//! If its block must be resent, a no-op placeholder replaces the command, so that later commands proceed and no
+//! unwanted work is done.
 
 use bytes::Bytes;
 use engine::access::Denied;
@@ -32,8 +32,9 @@ pub(crate) struct Window<T> {
     placeholder: Vec<u8>,
     next: Sequence,
     blocks: VecDeque<InFlightBlock<T>>,
-    /// The first `sent` blocks were sent to the current leader or are answered. A later block is not always unsent: a
-    /// previous leader may have answered it, or it may be in flight behind a block that was split.
+    /// The number of leading blocks (command batches) that were sent to the current leader or are answered. A block
+    /// beyond them may have been sent too: a previous leader may have answered it, or it may be in flight behind a
+    /// block that was split.
     sent: usize,
 }
 
@@ -71,9 +72,9 @@ pub(crate) enum CommandOutcome {
     NoSpace(Shortage),
     /// Refused for lack of rights; it has no effect.
     Denied(Denied),
-    /// Withdrawn before any leader applied it.
+    /// The command was cancelled before any leader applied it.
     Withdrawn,
-    /// Applied, but the reply is no longer cached.
+    /// The command was applied, but its reply is no longer cached.
     Forgotten,
     /// The command was applied, but message bodies are missing from the answer.
     BodiesMissing,
@@ -88,7 +89,7 @@ pub(crate) enum ResponseEffect {
     Rewound,
     /// The session has expired: call [`Window::expire`].
     Expired,
-    /// The answer belongs to a superseded transmission.
+    /// The response is to an earlier transmission of a batch that has been resent since.
     Stale,
     /// The answer contradicts the protocol.
     Contradiction,
@@ -106,7 +107,7 @@ pub(crate) enum OutcomeAtExpiry {
 }
 
 impl<T> Window<T> {
-    /// The window of a fresh session. `placeholder` encodes a command without effect.
+    /// Creates the sliding window of a new session. `placeholder` encodes a command without effect.
     pub(crate) fn new(session: SessionId, placeholder: Vec<u8>) -> Self {
         let next = Sequence(1);
         Self { session, placeholder, next, blocks: VecDeque::new(), sent: 0 }
@@ -127,17 +128,17 @@ impl<T> Window<T> {
         usize::try_from(self.next.0 - self.acked_below().0).expect("bounded by the window")
     }
 
-    /// The number of unanswered blocks, sent or not.
+    /// The number of unanswered blocks (command batches), sent or not.
     pub(crate) fn unanswered_blocks(&self) -> usize {
         self.blocks.iter().filter(|block| !block.is_answered()).count()
     }
 
-    /// The number of blocks in flight: sent, with an answer still expected.
+    /// The number of blocks (command batches) in flight: sent, with an answer still expected.
     pub(crate) fn awaited_blocks(&self) -> usize {
         self.blocks.iter().filter(|block| block.request.is_some()).count()
     }
 
-    /// Whether every block was sent to the leader, so that a new one may follow.
+    /// Whether every block (command batch) was sent to the leader, so that a new one may follow.
     pub(crate) fn is_all_sent(&self) -> bool {
         self.sent == self.blocks.len()
     }
@@ -239,7 +240,7 @@ impl<T> Window<T> {
     /// fetch the replies separately.
     pub(crate) fn on_too_large(&mut self, request: u64, parts: usize) -> ResponseEffect {
         let Some(at) = self.block_index_of_request(request) else { return ResponseEffect::Stale };
-        // The reply to a single command always fits.
+        // The reply to a single command always fits in one response frame.
         if self.blocks[at].count == 1 {
             ResponseEffect::Contradiction
         } else {
@@ -247,8 +248,8 @@ impl<T> Window<T> {
         }
     }
 
-    /// The block of `request` was applied, but a body of its answer cannot be read. Splits the block in two, so that in
-    /// the end only the command that needs this body waits for it.
+    /// The block of `request` was applied, but a body of its answer cannot be read. Splits the block in two; repeated
+    /// bisection isolates the command that needs this body, so that the others can complete.
     pub(crate) fn on_body_missing(&mut self, request: u64) -> ResponseEffect {
         self.block_index_of_request(request).map_or(ResponseEffect::Stale, |at| self.split(at, 2))
     }
@@ -282,7 +283,8 @@ impl<T> Window<T> {
         (block.slots, block.bytes, block.request) = (Vec::new(), Bytes::new(), None);
         while self.blocks.front().is_some_and(InFlightBlock::is_answered) {
             self.blocks.pop_front();
-            // Saturating: after a rewind, an answered block may lie beyond the first `sent` blocks.
+            // `sent` may already be 0: after the window is rewound for resending, it no longer counts every answered
+            // block.
             self.sent = self.sent.saturating_sub(1);
         }
         ResponseEffect::Answered
@@ -298,7 +300,7 @@ impl<T> Window<T> {
         ResponseEffect::Rewound
     }
 
-    /// Rewinds to the block of a transmission that was refused or has an unknown outcome.
+    /// Marks the block sent as `request`, and all later ones, for resending: it was refused or has an unknown outcome.
     pub(crate) fn rewind_to_request(&mut self, request: u64) -> ResponseEffect {
         let Some(at) = self.block_index_of_request(request) else { return ResponseEffect::Stale };
         self.rewind_to(self.blocks[at].first);
@@ -310,9 +312,9 @@ impl<T> Window<T> {
         self.rewind_to(Sequence::ZERO);
     }
 
-    /// The leader refused the block of `request` because of its `command`th command. The placeholder replaces that
-    /// command. The caller is answered once the placeholder is applied, which proves that no earlier leader applied the
-    /// command.
+    /// Handles the leader's refusal of the block sent as `request`, whose command at index `command` is invalid. A
+    /// no-op placeholder replaces that command. The caller is answered once the placeholder is applied, which proves
+    /// that no earlier leader applied the command.
     pub(crate) fn on_invalid(
         &mut self,
         request: u64,
@@ -348,9 +350,9 @@ impl<T> Window<T> {
         ResponseEffect::Rewound
     }
 
-    /// The leader refused the block of `request` because space is short. From that block on, placeholders replace the
-    /// commands that match `refused`, as in [`on_invalid`](Self::on_invalid), so that later commands, which may free
-    /// space, can proceed.
+    /// Handles the leader's refusal of the block sent as `request` for lack of disk space. From that block on, no-op
+    /// placeholders replace the commands that match `refused`, as in [`on_invalid`](Self::on_invalid), so that later
+    /// commands, which may free space, can proceed.
     pub(crate) fn on_no_space(
         &mut self,
         request: u64,
@@ -402,8 +404,8 @@ impl<T> Window<T> {
     }
 
     /// Resolves all commands after the answer to `request` reported the session expired. Expiry is final, so that block
-    /// and later ones were not applied unless they were transmitted before `request`. The fate of all others is
-    /// unknown.
+    /// and later ones were not applied unless they were transmitted before `request`. The outcome of all other commands
+    /// is unknown.
     pub(crate) fn expire(self, request: Option<u64>, mut ended: impl FnMut(T, OutcomeAtExpiry)) {
         let dead_from =
             request.and_then(|request| self.block_index_of_request(request)).unwrap_or(usize::MAX);

@@ -294,7 +294,7 @@ fn a_gap_is_filled_from_the_block_that_the_leader_misses() {
     let blocks: Vec<Bytes> = (1..=3).filter_map(|n| window.transmit(n)).collect();
     let mut ended = Vec::new();
     let first = log.propose(&blocks[0]);
-    // The second block is lost.
+    // The second batch is lost in transit, so the leader gets the third next.
     let third = log.propose(&blocks[2]);
     assert_eq!(answer(&mut window, 3, third, &mut ended), ResponseEffect::Rewound);
     assert_eq!(answer(&mut window, 1, first, &mut ended), ResponseEffect::Answered);
@@ -444,7 +444,7 @@ fn a_delete_that_took_effect_is_not_reported_as_refused() {
     window.transmit(1);
     answer(&mut window, 1, Answer::Invalid(0), &mut ended);
     window.transmit(2);
-    // The session remembers this reply from an earlier leader.
+    // This is the cached reply from when an earlier leader applied the command.
     answer(&mut window, 2, Answer::Applied(vec![Ok(deleted.clone())]), &mut ended);
     assert_eq!(ended, [(0, CommandOutcome::Applied(deleted, Vec::new()))]);
 }

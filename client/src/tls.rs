@@ -1,7 +1,7 @@
 //! TLS for nodes and clients: version 1.3, on the same port as plain connections, with certificates derived from one
 //! secret.
 //!
-//! Owns the choice of algorithms, the server names that callers verify, and the optionally encrypted stream. Next:
+//! Defines the choice of algorithms, the server names that clients verify, and the optionally encrypted stream. Next:
 //! `pass` for whom a client trusts, and `node::security` for where certificates come from.
 
 #[cfg(feature = "sim")]
@@ -89,7 +89,7 @@ pub fn finished(mut config: ClientConfig) -> Arc<ClientConfig> {
     Arc::new(config)
 }
 
-/// Starts a client configuration; the trusted roots come next.
+/// A builder for a TLS client configuration, to which the caller adds the trusted roots.
 ///
 /// # Panics
 /// Never: the provider has TLS 1.3.

@@ -1,8 +1,8 @@
 //! Whether the cluster accepts *transient* ids: those that it forgets as soon as their message leaves its queue.
 //!
-//! An id that [`Queue::push`](crate::Queue::push) mints is never shown to its caller, and the library repeats a send
-//! only within its session. So no sender can repeat it. A cluster accepts such sends from feature level 8 on, and its
-//! level never decreases.
+//! An id that [`Queue::push`](crate::Queue::push) generates is never shown to its caller, and the library repeats a
+//! send only within its session. So no sender can repeat it. A cluster accepts such sends from feature level 8 on, and
+//! its level never decreases.
 
 use crate::error::CallError;
 use crate::handover::{AdminOutcome, Caller, IdempotentRequest};

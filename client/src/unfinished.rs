@@ -12,15 +12,15 @@ use std::sync::{Mutex, PoisonError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// The maximum number of abandoned receives, and of abandoned watches, kept for resumption; the oldest is evicted
-/// first.
+/// The maximum number of abandoned receives, and of abandoned watches (long polls), kept for resumption; the oldest is
+/// evicted first.
 const ABANDONED_REQUESTS_MAX: usize = 64;
 
 /// A receive or watch request in flight.
 #[derive(Debug)]
 pub(crate) struct InFlightRequest<T> {
     pub(crate) queue: String,
-    /// The receive mode and maximum count; `None` for a watch.
+    /// The receive mode and maximum message count; `None` for a watch (long poll).
     pub(crate) what: Option<(ReceiveMode, usize)>,
     /// The time after which a later receive may no longer resume this request.
     pub(crate) until: Option<Instant>,
@@ -33,7 +33,7 @@ pub(crate) struct InFlightRequest<T> {
 #[derive(Debug)]
 pub(crate) struct AbandonedRequests<T>(Mutex<Vec<InFlightRequest<T>>>);
 
-/// All unfinished requests of a client and its clones.
+/// The requests that dropped futures left in flight, shared by a client and its clones.
 #[derive(Default, Debug)]
 pub(crate) struct ResumableRequests {
     pub(crate) receives: AbandonedRequests<ReplyWithBodies>,

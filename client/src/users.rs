@@ -1,4 +1,4 @@
-//! Users of a secured cluster, their rights and their passes.
+//! Users of a secured cluster, their rights and their passes (credentials files).
 //!
 //! A user's token is generated here and written only to the pass: the cluster stores its hash. Next: `engine::access`
 //! for rights, `pass` for the file.
@@ -38,7 +38,7 @@ impl Client {
         }
     }
 
-    /// Creates a user and returns its pass.
+    /// Creates a user and returns its credentials.
     ///
     /// # Errors
     /// As [`users`](Self::users); and if there is a user with this name.
@@ -49,8 +49,8 @@ impl Client {
         self.pass_for(name, token)
     }
 
-    /// Issues a new pass for a user. The previous pass stays valid until the next renewal, unless `is_at_once` revokes
-    /// it now.
+    /// Issues new credentials for a user. The previous ones stay valid until the next renewal, unless `is_at_once`
+    /// revokes them now.
     ///
     /// # Errors
     /// As [`users`](Self::users); and if there is no such user.
@@ -120,7 +120,8 @@ impl Client {
         }
     }
 
-    /// The part of a pass that is the same for all users: the current CA certificate, in PEM, and the nodes' addresses.
+    /// The part of a pass (credentials file) that is the same for all users: the current CA certificate, in PEM, and
+    /// the nodes' addresses.
     ///
     /// # Errors
     /// See [`CallError`](crate::CallError); also [`OperateError::Refused`] if the cluster is open.
@@ -149,8 +150,8 @@ impl Client {
                 silent.push(node.node);
                 continue;
             };
-            // The first certificate is the CA that passes trust. Skip it if the root certificates that signed it
-            // follow; an older node sends no roots.
+            // The first certificate is the CA certificate found in credentials files. Skip it if it is followed by the
+            // root certificates that signed it; an older node sends no roots.
             let told: Vec<_> = told.iter().flat_map(|told| certificates_in(told)).collect();
             for certificate in &told[usize::from(told.len() > 1)..] {
                 if !trusted.iter().any(|known| known == certificate) {

@@ -16,7 +16,7 @@ pub struct Withdrawal(Arc<WithdrawalState>);
 #[derive(Debug, Default)]
 struct WithdrawalState {
     is_withdrawn: AtomicBool,
-    /// Wakes each driver that may have calls to cancel.
+    /// Channels that wake the background task of each client that may have calls to cancel.
     drivers: Mutex<Vec<mpsc::Sender<()>>>,
 }
 

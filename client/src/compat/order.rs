@@ -48,7 +48,8 @@ impl Client {
     /// # Errors
     /// See [`CallError`].
     pub async fn ordered_queues(&self) -> Result<BTreeMap<String, Duration>, CallError> {
-        // The names of reorder buffers sort before those of all other queues.
+        // Each such queue has an internal queue as its reorder buffer, whose name sorts before all ordinary queue
+        // names.
         let queues =
             self.reader(ReadFrom::Leader).list_after(Some(before_reorder_buffers())).await?;
         let ordered = queues.value.iter().filter_map(ordered_queue);

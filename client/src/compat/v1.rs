@@ -73,7 +73,8 @@ impl Client {
             match receives.answer(asked).await.and_then(read_received) {
                 Ok(deliveries) if !deliveries.is_empty() => return Ok(deliveries),
                 Err(error) if !has_ended => return Err(error),
-                // The resumed receive found nothing, or its error is stale: send a new one.
+                // The request taken over from a dropped receive found nothing, or has an outdated error: send a new
+                // request.
                 Ok(_) | Err(_) => {}
             }
         }
@@ -82,7 +83,7 @@ impl Client {
         let answer = self.submit(command, queue.len()).await?;
         let until = match mode {
             ReceiveMode::Lease { millis } => {
-                // Capping the duration is harmless: the leader refuses a longer lease.
+                // Capping the lease duration here is harmless: the leader refuses any lease above the maximum.
                 let half = millis.min(limits::LEASE_MILLIS_MAX) / 2;
                 Some(now + Duration::from_millis(half))
             }

@@ -10,7 +10,8 @@ use tokio::time::Instant;
 
 impl Driver {
     pub(super) fn fail_as_denied(&mut self, now: Instant) {
-        // The leader's denial is enough: a lagging follower may not have disconnected this client yet.
+        // Fail as soon as the leader denies access, without waiting for all nodes: a lagging follower may not have
+        // disconnected this client yet.
         let by_leader =
             self.leadership.presumed_leader().and_then(|node| self.peers.denial_by(node));
         let by_all = self.peers.denial();

@@ -1,8 +1,9 @@
-//! The driver's side of the session: opens and closes it, packs waiting commands into blocks, and answers their callers.
+//! The driver's side of the session: opens and closes it, packs waiting commands into blocks (batches), and answers
+//! their callers.
 //!
-//! Receives share blocks like all other commands. Their answers must fit a frame, but the size of messages is not known
-//! beforehand. So it is guessed from the last receives, and an answer that turns out too large is fetched in parts.
-//! Next: `session` for the window, which decides what is sent again.
+//! Receive commands are batched like all others. A batch's response must fit in one frame, but the size of the messages
+//! is not known beforehand. So it is estimated from recent receives, and an answer that turns out too large is fetched
+//! in parts. Next: `session` for the window, which decides what is sent again.
 
 use super::{Driver, Session};
 use crate::error::compat::rejected_as_denied;
@@ -50,8 +51,8 @@ impl Driver {
     fn send_blocks(&mut self, link: LinkId) {
         let Session::Open(mut window) = self.take_session() else { return };
         loop {
-            // A block (a batch of commands) that was split counts as one block in flight per part: a node disconnects a
-            // client that has too many pending answers.
+            // Limit the blocks (command batches) in flight, because a node disconnects a client that has too many
+            // pending responses. Each part of a split block counts separately.
             while window.awaited_blocks() < BLOCKS_IN_FLIGHT_MAX.get()
                 && let Some(block) = window.transmit(self.requests + 1)
             {
@@ -118,7 +119,7 @@ impl Driver {
         window.push_block(builder, callers);
     }
 
-    /// Requests the cluster time along with a call, if a refresh is due and the node's build supports it.
+    /// Piggybacks a request for the cluster time on a call, if a refresh is due and the node's build supports it.
     fn ask_for_time(&mut self, link: LinkId) {
         let now = self.now();
         if self.clock.is_refresh_due(now) {
@@ -144,7 +145,7 @@ impl Driver {
             return self.on_opened(response);
         }
         let Session::Open(window) = &mut self.session else { return Ok(()) };
-        // A late answer to a read that has ended, or to a superseded transmission, is irrelevant to the session.
+        // Ignore late responses: to a read that has already ended, or to a batch that has been resent since.
         if !window.awaits(request) {
             return Ok(());
         }

@@ -41,7 +41,7 @@ pub(super) enum Outgoing {
     Frame(ClientFrame, Bytes),
     /// An operator request, with its destination and request number.
     Question(NodeId, u64, AdminRequest),
-    /// Cancels the watch with this request number.
+    /// Cancels the watch (long poll) with this request number.
     Unwatch(u64),
 }
 
@@ -135,7 +135,7 @@ impl UnsequencedRequests {
         }
     }
 
-    /// Removes the unsent requests that match.
+    /// Removes and returns the unsent requests that match the predicate.
     pub(super) fn take_waiting(
         &mut self,
         is_wanted: impl Fn(&IdempotentRequest) -> bool,
@@ -145,7 +145,7 @@ impl UnsequencedRequests {
         wanted
     }
 
-    /// Removes the sent requests that match, oldest first.
+    /// Removes and returns the in-flight requests that match the predicate, oldest first.
     fn take_sent(
         &mut self,
         is_wanted: impl Fn(LinkId, &IdempotentRequest) -> bool,
@@ -243,7 +243,8 @@ impl UnsequencedRequests {
         }
     }
 
-    /// Fails the requests that timed out or were withdrawn. `trouble` gives the reason for each route.
+    /// Fails the requests that timed out or were cancelled. `trouble` returns the likely cause of the timeout for a
+    /// request's destination.
     pub(super) fn fail_timed_out(&mut self, now: Instant, trouble: impl Fn(Route) -> String) {
         let end = |ask: IdempotentRequest| {
             let trouble = trouble(ask.route());
@@ -258,7 +259,7 @@ impl UnsequencedRequests {
                 self.waiting.push_back(ask);
             }
         }
-        // Cancel withdrawn watches at the leader, or they would consume wake-ups meant for live watches.
+        // Tell the leader about cancelled watches (long polls), or they would consume wake-ups meant for active ones.
         for (request, (link, ask)) in &self.sent {
             if matches!(ask, IdempotentRequest::Watch { caller, .. } if caller.is_withdrawn()) {
                 self.outbound.push((*link, Outgoing::Unwatch(*request)));
@@ -335,8 +336,8 @@ fn is_transient(rejection: &Rejection) -> bool {
     matches!(rejection, NotLeader { .. } | Full { .. } | ShuttingDown | Transferring { .. })
 }
 
-/// Whether a refused change should be retried: the leader is new, or the change in progress may be this one, from an
-/// earlier unanswered transmission.
+/// Whether a refused membership change should be retried: the leader is new, or the change that blocks it may be an
+/// earlier, unanswered attempt of the same request.
 fn is_retryable(ask: &IdempotentRequest, error: &ChangeError) -> bool {
     let IdempotentRequest::Change { unanswered, .. } = ask else { return false };
     match error {

@@ -2,7 +2,7 @@
 //!
 //! Adding a variant to [`Rejected`] would break them. So an access denial is encoded in the text of
 //! [`Rejected::Malformed`], and so is a refusal because a resource is full: a readable message, followed by the refusal
-//! in hexadecimal. A cluster whose level is too low rejects a request as undecodable.
+//! in hexadecimal. A cluster whose feature level is too low rejects a request as undecodable.
 
 use super::{CallError, ConnectError, Rejected};
 use engine::access::Denied;
@@ -13,8 +13,8 @@ use engine::wire;
 const FULL_ERROR_MARKER: &str = " [posthaste:full:";
 
 impl CallError {
-    /// The reason for the denial, if the call was rejected for lack of rights, or because the pass is no longer
-    /// valid. A command that was in flight when its pass became invalid has an [`Unknown`](super::Unknown) outcome instead.
+    /// The reason for the denial, if the call was rejected for lack of rights, or because the credentials are no longer
+    /// valid. A command that was in flight when they became invalid has an [`Unknown`](super::Unknown) outcome instead.
     #[must_use]
     pub fn denied(&self) -> Option<String> {
         match self {
@@ -25,7 +25,8 @@ impl CallError {
         }
     }
 
-    /// What is full, if the call was rejected because the cluster or the queue has no room for it. It may succeed later.
+    /// The exhausted resource, if the call was rejected because the cluster or the queue is at capacity. A retry may
+    /// succeed later.
     #[must_use]
     pub fn full(&self) -> Option<Full> {
         let Self::Rejected(Rejected::Malformed { reason }) = self else { return None };
@@ -34,7 +35,7 @@ impl CallError {
 }
 
 impl ConnectError {
-    /// The reason for the denial, if the pass is missing or invalid. Trying again will not help.
+    /// The reason for the denial, if the credentials are missing or invalid. Trying again will not help.
     #[must_use]
     pub fn denied(&self) -> Option<String> {
         self.attempts.iter().find_map(|(_, trouble)| Some(Denied::of_text(trouble)?.reason))

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep_until};
 pub(super) struct RequestOutcome {
     /// The answer, if one came in time, and its bodies.
     pub(super) answer: Option<(Answer, Vec<Bytes>)>,
-    /// An attempt may have taken effect without its outcome being reported.
+    /// Whether the outcome is unknown: an attempt may have taken effect without being answered.
     pub(super) is_doubtful: bool,
 }
 
@@ -64,7 +64,7 @@ impl LeaderRequester {
         Ok(conversation)
     }
 
-    /// Retries until an answer arrives or `until` passes. `tail` is the block or the query.
+    /// Retries until an answer arrives or `until` passes. `tail` is the payload: an encoded command batch or query.
     pub(super) async fn ask(
         &mut self,
         call: &Call,
@@ -143,7 +143,7 @@ impl LeaderRequester {
             let now = Instant::now();
             peers.poll(cx, now);
             peers.poll_write(cx, now);
-            // Polling may have set a deadline earlier than the timer below.
+            // Polling the connections may have moved their next deadline before `wake_at`; if so, return at once.
             let is_late = peers.next_deadline().is_some_and(|deadline| deadline < wake_at);
             if peers.events().is_empty() && !is_late { Poll::Pending } else { Poll::Ready(()) }
         });

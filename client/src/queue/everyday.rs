@@ -25,11 +25,11 @@ impl Queue {
     }
 
     /// Receives messages, oldest first; none if there are none within `options.wait`. After an unknown outcome messages
-    /// may be leased, or taken, without having arrived; leases end by themselves.
+    /// may have been leased or removed without reaching the caller; such leases expire normally.
     ///
     /// The future may be dropped at any time, as in a `select!`. Messages in flight then go to the next pull of this
     /// client or a clone, if that has the same mode, no smaller `max`, and starts within half their lease. Otherwise
-    /// leased messages become available again when their lease ends, and taken messages are lost.
+    /// leased messages become available again when their lease ends, and messages removed on delivery are lost.
     pub async fn pull(&self, options: ReceiveOptions) -> Result<Vec<Delivery>, QueueError> {
         Ok(self.require_no_precondition("pull")?.receive_v1(&self.name, options).await?)
     }
@@ -40,8 +40,8 @@ impl Queue {
         Ok(self.require_no_precondition("ack")?.ack_v1(&self.name, handles).await?)
     }
 
-    /// Gives deliveries back, to become available after `delay` (at most 12 h). Returns for each whether its lease was
-    /// still held.
+    /// Returns delivered messages to the queue, to become available after `delay` (at most 12 h). Returns for each
+    /// whether its lease was still held.
     pub async fn nack(&self, handles: &[Handle], delay: Duration) -> Result<Vec<bool>, QueueError> {
         Ok(self.require_no_precondition("nack")?.nack_v1(&self.name, handles, delay).await?)
     }
@@ -93,8 +93,8 @@ impl Queue {
             .map_err(to_queue_error)
     }
 
-    /// Sets the order of delivery, and creates the queue if it does not exist. Needs cluster level 3. A window outside its
-    /// range and a name of more than 246 bytes are rejected as invalid.
+    /// Sets the order of delivery, and creates the queue if it does not exist. Needs cluster feature level 3. A window
+    /// outside its range and a name of more than 246 bytes are rejected as invalid.
     pub async fn set_order(&self, order: Order) -> Result<(), QueueError> {
         self.require_no_precondition("set_order")?.set_order_v1(&self.name, order).await.map_err(
             |error| match error {

@@ -1,6 +1,7 @@
 //! One queue: its creation, settings and deletion, and sends, receives and settlements with options.
 //!
-//! Every call here is one [`Operation`] or [`Inquiry`], and needs cluster level 7. Next: `everyday` for the others.
+//! Every call here is one [`Operation`] or [`Inquiry`], and needs cluster feature level 7. Next: `everyday` for the
+//! calls that work at every level.
 
 mod everyday;
 
@@ -25,10 +26,10 @@ use tokio::time::Instant;
 
 /// Upper bound on the encoded size of a message's send options, excluding its group and deduplication key.
 const OPTIONS_FIXED_BYTES: usize = 4 * 9 + 2;
-/// For estimating a reply's size: the items per message, which are a receipt and an id, or a delivery and its
-/// timestamps.
+/// Each message adds this many items (list elements) to a reply's estimated size: a receipt and an id for a send, or a
+/// delivery and its timestamps for a receive.
 const REPLY_ITEMS_PER_MESSAGE: usize = 2;
-/// For estimating a reply's size: the number of items that a result counts as if it may contain a queue's name.
+/// The estimated size, in items (list elements), of a reply that may contain a queue's name.
 const REPLY_ITEMS_WITH_QUEUE_NAME: usize = 10;
 
 /// The minimum delay before, and between, the keepalives with which a waiting client marks its queue as in use.
@@ -156,7 +157,8 @@ impl Queue {
         self
     }
 
-    /// Limits calls to the state as of the log entry at `index`; see [`CallOptions::as_of`].
+    /// Guards calls against changes made after log index `index`: a purge keeps later messages, and a call that
+    /// conflicts with a later change is refused; see [`CallOptions::as_of`].
     #[doc(hidden)]
     #[must_use]
     pub fn as_of(mut self, index: LogIndex) -> Self {
@@ -164,7 +166,8 @@ impl Queue {
         self
     }
 
-    /// Makes [`set`](Self::set) reset the settings whose bits are in `tags`; see [`CallOptions::resets`].
+    /// Makes [`set`](Self::set) restore the default values of the settings selected by the bit mask `tags`; see
+    /// [`CallOptions::resets`].
     #[doc(hidden)]
     #[must_use]
     pub fn resetting(mut self, tags: u32) -> Self {
@@ -229,7 +232,7 @@ impl Queue {
     }
 
     /// Replaces all settings; refused if the queue does not exist. A setting introduced at feature level 8 or later,
-    /// such as the queue's share of the state, is left unchanged if `settings` has its default value: only
+    /// such as the queue's memory quota, is left unchanged if `settings` has its default value: only
     /// [`update`](Self::update) resets it.
     pub async fn set(&self, settings: QueueSettings) -> Result<(), QueueError> {
         check_labels(&settings)?;
@@ -319,10 +322,11 @@ impl Queue {
         Ok(self.watch_with_keepalive(Instant::now() + wait).await?)
     }
 
-    /// Watches the queue, and meanwhile prevents its deletion for inactivity: a watch alone does not count as use.
+    /// Long-polls the queue, and meanwhile prevents its deletion for inactivity: polling alone does not count as use.
     pub(crate) async fn watch_with_keepalive(&self, until: Instant) -> Result<bool, CallError> {
         let keep = async {
-            // Sleep first: on a busy queue most watches end meanwhile, which saves reading the queue's settings.
+            // Delay the first keepalive: on a busy queue a message usually arrives before then, so the queue's settings
+            // need not be read.
             tokio::time::sleep(KEEPALIVE_INTERVAL_MIN).await;
             while let Some(pause) = Box::pin(self.touch_if_auto_deleted()).await {
                 tokio::time::sleep(pause).await;
@@ -356,8 +360,8 @@ impl Queue {
         }
     }
 
-    /// Receives up to `max` messages, without waiting. If the future is dropped, leased messages return when their lease
-    /// ends, and taken ones are lost.
+    /// Receives up to `max` messages, without waiting. If the future is dropped, leased messages return when their
+    /// lease ends, and messages removed on delivery are lost.
     pub async fn receive(&self, max: u32, mode: ReceiveMode) -> Result<Vec<Received>, QueueError> {
         let mut options = CallOptions::default();
         (options.once, options.is_detailed) = (self.options.once, true);

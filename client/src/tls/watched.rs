@@ -7,9 +7,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 
-/// While a length field is not yet verified by a checksum, arriving bytes prove the peer alive only once per this many
-/// bytes. After a corrupt length, heartbeats and pongs look like parts of a long message, but arrive too slowly to keep
-/// the connection alive.
+/// How many bytes of an incomplete message must arrive to count as a sign that the peer is alive, while the message's
+/// length is not yet verified by a checksum. If that length is corrupt, later heartbeats and pongs look like parts of
+/// one long message; they are too small to reach this threshold in time, so the connection times out.
 pub(crate) const LIVENESS_PROOF_BYTES: usize = 512;
 
 /// A connection whose read ends with [`ErrorKind::Interrupted`] when part of a long TLS record has arrived but no
@@ -35,7 +35,8 @@ impl AsyncRead for Watched {
     ) -> Poll<io::Result<()>> {
         let mut arrived = 0;
         if let Wire::Encrypted(stream) = &mut self.wire
-            // An error can be ignored: the socket is then at EOF, which TLS reports once its plaintext is read.
+            // A read error can be ignored here: the socket is then at EOF, which the TLS layer reports after its
+            // buffered plaintext.
             && let Poll::Ready(Ok(bytes)) = Pin::new(stream.get_mut().0).poll_fill_buf(cx)
         {
             arrived = bytes.len();

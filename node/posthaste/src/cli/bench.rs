@@ -72,7 +72,7 @@ impl Load {
         format!("{}-{}", self.prefix, number % usize::from(self.queues))
     }
 
-    /// How many of the messages connection `at` handles.
+    /// The number of messages that the connection with index `at` sends or receives.
     fn messages_for_connection(&self, at: usize) -> usize {
         let connections = usize::from(self.connections);
         self.messages / connections + usize::from(at < self.messages % connections)
@@ -88,7 +88,7 @@ impl Load {
     }
 }
 
-/// What was measured, in the order in which it is printed.
+/// The benchmark's results; the fields are printed in this order.
 #[derive(Serialize, Debug)]
 struct Report {
     op: &'static str,
@@ -127,7 +127,7 @@ impl Report {
     }
 }
 
-/// The counts of one connection, or their sum.
+/// The latencies and counters of one connection, or their totals over all connections.
 struct Tally {
     latencies: Histogram<u64>,
     payload_bytes: usize,

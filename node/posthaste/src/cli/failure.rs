@@ -17,7 +17,7 @@ pub(super) const EXIT_PARTIAL_SUCCESS: u8 = 7;
 #[derive(Debug)]
 pub(super) enum Failure {
     Call(CallError),
-    /// A failed send; the id makes a retry safe.
+    /// A failed send, with the message id under which it can be retried safely.
     Send(CallError, MessageId),
     Connect(ConnectError),
     /// The cluster refused, perhaps temporarily; the text includes the remedy.
@@ -32,7 +32,7 @@ pub(super) enum Failure {
         what: String,
         exit_code: u8,
     },
-    /// The work has begun and is not known to be complete.
+    /// The operation has started, but may not have completed.
     InPart(String),
     /// A backup failed, or did not pass verification.
     Backup(String),
@@ -123,7 +123,7 @@ impl Failure {
                 Some(format!("send it again with --id {id}, which is safe: it is stored once"))
             }
             Self::Call(error) | Self::Send(error, _) => Some(error.remedy().to_owned()),
-            // The node's denial already includes the remedy.
+            // The node's access-denied message already includes the remedy.
             Self::Connect(error) if error.denied().is_some() => None,
             Self::Connect(_) => Some(
                 "name your nodes with --nodes HOST:PORT,... or in POSTHASTE_NODES; `posthasted cluster` starts some on \
@@ -151,7 +151,7 @@ impl Failure {
         value
     }
 
-    /// For people: what happened, and what to do next where that is not obvious.
+    /// The human-readable error: what happened, and what to do next where that is not obvious.
     pub(super) fn to_text(&self) -> String {
         let is_obvious = matches!(
             self,

@@ -11,7 +11,7 @@ const READ_BYTES_MAX: u64 = BODY_BYTES_MAX as u64 + 1;
 /// Bytes examined to detect UTF-16 without a byte order mark.
 const ENCODING_SNIFF_BYTES: usize = 64;
 
-/// All of the input as one body.
+/// Reads all of the input as one message body.
 pub(super) fn read_whole(input: impl Read) -> io::Result<Vec<u8>> {
     let mut body = Vec::new();
     input.take(READ_BYTES_MAX).read_to_end(&mut body)?;

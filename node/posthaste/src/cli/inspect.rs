@@ -13,9 +13,9 @@ use engine::wire::client::Health;
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Characters of a body that a table shows.
+/// The maximum number of characters of a message body shown in a table.
 const PREVIEW_CHARS: usize = 60;
-/// Messages that one browse call asks for.
+/// The number of messages requested per browse call.
 const BROWSE_PAGE_SIZE: usize = 256;
 
 #[derive(Args, Debug)]
@@ -273,7 +273,7 @@ pub(super) async fn nodes(client: &Client, args: NodesArgs, printer: Printer) ->
     }
 }
 
-/// Waits for the connections to all nodes, but not for long.
+/// Waits, with a short timeout, until the client is connected to all nodes.
 pub(super) async fn wait_for_connections(client: &Client) -> Cluster {
     const CONNECT_ALL_TIMEOUT: Duration = Duration::from_millis(300);
     let mut cluster = client.nodes();

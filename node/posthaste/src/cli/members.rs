@@ -1,7 +1,7 @@
 //! Membership commands: `members` with its subcommands, and `transfer`.
 //!
-//! A pending change shows what it waits for. Never decides which changes are legal: the leader refuses with a reason,
-//! and only "has not caught up yet" is retried here.
+//! While a change is pending, the command shows what it waits for. This module never decides which changes are legal:
+//! the leader refuses with a reason, and only "has not caught up yet" is retried here.
 
 use super::output::{Printer, WaitProgress};
 use super::status::fetch_statuses;
@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A healthy member reports its software version within this time.
 const VERSION_QUERY_TIMEOUT: Duration = Duration::from_millis(400);
-/// The limit of a wait without `--timeout`.
+/// The effectively unlimited timeout that applies without `--timeout`.
 const FOREVER: Duration = Duration::from_secs(365 * 86_400);
 
 #[derive(Args, Debug)]
@@ -234,7 +234,7 @@ impl Context<'_> {
         Ok(self.printer.line(&value, &text)?)
     }
 
-    /// Reserves a place in the membership for a new node. Returns the node number and the index of the entry.
+    /// Adds a member for a node that has yet to join. Returns its node number and the log index of the change.
     async fn reserve(&self, address: &str, is_joining: bool) -> Result<(NodeId, u64), Failure> {
         let step = Step::Add { address: address.to_owned(), claim: None, is_joining };
         let change = Change { steps: vec![step], ..Change::default() };
@@ -268,7 +268,7 @@ impl Context<'_> {
         self.change_and_print(ChangeRequest::Change(change)).await
     }
 
-    /// The member at this address; reserves a place there if there is none.
+    /// The id of the member at this address; if there is none, reserves one for a node that will join there.
     async fn find_or_reserve_member(&self, address: &str) -> Result<NodeId, Failure> {
         let members = self.client.members().await?;
         if let Some(member) = members.list.iter().find(|member| member.address == address) {
@@ -431,7 +431,7 @@ fn describe_level_blocker(MemberLevel { node, level, is_there, .. }: &MemberLeve
     }
 }
 
-/// How many voters may fail at once; in a joint membership, the minimum over both sets.
+/// How many voters may fail at once; during joint consensus, the minimum over the old and the new voters.
 fn tolerated_failures(voters: &[u64], outgoing: &[u64]) -> usize {
     let of = |voters: &[u64]| voters.len().saturating_sub(1) / 2;
     if outgoing.is_empty() { of(voters) } else { of(voters).min(of(outgoing)) }

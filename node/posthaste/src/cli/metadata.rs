@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Timeout for fetching stamps; after it, messages are printed without them.
+/// Timeout for fetching message timestamps; after it, messages are printed without them.
 const STAMP_FETCH_TIMEOUT: Duration = Duration::from_millis(300);
 
 #[derive(Default)]
@@ -37,7 +37,7 @@ impl Metadata {
         Self { bounds, senders, stamps: BTreeMap::new() }
     }
 
-    /// As `fetch`, and also fetches the stamps of these deliveries.
+    /// As `fetch`, and also fetches the timestamps of these deliveries.
     pub(super) async fn fetch_with_stamps(client: &Client, deliveries: &[Delivery]) -> Self {
         let patient = client.with_timeout(client.allow_for_distance(STAMP_FETCH_TIMEOUT));
         let (metadata, stamps) = tokio::join!(Self::fetch(client), patient.stamps(deliveries));
@@ -47,7 +47,7 @@ impl Metadata {
         Self { stamps, ..metadata }
     }
 
-    /// Adds a delivery's metadata to `value`, using the fetched stamp.
+    /// Adds a delivery's metadata to `value`, using the fetched timestamp.
     pub(super) fn annotate(&self, printer: Printer, position: Position, value: &mut Value) {
         self.annotate_stamped(
             position,

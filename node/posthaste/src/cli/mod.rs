@@ -1,4 +1,4 @@
-//! The command line: arguments in, lines out, and an exit code that scripts can rely on.
+//! The command-line client: parses arguments, prints results, and sets an exit code that scripts can rely on.
 //!
 //! Contains no protocol logic: every command is a few calls of the library. Next: `output` for how things are printed,
 //! one module for each family of commands.

@@ -14,9 +14,9 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
 /// Longest interval for polling the pipe.
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
-/// Standard output.
+/// Monitors standard output, to detect when its reader has consumed what was written.
 pub(super) struct StdoutMonitor {
-    /// `None` unless standard output is a pipe.
+    /// The file descriptor of standard output, if that is a pipe.
     pipe: Option<OwnedFd>,
 }
 
@@ -35,7 +35,7 @@ impl StdoutMonitor {
         self.pipe.as_ref().is_some_and(|pipe| has_no_reader(pipe).unwrap_or(false))
     }
 
-    /// Bytes that nobody has read yet.
+    /// The number of bytes in the pipe that the reader has not consumed yet.
     pub(super) fn unread_bytes(&self) -> usize {
         let unread = self.pipe.as_ref().and_then(|pipe| ioctl_fionread(pipe).ok());
         unread.map_or(0, |unread| usize::try_from(unread).unwrap_or(usize::MAX))

@@ -38,7 +38,7 @@ impl Printer {
         Self { timeline, ..self }
     }
 
-    /// Converts a stamp or deadline from log time to UTC.
+    /// Converts a timestamp or deadline from the replicated log's clock to UTC.
     pub(super) fn utc(self, stamp: Hlc) -> Hlc {
         self.timeline.utc(stamp)
     }
@@ -124,7 +124,7 @@ impl Printer {
         self.to_standard_error(value, &format!("{DIM}{}{DIM:#}", escape_each_line(text)));
     }
 
-    /// Starts a progress display for a wait.
+    /// Starts a progress display for a long-running operation.
     pub(super) fn wait_progress(self) -> WaitProgress {
         WaitProgress { printer: self, bar: self.bar(Some(WAIT_PROGRESS_STEPS)), told: None }
     }
@@ -189,7 +189,7 @@ fn json_text(json: &impl ToString) -> String {
     escaped
 }
 
-/// How a table's last column overflows.
+/// How a table displays text that does not fit on one line of its last column.
 #[derive(Clone, Copy, Debug)]
 enum LastColumn {
     Wraps,
@@ -226,12 +226,12 @@ fn layout_table(
     table.trim_fmt()
 }
 
-/// The number of steps in the progress bar of a wait.
+/// The resolution of the progress bar that is shown while a command waits.
 const WAIT_PROGRESS_STEPS: u64 = 1_000;
 /// Minimum interval between progress lines when there is no terminal.
 const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Shows the reason for a wait: as a bar on a terminal, otherwise as occasional lines.
+/// Shows what a command is waiting for: as a progress bar on a terminal, otherwise as occasional lines.
 #[derive(Debug)]
 pub(super) struct WaitProgress {
     printer: Printer,
@@ -285,7 +285,7 @@ pub(super) fn message_json(message: &Message) -> Value {
     value
 }
 
-/// A stamp's wall-clock time, UTC to the millisecond (RFC 3339).
+/// Formats a timestamp as UTC with millisecond precision (RFC 3339).
 pub(super) fn time(stamp: Hlc) -> String {
     stamp.to_rfc3339()
 }

@@ -1,4 +1,4 @@
-//! Files that only their owner may read: passes and backups.
+//! Files that only their owner may read: credentials files and backups.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};

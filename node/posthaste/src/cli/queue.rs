@@ -139,7 +139,7 @@ pub(super) async fn run(client: &Client, command: QueueCommand, printer: Printer
     }
 }
 
-/// Prints one fact about a queue.
+/// Prints a one-line result about a queue, as JSON or text.
 fn report(printer: Printer, queue: &str, mut value: Value, text: &str) -> Outcome {
     value["queue"] = json!(queue);
     Ok(printer.line(&value, &escape(format!("{queue} {text}").as_bytes()))?)
@@ -159,7 +159,8 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
     };
     if !is_new {
         let existing = queue.describe().await?.settings;
-        // A script that creates its queues at every start must not fail during a pause.
+        // Ignore `paused` in the comparison: a script that creates its queues at every start must not fail because one
+        // is paused.
         settings.paused = existing.paused;
         if existing != settings {
             let what = format!("queue `{}` exists with other settings", args.queue);

@@ -27,8 +27,8 @@ const FOLLOW_WAIT: Duration = Duration::from_secs(30);
 const FAST_READER_TIMEOUT: Duration = Duration::from_millis(100);
 /// Minimum interval between lease extensions for unread messages.
 const LEASE_EXTEND_INTERVAL_MIN: Duration = Duration::from_millis(10);
-/// For a fast reader, the batch size is the number of messages read so far divided by this, so that few messages are in
-/// flight when it exits.
+/// The batch size grows with the number of messages that the pipe's reader has promptly consumed, divided by this
+/// value. So only a small fraction is in flight when the reader exits.
 const BATCH_DIVISOR: usize = 16;
 
 #[derive(Args, Debug)]
@@ -133,9 +133,9 @@ struct Relay<'a> {
     outlet: StdoutMonitor,
     /// How many consecutive messages the reader has read without delay.
     taken: usize,
-    /// The reader has read something, so it is not waiting for this program to exit.
+    /// Whether the pipe's reader has consumed any output, which shows that it does not wait for this program to exit.
     has_reader: bool,
-    /// The reader may read only after this program exits, so its progress is not tracked.
+    /// Whether the pipe's reader is assumed to read only after this program exits; its progress is then not tracked.
     is_reader_late: bool,
     has_told_of_lease: bool,
     metadata: Metadata,
@@ -166,7 +166,7 @@ impl<'a> Relay<'a> {
         (self.taken / BATCH_DIVISOR).clamp(1, max)
     }
 
-    /// Prints messages, acknowledges them with `--ack`, and gives unread ones back.
+    /// Prints messages, acknowledges them with `--ack`, and returns unread ones to the queue.
     async fn print_and_settle(&mut self, deliveries: &[Delivery]) -> Outcome {
         // Only JSON output shows the metadata, which costs requests to the leader.
         if self.printer.is_json() && !deliveries.is_empty() {
@@ -210,7 +210,8 @@ impl<'a> Relay<'a> {
             return drained;
         }
         self.taken = 0;
-        // If this program will exit by itself, the reader may be waiting for the exit before it reads.
+        // If this command ends without being interrupted, the pipe's reader may be waiting for it to exit before
+        // reading anything.
         self.is_reader_late = !self.args.follow || self.args.max.is_some() && !self.has_reader;
         if self.is_reader_late {
             return Ok(());
@@ -218,7 +219,7 @@ impl<'a> Relay<'a> {
         self.extending_leases_during(held, self.outlet.drained()).await
     }
 
-    /// Does something that may take long, and extends the leases of `held` meanwhile.
+    /// Awaits a future that may take long, and extends the leases of `held` meanwhile.
     async fn extending_leases_during<T>(
         &self,
         held: &[Delivery],

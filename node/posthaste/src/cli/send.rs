@@ -198,7 +198,7 @@ fn print(
         "position": position.to_string(),
         "term": sent.receipt.term.0,
         "stamp": stamp.0,
-        // Also as text: stamps exceed 2^53, above which some languages round numbers.
+        // Repeat the timestamp as a string: it exceeds 2^53, above which some JSON parsers round numbers.
         "stamp_text": stamp.0.to_string(),
         "stored_at": time(printer.utc(stamp)),
         "stored_at_millis": printer.utc(stamp).millis(),

@@ -39,7 +39,7 @@ enum Assignment {
     DedupWindow(Span),
     SessionsMax(u64),
     RememberedIdsMax(u64),
-    /// With `None`, the bound is derived from the members' memory.
+    /// The size limit of the replicated state; with `None` it is derived from the members' memory.
     StateBytesMax(Option<Size>),
 }
 

@@ -17,9 +17,9 @@ use node::cli::{describe_span, describe_time, time_findings};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Timeout for fetching the accuracy of stamps, which is optional output.
+/// Timeout for fetching the accuracy of timestamps, which is optional output.
 const STAMP_BOUNDS_TIMEOUT: Duration = Duration::from_millis(300);
-/// Timeout for fetching the offset of stamps from UTC, which is 0 in nearly all clusters.
+/// Timeout for fetching the offset of log timestamps from UTC, which is 0 in nearly all clusters.
 const TIMELINE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug)]
@@ -38,7 +38,7 @@ enum TimeCommand {
     Step,
 }
 
-/// A printer that shows stamps in UTC. Any node knows the offset, so no leader is needed.
+/// Returns a printer that converts log timestamps to UTC. Any node knows their offset from UTC, so no leader is needed.
 pub(super) async fn in_utc(client: &Client, printer: Printer) -> Printer {
     let connected = client.nodes().nodes.into_iter().filter(|node| node.connected);
     let node = connected.max_by_key(|node| node.leader).map(|node| node.node);
@@ -46,7 +46,7 @@ pub(super) async fn in_utc(client: &Client, printer: Printer) -> Printer {
     printer.with_timeline(status.unwrap_or_default().timeline)
 }
 
-/// The accuracy of message stamps; `None` if the cluster is too old or does not answer.
+/// The accuracy of message timestamps; `None` if the cluster is too old or does not answer.
 pub(super) async fn stamp_bounds(client: &Client) -> Option<StampBounds> {
     client
         .with_timeout(client.allow_for_distance(STAMP_BOUNDS_TIMEOUT))
@@ -56,7 +56,7 @@ pub(super) async fn stamp_bounds(client: &Client) -> Option<StampBounds> {
         .map(|status| status.bounds)
 }
 
-/// Adds the accuracy of an entry's stamp to `value`, and returns it as text.
+/// Adds the accuracy of a log entry's timestamp to `value`, and returns it as text.
 pub(super) fn annotate_bound(
     bounds: Option<&StampBounds>,
     index: LogIndex,

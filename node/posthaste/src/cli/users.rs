@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Timeout for checking the sender before a message is printed.
+/// Timeout for asking whether a message's sender was authenticated, before the message is printed.
 const SENDER_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long `pass authority` waits for the cluster, and for each node.
 const AUTHORITY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -103,7 +103,8 @@ pub(super) struct PassOutputArgs {
     out: Option<PathBuf>,
 }
 
-/// The file for a new pass. It is created before the request, because a token that cannot be saved is gone for good.
+/// The output file for new credentials. It is created before they are requested, because a token that cannot be saved
+/// is unrecoverable.
 struct NewPassFile {
     path: PathBuf,
     file: File,
@@ -124,14 +125,14 @@ impl PassOutputArgs {
 }
 
 impl NewPassFile {
-    /// Writes the pass, or deletes the file on failure.
+    /// Writes the credentials, or deletes the file on failure.
     fn write_pass(mut self, pass: Result<Pass, OperateError>, printer: Printer) -> Outcome {
         let written = pass.map_err(Failure::from).and_then(|pass| {
             self.file.write_all(pass.to_text().as_bytes()).and_then(|()| self.file.sync_all())?;
             Ok(pass)
         });
         if written.is_err() {
-            // Best effort: the file holds no usable pass.
+            // Best-effort cleanup: the file contains no usable credentials.
             let _ = std::fs::remove_file(&self.path);
         }
         let (pass, file) = (written?, self.path.display().to_string());
@@ -160,7 +161,7 @@ pub(super) async fn user(client: &Client, command: UserCommand, printer: Printer
             list(users.iter().filter(|user| user.name == name), printer)
         }
         UserCommand::Remove { name } => {
-            // Check first: removal succeeds for an unknown user, so that it can be retried.
+            // Check that the user exists: removal itself is idempotent, so it would not report an unknown name.
             if !client.users().await?.iter().any(|user| user.name == name) {
                 return Err(Failure::Nothing(format!(
                     "there is no user `{name}`; `posthaste users` lists them"
@@ -401,7 +402,8 @@ async fn update(shared: &GlobalArgs, pass: Pass, file: &Path, printer: Printer) 
     let renewed = pass.renewed(nodes, authority).map_err(Failure::Refused)?;
     let beside = file.with_extension("new");
     private_file::recreate(&beside).and_then(|mut written| {
-        // The application must still be able to read a pass that root has updated. Only root may change a file's owner.
+        // Keep the file's owner, so that the application can still read its credentials after root has updated them.
+        // Only root may change a file's owner.
         let old = file.metadata()?;
         let _ = fchown(&written, Some(old.uid()), Some(old.gid()));
         written.write_all(renewed.to_text().as_bytes())?;

@@ -13,7 +13,7 @@ use std::cell::Cell;
 use std::io::{self, Write};
 use std::time::Instant;
 
-/// Pulls a backup off a node into memory.
+/// Downloads a backup from a node into memory.
 async fn pull(client: &Client, node: NodeId) -> Result<Vec<u8>, BackupError> {
     let mut file = Vec::new();
     client.backup(node, |bytes| file.write_all(bytes), |_| ()).await?;

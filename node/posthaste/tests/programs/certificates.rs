@@ -12,7 +12,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// An authority that is not the cluster's.
+/// A certificate authority other than the cluster's own.
 struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
@@ -69,7 +69,7 @@ fn an_operator_supplied_certificate_is_served_and_renewed_without_a_restart() {
     node.wait_for_line("this node goes by the certificates that were renewed");
     node.wait_for_line("the certificate for browsers and scrapers ends in 12 days");
     assert!(is_trusted(&second) && !is_trusted(&first));
-    // Clients are unaffected: they do not use this certificate.
+    // Native clients are unaffected: this certificate is only for HTTPS.
     assert!(
         run_ok_as_user(&pass_file(&cluster), &["doctor"]).contains("the cluster has 1 voting node")
     );

@@ -49,9 +49,9 @@ async fn batched_receives_get_their_messages_even_if_those_exceed_one_response()
     receive_at_once(&client, 24).await;
 }
 
-/// Proposes a block of `body_bytes` `count` times without waiting, and returns the answers.
+/// Sends `count` pipelined proposals, each with a body of `body_bytes` bytes, and returns the responses.
 fn flood(address: &str, count: u64, body_bytes: usize) -> Vec<Answer> {
-    // No session has this id, but that shows only when the block is applied.
+    // This session id does not exist, which the node detects only when it applies the batch.
     let mut block = BlockBuilder::commands(SessionId(1 << 40), Sequence(1), Sequence(1));
     block.push(&host::encode(&host::send(QUEUE, 0..1, body_bytes)));
     let (block, mut bytes) = ([Bytes::from(block.finish())], BytesMut::new());

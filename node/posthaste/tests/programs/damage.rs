@@ -39,7 +39,7 @@ fn body_of(id: MessageId, len: usize) -> Vec<u8> {
     id.0.iter().cycle().take(len).copied().collect()
 }
 
-/// The acknowledged sends and the deliveries that the load's client recorded.
+/// The acknowledged sends and the deliveries that the load-generating client recorded.
 #[derive(Default)]
 struct ClientHistory {
     promised: BTreeMap<MessageId, Position>,

@@ -1,4 +1,4 @@
-//! A message that no receiver can handle, on real nodes.
+//! Tests on real nodes that a poison message ends up in the dead-letter queue.
 
 use crate::support::Cluster;
 use client::{NewMessage, ReceiveOptions};
@@ -14,7 +14,7 @@ async fn a_message_that_nobody_can_handle_ends_in_the_dead_letter_queue_and_surv
     let id = client.mint_id();
     client.send(NewMessage::to("orders").id(id).body("poison")).await.unwrap();
 
-    // One receiver gives it back, the next lets its lease expire.
+    // The first receiver nacks the message; the second lets its lease expire.
     let first = client.receive("orders", ReceiveOptions::default()).await.unwrap();
     let held = client.nack("orders", &[first[0].handle], Duration::ZERO).await.unwrap();
     assert_eq!(held, [true]);

@@ -1,4 +1,4 @@
-//! Data directories of real nodes, in an operator's hands: damaged, inspected, and restored from an older copy.
+//! Tests of real nodes whose data directories are damaged, inspected, or restored from an older copy.
 
 use crate::Sends;
 use crate::support::{
@@ -181,7 +181,7 @@ async fn a_flipped_bit_in_an_identity_file_is_detected_and_affects_no_other_node
     );
 }
 
-/// A copy of a directory, to overwrite it with later.
+/// A saved copy of a data directory, used later to roll the directory back.
 struct OlderCopy(Vec<(PathBuf, Vec<u8>)>);
 
 impl OlderCopy {
@@ -192,7 +192,7 @@ impl OlderCopy {
         let paths = fs::read_dir(cluster.data(node)).unwrap().map(|entry| entry.unwrap().path());
         let files = paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect();
         cluster.start_node(node, LONG_ELECTION_TIMEOUT_FLAGS);
-        // By this deadline the leader has told all members how far each member has acknowledged the log.
+        // By this deadline the leader has broadcast each member's acknowledged log index to all members.
         let told_by = Instant::now() + 2 * Duration::from_micros(VOUCHED_INTERVAL.0);
         while Instant::now() < told_by {
             send(client, leader, 10).await;

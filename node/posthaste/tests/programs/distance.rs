@@ -8,7 +8,8 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 
-/// The relay's delay per chunk, however short. A round trip takes 60 ms or more, and a megabyte two seconds.
+/// The delay that the proxy adds to each forwarded chunk, whatever its size. A round trip takes 60 ms or more, and a
+/// megabyte two seconds.
 const CHUNK_DELAY: Duration = Duration::from_millis(30);
 const CHUNK_BYTES: usize = 16 * 1024;
 
@@ -34,7 +35,7 @@ fn relay(listener: &TcpListener, node: &str) {
     }
 }
 
-/// Three nodes, each of which everybody reaches through a relay.
+/// Starts three nodes, each behind a proxy that slows all traffic to it.
 fn start_cluster_with_slow_links(flags: &[&str]) -> Cluster {
     let relays = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let addresses = relays.iter().map(|relay| relay.local_addr().unwrap().to_string());

@@ -57,7 +57,7 @@ struct Block {
     commands: Vec<String>,
 }
 
-/// The blocks that are to be run.
+/// Extracts the shell code blocks to run from a Markdown page.
 fn blocks(page: &str) -> Vec<Block> {
     let mut blocks = Vec::new();
     let mut lines = page.lines().zip(1..);
@@ -79,11 +79,11 @@ fn blocks(page: &str) -> Vec<Block> {
 struct DocsRunner {
     /// The `posthasted cluster` process, if started; its nodes exit with it.
     toy: Option<Process>,
-    /// `POSTHASTE_NODES=` and the addresses of `toy`.
+    /// The `POSTHASTE_NODES=...` assignment with the addresses of the local demo cluster.
     toy_nodes: String,
     /// The node that runs on each machine.
     nodes: BTreeMap<usize, Process>,
-    /// Machines whose nodes were just started, and what their logs say once they are up.
+    /// The machines whose nodes were just started, each with the log line that signals readiness.
     starting: Vec<(usize, &'static str)>,
     /// The machines' addresses, starting with machine 1.
     addresses: Vec<String>,

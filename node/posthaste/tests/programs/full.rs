@@ -80,7 +80,7 @@ async fn flood(client: &Client, load: Load, next: &Arc<AtomicU64>, span: Duratio
     senders.join_all().await.remove(0)
 }
 
-/// The whole response to a request.
+/// Makes an HTTP request and returns the whole response.
 fn http(address: &str, line: &str, headers: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
@@ -245,7 +245,7 @@ async fn every_interface_reports_which_limit_is_reached_and_the_remedy() {
 
     stdout_of_success(&run("settings set state_bytes_max=256k"));
     flood(&client, Load::Plain, &Arc::default(), Duration::ZERO).await;
-    // Halve the bound, so that the state stays full however many bytes the sessions take from now on.
+    // Halve the state size limit, so that the state stays over it even if the memory used by sessions changes.
     stdout_of_success(&run("settings set state_bytes_max=128k"));
     let error = client.send(NewMessage::to("a")).await.unwrap_err();
     assert!(matches!(error, CallError::Rejected(_)), "{error}");

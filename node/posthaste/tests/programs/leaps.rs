@@ -1,4 +1,4 @@
-//! Time jumps, on real nodes with local time servers: what an operator is told, and what the commands do.
+//! Tests of clock jumps, on real nodes with local time servers: how they are reported, and what the commands do.
 
 use crate::metrics;
 use crate::support::{
@@ -49,7 +49,7 @@ fn available_count(cluster: &Cluster) -> u64 {
     queues.iter().find(|it| it["queue"] == "q").unwrap()["available"].as_u64().unwrap()
 }
 
-/// Sends a message to another queue. Returns its stamp, and by how many minutes the time shown for it is off.
+/// Sends a message to another queue. Returns its timestamp, and the error of its displayed time in minutes.
 fn send_stamp_probe(cluster: &Cluster) -> (u64, u64) {
     let sent = &run_json(cluster, &["send", "probe", "x"])[0];
     let now = u64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
@@ -100,7 +100,7 @@ fn a_restored_cluster_drops_what_is_too_old_only_when_it_is_told_to() {
     let (start, cluster) = (Instant::now(), start_cluster_with_one_message(1));
     let backup = cluster.file("backup");
     run_json(&cluster, &["backup", &backup]);
-    // An age limit that the message is under at the time of the backup, and over at the time of the restore.
+    // Choose a maximum age that the message exceeds at the time of the restore, but not yet at the time of the backup.
     let max_age = start.elapsed();
     std::thread::sleep(max_age);
     let restore = ["restore", &backup, "--data", &cluster.file("new"), "--address", "127.0.0.1:1"];
@@ -132,7 +132,7 @@ fn time_servers_that_are_of_no_use_are_named() {
     await_finding(&cluster, "number 1 of node 1 denies access");
     await_finding(&cluster, "number 2 of node 1 is not synchronised");
     await_finding(&cluster, "number 3 of node 1 serves its own undisciplined clock");
-    // The lines come in any order.
+    // The log lines about the three time servers may appear in any order.
     let lines = [(); 3].map(|()| cluster.process(FIRST).wait_for_line("mend that server")).concat();
     assert_contains(&lines, &format!("{denying} denies access"));
     assert_contains(&lines, &format!("{unset} is not synchronised"));

@@ -1,4 +1,4 @@
-//! A majority is lost for good, and a survivor's directory becomes a cluster of one.
+//! Tests recovery from permanent quorum loss: a surviving node's data directory becomes a single-node cluster.
 
 use crate::support::{
     Cluster, Process, assert_contains, connect_to, created_cluster_id, posthaste, run, stderr_of,

@@ -241,7 +241,7 @@ fn a_second_process_on_a_directory_and_a_second_init_are_refused() {
     assert_contains(&stderr_of_failure(1, &output), "choose an empty directory");
 }
 
-/// Waits until clients are told that `node` is `health`.
+/// Waits until the client's cluster view shows `node` with the given health.
 async fn wait_for_health(client: &Client, node: NodeId, health: Health) {
     let is_so = |seen: &client::Node| seen.node == node && seen.health == health;
     wait_for_view(client, |view| view.nodes.iter().any(is_so)).await;
@@ -284,7 +284,7 @@ fn a_client_that_never_reads_is_cut_off() {
     for request in 0..100 {
         write_client_frame(&mut bytes, &ClientFrame::Call { request, call: Call::Status }, &[]);
     }
-    // The system's own buffers take some megabytes before anything waits in the node.
+    // The kernel's socket buffers absorb some megabytes before responses queue up in the node.
     while stream.write_all(&bytes).is_ok() {}
     cluster.process(NodeId(1)).wait_for_line("it does not read, and");
 }
@@ -304,7 +304,7 @@ async fn a_client_that_reads_is_not_cut_off_however_much_it_asks_for_at_once() {
 fn a_node_told_to_stop_exits_with_success_and_one_that_loses_its_parent_too() {
     let mut cluster = Cluster::start(1, &[]);
     assert!(cluster.process(NodeId(1)).terminate().success());
-    // Standard input of these processes is empty, as if the parent were gone at once.
+    // The node's standard input is at EOF from the start, which `--stop-with-parent` treats as the parent's exit.
     let data = cluster.data(NodeId(1));
     let status = command(&["start", "--data", &data, "--stop-with-parent"]).status().unwrap();
     assert!(status.success());

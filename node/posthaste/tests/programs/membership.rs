@@ -192,8 +192,8 @@ async fn a_founder_that_was_wiped_and_initialised_again_is_refused_and_can_come_
     sends.assert_kept(&client).await;
 }
 
-/// Re-initialised, the founder would form a cluster of its own and contact nobody. So `posthasted init` refuses; if the
-/// directory exists anyway, the other members tell the node to stop.
+/// If re-initialised, the only founding node would form a cluster of its own and contact nobody. So `posthasted init`
+/// refuses; if the directory exists anyway, the other members tell the node to stop.
 #[tokio::test]
 async fn a_wiped_sole_founder_is_refused_by_init_and_stopped_by_the_other_members() {
     let mut cluster = Cluster::start(1, &[]);
@@ -225,7 +225,7 @@ async fn founders_may_come_one_after_another_long_after_the_cluster_has_begun() 
     cluster.start_node(NodeId(2), &[]);
     let client = cluster.connect().await;
     let mut sends = Sends::begin(&client, 100, 100).await;
-    // Initialised only now, as on a machine that comes late.
+    // Node 3 is initialised only now, like a machine that is set up after the cluster has started.
     std::fs::remove_dir_all(cluster.data(NodeId(3))).unwrap();
     cluster.init_node(NodeId(3), &cluster.id.to_string());
     cluster.start_node(NodeId(3), &[]);
@@ -270,7 +270,7 @@ async fn a_joining_node_that_cannot_be_called_back_is_not_promoted_and_members_s
     };
     assert_eq!(members.member(node).unwrap().role, MemberRole::Joining);
     assert_eq!(members.membership.incoming(), [NodeId(1)]);
-    // An operator cannot promote it either.
+    // An operator cannot promote the unreachable node either.
     let refused = change(&client, &[Step::Promote(node)]).await.unwrap_err();
     let is_behind = matches!(
         refused,
@@ -318,7 +318,7 @@ async fn a_node_that_joins_after_a_log_purge_gets_a_snapshot_and_becomes_a_voter
         cluster.process(node).wait_for_line(&format!("promoted: node {node} "));
     }
     cluster.kill(NodeId(1));
-    // The first client's session may have ended: with this window it lasts for a second.
+    // Use a new client: with this test's short deduplication window, the first client's session expires after a second.
     let client = cluster.connect().await;
     sends.assert_kept(&client).await;
 }
@@ -363,7 +363,7 @@ fn two_lists_of_members_cannot_make_clusters_of_one_id() {
     assert_contains(&said, &format!("cluster {id} was not made for the members 1="));
     assert!(init(2, id, &[3, 2, 1]).status.success());
 
-    // If such a directory is created without `init`, its node refuses to start.
+    // If a directory with the wrong member list is created without `init`, its node refuses to start.
     let data = home.path().join("forged");
     create_directory_bypassing_init(&data, id, NodeId(2), addresses[..2].to_vec());
     let output = run(&["start", "--data", data.to_str().unwrap()]);
@@ -406,7 +406,7 @@ fn ask_node(address: &str, question: &AdminRequest) -> AdminResponse {
     }
 }
 
-/// A follower hears only from the leader, and would report all other members as absent.
+/// Only the leader can answer this request: a follower hears from no other member, and would report them all as absent.
 #[tokio::test]
 async fn only_the_leader_reports_which_members_block_a_protocol_upgrade() {
     let (cluster, _client, leader) = Cluster::with_leader(&[]).await;

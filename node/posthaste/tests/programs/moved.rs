@@ -34,7 +34,7 @@ fn start(cluster: &mut Cluster, node: u64, flags: &[String]) {
 async fn a_member_under_another_address_goes_on_while_the_others_serve() {
     let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
     let mut sends = Sends::begin(&client, 900, 0).await;
-    // First a follower, then the original leader.
+    // Move a follower first, then the original leader.
     for node in [NodeId(leader.0 % 3 + 1), leader] {
         let at = usize::try_from(node.0).unwrap() - 1;
         sends.settle(200).await;

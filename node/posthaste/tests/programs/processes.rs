@@ -1,7 +1,7 @@
 //! Runs a checked-in simulator scenario on real node processes and checks the simulator's rules. Then tampers with the
 //! recorded evidence, to show that the rules can fail.
 //!
-//! Runs in real time and asserts no times.
+//! Runs in real time, and makes no assertions about timing.
 
 use engine::ids::LogIndex;
 use engine::queue::{Command, Query, Reply};

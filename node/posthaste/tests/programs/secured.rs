@@ -24,7 +24,7 @@ pub(crate) fn pass_file(cluster: &Cluster) -> String {
     format!("{}/admin.pass", cluster.data(NodeId(1)))
 }
 
-/// Secures an open cluster whose nodes are all stopped.
+/// Enables TLS and authentication on an unsecured cluster whose nodes are all stopped.
 pub(crate) fn secure(cluster: &Cluster) {
     (1..=cluster.addresses.len() as u64).for_each(|node| secure_node(cluster, node, &[]));
 }
@@ -205,7 +205,7 @@ fn an_open_node_that_other_machines_reach_says_so() {
     }
 }
 
-/// Runs `posthaste` with a pass.
+/// Runs `posthaste` with the credentials file `pass`.
 pub(crate) fn as_user(pass: &str, arguments: &[&str]) -> Output {
     posthaste(&[&["--pass", pass], arguments].concat())
 }
@@ -232,7 +232,7 @@ fn a_user_does_what_it_may_and_nothing_else() {
     let mode = std::fs::metadata(&shop).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
 
-    // The pass works on every node at once, even on nodes that have not applied the change yet.
+    // The new credentials work on every node immediately, even on nodes that have not applied the change yet.
     for address in &cluster.addresses {
         let told = run_ok_as_user(&shop, &["--nodes", address, "whoami"]);
         assert_contains(&told, "send to orders.*; receive from replies");
@@ -357,7 +357,8 @@ async fn requiring_authentication_applies_to_all_nodes_and_is_refused_while_it_w
     assert!(stderr_of(&stranger_asks).contains("only an administrator sees and changes users"));
     run_ok_as_user(&admin, &["security", "require", "--anyway"]);
     assert!(stranger.with_timeout(Duration::from_millis(500)).members().await.is_err());
-    // The setting is also stored in the directory, where nodes read it before recovering the log.
+    // The requirement to authenticate is also stored in the data directory, where nodes read it before recovering the
+    // log.
     for node in 1..=3 {
         let plain = format!("{}/plain", cluster.data(NodeId(node)));
         // A follower applies the entry after the leader has answered.

@@ -14,7 +14,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// Nothing in these tests takes this long unless it hangs.
+/// The timeout of every step in these tests; only a hang should reach it.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The server that is tested.
@@ -102,7 +102,7 @@ pub(crate) fn created_cluster_id(output: &Output) -> ClusterId {
     ClusterId(uuid::Uuid::parse_str(id).unwrap().into_bytes())
 }
 
-/// The arguments that make a new cluster with one founder.
+/// The `init` arguments that create a single-node cluster.
 pub(crate) fn single_node_init_arguments(data: &str, address: &str) -> Vec<String> {
     let member = format!("--member=1={address}");
     ["init", "--data", data, "--cluster", "new", "--node", "1", &member].map(str::to_owned).to_vec()
@@ -249,7 +249,7 @@ impl Cluster {
         }
     }
 
-    /// Makes a cluster of one node out of a backup, and waits until it leads. Here that node is number 1.
+    /// Makes a cluster of one node out of a backup, and waits until it leads. This harness addresses it as node 1.
     pub(crate) fn restore(backup: &str, flags: &[&str]) -> Self {
         let mut cluster = Self::empty(Path::new(SERVER), free_addresses(1));
         let data = cluster.data(NodeId(1));
@@ -260,7 +260,7 @@ impl Cluster {
         cluster
     }
 
-    /// Initialises a founder by the command line, and returns the cluster's id.
+    /// Initialises a founding node through the command line, and returns the cluster's id.
     pub(crate) fn init_node(&self, node: NodeId, cluster: &str) -> ClusterId {
         let (data, node) = (self.data(node), node.to_string());
         let mut init = command_of(&self.server, &["init", "--data", &data, "--cluster", cluster]);

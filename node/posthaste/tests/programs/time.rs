@@ -89,7 +89,7 @@ fn wrong_time_servers_are_reported_and_stamps_stay_within_their_error_bound() {
         assert_eq!(servers.collect::<Vec<_>>(), [0b10, 0b10, 0], "{status:?}");
         assert!(status.cluster.unwrap().is_known);
 
-        // Until now, log time may have followed the nodes' own clocks.
+        // Until now, log timestamps may have followed the nodes' local clocks.
         let near = |status: &TimeStatus| status.stamps.within_millis.is_some();
         for number in 0..20 {
             let before = now();
@@ -145,7 +145,7 @@ async fn a_message_comes_with_its_stamp_which_has_passed_once_the_send_is_settle
         assert!(!received[known].is_null() && received[known] == sent[known], "{received}");
     }
 
-    // The wait is needed: some receipts arrive before their stamp has passed on every correct clock.
+    // Show that `wait_until_past` is needed: some receipts arrive while their timestamp may still be in the future.
     let mut early = 0;
     for _ in 0..20 {
         let receipt = client.send(NewMessage::to("q")).await.unwrap().receipt;
@@ -174,7 +174,8 @@ fn a_client_stamps_with_cluster_time_even_if_its_clock_is_wrong_or_stepped() {
         until(&client, |status| knows_all(status) && status.cluster.is_some()).await;
         for hours in 1..4 {
             ahead_ms.store(hours * 3_600_000, Ordering::Relaxed);
-            // Setting the clock triggers a time request, which is answered before this send.
+            // The jump of the client's clock makes it request the cluster time, and the response arrives before this
+            // send completes.
             client.send(NewMessage::to("q").body("first")).await.unwrap();
             let sent = client.send(NewMessage::to("q").body("second")).await.unwrap();
             let stored = client.browse("q", None, 100).await.unwrap();

@@ -1,6 +1,6 @@
-//! `posthaste top`: the console in a terminal. It is read-only.
+//! `posthaste top`: a read-only terminal version of the web console.
 //!
-//! Owns the terminal and the loop. Next: `source` for the requests, `view` for the keys, `draw` for the screen.
+//! Owns the terminal and the event loop. Next: `source` for the requests, `view` for the keys, `draw` for the screen.
 
 mod draw;
 mod nodes;

@@ -1,4 +1,4 @@
-//! The nodes, each with a timeline of its last hour, and the latest events.
+//! Draws the table of nodes, each with a timeline of its last hour, and the latest events.
 
 use super::words::{age, count, escape_for_terminal, time};
 use engine::time::Micros;
@@ -64,7 +64,7 @@ fn row(node: &Node, state: &State, strip_width: u16) -> Row<'static> {
     ])
 }
 
-/// A node's timeline: each character shows the most noteworthy phase within its interval.
+/// A node's timeline: each character shows the node's most noteworthy state during one time interval.
 fn timeline_strip(node: &Node, state: &State, width: u64) -> Line<'static> {
     let start = state.history_since_millis;
     let edge = |at| start + state.now_millis.saturating_sub(start) * at / width;

@@ -27,11 +27,11 @@ type FetchError = Box<dyn std::error::Error>;
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct StateQuery {
     pub(super) search: String,
-    /// An index into [`SORTS`].
+    /// The column to sort queues by, as an index into [`SORTS`].
     pub(super) sort: usize,
     pub(super) reverse: bool,
     pub(super) offset: usize,
-    /// The rows that fit the screen, once it is drawn.
+    /// The number of queue rows that fit the screen; `None` before the first draw.
     pub(super) max: Option<usize>,
     pub(super) queue: Option<String>,
 }
@@ -138,7 +138,7 @@ impl Link {
 
     async fn get(&mut self, target: &str) -> Result<Value, FetchError> {
         let mut request = Request::get([&self.base, target].concat()).header(HOST, &self.address);
-        // A pass with a certificate needs no token: it has authenticated in the TLS handshake.
+        // Credentials with a client certificate need no token: the client has authenticated in the TLS handshake.
         if let Some(token) = self.pass.as_ref().map(Pass::token).filter(|token| !token.is_empty()) {
             request = request.header(AUTHORIZATION, format!("Bearer {}", *token));
         }

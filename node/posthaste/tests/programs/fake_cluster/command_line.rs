@@ -6,7 +6,7 @@ use crate::support::{assert_contains, parse_json_lines};
 use engine::ids::NodeId;
 use engine::raft::{Change, ChangeError, Step};
 
-/// Reserves a place in the membership for node 4.
+/// Adds node 4 as a member that has yet to join.
 fn reserve(cluster: &FakeCluster) {
     let step = Step::Add { address: "n4:1".to_owned(), claim: None, is_joining: false };
     let mut world = cluster.shared_state();

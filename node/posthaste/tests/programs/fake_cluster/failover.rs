@@ -141,7 +141,8 @@ async fn a_session_that_expired_while_idle_is_replaced_without_the_caller_notici
     let (cluster, client) = FakeCluster::with_client(6).await;
     client.send(NewMessage::to("q").body("message 0")).await.unwrap();
     cluster.shared_state().sessions = engine::session::Sessions::new(&Limits::default());
-    // Use up session id 1: the replaced session table would issue it again, which a real one never does.
+    // Consume session id 1: the new, empty session table would otherwise reissue the client's old id, which a real
+    // cluster never does.
     cluster.shared_state().sessions.open(engine::hlc::Hlc::ZERO);
     cluster.shared_state().sessions.close(engine::ids::SessionId(1));
     client.send(NewMessage::to("q").body("message 1")).await.unwrap();

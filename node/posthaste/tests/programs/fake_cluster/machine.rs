@@ -37,7 +37,7 @@ fn send(body: &str) -> Vec<u8> {
     encode(&Command::Send { messages: vec![Message { id, from, to, sent_at, headers, body }] })
 }
 
-/// Not idempotent: applied twice, it takes two messages.
+/// A command that removes one message. It is not idempotent, so applying it twice is detectable.
 fn take_one() -> Vec<u8> {
     encode(&Command::Receive { queue: "q".to_owned(), max: 1, mode: ReceiveMode::Take })
 }

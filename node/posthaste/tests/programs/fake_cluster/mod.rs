@@ -32,7 +32,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
-/// The stamp of every stale read.
+/// The log timestamp that the fake cluster reports for every stale read.
 pub(crate) const STALE_TIME: Hlc = Hlc::from_millis(77);
 
 /// How the fake leader handles the next requests.
@@ -41,7 +41,7 @@ pub(crate) enum LeaderBehavior {
     Serves,
     /// Applies the request, and closes the connection instead of answering.
     AppliesAndHangsUp,
-    /// Neither applies nor answers.
+    /// Ignores the request: it is neither applied nor answered.
     Ignores,
     /// Refuses this many requests as if it were overloaded, then serves normally.
     Full(u32),
@@ -75,7 +75,7 @@ pub(crate) struct FakeCluster {
 }
 
 impl FakeCluster {
-    /// Three nodes; the first leads.
+    /// Starts three fake nodes, with the first as leader.
     pub(crate) async fn start() -> Self {
         Self::with_limits(Limits::default()).await
     }
@@ -141,14 +141,14 @@ impl FakeCluster {
         self.nodes[node as usize - 1].abort();
     }
 
-    /// Elects a leader that serves, whatever the previous leader's [`LeaderBehavior`] was.
+    /// Elects a leader and resets its [`LeaderBehavior`] to serving requests normally.
     pub(crate) fn elect_healthy_leader(&self, leader: u64) {
         let mut world = self.shared_state();
         world.mood = LeaderBehavior::Serves;
         world.elect(Some(leader));
     }
 
-    /// Tells every client of a new leader, or of none.
+    /// Sets the leader, or no leader, and notifies every client.
     pub(crate) fn elect(&self, leader: Option<u64>) {
         self.shared_state().elect(leader);
     }

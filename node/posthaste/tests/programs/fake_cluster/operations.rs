@@ -56,7 +56,7 @@ async fn a_change_under_way_is_waited_for_only_if_it_may_be_the_same() {
     cluster.shared_state().refusals = [ChangeError::Joint].into();
     let error = client.change_membership(remove(3)).await.unwrap_err();
     assert_eq!(error, CallError::Rejected(Rejected::Change(ChangeError::Joint)));
-    // After a lost answer, the change in progress may be the client's own.
+    // If a response was lost, the membership change in progress may be the client's own earlier attempt.
     cluster.shared_state().mood = LeaderBehavior::AppliesAndHangsUp;
     let request = client.clone();
     let changing = tokio::spawn(async move { request.change_membership(remove(3)).await });

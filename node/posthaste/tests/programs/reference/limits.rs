@@ -9,7 +9,7 @@ fn count(value: impl TryInto<u64, Error: std::fmt::Debug>) -> String {
     groups.collect::<Vec<_>>().join(",")
 }
 
-/// The value in the first unit that divides it.
+/// Formats a value in the first of `units` that divides it evenly.
 fn format_with_unit(value: u64, units: &[(u64, &str)]) -> String {
     let (size, unit) = units.iter().find(|(size, _)| value.is_multiple_of(*size)).unwrap();
     format!("{} {unit}", count(value / size))

@@ -1,4 +1,4 @@
-//! The same command line for the first start and all later ones, as in a unit file or a container.
+//! Tests that one command line serves for a node's first start and all later ones, as in a systemd unit or a container.
 
 use crate::support::{
     Process, assert_contains, connect_to, free_addresses, posthaste, run, stderr_of,
@@ -142,8 +142,8 @@ fn a_wiped_majority_of_founders_waits_for_the_intact_one_instead_of_founding_a_n
     wiped.iter_mut().for_each(assert_refuses_to_start);
 }
 
-/// Both cases leave only the `claim` file, which holds the directory id: an interrupted first start, and an established
-/// node that lost its other files.
+/// A data directory that contains only the `claim` file (the directory id) has two possible causes: an interrupted
+/// first start, or an established node that lost its other files.
 #[test]
 fn a_first_start_goes_on_where_it_was_interrupted_and_a_node_without_identity_is_not_made_anew() {
     let machines = Machines::new();

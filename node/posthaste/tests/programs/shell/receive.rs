@@ -1,4 +1,4 @@
-//! Receiving into pipes: what nobody reads stays in the queue.
+//! Tests `posthaste receive` with piped output: messages that are not read from the pipe stay in the queue.
 
 use super::run;
 use crate::fake_cluster::FakeCluster;

@@ -1,4 +1,4 @@
-//! The usual commands between programs of one build and nodes of the other.
+//! Runs the common commands across versions: the released `posthaste` against new nodes, and the reverse.
 
 use super::builds::Build;
 use crate::support::{Cluster, assert_contains, free_addresses, stderr_of};

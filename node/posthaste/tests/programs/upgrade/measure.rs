@@ -1,4 +1,4 @@
-//! What clients notice of an upgrade under all the load that `posthaste bench` makes:
+//! Measures how a rolling upgrade affects clients under the full load of `posthaste bench`:
 //!
 //! ```sh
 //! cargo test --release --test programs upgrade::measure -- --ignored --nocapture
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 const ROUNDS: usize = 3;
 /// Messages per `bench` run. One batch is received while the next is sent.
 const BATCH: u64 = 200_000;
-/// Each node makes a snapshot after a second or so.
+/// Flags that make each node take a snapshot about once per second.
 const FLAGS: &[&str] = &["--snapshot-log-bytes=64MiB"];
 
 #[test]
