@@ -206,7 +206,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     /// Queues an admin request.
-    pub(crate) fn write_question(&mut self, request: u64, question: &AdminRequest) {
+    pub(crate) fn write_admin_request(&mut self, request: u64, question: &AdminRequest) {
         write_question(&mut self.outbound, request, question);
     }
 

@@ -446,10 +446,10 @@ impl Driver {
                 Outgoing::Frame(frame, tail) => peers.write(link, &frame, &[tail]),
                 // A node too old to support cancellation keeps the watch (long poll) open until it times out.
                 Outgoing::Unwatch(request) => {
-                    peers.write_question(link, request, &AdminRequest::Unwatch { request });
+                    peers.write_admin_request(link, request, &AdminRequest::Unwatch { request });
                 }
                 Outgoing::Question(node, request, question) => {
-                    if !peers.write_question(link, request, &question) {
+                    if !peers.write_admin_request(link, request, &question) {
                         self.asks.on_unsupported_by_node(node, request);
                     }
                 }

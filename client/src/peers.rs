@@ -214,7 +214,7 @@ impl Peers {
     }
 
     /// Queues an admin request; false if the node is too old to understand it.
-    pub(crate) fn write_question(
+    pub(crate) fn write_admin_request(
         &mut self,
         link: LinkId,
         request: u64,
@@ -226,7 +226,7 @@ impl Peers {
             return false;
         }
         link.quiet = PING_AFTER;
-        link.connection.write_question(request, question);
+        link.connection.write_admin_request(request, question);
         true
     }
 

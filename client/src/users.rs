@@ -43,7 +43,7 @@ impl Client {
     /// # Errors
     /// As [`users`](Self::users); and if there is a user with this name.
     pub async fn add_user(&self, name: &str, rights: Rights) -> Result<Pass, OperateError> {
-        let (token, hash) = self.mint_token()?;
+        let (token, hash) = self.generate_token()?;
         let change = AccessChange::Add { name: name.to_owned(), rights, token: hash };
         self.change_access(change).await?;
         self.pass_for(name, token)
@@ -55,7 +55,7 @@ impl Client {
     /// # Errors
     /// As [`users`](Self::users); and if there is no such user.
     pub async fn renew_user(&self, name: &str, is_at_once: bool) -> Result<Pass, OperateError> {
-        let (token, hash) = self.mint_token()?;
+        let (token, hash) = self.generate_token()?;
         let change = AccessChange::Renew { name: name.to_owned(), token: hash, is_at_once };
         self.change_access(change).await?;
         self.pass_for(name, token)
@@ -188,7 +188,7 @@ impl Client {
         self.admin_change(AdminRequest::Ask(Ask::Access(change))).await
     }
 
-    fn mint_token(&self) -> Result<(Zeroizing<[u8; 32]>, TokenHash), OperateError> {
+    fn generate_token(&self) -> Result<(Zeroizing<[u8; 32]>, TokenHash), OperateError> {
         let refused = |why: String| OperateError::Refused(AskError::Denied(why));
         if self.pass().is_none() {
             let why = "only an administrator makes passes: connect with one, as that in admin.pass";
@@ -203,7 +203,7 @@ impl Client {
     }
 
     fn pass_for(&self, name: &str, token: Zeroizing<[u8; 32]>) -> Result<Pass, OperateError> {
-        let own = self.pass().expect("`mint_token` checked that there is a pass");
+        let own = self.pass().expect("`generate_token` checked that there is a pass");
         let nodes = self.addresses();
         let nodes = if nodes.is_empty() { own.nodes.clone() } else { nodes };
         let pass = Pass::new(nodes, name.to_owned(), token, own.authority().to_owned());

@@ -124,7 +124,7 @@ impl Driver {
         let now = self.now();
         if self.clock.is_refresh_due(now) {
             self.requests += 1;
-            self.peers.write_question(link, self.requests, &AdminRequest::Now);
+            self.peers.write_admin_request(link, self.requests, &AdminRequest::Now);
             self.clock.on_time_requested(now, self.requests);
         }
     }
