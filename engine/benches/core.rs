@@ -75,7 +75,7 @@ impl Group {
                 }
                 Effect::Respond { response, .. } => self.answered.push(response),
                 Effect::Fetch(fetch) => panic!("{fetch:?} is in the cache"),
-                // A short run from an empty state can ignore these effects.
+                // The benchmark is short and starts from an empty state, so it can ignore these effects.
                 Effect::SaveSnapshot(_)
                 | Effect::ReadSnapshot(_)
                 | Effect::Purge { .. }
@@ -115,7 +115,7 @@ impl Group {
     }
 }
 
-/// Every block that a client with `in_flight` commands in flight sends, encoded beforehand.
+/// Pre-encodes all command batches (blocks) for a client that keeps `in_flight` commands in flight.
 fn blocks(session: SessionId, in_flight: usize) -> Vec<Vec<u8>> {
     let mut sent = 0_u64;
     let mut blocks = Vec::new();

@@ -21,16 +21,17 @@ use std::time::{Duration, Instant};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// The store's memory per archived entry, as checked by the tests of `storage::archive`.
+/// Bytes of memory that the log store uses per entry it retains after log truncation, as checked by the tests of
+/// `storage::archive`.
 const STORE_BYTES_PER_ENTRY: f64 = 9.0;
 const BYTES_PER_MESSAGE_MAX: f64 = 64.0;
 const HOUR_MILLIS: u64 = 60 * 60 * 1_000;
-/// Entries per millisecond of log time.
+/// How many log entries the benchmark applies per simulated millisecond.
 const ENTRIES_PER_MILLI: u64 = 8;
 /// Snapshot bytes written per turn of the event loop, as in the engine.
 const SLICE_BYTES: usize = 128 * 1024;
 
-/// A queue machine that applies each command as an entry of its own.
+/// Feeds commands to a queue state machine, one log entry per command.
 struct LoadDriver {
     feeder: Feeder<Queues>,
     sent: usize,
@@ -107,7 +108,7 @@ fn measure_queues(count: usize) {
     let before = allocated();
     let [created, deleted] = [Action::Create(Box::default()), Action::Delete].map(|action| {
         (0..count).for_each(|at| load.perform(&format!("queue-{at}"), action.clone()));
-        // Free the deleted queues now, as a node would over its next turns.
+        // Free the deleted queues now, as a node would in its next event loop iterations.
         while !load.feeder.machine.is_tidy() {
             load.feeder.machine.tidy();
         }

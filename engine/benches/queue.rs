@@ -20,7 +20,7 @@ fn main() {
 /// Messages processed in each benchmark sample.
 const MESSAGES: usize = 200_000;
 
-/// A queue machine that begins a new entry after every 64 commands.
+/// Feeds commands to a queue state machine, 64 commands per log entry.
 struct LoadDriver {
     feeder: Feeder<Queues>,
     commands: usize,
@@ -50,7 +50,8 @@ fn message(number: usize) -> Message {
     }
 }
 
-/// Commands stored contiguously, as in blocks. With separate allocations, memory layout would dominate the result.
+/// Encoded commands stored in one buffer, as in a client's batch. With separate allocations, memory layout would
+/// dominate the result.
 struct Commands {
     bytes: Vec<u8>,
     ends: Vec<usize>,
@@ -63,7 +64,7 @@ impl Commands {
     }
 }
 
-/// Send commands for all messages, `each` per command.
+/// Encodes the send commands for all benchmark messages, with `each` messages per command.
 fn sends(each: usize) -> Commands {
     let mut commands = Commands { bytes: Vec::new(), ends: Vec::new() };
     for first in (0..MESSAGES).step_by(each) {
@@ -80,7 +81,7 @@ fn load_after_commands<'a>(commands: impl Iterator<Item = &'a [u8]>) -> LoadDriv
     load
 }
 
-/// The engine validates each command on the leader before it proposes it.
+/// Measures the validation of send commands, which the leader runs before it proposes them.
 #[divan::bench(sample_count = 10, args = [1, 64])]
 fn validate_send(bencher: Bencher<'_, '_>, each: usize) {
     let commands = sends(each);
@@ -122,7 +123,7 @@ fn apply_take(bencher: Bencher<'_, '_>, max: u32) {
         });
 }
 
-/// Lease and acknowledge; the encoding of the acknowledgement is included in the time.
+/// Measures leasing and acknowledging messages, including the time to encode the acknowledgement.
 #[divan::bench(sample_count = 10, args = [1, 256])]
 fn apply_lease_and_acknowledge(bencher: Bencher<'_, '_>, max: u32) {
     let commands = sends(64);
@@ -159,7 +160,7 @@ fn apply_lease_with_many_outstanding(bencher: Bencher<'_, '_>, max: u32) {
         });
 }
 
-/// The contents of a snapshot: queued messages, and remembered ids of removed ones.
+/// The contents of a snapshot: queued messages, and the ids of removed messages that are kept for deduplication.
 #[derive(Clone, Copy, Debug)]
 struct SnapshotContents {
     waiting: usize,

@@ -21,8 +21,8 @@ fn main() {
     divan::main();
 }
 
-/// Copies every write into the same buffer, like a page cache with free pages. Growing files would cost more than the
-/// work being measured.
+/// A mock disk that copies every write into one reused buffer, to model the cost of a copy into the page cache. Growing
+/// files would cost more than the work being measured.
 #[derive(Default)]
 struct PageCache {
     page: Vec<u8>,

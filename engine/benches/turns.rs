@@ -105,7 +105,7 @@ fn measure((_, run): &Scenario, size: u64) -> Vec<(Phase, Duration)> {
         (phase, worst)
     };
     let mut phases: Vec<_> = once().into_iter().map(with_worst).collect();
-    // Runs are deterministic, so their turns can be compared by index.
+    // Runs are deterministic, so the n-th event loop turn does the same work in every run.
     for _ in 1..repeats.unwrap_or(2) {
         for ((least, worst), again) in phases.iter_mut().zip(once()) {
             *worst = longest(&again).max(*worst);

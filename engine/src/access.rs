@@ -18,7 +18,7 @@ pub use change::{AccessChange, AccessError, Decided};
 
 /// The maximum number of users in a cluster.
 pub const USERS_MAX: usize = 4_096;
-/// The maximum number of patterns of one user, over all rights.
+/// The maximum number of queue name patterns in one user's rights, all kinds of right together.
 pub const PATTERNS_MAX: usize = 64;
 /// Longest name of a user, bytes.
 pub const USER_NAME_BYTES_MAX: usize = 63;
@@ -53,7 +53,7 @@ impl Who {
 pub enum Right {
     /// Send messages to the queue.
     Send,
-    /// Receive messages from the queue, and settle them.
+    /// Receive messages from the queue, and settle them (for example, acknowledge them).
     Receive,
     /// Read the queue's messages without receiving them.
     Browse,
@@ -65,13 +65,13 @@ pub enum Right {
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct Rights {
-    /// Patterns for [`Right::Send`].
+    /// Name patterns of the queues on which the user has [`Right::Send`].
     pub send: Vec<String>,
-    /// Patterns for [`Right::Receive`].
+    /// Name patterns of the queues on which the user has [`Right::Receive`].
     pub receive: Vec<String>,
-    /// Patterns for [`Right::Browse`].
+    /// Name patterns of the queues on which the user has [`Right::Browse`].
     pub browse: Vec<String>,
-    /// Patterns for [`Right::Manage`].
+    /// Name patterns of the queues on which the user has [`Right::Manage`].
     pub manage: Vec<String>,
     /// The right to see the names and counters of queues and the status of nodes and members. It does not cover reading
     /// messages.
@@ -237,9 +237,10 @@ impl Denied {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct VerifiedSenders {
-    /// The entry that made credentials mandatory; `None` if they are optional, or the cluster's level is too low.
+    /// The log entry that made credentials mandatory; `None` if they are optional, or the cluster's feature level is
+    /// too low to record it.
     pub since: Option<LogIndex>,
-    /// The last entry that the reporting node has applied. Later messages are not covered.
+    /// The last log entry that the reporting node has applied. Senders of later messages do not count as verified.
     pub until: LogIndex,
 }
 
@@ -252,13 +253,13 @@ impl VerifiedSenders {
     }
 }
 
-/// All users, as of an entry of the log.
+/// The replicated access control state: all users and their rights, as of one log entry.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct Access {
     users: BTreeMap<UserId, User>,
     last: UserId,
-    /// Whether callers without credentials are admitted; `None` leaves it to each node's data directory.
+    /// Whether callers without credentials are admitted; with `None`, each node uses the setting in its data directory.
     pub admits_strangers: Option<bool>,
     /// The last entry that changed a user or the admission of callers without credentials.
     pub changed_at: LogIndex,
@@ -289,7 +290,7 @@ mod tests {
     use super::*;
     use alloc::vec;
 
-    /// A user that may send to some queues.
+    /// Test fixture: a user that may send to some queues.
     pub(super) fn shop() -> User {
         let rights = Rights { send: vec!["orders.*".into(), "log".into()], ..Rights::default() };
         User { id: UserId(1), name: "shop".into(), tokens: Vec::new(), rights }

@@ -1,9 +1,9 @@
 //! What the members agree on besides the membership: their common level, and the settings that affect the replicated
 //! state.
 //!
-//! A *level* is one version number for the protocol, the log format and the state. A build speaks every level up to its
-//! own, so nodes of two releases work in one cluster; a new level's features are used once the cluster has agreed on
-//! it. The leader raises the level with a log entry when every member, including learners, is reachable and has
+//! A *level* is one version number for the protocol, the log format and the state. A build supports every level up to
+//! its own, so nodes of two releases work in one cluster; a new level's features are used once the cluster has agreed
+//! on it. The leader raises the level with a log entry when every member, including learners, is reachable and has
 //! announced that level. There is no way back: older builds refuse that entry.
 //!
 //! | level | what it adds |
@@ -37,25 +37,27 @@ pub const LEVEL_MIN: u16 = 1;
 /// The highest cluster level (protocol and format version) that this build supports.
 pub const LEVEL_MAX: u16 = 8;
 
-/// The first level with replicated settings and per-queue ids.
+/// The first cluster level (feature version) with replicated settings and per-queue message ids.
 pub const LEVEL_SETTINGS: u16 = 2;
 /// The first cluster level at which members exchange their estimates of the current time.
 pub const LEVEL_TIME: u16 = 3;
-/// The first level with users; see [`access`](crate::access).
+/// The first cluster level (feature version) with user accounts; see [`access`](crate::access).
 pub const LEVEL_ACCESS: u16 = 4;
-/// The first level with [`VerifiedSenders`](crate::access::VerifiedSenders).
+/// The first cluster level (feature version) that records [`VerifiedSenders`](crate::access::VerifiedSenders).
 pub const LEVEL_SENDERS: u16 = 5;
-/// From this level on, purge, delete, get and list reach the messages in a queue's reorder buffer even after the queue
-/// has returned to log order; see [`order_by_sent_at`](crate::queue::order_by_sent_at).
+/// From this cluster level on, purge, delete, get and list also see the messages left in a queue's reorder buffer after
+/// ordering by send time was turned off; see [`order_by_sent_at`](crate::queue::order_by_sent_at).
 pub const LEVEL_LASTING_ROOMS: u16 = 6;
 /// The first cluster level that supports [`Operation`](crate::queue::Operation) commands.
 pub const LEVEL_OPERATIONS: u16 = 7;
 /// The first cluster level at which an operation is safe to repeat or to arrive late: it can carry a call id, and the
 /// last log position that it may affect.
 pub const LEVEL_IDEMPOTENT_CALLS: u16 = 8;
-/// The first level with a [`Timeline`](crate::timekeeping::Timeline).
+/// The first cluster level (feature version) that records jumps of log time, in a
+/// [`Timeline`](crate::timekeeping::Timeline).
 pub const LEVEL_TIMELINE: u16 = 8;
-/// The first level at which long records have a checksum for each page; see [`record`](crate::record).
+/// The first cluster level (feature version) at which long log records have a checksum for each page; see
+/// [`record`](crate::record).
 pub const LEVEL_PAGE_CHECKSUMS: u16 = 8;
 
 /// Settings that affect the behaviour of the replicated state machine, and so must be equal on every member.
@@ -66,7 +68,7 @@ pub struct ReplicatedSettings {
     pub dedup_window_millis: u64,
     /// The maximum number of sessions; beyond it the least recently active one expires.
     pub sessions_max: u64,
-    /// The maximum number of remembered ids of messages that are no longer queued.
+    /// The maximum number of message ids kept for deduplication after their messages have left their queues.
     pub remembered_ids_max: u64,
 }
 
@@ -149,12 +151,12 @@ pub struct OutOfRange {
 pub struct StateBound {
     /// Once the state has this many bytes, commands that would add to it are refused.
     pub bytes_max: u64,
-    /// Whether an operator has set the bound. Otherwise it is derived from the members' memory.
+    /// Whether an operator has set this limit. Otherwise it is derived from the members' memory.
     pub is_set: bool,
 }
 
 impl StateBound {
-    /// No bound, as on levels below [`LEVEL_IDEMPOTENT_CALLS`].
+    /// No limit on the state's size, as on cluster levels below [`LEVEL_IDEMPOTENT_CALLS`].
     const NONE: Self = Self { bytes_max: u64::MAX, is_set: false };
 }
 
@@ -164,11 +166,12 @@ impl StateBound {
 pub struct Agreement {
     /// The cluster level: the protocol and format version that all members support.
     pub level: u16,
-    /// The entry that raised the cluster to this level; 0 at level 1.
+    /// The index of the log entry that upgraded the cluster to its current level; 0 at level 1.
     pub since: LogIndex,
     /// The replicated settings. At level 1 they come from this node's local configuration instead.
     pub settings: ReplicatedSettings,
-    /// A random secret shared by the members, from which each queue derives the mask for its message ids.
+    /// A random secret shared by the members, from which each queue derives the mask that makes message ids specific to
+    /// that queue.
     pub(crate) id_secret: u64,
     /// The limit on the size of the state. It is not sent in an [`AgreementStatus`]; clients read it from the
     /// [`Usage`](crate::usage::Usage) report.
@@ -212,8 +215,8 @@ impl<Context> Decode<Context> for Agreement {
 bincode::impl_borrow_decode!(Agreement);
 
 impl Agreement {
-    /// For tests of state machines: an agreement like that of a new cluster, with this build's highest level and the
-    /// settings in `limits`.
+    /// For tests of state machines: this build's highest cluster level, with the settings in `limits`, as in a new
+    /// cluster.
     #[must_use]
     pub fn newest(limits: &Limits) -> Self {
         let settings = ReplicatedSettings::of(limits);
@@ -221,13 +224,13 @@ impl Agreement {
         Self { level: LEVEL_MAX, since: LogIndex(1), settings, id_secret: 200, state }
     }
 
-    /// Appends the payload of the entry that holds this agreement.
+    /// Encodes the cluster level and settings as the payload of a log entry.
     pub(crate) fn write(&self, payload: &mut Vec<u8>) {
         payload.push(Control::Agreement.tag());
         encoding::encode_into(self, payload);
     }
 
-    /// Decodes the agreement in a log entry; `None` if the entry is of another type.
+    /// Decodes the cluster level and settings from a log entry; `None` if the entry is of another type.
     ///
     /// # Errors
     /// The payload is damaged, or was written by a newer build.
@@ -235,7 +238,7 @@ impl Agreement {
         Control::Agreement.read(kind, "an agreement", payload)
     }
 
-    /// The initial agreement: level 1, with this node's own settings.
+    /// The initial value for a new cluster: cluster level 1, with this node's locally configured settings.
     pub(crate) fn of_release(limits: &Limits) -> Self {
         Self::from_base_fields((LEVEL_MIN, LogIndex::ZERO, ReplicatedSettings::of(limits), 0))
     }
@@ -247,9 +250,9 @@ impl Agreement {
 pub struct MemberLevel {
     /// The member's id.
     pub node: NodeId,
-    /// The level announced on its latest connection; `None` if it has never connected.
+    /// The highest cluster level that the member announced in its latest handshake; `None` if it has never connected.
     pub level: Option<u16>,
-    /// Whether the leader currently considers it reachable.
+    /// Whether the leader currently considers the member reachable.
     pub is_there: bool,
 }
 
@@ -258,11 +261,11 @@ pub struct MemberLevel {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct AgreementStatus {
-    /// The agreement in force.
+    /// The current cluster level and replicated settings.
     pub agreement: Agreement,
     /// The highest cluster level that the responding member supports.
     pub level_max: u16,
-    /// The level of each member. Only the leader knows which are reachable.
+    /// The highest cluster level that each member supports. Only the leader knows which members are reachable.
     pub members: Vec<MemberLevel>,
 }
 

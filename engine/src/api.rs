@@ -24,7 +24,7 @@ pub use crate::raft::{Shortage, TransferError};
 /// A request of a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
-    /// Put a block into the log (see `block`) and answer when it has been applied.
+    /// Append a batch of commands (see `block`) to the log, and respond when it has been applied.
     Propose(Bytes),
     /// Answer from a state that is at least as new as any answer given before this request came in
     /// (linearizable read, thesis §6.4).
@@ -59,7 +59,7 @@ pub enum Request {
 pub enum Ask {
     /// Change the replicated settings. Answered with [`Response::Changed`].
     Settings(SettingsChange),
-    /// Change a member's address. Works at any level, and also during another membership change. Answered with
+    /// Change a member's address. Works at any cluster level, and also during another membership change. Answered with
     /// [`Response::Changed`].
     Move {
         /// The member whose address changes.
@@ -81,7 +81,7 @@ pub enum Ask {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode, thiserror::Error)]
 #[non_exhaustive]
 pub enum AskError {
-    /// A rejection that any request can get.
+    /// A general rejection that is not specific to administrative requests, such as "not the leader".
     #[error(transparent)]
     Rejected(#[from] Rejection),
     /// The request needs a higher cluster level, which not all members support yet.
@@ -135,7 +135,7 @@ pub enum BackupRequest {
     Begin {
         /// The client's id for the backup; random, so that no other client has it.
         backup: u64,
-        /// The last entry that the snapshot must include.
+        /// The snapshot must cover the log at least up to this index.
         at_least: LogIndex,
     },
     /// Read a chunk of the snapshot's serialised state.
@@ -169,7 +169,7 @@ pub enum BackupAnswer {
         /// The last entry applied.
         applied: LogIndex,
     },
-    /// The snapshot is ready to be pulled.
+    /// The snapshot is ready to be downloaded.
     Ready {
         /// The Raft group that the snapshot belongs to.
         group: GroupId,
@@ -178,18 +178,19 @@ pub enum BackupAnswer {
     },
     /// The requested chunk of the state, sent as the response's only body; empty at the end of the state.
     State,
-    /// A prefix of the requested records, one per body: as many as fit in 4 MiB, but at least one.
+    /// The first of the requested log records, each sent as one body of the response: as many as fit in 4 MiB, but at
+    /// least one.
     Records,
     /// This member does not currently have the requested record; another member may have it.
     Absent {
         /// The index of the missing record.
         index: LogIndex,
     },
-    /// The backup is ended.
+    /// Confirms that the backup has ended.
     Ended,
     /// The backup is unknown to the member or has expired. Begin a new backup, on this member or another.
     Gone,
-    /// Another backup is being pulled from this member.
+    /// Another client is downloading a backup from this member.
     Busy {
         /// The time until that backup expires, if its client sends no further request.
         left: Micros,
@@ -201,7 +202,7 @@ pub enum BackupAnswer {
 pub enum Response<R> {
     /// The block was committed and applied; one result for each command, in order.
     Applied {
-        /// The entry that holds the block.
+        /// The index of the log entry that contains the batch of commands.
         index: LogIndex,
         /// One result for each command.
         results: Vec<Result<R, CommandError>>,
@@ -232,7 +233,7 @@ pub enum Response<R> {
         /// The message bodies (slices of log entries) that the reply refers to, in order.
         bodies: Vec<Bytes>,
     },
-    /// The change is complete, and committed by the voters of the resulting membership.
+    /// The membership or settings change is complete, and committed by the voters of the resulting membership.
     Changed {
         /// The entry that completed the change; for a retry, the entry that set the current membership.
         index: LogIndex,
@@ -254,14 +255,14 @@ pub enum Response<R> {
     /// The block took effect (or the query was answered), but the response exceeds the maximum frame size. Retry in
     /// smaller parts: split a block into smaller ones, and keep the commands' sequence numbers.
     TooLarge {
-        /// Bytes of the answer.
+        /// The size of the response, in bytes.
         bytes: u64,
         /// The maximum size of an answer, in bytes.
         max: u64,
     },
     /// The response to a backup request.
     Backup {
-        /// The outcome of the step.
+        /// The result of the backup request.
         answer: BackupAnswer,
         /// The requested records, or the requested chunk of the state.
         bodies: Vec<Bytes>,
@@ -269,14 +270,14 @@ pub enum Response<R> {
     /// The request took effect, as with [`TooLarge`](Self::TooLarge), but a body of the answer cannot be read: its
     /// entry is missing on this member and not fetched yet, or is lost.
     BodyMissing {
-        /// The entry that holds the body.
+        /// The index of the log entry that contains the message body.
         entry: LogIndex,
         /// Whether no member has the entry. If false, retry as after [`Unknown`](Self::Unknown).
         is_lost: bool,
     },
-    /// The watched query can be satisfied.
+    /// The long poll ended because an item that matches its query is available.
     Ready,
-    /// The watch reached its deadline.
+    /// The long poll (watch) reached its deadline.
     TimedOut,
     /// The request did not take effect and never will.
     Rejected(Rejection),
@@ -289,7 +290,7 @@ pub enum Response<R> {
 }
 
 impl<R> Response<R> {
-    /// The bodies, if this kind of response has any.
+    /// The message bodies attached to the response, if this kind of response has any.
     pub(crate) fn bodies_mut(&mut self) -> Option<&mut Vec<Bytes>> {
         match self {
             Self::Applied { bodies, .. }
@@ -313,7 +314,7 @@ pub enum CommandError {
     /// An earlier command of the session is missing. Nothing was applied.
     #[error("an earlier command of the session is missing; resend from sequence {expected}")]
     SequenceGap {
-        /// The sequence that must come next.
+        /// The sequence number that the session's next command must have.
         expected: Sequence,
     },
     /// A retry of a command whose reply the client has already acknowledged.
@@ -379,7 +380,7 @@ pub struct DiskSpace {
     pub reserve_bytes: u64,
     /// Set when free space falls below the reserve, cleared when it reaches twice the reserve.
     pub is_short: bool,
-    /// The lack of disk space that makes the cluster refuse new data, if any, as of this node's last applied entry.
+    /// Set if the cluster refuses new data because of low disk space, as of this node's last applied entry.
     pub shortage: Option<Shortage>,
 }
 
@@ -387,14 +388,14 @@ pub struct DiskSpace {
 #[doc(hidden)]
 pub use DamageStats as Wear;
 
-/// Damage that a node has found and repaired since the process started.
+/// Counters of the disk corruption that a node has found and repaired since the process started.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 pub struct DamageStats {
     /// Bytes of a torn write that recovery cut off.
     pub torn_bytes: u64,
-    /// Damaged places found during recovery; at most a thousand.
+    /// The number of corrupt locations on disk found during recovery at startup; at most 1,000.
     pub damaged_at_start: u64,
-    /// Damage found since recovery, by reads or by the scrub.
+    /// How often corruption was found since startup, by ordinary reads or by background scrubbing.
     pub damaged_since: u64,
     /// Entries that were missing, after damage or the installation of a snapshot, and have been repaired.
     pub repaired: u64,

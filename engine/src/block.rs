@@ -17,9 +17,9 @@ use crate::ids::{Sequence, SessionId, UserId};
 use crate::limits;
 use alloc::vec::Vec;
 
-/// Bytes before the first command.
+/// The size of a block's header, which precedes its first command.
 pub const BLOCK_HEADER_BYTES: usize = 28;
-/// Bytes before each block in a payload, and before each command in a block.
+/// The size of the length prefix of each block in a payload, and of each command in a block.
 pub const LENGTH_BYTES: usize = 4;
 /// The version of the layout in the module's diagram.
 pub const BLOCK_VERSION: u8 = 1;
@@ -27,31 +27,31 @@ pub const BLOCK_VERSION: u8 = 1;
 /// The type of a block: it carries commands, opens a session or closes one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BlockKind {
-    /// Commands of a session.
+    /// The block carries commands of one client session.
     Commands = 1,
-    /// A new session; no commands, and sequence and acknowledgement are 0. The session field holds the id of the user
-    /// who will own the session, or 0.
+    /// The block opens a session. It has no commands, and its sequence and acknowledgement fields are 0. The session
+    /// field holds the id of the user who will own the session, or 0.
     OpenSession = 2,
-    /// The end of a session; no commands.
+    /// The block closes a session. It has no commands.
     CloseSession = 3,
 }
 
 /// Why a block cannot be parsed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BlockError {
-    /// Fewer bytes than the layout needs.
+    /// The block is truncated.
     #[error("block cut short at byte {at}")]
     Short {
         /// The offset at which more bytes were expected.
         at: usize,
     },
-    /// Bytes after the last command.
+    /// The block has extra bytes after its last command.
     #[error("block has {extra} bytes after its last command")]
     Trailing {
         /// The number of trailing bytes.
         extra: usize,
     },
-    /// Too long, or too many commands.
+    /// The block exceeds the size limit, or has too many commands.
     #[error(
         "block of {bytes} bytes and {count} commands exceeds {} bytes or {} commands; split it",
         limits::BLOCK_BYTES_MAX,
@@ -75,7 +75,7 @@ pub enum BlockError {
     },
 }
 
-/// A verified view of a block.
+/// A parsed block (a client's batch of commands) that borrows the encoded bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Block<'a> {
     /// Whether the block carries commands, opens a session or closes one.
@@ -230,7 +230,7 @@ pub struct BlockBuilder {
 }
 
 impl BlockBuilder {
-    /// A block of `session` whose first command has `first_sequence`.
+    /// Starts a block of commands for `session`. Its first command gets the sequence number `first_sequence`.
     #[must_use]
     pub fn commands(session: SessionId, first_sequence: Sequence, acked_below: Sequence) -> Self {
         Self::with_header(BlockKind::Commands, session, first_sequence, acked_below)

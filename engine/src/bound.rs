@@ -23,7 +23,8 @@ pub struct BoundDeclaration {
     pub name: &'static str,
     /// The value in real builds.
     pub default: u64,
-    /// The lowest value at which the code still has to work. For a bound that is a setting, this equals the default.
+    /// The lowest value at which the code still has to work. For a limit that is lowered through the configuration
+    /// instead, this equals the default.
     pub lowest: u64,
 }
 
@@ -33,7 +34,8 @@ impl<T: Copy + Ord + TryFrom<u64>> Bound<T> {
         Self { name, default }
     }
 
-    /// The value in force. A caller that compares with it should report the result through [`note_if`](Self::note_if).
+    /// The limit's current value. A caller that compares against it should report whether it was reached, through
+    /// [`note_if`](Self::note_if).
     #[inline]
     pub fn get(self) -> T {
         #[cfg(feature = "lowered-bounds")]

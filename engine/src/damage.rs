@@ -15,7 +15,7 @@ pub struct Damaged {
     pub file: FileName,
     /// The byte offset of the damage in the file.
     pub offset: u64,
-    /// What is wrong there.
+    /// The kind of damage.
     pub damage: Damage,
 }
 
@@ -28,7 +28,7 @@ impl fmt::Display for Damaged {
 /// A kind of damage in a data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 pub enum Damage {
-    /// The segment's file does not exist, though later ones do.
+    /// A log segment file is missing, although later segment files exist.
     #[error("the segment is missing")]
     MissingSegment,
     /// A snapshot is damaged and is not used.
@@ -58,18 +58,18 @@ pub enum Damage {
         /// The sequence number of the first flush, according to the segment's header.
         sequence: u64,
     },
-    /// A flush's header is damaged.
+    /// The header of a flush (one batch of written records) is damaged.
     #[error("the header of flush {sequence} is broken")]
     FlushHeader {
-        /// The sequence of the flush that was expected there.
+        /// The sequence number that the flush at this offset should have.
         sequence: u64,
     },
-    /// A flush's header is intact, but has the wrong sequence.
+    /// The header of a flush (one batch of written records) is intact, but has the wrong sequence number.
     #[error("flush {found} stands where flush {expected} was due")]
     FlushSequence {
-        /// The sequence in the header.
+        /// The sequence number in the flush's header.
         found: u64,
-        /// The sequence that should come next.
+        /// The sequence number that the next flush should have.
         expected: u64,
     },
     /// A flush (one batch of written records) extends beyond the end of the file.
@@ -83,7 +83,7 @@ pub enum Damage {
     Record {
         /// The sequence number of the flush that contains the record.
         sequence: u64,
-        /// What is wrong with it.
+        /// Why the record is invalid.
         error: RecordError,
     },
     /// The records are valid, but do not match the digest in the flush's header.
@@ -92,7 +92,7 @@ pub enum Damage {
         /// The flush's sequence number.
         sequence: u64,
     },
-    /// The padding of a flush is not zero.
+    /// The padding bytes of a flush (one batch of written records) are not all zero.
     #[error("the padding of flush {sequence} is not zero")]
     Padding {
         /// The flush's sequence number.
@@ -123,7 +123,7 @@ pub enum SnapshotDamage {
     /// The snapshot's metadata section is damaged.
     #[error("its description is broken")]
     Description,
-    /// The state has the wrong length.
+    /// The snapshot's serialised state has the wrong length.
     #[error("its state has {found} bytes instead of {expected}")]
     Length {
         /// The length according to the snapshot's metadata, in bytes.

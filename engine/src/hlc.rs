@@ -2,8 +2,8 @@
 //! "Logical Physical Clocks", 2014).
 //!
 //! Guarantees that timestamps (*stamps*) strictly increase. The order of entries is decided by the log, not by this
-//! clock: the leader stamps each entry with `max(clock, last + 1)`, so stamps merely agree with that order. Next:
-//! `engine` stamps entries, `queue` measures leases and windows in stamps.
+//! clock: the leader stamps each entry with `max(clock, last + 1)`, so timestamps are consistent with log order but do
+//! not define it. Next: `engine` stamps entries, `queue` measures leases and windows in stamps.
 
 use crate::time::{Micros, Now};
 use crate::time_claim::Claim;
@@ -19,14 +19,14 @@ pub struct Hlc(pub u64);
 const COUNTER_BITS: u32 = 16;
 const COUNTER_MASK: u64 = (1 << COUNTER_BITS) - 1;
 const MILLIS_MAX: u64 = (1 << 48) - 1;
-/// Wall clocks are clamped to the year 6429, so that stamps can keep rising without overflow.
+/// Wall clocks are clamped to the year 6429, so that timestamps can keep increasing without overflow.
 const WALL_MILLIS_MAX: u64 = MILLIS_MAX / 2;
 
 impl Hlc {
     /// The lowest timestamp, earlier than that of any entry.
     pub const ZERO: Self = Self(0);
 
-    /// The stamp of a millisecond with counter 0; the time saturates at 48 bits (year 10889).
+    /// The timestamp for `millis`, with a logical counter of 0; the time saturates at 48 bits (year 10889).
     #[must_use]
     pub const fn from_millis(millis: u64) -> Self {
         let millis = if millis > MILLIS_MAX { MILLIS_MAX } else { millis };
@@ -39,7 +39,7 @@ impl Hlc {
         self.0 >> COUNTER_BITS
     }
 
-    /// Ordinal among the stamps of one millisecond, 0 to 65,535.
+    /// The logical counter, which orders the timestamps within one millisecond: 0 to 65,535.
     #[must_use]
     pub const fn counter(self) -> u16 {
         (self.0 & COUNTER_MASK) as u16
@@ -56,13 +56,13 @@ impl Hlc {
         format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
     }
 
-    /// The next stamp: the counter carries over into the milliseconds when it is full.
+    /// The next greater timestamp. If the counter overflows, it carries into the milliseconds.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
 
-    /// The stamp `millis` later, with the same counter. Used for deadlines in log time.
+    /// The timestamp `millis` milliseconds later, with the same counter. Used for deadlines in log time.
     #[must_use]
     pub const fn after_millis(self, millis: u64) -> Self {
         Self(self.0.saturating_add(millis << COUNTER_BITS))
@@ -123,7 +123,8 @@ pub enum Guide {
 /// Issues strictly increasing timestamps, even if the wall clock jumps.
 ///
 /// Between two timestamps, log time advances as measured by a monotonic clock, and is slewed towards its time source, a
-/// [`Guide`]. It jumps to that source only in a process that has seen no timestamp yet, or only those from its disk.
+/// [`Guide`]. It is stepped to that source only after startup, while the process has seen no timestamps other than
+/// those recovered from disk.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Clock {
     last: Hlc,
@@ -136,8 +137,8 @@ pub struct Clock {
 struct ReferencePoint {
     clock: Micros,
     log: Micros,
-    /// Whether `log` is based on a timestamp of unknown age from the disk, so that it may still jump forward to the
-    /// first cluster time.
+    /// Whether `log` is only an estimate, based on a timestamp of unknown age recovered from disk. If so, it may still
+    /// jump forward once the cluster's time is known.
     is_guess: bool,
 }
 
@@ -154,7 +155,7 @@ impl Clock {
         self.last
     }
 
-    /// The log time in milliseconds that an entry made now would get.
+    /// The timestamp, in milliseconds, that a log entry created now would get.
     #[must_use]
     pub fn log_millis(&self, now: Now) -> u64 {
         self.log_time(now.monotonic, &Guide::Wall(now.wall)).as_millis()
@@ -248,7 +249,8 @@ impl Clock {
         let (before, own) = (self.reference, self.log_time(clock, guide));
         self.observe_at(stamp, clock);
         let (Some(before), Some(reference)) = (before, &mut self.reference) else { return };
-        // Subtract more than two healthy clocks can drift apart, so that this clock never runs ahead of the leader's.
+        // Subtract a margin that exceeds the drift between two healthy clocks, so that this clock never runs ahead of
+        // the leader's.
         let own = own - Micros(clock.since(before.clock).0.div_ceil(SLOW_SLEW_DIVISOR));
         let own = match guide {
             Guide::Wall(_) => return,
@@ -260,7 +262,7 @@ impl Clock {
         }
     }
 
-    /// Sets log time to `log` at instant `clock`. From then on it is only slewed.
+    /// Steps log time to `log` at the monotonic reading `clock`. Afterwards it is only corrected gradually (slewed).
     pub(crate) fn set(&mut self, clock: Micros, log: Micros) {
         let log = log.min(Micros::from_millis(WALL_MILLIS_MAX));
         let log = log.max(Micros::from_millis(self.last.millis()));

@@ -15,7 +15,7 @@ macro_rules! number {
         pub struct $name(pub $inner);
 
         impl $name {
-            /// Zero, which is below every value that is assigned.
+            /// Zero, which is less than every id or counter value in use.
             pub const ZERO: Self = Self(0);
 
             /// The number after this one. These counters are 64 bits wide (32 for groups) and
@@ -53,7 +53,7 @@ number! {
     LogIndex(u64)
 }
 number! {
-    /// A Raft group on a node. Only group 0 exists, but frames and records carry the number.
+    /// The id of a Raft group. Only group 0 exists, but network frames and log records include the id.
     GroupId(u32)
 }
 number! {

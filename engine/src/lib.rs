@@ -43,7 +43,7 @@ pub mod wire;
 #[doc(hidden)]
 pub mod work;
 
-/// Compiles the examples of the page on embedding as doctests.
+/// Compiles the code examples in the embedding guide as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/guide/embedding.md")]
 #[doc(test(attr(allow(dead_code))))]

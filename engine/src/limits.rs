@@ -28,14 +28,14 @@ pub const KEY_BYTES_MAX: usize = 512;
 /// Most deduplication keys in all queues; beyond it, sends with new keys are refused. Below level 8 the key that would
 /// expire first is forgotten instead.
 pub const KEYS_MAX: usize = 10_000_000;
-/// The maximum number of calls that all queues remember in order to recognise retries. The same limit applies
-/// separately to the messages of remembered receives. Beyond it, calls with an id are refused. A low limit on the
-/// state's size lowers this limit.
+/// The maximum number of call ids (idempotency keys) stored over all queues to recognise retries. The same limit
+/// applies separately to the messages in the receive results that are stored for retries. Beyond it, calls with an id
+/// are refused. A low limit on the state's size lowers this limit.
 pub const CALLS_MAX: usize = 1_000_000;
 /// The lowest limit on the size of the replicated state that an operator can set, in bytes.
 pub(crate) const STATE_BYTES_SET_MIN: u64 = 64 * 1024;
-/// The highest limit on the size of the replicated state, and the default if memory allows. At this size even a state
-/// that holds only message ids has fewer than 2^32 of them.
+/// The highest limit on the size of the replicated state, and the default if memory allows. It is chosen so that the
+/// state can never contain 2^32 message ids.
 pub(crate) const STATE_BYTES_SET_MAX: u64 = 128 << 30;
 /// For how long, in log time, a receive that is retried with the same call id returns the same messages.
 pub const RECEIVE_REPEAT_MILLIS: u64 = 5 * 60 * 1_000;
@@ -48,15 +48,16 @@ pub const MESSAGES_PER_RECEIVE_MAX: usize = 4_096;
 /// The maximum number of messages that retention drops while one log entry is applied: about a millisecond of work. The
 /// rest are dropped with later entries.
 pub const DROPS_PER_ENTRY_MAX: u32 = 4_096;
-/// Most commands in one block, and so in one client's call.
+/// The maximum number of commands in one block, which is the batch that a client sends in one request.
 pub const COMMANDS_PER_BLOCK_MAX: usize = 4_096;
 /// Largest block of commands, bytes: one body of the largest size plus its overhead.
 pub const BLOCK_BYTES_MAX: usize = BODY_BYTES_MAX as usize + 64 * 1024;
-/// A batch takes no further block once it has this many payload bytes.
+/// The leader stops adding client command blocks to a log entry once its payload has this many bytes.
 pub const BATCH_BYTES_TARGET: usize = 1024 * 1024;
 /// Largest record payload, bytes: a batch may exceed its target by one block.
 pub const RECORD_PAYLOAD_BYTES_MAX: usize = BATCH_BYTES_TARGET + BLOCK_BYTES_MAX;
-/// Most body bytes in one reply to receive or browse; further messages wait for the next call.
+/// The limit on the total size of the message bodies in one reply to a receive or browse. Further messages are left for
+/// the next call.
 pub const DELIVERY_BYTES_TARGET: usize = 4 * 1024 * 1024;
 /// Largest frame head (the part that is decoded into structures), bytes.
 pub const FRAME_HEAD_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -69,16 +70,16 @@ pub const FRAME_BYTES_MAX: usize = ANSWER_BODIES_BYTES_MAX + FRAME_HEAD_BYTES_MA
 pub const APPEND_RECORDS_MAX: usize = 256;
 /// An append message takes no further record once it has this many bytes.
 pub const APPEND_BYTES_TARGET: usize = 2 * 1024 * 1024;
-/// Most records in one repair request.
+/// The maximum number of log records in one request to a peer for missing or damaged entries.
 pub const RECORDS_REQUEST_MAX: usize = 256;
-/// Most entries in flight to one follower; then the leader waits.
+/// The maximum number of unacknowledged entries sent to one follower. At the limit the leader pauses sending.
 pub const INFLIGHT_ENTRIES_MAX: u64 = 256;
-/// Most bytes in flight to one follower; then the leader waits.
+/// The maximum number of unacknowledged bytes sent to one follower. At the limit the leader pauses sending.
 pub const INFLIGHT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Uncommitted bytes at which a leader refuses further commands as full.
 pub const UNCOMMITTED_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Once this many records are neither durable on the leader nor committed, the leader delays appending a batch that is
-/// not full.
+/// Once this many log entries are in progress (neither synced on the leader nor committed), the leader keeps filling
+/// the next batch instead of appending it partly full.
 pub const UNSETTLED_RECORDS_MAX: u64 = 2;
 /// How many commands or messages are prefetched together: about as many memory reads as a processor keeps in flight.
 pub(crate) const PREFETCH_MAX: usize = 32;
@@ -90,10 +91,10 @@ pub const VOTERS_MAX: usize = 7;
 pub const MEMBERS_MAX: usize = 2 * VOTERS_MAX;
 /// The maximum number of sessions. When one more opens, the one that was idle longest (in log time) expires.
 pub const SESSIONS_MAX: usize = 100_000;
-/// The maximum number of unanswered commands of one session, and of the replies that it caches for retries.
+/// The maximum number of commands that one session may have in flight, and so of the replies cached for its retries.
 pub const SESSION_WINDOW: usize = 4_096;
-/// The maximum number of pending client requests on a leader; further ones are refused as full. Watches have a separate
-/// limit of the same size.
+/// The maximum number of pending client requests on a leader; further ones are refused as full. Long polls (watches)
+/// have a separate limit of the same size.
 pub const WAITING_REQUESTS_MAX: usize = 65_536;
 /// Bytes that wait to be written to one connection before it is closed as a slow reader.
 pub const CONNECTION_OUTBOUND_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -102,7 +103,7 @@ pub const CLIENT_CONNECTIONS_MAX: usize = 10_000;
 /// Bytes of new entries that trigger the next snapshot. If the last snapshot is larger, its size applies instead, so
 /// that snapshots never cost more than the log itself.
 pub const SNAPSHOT_LOG_BYTES: u64 = 64 * 1024 * 1024;
-/// Most bytes of a snapshot in one message, and in one piece of the job that writes it.
+/// The maximum size of a snapshot chunk, both in a network message and in a disk write.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 1024 * 1024;
 /// Largest snapshot that Raft or an engine collects in memory, bytes; a larger one is refused. A replica, and so a
 /// node, streams snapshots to files and has no such bound.
@@ -112,16 +113,17 @@ pub const SNAPSHOT_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 pub const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// How often a node checks its free disk space, and retries operations that failed for lack of space.
 pub const SPACE_CHECK_INTERVAL: Micros = Micros::from_millis(200);
-/// A node is short of space if it has less free than this plus twice its newest snapshot. The reserve must hold the
-/// writes that continue while a quorum is short: the tail segment, one segment being cleaned or begun, and twice the
-/// log between two snapshots. The allowance of twice the snapshot's size covers a third snapshot while it is written,
-/// and the longer log between large snapshots.
+/// A node is short of space if it has less free than this plus twice its newest snapshot. The reserve must cover the
+/// writes that continue while a quorum is low on space: the active segment, one segment being compacted or created, and
+/// twice the log between two snapshots. The allowance of twice the snapshot's size covers a third snapshot while it is
+/// written, and the longer log between large snapshots.
 pub const RESERVE_BYTES_DEFAULT: u64 = 2 * SEGMENT_BYTES_MAX + 2 * SNAPSHOT_LOG_BYTES;
 /// Largest segment file, bytes; a record that does not fit opens the next segment.
 pub const SEGMENT_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// How many bytes of garbage the segment files may hold, beyond the size of the log plus twice that of the archived
-/// entries. Above this, live records are copied out of the oldest segment and its file is deleted. Once unreferenced
-/// bodies in old entries reach an eighth of this, the live bodies of those entries are relocated to new entries.
+/// The compaction threshold, in bytes. Segment files may total the size of the log, plus twice the size of the archived
+/// entries (those retained after log truncation), plus this. Above that, live records are copied out of the oldest
+/// segment and its file is deleted. Also, once unreferenced bodies in old entries reach an eighth of this value, the
+/// live bodies of those entries are copied to new entries.
 pub const SLACK_BYTES: u64 = 4 * SEGMENT_BYTES_MAX;
 
 /// How often a leader broadcasts how far each member has acknowledged the log. If a node restarts from an older copy of
@@ -137,7 +139,7 @@ pub const SEAL_AFTER: Micros = Micros::from_secs(1);
 pub const SCRUB_BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
 /// The target duration of one scrub of the whole store.
 pub const SCRUB_ROUND: Micros = Micros::from_secs(24 * 60 * 60);
-/// Bytes that one scrub job reads.
+/// How many bytes one job of the background integrity check (scrub) reads.
 pub const SCRUB_PIECE_BYTES: usize = 256 * 1024;
 
 /// Default lease of a received message.
@@ -162,8 +164,8 @@ pub const ELECTION_TIMEOUT_DEFAULT: Micros = Micros::from_millis(150);
 pub const ROUND_TRIP_MAX: Micros = Micros::from_secs(1);
 /// Default heartbeat interval.
 pub const HEARTBEAT_INTERVAL_DEFAULT: Micros = Micros::from_millis(30);
-/// When a message becomes available, the longest-waiting watcher has this long to fetch it before the next watchers are
-/// woken.
+/// When a message becomes available, the longest-waiting long poll has this long to fetch it before further long polls
+/// are woken.
 pub const WAKE_UP_TERM: Micros = Micros::from_millis(200);
 /// A member keeps a backup's data for this long after the client's last request.
 pub const BACKUP_PATIENCE: Micros = Micros::from_secs(60);
@@ -190,7 +192,7 @@ const _: () = {
 pub struct Limits {
     /// Largest body of a message, bytes, at most [`BODY_BYTES_MAX`].
     pub body_bytes_max: u32,
-    /// A batch takes no further block once it has this many payload bytes.
+    /// The leader stops adding client command blocks to a log entry once its payload has this many bytes.
     pub batch_bytes_target: usize,
     /// Most entries in flight to one follower.
     pub inflight_entries_max: u64,

@@ -30,9 +30,9 @@ use bytes::Bytes;
 use core::fmt;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// Bytes before the payload.
+/// The size of a record's header, which precedes its payload.
 pub const RECORD_HEADER_BYTES: usize = 48;
-/// The version of a record without a page table.
+/// The format version of a record that has no table of page checksums.
 pub const RECORD_VERSION: u8 = 1;
 
 /// A hash seed derived from the cluster and group ids, so that another cluster's records fail their checksums.
@@ -40,7 +40,7 @@ pub const RECORD_VERSION: u8 = 1;
 pub struct ChecksumSeed(pub u64);
 
 impl ChecksumSeed {
-    /// The seed of a group's records.
+    /// The checksum seed for the records of this cluster and Raft group.
     #[must_use]
     pub fn of(cluster: ClusterId, group: GroupId) -> Self {
         let mut bytes = [0; 20];
@@ -61,7 +61,7 @@ impl ChecksumSeed {
 pub enum EntryKind {
     /// The first entry of a leader's term (§5.4.2): commits what came before; no payload.
     Noop = 1,
-    /// Blocks of commands, one after another; see `block`.
+    /// The payload is a sequence of blocks, each a client's batch of commands; see `block`.
     Commands = 2,
     /// Advances log time, so that leases and deduplication windows expire without traffic; no payload.
     Tick = 3,
@@ -113,7 +113,7 @@ pub enum RecordError {
         /// The checksum computed from the bytes.
         computed: u64,
     },
-    /// A valid checksum over a version or kind that this build does not know.
+    /// The checksum is valid, but this build does not know the record's version or kind.
     #[error("record of version {version} and kind {kind} is unknown to this build; upgrade it")]
     Unknown {
         /// The version byte in the record's header.
@@ -275,7 +275,7 @@ impl Record {
         table_bytes(&self.bytes) > 0
     }
 
-    /// The bytes after the header, without the page table.
+    /// The bytes after the header, excluding the table of page checksums.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
         &self.bytes[RECORD_HEADER_BYTES..self.bytes.len() - table_bytes(&self.bytes)]
@@ -316,7 +316,7 @@ impl Default for RecordBuilder {
 }
 
 impl RecordBuilder {
-    /// An empty payload with room for `payload_bytes`.
+    /// Creates a builder with capacity for a payload of `payload_bytes`.
     #[must_use]
     pub fn with_capacity(payload_bytes: usize) -> Self {
         let mut bytes = Vec::with_capacity(RECORD_HEADER_BYTES + payload_bytes);
@@ -324,15 +324,15 @@ impl RecordBuilder {
         Self { bytes, is_paged: false }
     }
 
-    /// Sets whether the record gets a page table if its payload is long. Membership records never do: a segment's index
-    /// stores their payload, and derives its length from the record's length.
+    /// Sets whether the record gets a table of per-page checksums if its payload is long. Membership records never do:
+    /// a segment's index stores their payload, and derives its length from the record's length.
     #[doc(hidden)]
     #[must_use]
     pub fn paged(self, is_paged: bool) -> Self {
         Self { is_paged, ..self }
     }
 
-    /// Payload bytes so far.
+    /// The current length of the payload, in bytes.
     #[must_use]
     pub fn payload_len(&self) -> usize {
         self.bytes.len() - RECORD_HEADER_BYTES

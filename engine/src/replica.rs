@@ -66,7 +66,7 @@ pub enum Input {
         /// The token of the request.
         token: Token,
     },
-    /// A disk job is done.
+    /// A disk job that the replica requested has completed.
     Disk(JobDone),
     /// Signals that the driver has passed in all pending inputs: the replica appends the batched proposals and checks
     /// deadlines. Must follow the other inputs of a turn, and must be sent when a deadline has passed.
@@ -96,7 +96,7 @@ impl Input {
 /// keep their order.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Effect<R> {
-    /// Perform this job, and report it with [`Input::Disk`].
+    /// Perform this disk job, and report its result with [`Input::Disk`].
     Disk(Job),
     /// Send a message to another member. Delivery need not be reliable.
     Send {
@@ -122,7 +122,7 @@ type Effects<S> = Vec<Effect<<S as StateMachine>::Reply>>;
 /// Why a replica cannot be opened.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The directory is missing, foreign or damaged; the error says what to do.
+    /// The data directory is missing, damaged, or belongs to another node or cluster; the error says what to do.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The newest snapshot's state cannot be read by this build.
@@ -164,7 +164,7 @@ pub struct Replica<S: StateMachine> {
     /// Queued inputs for the engine, including answers of the store that need no disk access.
     engine_inputs: VecDeque<engine::Input>,
     torn_bytes: u64,
-    /// What was damaged when the store was opened, and how often damage was found since.
+    /// The corruption that recovery found when the store was opened.
     damaged_at_start: Vec<Damaged>,
     damaged_since: u64,
     room: SpaceMonitor,
@@ -172,12 +172,12 @@ pub struct Replica<S: StateMachine> {
     /// When to append an empty flush, which lets recovery tell damage in the last flush from a torn write. Any other
     /// write cancels it.
     seal_at: Option<Micros>,
-    /// When the next scrub read is due.
+    /// When the background integrity check (scrub) does its next read.
     scrub_at: Option<Micros>,
     scrub_bytes_per_second: u64,
     /// A reusable buffer for the engine's effects, until they are routed.
     scratch: Vec<engine::Effect<S::Reply>>,
-    /// Whether no input has come since the last turn.
+    /// Whether no input has arrived since the last [`Input::Turn`] ended an event loop iteration.
     is_turn_over: bool,
     turn_work: Work,
 }
@@ -187,7 +187,7 @@ impl<S: StateMachine> Replica<S> {
     /// `machine` must be empty: it is rebuilt from the log.
     ///
     /// # Errors
-    /// The directory is missing, foreign or damaged; the error says what to do.
+    /// The data directory is missing, damaged, or belongs to another node or cluster; the error says what to do.
     pub fn open(
         config: Config,
         machine: S,
@@ -267,7 +267,8 @@ impl<S: StateMachine> Replica<S> {
                 self.continue_missing_entry_check();
                 self.step_engine(now, engine::Input::Turn, effects);
                 self.store.pin_snapshots(self.engine.snapshots_in_transfer());
-                // Write only now, so that all inputs of a turn share one write.
+                // Start the disk write only at the end of the turn, so that all of the turn's inputs share it (group
+                // commit).
                 self.begin_write(effects);
                 self.begin_cleaning(effects);
                 self.poll_free_space(now, effects);
@@ -447,8 +448,8 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Records a reading, taken at `now`, of a clock that is never adjusted and keeps running during suspend. A driver
-    /// calls this before its first step and at the start of every turn. Otherwise this member does no timekeeping, and
-    /// its stamps as a leader follow its wall clock.
+    /// calls this before its first step and at the start of every turn. Without these calls this member takes no part
+    /// in clock synchronisation, and as leader it timestamps entries by its wall clock.
     pub fn note_steady(&mut self, now: Now, steady: Micros) {
         self.engine.note_steady(now, steady);
     }
@@ -468,12 +469,13 @@ impl<S: StateMachine> Replica<S> {
         self.engine.on_time_server(now, server, packet);
     }
 
-    /// Takes the queued timekeeping effects. A driver calls this after each turn.
+    /// Takes the queued effects of clock synchronisation. A driver calls this after each turn.
     pub fn take_time_effects(&mut self) -> Vec<TimeEffect> {
         self.engine.take_time_effects()
     }
 
-    /// This member's timekeeping status. Any voter can report it, but the leader has the latest stamps.
+    /// This member's clock synchronisation status. Any voter can report it, but the leader has the most recent entry
+    /// timestamps.
     #[must_use]
     pub fn time_status(&self, now: Now) -> TimeStatus {
         self.engine.time_status(now)
@@ -498,7 +500,7 @@ impl<S: StateMachine> Replica<S> {
         self.engine.cluster_time(now)
     }
 
-    /// The time report that this member sends to others.
+    /// The clock synchronisation report that this member sends to its peers.
     #[must_use]
     pub fn time_report(&self, now: Now) -> Report {
         self.engine.time_report(now)
@@ -604,7 +606,7 @@ impl<S: StateMachine> Replica<S> {
         if !written.archived.is_empty() {
             self.step_engine(now, engine::Input::Archived(written.archived), effects);
         }
-        // The next write cancels this timer.
+        // Schedule an empty flush, which marks the last write as complete. The next write cancels this timer.
         self.seal_at = (!self.store.is_sealed()).then(|| now.monotonic + SEAL_AFTER);
     }
 
@@ -633,7 +635,8 @@ impl<S: StateMachine> Replica<S> {
         self.engine.raft()
     }
 
-    /// Loads how far each member had acknowledged the log, as saved from [`Raft::vouched_by`] when this member stopped.
+    /// Restores the last log position that each member had acknowledged, as saved from [`Raft::vouched_by`] when this
+    /// member stopped.
     pub fn remember_vouched(&mut self, by: BTreeMap<NodeId, LogPosition>) {
         self.engine.remember_vouched(by);
     }
@@ -700,8 +703,9 @@ impl<S: StateMachine> Replica<S> {
         self.store.check_invariants();
     }
 
-    /// Checks all invariants except the totals over all files and sessions, for callers that check millions of turns. A
-    /// wrong total stays wrong, so it is enough to check totals occasionally and when the process ends.
+    /// A cheaper invariant check, for callers that run it millions of times: skips recomputing the totals over all
+    /// files and sessions. A wrong total stays wrong, so it is enough to check totals occasionally and when the process
+    /// ends.
     ///
     /// # Panics
     /// As [`check_invariants`](Self::check_invariants).

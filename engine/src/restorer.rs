@@ -1,8 +1,8 @@
 //! Restores the state in a snapshot from pieces of its file, a few steps at a time.
 //!
 //! Parses the sections in order and verifies the checksum. Buffers about two pieces, unless the state machine cannot be
-//! restored incrementally. Reads nothing itself: it says which bytes it wants. Next: `snapshot_state` for the layout,
-//! `engine::install` for the caller.
+//! restored incrementally. Does no I/O: the caller reads the byte ranges that it requests. Next: `snapshot_state` for
+//! the layout, `engine::install` for the caller.
 
 use crate::api::Shortage;
 use crate::checksum::RunningChecksum;
@@ -27,10 +27,10 @@ pub(crate) struct Restorer<R> {
     is_in_pieces: bool,
     /// The size of the sections after the state machine, once that is known.
     tail_bytes: Option<u64>,
-    /// The number of bytes fed so far; `fed_checksum` covers them.
+    /// The number of snapshot bytes passed in so far; `fed_checksum` is their checksum.
     fed: u64,
     fed_checksum: RunningChecksum,
-    /// The most recently fed bytes; those before `start` are consumed.
+    /// The buffered snapshot bytes. Those before offset `start` are already parsed.
     buffer: Vec<u8>,
     start: usize,
     is_starved: bool,
@@ -60,7 +60,7 @@ pub(crate) struct RestoredSections<R> {
     pub(crate) shortage: Option<Shortage>,
     pub(crate) agreed: Agreed,
     pub(crate) sessions: Sessions<R>,
-    /// The entries with bodies that remembered replies refer to.
+    /// The log entries that contain message bodies to which the sessions' cached replies refer.
     pub(crate) replied: BTreeSet<LogIndex>,
 }
 
@@ -74,7 +74,7 @@ pub(crate) enum RestoreFailure {
 }
 
 impl<R: Clone> Restorer<R> {
-    /// Begins to replace the state of `machine`.
+    /// Begins a restore that replaces the state of `machine` with the snapshot's.
     pub(crate) fn begin(
         meta: &SnapshotMeta,
         limits: &Limits,
@@ -120,8 +120,8 @@ impl<R: Clone> Restorer<R> {
         !self.is_in_pieces && self.tail_bytes.is_none() && self.bytes >= LENGTH_BYTES as u64
     }
 
-    /// Takes the result of reading `len` [`next_chunk_range`](Self::wanted) bytes. A machine that is restored in pieces is always
-    /// fed sequentially, with any `len`.
+    /// Accepts the bytes read for a [`next_chunk_range`](Self::next_chunk_range) of length `len`. If the state machine
+    /// is restored incrementally, chunks are always sequential and may have any length.
     pub(crate) fn feed(&mut self, len: usize, piece: &[u8]) {
         self.is_starved = false;
         if piece.len() != len || len as u64 > self.bytes - self.fed {

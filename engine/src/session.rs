@@ -1,9 +1,9 @@
 //! Client sessions: what makes a retried command take effect once (Ongaro's thesis, §6.3).
 //!
-//! Owns which sessions are open, the sequence that each must use next, and the replies that a client may still ask for
-//! again. Opening, closing and expiring are decided by the log alone: a session idle for longer than the dedup window
-//! in log time is gone, and so is the idlest one when there are too many. Replies are opaque to this module. Every
-//! operation is O(1), amortised. Next: `engine::apply` for the caller, `block` for what a client sends.
+//! Tracks the open sessions, each one's next sequence number, and the replies cached for retries. Opening, closing and
+//! expiring are decided by the log alone: a session idle for longer than the dedup window in log time expires, as does
+//! the least recently active session when there are too many. Replies are opaque to this module. Every operation is
+//! O(1), amortised. Next: `engine::apply` for the caller, `block` for what a client sends.
 
 mod restore;
 
@@ -30,7 +30,7 @@ pub enum Verdict<R> {
     Apply,
     /// The command was applied before, with this reply.
     Replay(R),
-    /// The command has no effect and no reply.
+    /// The command is refused with this error, and is not applied.
     Refuse(CommandError),
 }
 
@@ -82,7 +82,7 @@ impl<R: Clone> Session<R> {
         self.owner
     }
 
-    /// The sequence that the next new command must have.
+    /// The sequence number that the session's next new command must have.
     #[must_use]
     pub fn expected(&self) -> Sequence {
         self.expected
@@ -145,8 +145,8 @@ impl<R: Clone> Session<R> {
 }
 
 const SNAPSHOT_VERSION: u8 = 1;
-/// The snapshot format version that adds each session's owner. Written only if a session has one, because builds
-/// without users read only version 1.
+/// The snapshot format version that adds each session's owner. Written only if some session has an owner, because
+/// builds without user accounts can read only version 1.
 const SNAPSHOT_VERSION_OWNED: u8 = 2;
 
 /// No counter reaches this in a cluster's lifetime; a greater value means a damaged snapshot.
@@ -184,7 +184,8 @@ struct SessionSnapshotProgress<R> {
     header: Option<(SessionId, u64)>,
     /// The LRU ranks of the sessions that were open when the snapshot began, and are not written yet.
     unwritten: Range<u64>,
-    /// The slot of the first unwritten session that has not moved in the activity order since, or [`NO_SLOT`].
+    /// The cursor in the LRU list: the slot of the first session that is not written yet and has not been active since
+    /// the snapshot began, or [`NO_SLOT`].
     next: SlotIndex,
     /// The last-activity time of the previously written session. The next session's time is encoded as a delta from it.
     active_at: Hlc,
@@ -198,7 +199,7 @@ impl<R> SessionSnapshotProgress<R> {
         slots.get(self.next as usize).filter(|session| self.unwritten.contains(&session.rank))
     }
 
-    /// The least recently active session that is not written yet, as it was when the snapshot began.
+    /// Returns the next session to write, least recently active first, in the state it had when the snapshot began.
     fn take_next(&mut self, slots: &[Session<R>]) -> Option<EncodedSession> {
         let in_place = self.next_unwritten_session(slots);
         let changed = self.saved.first_key_value().map(|(rank, _)| *rank);
@@ -277,8 +278,7 @@ impl<R: Clone> Sessions<R> {
         }
     }
 
-    /// Opens a session, whose id was never used before. The idlest session expires if there is no
-    /// room.
+    /// Opens a session with a new, unique id. If the table is full, the least recently active session expires.
     pub fn open(&mut self, now: Hlc) -> SessionId {
         self.open_of(UserId::ZERO, now)
     }
@@ -314,8 +314,8 @@ impl<R: Clone> Sessions<R> {
         self.update_reply_total();
     }
 
-    /// Updates the total of cached replies for the most recently active session. Call it once that session's block is
-    /// applied.
+    /// Brings the total count of cached replies up to date with the most recently active session. Call it after
+    /// applying a block of that session's commands.
     pub(crate) fn update_reply_total(&mut self) {
         if let Some(session) = self.slots.get_mut(self.most_recent as usize) {
             self.replies_len = self.replies_len - session.counted + session.replies.len();
@@ -395,7 +395,7 @@ impl<R: Clone> Sessions<R> {
     /// Remembers a reply; see [`Session::record`].
     ///
     /// # Panics
-    /// If [`check`](Self::check) would not let the command through.
+    /// If [`check`](Self::check) would not return [`Verdict::Apply`] for the command.
     pub fn record(&mut self, id: SessionId, sequence: Sequence, reply: R) {
         let session = self.session_mut(id).expect("a command is applied in an open session");
         session.record(sequence, reply);

@@ -27,10 +27,10 @@ use alloc::vec::Vec;
 
 /// The size of the trailing length field.
 pub(crate) const LENGTH_BYTES: usize = 8;
-/// The description of the trailing length field in the `RestoreError::Damaged` for an invalid length.
+/// How the `RestoreError::Damaged` message names the snapshot's trailing length field when that field is invalid.
 pub(crate) const LENGTH_FIELD_DESCRIPTION: &str = "the length of its sessions";
-/// The snapshot format version that adds the agreement. This byte is where level 1 builds expect the sessions' version,
-/// so they reject the snapshot.
+/// The snapshot format version that adds the cluster level and replicated settings. Level 1 builds read this byte as an
+/// unknown version of the sessions section, and so reject the snapshot.
 const AGREEMENT_VERSION: u8 = 2;
 /// The snapshot format version that adds the error bounds of timestamps.
 const TIME_VERSION: u8 = 3;
@@ -63,17 +63,18 @@ pub(crate) struct Agreed {
     pub(crate) timeline: Timeline,
     /// The users and their rights.
     pub(crate) access: Access,
-    /// The entry since which senders are verified.
+    /// The log index from which the senders of messages are authenticated.
     pub(crate) verified_since: Option<LogIndex>,
 }
 
 impl Agreed {
-    /// The snapshot's agreement. A level 1 snapshot has none, so one is then derived from this node's limits, `own`.
+    /// The cluster level and settings in the snapshot. A level 1 snapshot stores none, so they are then derived from
+    /// this node's configured limits, `own`.
     pub(crate) fn agreement_or_own(&self, own: &Limits) -> Agreement {
         self.agreement.unwrap_or_else(|| Agreement::of_release(own))
     }
 
-    /// A node's limits, overridden by the agreement.
+    /// A node's configured limits, overridden by the snapshot's replicated settings.
     pub(crate) fn limits(&self, own: &Limits) -> Limits {
         let mut limits = own.clone();
         self.agreement_or_own(own).settings.apply(&mut limits);
@@ -98,7 +99,7 @@ pub(crate) fn read_shortage(bytes: &mut &[u8]) -> Result<Option<Shortage>, Resto
     read_value(bytes, "whether space is short")
 }
 
-/// Reads the section before the sessions off the front of `bytes`.
+/// Decodes the section with the cluster-wide state (level, settings, users and time), and advances `bytes` past it.
 pub(crate) fn read_agreed(bytes: &mut &[u8]) -> Result<Agreed, RestoreError> {
     let mut agreed = Agreed::default();
     let empty = RestoreError::Damaged { what: "its version", at: 0 };
@@ -128,7 +129,7 @@ pub(crate) fn read_agreed(bytes: &mut &[u8]) -> Result<Agreed, RestoreError> {
     Ok(agreed)
 }
 
-/// Encodes the section between the state machine and the sessions, in the format of the agreed level.
+/// Encodes the section between the state machine and the sessions, in the format of the current cluster level.
 pub(crate) fn encode_agreed(
     agreement: &Agreement,
     (bounds, timeline): (&StampBounds, &Timeline),

@@ -164,8 +164,8 @@ pub trait StateMachine {
 
     // ---- Optional, for any machine: time, settings, space, users and watches.
 
-    /// Log time has reached `log_time` with the entry at `index`: expires what is due. Called once for every
-    /// entry, before its commands, with increasing stamps.
+    /// Advances the machine's clock to `log_time`, the timestamp of the entry at `index`, and expires what is due.
+    /// Called once for every entry, before its commands, with increasing timestamps.
     fn advance(&mut self, index: LogIndex, log_time: Hlc) {}
 
     /// The log time at which [`advance`](Self::advance) would next change anything. The leader adds
@@ -180,15 +180,16 @@ pub trait StateMachine {
     /// [`Timeline::holds_back`] returns true.
     fn note_timeline(&mut self, timeline: &Timeline) {}
 
-    /// While expiry is paused after a jump of log time: whether part number `part` of the state has an item from before
-    /// the jump that would otherwise expire; `None` past the last part. Checking a part should take microseconds. The
-    /// leader resumes expiry once no part has such an item.
+    /// After a large jump of log time, expiry is paused and the leader scans the state in numbered parts. Returns
+    /// whether `part` has an item from before the jump that only the pause keeps from expiring; `None` past the last
+    /// part. Checking a part should take microseconds. The leader resumes expiry once no part has such an item.
     fn is_holding_back(&self, part: usize) -> Option<bool> {
         None
     }
 
-    /// A new level or new settings take effect at entry `index`, the same point on every member. Also called before the
-    /// first entry, and after a [`restore`](Self::restore) with the snapshot's last index.
+    /// Notifies the machine that a new cluster level or new settings take effect at entry `index`, the same point on
+    /// every member. Also called before the first entry, and after a [`restore`](Self::restore) with the snapshot's
+    /// last index.
     fn agree(&mut self, index: LogIndex, agreement: &Agreement) {}
 
     /// Whether a command adds stored data, in the state or in retained log entries. Such commands are refused while
@@ -223,17 +224,19 @@ pub trait StateMachine {
         Ok(())
     }
 
-    /// Whether an item that matches `query` is available now, or else which key to wait for.
+    /// Starts a long poll: returns whether an item that matches `query` is available now, or else the wake-up key to
+    /// wait for.
     fn watch(&self, query: &[u8]) -> Watched {
         Watched::Invalid
     }
 
-    /// Appends the keys that became ready since the last call, once per item that became available.
+    /// Appends the wake-up keys (see [`watch`](Self::watch)) for which items became available since the last call, once
+    /// per item.
     fn take_woken(&mut self, keys: &mut Vec<u64>) {}
 
     /// Identifies the first available item that matches `query`, by a number that changes only when the item is taken.
-    /// While it stays the same, the engine wakes more watchers. `None` if there is no item, or the machine cannot
-    /// identify it.
+    /// If the number stays the same, the woken long polls have not taken the item, so the engine wakes further ones.
+    /// `None` if there is no item, or the machine cannot identify it.
     fn first_ready(&self, query: &[u8]) -> Option<u64> {
         None
     }
@@ -318,8 +321,9 @@ pub trait StateMachine {
         Work::default()
     }
 
-    /// Does a slice of the work that [`advance`](Self::advance) to `log_time` would otherwise do first, and returns
-    /// whether all of it is done. Changes nothing that a reply, a snapshot or a digest shows.
+    /// Incrementally prepares for [`advance`](Self::advance) to `log_time`, so that that call is short. Does a bounded
+    /// amount of work, and returns whether the preparation is complete. Changes nothing that a reply, a snapshot or a
+    /// digest shows.
     #[doc(hidden)]
     fn prepare_advance(&mut self, log_time: Hlc) -> bool {
         true
@@ -358,9 +362,9 @@ pub trait StateMachine {
     /// together with [`live_entries`](Self::live_entries) and [`take_body_changes`](Self::take_body_changes).
     fn bodies(reply: &Self::Reply, bodies: &mut Vec<BodyRef>) {}
 
-    /// Appends the entries that joined or left the [`live_entries`](Self::live_entries) since the last call; an entry
-    /// that did both may be omitted. Called periodically, between entries. The engine itself tracks the bodies of past
-    /// replies.
+    /// Appends the log entries that were added to or removed from [`live_entries`](Self::live_entries) since the last
+    /// call; an entry that was both added and removed may be omitted. Called periodically, between entries. The engine
+    /// itself tracks the bodies of past replies.
     fn take_body_changes(&mut self, changes: &mut BodyChanges) {}
 
     /// Appends all entries with a body that a later reply may refer to, ascending and without duplicates. Called after
@@ -373,7 +377,7 @@ pub trait StateMachine {
         false
     }
 
-    /// Appends the byte ranges of a command that may be bodies, in order.
+    /// Appends the byte ranges within an encoded command that may contain message bodies, in order.
     fn bodies_of(command: &[u8], bodies: &mut Vec<Range<usize>>) {}
 
     /// Whether a later reply may refer to `body`, which is stored at `position`.
@@ -381,8 +385,8 @@ pub trait StateMachine {
         false
     }
 
-    /// The body at `from` was copied to `context`, and later replies must refer to the copy. Changes nothing else, and
-    /// does nothing if the body at `from` is not live.
+    /// Notifies the machine that compaction copied the message body at `from` to the log position in `context`. Later
+    /// replies must refer to the copy. Changes nothing else, and does nothing if the body at `from` is not live.
     fn relocate(&mut self, from: Position, context: CommandContext, body: &[u8]) {}
 
     /// Strips internal data, such as the positions of relocated bodies, from a reply before it is sent. Called after
@@ -397,18 +401,18 @@ pub struct CommandContext {
     pub term: Term,
     /// Index of the entry.
     pub index: LogIndex,
-    /// The entry's stamp: the only time that a state machine may read.
+    /// The entry's timestamp, which is the only clock that a state machine may use.
     pub log_time: Hlc,
     /// The command's byte offset in the entry's payload.
     pub offset: u32,
 }
 
-/// The result of starting a watch.
+/// The result of starting a watch (a long poll).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Watched {
     /// An item is already available.
     Ready,
-    /// Not yet: wake the watcher when [`StateMachine::take_woken`] yields this key.
+    /// No item is available yet. The watcher is woken when [`StateMachine::take_woken`] yields this key.
     Wait(u64),
     /// The watch is malformed. It is answered as ready, so that the caller's next call gets the error.
     Invalid,
@@ -417,7 +421,7 @@ pub enum Watched {
 /// A part of an entry's payload that a reply refers to instead of holding a copy.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub struct BodyRef {
-    /// Entry and offset within its payload.
+    /// The log entry that contains the body, and the body's offset within its payload.
     pub position: Position,
     /// The length in bytes.
     pub len: u32,
@@ -426,8 +430,8 @@ pub struct BodyRef {
 /// The entries that became live or dead since the last [`StateMachine::take_body_changes`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct BodyChanges {
-    /// Entries with a body that later replies may now refer to.
+    /// Log entries that became live: they contain a message body that future replies may refer to.
     pub begun: Vec<LogIndex>,
-    /// Entries that no later reply will ever refer to.
+    /// Log entries that became garbage: no future reply will refer to them.
     pub ended: Vec<LogIndex>,
 }

@@ -1,7 +1,8 @@
-//! Claims: intervals that contain true time.
+//! Time intervals ([`Claim`]) that are asserted to contain the true time.
 //!
-//! An interval can be aged and combined with others without guessing, so each result is a true bound. Everything is
-//! rounded outwards. Next: `timekeeping`, which exchanges claims, and `hlc`, which follows them.
+//! Advancing an interval in time, or combining it with others, gives an interval that still contains the true time.
+//! Bounds are always rounded outwards. Next: `timekeeping`, which exchanges intervals between members, and `hlc`, which
+//! steers log time by them.
 
 use crate::time::Micros;
 use alloc::vec::Vec;
@@ -96,13 +97,13 @@ impl Rate {
     }
 }
 
-/// An interval that contains true time, if fewer than half of `sources` are wrong. `claims` come from the sources that
-/// answered.
+/// An interval that contains true time, if fewer than half of the `sources` time sources are wrong. `claims` are the
+/// intervals reported by the sources that answered.
 ///
-/// If at most `f` sources are wrong, true time is in all but `f` claims. The result spans from the first to the last
-/// instant that is in that many claims. Neither the narrowest interval shared by most claims (Marzullo, 1984) nor the
-/// search for the fewest wrong sources (RFC 5905) is safe: a slightly wrong claim that still overlaps the others could
-/// move their result off true time.
+/// If at most `f` sources are wrong, true time is in all but `f` intervals. The result spans from the first to the last
+/// instant that is in that many intervals. Neither the narrowest range shared by most intervals (Marzullo, 1984) nor
+/// the search for the fewest wrong sources (RFC 5905) is safe: a slightly wrong interval that still overlaps the others
+/// could move their result off true time.
 #[must_use]
 pub fn agree(claims: &[Claim], sources: usize) -> Option<Claim> {
     let wrong_max = sources.saturating_sub(1) / 2;
@@ -142,7 +143,7 @@ mod tests {
         let truth = [claim(90, 110), claim(95, 120)];
         let with = |lie| agree(&[truth[0], truth[1], lie], 3);
         assert_eq!(with(claim(5_000, 5_010)), Some(claim(95, 110)));
-        // A wrong claim that overlaps another widens the result, which still contains true time.
+        // A wrong interval that overlaps another widens the result, which still contains true time.
         assert_eq!(with(claim(115, 130)), Some(claim(95, 120)));
         assert_eq!(agree(&[truth[0], claim(5_000, 5_010)], 3), Some(claim(90, 5_010)));
         assert_eq!(agree(&[truth[0]], 3), None, "it may be the one that is wrong");

@@ -17,29 +17,30 @@ use core::fmt;
 pub mod weight {
     /// The accounted size of a queued message, including its id.
     pub const MESSAGE: u64 = 96;
-    /// The extra weight of a message that is, or has been, leased or delayed.
+    /// The additional accounted size, in bytes, of a message that is, or has been, leased or delayed.
     pub const HOLD: u64 = 160;
-    /// The extra weight of a message in a grouped queue.
+    /// The additional accounted size, in bytes, of a message in a queue with message groups.
     pub const GROUPED: u64 = 160;
     /// The accounted size of an id that is kept for deduplication after its message has left the queue.
     pub const ID: u64 = 40;
-    /// A deduplication key.
+    /// The accounted size of a deduplication key.
     pub const KEY: u64 = 352;
-    /// The accounted size of a call that is remembered to recognise retries, and of each message of a remembered
-    /// receive.
+    /// The accounted size of a call id stored to recognise retries, and of each message in a receive result stored for
+    /// retries.
     pub const CALL: u64 = 288;
-    /// A queue, not counting the bytes of its name.
+    /// The accounted size of a queue, not counting the bytes of its name.
     pub const QUEUE: u64 = 2_048;
-    /// A tag or an attribute, not counting the bytes of its name and value.
+    /// The accounted size of a queue's tag or attribute, not counting the bytes of its name and value.
     pub const LABEL: u64 = 160;
-    /// A session.
+    /// The accounted size of a client session.
     pub const SESSION: u64 = 256;
     /// The accounted size of a reply that a session caches for retries.
     pub const REPLY: u64 = 96;
 }
 
-/// The default bound on the state is the smallest member's memory divided by this. The rest is for buffers, and for
-/// leases: receives are not refused, and a leased message weighs nearly three times as much as a waiting one.
+/// The default limit on the state's size is the smallest member's memory divided by this. The remaining memory is for
+/// buffers and leases: receives are not refused at the limit, and a leased message takes nearly three times the memory
+/// of a waiting one.
 pub(crate) const MEMORY_PER_STATE_BYTE: u64 = 4;
 
 /// A resource of which a cluster holds a limited amount.
@@ -50,19 +51,19 @@ pub enum Pool {
     State,
     /// The accounted size of one queue, which is limited by its [quota](crate::queue::QueueSettings::share_bytes).
     Share,
-    /// Remembered ids of messages that have left their queues.
+    /// Message ids kept for deduplication after their messages have left their queues.
     Ids,
     /// Deduplication keys.
     Keys,
     /// The deduplication keys of one queue, which has a lower limit than the cluster.
     QueueKeys,
-    /// Calls that are remembered so that their retries are recognised.
+    /// Call ids (idempotency keys) that are stored to recognise retries.
     Calls,
     /// The messages of receives whose results are stored so that a retry gets the same messages.
     Receives,
     /// Sessions. At the limit the least recently active one expires, and its client gets an error.
     Sessions,
-    /// Receivers that wait on a node.
+    /// Pending long polls (watches) on a node.
     Watches,
     /// Pending requests on a node, other than watches.
     Requests,
@@ -130,12 +131,12 @@ impl Pool {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct PoolUse {
-    /// Which pool.
+    /// The resource that these figures describe.
     pub pool: Pool,
     /// The amount in use. It can exceed `max`: the last admitted command may overshoot, leases are never refused, and
     /// the limit may have been lowered.
     pub used: u64,
-    /// The bound, in the same unit.
+    /// The pool's limit, in the same unit as `used`.
     pub max: u64,
 }
 
@@ -176,21 +177,21 @@ pub struct QueueUse {
 }
 
 impl QueueUse {
-    /// The queue `name` with `bytes` of state.
+    /// Creates the usage report of the queue `name`, whose accounted size is `bytes`.
     #[must_use]
     pub fn new(name: impl Into<String>, bytes: u64) -> Self {
         Self { name: name.into(), bytes }
     }
 }
 
-/// A call was refused because it would add to a pool that is at its bound. Nothing has changed.
+/// A call was refused because it needs more of a resource that is at its limit. Nothing has changed.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct Full {
     /// The pool that is full, with its usage and limit.
     pub usage: PoolUse,
-    /// The queue concerned: for a per-queue pool, its queue; for the cluster's state or keys, the largest queue (sizes
-    /// are compared to within an eighth).
+    /// If a per-queue limit was reached, that queue. If the cluster-wide limit on state size or deduplication keys was
+    /// reached, the largest queue (sizes are compared only to within 12.5%).
     pub queue: Option<QueueUse>,
 }
 
@@ -228,11 +229,11 @@ impl core::error::Error for Full {}
 pub struct Usage {
     /// The pools of the cluster and of this member.
     pub pools: Vec<PoolUse>,
-    /// The largest queue; sizes are compared only to within an eighth.
+    /// The approximately largest queue: sizes are compared only to within 12.5%.
     pub largest: Option<QueueUse>,
     /// Up to 16 queues that have used 80% of their size quota or of the per-queue limit on deduplication keys.
     pub crowded: Vec<(QueueUse, PoolUse)>,
-    /// Whether an operator has set the bound on the state. Otherwise it follows the members' memory.
+    /// Whether an operator has set the limit on the state's size. Otherwise it is derived from the members' memory.
     pub is_bound_set: bool,
     /// The memory of each member that has reported it, in bytes. Only the leader hears from all.
     pub memory: Vec<(NodeId, u64)>,
@@ -245,8 +246,8 @@ impl Usage {
         self.pools.iter().find(|it| it.pool == pool).copied()
     }
 
-    /// The members whose memory is less than twice an operator's limit on the state's size, each with its memory in
-    /// bytes.
+    /// If an operator has set the limit on the state's size: the members whose memory is less than twice that limit,
+    /// each with its memory in bytes.
     pub fn members_with_too_little_memory(&self) -> impl Iterator<Item = (NodeId, u64)> {
         let max = self.pool(Pool::State).filter(|_| self.is_bound_set).map_or(0, |it| it.max);
         self.memory.iter().copied().filter(move |(_, bytes)| bytes / 2 < max)

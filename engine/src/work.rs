@@ -1,4 +1,4 @@
-//! The work meter: what a turn has done, in units that do not depend on the processor.
+//! The work meter: counts the work of one event loop turn, in units that do not depend on the processor.
 //!
 //! One unit is roughly the cost of handling one message in the state. Loops *charge* the work that they do. Separately,
 //! code that knows a loop's bound (the size of a request, the work budget of an entry) *allows* the work that this
@@ -21,18 +21,19 @@ const UNITS_PER_ITEM_MAX: u64 = 8;
 pub struct Work {
     /// All work that was charged, in units.
     pub units: u64,
-    /// The part of `units` that is justified by a known limit, such as the size of a request.
+    /// The part of `units` that is known to be bounded, for example by the size of a request.
     pub allowed: u64,
 }
 
 impl Work {
-    /// Creates an amount of work that is entirely justified by a known limit.
+    /// Creates an amount of work that is all known to be bounded: `allowed` equals `units`.
     #[must_use]
     pub fn bounded(units: u64) -> Self {
         Self { units, allowed: units }
     }
 
-    /// The most units that a turn with this work's allowance may take: `allowed` plus the per-turn budget.
+    /// The upper limit for `units` in one event loop turn: the work known to be bounded (`allowed`) plus the per-turn
+    /// budget.
     #[must_use]
     pub fn max(self) -> u64 {
         self.allowed + turn_work_budget()
@@ -46,7 +47,8 @@ impl AddAssign for Work {
     }
 }
 
-/// The work units that a turn may take beyond its allowance: two budgets for applying entries, and one for queries.
+/// The work units that one event loop turn may use on top of [`Work::allowed`]: twice `APPLY_WORK_PER_TURN` for
+/// applying entries, and once more for queries.
 #[must_use]
 pub fn turn_work_budget() -> u64 {
     3 * APPLY_WORK_PER_TURN.get()
@@ -67,14 +69,16 @@ impl Meter {
         self.units.store(self.units.load(Relaxed).wrapping_add(units), Relaxed);
     }
 
-    /// Raises the permitted work by the maximum cost of `items` messages or records. `items` must have a known limit.
+    /// Adds the worst-case cost of `items` messages or records to this turn's work limit. `items` itself must be
+    /// bounded.
     #[inline]
     pub(crate) fn allow(&self, items: u64) {
         let units = items.saturating_mul(UNITS_PER_ITEM_MAX);
         self.allowed.store(self.allowed.load(Relaxed).saturating_add(units), Relaxed);
     }
 
-    /// Counts the work of a loop over `items` items, and raises the permitted work for at most `ration` of them.
+    /// Counts the work of a loop over `items` items, and raises this turn's work limit by the cost of at most `ration`
+    /// items, the loop's budget.
     #[inline]
     pub(crate) fn charge_with_limit(&self, items: u64, ration: u64) {
         self.charge(items);

@@ -101,7 +101,7 @@ impl<'a> Rig<'a> {
         }
     }
 
-    /// Runs until `span` has passed and all pending work is done.
+    /// Runs the cluster until `span` of simulated time has passed and all pending work is done.
     fn wait(&mut self, span: Micros) {
         let end = self.cluster.elapsed() + span;
         self.run_until(|rig| rig.cluster.elapsed() >= end);
@@ -117,7 +117,7 @@ impl<'a> Rig<'a> {
         response
     }
 
-    /// Applies the commands as one block.
+    /// Submits the commands as one batch, and returns their replies.
     fn apply(&mut self, commands: impl IntoIterator<Item = Vec<u8>>) -> Vec<Reply> {
         let first = self.session.last.next();
         let mut block = BlockBuilder::commands(self.session.id, first, first);

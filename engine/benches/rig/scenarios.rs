@@ -124,7 +124,7 @@ fn backlog(recorder: &mut Recorder, size: u64, kind: MessageKind) {
     rig.send(0..size, kind);
     rig.begin(name("snapshots"));
     rig.take_snapshots();
-    // Purge only up to the current entry, as clients do, while more messages arrive.
+    // Like a real client, limit the purge to messages up to the current log entry; more messages arrive meanwhile.
     let mut options = CallOptions::default();
     options.as_of = Some(rig.replica().applied_index());
     rig.begin(name("later sends"));
@@ -179,7 +179,7 @@ fn queues(recorder: &mut Recorder, count: u64) {
     assert_eq!(rig.replica().machine().queue_count(), 1, "only the filler's is left");
 }
 
-/// Many sessions, each with the cached reply to a receive, expire in the same entry.
+/// Scenario in which one log entry expires many sessions, each with a cached reply to a receive.
 fn sessions(recorder: &mut Recorder, count: u64) {
     let mut rig = Rig::new(recorder, 1, &frequent_snapshot_limits());
     rig.send(0..count * 10, MessageKind::Plain);
@@ -199,7 +199,7 @@ fn sessions(recorder: &mut Recorder, count: u64) {
     assert_eq!(rig.replica().status().sessions, 1);
 }
 
-/// A queue with many delayed messages between two available ones.
+/// Scenario in which a receive must skip many delayed messages that lie between two available messages.
 fn receive_across_delayed(recorder: &mut Recorder, size: u64) {
     let mut rig = Rig::new(recorder, 1, &Limits::default());
     rig.send(0..1, MessageKind::Plain);
@@ -211,8 +211,8 @@ fn receive_across_delayed(recorder: &mut Recorder, size: u64) {
     assert_eq!(rig.replica().machine().message_count(), size - 1);
 }
 
-/// A follower catches up on entries that are small but expensive to apply: blocks of large receives, and the ticks that
-/// end their leases.
+/// Scenario in which a follower catches up on log entries that are small but expensive to apply: batches of large
+/// receives, and the tick entries that expire their leases.
 fn catch_up_by_log(recorder: &mut Recorder, size: u64) {
     let limits = Limits { snapshot_log_bytes: u64::MAX / 4, ..Limits::default() };
     let mut rig = Rig::new(recorder, 3, &limits);

@@ -21,7 +21,7 @@ use bincode::{Decode, Encode};
 pub enum AccessChange {
     /// Add a user.
     Add {
-        /// Its name: 1 to 63 of `a-z`, `0-9` and `-`.
+        /// The user's name: 1 to 63 characters from `a-z`, `0-9` and `-`.
         name: String,
         /// The new user's rights.
         rights: Rights,
@@ -35,7 +35,7 @@ pub enum AccessChange {
         /// The complete new rights.
         rights: Rights,
     },
-    /// A user gets a new token.
+    /// Rotate a user's secret token.
     Renew {
         /// The name of an existing user.
         name: String,
@@ -90,7 +90,7 @@ pub enum AccessError {
         /// The greatest number allowed.
         max: u64,
     },
-    /// The name is taken.
+    /// A user with this name already exists.
     #[error(
         "there is a user `{name}` already: `posthaste user set {name}` changes what it may do, and `posthaste user renew \
          {name}` makes another pass"

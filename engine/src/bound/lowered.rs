@@ -28,7 +28,7 @@ pub struct LoweredBoundsGuard {
 }
 
 impl LoweredBoundsGuard {
-    /// Gives the named bounds these values, and all others their defaults.
+    /// Overrides the named limits with these values on this thread. All other limits keep their defaults.
     pub fn new(values: impl IntoIterator<Item = (&'static str, u64)>) -> Self {
         IS_SIMULATOR.store(true, Ordering::Relaxed);
         let run = Run { values: values.into_iter().collect(), ..Run::default() };
@@ -42,7 +42,7 @@ impl Drop for LoweredBoundsGuard {
     }
 }
 
-/// The names of the bounds that this thread's run has reached so far, lowered or not.
+/// The names of the limits that the simulation on this thread has hit so far, whether or not they were lowered.
 #[must_use]
 pub fn reached() -> BTreeSet<&'static str> {
     RUN.with_borrow(|run| run.as_ref().map(|run| run.reached.clone()).unwrap_or_default())

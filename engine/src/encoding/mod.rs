@@ -1,4 +1,4 @@
-//! The encoding of small structures, in frames, entries and snapshots alike. `wire` re-exports it.
+//! The binary encoding of small structures, used in network frames, log entries and snapshots. `wire` re-exports it.
 //!
 //! The one place that configures bincode. Decoding never panics: any input gives a value or a typed error, and lengths
 //! are checked before anything is allocated. Next: `reader` for the hot paths, `wire` for frames.
@@ -19,9 +19,9 @@ pub enum WireError {
     /// A frame exceeds the maximum frame size.
     #[error("frame of {head} + {tail} bytes exceeds {} bytes", limits::FRAME_BYTES_MAX)]
     TooLong {
-        /// The declared length of the head, in bytes.
+        /// The declared length of the frame's head (its encoded structure), in bytes.
         head: usize,
-        /// The declared length of the tail, in bytes.
+        /// The declared length of the frame's tail (its raw payload), in bytes.
         tail: usize,
     },
     /// The frame's checksum is wrong: it was damaged in transit, or the peer uses another protocol.
@@ -48,7 +48,7 @@ pub enum WireError {
     /// The frame's tail (raw bytes) does not match what its head describes.
     #[error("tail of {bytes} bytes does not fit its head: {reason}")]
     Tail {
-        /// The length of the tail.
+        /// The length of the frame's tail (its raw payload), in bytes.
         bytes: usize,
         /// A description of the mismatch.
         reason: alloc::string::String,

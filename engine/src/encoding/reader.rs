@@ -15,8 +15,8 @@ const U16_FOLLOWS: u8 = 251;
 const U32_FOLLOWS: u8 = 252;
 const U64_FOLLOWS: u8 = 253;
 
-/// Whether all bytes are ASCII. Checks word by word, the last word overlapping, because most names are too short to
-/// benefit from the standard library's loop.
+/// Whether all bytes are ASCII. Checks one machine word at a time (the last may overlap the previous one), because most
+/// names are too short to benefit from the standard library's loop.
 #[inline]
 fn is_ascii(bytes: &[u8]) -> bool {
     let four = |bytes: &[u8; 4]| u64::from(u32::from_le_bytes(*bytes));

@@ -21,7 +21,7 @@ const ROUNDS_MAX: usize = 20_000;
 ///
 /// [`ask_leader`](Self::ask_leader), [`elect`](Self::elect) and [`run_until`](Self::run_until) run whole
 /// [rounds](Self::round), in which disks and messages take no time. [`with`](Self::with), [`deliver`](Self::deliver)
-/// and [`advance`](Self::advance) do one thing each, for callers with a schedule of their own.
+/// and [`advance`](Self::advance) are single steps, for callers that control the order of events themselves.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Cluster<S: StateMachine, D = MemoryDisk> {
@@ -51,7 +51,7 @@ impl<S: StateMachine> Cluster<S> {
 }
 
 impl<S: StateMachine, D: Disk> Cluster<S, D> {
-    /// Connects these hosts.
+    /// Creates a cluster from existing hosts.
     pub fn new(hosts: impl IntoIterator<Item = Host<S, D>>) -> Self {
         Self {
             hosts: hosts.into_iter().map(|host| (host.replica.raft().node(), host)).collect(),
@@ -87,7 +87,7 @@ impl<S: StateMachine, D: Disk> Cluster<S, D> {
         leaders.max_by_key(|raft| raft.term()).map(|raft| raft.node())
     }
 
-    /// Whether no input, job or message waits.
+    /// Whether no input, disk job or network message is pending.
     pub fn is_idle(&self) -> bool {
         let is_idle = |host: &Host<S, D>| host.inbox.is_empty() && host.jobs.is_empty();
         self.network.is_empty() && self.hosts.values().all(is_idle)
@@ -170,8 +170,9 @@ impl<S: StateMachine, D: Disk> Cluster<S, D> {
         panic!("timed out waiting for {goal}: {statuses:#?}");
     }
 
-    /// Gives each member a turn, performs its jobs, and puts its messages into the receivers' inboxes. No time passes.
-    /// `after_turn` may first inspect or remove the jobs, and the messages in [`network`](Self::network).
+    /// Runs one event loop iteration on each member, performs its disk jobs, and puts its messages into the receivers'
+    /// inboxes. No time passes. `after_turn` may first inspect or remove the jobs, and the messages in
+    /// [`network`](Self::network).
     pub fn round(&mut self, mut after_turn: impl FnMut(&mut Self, NodeId)) {
         for node in Vec::from_iter(self.hosts.keys().copied()) {
             self.with(node, Host::turn);
@@ -193,7 +194,7 @@ impl<S: StateMachine, D: Disk> Cluster<S, D> {
         self.responses.append(&mut host.responses);
     }
 
-    /// Hands a message to its receiver at once, if the two members are linked.
+    /// Hands a message to its receiver at once, unless the receiver is down or either member is cut off.
     pub fn deliver(&mut self, packet: Packet) {
         let Packet { from, to, message } = packet;
         if self.is_linked(from, to) {

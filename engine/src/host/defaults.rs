@@ -1,4 +1,4 @@
-//! Identities, settings and clock readings for callers that need no particular ones.
+//! Default node identities, configuration and clock readings for tests, benchmarks and examples.
 
 use crate::engine::Config;
 use crate::ids::{ClusterId, GroupId, NodeId};
@@ -10,7 +10,7 @@ use alloc::format;
 
 /// The cluster id in every identity that [`founder`] returns.
 pub const CLUSTER: ClusterId = ClusterId([7; 16]);
-/// The only group of [`CLUSTER`].
+/// The id of the only Raft group in [`CLUSTER`].
 pub const GROUP: GroupId = GroupId(0);
 /// The status that a healthy follower reports to its leader, for tests that mock a replica's peers.
 pub const STANDING: Standing =
@@ -40,7 +40,7 @@ pub fn config(identity: &Identity, limits: &Limits) -> Config {
     }
 }
 
-/// The readings of exact clocks, `elapsed` after a fixed date in 2023.
+/// Simulated clock readings without error, at `elapsed` after a fixed start date in 2023.
 #[must_use]
 pub fn clocks(elapsed: Micros) -> Now {
     let wall = Micros::from_secs(1_700_000_000) + elapsed;

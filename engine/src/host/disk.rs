@@ -1,4 +1,4 @@
-//! A disk in memory. For one that tears writes and damages data, see the crate `sim`.
+//! A disk in memory. For a disk that simulates torn writes and corruption, see the crate `sim`.
 
 use crate::storage::disk::{Disk, DiskError, DiskOp, FileName, free_bytes_answer};
 use crate::storage::{Identity, Store};

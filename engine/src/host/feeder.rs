@@ -20,13 +20,13 @@ pub struct Feeder<S> {
 }
 
 impl<S: StateMachine> Feeder<S> {
-    /// Starts before entry 1, in term 1, at a log time of one millisecond.
+    /// Wraps `machine`. The simulated log starts empty, in term 1, at a log time of one millisecond.
     pub fn new(machine: S) -> Self {
         let (term, index, log_time) = (Term(1), LogIndex::ZERO, Hlc::from_millis(1));
         Self { machine, context: CommandContext { term, index, log_time, offset: FIRST_OFFSET } }
     }
 
-    /// Begins the next entry. `log_time` must be later than that of the last one.
+    /// Begins the next simulated log entry. `log_time` must be later than the previous entry's.
     pub fn begin_entry(&mut self, log_time: Hlc) {
         let index = self.context.index.next();
         self.context = CommandContext { index, log_time, offset: FIRST_OFFSET, ..self.context };

@@ -47,7 +47,7 @@ impl Session {
         Request::Propose(block.finish().into())
     }
 
-    /// Makes the next command reuse the number of the last one: to retry it, or because it was rejected.
+    /// Makes the next command reuse the previous command's sequence number, for a retry or after a rejection.
     pub fn rewind(&mut self) {
         self.last = self.last.previous();
     }

@@ -28,8 +28,8 @@ pub struct Packet {
 /// A replica, its disk and its clocks.
 ///
 /// [`ask`](Self::ask), [`run`](Self::run) and [`wait`](Self::wait) go on until the replica is idle.
-/// [`step`](Self::step), [`turn`](Self::turn) and [`complete`](Self::complete) do one thing each, for callers with a
-/// schedule of their own. All lists are oldest first, and grow until the caller empties them.
+/// [`step`](Self::step), [`turn`](Self::turn) and [`complete`](Self::complete) are single steps, for callers that
+/// control the order of events themselves. All lists are oldest first, and grow until the caller empties them.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Host<S: StateMachine, D = MemoryDisk> {
@@ -41,7 +41,7 @@ pub struct Host<S: StateMachine, D = MemoryDisk> {
     pub now: Now,
     /// Whether the replica's invariants are checked after each step or turn. True by default; slow with a large state.
     pub checks_invariants: bool,
-    /// Inputs that wait for the next turn.
+    /// Inputs that are queued for the replica's next event loop iteration.
     pub inbox: VecDeque<Input>,
     /// Disk jobs that are not performed yet.
     pub jobs: Vec<Job>,
@@ -130,19 +130,19 @@ impl<S: StateMachine, D: Disk> Host<S, D> {
         self.step_all([input]);
     }
 
-    /// Hands the replica the whole inbox, followed by [`Input::Turn`].
+    /// Runs one event loop iteration: passes all queued inputs to the replica, followed by [`Input::Turn`].
     pub fn turn(&mut self) {
         let inbox = core::mem::take(&mut self.inbox);
         self.step_all(inbox.into_iter().chain([Input::Turn]));
     }
 
-    /// Performs all waiting jobs, and puts their results into the inbox.
+    /// Performs all pending disk jobs, and puts their results into the inbox.
     pub fn perform_jobs(&mut self) {
         let done = self.jobs.drain(..).map(|job| job.perform(&mut self.disk));
         self.inbox.extend(done.map(Input::Disk));
     }
 
-    /// Performs `jobs[at]`, and hands the replica the result at once.
+    /// Performs the pending disk job at index `at`, and passes its result to the replica at once.
     ///
     /// # Panics
     /// If there is no such job.

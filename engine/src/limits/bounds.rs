@@ -8,53 +8,58 @@ crate::bounds! {
 
     /// The most messages that are dropped, to enforce their queues' retention limits, while one log entry is applied.
     DROPS_PER_ENTRY_MAX: u32 = super::DROPS_PER_ENTRY_MAX, lowest 1;
-    /// A turn starts no further entry once it has applied this many bytes: a millisecond or two of work.
+    /// One event loop turn stops applying log entries once it has applied this many bytes: a millisecond or two of
+    /// work.
     APPLY_BYTES_PER_TURN: usize = 256 * 1024, lowest 1;
-    /// A turn starts no further entry once it has spent this many work units on entries; queries have an equal budget.
-    /// At twice as many units it pauses within an entry.
+    /// The work budget of one event loop turn for applying log entries; queries have an equal budget. Once it is used
+    /// up, no further entry is started. At twice the budget, the current entry is suspended too.
     APPLY_WORK_PER_TURN: u64 = 16_384, lowest 1;
     /// The most leases and delays that expire while one log entry is applied. If a million are due at once, their
     /// messages become available over several entries.
     EXPIRIES_PER_ADVANCE_MAX: usize = 16_384, lowest 1;
-    /// The most messages that a redrive moves while one log entry is applied.
+    /// The most dead letters that a redrive moves to another queue while one log entry is applied.
     MOVES_PER_ENTRY_MAX: u32 = 4_096, lowest 1;
     /// The most unused queues that are checked for automatic deletion while one log entry is applied.
     ENDINGS_PER_ENTRY_MAX: usize = 256, lowest 1;
-    /// How many expired message ids may be forgotten while one log entry is applied, plus two for each send of the
-    /// previous entry. This keeps entries quick to apply after a busy period, yet forgets ids faster than they are
-    /// added.
+    /// The base budget for removing expired message ids from the deduplication table while one log entry is applied.
+    /// Each send in the previous entry adds two to it. So entries stay quick to apply after a busy period, yet ids are
+    /// removed faster than they are added.
     FORGET_PER_ADVANCE_MIN: u64 = 4_096, lowest 1;
-    /// How many expired deduplication keys, remembered calls or remembered receives are removed while one log entry is
-    /// applied, plus one for each that the entry adds.
+    /// The base budget for removing expired deduplication keys, call ids or stored receive results while one log entry
+    /// is applied. Each such item that the entry adds raises the budget by one.
     FORGOTTEN_PER_ENTRY_MAX: usize = 1_024, lowest 1;
     /// The most purged messages whose memory is freed in one step: by the purge command itself, or in each later turn.
     FREED_PER_STEP_MAX: usize = 1_024, lowest 1;
     /// Most newer messages that a partial purge relinks in order to keep them. If there are more, it removes the older
     /// messages one by one instead.
     KEPT_PER_PURGE_MAX: usize = 16_384, lowest 1;
-    /// The work budget per turn of a log purge. It applies separately to entries removed from the log, to archived
-    /// entries released, and to sessions and cached replies scanned for references.
+    /// How many items log truncation processes per event loop turn. The limit applies separately to entries removed
+    /// from the log, to retained (archived) entries that are released, and to sessions and cached replies that are
+    /// scanned for references to entries.
     PASSED_PER_TURN_MAX: usize = 8_192, lowest 1;
     /// The most queues whose outdated retention deadline is recomputed in one step.
     CORRECTED_PER_STEP_MAX: usize = 4_096, lowest 1;
     /// The average number of values in a shard of a hash table, beyond which a shard is split. A shard is rehashed in
     /// one step.
     VALUES_PER_SHARD_MAX: usize = 4_096, lowest 1;
-    /// The most unreferenced entries whose sizes are looked up in one turn, to estimate reclaimable disk space.
+    /// The most unreferenced log entries whose sizes are looked up in one event loop turn, to estimate reclaimable disk
+    /// space.
     WEIGHED_AT_ONCE_MAX: usize = 32_768, lowest 1;
 
     // ---- Sessions and deliveries.
 
     /// The maximum number of sessions; beyond it the least recently active one expires.
     SESSIONS_MAX: usize = super::SESSIONS_MAX;
-    /// The maximum number of unanswered commands of one session, and of the replies that it caches for retries.
+    /// The maximum number of commands that one session may have in flight, and so of the replies cached for its
+    /// retries.
     SESSION_WINDOW: usize = super::SESSION_WINDOW, lowest 1;
     /// A session's reply cache is not shrunk while its capacity is at most this many replies.
     REPLY_CAPACITY_KEPT: usize = 64, lowest 0;
-    /// Body bytes in one reply to receive or browse; further messages wait for the next call.
+    /// The limit on the total size of the message bodies in one reply to a receive or browse. Further messages are left
+    /// for the next call.
     DELIVERY_BYTES_TARGET: usize = super::DELIVERY_BYTES_TARGET, lowest 100;
-    /// Deadlines in one chunk of the sorted deadline list: 6 KiB, which bounds the bytes shifted by a change in the
-    /// middle.
+    /// The maximum number of deadlines in one chunk of the sorted deadline list. An insertion or removal shifts at most
+    /// one chunk, which is 6 KiB.
     DEADLINES_PER_PART_MAX: usize = 256, lowest 4;
 
     // ---- State.
@@ -64,20 +69,21 @@ crate::bounds! {
     IDS_PER_SMALL_SHARD_MAX: usize = 128, lowest 0;
     /// How many of the most recent leases and delays are kept in an ordered list instead of the hash table.
     RECENT_HOLDS_MAX: usize = 8_192, lowest 1;
-    /// About how many messages fit into the CPU cache. With more in the state, handling each takes about twice as long,
-    /// and is metered as twice the work.
+    /// About how many messages fit into the CPU cache. If the queues contain more, handling a message takes about twice
+    /// as long, and counts as twice the work.
     MESSAGES_IN_CACHE_MAX: u64 = 1 << 20, lowest 1;
 
     // ---- Consensus.
 
-    /// A batch takes no further block once it has this many payload bytes.
+    /// The leader stops adding client command blocks to a log entry once its payload has this many bytes.
     BATCH_BYTES_TARGET: usize = super::BATCH_BYTES_TARGET;
-    /// The size limit of a batch. A block that would exceed it starts the next batch.
+    /// The size limit of the batch of client commands in one log entry. A block of commands that would exceed it goes
+    /// into the next entry.
     BATCH_BYTES_MAX: usize = super::RECORD_PAYLOAD_BYTES_MAX, lowest 100;
     /// Uncommitted bytes at which a leader refuses further commands.
     UNCOMMITTED_BYTES_MAX: usize = super::UNCOMMITTED_BYTES_MAX;
-    /// Once this many records are neither durable on the leader nor committed, the leader delays appending a batch that
-    /// is not full.
+    /// Once this many log entries are in progress (neither synced on the leader nor committed), the leader keeps
+    /// filling the next batch instead of appending it partly full.
     UNSETTLED_RECORDS_MAX: u64 = super::UNSETTLED_RECORDS_MAX, lowest 1;
     /// Recent records kept in memory, bytes.
     LOG_CACHE_BYTES_MAX: usize = super::LOG_CACHE_BYTES_MAX;
@@ -87,27 +93,28 @@ crate::bounds! {
     INFLIGHT_BYTES_MAX: usize = super::INFLIGHT_BYTES_MAX;
     /// Records in one append message.
     APPEND_RECORDS_MAX: usize = super::APPEND_RECORDS_MAX, lowest 1;
-    /// A message with records takes no further one once it has this many bytes.
+    /// No more log records are added to a message for a peer once it has this many bytes.
     APPEND_BYTES_TARGET: usize = super::APPEND_BYTES_TARGET, lowest 100;
-    /// The most unconfirmed read rounds whose start times are kept. Confirming an older round does not extend the
-    /// leader's read lease.
+    /// The most unconfirmed heartbeat rounds (for linearizable reads) whose start times the leader keeps. Confirming an
+    /// older round does not extend the leader's read lease.
     READ_ROUNDS_MAX: usize = 64, lowest 1;
     /// Most voters that a membership change may result in.
     VOTERS_MAX: usize = super::VOTERS_MAX, lowest 1;
     /// Most members that a membership change may result in.
     MEMBERS_MAX: usize = super::MEMBERS_MAX, lowest 1;
-    /// Most bytes of state, unless an operator or the members' memory sets another bound. At the bound, commands that
-    /// add to the state are refused.
+    /// The size limit of the replicated state, unless an operator sets another or the members' memory requires a lower
+    /// one. At the limit, commands that add to the state are refused.
     STATE_BYTES_MAX: u64 = super::STATE_BYTES_SET_MAX, lowest 24 * 1024;
     /// A hard limit, regardless of the settings, on the ids kept for deduplication after their messages have left their
     /// queues. At the limit sends are refused.
     REMEMBERED_IDS_MAX: u64 = u32::MAX as u64, lowest 8;
     /// The maximum number of deduplication keys. At the limit, sends with new keys are refused.
     KEYS_MAX: u64 = super::KEYS_MAX as u64, lowest 1;
-    /// The maximum number of calls remembered to recognise retries, and separately of the messages in remembered
-    /// receives. At the limit, further calls with an id are refused.
+    /// The maximum number of call ids stored to recognise retries, and separately of the messages in the receive
+    /// results stored for retries. At the limit, further calls with an id are refused.
     CALLS_MAX: u64 = super::CALLS_MAX as u64, lowest 1;
-    /// A hard limit, regardless of the settings, on the pending watches of a leader. Further ones are refused as full.
+    /// A hard limit, regardless of the settings, on the pending long polls (watches) of a leader. Further ones are
+    /// refused as full.
     WATCHES_MAX: u64 = u32::MAX as u64, lowest 1;
     /// A hard limit, regardless of the settings, on a member's pending requests other than watches. Further ones are
     /// refused as full.
@@ -122,9 +129,10 @@ crate::bounds! {
     /// Bytes of a snapshot that one turn serialises: 0.5 to 2 ms of work. A smaller configured chunk size takes
     /// precedence.
     SNAPSHOT_BYTES_PER_TURN: usize = 128 * 1024, lowest 16;
-    /// How many chunks of messages, copied on write during a snapshot, one turn frees afterwards: a few megabytes.
+    /// After a snapshot, its copy-on-write message chunks are freed at this many per event loop turn: a few megabytes.
     THAWED_PER_PIECE: usize = 256, lowest 1;
-    /// Messages, queues, keys, sessions or replies that one turn of an install frees or restores.
+    /// While a snapshot is installed: how many items (messages, queues, keys, sessions or replies) one event loop turn
+    /// frees or restores.
     RESTORE_STEPS_PER_TURN: usize = 4_096, lowest 4;
     /// Most snapshot bytes that wait for the disk. At the limit serialising pauses and the leader's chunks are not
     /// acknowledged, so that at most one more window of chunks arrives.
@@ -140,8 +148,8 @@ crate::bounds! {
     RECORD_PAGE_BYTES: usize = 1024, lowest 16;
     /// Bytes in the cache of entries that were read whole; the oldest is evicted first.
     FETCHED_BYTES_MAX: usize = 2 * super::RECORD_PAYLOAD_BYTES_MAX, lowest 0;
-    /// Most bytes of read-ahead credit that deliveries can accumulate. Without credit, only the needed pages of an
-    /// entry are read.
+    /// The cap on the read-ahead budget, in bytes, which grows as messages are delivered. When the budget is used up,
+    /// only the needed pages of a log entry are read.
     READ_CREDIT_BYTES_MAX: usize = super::DELIVERY_BYTES_TARGET, lowest 0;
     /// The largest gap between two entries that one disk read spans: enough for flush headers and a few overwritten
     /// entries. A longer gap ends the read.
@@ -149,15 +157,15 @@ crate::bounds! {
 
     // ---- Repair, cleaning and relocation.
 
-    /// Records in one repair request.
+    /// The maximum number of log records in one request to a peer for missing or damaged entries.
     RECORDS_REQUEST_MAX: usize = super::RECORDS_REQUEST_MAX, lowest 1;
     /// No further missing records are requested while this many bytes of repaired records wait to be written.
     REPAIR_WAITING_BYTES_MAX: usize = super::INFLIGHT_BYTES_MAX, lowest 100;
-    /// The most bytes of repaired records in one flush. If the flush's new entries are larger, their size is the limit
-    /// instead.
+    /// The most bytes of repaired log records (refetched from peers) in one disk flush. If the new entries in that
+    /// flush are larger than this, their size is the limit instead.
     REPAIRED_BYTES_PER_FLUSH: u64 = 1024 * 1024, lowest 100;
-    /// How many bytes of garbage the segment files may hold before they are compacted, beyond the size of the log plus
-    /// twice that of the archived entries.
+    /// The compaction threshold: segment files are compacted once they exceed, by this many bytes, the size of the log
+    /// plus twice that of the archived entries (those retained after log truncation).
     SLACK_BYTES: u64 = super::SLACK_BYTES;
     /// The most bytes of live records that one segment compaction job reads.
     CLEANING_READ_BYTES_MAX: u64 = 1024 * 1024, lowest 100;
@@ -168,11 +176,12 @@ crate::bounds! {
     /// A flush may always carry this many bytes of records copied by segment compaction, so that it also progresses on
     /// an idle node.
     MOVED_BYTES_PER_FLUSH: u64 = 64 * 1024, lowest 100;
-    /// A relocation entry is closed at this size, so that it does not noticeably delay clients' entries. It must be
-    /// larger than a record's header, or the new entry would itself count as mostly dead.
+    /// The target size of a relocation entry, which holds live message bodies copied out of old log entries. It is
+    /// small enough not to delay clients' entries noticeably. It must be larger than a record's header, or the new
+    /// entry would itself count as mostly garbage.
     RELOCATION_BYTES_TARGET: usize = 256 * 1024, lowest 400;
-    /// The most sparse (mostly unreferenced) entries that one relocation pass handles; newer ones are left to the next
-    /// pass.
+    /// The most sparse (mostly unreferenced) entries whose live bodies one compaction (relocation) pass copies out;
+    /// newer ones are left to the next pass.
     SPARSE_ENTRIES_MAX: usize = 65_536, lowest 1;
 
     // ---- Storage.
@@ -191,15 +200,17 @@ crate::bounds! {
     /// The largest difference between the numbers of two consecutive segment files. A directory with a larger gap is
     /// refused.
     SEGMENT_GAP_MAX: u64 = 1 << 16, lowest 1;
-    /// The most consecutive missing entries that the log keeps as holes to repair. After a larger gap the log restarts.
+    /// The longest gap of missing log entries that is tracked for repair. At a longer gap, recovery resets the log
+    /// instead.
     HOLE_ENTRIES_MAX: u64 = 1 << 20, lowest 1;
     /// The most damaged locations that recovery reports.
     RECOVERY_DAMAGES_MAX: usize = 1_000, lowest 1;
     /// The target duration of one scrub of the whole store, milliseconds.
     SCRUB_ROUND_MILLIS: u64 = super::SCRUB_ROUND.as_millis(), lowest 500;
-    /// Bytes that one job of scrubbing reads.
+    /// How many bytes one job of the background integrity check (scrub) reads.
     SCRUB_PIECE_BYTES: usize = super::SCRUB_PIECE_BYTES, lowest 512;
-    /// Damaged headers that scrubbing remembers, so that each is reported once. Further ones are not reported.
+    /// How many damaged headers the background integrity check (scrub) tracks, so that each is reported only once.
+    /// Further ones are not reported.
     SCRUB_DAMAGES_MAX: usize = 1_000, lowest 1;
 
     // ---- Time.

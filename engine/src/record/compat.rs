@@ -5,11 +5,11 @@ use super::EntryKind;
 use crate::encoding::{self, WireError};
 use bincode::BorrowDecode;
 
-/// The kind of every control entry.
+/// The entry kind shared by all control entries, which change cluster-wide state.
 pub(crate) const CONTROL_ENTRY_KIND: EntryKind = EntryKind::Space;
 
-/// The type of a control entry, which changes cluster-wide state. A node stops if it meets a type that its build does
-/// not know.
+/// The type of a control entry, which changes cluster-wide state. A node stops if it encounters a type that its build
+/// does not know.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Control {
     Shortage = 1,

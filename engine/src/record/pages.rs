@@ -24,7 +24,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The format version of a record that has a table of page checksums.
 pub(super) const VERSION: u8 = 2;
-/// The offset of the table's length in the header.
+/// The offset, in the record's header, of the field that gives the size of the page checksum table.
 pub(super) const TABLE_BYTES_AT: usize = 44;
 const PAGE_CHECKSUM_BYTES: usize = 8;
 /// A payload of at most this many pages gets no page checksums: one read of all of it is cheaper than separate reads of
@@ -124,7 +124,7 @@ impl PageLayout {
         Some(runs)
     }
 
-    /// Two byte ranges within the record: that of the pages in `run`, and that of their checksums.
+    /// For the page numbers `run`, returns two byte ranges within the record: the pages, and their checksums.
     pub(crate) fn places(self, run: &Range<usize>) -> [Range<usize>; 2] {
         let page = |number: usize| (number * self.page_bytes).min(self.payload_bytes);
         let sum = |number: usize| self.payload_bytes + number * PAGE_CHECKSUM_BYTES;

@@ -1,7 +1,8 @@
 //! Read jobs: for the engine, for segment compaction (*cleaning*) and for the scrub.
 //!
-//! Owns the jobs under way and the pace of the scrub. A read of a file that was deleted meanwhile is not a failure.
-//! Data that the disk cannot return is damaged. Next: `engine::repair`, which fetches it from other members.
+//! Tracks the read jobs in flight, and limits the rate of the scrub (the background integrity check). A read of a file
+//! that was deleted meanwhile is not a failure. Data that the disk cannot return is treated as damaged. Next:
+//! `engine::repair`, which fetches it from other members.
 
 use super::{Effect, Effects, Event, Replica};
 use crate::engine::{self, Fetch, FetchStrategy, SnapshotRead};
@@ -20,7 +21,7 @@ use bytes::Bytes;
 /// The shortest pause between scrub reads.
 const SCRUB_PAUSE_MIN: Micros = Micros::from_millis(1);
 
-/// The pause between scrub rounds.
+/// The pause between two full passes of the background integrity check (scrub).
 const SCRUB_ROUND_PAUSE: Micros = Micros::from_secs(60);
 
 /// A read job under way.
@@ -105,8 +106,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Starts the next scrub read, if it is due. The pause after it is proportional to its share of all stored bytes,
-    /// so a round takes the same time whether reads are large, or small because live records are scattered.
+    /// Starts the next scrub read, if it is due. The pause after a read is proportional to the fraction of the stored
+    /// bytes that it covers. So a full pass takes the same time even if live records are scattered and reads are small.
     pub(super) fn begin_scrub(&mut self, now: Now, effects: &mut Effects<S>) {
         if self.scrub_at.is_none_or(|at| at > now.monotonic) || self.engine.failure().is_some() {
             return;
@@ -218,7 +219,7 @@ impl<S: StateMachine> Replica<S> {
             Some(index) if self.store.mark_unreadable(plan, index) => {
                 self.on_damaged(&[index], effects);
             }
-            // The record has moved, so the bytes read are obsolete.
+            // The record was moved on disk during the read, so read it again at its new location.
             Some(index) if index == fetch.first => return self.begin_read(fetch, effects),
             Some(_) | None => {}
         }
@@ -252,7 +253,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Reports what any read found damaged, and has the engine repair it.
+    /// Reports the damage that a read of any kind found, and asks the engine to repair it.
     fn report_damage(&mut self, found: Scrubbed, effects: &mut Effects<S>) {
         let event = match found {
             Scrubbed::Whole => return,

@@ -9,7 +9,8 @@ use crate::state_machine::StateMachine;
 use crate::storage::disk::{Disk, FileName};
 use crate::storage::{SnapshotDamage, StorageError, Store};
 
-/// Restores the state of the snapshot that recovery has chosen. `tell` gets the restored and the total bytes.
+/// Restores the state of the snapshot that recovery has chosen. The progress callback `tell` gets the bytes restored so
+/// far and the total.
 pub(super) fn load<S: StateMachine>(
     engine: &mut Engine<S>,
     store: &Store,
@@ -22,7 +23,7 @@ pub(super) fn load<S: StateMachine>(
     let read = |offset, len| store.read_snapshot(disk, index, offset, len);
     engine.load(meta, read, &mut |done| tell(done, total))?.map_err(|error| match error {
         RestoreFailure::Invalid(error) => error.into(),
-        // Recovery has just verified this snapshot, so the damage is new.
+        // Recovery has just verified this snapshot, so it must have been damaged since then.
         RestoreFailure::Damaged => {
             let (file, base) = (FileName::Snapshot(index), store.first_index().previous());
             StorageError::SnapshotDamaged { file, damage: SnapshotDamage::State, base }.into()
@@ -39,7 +40,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// In the last stage of a snapshot install: checks one turn's worth of the needed entries against the store.
+    /// In the last stage of a snapshot install: checks the next batch of the log entries that the snapshot refers to,
+    /// to find those missing from the store.
     #[inline]
     pub(super) fn continue_missing_entry_check(&mut self) {
         if let Some(from) = self.engine.next_index_to_check() {

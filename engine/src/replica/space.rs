@@ -1,10 +1,10 @@
 //! Free disk space: polls it, and retries writes that failed because the disk was full.
 //!
-//! Owns the periodic poll and the refused operations. These are not fatal: they stay at the head of the write lane and
-//! are retried, starting with the one that failed, until there is space. Only that operation is ever repeated, which is
-//! harmless: a write puts the same bytes at the same offset, over any partial result, and a refused truncation,
-//! deletion or rename has not happened. A sync is never retried: its failure stops the node, whatever the cause. Next:
-//! `engine::space` for how the numbers are used.
+//! Runs the periodic poll, and keeps the operations that failed on a full disk. Such failures are not fatal: the
+//! operations stay at the head of the write queue and are retried, starting with the one that failed, until there is
+//! space. Only that operation is ever repeated, which is harmless: a write puts the same bytes at the same offset, over
+//! any partial result, and a refused truncation, deletion or rename has not happened. A sync is never retried: its
+//! failure stops the node, whatever the cause. Next: `engine::space` for how the numbers are used.
 
 use super::{Effect, Replica};
 use crate::engine::Space;
@@ -51,7 +51,7 @@ impl SpaceMonitor {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Polls the free space and retries a refused job, when they are due.
+    /// Polls the free disk space and retries a write that failed on a full disk, when they are due.
     pub(super) fn poll_free_space(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
         if self.room.asked.is_none() && self.room.ask_at <= now.monotonic {
             let id = self.next_job();
@@ -88,7 +88,7 @@ impl<S: StateMachine> Replica<S> {
         }
         self.room.asked = None;
         let answer = done.result.as_ref().ok().and_then(|answers| answers.first());
-        // A failed poll is no reason to stop, nor to assume that space is short.
+        // If the poll failed, the free space is unknown: the node neither stops nor assumes that the disk is full.
         self.room.free_bytes = answer.and_then(|answer: &Bytes| free_bytes_in(answer));
         self.report_space();
         true

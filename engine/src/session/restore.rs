@@ -10,7 +10,7 @@ use crate::state_machine::{RestoreError, RestoreProgress, SnapshotReader};
 #[derive(Debug)]
 pub(crate) struct RestoringSessions<R> {
     sessions: Sessions<R>,
-    /// Bytes that have been read; 0 before the header.
+    /// The number of snapshot bytes read so far; 0 until the header is read.
     position: usize,
     is_owned: bool,
     sessions_left: u64,

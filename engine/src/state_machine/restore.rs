@@ -6,10 +6,10 @@ use crate::limits;
 use bincode::BorrowDecode;
 use core::fmt::Debug;
 
-/// A value that fails to decode from this many bytes is damaged rather than incomplete.
+/// If a value still fails to decode with this many bytes buffered, it is treated as damaged rather than incomplete.
 const VALUE_BYTES_MAX: usize = 2 * limits::FRAME_BYTES_MAX;
 
-/// Bytes of a large value that count as one step of a restore.
+/// When a large value is restored, every this many bytes count as one step of the restore's work budget.
 const BYTES_PER_STEP: usize = 64;
 
 /// How a call of [`restore_piece`](super::StateMachine::restore_piece) has ended.
@@ -67,7 +67,7 @@ pub struct SnapshotReader<'a> {
 }
 
 impl<'a> SnapshotReader<'a> {
-    /// Begins with the first byte, which must be `version`.
+    /// Creates a reader and consumes the snapshot's first byte, which must equal `version`.
     ///
     /// # Errors
     /// [`RestoreError::Version`], or [`RestoreError::Damaged`] if `bytes` is empty.
@@ -99,7 +99,7 @@ impl<'a> SnapshotReader<'a> {
         if holds { Ok(()) } else { Err(self.damaged(what)) }
     }
 
-    /// A number from 0 to `max`.
+    /// Reads an integer, and checks that it is at most `max`.
     ///
     /// # Errors
     /// [`RestoreError::Damaged`].
@@ -124,7 +124,7 @@ impl<'a> SnapshotReader<'a> {
         self.rest.string().ok_or_else(|| self.damaged(what))
     }
 
-    /// Any value that has an encoding.
+    /// Reads a value of any decodable type.
     ///
     /// # Errors
     /// [`RestoreError::Damaged`].

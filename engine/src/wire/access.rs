@@ -98,7 +98,7 @@ pub fn write_denial(out: &mut BytesMut, denial: &Denial) {
     write_frame(out, &Greeting::Refused(refusal), &[why.into()], TailCheck::Frame);
 }
 
-/// The denial in a greeting's tail, if authentication failed.
+/// Decodes the reason for an authentication failure from the tail of a handshake response, if there is one.
 #[must_use]
 pub fn read_denial(greeting: &Frame) -> Option<Denial> {
     if greeting.tail.is_empty() { None } else { decode("a denial", &greeting.tail).ok() }

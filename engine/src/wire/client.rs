@@ -29,11 +29,11 @@ pub use DirectoryIds as Acquaintance;
 /// From client to node.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum ClientFrame {
-    /// A request; `request` is the client's number for it. The tail is the block or the query.
+    /// A request; `request` is the client's number for it. The frame's tail carries the block of commands or the query.
     Call {
         /// Unique among the pending requests of this connection.
         request: u64,
-        /// The kind of request, which determines the tail.
+        /// The kind of request, which determines what the frame's tail contains.
         call: Call,
     },
     /// A liveness probe, answered by a pong with the same number.
@@ -56,27 +56,27 @@ pub enum Call {
     QueryHere,
     /// A stale read: any node answers at once, and reports how old its state is. The query is in the frame's tail.
     QueryStale,
-    /// Change the membership. No tail.
+    /// Change the membership. The frame has no payload (tail).
     Change(ChangeRequest),
-    /// Hand leadership over. No tail.
+    /// Transfer leadership. The frame has no payload (tail).
     Transfer {
         /// The new leader; `None` picks the best candidate.
         to: Option<NodeId>,
     },
-    /// Get the node's status. No tail; every node answers from its local state.
+    /// Get the node's status. The frame has no payload (tail); every node answers from its local state.
     Status,
-    /// The next step of a backup. No tail; served by every node from its own disk.
+    /// The next step of a backup, which any node serves from its own disk. The frame has no payload (tail).
     Backup(BackupRequest),
 }
 
 /// From node to client.
 #[derive(Clone, PartialEq, Debug, Encode, Decode)]
 pub enum ServerFrame {
-    /// The answer to a call. The tail is its bodies, one after another.
+    /// The response to a call. The frame's tail carries its message bodies, concatenated.
     Response {
         /// The request number from the client's call.
         request: u64,
-        /// The response without its bodies.
+        /// The response without its message bodies, which are in the frame's tail.
         answer: Answer,
         /// The length of each body in the tail.
         body_lens: Vec<u32>,
@@ -117,7 +117,7 @@ pub enum Answer {
     BodyMissing { entry: LogIndex, is_lost: bool },
 }
 
-/// Splits a machine's response into what goes into a frame's head and its tail.
+/// Splits a response into its structured part, for the frame's head, and its message bodies, for the frame's tail.
 #[must_use]
 pub fn split_response(mut response: Response<Reply>) -> (Answer, Vec<Bytes>) {
     let bodies = response.bodies_mut().map(core::mem::take).unwrap_or_default();

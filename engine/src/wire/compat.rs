@@ -1,5 +1,5 @@
-//! The head of a frame can hold only the queues' replies. For another state machine it holds a placeholder, and the real
-//! reply is in the tail; see `machine`.
+//! A response frame's head can encode only the reply type of the queue state machine. For any other state machine it
+//! contains a placeholder, and the real reply is in the frame's tail; see `machine`.
 
 use crate::queue::Reply;
 

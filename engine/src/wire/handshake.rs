@@ -75,7 +75,7 @@ pub struct DirectoryIds {
     pub callee: Option<Claim>,
 }
 
-/// The answer to a hello.
+/// The handshake response: the callee's answer to a [`Hello`].
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Greeting {
     /// The connection is accepted.
@@ -87,7 +87,7 @@ pub enum Greeting {
 /// The identity of the node that accepted a connection.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Welcome {
-    /// The protocol spoken from here on.
+    /// The negotiated protocol version for the rest of the connection.
     pub protocol: u16,
     /// The node's cluster.
     pub cluster: ClusterId,
@@ -100,7 +100,7 @@ pub struct Welcome {
 /// Why a connection is refused.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode, thiserror::Error)]
 pub enum Refusal {
-    /// No protocol in common.
+    /// The two sides support no common protocol version.
     #[error("this node speaks protocols {min} to {max}; upgrade whichever is older")]
     Protocol {
         /// Oldest protocol that the node speaks.

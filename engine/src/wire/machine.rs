@@ -1,4 +1,4 @@
-//! Carries the replies of any state machine in the frames made for the queues.
+//! Encodes the replies of custom state machines in the frame format that was designed for queue replies.
 //!
 //! A frame's head can hold only queue replies. For other machines it holds a placeholder, and
 //! the real reply precedes its bodies in the tail:
@@ -47,7 +47,7 @@ pub fn write_response<M: StateMachine>(
     let (bytes, max) = (tail.bytes(), ANSWER_BODIES_BYTES_MAX as u64);
     if bytes > max {
         answer = if let Answer::Invalid { command, .. } = answer {
-            // Not `TooLarge`, which would imply that the block took effect.
+            // Do not respond with `TooLarge`: it would tell the client that its commands took effect.
             let reason = format!("command {command} is invalid, and why takes {bytes} bytes");
             Answer::Rejected(Rejection::Malformed { reason })
         } else {
@@ -94,7 +94,8 @@ struct Tail {
 }
 
 impl Tail {
-    /// Appends a reply with its bodies, and returns its placeholder for the head.
+    /// Appends an encoded reply and its bodies to the frame's tail, and returns the placeholder that stands for it in
+    /// the frame's head.
     fn pack<M: StateMachine>(&mut self, reply: &M::Reply) -> Reply {
         let mut wanted = Vec::new();
         M::bodies(reply, &mut wanted);

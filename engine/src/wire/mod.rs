@@ -33,7 +33,7 @@ use bincode::Encode;
 use bytes::{Buf, Bytes, BytesMut};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// Bytes before the head.
+/// The size of a frame's fixed header: two lengths and two checksums.
 pub const FRAME_HEADER_BYTES: usize = 24;
 
 /// First bytes of every handshake head, so that a foreign protocol is detected at once.
@@ -42,13 +42,14 @@ pub const MAGIC: u32 = 0x5048_3031; // "PH01"
 pub const PROTOCOL_MIN: u16 = LEVEL_MIN;
 /// Newest protocol that this build speaks, which is also its highest [level](crate::agreement).
 pub const PROTOCOL_MAX: u16 = LEVEL_MAX;
-/// The first protocol in which a node tells the sender of a long frame that it is still arriving.
+/// The first protocol version in which a node sends keepalives to the sender of a long frame while it receives that
+/// frame.
 pub const PROTOCOL_RECEIVING: u16 = 8;
 
 /// A whole frame, its checksums verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Frame {
-    /// A bincode structure.
+    /// The frame's structured part, encoded with bincode.
     pub head: Bytes,
     /// Raw bytes, such as a block or message bodies, whose layout the head describes.
     pub tail: Bytes,
@@ -57,7 +58,7 @@ pub struct Frame {
 /// Whether a tail is covered by the frame's own checksum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TailCheck {
-    /// The frame's tail checksum covers it.
+    /// The tail is covered by the checksum in the frame's header.
     Frame,
     /// No tail checksum: each record in the tail carries its own.
     Records,

@@ -21,9 +21,9 @@ use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use bytes::BytesMut;
 
-/// The first protocol with these frames.
+/// The first protocol version that supports administrative requests.
 pub const PROTOCOL: u16 = 2;
-/// The first protocol with requests about time.
+/// The first protocol version with requests for the cluster's time and clock status.
 pub const PROTOCOL_TIME: u16 = 3;
 /// The first protocol with requests about users.
 pub const PROTOCOL_ACCESS: u16 = 4;
@@ -31,7 +31,7 @@ pub const PROTOCOL_ACCESS: u16 = 4;
 pub const PROTOCOL_SENDERS: u16 = 5;
 /// The first protocol version with the requests that the web console needs.
 pub const PROTOCOL_CONSOLE: u16 = 7;
-/// The first protocol with keys for AWS clients.
+/// The first protocol version with the request for a secret access key for AWS clients.
 pub const PROTOCOL_KEYS: u16 = 7;
 /// The first protocol in which a watch can be cancelled.
 pub const PROTOCOL_UNWATCH: u16 = 8;
@@ -39,7 +39,7 @@ pub const PROTOCOL_UNWATCH: u16 = 8;
 pub const PROTOCOL_TIMEOUT: u16 = 8;
 /// The first protocol version with requests about resource usage and the limit on the state's size.
 pub const PROTOCOL_USAGE: u16 = 8;
-/// The first protocol with requests about leaps of log time.
+/// The first protocol version with requests about large jumps of log time.
 pub const PROTOCOL_TIMELINE: u16 = 8;
 
 const ADMIN_REQUEST_TAG: u8 = 2;
@@ -53,26 +53,26 @@ pub use AdminRequest as Question;
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum AdminRequest {
-    /// The cluster level and settings, and the members that prevent the next level. Sent to the leader, which alone
-    /// knows who is reachable.
+    /// The cluster level and settings, and the members that block an upgrade to the next level. Sent to the leader,
+    /// which alone knows who is reachable.
     Agreement,
     /// An administrative change; sent to the leader. Success is reported in an ordinary response.
     Ask(Ask),
-    /// The cluster time. For any node. Since protocol [`PROTOCOL_TIME`].
+    /// Get the cluster's current time; any node answers. Since protocol [`PROTOCOL_TIME`].
     Now,
-    /// The cluster time, the members' clocks and the error bounds of stamps. For the leader, which has the latest
-    /// bounds. Since protocol [`PROTOCOL_TIME`].
+    /// The cluster time, the members' clocks and the error bounds of entry timestamps. Sent to the leader, which has
+    /// the latest bounds. Since protocol [`PROTOCOL_TIME`].
     Time,
     /// The list of users; sent to the leader. This request, `Me`, `Security` and `Authority` exist since protocol
     /// [`PROTOCOL_ACCESS`].
     Users,
-    /// The caller's own user and rights. For the leader.
+    /// Get the caller's own user and rights; sent to the leader.
     Me,
     /// The node's [`SecurityStatus`].
     Security,
     /// The certificate authority that clients of this cluster should trust.
     Authority,
-    /// The range of entries whose senders are verified. For any node. Since protocol [`PROTOCOL_SENDERS`].
+    /// The range of entries whose senders are verified; any node answers. Since protocol [`PROTOCOL_SENDERS`].
     Senders,
     /// The timestamps of the leased messages at these positions; sent to the leader. Since protocol
     /// [`PROTOCOL_SENDERS`].
@@ -82,19 +82,19 @@ pub enum AdminRequest {
     Holders(Vec<LeaseToken>),
     /// The URL of the node's HTTP listener.
     Http,
-    /// The secret access key for AWS clients that belongs to the caller's token. For any node. Since protocol
+    /// The secret access key for AWS clients that belongs to the caller's token; any node answers. Since protocol
     /// [`PROTOCOL_KEYS`].
     SecretKey,
-    /// Cancels a watch of this connection. Since protocol [`PROTOCOL_UNWATCH`].
+    /// Cancels a long poll (watch) that was started on this connection. Since protocol [`PROTOCOL_UNWATCH`].
     Unwatch {
         /// The client's number for the watch.
         request: u64,
     },
-    /// The node's election timeout and round trips. For any node. Since protocol [`PROTOCOL_TIMEOUT`].
+    /// The node's election timeout and round-trip times; any node answers. Since protocol [`PROTOCOL_TIMEOUT`].
     Timeout,
-    /// The usage and the limit of each resource pool. For the leader. Since protocol [`PROTOCOL_USAGE`].
+    /// The usage and the limit of each resource pool; sent to the leader. Since protocol [`PROTOCOL_USAGE`].
     Usage,
-    /// The record of log time jumps, and the state of the node's time servers. For any node. Since protocol
+    /// The record of log time jumps, and the state of the node's time servers; any node answers. Since protocol
     /// [`PROTOCOL_TIMELINE`].
     Timeline,
 }
@@ -130,7 +130,7 @@ pub use AdminResponse as Told;
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum AdminResponse {
-    /// The cluster level and settings, and the members that prevent the next level.
+    /// The cluster level and settings, and the members that block an upgrade to the next level.
     Agreement(Box<AgreementStatus>),
     /// The request was refused, possibly only for now.
     Refused(AskError),
@@ -148,7 +148,7 @@ pub enum AdminResponse {
     Authority(Option<String>),
     /// The range of entries whose senders are verified.
     Senders(VerifiedSenders),
-    /// The stamp of each requested message; `None` if the message is no longer held.
+    /// The timestamp of each requested message; `None` if the message is no longer leased or delayed.
     Stamps(Vec<Option<Hlc>>),
     /// The holder of each lease; `None` if this node did not serve the receive that granted it, or no longer has a
     /// record of it.
@@ -161,11 +161,11 @@ pub enum AdminResponse {
     Timeout(TimeoutStatus),
     /// The usage and the limit of each resource pool.
     Usage(Box<Usage>),
-    /// The node's view of log time.
+    /// The record of log time jumps, and the state of the node's time servers.
     Timeline(Box<TimelineStatus>),
 }
 
-/// The client that holds a lease: the one whose receive was granted it.
+/// The client that received a message and so holds its lease.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Holder {
     /// The user's name; `None` for a client without credentials, or if the user was removed since.

@@ -1,8 +1,8 @@
 //! The protocol between nodes: Raft messages, one way on each connection.
 //!
-//! A node dials every other and sends on the connection it dialled. The handshake is that of
-//! `wire::client` with [`Caller::Peer`](super::client::Caller::Peer). An append's records follow its
-//! head as they stand on disk. Next: `raft::message` for what the messages mean.
+//! A node dials every other and sends on the connection it dialled. The handshake is that of `wire::client` with
+//! [`Caller::Peer`](super::client::Caller::Peer). The log records of an append message are sent in the frame's tail, in
+//! their on-disk format. Next: `raft::message` for what the messages mean.
 
 use super::{Frame, TailCheck, WireError, decode, write_frame};
 use crate::ids::{GroupId, LogIndex, NodeId, Term};
@@ -75,7 +75,7 @@ pub enum PeerMessage {
     Memory(u64),
 }
 
-/// Appends a frame that tells the bytes of memory that this member may use.
+/// Appends a frame that reports how many bytes of memory this member may use.
 pub fn write_memory(out: &mut BytesMut, group: GroupId, bytes: u64) {
     let head = PeerHead { group, term: Term::ZERO, body: PeerBody::Memory { bytes } };
     write_frame(out, &head, &[], TailCheck::Records);

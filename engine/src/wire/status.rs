@@ -80,11 +80,11 @@ pub struct NodeStatus {
     pub segments: u64,
     /// Total size of the segment files.
     pub log_bytes: u64,
-    /// The newest membership in its log.
+    /// The newest membership configuration in the node's log.
     pub membership: Membership,
     /// The entry that set this membership; 0 for the founding membership.
     pub membership_index: LogIndex,
-    /// Whether it was removed from the cluster.
+    /// Whether the node was removed from the cluster.
     pub is_removed: bool,
     /// Whether the node may lead: its disk, clock and state machine keep up, and no entry is missing.
     pub is_fit: bool,
@@ -106,6 +106,6 @@ pub struct NodeStatus {
     pub version: String,
     /// Disk space, on this node and in the cluster.
     pub room: DiskSpace,
-    /// Damage found and repaired since the process started.
+    /// Counters of disk corruption found and repaired since the process started.
     pub wear: DamageStats,
 }

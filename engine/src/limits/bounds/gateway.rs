@@ -3,7 +3,7 @@
 crate::bounds! {
     /// The size limit of one account's cache of queue descriptions, in bytes. The cache is cleared when it is full.
     DESCRIPTION_CACHE_BYTES_MAX: usize = 4 << 20, lowest 1 << 10;
-    /// Idle queues for which the gateway keeps its traffic estimates.
+    /// For how many idle queues the gateway keeps traffic estimates.
     IDLE_TRAFFIC_MAX: usize = 1_024, lowest 1;
     /// The most read-only inspections of the node's state that one turn of its event loop answers; further ones wait.
     INSPECTIONS_MAX: usize = 64, lowest 1;
@@ -16,7 +16,7 @@ crate::bounds! {
 
     // ---- Client library. Listed here because, in simulations, only the gateway makes many concurrent receives.
 
-    /// No further receive is added to a block if the bodies in its response would then be expected to exceed this size.
+    /// The client adds no more receives to a batch if the message bodies in its response would likely exceed this size.
     /// Four such responses fit the smallest outbound buffer that a node can be configured with.
     ANSWER_BYTES_TARGET: usize = 256 * 1024, lowest 1;
 }
