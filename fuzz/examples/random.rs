@@ -14,7 +14,7 @@ fn next(state: &mut u64) -> u64 {
     *state
 }
 
-/// A mix of small numbers, which serve as choices, and runs of arbitrary bytes.
+/// Generates a fuzz input: a mix of small numbers, which select enum variants, and runs of arbitrary bytes.
 fn input(state: &mut u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     let len = 20 + next(state) as usize % 900;

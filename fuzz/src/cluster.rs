@@ -2,8 +2,8 @@
 //!
 //! Any message may be dropped, duplicated, delayed or reordered, any disk job may be delayed, and any node may lose
 //! power in the middle of a write. Properties checked: at most one leader per term; all nodes apply the same entry at
-//! an index; equal logs give equal queues; a request is answered at most once; and when the faults end, the cluster
-//! answers again.
+//! an index; nodes with equal logs have equal queue state; a request is answered at most once; and when the faults end,
+//! the cluster answers again.
 
 use crate::host::{Host, MEMBERS, assert_running, complete, crash, start};
 use arbitrary::{Arbitrary, Unstructured};
@@ -23,7 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The simulated time per round. A round delivers the messages in flight and completes the disk jobs.
 const ROUND_DURATION: Micros = Micros::from_millis(10);
-/// Rounds within which a healed cluster must answer: 6 s, twenty times the longest election timeout.
+/// The number of rounds within which the cluster must answer once the faults end: 6 s, twenty times the longest
+/// election timeout.
 const ROUNDS_TO_HEAL: usize = 600;
 
 #[derive(Arbitrary, Debug)]
@@ -68,7 +69,7 @@ enum Action {
         node: u8,
         token: u8,
     },
-    /// Runs some rounds with no fault other than `trouble`.
+    /// Runs some rounds normally, with no fault except the optional lasting fault `trouble`.
     Calm {
         rounds: u8,
         trouble: LastingFault,
@@ -100,7 +101,7 @@ enum Call {
     CloseSession {
         session: u8,
     },
-    /// Commands of a session; a retry or a gap is as likely as the next sequence number.
+    /// A batch of commands in a session. Its sequence number is as likely to repeat or skip as to be the next one.
     Commands {
         session: u8,
         sequence: u8,

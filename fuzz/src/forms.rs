@@ -1,4 +1,4 @@
-//! The parameters of SQS calls, as forms and as JSON.
+//! Fuzzes the parsing of SQS call parameters, both form-encoded and JSON.
 //!
 //! Properties checked: a batch parses to the same value in both protocols, whatever the order of the form's pairs. Any
 //! other input is parsed or refused with a short error, and whatever the JSON parser accepts is valid JSON.

@@ -1,4 +1,4 @@
-//! The `Forwarded` and `X-Forwarded-*` headers, and the settings for proxies.
+//! Fuzzes the parsing of the `Forwarded` and `X-Forwarded-*` headers, and of the proxy settings.
 //!
 //! Properties checked: headers from an untrusted peer are ignored. Whatever a caller writes into the headers, it cannot
 //! spoof its address, scheme or host through the trusted proxies that append to them. A public URL survives printing
@@ -77,7 +77,8 @@ fn check_forwarded_headers(input: &mut Unstructured<'_>) -> Result<()> {
         }
     }
     let (client, is_https, host) = forwarded(&headers, [10, 0, 0, 1].into(), &trusted);
-    // A forged header of a kind that the proxies do not write can make a value unknown, but never wrong.
+    // A forged header of a kind that the proxies do not write may leave the client's address, scheme or host unknown,
+    // but never wrong.
     let is_true =
         [client.map(|it| it == caller), is_https.map(|it| !it), host.map(|it| it == "mq.test")];
     assert!(is_true.iter().all(|it| it.unwrap_or(has_other_kind)), "{is_true:?} from {headers:?}");

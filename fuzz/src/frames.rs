@@ -47,7 +47,7 @@ pub fn run(bytes: &[u8]) {
     }
 }
 
-/// Appends the frame to the wire, with its bit flipped if any, and returns the undamaged frame.
+/// Appends the encoded frame to `wire`, flipping one bit if the spec says so, and returns the undamaged frame.
 fn write(sent: &FrameSpec, wire: &mut Vec<u8>) -> Frame {
     let tail: Vec<Bytes> = sent.tail.iter().cloned().map(Bytes::from).collect();
     let mut out = BytesMut::new();
@@ -60,7 +60,8 @@ fn write(sent: &FrameSpec, wire: &mut Vec<u8>) -> Frame {
     Frame { head: encode(&sent.head).into(), tail: tail.concat().into() }
 }
 
-/// Reads the wire as a connection does. Returns the frames, and whether reading ended in an error.
+/// Reads frames from the bytes in `wire`, split as in `cuts`, as a connection would. Returns the frames, and whether
+/// reading ended in an error.
 fn read(wire: &[u8], cuts: &[u8]) -> (Vec<Frame>, bool) {
     let mut cuts = cuts.iter().map(|cut| usize::from(*cut).max(1)).cycle();
     let mut rest = wire;

@@ -1,4 +1,4 @@
-//! Receipt handles of SQS, and the handles of plain HTTP.
+//! Fuzzes the parsing of SQS receipt handles, and of the delivery handles of the plain HTTP API.
 //!
 //! Properties checked: a receipt handle decodes to its original contents, but only for its queue and only if unchanged.
 //! A request to settle deliveries is parsed into exactly the handles that it lists, in order. Any other input is

@@ -1,4 +1,4 @@
-//! The replica of the fuzz targets: its limits, its simulated disk, and how an input picks a disk job.
+//! The replica that the fuzz targets share: its limits, its simulated disk, and how an input picks a disk job.
 //!
 //! Changing any of these changes the meaning of saved fuzz inputs. Next: `engine::host`, which checks the invariants
 //! after every step.
@@ -20,7 +20,7 @@ pub(crate) const MEMBERS: u64 = 3;
 
 pub(crate) type Host = host::Host<Queues, SimDisk>;
 
-/// Bounds low enough to be reached within one run.
+/// Limits that are low enough to be reached within one fuzz run.
 fn limits() -> Limits {
     Limits {
         log_cache_bytes_max: 1_024,
@@ -47,7 +47,7 @@ pub(crate) fn start(node: u64) -> Host {
         .expect("the disk was just formatted")
 }
 
-/// Simulates a power failure and restarts the node. `decide` picks the fate of each unsynced write.
+/// Simulates a power failure and restarts the node. `decide` chooses what happens to each unsynced write.
 pub(crate) fn crash(host: &mut Host, mut decide: impl FnMut() -> Fate) {
     host.disk.crash_with(|_, _| decide());
     host.restart(config(host.replica.raft().node().0), Queues::new(&limits()))
@@ -55,8 +55,8 @@ pub(crate) fn crash(host: &mut Host, mut decide: impl FnMut() -> Fate) {
     host.replica.check_invariants();
 }
 
-/// Completes the pending disk job at index `which`, modulo the number of jobs in `lane`, if there is any. The lane's
-/// last job takes its place.
+/// Completes the pending disk job at index `which`, modulo the number of jobs in `lane`, if there is any. The last job
+/// in that I/O queue moves to the freed index.
 pub(crate) fn complete(host: &mut Host, lane: Lane, which: usize) -> bool {
     let places = Vec::from_iter((0..host.jobs.len()).filter(|at| host.jobs[*at].lane == lane));
     let Some(&last) = places.last() else { return false };

@@ -1,9 +1,9 @@
 //! One replica whose peers send arbitrary messages.
 //!
-//! Raft guarantees nothing when members lie, and neither do we, but a message that decodes must never crash a node: it
-//! is either rejected or accepted. Properties checked: no panic, and the replica's invariants hold after every input.
-//! Records satisfy the checks that a leader makes before sealing: the payload consists of whole blocks, and stamps
-//! increase with the index.
+//! Raft does not tolerate Byzantine members, and neither does Posthaste, but a message that decodes must never crash a
+//! node: it is either rejected or accepted. Properties checked: no panic, and the replica's invariants hold after every
+//! input. Records satisfy the checks that a leader makes before it builds a record: the payload consists of whole
+//! blocks, and stamps increase with the index.
 
 use crate::host::{assert_running, complete, start};
 use arbitrary::{Arbitrary, Unstructured};
@@ -205,7 +205,7 @@ fn block(spec: &BlockSpec) -> Vec<u8> {
     }
 }
 
-/// Session ids start at 1, so small ids are likely to be open.
+/// Maps an input byte to a session id. Ids start at 1, so a small id is likely to name an open session.
 fn session_of(which: u8) -> SessionId {
     SessionId(u64::from(which % 8) + 1)
 }

@@ -1,6 +1,6 @@
 //! Fuzz targets: each module turns the fuzzer's bytes into a test case and asserts its properties.
 //!
-//! The binaries in `fuzz_targets/` only hand over to `run` of the module of the same name, so that
+//! The binaries in `fuzz_targets/` only call `run` in the module of the same name, so that
 //! the same code can be fed a saved input in a debugger. `fuzz/smoke` builds and runs them all; see
 //! `docs/internals/testing.md#longer-searches`.
 #![forbid(unsafe_code)]

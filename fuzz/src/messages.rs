@@ -27,7 +27,8 @@ use engine::wire::{self, Frame, TailCheck, take_frame, write_frame};
 const GROUP: GroupId = GroupId(0);
 /// The first byte of every operation on a queue.
 const TAG_OPERATION: u8 = 9;
-/// The first byte of a send with transient ids, which no client sends again.
+/// The first byte of a send with transient ids: ids that are never reused, and so are forgotten once the message
+/// leaves.
 const TAG_TRANSIENT: u8 = 10;
 
 #[derive(Arbitrary, Debug)]
@@ -139,7 +140,8 @@ fn check_peer_message(head: Vec<u8>, records: &[RecordSpec], garbage: &[u8]) {
 
 fn build_record(entry: &RecordSpec) -> Record {
     let mut builder = RecordBuilder::with_capacity(entry.payload.len()).paged(entry.kind >= 128);
-    // Sometimes repeat the payload: only long payloads get a page table, and the fuzzer generates short ones.
+    // Sometimes repeat the payload: only long payloads get a table of per-page checksums, and the fuzzer generates
+    // short ones.
     let copies = if entry.kind >= 192 { 64 } else { 1 };
     builder.payload_mut().extend(entry.payload.repeat(copies));
     let kind = match entry.kind % 3 {

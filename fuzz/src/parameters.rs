@@ -1,8 +1,8 @@
-//! The query strings and JSON bodies of plain HTTP.
+//! Fuzzes the parsing of query strings and JSON bodies in the plain HTTP API.
 //!
-//! Properties checked: parameters, settings and batches are read as they were written; of a repeated option the last
-//! counts, and an unknown one is refused. Any other input is parsed or refused with a short error, and printed settings
-//! can be parsed again.
+//! Properties checked: parameters, settings and batches are read as they were written; if an option is repeated the
+//! last value wins, and an unknown option is refused. Any other input is parsed or refused with a short error, and
+//! printed settings can be parsed again.
 
 use crate::http::{damage, encode, ok_or_short_error, request, text};
 use arbitrary::{Result, Unstructured};

@@ -1,4 +1,4 @@
-//! A log on a disk that loses power and damages data.
+//! Fuzzes log recovery on a simulated disk that loses power and corrupts data.
 //!
 //! The log is written through the store, while a model records the state that each flush made durable. Properties
 //! checked:
@@ -23,15 +23,15 @@ use sim::disk::{Fate, SimDisk};
 use std::collections::VecDeque;
 
 const NODE: NodeId = NodeId(1);
-/// Small, so that a few flushes fill a segment.
+/// The segment size limit: small, so that a few flushes fill a segment.
 const SEGMENT_BYTES_MAX: u64 = 512;
-/// Small, so that every snapshot takes several pieces.
+/// The snapshot chunk size: small, so that every snapshot takes several chunks.
 const PIECE_BYTES_MAX: usize = 96;
 
 #[derive(Arbitrary, Debug)]
 struct Case {
     written: Vec<PersistSpec>,
-    /// How many disk operations of the last flush are performed before `end`.
+    /// How many disk operations of the last flush are performed before the final fault, `end`.
     operations: u8,
     end: FinalFault,
 }
@@ -57,7 +57,8 @@ enum AfterPersist {
         back: u8,
         kept: u8,
     },
-    /// Installs a leader's snapshot that is ahead of the log, with `sent` entries after its base.
+    /// Installs a leader's snapshot that is ahead of the log, together with the `sent` entries that follow the new
+    /// start of the log.
     Install {
         ahead: u8,
         kept: u8,
@@ -88,7 +89,7 @@ enum Damage {
 #[derive(Clone, PartialEq, Debug, Default)]
 struct State {
     hard_state: HardState,
-    /// The position before the first record.
+    /// The log position just before the first record.
     base: LogPosition,
     records: Vec<Record>,
 }
@@ -103,7 +104,7 @@ impl State {
         self.records.get(at as usize)
     }
 
-    /// The position of `index`, if it is the base or in the log.
+    /// The log position of `index`, if that entry is in the log or directly precedes its first record.
     fn position(&self, index: LogIndex) -> Option<LogPosition> {
         let own = self.at(index.0).map(|record| LogPosition { term: record.term(), index });
         own.or((index == self.base.index).then_some(self.base))
@@ -154,7 +155,7 @@ pub fn run(bytes: &[u8]) {
     }
 }
 
-/// The log, and what it looked like after each flush.
+/// The log under test, and the model's copy of its state after each flush.
 struct Log {
     disk: SimDisk,
     store: Store,
@@ -202,7 +203,7 @@ impl Log {
             last.saturating_sub(written.replaced.into()).max(self.last_snapshotted_index());
         let kept = if written.payloads.is_empty() { last } else { replaced_from.min(last) };
         if kept < last && self.present.records.last().is_some_and(|it| it.term() == self.term) {
-            // A leader never replaces its own entries, nor any before them (§5.4).
+            // Start a new term, because a leader never replaces its own entries, nor any before them (Raft §5.4).
             self.term = self.term.next();
         }
         let new: Vec<Record> = if last < self.last_snapshotted_index() {
@@ -288,7 +289,7 @@ impl Log {
 
     fn seal(&self, index: u64, payload: u8) -> Record {
         let mut builder = RecordBuilder::default().paged(true);
-        // The highest value selects a payload long enough to get a page table.
+        // The highest value selects a payload long enough to get a table of per-page checksums.
         let bytes = if payload == u8::MAX { 3_100 } else { payload.into() };
         builder.payload_mut().extend(std::iter::repeat_n(payload, bytes));
         let seed = ChecksumSeed::of(CLUSTER, GROUP);
@@ -301,7 +302,7 @@ impl Log {
         self.store.next_write(JobId(self.jobs))
     }
 
-    /// Flushes all queued persists, which may take several flushes.
+    /// Flushes all queued writes, which may take several flushes.
     fn flush(&mut self) {
         while let Some(job) = self.next_flush() {
             job.perform(&mut self.disk).result.expect("the disk works");
@@ -309,8 +310,8 @@ impl Log {
         }
     }
 
-    /// Performs the first `operations` of the next write job, and returns whether it held a flush. If so, the state
-    /// that the flush would have made durable is appended to `states`.
+    /// Performs the first `operations` disk operations of the next write job, and returns whether it included a flush.
+    /// If so, the state that the flush would have made durable is appended to `states`.
     fn flush_partly(&mut self, operations: usize) -> bool {
         let Some(job) = self.next_flush() else { return false };
         for op in job.ops.iter().take(operations) {
@@ -478,9 +479,9 @@ fn check_recovered_state(
     again.check_invariants();
 }
 
-/// Whether the recovered hard state is that of `states[0]`. Term and vote may come from a later state, since the vote
-/// file outlives the log's tail. The commit index has no such copy: without an intact flush, only the snapshot provides
-/// it.
+/// Whether the recovered hard state (term, vote and commit index) is that of `states[0]`. Term and vote may come from a
+/// later state, since the vote file outlives the log's tail. The commit index has no such copy: without an intact
+/// flush, only the snapshot provides it.
 ///
 /// A node that has forgotten its vote in its snapshot's term acts as if it had voted for itself.
 fn is_hard_state_of(states: &[State], recovered: &Recovered) -> bool {
@@ -505,7 +506,8 @@ fn matches_except_missing_entries(
     let last = state.position(LogIndex(state.last_index())).unwrap_or_default();
     let has_snapshot_only =
         records.is_empty() && recovered.snapshot.as_ref().is_some_and(|it| it.meta.last >= last);
-    // A missing first segment or snapshot shows only in `vouched`, the recorded former end of the log.
+    // If the first segment or the snapshot is missing, the only evidence is `vouched`, the recorded former end of the
+    // log.
     (!recovered.damaged.is_empty()
         || recovered.vouched > LogPosition::default()
         || has_snapshot_only)

@@ -23,8 +23,8 @@ enum Case {
     Sessions {
         snapshot: Vec<u8>,
     },
-    /// The steps in `before` build a valid snapshot, since random bytes are seldom valid; those in `after` run once it
-    /// is restored.
+    /// A valid snapshot, built by the steps in `before`, since random bytes are seldom valid. The steps in `after` run
+    /// once it is restored.
     Built {
         before: Vec<Step>,
         after: Vec<Step>,
@@ -77,7 +77,7 @@ pub fn run(bytes: &[u8]) {
     }
 }
 
-/// The snapshot after these steps at the newest level.
+/// Applies these steps at the newest cluster level, and returns a snapshot of the result.
 fn build_snapshot(steps: &[Step]) -> Vec<u8> {
     let (limits, mut snapshot) = (Limits::default(), Vec::new());
     let mut queues = Queues::new(&limits);
@@ -114,7 +114,7 @@ fn check_queues_restore(snapshot: &[u8], steps: &[Step]) {
     let mut twin = restored(&written).expect("we wrote it");
     assert_eq!(twin.digest(), queues.digest(), "a round trip changed the state");
 
-    // Later than any index and stamp that the snapshot may contain.
+    // Use a log index and timestamp later than any that the snapshot may contain.
     let index = LogIndex(1 << 63);
     let log_time = Hlc(u64::MAX / 2);
     let mut context = CommandContext { term: Term(1 << 63), index, log_time, offset: 0 };

@@ -1,4 +1,4 @@
-//! Signature Version 4, against a signer that shares no code with the gateway.
+//! Checks the gateway's AWS Signature Version 4 verification against an independent signer.
 //!
 //! Properties checked: a signed request is accepted, in a header and as a presigned URL. It is refused under another
 //! key, outside its validity period, and after any change that alters what it does. No other `Authorization` header or

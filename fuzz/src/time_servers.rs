@@ -28,7 +28,7 @@ pub fn run(bytes: &[u8]) {
     let mut host = start(1);
     host.replica.set_time_servers([Micros::from_millis(500); SERVERS]);
     let mut asked = [[0; 8]; SERVERS];
-    // An exhausted input would yield steps forever.
+    // Stop when the input is used up: it would otherwise keep yielding default steps forever.
     while !steps.is_empty()
         && let Ok(step) = Step::arbitrary(&mut steps)
     {

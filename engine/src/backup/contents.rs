@@ -59,8 +59,8 @@ impl State {
         self.has_users
     }
 
-    /// The entries whose bodies are still needed, in order: for a queued message, or for the retry of a command whose
-    /// reply a session remembers.
+    /// The log entries whose message bodies are still needed, in order: the message is still queued, or it is part of a
+    /// reply that a session has stored for retries.
     #[must_use]
     pub fn live_entries(&self) -> Vec<LogIndex> {
         let mut live = Vec::new();
@@ -90,7 +90,7 @@ impl State {
     }
 }
 
-/// Restores a [`State`] from the pieces of its snapshot, without keeping them.
+/// Restores a [`State`] from the chunks of its snapshot, without keeping the chunks in memory.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct StateReader {
@@ -124,7 +124,7 @@ impl StateReader {
     /// Returns the restored state. Call it after the last chunk was pushed.
     ///
     /// # Errors
-    /// Those of [`State::restore`].
+    /// As [`State::restore`].
     pub fn finish(self) -> Result<State, RestoreError> {
         match self.outcome {
             Some(Ok(restored)) => {
@@ -156,9 +156,9 @@ pub struct Contents {
     pub sessions: u64,
     /// The number of records in the file.
     pub records: u64,
-    /// Bytes of the records.
+    /// The total size of the records, in bytes.
     pub record_bytes: u64,
-    /// Bytes of the file.
+    /// The size of the file, in bytes.
     pub file_bytes: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The file: a header, sections, and a trailer, each under a checksum of its own.
+//! The backup file format: a header, sections, and a trailer, each under a checksum of its own.
 //!
 //! ```text
 //! header
@@ -19,7 +19,7 @@
 //! sections come first, then the records in index order. A trailer with the counts ends the file, so truncation at any
 //! point is detected.
 //!
-//! Next: `contents` for what the sections must add up to.
+//! Next: `contents` for the checks across sections.
 
 use crate::ids::{ClusterId, GroupId, NodeId};
 use crate::limits;
@@ -69,7 +69,7 @@ impl Header {
 pub enum SectionKind {
     /// The next chunk of the snapshot's state.
     State = 1,
-    /// Whole records.
+    /// A batch of complete log records.
     Records = 2,
     /// The last section, with the totals of bytes and records in the file.
     Trailer = 3,
@@ -103,7 +103,7 @@ pub enum FormatError {
     /// A newer build wrote it.
     #[error("the backup has version {version}, unknown to this build; use a newer one")]
     Version {
-        /// Its version byte.
+        /// The format version that the file declares.
         version: u8,
     },
     /// The file is truncated.
@@ -213,7 +213,7 @@ pub enum Section {
 #[derive(Debug)]
 pub struct Reader<F> {
     read: F,
-    /// Bytes read.
+    /// The number of bytes read so far.
     at: u64,
     seed: u64,
     record_seed: ChecksumSeed,

@@ -1,7 +1,7 @@
 //! Backups: everything that a cluster holds at one moment of its log, in one file that can be checked.
 //!
 //! A backup is a snapshot of one member and the records that the snapshot's state still refers to. The client pulls
-//! both from any member ([`BackupRequest`](crate::api::BackupRequest)), with one piece in flight at a time. So a slow
+//! both from any member ([`BackupRequest`](crate::api::BackupRequest)), with one chunk in flight at a time. So a slow
 //! disk at the client slows the pull, and nothing piles up at the member. The client restores the state to learn which
 //! records to pull.
 //!

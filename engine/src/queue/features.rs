@@ -2,8 +2,8 @@
 
 use crate::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_LASTING_ROOMS, LEVEL_OPERATIONS, LEVEL_TIME};
 
-/// The features in force. A snapshot restores `operations` and `calls`; `reordering` is set only when the agreed level
-/// is applied.
+/// The queue features that are enabled. Restoring a snapshot sets `operations` and `calls`; `reordering` is set only
+/// when the agreed cluster level is applied.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Features {
     pub(crate) reordering: Reordering,
@@ -13,7 +13,7 @@ pub(crate) struct Features {
     pub(crate) calls: bool,
 }
 
-/// How long a queue is linked to its reorder buffer.
+/// When a queue is linked to its reorder buffer, the hidden queue that sorts its messages by send time.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum Reordering {
     #[default]
@@ -25,7 +25,7 @@ pub(crate) enum Reordering {
 }
 
 impl Features {
-    /// The features after the members have agreed on `level`.
+    /// The features that are enabled once the members have agreed on the cluster level `level`.
     pub(crate) fn after_agreeing_on_level(self, level: u16) -> Self {
         let reordering = match level {
             ..LEVEL_TIME => Reordering::Never,

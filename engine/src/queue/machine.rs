@@ -33,7 +33,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The queues of a group: a [`StateMachine`] whose replies are [`Reply`].
+/// The queues of a Raft group: a [`StateMachine`] whose replies are [`Reply`].
 ///
 /// A message costs 50 to 56 bytes while it is queued (plus 24 per log entry with messages), then 30 to 36 until its id
 /// is forgotten; a lease costs about 130 more. While a snapshot is being written, state changed since it began is kept
@@ -111,8 +111,8 @@ impl Queues {
         self.state.expiring_count()
     }
 
-    // Not inlined, so that the reply is built in place. A copy within `apply` would stall until all earlier stores had
-    // reached the cache.
+    // Not inlined, so that the reply is built in place. Copying the reply within `apply` would stall the CPU until all
+    // earlier stores had reached the cache.
     #[inline(never)]
     fn execute(&mut self, context: CommandContext, command: &[u8]) -> Reply {
         // Use the hard limit on body size: the configured limits may differ between nodes.
@@ -156,7 +156,7 @@ impl StateMachine for Queues {
     type Reply = Reply;
 
     /// Does not check the cluster level, which is checked when the command is applied: a new leader may not have
-    /// applied the agreement yet.
+    /// applied the entry that raised the level yet.
     fn validate(&self, command: &[u8]) -> Result<(), Reply> {
         match &compat::decode(command, self.body_bytes_max) {
             Some(request) => request.check(self.body_bytes_max).map_err(Reply::Invalid),
@@ -287,7 +287,8 @@ impl StateMachine for Queues {
         }
     }
 
-    /// Hashes position and delivery count, so that a message that was delivered and returned counts as new.
+    /// Identifies the next message to deliver by a hash of its position and delivery count, so that a message that was
+    /// delivered and became available again counts as new.
     fn first_ready(&self, query: &[u8]) -> Option<u64> {
         let Ok(Query::Available { queue }) = Query::decode(query) else { return None };
         let slot = self.state.queues[self.state.find_ready(&queue)?]

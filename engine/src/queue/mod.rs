@@ -1,7 +1,8 @@
-//! The queue state machine: messages by reference, leases with fencing tokens, dedup by message id.
+//! The queue state machine: it stores references to messages, grants leases with fencing tokens, and deduplicates by
+//! message id.
 //!
 //! Owns metadata only: a message's bytes stay in the log entry that brought them, and a queue holds
-//! positions. Time is log time. Never reads a clock, never holds a body.
+//! positions. The only time is log time, the timestamps of log entries. Never reads a clock, never holds a body.
 //!
 //! Each layer imports only those below it:
 //!

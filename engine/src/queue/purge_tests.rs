@@ -15,7 +15,7 @@ use core::ops::Range;
 
 const WINDOW_MILLIS: u64 = 10_000;
 
-/// A message count too large for a purge and the next few entries to free.
+/// A number of messages so large that a purge and the next few log entries cannot free them all.
 fn large_message_count() -> u64 {
     2 * FREED_PER_STEP_MAX.get() as u64
 }
@@ -43,7 +43,8 @@ impl MachinePair {
         self.late.begin_entry(log_time);
     }
 
-    /// Applies a command to both machines and compares the replies. `prompt` applies it in parts, as in the engine.
+    /// Applies a command to both machines and compares the replies. The machine `prompt` applies it incrementally, as
+    /// the engine does.
     fn apply(&mut self, command: &[u8]) -> Reply {
         self.wait(1);
         let Feeder { machine, context } = &mut self.prompt;

@@ -1,5 +1,5 @@
-//! Tests of cases that random histories rarely reach. The rest is compared with a model in the tests package,
-//! `queue_model`.
+//! Tests of cases that random histories rarely reach. All other behaviour is checked against a model by the
+//! `queue_model` test in the tests package.
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
@@ -155,7 +155,7 @@ fn a_lease_ends_exactly_at_its_deadline() {
     let held = fed.lease(1);
     let until = fed.context.log_time.after_millis(100);
     assert_eq!(fed.machine.next_deadline(), Some(until));
-    // The acknowledgement's own entry comes 1 ms later: at the deadline.
+    // The acknowledgement's log entry adds 1 ms, so it is applied exactly at the lease's deadline.
     fed.wait(99);
     assert_eq!(fed.acknowledge(held), [false]);
     assert_eq!(fed.machine.next_deadline(), None);
@@ -179,9 +179,9 @@ fn an_id_is_known_for_the_window_after_its_message_was_taken() {
     let receipt = fed.send(0..1)[0].receipt;
     fed.receive(1, ReceiveMode::Take);
     fed.wait(WINDOW_MILLIS - 2);
-    // In an entry exactly one window after the first.
+    // A resend exactly one dedup window after the first send is still a duplicate.
     assert_eq!(fed.send(0..1), [Sent { receipt, duplicate: true }]);
-    // And one millisecond later it is forgotten.
+    // One millisecond after the dedup window ends, the id is forgotten.
     assert!(!fed.send(0..1)[0].duplicate);
 }
 
@@ -465,7 +465,7 @@ fn digests_tell_apart_states_that_differ_in_anything() {
         digest(2, &|fed| drop(fed.lease(1))),
         digest(2, &|fed| drop(fed.receive(1, ReceiveMode::Take))),
         digest(2, &|fed| lease_and_nack(fed, 1)),
-        // These two differ only in how often the second message was handed out.
+        // These two states differ only in how often the second message was delivered.
         digest(2, &|fed| [1, 1].into_iter().for_each(|max| lease_and_nack(fed, max))),
         digest(2, &|fed| [1, 2].into_iter().for_each(|max| lease_and_nack(fed, max))),
     ];
@@ -530,7 +530,7 @@ fn more_messages_than_a_queue_may_have_go_oldest_first() {
     let waiting: Vec<Position> = sent[2..].iter().map(|sent| sent.receipt.position).collect();
     assert_eq!(fed.browse(None, 10), waiting);
     assert_eq!((fed.info().dropped_total, fed.info().sent_total), (2, 5));
-    // A dropped message's id is remembered as any other's.
+    // A dropped message's id stays in the dedup window like any other.
     assert!(fed.send(0..1)[0].duplicate);
     assert_eq!(fed.machine.next_deadline(), None);
 }

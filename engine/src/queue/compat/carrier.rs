@@ -1,5 +1,5 @@
-//! Adding a variant to [`Reply`] would break released programs, so [`Reply::Moved`] carries every [`Outcome`], in
-//! addition to its own purpose of giving the positions of relocated bodies.
+//! Wraps each [`Outcome`] in a [`Reply::Moved`], because adding a variant to [`Reply`] would break released programs.
+//! That variant also keeps its original purpose, which is to give the positions of relocated bodies.
 //!
 //! ```text
 //!  its inner reply   | 255 | the outcome in bincode | its details, if any |
@@ -96,7 +96,7 @@ impl Outcome {
         reply
     }
 
-    /// The reply that carries this outcome and the original log positions of its bodies.
+    /// Wraps this outcome in a reply, together with the original log positions of the message bodies that it refers to.
     pub(in crate::queue) fn wrapped(&self) -> Reply {
         self.wrapped_with(&[])
     }
@@ -115,7 +115,7 @@ impl Outcome {
 }
 
 impl Reply {
-    /// Appends the bodies that go with this reply, in order.
+    /// Appends the log locations of the message bodies that this reply refers to, in order.
     #[inline]
     pub(in crate::queue) fn bodies(&self, bodies: &mut Vec<BodyRef>) {
         let delivered = |it: &Delivered| BodyRef { position: it.position, len: it.len };
@@ -166,7 +166,7 @@ impl Reply {
         }
     }
 
-    /// The number of bodies that go with this reply.
+    /// The number of message bodies that this reply refers to.
     #[doc(hidden)]
     #[must_use]
     pub fn body_count(&self) -> usize {

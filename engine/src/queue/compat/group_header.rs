@@ -4,7 +4,8 @@
 use crate::queue::protocol::message::Message;
 use alloc::string::String;
 
-/// The header in which clients repeat [`SendOptions::group`](crate::queue::SendOptions::group) for receivers. The queues never read it.
+/// The message header into which clients copy [`SendOptions::group`](crate::queue::SendOptions::group), so that
+/// receivers can see it. The queues never read it.
 pub const GROUP_HEADER: &str = "posthaste:group";
 
 impl Message {

@@ -14,7 +14,7 @@ pub(crate) mod v1_codec;
 use super::protocol::operation_codec::{self, TAG_OPERATION};
 use super::protocol::request::Request;
 
-/// Decodes a command of any release, whether or not its values are within their bounds.
+/// Decodes a command in the encoding of any release. Does not check its values against their limits.
 #[inline(always)]
 pub(crate) fn decode(command: &[u8], body_bytes_max: u32) -> Option<Request<'_>> {
     match command.first() {

@@ -1,5 +1,6 @@
-//! The first release has no command that does nothing. A client that must fill a sequence number deletes a message from
-//! the queue `-`, which needs no permission. So in a secured cluster nobody may send to that queue.
+//! The first release has no command that does nothing. A client that must use up a sequence number therefore deletes a
+//! message from the queue `-`, which needs no permission. To keep that harmless, in a secured cluster nobody may send
+//! to that queue.
 
 use super::v1::Command;
 use crate::ids::MessageId;

@@ -1,13 +1,12 @@
 //! Delivery in order of send time has no command of its own. It is set by configuring the queue's *reorder buffer*, a
 //! queue with a reserved name:
 //!
-//! | of the buffer | means |
-//! |---|---|
-//! | the name `"\0sent at\0"` + name | whose buffer it is |
-//! | `max_age_millis` | the window; none for log order |
-//! | one delivery, then dead letters to the queue | messages move on when their delay ends |
+//! - The buffer's name is `"\0sent at\0"` followed by the name of its queue.
+//! - Its `max_age_millis` is the reordering window; if that is unset, the queue delivers in log order.
+//! - It allows one delivery and dead-letters into its queue, so a message moves there when its delay ends.
 //!
-//! A list shows the buffers only from a cursor at or after their names. Next: `verbs::reorder` for what a buffer does.
+//! A queue listing includes the buffers only if its cursor is at or after the prefix of their names. Next:
+//! `verbs::reorder` for what a buffer does.
 
 use super::v1::Command;
 use crate::limits;
@@ -23,8 +22,8 @@ pub const ORDER_WINDOW_MILLIS_MAX: u64 = 60_000;
 /// A queue with a longer name cannot be ordered by send time.
 pub const ORDERED_NAME_BYTES_MAX: usize = limits::NAME_BYTES_MAX - PREFIX.len();
 
-/// The command that sets or removes a queue's ordering window. Messages already waiting still leave in order. Takes
-/// effect once the members agree on [`LEVEL_TIME`](crate::agreement::LEVEL_TIME).
+/// The command that sets or removes a queue's ordering window. Messages already in the reorder buffer are still
+/// delivered in order. Takes effect once the members agree on [`LEVEL_TIME`](crate::agreement::LEVEL_TIME).
 #[must_use]
 pub fn order_by_sent_at(queue: &str, window_millis: Option<u64>) -> Command {
     let retention = Retention {

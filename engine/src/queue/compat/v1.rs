@@ -1,4 +1,5 @@
-//! The commands, queries and replies of the first release. Programs match on them, so they get no new field or variant.
+//! The commands, queries and replies of the first release. Released programs match on these enums exhaustively, so no
+//! field or variant may be added.
 
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId, Position};
@@ -12,7 +13,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-/// Something that changes the queues. Goes through the log.
+/// A request that changes the queues. It is replicated through the Raft log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Command {
     /// Append each message to its queue, all or nothing. A queue exists once something was sent to it.
@@ -102,7 +103,7 @@ pub enum Query {
         /// The maximum number of queues to return, 1 to 4,096.
         max: u32,
     },
-    /// For a watch: is a message available in this queue?
+    /// The condition of a watch (long poll): whether a message is available in this queue.
     Available {
         /// The queue to watch.
         queue: String,
@@ -112,7 +113,8 @@ pub enum Query {
 /// The answer to a command or a query.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Reply {
-    /// Answers a send of one message. The most frequent reply, so it avoids an allocation.
+    /// The reply to a send of one message. Separate from `SentMany` so that this most frequent reply needs no
+    /// allocation.
     SentOne(Sent),
     /// Answers a send of several messages: one result for each, in order.
     SentMany(Vec<Sent>),
@@ -132,20 +134,21 @@ pub enum Reply {
     Deleted(Vec<bool>),
     /// Answers a purge: the number of messages removed.
     Purged(u64),
-    /// Answers a get; the body follows if there is one. Boxed, because the most frequent answers are smaller.
+    /// Answers a get; the body follows if there is one. Boxed, to keep the enum as small as its most frequent variants.
     Got(Option<Box<Browsed>>),
     /// Answers a browse; the bodies follow in the same order.
     Browsed(Vec<Browsed>),
     /// Answers a list query.
     Queues(Vec<QueueInfo>),
-    /// Answers a watch that was sent as a plain query: whether a message is available.
+    /// The reply to [`Query::Available`] when it is sent as a plain query, not a watch: whether a message is available.
     Available(bool),
     /// The command or query is invalid and had no effect.
     Invalid(Invalid),
     /// Answers a configure command: the new limits are in force.
     Configured,
     /// Wraps a reply that refers to relocated bodies, and gives the positions of all its bodies. A client gets the
-    /// inner reply. Also carries an [`Outcome`](crate::queue::Outcome), and then reaches the client as it is.
+    /// inner reply. Also carries an [`Outcome`](crate::queue::Outcome), in which case the client gets it without
+    /// unwrapping.
     Moved {
         /// The log locations of the bodies, in the order of their messages in the inner reply.
         bodies: Vec<BodyRef>,

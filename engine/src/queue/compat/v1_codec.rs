@@ -43,7 +43,7 @@ const TAG_CONFIGURE: u8 = 8;
 /// A send whose message ids are deduplicated only while the messages are queued. Since level 8.
 const TAG_TRANSIENT: u8 = 10;
 
-/// Decodes a command, whether or not its values are within their bounds.
+/// Decodes a command. Does not check its values against their limits.
 #[inline(always)]
 pub(super) fn decode(bytes: &[u8], body_bytes_max: u32) -> Option<Request<'_>> {
     let (&[tag, COMMAND_VERSION], rest) = bytes.split_first_chunk()? else { return None };
@@ -61,7 +61,7 @@ pub(super) fn decode(bytes: &[u8], body_bytes_max: u32) -> Option<Request<'_>> {
         });
     }
     let (queue, verb) = (reader.string()?, read_verb(tag, &mut reader)?);
-    // With `then_some` the request would be built and then copied.
+    // Not `then_some`, which would build the request first and then copy it.
     if reader.is_empty() {
         Some(Request { level: LEVEL_MIN, queue, terms: None, verb })
     } else {
@@ -236,7 +236,7 @@ impl Command {
 
 /// An upper bound on the encoded size of a message.
 fn bytes_max(message: &Message) -> usize {
-    /// The id, the timestamp and the four length prefixes.
+    /// The maximum encoded size of a message's id, timestamp and four length prefixes.
     const FIXED: usize = 16 + 5 * VARINT_BYTES_MAX;
     const VARINT_BYTES_MAX: usize = 9;
     let header = |(name, value): &(String, String)| name.len() + value.len() + 2 * VARINT_BYTES_MAX;

@@ -62,7 +62,7 @@ pub enum Invalid {
     /// A queue that is its own dead-letter queue.
     #[error("a queue cannot be its own dead-letter queue; name another")]
     OwnDeadLetters,
-    /// A dead-letter queue without a delivery limit.
+    /// A dead-letter queue is configured, but no delivery limit.
     #[error("no message becomes a dead letter without a limit of deliveries; set one of these too")]
     DeadLettersUnlimited,
 }

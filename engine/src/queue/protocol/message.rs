@@ -75,19 +75,19 @@ pub enum ReceiveMode {
     },
 }
 
-/// A message handed to a receiver. Its bytes (an encoded [`Message`](crate::queue::Message)) lie in the log
+/// A message delivered to a receiver. Its bytes (an encoded [`Message`](crate::queue::Message)) lie in the log
 /// at `position` and are `len` long.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Delivered {
     /// The message's position in the log; identifies it in acknowledgements.
     pub position: Position,
-    /// Bytes of the encoded message.
+    /// The size of the encoded message, in bytes.
     pub len: u32,
-    /// The number of deliveries, including this one and, for a dead letter, those by previous queues.
+    /// The number of deliveries, including this one. For a dead letter it includes deliveries from its previous queues.
     pub attempt: u32,
 }
 
-/// A message that a receiver holds, with the token that fences its lease.
+/// Identifies a lease: the leased message's position and the lease's fencing token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct LeaseRef {
     /// The message's position in the log, as given in its delivery.
@@ -101,11 +101,11 @@ pub struct LeaseRef {
 pub struct Browsed {
     /// The receipt of the message's send.
     pub receipt: Receipt,
-    /// Bytes of the encoded message.
+    /// The size of the encoded message, in bytes.
     pub len: u32,
     /// The number of deliveries; for a dead letter, including those by previous queues.
     pub attempts: u32,
-    /// Until when it is leased or delayed, if it is.
+    /// When the message's lease or delay ends; `None` if it is available.
     pub unavailable_until: Option<Hlc>,
     /// The message's sort key in the queue; pass it as `after` to continue browsing. Equals its log position, except
     /// for a dead letter.

@@ -11,14 +11,15 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-/// An action on one queue. Goes through the log, and is answered with an [`Outcome`](crate::queue::Outcome).
+/// An action on one queue. It is replicated through the Raft log, and is answered with an
+/// [`Outcome`](crate::queue::Outcome).
 ///
 /// If the cluster's level is too low for it, an operation has no effect and gets
 /// [`Invalid::Undecodable`](crate::queue::Invalid::Undecodable), from new and old builds alike.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Operation {
-    /// What to do.
+    /// The action to perform on the queue.
     pub action: Action,
     /// The queue's name, 1 to 255 bytes.
     pub queue: String,
@@ -29,7 +30,7 @@ pub struct Operation {
     pub options: CallOptions,
 }
 
-/// An idempotency key: all attempts of a call with this id take effect once. Each queue has its own ids.
+/// An idempotency key: all attempts of a call with this id take effect once. Call ids are scoped to a queue.
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Encode, Decode)]
 pub struct CallId(pub [u8; 16]);
@@ -45,15 +46,17 @@ pub struct CallOptions {
     /// The ids of receives are kept separately. Repeating a receive within five minutes returns the same messages,
     /// provided that all are still leased under its token: their leases start anew, and no delivery is counted.
     pub once: Option<CallId>,
-    /// The last log entry that the caller knew of. A purge keeps the messages and deduplication keys that were added
-    /// later. These are refused with [`Refusal::Changed`](crate::queue::Refusal::Changed): a deletion, if the queue was
-    /// created later; a creation, update or redrive, if the queue may have been created or deleted later; a redrive, if
-    /// another began later. Other actions ignore it.
+    /// The last log entry that the caller knew of, so that a delayed request cannot affect newer data. A purge keeps
+    /// the messages and deduplication keys that were added later. These are refused with
+    /// [`Refusal::Changed`](crate::queue::Refusal::Changed): a deletion, if the queue was created later; a creation,
+    /// update or redrive, if the queue may have been created or deleted later; a redrive, if another began later. Other
+    /// actions ignore it.
     pub as_of: Option<LogIndex>,
     /// Whether the outcome may be followed by [`Detail`](crate::queue::Detail)s, which older clients cannot read.
     pub is_detailed: bool,
-    /// A bit mask of the tagged settings that an update resets to their defaults, with bits as in
-    /// [`QueueSettings::set_tags`]. Other tagged settings that the update omits keep their values.
+    /// A bit mask of the tagged settings (see [`Setting`](crate::queue::Setting)) that an update resets to their
+    /// defaults, with bits as in [`QueueSettings::set_tags`]. Other tagged settings that the update omits keep their
+    /// values.
     pub resets: u32,
 }
 
@@ -88,7 +91,8 @@ pub enum Precondition {
     None,
     /// The queue exists.
     Exists,
-    /// The queue exists and has this [`Description::revision`](crate::queue::Description::revision). So a caller can act on cached settings.
+    /// The queue exists and has this [`Description::revision`](crate::queue::Description::revision). This lets a caller
+    /// rely on settings that it has cached.
     Revision(u64),
 }
 
@@ -99,16 +103,16 @@ pub enum Action {
     /// Appends 1 to 4,096 messages, all or none. Each must name the operation's queue, and may have 64 headers of 2 MiB
     /// together. Gives [`Outcome::Sent`](crate::queue::Outcome::Sent).
     Send(Vec<(Message, SendOptions)>),
-    /// Like [`Command::Receive`](crate::queue::Command::Receive), and notes the time of each message's first delivery. Gives
-    /// [`Outcome::Received`](crate::queue::Outcome::Received).
+    /// Like [`Command::Receive`](crate::queue::Command::Receive), but also records the time of each message's first
+    /// delivery. Gives [`Outcome::Received`](crate::queue::Outcome::Received).
     Receive {
         /// The maximum number of messages to receive, 1 to 4,096.
         max: u32,
         /// Whether the messages are taken or leased.
         mode: ReceiveMode,
     },
-    /// Settles 1 to 4,096 deliveries, in order. Except in a grouped queue, an expired or released lease can still be
-    /// settled until its message is delivered again or leaves the queue. Gives
+    /// Settles (acknowledges, releases or extends) 1 to 4,096 deliveries, in order. Except in a grouped queue, an
+    /// expired or released lease can still be settled until its message is delivered again or leaves the queue. Gives
     /// [`Outcome::Settled`](crate::queue::Outcome::Settled).
     Settle(Vec<(LeaseRef, Settlement)>),
     /// Removes all messages and invalidates all deduplication keys. Gives
@@ -184,7 +188,7 @@ impl SendOptions {
 pub enum Settlement {
     /// Removes the message.
     Acknowledge,
-    /// Gives the message back, as [`Command::Nack`](crate::queue::Command::Nack) does.
+    /// Returns the message to its queue, as [`Command::Nack`](crate::queue::Command::Nack) does.
     Release {
         /// The redelivery delay, at most 12 h; 0 for none.
         delay_millis: u64,
@@ -195,16 +199,16 @@ pub enum Settlement {
         lease_millis: u64,
     },
     /// Undoes a delivery that never reached the application: the message is available at once, the delivery does not
-    /// count, and the previous delivery's handle is valid again. Refused as expired if the receive was repeated. Since
-    /// level 8, like `Remove` and `Hide`.
+    /// count, and the previous delivery's handle is valid again. Refused as expired if a retry of the receive delivered
+    /// the message again. Since level 8, like `Remove` and `Hide`.
     #[doc(hidden)]
     Return,
     /// Like `Acknowledge`, but accepts the handle of any delivery of the message. A grouped queue accepts only the
     /// current handle.
     #[doc(hidden)]
     Remove,
-    /// Hides the message for `millis`, like `Extend` under the latest token; 0 acts like `Release`. Accepts the same
-    /// handles as `Remove`.
+    /// Hides the message from receives for `millis`, as if its latest lease were extended; 0 acts like `Release`. Like
+    /// `Remove`, accepts the handle of any delivery, or in a grouped queue only the current one.
     #[doc(hidden)]
     Hide {
         /// How long to hide the message, counted from now; at most 12 h.
@@ -212,16 +216,19 @@ pub enum Settlement {
     },
 }
 
-/// A read that is answered with an [`Outcome`](crate::queue::Outcome). Does not go through the log.
+/// A read-only request that is answered with an [`Outcome`](crate::queue::Outcome). It is not written to the log.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum Inquiry {
-    /// Gives [`Outcome::Described`](crate::queue::Outcome::Described), or [`Refusal::NoQueue`](crate::queue::Refusal::NoQueue). For users with any right to the queue, and for observers.
+    /// Gives [`Outcome::Described`](crate::queue::Outcome::Described), or
+    /// [`Refusal::NoQueue`](crate::queue::Refusal::NoQueue). Allowed for users with any right to the queue, and for
+    /// observers.
     Describe {
         /// The queue's name.
         queue: String,
     },
-    /// Gives [`Outcome::Leases`](crate::queue::Outcome::Leases). For users who may receive from the queue or manage it.
+    /// Gives [`Outcome::Leases`](crate::queue::Outcome::Leases). Allowed for users who may receive from the queue or
+    /// manage it.
     Leases {
         /// The queue's name.
         queue: String,

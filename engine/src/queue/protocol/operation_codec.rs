@@ -41,7 +41,7 @@ enum EncodedCallParameters {
     WithOptions(Precondition, Vec<TaggedOption>),
 }
 
-/// A field of [`CallOptions`] that is set.
+/// One field of [`CallOptions`] with a non-default value, as it is encoded.
 #[derive(PartialEq, Encode, Decode)]
 enum TaggedOption {
     Once(CallId),
@@ -163,7 +163,7 @@ impl Operation {
         encoding::encode_into(self, out);
     }
 
-    /// Decodes an operation, whether or not its values are within their bounds.
+    /// Decodes an operation. Does not check its values against their limits.
     ///
     /// # Errors
     /// [`Invalid::Undecodable`], also for a [`Command`](crate::queue::Command).
@@ -202,7 +202,7 @@ impl Inquiry {
     }
 }
 
-/// Decodes an operation, whether or not its values are within their bounds.
+/// Decodes an operation. Does not check its values against their limits.
 pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
     if let Some(rest) = bytes.strip_prefix(&SEND) {
         return decode_send(bytes, Reader(rest));

@@ -1,4 +1,4 @@
-//! The answers to operations and inquiries.
+//! The responses to operations and to inquiries (read-only requests).
 
 use super::message::{Delivered, Sent};
 use super::settings::{QueueSettings, Retention, Setting};
@@ -26,7 +26,7 @@ pub enum Outcome {
         token: LeaseToken,
         /// When the leases end, in log time.
         until: Hlc,
-        /// The messages.
+        /// The delivered messages, in delivery order.
         handouts: Vec<DeliveryInfo>,
     },
     /// Answers a settlement: one result for each delivery, in order.
@@ -58,14 +58,14 @@ pub enum Detail {
         /// The indexes of these dead letters among the received messages.
         handouts: Vec<u32>,
     },
-    /// An item of [`Description::redrive_skipped`].
+    /// The messages that one redrive has skipped; an element of [`Description::redrive_skipped`].
     Skipped(Skipped),
     /// How much of the replicated state a described queue uses.
     Usage {
         /// The queue's [`Description::state_bytes`].
         bytes: u64,
     },
-    /// One of a described queue's tagged settings.
+    /// One of a described queue's newer settings, which are encoded by tag; see [`Setting`].
     Setting(Setting),
 }
 
@@ -77,7 +77,8 @@ pub struct Skipped {
     pub redrive: u64,
     /// The number of skipped messages.
     pub count: u64,
-    /// The first deleted queue that a skipped message came from; `None` if none came from another queue.
+    /// The name of the first skipped message's source queue that no longer exists; `None` if no skipped message had a
+    /// source queue.
     pub source: Option<String>,
 }
 
@@ -106,11 +107,11 @@ pub enum Refusal {
     /// The queue does not exist.
     #[error("it does not exist; check the name, or create it")]
     NoQueue,
-    /// The queue has another revision than the precondition names, or may have been created or deleted since the entry
-    /// that the caller knew of.
+    /// The queue has a different revision from the one in the precondition, or may have been created or deleted after
+    /// the request's `as_of` log entry.
     #[error("its settings have changed since they were read; read them again")]
     Changed,
-    /// The queue to create exists.
+    /// The queue to create already exists.
     #[error("it exists already; change its settings, or delete it first")]
     Exists,
     /// A message has a group, and the queue is not grouped.
@@ -128,7 +129,7 @@ pub enum Refusal {
     /// The redrive to cancel is not running.
     #[error("no such redrive is running")]
     NoRedrive,
-    /// The name is that of a reorder buffer.
+    /// The queue name is reserved for a reorder buffer.
     #[error("the name is reserved; choose one that does not begin with a NUL character")]
     Reserved,
     /// An earlier attempt of the same call has taken effect.
@@ -185,7 +186,7 @@ pub struct QueueInfo {
     pub delayed: u64,
     /// All messages ever enqueued, including dead letters.
     pub sent_total: u64,
-    /// Bytes of the available messages.
+    /// The total size of the available messages, in bytes.
     pub bytes: u64,
     /// All messages ever dropped because of the queue's limits.
     pub dropped_total: u64,
@@ -203,8 +204,8 @@ pub struct Description {
     pub info: QueueInfo,
     /// The settings.
     pub settings: QueueSettings,
-    /// The version of the settings: 0 until they are first set, and new after each change. Drawn from one counter that
-    /// all queues and redrives share.
+    /// The version of the settings: 0 until they are first set, and new after each change. Revisions and redrive ids
+    /// come from one cluster-wide counter.
     pub revision: u64,
     /// When the queue was created; zero if that was before the cluster reached level 7.
     pub created: Hlc,
@@ -214,16 +215,16 @@ pub struct Description {
     pub is_ready: bool,
     /// The last ten redrives, the newest first.
     pub redrives: Vec<Redrive>,
-    /// The skipped messages of each listed redrive that has any, the newest first. Sent as details, outside the
-    /// description's encoding.
+    /// The skipped messages of each listed redrive that has any, the newest first. Transmitted as [`Detail`]s, not as
+    /// part of the encoded description.
     pub redrive_skipped: Vec<Skipped>,
-    /// The bytes of state that its messages, keys and settings use; `None` below level 8. Sent as a detail, outside the
-    /// description's encoding.
+    /// The bytes of replicated state that the queue's messages, deduplication keys and settings use; `None` below
+    /// cluster level 8. Transmitted as a [`Detail`], not as part of the encoded description.
     pub state_bytes: Option<u64>,
 }
 
 impl Description {
-    /// A queue with these counters and limits, and nothing else set.
+    /// A description with these counters and limits, and defaults for all other fields.
     #[must_use]
     pub fn new(info: QueueInfo) -> Self {
         Self {
@@ -240,9 +241,9 @@ impl Description {
     }
 }
 
-/// The move of a queue's available messages, oldest first, to the end of other queues. It runs in the log, so it
-/// survives the failure of any node. A moved message keeps its id, receipt and group; its deliveries and age count from
-/// zero.
+/// The move of a queue's available messages, oldest first, to the end of other queues. It is part of the replicated
+/// state, so it survives the failure of any node. A moved message keeps its id, receipt and group; its deliveries and
+/// age count from zero.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Redrive {
     /// Unique in the cluster.

@@ -1,7 +1,7 @@
 //! The common representation of the commands of all releases, and the bounds of its values.
 //!
-//! A request borrows the bytes of the log: a message's offset in them is a part of its position. Differences in
-//! behaviour between the encodings are represented as fields.
+//! A request borrows the bytes of its log entry, because a message's offset in them is part of its position.
+//! Differences in behaviour between the encodings are represented as fields.
 //! Next: `operation_codec` and `compat::v1` decode requests, `verbs` applies them.
 
 use super::invalid::{
@@ -23,9 +23,9 @@ use alloc::vec::Vec;
 pub(crate) struct Request<'a> {
     /// The lowest cluster level that supports this request.
     pub(crate) level: u16,
-    /// Empty for a send whose messages each name their queue.
+    /// The name of the target queue; empty for a send whose messages each name their own queue.
     pub(crate) queue: &'a str,
-    /// `None` for a command of the first release.
+    /// The precondition and options; `None` for a command of the first release, which has neither.
     pub(crate) terms: Option<CallParameters>,
     pub(crate) verb: Verb<'a>,
 }
@@ -49,7 +49,8 @@ pub(crate) enum Verb<'a> {
         mode: ReceiveMode,
         notes_first_delivery: bool,
     },
-    /// With `counts_late`, a lease that has ended can still be settled until its message is delivered again.
+    /// Acknowledges, releases or extends leases. If `counts_late` is set, an ended lease is still accepted until its
+    /// message is delivered again.
     Settle {
         leases: Settlements<'a>,
         counts_late: bool,

@@ -1,5 +1,5 @@
-//! The common representation of the answers to commands of all releases. Next: `compat` encodes it in the form of its
-//! request.
+//! The common representation of the answers to commands of all releases. Next: `compat` encodes a response in the
+//! format of the release that its request came from.
 
 use super::message::{Browsed, Delivered};
 use super::outcome::{Accepted, Redrive, Refusal, Settled};
@@ -29,7 +29,7 @@ pub(crate) enum Response {
     Done,
 }
 
-/// Why a request has had no effect.
+/// Why a request was refused: the state of its queue, or a resource limit.
 #[derive(Debug)]
 pub(crate) enum Refused {
     ByQueue(Refusal),
@@ -55,7 +55,7 @@ pub(crate) struct Batch {
     pub(crate) until: Hlc,
     pub(crate) deliveries: Vec<Delivered>,
     pub(crate) relocated: RelocatedBodies,
-    /// Set only for a receive that records the time of first delivery.
+    /// Extra metadata of the messages; set only for a receive that records the time of first delivery.
     pub(crate) notes: Option<Box<BatchMetadata>>,
 }
 

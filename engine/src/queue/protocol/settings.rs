@@ -1,8 +1,8 @@
 //! The settings of a queue: their fields, valid ranges and encoding.
 //!
 //! The settings that existed at cluster level 7 are encoded by position. Each later one is a tagged [`Setting`],
-//! encoded separately in requests, descriptions and snapshots. An update keeps the tagged settings that it does not
-//! name, so no older client erases one.
+//! encoded separately in requests, descriptions and snapshots. An update keeps the tagged settings that it omits, so an
+//! older client cannot erase a setting that it does not know.
 
 use super::invalid::{Invalid, check_at_most, check_millis, check_queue_name};
 use crate::limits;
@@ -26,7 +26,7 @@ use bincode::{Decode, Encode};
 #[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
 pub struct Retention {
     /// A message is dropped this long after it could first have been received, in log time; 1 ms to 100 years. Below
-    /// level 8, the time counts from its arrival in the queue.
+    /// cluster level 8, the time counts from its arrival in the queue.
     pub max_age_millis: Option<u64>,
     /// The oldest messages are dropped while the total encoded size exceeds this; at least 1.
     pub max_bytes: Option<u64>,
@@ -76,8 +76,8 @@ pub struct QueueSettings {
     /// The queue is deleted this long (1 ms to 100 years) after its last stored send, receive, settlement or change of
     /// settings. Instead of a deletion, the timer restarts (for at least a second) if the queue then has messages, is
     /// paused, is named as a dead-letter queue or by a running redrive, or has dead letters elsewhere. A watch does not
-    /// count as activity, so a waiting client touches the queue before the timer ends. Below level 8 only messages
-    /// prevent the deletion, and neither settlements nor waiting count as activity.
+    /// count as activity, so a waiting client sends a touch operation before the timer ends. Below level 8 only
+    /// messages prevent the deletion, and neither settlements nor waiting count as activity.
     pub unused_millis_max: Option<u64>,
     /// Metadata stored for gateways, such as the one for SQS; the engine never interprets it. At most 64 KiB together
     /// with the tags.
@@ -92,7 +92,8 @@ pub struct QueueSettings {
 
 macro_rules! tagged_settings {
     ($($tag:literal: $variant:ident($field:ident: $type:ty),)*) => {
-        /// A field of [`QueueSettings`] that came after level 7, with its value. A build refuses a tag that it does not know.
+        /// A field of [`QueueSettings`] that was added after cluster level 7, with its value. It is encoded under a
+        /// numeric tag (a *tagged setting*); a build refuses a tag that it does not know.
         #[doc(hidden)]
         #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
         #[non_exhaustive]
@@ -107,14 +108,14 @@ macro_rules! tagged_settings {
 
         #[doc(hidden)]
         impl QueueSettings {
-            /// The tagged settings that are not at their defaults.
+            /// The settings that are encoded by tag (see [`Setting`]) and have a non-default value.
             #[must_use]
             pub fn tagged(&self) -> Vec<Setting> {
                 let is_set = |tag: u32| self.set_tags() >> tag & 1 == 1;
                 [$(is_set($tag).then(|| Setting::$variant(self.$field.clone())),)*].into_iter().flatten().collect()
             }
 
-            /// A mask with the tag bit of each tagged setting that is not at its default.
+            /// A bit mask of the [`Setting`]s that have a non-default value; each setting's tag is its bit number.
             #[must_use]
             pub fn set_tags(&self) -> u32 {
                 0 $(| u32::from(self.$field != <$type>::default()) << $tag)*
@@ -156,7 +157,7 @@ impl QueueSettings {
     }
 }
 
-// The encoding omits the tagged settings.
+// The encoding omits the settings added after cluster level 7, which are encoded separately by tag.
 impl Encode for QueueSettings {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let Self { retention, grouped, paused, unused_millis_max, attributes, tags, .. } = self;

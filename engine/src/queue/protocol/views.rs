@@ -14,8 +14,8 @@ pub(crate) const MESSAGE_LENGTH_BYTES: usize = 4;
 
 /// A borrowed view of an encoded [`Message`](crate::queue::Message).
 ///
-/// Accepts what [`Message::decode`](crate::queue::Message::decode) accepts. The reverse holds for every message within the bounds
-/// of [`limits`]: a receiver can decode whatever a send put into the log.
+/// Accepts what [`Message::decode`](crate::queue::Message::decode) accepts. Conversely, a message that this view
+/// accepts and that is within [`limits`] can be decoded: a receiver can decode whatever a send put into the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MessageView<'a> {
     /// See [`Message::id`](crate::queue::Message::id).
@@ -110,14 +110,15 @@ impl HeadersView {
 /// The fields of a sent message that the machine needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SentMessageView<'a> {
-    /// Borrowed: a byte array is copied piecewise at every move, which costs more than parsing the rest.
+    /// The message id. It is borrowed because a byte array would be copied piecewise at every move, which costs more
+    /// than parsing the rest of the message.
     id: &'a [u8; 16],
     /// The queue's name; UTF-8.
     pub(crate) to: &'a [u8],
     pub(crate) sent_at: Hlc,
     /// Bytes from the start of the command to the start of the encoded message.
     pub(crate) offset: u32,
-    /// Bytes of the encoded message.
+    /// The size of the encoded message, in bytes.
     pub(crate) len: u32,
 }
 
@@ -138,7 +139,7 @@ impl<'a> SentMessageView<'a> {
         MessageId(*self.id)
     }
 
-    /// The encoded message within its command.
+    /// The byte range of the encoded message within its command.
     pub(crate) fn span(&self) -> Range<usize> {
         self.offset as usize..(self.offset + self.len) as usize
     }

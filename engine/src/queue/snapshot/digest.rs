@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::Xxh3;
 const HASH_BUFFER_BYTES: usize = 1_024;
 
 impl State {
-    /// XXH3 over the state in an order that depends on nothing but the log.
+    /// An XXH3 hash of the state. The order of hashing depends only on the log, so it is the same on every member.
     pub(crate) fn digest(&self) -> u64 {
         let mut hashed =
             BufferedHasher { hasher: Xxh3::new(), bytes: Vec::with_capacity(HASH_BUFFER_BYTES) };
@@ -61,7 +61,8 @@ impl State {
             }
         }
         for slot in self.dedup.remembered() {
-            // Queued messages were hashed with their queue, including their remembered flag.
+            // Queued messages were already hashed with their queue, including whether their id is within the dedup
+            // window.
             if self.queued(slot).is_none() {
                 let Key { low, high } = self.messages.key(slot);
                 let Receipt { position, term, stamp } = self.messages.receipt(slot);

@@ -1,7 +1,7 @@
 //! The format of a snapshot.
 //!
 //! It holds all state that later replies depend on, but nothing derived: slots, tables, cursors and
-//! browse indexes are rebuilt. A removed message has only its id and receipt. Next: `write` and `read`.
+//! browse indexes are rebuilt. For a removed message it has only the id and receipt. Next: `write` and `read`.
 //!
 //! ```text
 //!  +-----+------------+----------------+--------+-----------------+----------+---------+
@@ -25,7 +25,7 @@
 //!  | u8  | 16 bytes |  if another entry    |      |       |     |x4+2m+d |  if held      |
 //!  +-----+----------+-------+------+-------+------+-------+-----+--------+-------+-------+
 //!
-//!  behind the attempts, of a dead letter, of which d is 1, and of a moved body, of which m is 1
+//!  after the attempts field: for a dead letter (d = 1), and for a relocated body (m = 1)
 //!  +-------------+--------------+-------+-------------------+---------+   +------------+-------------+
 //!  | place index | place offset | stamp | deliveries before | sent to |   | body index | body offset |
 //!  +-------------+--------------+-------+-------------------+---------+   +------------+-------------+
@@ -35,10 +35,10 @@
 //! the keys (see `store::key`), and records the original queue of each dead letter sent after that entry. In version 4 a key
 //! is an id.
 //!
-//! Version 6 is written from level 7 on. After `since` it has the last serial number, turn and scope of keys, and the
-//! number of keys. Each queue ends with its `QueueMeta`; tombstones count as queues. The attempts field is
-//! `attempts * 8 + 4e + 2m + d`; if e is 1, the message has its `Extras` before its hold. The `KeyRecord`s follow the
-//! messages, in the order of their ends.
+//! Version 6 is written from level 7 on. After `since` it has the last serial number, the last rank of a ready group,
+//! the last namespace of deduplication keys, and the number of those keys. Each queue ends with its `QueueMeta`;
+//! tombstones count as queues. The attempts field is `attempts * 8 + 4e + 2m + d`; if e is 1, the message has its
+//! `Extras` before its lease or delay. The `KeyRecord`s follow the messages, in order of expiry.
 //!
 //! Version 7 is written from level 8 on. After the number of keys it has the `Deletions`, and the numbers of calls and
 //! of receives, whose records follow the keys. Each queue ends with its `QueueHistory` and its tagged settings,
@@ -50,8 +50,8 @@
 //! name. Messages are in log order. Below level 8 those with remembered ids therefore come last.
 //!
 //! Index, term and stamp are deltas from the previous entry; an offset is a delta from the previous message of the same
-//! entry. A hold's end, a dead letter's stamp and place index, and a moved body's index are deltas from the message's
-//! own stamp and index. The flags show which fields are omitted, as unchanged or absent.
+//! entry. The end of a lease or delay, a dead letter's stamp and place index, and a moved body's index are deltas from
+//! the message's own stamp and index. The flags show which fields are omitted, as unchanged or absent.
 
 use crate::queue::features::Features;
 

@@ -26,7 +26,8 @@ impl State {
             assert!(queue.groups.as_deref() == derived.as_ref(), "groups_have_their_messages");
         }
         assert!(in_queues == self.message_count, "counts_agree");
-        // Each leased or delayed message has its own record in `leases`, so equal counts rule out stray records.
+        // Each leased or delayed message was found to have a record in `leases`, so if the counts are equal, `leases`
+        // has no extra records.
         assert!(held == self.leases.len() as u64, "held_is_leased_or_delayed");
         self.check_remembered(unremembered);
         self.check_drops();
@@ -105,8 +106,8 @@ impl State {
         held
     }
 
-    /// Checks the count of unscoped message ids and the index of dead letters. Returns, for each queue, how many dead
-    /// letters were sent to it or failed in it.
+    /// Checks the count of message ids that predate per-queue ids, and the index of dead letters. Returns, for each
+    /// queue, how many dead letters were sent to it or failed in it.
     fn check_keys(&self) -> Vec<u64> {
         let mut references = vec![0; self.queues.id_count()];
         let (mut plain, mut indexed) = (0, 0);

@@ -26,7 +26,7 @@ pub(crate) fn write(state: &State, out: &mut Vec<u8>) {
     while !writer.write(state, usize::MAX, out) {}
 }
 
-/// The snapshot that is being written or restored in pieces.
+/// The snapshot that is being written or restored incrementally.
 #[derive(Default, Debug)]
 pub(crate) struct Snapshots {
     /// The queue headers that are copied in advance for the next snapshot.
@@ -116,7 +116,7 @@ impl Snapshots {
     }
 }
 
-/// Frees up to `chunks_max` of the copy-on-write chunks that were kept for a snapshot. Returns whether all are freed.
+/// Frees up to `chunks_max` of the chunk copies that were kept for a snapshot. Returns whether all are freed.
 fn thaw(state: &mut State, mut chunks_max: usize) -> bool {
     state.dedup.remembered.thaw();
     state.leases.thaw(&mut state.garbage);

@@ -71,11 +71,12 @@ pub(super) struct PreviousMessage {
     is_remembered: bool,
     /// Dead letters that are not linked into their queues yet, by queue and position in it.
     pub(super) letters: BTreeMap<(QueueId, Position), Slot>,
-    /// For each queue, the first and last of its messages that are not dead letters. They are linked through `next`.
+    /// For each queue, the first and last slot of a linked list (through `next`) of its messages, excluding dead
+    /// letters.
     pub(super) chains: Vec<(Slot, Slot)>,
     /// The end offset of the previous queued message in its entry.
     end: u32,
-    /// For each log entry that holds relocated bodies, its number in `Messages`.
+    /// For each log entry that holds relocated bodies, the index of its record in `Messages`.
     pub(super) moved_to: BTreeMap<LogIndex, u32>,
 }
 
@@ -160,7 +161,8 @@ impl State {
         Ok(RestoredQueue { name, gone, dropped, dead_lettered, retention, meta, history })
     }
 
-    /// Adds a queue, and returns its limits to be set later: their dead-letter queue may not be restored yet.
+    /// Adds a queue from the snapshot, and returns its retention limits for the caller to set later, because the
+    /// dead-letter queue that they name may not be restored yet.
     pub(super) fn add_restored_queue(&mut self, head: RestoredQueue<'_>) -> Retention {
         let id = self.find_or_create(head.name);
         if let Some(read) = head.meta {
@@ -223,8 +225,8 @@ impl State {
         let state = MessageState::from_bits(u32::from(flags & STATE_MASK));
         let is_remembered = flags & REMEMBERED != 0;
         last.read_receipt(reader, flags & ENTRY != 0)?;
-        // Below level 8, messages within the dedup window must follow those past it. Later levels skip the check,
-        // because transient ids are never in the window.
+        // Below cluster level 8, ids expire in log order, so no message outside the dedup window may follow one within
+        // it. Later levels skip the check, because transient ids are never in the window.
         reader.check(
             self.features.calls || is_remembered >= last.is_remembered,
             "ids are not forgotten in log order",

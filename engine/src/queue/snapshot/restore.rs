@@ -29,7 +29,7 @@ pub(super) struct IncrementalRestore {
     old_queues: Vec<QueueList>,
     new: State,
     stage: Stage,
-    /// Bytes that have been read.
+    /// The number of snapshot bytes read so far.
     position: usize,
     counts: HeaderCounts,
     /// The queues' limits, kept until all queues are restored, because they may name dead-letter queues.
@@ -37,7 +37,7 @@ pub(super) struct IncrementalRestore {
     last: PreviousMessage,
 }
 
-/// What the next step does.
+/// The stage of a restore, which determines what its next step does.
 #[derive(Clone, Copy, Debug)]
 enum Stage {
     Free,
@@ -65,7 +65,8 @@ struct LinkProgress {
 }
 
 impl IncrementalRestore {
-    /// Begins to replace the state `old`, and what an `abandoned` restore has built.
+    /// Starts a restore that replaces the state `old`. It also frees whatever an earlier, `abandoned` restore has
+    /// built.
     pub(super) fn new(old: State, abandoned: Option<Self>) -> Self {
         let (mut garbage, mut old_queues) = (Garbage::default(), Vec::new());
         if let Some(abandoned) = abandoned {
@@ -100,7 +101,8 @@ impl IncrementalRestore {
             }
         }
         (self.position, *bytes) = (reader.position(), reader.rest());
-        // Discard the changes: after a restore the caller asks for all live entries.
+        // Discard the recorded changes to the set of live log entries: after a restore the caller asks for the whole
+        // set.
         self.new.messages.take_changes(&mut BodyChanges::default());
         self.new.messages.work.take();
         Ok((progress, steps))
@@ -254,8 +256,8 @@ impl State {
         let (place, arrival) = (messages.place(slot), messages.arrival(slot));
         let in_order = at.last.is_none_or(|(before, at)| before < place && at <= arrival);
         at.last = Some((place, arrival));
-        // Without delays and groups, the messages that were never delivered are all available, and at the end of the
-        // queue.
+        // Below cluster level 7 there are no delays or groups, so the messages that were never delivered must all be
+        // available, and at the end of the queue.
         let message = &messages[slot];
         at.has_fresh |= message.is_never_delivered();
         let is_placed = self.features.operations

@@ -66,7 +66,7 @@ fn put_if_changed(flag: u8, value: u32, last: &mut u32, flags: &mut u8, out: &mu
 struct QueueHeader {
     name: Arc<str>,
     meta: QueueMeta,
-    /// `None` below level 8.
+    /// The queue's past events; `None` below cluster level 8.
     history: Option<QueueHistory>,
     first: Slot,
     has_dead_letters: bool,
@@ -81,7 +81,7 @@ struct QueueHeader {
 /// The headers of all queues by their ids, and the ids in the order of their names.
 #[derive(Default, Debug)]
 pub(crate) struct QueueHeaders {
-    /// If the headers are copied incrementally: the entry whose state they reflect.
+    /// The log entry as of which the headers were copied, if they are copied incrementally.
     of_entry: Option<LogIndex>,
     headers: Vec<QueueHeader>,
     by_name: Vec<QueueId>,
@@ -109,7 +109,7 @@ impl QueueHeaders {
         self.by_name.extend(state.queues.ids_by_name_after(last).take(count));
         let ration = SNAPSHOT_BYTES_PER_TURN.get().div_ceil(COST_BYTES_PER_QUEUE_HEADER);
         state.messages.work.charge_with_limit((self.headers.len() - before) as u64, ration as u64);
-        // Names never outnumber ids, so all names are copied once all headers are.
+        // There are at most as many queue names as ids, so `by_name` is complete once `headers` is.
         self.is_complete(state)
     }
 
@@ -172,7 +172,7 @@ enum Stage {
     Calls(Option<Expiry>),
     /// The records of idempotent receives, continuing after this expiry.
     Receives(Option<Expiry>),
-    /// Everything is written; the frozen copies can be freed.
+    /// Everything is written; the copy-on-write data kept for the snapshot can be freed.
     Done,
 }
 
@@ -187,19 +187,21 @@ pub(crate) struct SnapshotWriter {
     token_last: LeaseToken,
     sends_since_forgetting: u64,
     used: u64,
-    /// See `State::operation_counters`; `None` below level 7.
+    /// The counters from `State::operation_counters`; `None` below cluster level 7.
     counters: Option<[u64; 4]>,
-    /// `None` below level 8.
+    /// The log indexes of recent queue deletions; `None` below cluster level 8.
     deletions: Option<Deletions>,
     /// The numbers of deduplication key, call and receive records that are still to be written.
     records_left: [u64; 3],
     headers: Vec<QueueHeader>,
     /// The ids of the queues in the order of their names.
     by_name: Vec<QueueId>,
-    /// Each queue's rank by name: creation order is not part of the state.
+    /// Each queue's index in name order. The snapshot uses it instead of the queue id, which may differ between
+    /// members.
     ordinals: Vec<u32>,
-    /// For each queue that has messages whose ids are not remembered, the next message to visit. A queue with dead
-    /// letters is not in log order, so it contributes all such messages at once.
+    /// The heap for merging queues into log order: each queue's next message to visit, while it has messages whose ids
+    /// are outside the dedup window. A queue with dead letters is not in log order, so it contributes all such messages
+    /// at once.
     heads: BinaryHeap<Reverse<(Position, Slot)>>,
     remembered: (Cursor, u64),
     last: PreviousMessage,
@@ -398,7 +400,8 @@ impl SnapshotWriter {
         self.remembered.1 -= u64::from(written);
     }
 
-    /// Writes a queue's messages whose ids are not remembered, from `first` up to at most the position `remembered`.
+    /// Writes a queue's messages whose ids are outside the dedup window, starting at `first`. Stops before
+    /// `remembered`, the position of the next message within that window.
     fn write_unremembered(
         &mut self,
         state: &State,
@@ -524,14 +527,15 @@ impl SnapshotWriter {
 }
 
 impl State {
-    /// The last serial number, the last group turn, the last key scope, and the number of deduplication keys.
+    /// The last serial number (of a revision or redrive), the last rank given to a ready group, the last namespace of
+    /// deduplication keys, and the number of those keys.
     pub(super) fn operation_counters(&self) -> [u64; 4] {
         let keys = self.send_keys.records.records().len() as u64;
         [self.queues.serial_last, self.turn_last, self.send_keys.scope_last, keys]
     }
 
-    /// The queues in the order of their names, without the tombstones that only purged, not yet freed messages refer
-    /// to. Slow.
+    /// The queues in name order, excluding deleted queues that are kept only because purged messages that await freeing
+    /// refer to them. Slow.
     pub(super) fn queues_in_snapshot(&self) -> Vec<QueueId> {
         let mut references: Vec<u64> =
             self.queues.iter().map(|(_, queue)| queue.references).collect();

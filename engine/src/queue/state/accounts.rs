@@ -1,8 +1,9 @@
 //! Accounts for the bytes of replicated state, per queue and in total, and tracks the largest queue.
 //!
 //! All of this is derived state. Code that changes a queue's counters, settings or keys marks the queue in the catalog,
-//! and marked queues are recounted at the end of the step. Counts what clients can see, not what is still to be freed,
-//! so the figures are the same on every member. Next: `crate::usage` for the weights, `verbs::admit` for the bounds.
+//! and marked queues are recounted at the end of the step. Only data that clients can see is counted, not data that
+//! awaits freeing, so the figures are the same on every member. Next: `crate::usage` for the weights, `verbs::admit`
+//! for the bounds.
 
 use super::catalog::Catalog;
 use super::queue::Queue;
@@ -27,7 +28,8 @@ struct Account {
     /// The queue's bytes of state without its deduplication keys, which count towards the total until they are freed.
     bytes: u64,
     keys: u64,
-    /// The settings from which `labels` was computed, kept to avoid recounting thousands of tags and attributes.
+    /// The settings for which `labels` (the size of the tags and attributes) was computed, kept so that thousands of
+    /// unchanged ones need not be recounted.
     settings: Option<Arc<QueueSettings>>,
     labels: u64,
     is_nearly_full: bool,
@@ -64,7 +66,7 @@ pub(crate) fn labels_bytes(settings: &QueueSettings) -> u64 {
     labels.map(|(name, value)| weight::LABEL + (name.len() + value.len()) as u64).sum()
 }
 
-/// The bytes of a queue without its tags, attributes and deduplication keys.
+/// The bytes of state that a queue uses, excluding its tags, attributes and deduplication keys.
 #[inline]
 fn bytes_without_labels(queue: &Queue) -> u64 {
     if queue.meta.is_deleted {
@@ -82,7 +84,7 @@ impl Accounts {
         self.bytes
     }
 
-    /// The bytes of a queue and its reorder buffer.
+    /// The bytes of state that a queue and its reorder buffer use together.
     pub(crate) fn bytes_of(&self, queues: &Catalog, id: QueueId) -> u64 {
         queues
             .with_buffer(id)
@@ -137,7 +139,8 @@ impl Accounts {
             return;
         }
         let queue = &mut queues[id];
-        // Receives decrement `returned`, as they deliver returned messages first. The cap covers all other removals.
+        // `returned` estimates how many available messages came back from a lease or delay. Only receives decrement it,
+        // so cap it here to account for messages removed in other ways.
         queue.history.returned = queue.history.returned.min(queue.available);
         if id.index() >= self.by_id.len() {
             self.by_id.resize_with(id.index() + 1, Account::default);

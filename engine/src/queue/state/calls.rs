@@ -1,8 +1,9 @@
 //! The state that makes retried or delayed calls harmless: records of completed calls and receives, and of when queues
 //! were last deleted.
 //!
-//! Calls are kept under the name of their queue, so they outlive its purge and deletion. Deleted names are unbounded, so
-//! only the last deletion is kept for each of a fixed number of buckets. Next: `verbs::repeats` for the rules.
+//! Calls are kept under the name of their queue, so they outlive its purge and deletion. The number of deleted names is
+//! unbounded, so names are hashed into a fixed number of buckets, and each bucket keeps only its last deletion. Next:
+//! `verbs::repeats` for the rules.
 
 use super::queue::watch_key;
 use crate::encoding;
@@ -12,7 +13,8 @@ use crate::queue::store::expiring::{ExpiringTable, Expiry, Record, ScopedKey};
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-/// Enough buckets that creating a queue is seldom refused because another queue in its bucket was deleted.
+/// The number of hash buckets for deleted queue names: enough that a queue's creation is seldom refused because another
+/// name in its bucket was deleted.
 const BUCKETS: usize = 256;
 
 /// The idempotency records of all queues.
@@ -93,7 +95,7 @@ impl Record for ReceiveRecord {
 pub(crate) struct Deletions([LogIndex; BUCKETS]);
 
 impl Deletions {
-    /// As if a queue of every name had been deleted by the entry at `index`.
+    /// Creates a table that reports every queue name as last deleted by the log entry at `index`.
     pub(crate) fn at(index: LogIndex) -> Self {
         Self([index; BUCKETS])
     }

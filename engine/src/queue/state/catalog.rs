@@ -1,7 +1,8 @@
 //! All queues, by id and by name, with their timers.
 //!
-//! A deleted queue stays as an empty *tombstone* while another queue sends its dead letters there, or a dead letter that
-//! was sent to it or failed in it waits elsewhere: both hold its id. Clients never see a tombstone.
+//! A deleted queue stays as an empty *tombstone* while another queue sends its dead letters there, or while another
+//! queue contains a dead letter that was sent to it or failed in it, because both refer to its id. Clients never see a
+//! tombstone.
 //! Next: `queue` for a queue's messages, `verbs::manage` for its creation and deletion.
 
 use super::meta::QueueMeta;
@@ -29,7 +30,8 @@ pub(crate) type Timer = (Hlc, u64, QueueId);
 /// Queues by id. They are boxed, so that growing the list does not copy hundreds of megabytes.
 pub(crate) type QueueList = Vec<Box<Queue>>;
 
-/// Beside the queues themselves only `scope` and `serial_last` are replicated state; the rest is derived.
+/// All queues, by id and by name. Apart from the queues themselves, only `scope` and `serial_last` are replicated
+/// state; the other fields are derived.
 #[derive(Default, Debug)]
 pub(crate) struct Catalog {
     list: QueueList,
@@ -38,13 +40,14 @@ pub(crate) struct Catalog {
     by_key: Table<QueueId>,
     /// All queue ids by name, including those of tombstones and reorder buffers.
     by_name: BTreeMap<Arc<str>, QueueId>,
-    /// Existing queues only, so that listing need not skip tombstones and reorder buffers; the latter are in `buffers`.
+    /// The ids of the queues that clients see, by name. Excludes tombstones and reorder buffers (see `buffers`), so
+    /// that a listing need not skip them.
     listed: BTreeMap<Arc<str>, QueueId>,
     buffers: BTreeMap<Arc<str>, QueueId>,
-    /// Caches the queue of the latest send; lookups try it first. Never a tombstone.
+    /// The queue of the latest send, cached so that lookups can try it first. Never a deleted queue.
     last: QueueId,
     free: BTreeSet<QueueId>,
-    /// Tombstones that may have lost their last reference in this step.
+    /// Deleted queues (tombstones) that may have lost their last reference in this step, and so may be freed.
     unreferenced: Vec<QueueId>,
     /// Queues whose bytes of state have to be counted again; see `accounts`.
     changed: Vec<QueueId>,
@@ -85,7 +88,7 @@ fn name_range_after(after: Option<&str>) -> (Bound<&str>, Bound<&str>) {
     (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)
 }
 
-/// Finding queues.
+/// Lookups of queues by id and by name.
 impl Catalog {
     pub(crate) fn new(scope: IdScope) -> Self {
         Self { scope, ..Self::default() }
@@ -152,7 +155,7 @@ impl Catalog {
         self.find_including_deleted(name).filter(|id| !self[*id].meta.is_deleted)
     }
 
-    /// The reorder buffer that is named after a queue, whether or not they are linked.
+    /// The reorder buffer whose name is derived from this queue's name, whether or not the queue is linked to it.
     pub(crate) fn find_buffer(&self, id: QueueId) -> Option<QueueId> {
         self.find(&reorder::buffer_name(&self[id].name))
     }
@@ -203,7 +206,7 @@ impl Catalog {
     }
 }
 
-/// Changing queues.
+/// Methods that add, change and delete queues.
 impl Catalog {
     /// Makes message ids unique per queue instead of globally.
     pub(crate) fn make_ids_per_queue(&mut self, per_queue: PerQueueIdParams) {
@@ -216,7 +219,8 @@ impl Catalog {
         self.serial_last
     }
 
-    /// Allocates an id for a name that is not in the catalog yet. The new queue starts as a tombstone.
+    /// Allocates an id for a name that is not in the catalog yet. The new queue is marked as deleted (a tombstone)
+    /// until it is created.
     pub(crate) fn add(&mut self, name: &str) -> QueueId {
         let queue = Queue::tombstone(name.into(), self.scope.mask(name));
         let end = QueueId(u32::try_from(self.list.len()).expect("fewer than 2^32 queues"));
@@ -278,7 +282,7 @@ impl Catalog {
         self[id].set_retention(retention, dead_letter);
     }
 
-    /// Turns an empty queue without limits into a tombstone.
+    /// Marks a queue as deleted, leaving a tombstone. Its messages and limits must have been removed.
     pub(crate) fn delete(&mut self, id: QueueId) {
         self.change_meta(id, |meta| *meta = QueueMeta::deleted());
         let queue = &mut *self.list[id.index()];
@@ -330,7 +334,7 @@ impl Catalog {
     }
 }
 
-/// Timers.
+/// The timers that delete unused queues and continue redrives.
 impl Catalog {
     /// When the next unused queue is due for deletion, or the next redrive continues.
     #[inline]
@@ -344,7 +348,7 @@ impl Catalog {
         self.endings.iter().take_while(move |timer| timer.0 <= now).map(|timer| (timer.0, timer.2))
     }
 
-    /// The queue whose redrive has been due longest.
+    /// The queue whose redrive is most overdue, if any is due.
     pub(crate) fn redrive_due(&self, now: Hlc) -> Option<QueueId> {
         self.redrives.first().filter(|timer| timer.0 <= now).map(|timer| timer.2)
     }
@@ -437,8 +441,8 @@ impl Catalog {
         self.list
     }
 
-    /// Checks the names, masks, timers and references of all queues. `references` counts the dead letters that refer to
-    /// each queue.
+    /// Checks the names, id masks, timers and references of all queues. `references` counts the dead letters that refer
+    /// to each queue.
     pub(crate) fn check_invariants(&self, mut references: Vec<u64>) {
         assert!(self.list.len() == self.by_name.len() + self.free.len(), "each_queue_has_one_name");
         let has_masks = self.list.iter().all(|queue| queue.mask == self.scope.mask(&queue.name));

@@ -54,8 +54,8 @@ impl<K: MessageFilter> Cursor<K> {
         at.or_else(|| later.next().map(|(_, slot)| *slot))
     }
 
-    /// Updates the cursor for a message that now matches `K`. The message must be after the cursor or, if the cursor is
-    /// unset, last in the list.
+    /// Updates the cursor for a message that now matches the filter `K`. The message must be after the cursor or, if
+    /// the cursor is unset, last in the list.
     #[inline]
     pub(crate) fn on_enter(&mut self, messages: &Messages, slot: Slot) {
         if self.at == NO_SLOT {
@@ -70,7 +70,7 @@ impl<K: MessageFilter> Cursor<K> {
         self.starts.insert(messages.place(slot), slot);
     }
 
-    /// Updates the cursor for a message that is about to stop matching `K`, or to leave the list.
+    /// Updates the cursor for a message that is about to stop matching the filter `K`, or to leave the list.
     #[inline]
     pub(crate) fn on_leave(&mut self, messages: &Messages, slot: Slot) {
         let next = Some(messages[slot].next).filter(|it| *it != NO_SLOT && K::has(messages, *it));

@@ -1,8 +1,8 @@
 //! Finds dead letters by id in their current queue, and counts their references to the queues that they came from.
 //!
 //! A dead letter keeps its dedup key, so that a retried send is still a duplicate. Several in one queue may share an
-//! id. Dead letters sent while ids were global are not in this index.
-//! Next: `verbs::settle` for how a message becomes one.
+//! id. Dead letters sent before message ids were scoped per queue are not in this index.
+//! Next: `verbs::settle` for how a message becomes a dead letter.
 
 use super::catalog::Catalog;
 use crate::queue::store::garbage::Garbage;

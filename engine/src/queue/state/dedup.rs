@@ -27,9 +27,10 @@ pub(crate) struct Dedup {
     /// The messages whose ids are within the window, in the order of sending.
     pub(crate) remembered: IdExpiry,
     window_millis: u64,
-    /// The maximum number of remembered ids of removed messages; one entry may exceed it temporarily.
+    /// The maximum number of remembered ids of removed messages; a single log entry may exceed it temporarily.
     gone_max: u64,
-    /// Part of the replicated state, because it determines how many ids the next step may forget.
+    /// The number of sends since ids were last expired. It is replicated state, because it determines how many ids the
+    /// next step may forget.
     pub(crate) sends_since_forgetting: u64,
     /// The number of known ids that date from before ids were scoped per queue; 0 while ids are still global.
     pub(crate) plain: u64,
@@ -76,8 +77,8 @@ impl Dedup {
         self.table.candidates(key.hash()).copied().find(|it| messages.find_key(*it) == Some(key))
     }
 
-    /// Loads what the lookups of up to [`PREFETCH_MAX`] hashes will read into the CPU cache: their buckets, and the keys
-    /// of other messages that have the same tag there. About one lookup in ten meets such a key.
+    /// Prefetches into the CPU cache what the lookups of up to [`PREFETCH_MAX`] hashes will read: their buckets, and
+    /// the keys of other messages whose hash tag collides with theirs. About one lookup in ten has such a collision.
     pub(crate) fn prefetch(&self, messages: &Messages, hashes: &[u64]) {
         self.table.prefetch(hashes);
         let (mut alike, mut count) = ([&0; PREFETCH_MAX], 0);
@@ -115,14 +116,14 @@ impl Dedup {
         self.table.discard(garbage);
     }
 
-    /// Remembers the id of a message that was just sent.
+    /// Adds the id of a message that was just sent to the dedup window.
     #[inline]
     pub(crate) fn remember(&mut self, slot: Slot) {
         self.sends_since_forgetting += 1;
         self.remembered.push(slot);
     }
 
-    /// Frees a message that is neither in a queue nor remembered.
+    /// Frees a message that has left the queues and whose id is outside the dedup window.
     #[inline]
     pub(crate) fn remove(&mut self, messages: &mut Messages, slot: Slot, scope: IdScope) {
         if self.plain > 0 && scope.has_global_ids(messages.position(slot).index) {
@@ -133,8 +134,8 @@ impl Dedup {
         self.table.remove(hash, slot, hasher(messages));
     }
 
-    /// When to append a log entry just to forget ids. `None` while they are few enough for the next command's entry to
-    /// forget them all.
+    /// When an extra log entry must be appended to expire ids. `None` while there are so few that the next command's
+    /// entry can expire them all.
     #[inline]
     pub(crate) fn deadline(&self, messages: &Messages) -> Option<Hlc> {
         let is_large = self.remembered.len() > FORGET_PER_ADVANCE_MIN.get();
@@ -177,7 +178,7 @@ impl Dedup {
         core::iter::from_fn(move || self.remembered.next(&mut cursor))
     }
 
-    /// Ids in the table.
+    /// The number of ids in the table.
     pub(crate) fn len(&self) -> u64 {
         self.table.len() as u64
     }

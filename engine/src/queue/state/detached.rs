@@ -1,6 +1,7 @@
-//! Purged messages that are not freed yet: a queue unlinks millions in one step, and later turns free them.
+//! Purged messages that are not freed yet: a queue unlinks millions in one step, and later turns of the event loop free
+//! them.
 //!
-//! *Detached* messages are gone for every reply, snapshot and digest, but still occupy their slots, lease records and
+//! *Detached* messages are invisible to replies, snapshots and digests, but still occupy their slots, lease records and
 //! table entries. So members may free them at different times, and no cluster level or format depends on them. Code
 //! that finds a slot through a table must check `State::is_detached`. A detached message keeps the id of its queue,
 //! which stays as a tombstone if need be. Next: `verbs::purge`.

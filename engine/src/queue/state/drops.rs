@@ -1,7 +1,7 @@
 //! Schedules when each queue must next drop a message to enforce its retention limits.
 //!
 //! One ordered set holds the limited queues, each under a lower bound of its due time. Receives do not update the set:
-//! a stale bound is corrected when it is reached. Next: `verbs::retention` for the rule.
+//! an outdated time is recomputed when it comes due. Next: `verbs::retention` for the rule.
 
 use crate::hlc::Hlc;
 use crate::ids::Position;

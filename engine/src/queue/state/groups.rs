@@ -5,8 +5,8 @@
 //! group's rank among the ready groups. Both maps are derived: a message's group, and the turn of a group's first
 //! message, are among its extras.
 //!
-//! A group is a keyed hash of its name. If two names collide, their messages are delivered in one order, which keeps
-//! the order of each. A message in a grouped queue costs about 90 more bytes.
+//! A group is a keyed hash of its name. If two names collide, their messages are delivered in one order, which still
+//! preserves the order within each group. A message in a grouped queue costs about 90 more bytes.
 
 use crate::ids::Position;
 use crate::queue::store::garbage::Garbage;
@@ -88,7 +88,8 @@ impl Groups {
         (group == member.0).then_some(place)
     }
 
-    /// The next message that a receive gets; `last` tracks the group that it is taking.
+    /// The next message to deliver. `last` carries the group being delivered from one call to the next within a
+    /// receive.
     #[inline(never)]
     pub(crate) fn next_to_deliver(
         &self,
@@ -102,8 +103,8 @@ impl Groups {
         Some(next)
     }
 
-    /// Adds a message to its group if it `stays`, or else removes it, and takes it off the list of ready groups.
-    /// Returns whether it was on that list.
+    /// Adds a message to its group if `stays` is true, and otherwise removes it. If the message represented its group
+    /// in the list of ready groups, removes it from that list and returns true.
     pub(crate) fn update(&mut self, messages: &mut Messages, slot: Slot, stays: bool) -> bool {
         match stays {
             true => self.members.insert(group_member_key(messages, slot), slot),

@@ -1,10 +1,10 @@
 //! The leases and delays that hide messages from receives, together called *holds*.
 //!
-//! Owns the deadlines, in log time, and the tokens that fence them. A message is held here exactly
-//! while its slot says leased or delayed.
+//! Owns the deadlines, in log time, and the tokens that fence them. A message has a record here exactly while its state
+//! is leased or delayed.
 //! Next: `holds` for finding them, `deadlines` for their order, `verbs::timers` for what happens when one passes.
 //!
-//! Memory: 40 bytes in the table and 24 in the order, plus unused capacity, for each message held.
+//! Each lease or delay takes 40 bytes in the table and 24 in the sorted deadlines, plus unused capacity.
 
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
@@ -25,12 +25,13 @@ pub(crate) struct Leases {
 #[derive(Debug)]
 struct SnapshotHolds {
     ended: Holds,
-    /// A lease with a greater token is newer than the snapshot.
+    /// The last lease token issued before the snapshot began; a lease with a greater token is newer than the snapshot.
     token_last: LeaseToken,
 }
 
 impl SnapshotHolds {
-    /// Saves an ended lease or delay for the snapshot. Only the first to end on each message can predate the snapshot.
+    /// Saves an ended lease or delay for the snapshot in progress. Keeps only the first one per message, since any
+    /// later one began after the snapshot.
     fn keep(&mut self, hold: Hold) {
         if hold.token <= self.token_last && self.ended.find(hold.position).is_none() {
             self.ended.insert(hold);
@@ -64,8 +65,8 @@ impl Leases {
         self.remove_if(position, |_| true)
     }
 
-    /// Ends the lease that `lease` names, if it is current, unexpired and satisfies `of_queue`. An earlier receiver's
-    /// token is too low and has no effect.
+    /// Ends the lease that `lease` names, if it is current, unexpired and satisfies `of_queue`. A stale token from an
+    /// earlier delivery has no effect.
     pub(crate) fn settle(
         &mut self,
         lease: LeaseRef,

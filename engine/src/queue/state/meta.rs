@@ -9,10 +9,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-/// A queue's stamps, settings and timers. Part of the snapshot format, and cheap to copy when a snapshot begins.
+/// A queue's timestamps, settings and timers. Part of the snapshot format, and cheap to copy when a snapshot begins.
 #[derive(Clone, PartialEq, Default, Debug, Encode, Decode)]
 pub(crate) struct QueueMeta {
-    /// Whether the queue is a tombstone; see `catalog`.
+    /// Whether the queue is deleted, and kept only as a tombstone; see `catalog`.
     pub(crate) is_deleted: bool,
     pub(crate) created: Hlc,
     pub(crate) modified: Hlc,
@@ -34,13 +34,13 @@ pub(crate) struct QueueMeta {
 pub(crate) struct QueueHistory {
     /// The log entry that created the queue; for a queue older than level 8, the entry that enabled that level.
     pub(crate) created: LogIndex,
-    /// The entry that started its last redrive.
+    /// The log entry that started the queue's latest redrive.
     pub(crate) redriven: LogIndex,
-    /// A purge has invalidated the deduplication keys of messages up to this entry.
+    /// The log index up to which a purge has invalidated the queue's deduplication keys.
     pub(crate) keys_purged: LogIndex,
-    /// When and where in the log its last pause ended.
+    /// The time and log position at which the queue was last resumed after a pause.
     pub(crate) resumed: (Hlc, Position),
-    /// The messages that its recent redrives skipped, the newest first.
+    /// The messages that the queue's recent redrives skipped, newest redrive first.
     pub(crate) skipped: Vec<Skipped>,
     /// The queue position of the last message that the latest redrive skipped.
     pub(crate) skipped_last: Option<Position>,

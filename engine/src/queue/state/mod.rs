@@ -43,7 +43,8 @@ pub(crate) struct State {
     pub(crate) detached: detached::Detached,
     pub(crate) garbage: Garbage,
     pub(crate) features: Features,
-    /// What is known of jumps in log time. The engine replicates it, so it is not in this snapshot or digest.
+    /// The record of jumps in log time. The engine replicates it separately, so it is not in the queues' snapshot or
+    /// digest.
     pub(crate) timeline: Timeline,
     /// The index of the entry that is being applied.
     pub(crate) index: LogIndex,
@@ -54,7 +55,8 @@ pub(crate) struct State {
     pub(crate) pausing: Pausing,
     /// The number of messages that an unfinished purge has removed so far.
     pub(crate) purged_so_far: u64,
-    /// The last rank given to a group that became ready; see `groups`.
+    /// The last rank given to a message group that became ready for delivery. Groups are served in rank order; see
+    /// `groups`.
     pub(crate) turn_last: u64,
     pub(crate) token_last: LeaseToken,
     pub(crate) message_count: u64,
@@ -142,7 +144,7 @@ impl State {
         Some(self.messages[slot].queue) == queue && !self.is_detached(slot)
     }
 
-    /// The queue that a message was originally sent to; `None` if it was sent while ids were global.
+    /// The queue that a message was originally sent to; `None` if it was sent before message ids were scoped per queue.
     pub(crate) fn sent_to(&self, slot: Slot) -> Option<QueueId> {
         let message = &self.messages[slot];
         if message.is_dead_letter() {

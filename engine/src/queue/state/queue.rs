@@ -2,7 +2,7 @@
 //!
 //! Owns the order. All messages of a queue, whatever their states, form one list linked through their slots. A cursor
 //! moves along the list as messages are delivered, and skips those that are not available. A message that becomes
-//! available before the cursor keeps its place, and is noted as *returned*. Never looks at time.
+//! available before the cursor keeps its place, and is noted as *returned*. Does not depend on the current time.
 //! Next: `leases` for when messages return, `verbs::settle` for messages from another queue.
 
 use super::cursor::{Cursor, MessageFilter};
@@ -36,7 +36,7 @@ impl MessageFilter for Available {
     }
 }
 
-/// Selects the available messages whose age was never restarted, and so counts from their arrival.
+/// A cursor filter that selects the available messages whose age still counts from their arrival in the queue.
 #[derive(Debug)]
 struct AgedSinceArrival;
 
@@ -72,7 +72,7 @@ pub(crate) struct Queue {
     /// The key on which watchers of this queue wait.
     pub(crate) key: u64,
     pub(crate) kind: QueueKind,
-    /// Turns the ids of its messages into dedup keys.
+    /// The mask that is XORed with the ids of this queue's messages to give their dedup keys.
     pub(crate) mask: Mask,
     first: Slot,
     last: Slot,
@@ -80,8 +80,9 @@ pub(crate) struct Queue {
     fresh: Cursor<Available>,
     /// Messages that became available again after the delivery cursor had passed them, by queue position.
     returned: BTreeMap<Position, Slot>,
-    /// The cursor for the age limit: like `fresh`, but it also skips messages whose age was restarted. From this cursor
-    /// on, the messages that are not in `aging` are ordered by age. Not used in a grouped queue.
+    /// The cursor that finds the next message to reach the age limit. Like the delivery cursor `fresh`, but it also
+    /// skips messages whose age was restarted. From this cursor on, the messages that are not in `aging` are ordered by
+    /// age. Not used in a grouped queue.
     eldest: Cursor<AgedSinceArrival>,
     /// An index by age of the available messages that were leased or delayed before, and so may be out of age order. In
     /// a grouped queue, it holds the first message of each ready group instead.
@@ -89,10 +90,11 @@ pub(crate) struct Queue {
     /// A sparse index into the list, so that a browse need not walk from the front. When an indexed message is removed,
     /// its successor replaces it.
     browse_index: BTreeMap<Position, Slot>,
-    /// An indexed message was removed from the end of the list: the next one appended replaces it.
+    /// Whether the next appended message must be added to the browse index, because an indexed message was removed from
+    /// the end of the list.
     is_index_due: bool,
     pub(crate) available: u64,
-    /// Bytes of the available messages.
+    /// The total size of the available messages, in bytes.
     pub(crate) bytes: u64,
     pub(crate) leased: u64,
     pub(crate) delayed: u64,
@@ -105,19 +107,19 @@ pub(crate) struct Queue {
     retention: Retention,
     /// Whether the queue has an age, byte or message limit.
     drops_excess: bool,
-    /// Its dead-letter queue.
+    /// This queue's dead-letter queue.
     pub(crate) dead_letter: Option<QueueId>,
-    /// Its reorder buffer; see `verbs::reorder`.
+    /// The hidden queue that sorts this queue's messages by send time; see `verbs::reorder`.
     pub(crate) buffer: Option<QueueId>,
-    /// Whether it may contain dead letters, whose queue order differs from log order.
+    /// Whether the queue may contain dead letters, whose queue order differs from log order.
     pub(crate) has_dead_letters: bool,
     /// A lower bound on when the next message must be dropped; see `drops`.
     pub(crate) due: Option<DropDeadline>,
     /// Messages that became available since watchers were last woken.
     pub(crate) woken: u64,
-    /// Its groups, if it is grouped.
+    /// The queue's message groups, if it delivers by group.
     pub(crate) groups: Option<Box<Groups>>,
-    /// The number of queues and dead letters that refer to its id; see `catalog`.
+    /// The number of other queues and dead letters that refer to this queue's id; see `catalog`.
     pub(crate) references: u64,
     pub(crate) meta: QueueMeta,
     pub(crate) history: QueueHistory,
@@ -137,7 +139,8 @@ impl Queue {
         Self { name, key, kind, mask, first, last, meta, ..Self::default() }
     }
 
-    /// False for a tombstone that nothing refers to, or that still has a message count or limits.
+    /// Checks a deleted queue: it must still be referenced, and have no message count or limits. True for any other
+    /// queue.
     pub(crate) fn is_valid_tombstone(&self) -> bool {
         !self.meta.is_deleted
             || self.is_referenced()
@@ -145,7 +148,7 @@ impl Queue {
                 && self.retention == Retention::default()
     }
 
-    /// Whether a queue, a dead letter or a detached message refers to its id.
+    /// Whether another queue, a dead letter or a purged message that awaits freeing refers to this queue's id.
     pub(crate) fn is_referenced(&self) -> bool {
         self.references > 0 || self.purged.count > 0
     }
@@ -254,7 +257,7 @@ impl Queue {
     /// beginning with a `sent_total` that does not count them, so that the browse index is the same as if the earlier
     /// messages had been sent and removed.
     ///
-    /// Returns false if the message's state does not fit its deliveries.
+    /// Returns false if the message's state is inconsistent with its delivery count.
     pub(crate) fn push_restored(&mut self, messages: &mut Messages, slot: Slot) -> bool {
         messages[slot].previous = self.last;
         let message = &messages[slot];
@@ -332,7 +335,8 @@ impl Queue {
         }
     }
 
-    /// The next message that a receive gets. `last` begins as `None`, and tracks the group that the receive is taking.
+    /// The next message to deliver. `last` starts as `None`, and carries the group being delivered from one call to the
+    /// next within a receive.
     #[inline]
     pub(crate) fn next_to_deliver(
         &self,
@@ -506,8 +510,8 @@ impl Queue {
         self.browse_index.insert(messages.place(slot), slot);
     }
 
-    /// Indexes the successor of a removed message, unless that one was first or directly followed another indexed one.
-    /// So the gaps in the index never grow.
+    /// Replaces a removed message in the browse index with its successor, so that the gaps in the index never grow. No
+    /// replacement is needed if the removed message was first in the queue or its predecessor is indexed.
     #[cold]
     fn index_successor(&mut self, messages: &mut Messages, slot: Slot, message: &QueuedMessage) {
         self.browse_index.remove(&messages.place_of(slot, message));
@@ -529,7 +533,7 @@ impl Queue {
     ) -> impl Iterator<Item = Slot> + use<'a> {
         let indexed = after.and_then(|after| self.browse_index.range(..=after).next_back());
         let start = indexed.map_or(self.first, |(_, slot)| *slot);
-        // Budget the work of walking from the indexed message to `after`.
+        // Allow the work meter the steps needed to walk from the indexed message to `after`.
         messages.work.allow(if after.is_some() { BROWSE_INDEX_STRIDE } else { 0 });
         let walk = core::iter::successors((start != NO_SLOT).then_some(start), |slot| {
             messages.work.charge(1);
@@ -557,7 +561,7 @@ impl Queue {
         let (mut counts, mut bytes, mut unremembered) = ([0; 3], 0, 0);
         let (mut before, mut fresh, mut since_indexed) = (NO_SLOT, NO_SLOT, 0);
         let mut arrived = None;
-        // Both maps are in queue order, so each message is either a map's next item or absent from it.
+        // `returned` and `browse_index` are both in queue order, so one pass can compare them with the list.
         let returned = self.returned.iter().map(|(place, slot)| (*place, *slot));
         let (mut returned, mut browse_index) =
             (returned.peekable(), self.browse_index.keys().copied().peekable());

@@ -20,15 +20,15 @@ impl Quotas {
 
     pub(crate) fn of(agreement: &Agreement) -> Self {
         let state_bytes = agreement.state.bytes_max;
-        // Calls are admitted even when the state is full, since they may free it. So their own limit must scale with
-        // the memory.
+        // Idempotent calls (such as purges) are admitted even when the state is full, since they may free memory. So
+        // the limit on their stored results must scale with the limit on the state's size.
         let calls = (state_bytes / 4 / weight::CALL).max(CALLS_MIN).min(CALLS_MAX.get());
         let ids = agreement.settings.remembered_ids_max.min(REMEMBERED_IDS_MAX.get());
         Self { state_bytes, ids, calls }
     }
 }
 
-/// Seven eighths of a pool's limit; the rest is reserved for other queues, or for calls that free state.
+/// Seven eighths of the resource limit `max`; the rest is reserved for other queues, or for calls that free state.
 pub(crate) fn unreserved_part(max: u64) -> u64 {
     max - max / 8
 }

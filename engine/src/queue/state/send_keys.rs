@@ -1,9 +1,9 @@
 //! Deduplication keys that senders choose, each with a window of its own.
 //!
 //! Keys are stored separately from their messages: a key expires on time whether or not its message is still queued. A
-//! key is kept as a 128-bit hash under the *scope* of its queue. A purge or deletion drops the scope, which ends all
-//! its keys at once, and later entries free their records. Keys from before level 8 do not know their scope, and stay
-//! until their windows end. A key costs about 330 bytes.
+//! key is kept as a 128-bit hash under the *scope* (key namespace) of its queue. A purge or deletion drops the scope,
+//! which invalidates all its keys at once, and later log entries free their records. Keys from before level 8 do not
+//! know their scope, and stay until their windows end. A key costs about 330 bytes.
 //! Next: `store::expiring` for the table, `verbs::admit` for the bounds, `dedup` for message ids.
 
 use super::catalog::Catalog;
@@ -65,7 +65,7 @@ pub(crate) struct SendKeys {
     pub(crate) scope_last: u64,
     /// The keys by scope. Derived from the records, so not part of a snapshot.
     scopes: BTreeMap<u64, Scope>,
-    /// The scopes that may still hold keys invalidated by a purge or deletion.
+    /// The key namespaces (scopes) that may still contain keys invalidated by a purge or deletion.
     purged: BTreeSet<u64>,
 }
 
@@ -156,7 +156,7 @@ impl SendKeys {
         queues.mark_changed(queue);
     }
 
-    /// Adds a key to the index of its scope. Returns the queue that owns the key.
+    /// Adds a key to the index of its namespace (scope). Returns the queue that owns the key.
     fn index(&mut self, record: &KeyRecord) -> Option<QueueId> {
         let scope = (record.scope != 0).then(|| self.scopes.entry(record.scope).or_default())?;
         scope.keys.insert(record.receipt.position, record.until);
@@ -217,22 +217,23 @@ impl SendKeys {
         }
     }
 
-    /// The oldest key of a scope, if a purge or deletion has invalidated it.
+    /// The oldest key of a namespace (scope), if a purge or deletion has invalidated it.
     fn oldest_purged_key(&self, queues: &Catalog, scope: u64) -> Option<Expiry> {
         let scope = self.scopes.get(&scope)?;
         let (position, until) = scope.keys.first_key_value()?;
         (position.index <= keys_purged_up_to(queues, scope.queue)).then_some((*until, *position))
     }
 
-    /// When to append a log entry just to free keys. `None` while they are few enough to wait for the next entry.
+    /// When an extra log entry must be appended to free keys. `None` while there are so few that they can wait for the
+    /// next entry.
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Hlc> {
         let ended = self.records.deadline()?;
         Some(if self.purged.is_empty() { ended } else { Hlc::ZERO })
     }
 
-    /// Assigns a key scope to a restored queue. Returns false if the scope was never issued or belongs to another
-    /// queue.
+    /// Assigns a namespace (scope) of deduplication keys to a restored queue. Returns false if the scope was never
+    /// issued or belongs to another queue.
     pub(crate) fn restore_scope(&mut self, scope: u64, queue: QueueId) -> bool {
         let is_own = scope <= self.scope_last && !self.scopes.contains_key(&scope);
         if is_own && scope != 0 {

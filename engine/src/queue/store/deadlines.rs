@@ -1,9 +1,9 @@
 //! The deadlines of leases and delays, sorted.
 //!
-//! Owns only the order; `leases` owns the holds. Most leases have the same duration and are settled in
-//! the order they were granted, so deadlines are usually added at the back and removed at the front. A deque does that
-//! in a few instructions, where a tree needs hundreds. The deque is split into parts, so that a change in the middle
-//! shifts few elements, and only the parts are in a tree.
+//! Keeps only their order; `leases` owns the leases and delays themselves. Most leases have the same duration and are
+//! settled in the order they were granted, so deadlines are usually added at the back and removed at the front. A deque
+//! does that in a few instructions, where a tree needs hundreds. The deque is split into parts, so that a change in the
+//! middle shifts few elements, and only the parts are in a tree.
 
 use super::garbage::Garbage;
 use crate::hlc::Hlc;
@@ -36,7 +36,7 @@ impl Deadlines {
             .add_blocks(self.earlier.into_values(), |part| part.capacity() * size_of::<Deadline>());
     }
 
-    /// The part that contains, or would contain, `deadline`, and its bound.
+    /// The deque that contains, or would contain, `deadline`, and the upper bound under which that deque is stored.
     #[inline]
     fn part_of(&mut self, deadline: Deadline) -> (Option<Deadline>, &mut DeadlineChunk) {
         if self.last.front().is_none_or(|first| *first > deadline)
@@ -65,7 +65,8 @@ impl Deadlines {
         }
     }
 
-    /// Starts a new part if `deadline` sorts last in the full part; otherwise splits that part in half.
+    /// Inserts a deadline whose deque is full: starts a new deque if the deadline sorts last, or else splits the full
+    /// one in half.
     fn insert_into_full(&mut self, deadline: Deadline) {
         let (_, second) = self.part_of(deadline);
         let place = insertion_index(second, &deadline);
@@ -105,7 +106,7 @@ impl Deadlines {
         true
     }
 
-    /// Merges a small part into its successor, or drops it if it is empty.
+    /// Merges a short deque of deadlines into the next one, or drops it if it is empty.
     fn join(&mut self, bound: Deadline, len: usize) {
         let later = (Bound::Excluded(bound), Bound::Unbounded);
         let next = self.earlier.range(later).next().map_or(&self.last, |(_, part)| part);

@@ -1,9 +1,9 @@
-//! The index and stamp of the log entries that contain messages, shared among those messages.
+//! The index and timestamp of the log entries that contain messages, shared among those messages.
 //!
-//! Owns the metadata of an entry, and its compression into runs. Independent senders may send one message per entry,
-//! and metadata for each such entry would cost as much as the message's own. But these entries are alike: their
-//! messages have the same offset, and they are close in index and time. So a run stores its first entry, and each
-//! message its distance from that entry.
+//! Compresses this metadata into *runs*: one record for consecutive single-message entries. Independent senders may
+//! send one message per entry, and metadata for each such entry would cost as much as the message's own. But these
+//! entries are alike: their messages have the same offset, and they are close in index and time. So a run stores its
+//! first entry, and each message stores its deltas from that entry.
 //!
 //! ```text
 //!  what a message keeps      31       24 23             8 7       0
@@ -12,7 +12,7 @@
 //!  is one of a run          +-----------+----------------+---------+
 //! ```
 //!
-//! Next: `messages`, which has both columns.
+//! Next: `messages`, which stores both the entry records and the per-message values.
 
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position};
@@ -33,8 +33,9 @@ pub(crate) struct Entry {
     stamp: Hlc,
     /// The reference count: the number of messages and relocated bodies that refer to this record.
     pub(crate) known: u32,
-    /// Bytes of the entry's live bodies, i.e. of messages still in a queue; no encoded message is empty. For a run,
-    /// [`RUN`] and the offset that its messages share.
+    /// The total size of the entry's live bodies, i.e. of messages still in a queue. It is 0 only if there are none, as
+    /// no encoded message is empty. For a run of entries it instead holds the [`RUN`] bit and the offset that the run's
+    /// messages share.
     live_bytes: u32,
 }
 
@@ -45,7 +46,8 @@ impl Entry {
         Self { index, stamp, known: 0, live_bytes: 0 }
     }
 
-    /// A run that begins with `context`'s entry, whose message is at `offset`.
+    /// Starts a record shared by consecutive single-message entries (a run). The first is `context`'s entry, whose
+    /// message is at `offset`.
     pub(crate) fn run(context: CommandContext, offset: u32) -> Self {
         let stamp = Hlc::from_millis(context.log_time.millis());
         Self { index: context.index, stamp, known: 0, live_bytes: RUN | offset }
@@ -91,13 +93,13 @@ impl Entry {
         }
     }
 
-    /// Bytes of the live bodies. Panics for a run.
+    /// The total size of the entry's messages that are still queued. Panics for a run of entries.
     pub(crate) fn live_bytes(&self) -> u32 {
         assert!(!self.is_run());
         self.live_bytes
     }
 
-    /// Adds a reference and a live body of `len` bytes. Returns false if that exceeds the size of any entry.
+    /// Adds a reference and a live body of `len` bytes. Returns false if the total would exceed the maximum entry size.
     #[inline]
     pub(crate) fn add(&mut self, len: u32) -> bool {
         let live_bytes = self.live_bytes().checked_add(len);

@@ -1,6 +1,7 @@
 //! A table of records with individual expiry times, which a snapshot can read while it changes.
 //!
-//! Owns lookup and expiry; `admit` keeps the bounds. A record costs about 250 bytes. Next: `send_keys` and `calls`, which use it.
+//! Handles lookup and expiry; `admit` enforces the size limits. A record costs about 250 bytes. Next: `send_keys` and
+//! `calls`, which use it.
 
 use super::garbage::{Discardable, Garbage};
 use super::table::Table;
@@ -40,7 +41,8 @@ pub(crate) struct ExpiringTable<R> {
     weight: u64,
     /// The greatest position of any record.
     newest: Position,
-    /// While a snapshot is open: `newest` at its start, and the records of that time that have since been removed.
+    /// While a snapshot is being written: the value of `newest` when it began, and the records that existed then and
+    /// have since been removed.
     frozen: Option<(Position, BTreeMap<Expiry, R>)>,
 }
 
@@ -122,8 +124,8 @@ impl<R: Record> ExpiringTable<R> {
         }
     }
 
-    /// When to append a log entry just to free records. `None` while they are few enough for the next command's entry
-    /// to free them all.
+    /// When an extra log entry must be appended to free records. `None` while there are so few that the next command's
+    /// entry can free them all.
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Hlc> {
         let is_large = self.records.len() > FORGOTTEN_PER_ENTRY_MAX.get();
@@ -144,8 +146,8 @@ impl<R: Record> ExpiringTable<R> {
         self.records.values()
     }
 
-    /// The first record that expires after `last`, and whether it belongs in the snapshot: of the frozen state if
-    /// `of_open`, otherwise of the current state.
+    /// The first record that expires after `last`, and whether it belongs in the snapshot. If `of_open` is true, reads
+    /// the table as it was when frozen; otherwise as it is now.
     pub(crate) fn after(&self, last: Option<Expiry>, of_open: bool) -> Option<(&R, bool)> {
         let later = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let frozen = self.frozen.as_ref().filter(|_| of_open);

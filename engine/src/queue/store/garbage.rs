@@ -5,7 +5,8 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 
-/// Freeing this many bytes of a large block counts as dropping one item, because its pages may go back to the system.
+/// Freeing this many bytes of a large block is charged like dropping one item, because returning pages to the operating
+/// system takes time.
 const BYTES_PER_ITEM: usize = 1_024;
 
 /// The marker traits that a value needs to be kept as garbage.
@@ -13,7 +14,7 @@ pub(crate) trait Discardable: Send + Sync + UnwindSafe + RefUnwindSafe + 'static
 
 impl<T: Send + Sync + UnwindSafe + RefUnwindSafe + 'static> Discardable for T {}
 
-/// A container whose items can be dropped a few at a time. The marker traits are those that `Queues` has.
+/// A container whose items can be dropped a few at a time. It needs the same auto traits as `Queues`, which stores it.
 pub(crate) trait IncrementalDrop:
     Send + Sync + UnwindSafe + RefUnwindSafe + 'static
 {

@@ -1,8 +1,8 @@
 //! Leases and delays by the position of their message.
 //!
-//! A queue delivers in log order, and most receivers settle in that order. So the latest holds are in a sorted deque,
-//! which is read sequentially, where a hash table costs a cache miss for each. The others are in a table. No reply
-//! depends on where a hold is. Next: `leases`, which uses it.
+//! A queue delivers in log order, and most receivers settle in that order. So the latest leases and delays are in a
+//! sorted deque, which is read sequentially, whereas a hash table would cost a cache miss for each. The rest are in a
+//! hash table. No reply depends on which of the two stores a record. Next: `leases`, which uses it.
 
 use super::garbage::Garbage;
 use super::slab::NONE;
@@ -40,7 +40,7 @@ pub(crate) struct Holds {
     table_len: usize,
 }
 
-/// Messages of nearby entries are leased and settled together, so they share a shard.
+/// Hashes a position so that nearby log entries share a shard, because their messages are leased and settled together.
 fn hash(Position { index, offset }: Position) -> u64 {
     hash_in_shard_of(fold(index.0 / 16, 0), fold(index.0, u64::from(offset)))
 }
@@ -118,7 +118,7 @@ impl Holds {
         while let Some(first) = holds.peek() {
             let mut some = [*first; PREFETCH_MAX];
             some.iter_mut().zip(&mut holds).for_each(|(place, hold)| *place = hold);
-            // A hold may lie across two cache lines.
+            // Read two fields, because a record may span two cache lines.
             let ends = some.iter().map(|it| it.position.index.0 ^ u64::from(it.slot));
             core::hint::black_box(ends.fold(0, |all, it| all ^ it));
         }

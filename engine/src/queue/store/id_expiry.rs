@@ -1,14 +1,16 @@
 //! The order in which message ids expire from the dedup window.
 //!
 //! Owns a run-length encoded FIFO of slot numbers. Consecutive messages usually have consecutive numbers, so a thousand
-//! of them take eight bytes. While frozen, it keeps popped numbers for the snapshot that is reading them.
+//! of them take eight bytes. While a snapshot is being written, it keeps popped numbers for the snapshot that is
+//! reading them.
 //! Next: `dedup`, which fills it.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-/// Runs of consecutive slot numbers per allocation (a part). Parts have a fixed capacity, so runs are never moved.
+/// The number of runs (ranges of consecutive slot numbers) in each allocation. Allocations have a fixed capacity, so
+/// runs are never moved.
 const PART_RUNS: usize = 1_024;
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -31,16 +33,16 @@ impl Cursor {
     }
 }
 
-/// Slot numbers in arrival order.
+/// A FIFO of message slots, in the order in which their ids leave the dedup window.
 #[derive(Default, Debug)]
 pub(crate) struct IdExpiry {
     /// The completed runs of slot numbers, in fixed-size parts; all parts but the last are full.
     parts: VecDeque<Vec<Run>>,
-    /// The absolute index of the first of `parts`.
+    /// The index of `parts[0]` among all parts ever allocated, including freed ones.
     part_first: u64,
-    /// The number of runs that have ended, including those already freed.
+    /// The number of completed runs (ranges of consecutive slot numbers), including those already freed.
     ended: u64,
-    /// The newest run, which may still grow.
+    /// The newest range of consecutive slot numbers, which may still grow.
     last: Run,
     front: Cursor,
     len: u64,

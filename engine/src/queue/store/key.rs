@@ -4,8 +4,9 @@
 //! two queues is two messages. Messages sent earlier keep a *plain* key, the bare id.
 //!
 //! Scoping costs no memory per message. Each queue has a [`Mask`], and a message's [`Key`] is its id XOR the mask of
-//! the queue that it was sent to. Masks derive from a secret of the members, so clients cannot choose ids whose keys
-//! collide across queues. Next: `state::dedup` finds keys, `verbs::lookup` has the rule for duplicates.
+//! the queue that it was sent to. Masks are derived from a secret that only cluster members know, so clients cannot
+//! choose ids whose keys collide across queues. Next: `state::dedup` finds keys, `verbs::lookup` has the rule for
+//! duplicates.
 
 use super::expiring::ScopedKey;
 use super::table::fold;
@@ -99,8 +100,8 @@ impl IdScope {
         xxh3_64_with_seed(name.as_bytes(), self.secret())
     }
 
-    /// Hashes a text under a scope of fixed length. The scope is not the seed: XXH3 does not promise that neighbouring
-    /// seeds are independent.
+    /// Hashes a text together with a fixed-length namespace, `scope`. The namespace is not used as the seed, because
+    /// XXH3 does not promise that adjacent seeds give independent hashes.
     pub(crate) fn hash_scoped(self, scope: &[u8], text: &str) -> ScopedKey {
         let hash = xxh3_128_with_seed(&[scope, text.as_bytes()].concat(), self.secret());
         [hash as u64, (hash >> 64) as u64]

@@ -1,4 +1,4 @@
-//! The records of one queued message. Next: `messages`, which has a column of each.
+//! The metadata structs that describe one queued message. Next: `messages`, which stores an array of each.
 
 use super::slab::NONE;
 use crate::encoding;
@@ -8,9 +8,9 @@ use crate::queue::features::Features;
 use crate::state_machine::{RestoreError, SnapshotReader};
 use alloc::vec::Vec;
 
-/// A message's index in the columns of `messages`. Local to a node: it may differ between members.
+/// A message's index in the metadata arrays of `messages`. Local to a node: it may differ between members.
 pub(crate) type Slot = u32;
-/// No message.
+/// The sentinel slot that means "no message".
 pub(crate) const NO_SLOT: Slot = NONE;
 
 /// The number of a queue in the catalog. Differs between members, and is reused.
@@ -31,9 +31,9 @@ impl QueueId {
 pub(crate) enum MessageState {
     /// No longer in a queue; only its id is remembered.
     Gone,
-    /// The next receive may get it.
+    /// The message can be delivered by the next receive.
     Available,
-    /// A receiver has it.
+    /// The message is leased to a receiver.
     Leased,
     /// Postponed by its send or a nack, or in a reorder buffer.
     Delayed,
@@ -50,7 +50,7 @@ impl MessageState {
         }
     }
 
-    /// From the lowest two bits.
+    /// Decodes a state from the lowest two bits.
     pub(crate) fn from_bits(bits: u32) -> Self {
         match bits & STATE_MASK {
             0 => Self::Gone,
@@ -64,15 +64,15 @@ impl MessageState {
 /// A message in a queue.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct QueuedMessage {
-    /// Bytes of the encoded message.
+    /// The size of the encoded message, in bytes.
     pub(crate) len: u32,
     pub(crate) queue: QueueId,
-    /// Neighbours in the queue, whatever their states.
+    /// The previous message in the queue's linked list, whatever its state.
     pub(crate) previous: Slot,
-    /// See `previous`.
+    /// The next message in the queue's linked list, whatever its state.
     pub(crate) next: Slot,
-    /// The delivery count above six low bits, which are these flags: moved, dead letter, indexed, remembered, and two
-    /// bits of state. Zero is the state of a message that is gone.
+    /// The delivery count, packed above six low bits: four flags (body relocated, dead letter, in the browse index, id
+    /// within the dedup window) and two bits of state. State 0 is `Gone`.
     packed: u32,
 }
 
@@ -82,13 +82,14 @@ pub(crate) struct DeadLetter {
     /// With `place_offset`, the dead letter's position in its current queue; see `verbs::settle`.
     place_index: LogIndex,
     place_offset: u32,
-    /// Deliveries by its previous queues.
+    /// The number of times the message was delivered from its previous queues.
     pub(crate) deliveries: u32,
-    /// The queue that it was sent to, or [`QueueId::NONE`] if it was sent while ids were global.
+    /// The queue that the message was originally sent to, or [`QueueId::NONE`] if that was before message ids were
+    /// scoped per queue.
     sent_to: QueueId,
-    /// The queue in which it last failed, or [`QueueId::NONE`]; noted since level 8.
+    /// The queue from which the message was last dead-lettered, or [`QueueId::NONE`]; recorded since cluster level 8.
     source: QueueId,
-    /// Log time of the move.
+    /// The log time at which the message moved to its current queue.
     pub(crate) stamp: Hlc,
 }
 
@@ -180,14 +181,14 @@ impl QueuedMessage {
         self.packed |= MOVED;
     }
 
-    /// Makes it an available dead letter of `queue`, which has never delivered it.
+    /// Turns the message into an available dead letter of `queue`, with a delivery count of 0.
     pub(crate) fn become_dead_letter(&mut self, queue: QueueId) {
         self.queue = queue;
         self.packed =
             self.packed & (REMEMBERED | MOVED) | DEAD_LETTER | MessageState::Available.bits();
     }
 
-    /// Deliveries by the current queue; saturates at 2^26 - 1.
+    /// The number of deliveries from the message's current queue; saturates at 2^26 - 1.
     pub(crate) fn attempts(&self) -> u32 {
         self.packed >> ATTEMPTS_SHIFT
     }
@@ -198,7 +199,7 @@ impl QueuedMessage {
         }
     }
 
-    /// Sets the count when restoring a snapshot, or undoing a delivery.
+    /// Sets the delivery count when restoring a snapshot or undoing a delivery.
     pub(crate) fn set_attempts(&mut self, attempts: u32) {
         assert!(attempts <= ATTEMPTS_MAX);
         self.packed = self.packed & !(u32::MAX << ATTEMPTS_SHIFT) | attempts << ATTEMPTS_SHIFT;
@@ -210,21 +211,23 @@ impl QueuedMessage {
     }
 }
 
-/// Optional fields of a message; zero means unset. Takes 56 bytes for each message of a chunk once one of them has any.
+/// Optional fields of a message; zero means unset. They are allocated for a whole chunk of messages, at 56 bytes each,
+/// as soon as one message in the chunk needs them.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Extras {
     pub(crate) group: u64,
     /// For the first message of a group that can be received from: the group's rank in delivery order.
     pub(crate) turn: u64,
     pub(crate) first_delivered: Hlc,
-    /// The token of its last lease, once that has ended. Changed only by `Messages::set_lapsed_lease`.
+    /// The token of the message's last lease, once that has ended. Changed only by `Messages::set_lapsed_lease`.
     pub(crate) lapsed: LeaseToken,
     /// The token of the previous lease, which is valid again if the last delivery is undone. Since level 8, like the
     /// fields below.
     pub(crate) previous: LeaseToken,
-    /// Whether the last delivery may have been handed out twice, by a repeated receive. If so, it cannot be undone.
+    /// Whether the last delivery may have been returned twice, because its receive was retried. If so, it cannot be
+    /// undone.
     pub(crate) is_seen: bool,
-    /// When its age was last restarted; see `verbs::age`.
+    /// When the message's age was last reset to zero; see `verbs::age`.
     pub(crate) age_restart: Hlc,
 }
 

@@ -1,4 +1,4 @@
-//! The metadata of each message, in a few columns; never its bytes.
+//! The metadata of each message, stored as parallel arrays (columns). Message bodies are not stored here.
 //!
 //! Owns the slot numbers of messages and their metadata. A number is in use while its message is queued or its id is
 //! remembered, and is then reused. An entry's index and stamp are stored once for all its messages, a term once for all
@@ -9,7 +9,7 @@
 //!
 //! ```text
 //!          known: key, place  queued   table of ids    entry, shared by a batch's messages,
-//!              24 bytes      20 bytes    6 to 12           or by a run of lone ones: 24 bytes
+//!              24 bytes      20 bytes    6 to 12           or by single-message entries: 24 bytes
 //!  queued  |<---------------- 50 to 56 ---------------->|
 //!  gone    |<------------->|     +      |<------------->|  30 to 36
 //! ```
@@ -66,9 +66,10 @@ enum LatestEntry {
 pub(crate) struct Messages {
     numbers: SlotAllocator,
     known: Column<KeyAndPosition>,
-    /// Only the latest chunk and chunks with queued messages are allocated.
+    /// The records of queued messages. Only the latest chunk and chunks with queued messages are allocated.
     queued: Column<QueuedMessage>,
-    /// A chunk is allocated for its first dead letter, and freed with the chunk of `known`.
+    /// The metadata of dead letters. A chunk is allocated for its first dead letter, and freed with the matching chunk
+    /// of `known`.
     dead_letters: Column<DeadLetter>,
     /// The number of queued messages in each chunk.
     queued_counts: Vec<u16>,
@@ -92,7 +93,8 @@ pub(crate) struct Messages {
     is_frozen: bool,
     /// Changes to the set of live entries that have not been collected yet.
     changes: BodyChanges,
-    /// Counts the work of the whole machine. It is here because every loop over messages has access to `Messages`.
+    /// Measures the work done by the whole state machine. It is here because every loop over messages has access to
+    /// `Messages`.
     pub(crate) work: Meter,
 }
 
@@ -165,7 +167,7 @@ impl Messages {
         self[slot].become_dead_letter(queue);
     }
 
-    /// The dead-letter metadata of a message, now or when the messages were frozen.
+    /// The dead-letter metadata of a message, now or when the snapshot began.
     pub(crate) fn dead_letter_at(&self, at: StateVersion, slot: Slot) -> Option<DeadLetter> {
         self.queued_at(at, slot).filter(|message| message.is_dead_letter())?;
         self.dead_letters.at(at, slot).copied()
@@ -183,12 +185,12 @@ impl Messages {
         self.numbers.is_used(slot).then(|| self.key(slot))
     }
 
-    /// The queue that a dead letter was sent to; `None` if it was sent while ids were global.
+    /// The queue that a dead letter was sent to; `None` if it was sent before message ids were scoped per queue.
     pub(crate) fn dead_letter_original_queue(&self, slot: Slot) -> Option<QueueId> {
         self.dead_letters[slot].sent_to()
     }
 
-    /// The queue in which a dead letter last failed, if that was noted.
+    /// The queue from which a message was last dead-lettered, if that was recorded.
     pub(crate) fn dead_letter_source(&self, slot: Slot) -> Option<QueueId> {
         self.dead_letters[slot].source()
     }
@@ -218,8 +220,8 @@ impl Messages {
         Some((run, step))
     }
 
-    /// Gives a message's log entry its own record instead of the one shared by a run, because the entry gets a second
-    /// message or body.
+    /// Gives a message's log entry its own record instead of the one shared by consecutive single-message entries,
+    /// because the entry gets a second message or body.
     fn leave_run(&mut self, slot: Slot) -> u32 {
         let KeyAndPosition { entry: run, offset: step, .. } = self.known[slot];
         let (position, stamp) = (self.entries[run].position(step), self.entries[run].stamp(step));
@@ -234,7 +236,8 @@ impl Messages {
         entry
     }
 
-    /// The number of the record for `context`'s entry, which is created for its second message or for a relocated body.
+    /// The index in `entries` of the record for `context`'s log entry. The record is created when the entry gets its
+    /// second message or a relocated body.
     #[inline]
     fn entry_of(&mut self, context: CommandContext) -> u32 {
         let entry = match self.latest {
@@ -266,7 +269,7 @@ impl Messages {
         slot
     }
 
-    /// Adds a reference and a live body of `len` bytes. Returns false if that exceeds the size of any entry.
+    /// Adds a reference and a live body of `len` bytes. Returns false if the total would exceed the maximum entry size.
     #[inline]
     fn add_entry_reference(&mut self, entry_number: u32, len: u32) -> bool {
         let entry = &mut self.entries[entry_number];
@@ -279,9 +282,9 @@ impl Messages {
         is_possible
     }
 
-    /// Records that an entry has become live. An existing entry may just have been recorded as ended, if its messages
-    /// were taken between two of its sends. The two changes must then cancel, because the lists are not ordered
-    /// relative to each other. The search is cheap: it passes only entries that ended since.
+    /// Records that a log entry now has live bodies. If its earlier messages were taken between two of its sends, the
+    /// entry is already in the `ended` list; it is then removed from that list instead, because the `begun` and `ended`
+    /// lists have no relative order. The search is cheap: it scans only the entries that ended since.
     fn begin(&mut self, index: LogIndex, is_new: bool) {
         let ended = &mut self.changes.ended;
         let at = if is_new { None } else { ended.iter().rposition(|ended| *ended == index) };
@@ -344,14 +347,15 @@ impl Messages {
     }
 
     /// Restores the position of a relocated body. `entry` caches the number of the target entry. Returns false if the
-    /// bodies exceed the size of any entry.
+    /// bodies exceed the maximum entry size.
     pub(crate) fn restore_body(
         &mut self,
         slot: Slot,
         position: Position,
         entry: &mut Option<u32>,
     ) -> bool {
-        // Stamp and term of this entry are never read. The term is not noted: entries arrive in any order here.
+        // This entry's timestamp and term are never read. The term is not added to `terms`, because entries are
+        // restored in any order here.
         let entry =
             *entry.get_or_insert_with(|| self.put_entry(Entry::new(position.index, Hlc::ZERO)));
         self.relocate_to(slot, entry, position.offset)
@@ -379,7 +383,7 @@ impl Messages {
         changes.ended.append(&mut self.changes.ended);
     }
 
-    /// The entries of messages that are in a queue, in any order.
+    /// The log entries that hold the bodies of queued messages, in any order.
     pub(crate) fn live_entries(&self) -> impl Iterator<Item = LogIndex> {
         (0..).map_while(|at| self.live_bytes_by_entry(at)).flatten().map(|(index, _)| index)
     }
@@ -445,7 +449,7 @@ impl Messages {
 
     #[inline]
     fn term_of(&self, index: LogIndex) -> Term {
-        // Usually the latest term.
+        // Fast path: the entry usually belongs to the latest term.
         if let Some((first, term)) = self.terms.last()
             && *first <= index
         {
@@ -498,12 +502,12 @@ impl Messages {
         }
     }
 
-    /// Deliveries of a message by all its queues.
+    /// The number of times a message was delivered, from its current and all previous queues.
     pub(crate) fn deliveries(&self, slot: Slot) -> u32 {
         self.deliveries_before(slot).saturating_add(self[slot].attempts())
     }
 
-    /// Deliveries of a message by its previous queues.
+    /// The number of times a message was delivered from its previous queues.
     pub(crate) fn deliveries_before(&self, slot: Slot) -> u32 {
         if self[slot].is_dead_letter() { self.dead_letters[slot].deliveries } else { 0 }
     }
@@ -530,7 +534,7 @@ impl Messages {
         (0..).map_while(|at| self.queued.chunk(at)).map(Iterator::count).sum::<usize>() / CHUNK_LEN
     }
 
-    /// The number of messages that are queued or remembered.
+    /// The number of messages that are queued, or whose ids are still within the dedup window.
     pub(crate) fn used(&self) -> u64 {
         u64::from(self.numbers.used())
     }
@@ -541,12 +545,12 @@ pub(crate) struct Row<'a> {
     pub(crate) slot: Slot,
     pub(crate) key: Key,
     pub(crate) receipt: Receipt,
-    /// `None` if the message is gone.
+    /// The message's queue record; `None` if it has left the queues.
     pub(crate) message: Option<&'a QueuedMessage>,
     pub(crate) extras: Option<&'a Extras>,
 }
 
-/// The messages as a snapshot reads them: now, or as they were when it began.
+/// Read access for snapshots, to the current state or to the state when the snapshot began.
 impl Messages {
     /// Preserves the current state for reads with [`StateVersion::Freeze`].
     pub(crate) fn freeze(&mut self) {
@@ -568,7 +572,7 @@ impl Messages {
         known && queued && entries && dead_letters && moved && extras
     }
 
-    /// A message that is in a queue.
+    /// The record of a queued message in the state version `at`; `None` if it is not in a queue.
     pub(crate) fn queued_at(&self, at: StateVersion, slot: Slot) -> Option<&QueuedMessage> {
         self.queued.at(at, slot).filter(|message| message.state() != MessageState::Gone)
     }

@@ -2,7 +2,7 @@
 //!
 //! Owns the chunks and the allocation of numbers. Memory is allocated a chunk at a time, so values never move and
 //! growth never stalls; unused chunks are freed. While a snapshot is open, a chunk is copied before its first change:
-//! the snapshot reads the state as of its start, and each step pays for the chunks that it touches.
+//! the snapshot reads the state as of its start, and each step copies only the chunks that it changes.
 //! Next: `messages`, which stores its metadata here; `snapshot`, which reads the copies.
 
 use super::garbage::{Discardable, Garbage};
@@ -19,7 +19,7 @@ pub(crate) const CHUNK_LEN: usize = 1_024;
 
 type Chunk<T> = Box<[T; CHUNK_LEN]>;
 
-/// The chunk that a number is in.
+/// The index of the chunk that contains the slot `number`.
 pub(crate) fn chunk_of(number: u32) -> usize {
     number as usize / CHUNK_LEN
 }
@@ -29,7 +29,7 @@ pub(crate) fn chunk_of(number: u32) -> usize {
 pub(crate) enum StateVersion {
     /// The current state.
     Now,
-    /// The state when the columns were frozen.
+    /// The state when the snapshot in progress began.
     Freeze,
 }
 
@@ -41,7 +41,8 @@ enum FrozenChunk<T> {
     Copy(Chunk<T>),
 }
 
-/// Values indexed by number. Fields that are accessed separately get their own column, for locality.
+/// A chunked array of values, indexed by slot number. Fields that are accessed separately get their own column, for
+/// cache locality.
 #[derive(Default, Debug)]
 pub(crate) struct Column<T> {
     chunks: Vec<Option<Chunk<T>>>,
@@ -61,7 +62,7 @@ impl<T: Clone + Default> Column<T> {
         if self.chunks.get(chunk).is_none_or(Option::is_none) {
             self.add_chunk(chunk);
         }
-        // The only use of `value`, so the compiler builds it in place and not on the stack.
+        // `value` is used only here, so the compiler can build it directly in the chunk and not on the stack.
         let chunk = self.chunks[chunk].as_mut().expect("the chunk is allocated");
         chunk[number as usize % CHUNK_LEN] = value;
     }
@@ -205,16 +206,16 @@ pub(crate) struct SlotAllocator {
     chunks: Vec<ChunkBitmap>,
     /// A stack of the chunks that had free slots when they were pushed.
     partial: Vec<u32>,
-    /// Chunks of which no number is in use.
+    /// The chunks that have no slot in use.
     empty: Vec<u32>,
     /// The half-open range of numbers reserved for the next allocations.
     run: (u32, u32),
-    /// Numbers in use, including the reserved range.
+    /// The number of slots in use, including the reserved range.
     used: u32,
 }
 
 impl SlotAllocator {
-    /// Allocates a number.
+    /// Allocates a slot number.
     #[inline]
     pub(crate) fn take(&mut self) -> u32 {
         if self.run.0 == self.run.1 {
@@ -269,7 +270,7 @@ impl SlotAllocator {
         (first, first + len)
     }
 
-    /// Frees a number. Returns whether its chunk is now unused.
+    /// Frees a slot number. Returns whether its chunk is now unused.
     pub(crate) fn free(&mut self, number: u32) -> bool {
         let chunk = chunk_of(number);
         let used = &mut self.chunks[chunk];
@@ -286,7 +287,7 @@ impl SlotAllocator {
         used.count == 0
     }
 
-    /// Whether a number that was once allocated is in use.
+    /// Whether a slot is in use. The slot must have been allocated at least once.
     #[inline]
     pub(crate) fn is_used(&self, number: u32) -> bool {
         let word =
@@ -294,12 +295,12 @@ impl SlotAllocator {
         word >> (number % 64) & 1 == 1 && !(self.run.0..self.run.1).contains(&number)
     }
 
-    /// Numbers in use.
+    /// The number of slots in use.
     pub(crate) fn used(&self) -> u32 {
         self.used - (self.run.1 - self.run.0)
     }
 
-    /// The count of numbers, used or free.
+    /// The number of slots, used or free.
     #[cfg(test)]
     pub(crate) fn capacity(&self) -> u32 {
         (self.chunks.len() * CHUNK_LEN) as u32

@@ -1,9 +1,10 @@
-//! Admission control: refuses requests while a resource pool is at its limit. Since level 8.
+//! Admission control: refuses requests while a resource (state size, ids, keys or stored results) is at its limit.
+//! Since level 8.
 //!
-//! The decision is part of applying, so it is the same on every member, and a repeated send is still recognised. A command
-//! is refused if it adds to a pool that is full already, so one command may go beyond a bound. Nothing that delivers,
-//! settles or removes is refused because the state is full. Next: `state::accounts` for the figures, `state::quotas`
-//! for the bounds.
+//! The decision is made when the command is applied, so it is the same on every member, and a repeated send is still
+//! recognised. A command is refused if it needs a resource that is already at its limit, so one command may exceed a
+//! limit. Nothing that delivers, settles or removes is refused because the state is full. Next: `state::accounts` for
+//! the figures, `state::quotas` for the bounds.
 
 use crate::limits::bounds::{CALLS_MAX, KEYS_MAX, REMEMBERED_IDS_MAX, STATE_BYTES_MAX};
 use crate::queue::protocol::request::{SendMessages, Verb};
@@ -123,8 +124,8 @@ impl State {
         self.refuse_if_full(self.state_pool(self.accounts.sessions_bytes))
     }
 
-    /// Admission check for a call whose result is stored for retries. The last eighth of the pool is reserved for
-    /// purges and deletions, which free state.
+    /// Admission check for a call whose result is stored for retries. The last eighth of the space for such results is
+    /// reserved for purges and deletions, which free state.
     pub(super) fn admit_call(&self, verb: &Verb<'_>) -> AdmissionResult {
         let max = match verb {
             Verb::Purge | Verb::Delete => self.quotas.calls,

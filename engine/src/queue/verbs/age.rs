@@ -2,11 +2,11 @@
 //!
 //! The age begins when the message comes to its queue, and begins anew:
 //!
-//! - when a delay ends, that of its send or of a nack;
+//! - when a send delay or nack delay ends;
 //! - when its first lease ends after the age limit, so that one receiver cannot use up all its time;
 //! - when a pause of its queue ends; nothing ages during one;
-//! - when an earlier message of its group stops being held. Only the first of a ready group is dropped for its age, so
-//!   a leaving message passes the start of its age on to the next.
+//! - when an earlier message of its group is no longer leased or delayed. Only a ready group's first message can
+//!   expire, so a message that leaves passes the start of its age on to the next.
 //!
 //! Later leases do not count, so a message that fails for ever still expires.
 //! Next: `state::queue` finds the message that has waited longest, `retention` drops it.
@@ -16,7 +16,8 @@ use crate::queue::state::State;
 use crate::queue::store::message::{MessageState, Slot};
 
 impl State {
-    /// Restarts a message's age at `at`, unless it starts later already. The message must not be receivable now.
+    /// Restarts a message's age at `at`, unless it was already restarted at a later time. The message must not be
+    /// receivable now.
     pub(super) fn restart_age(&mut self, slot: Slot, at: Hlc) {
         if self.features.calls {
             self.messages

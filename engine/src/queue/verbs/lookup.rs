@@ -1,8 +1,8 @@
 //! Finds messages by their ids.
 //!
-//! Messages stored while ids were global have a *plain* key, the bare id. A send duplicates such a message if that
-//! message is in the target queue, and also if it is gone or a dead letter, because its original queue is then unknown.
-//! If several messages of a queue share an id, a lookup returns the one nearest the front.
+//! Messages stored before ids were scoped per queue have a *plain* key, the bare id. A send duplicates such a message
+//! if that message is in the target queue, and also if it is gone or a dead letter, because its original queue is then
+//! unknown. If several messages of a queue share an id, a lookup returns the one nearest the front.
 //! Next: `store::key` for plain keys.
 
 use crate::ids::{MessageId, Position};
@@ -13,8 +13,8 @@ use crate::queue::store::message::{QueueId, Slot};
 use crate::queue::store::slab::StateVersion;
 
 impl State {
-    /// Finds the message that a send duplicates among those stored while ids were global. `None` if the target queue
-    /// also knows the id under its per-queue key.
+    /// Finds the message that a send duplicates, among those stored before ids were scoped per queue. `None` if the
+    /// target queue also has the id under its per-queue key.
     #[inline]
     pub(super) fn find_global_id_duplicate(&self, sent: &SentMessageView<'_>) -> Option<Slot> {
         if self.dedup.plain == 0 { None } else { self.search_global_id_duplicate(sent) }
@@ -39,7 +39,7 @@ impl State {
         self.dedup.find(&self.messages, key).is_some_and(|slot| !self.is_purged_and_forgotten(slot))
     }
 
-    /// Whether a sent message is a duplicate by its id. Ids must be per queue.
+    /// Whether a sent message is a duplicate by its id. Call it only once ids are scoped per queue.
     pub(super) fn is_duplicate(&self, sent: &SentMessageView<'_>) -> bool {
         self.has_scoped_id(sent) || self.find_global_id_duplicate(sent).is_some()
     }
@@ -55,7 +55,7 @@ impl State {
         self.dedup.find(&self.messages, self.queues[queue].mask.key(id))
     }
 
-    /// The message with this id that was stored while ids were global.
+    /// The message with this id that was stored before ids were scoped per queue.
     fn find_by_global_id(&self, id: MessageId) -> Option<Slot> {
         (self.dedup.plain > 0).then(|| self.dedup.find(&self.messages, Mask::NONE.key(id)))?
     }

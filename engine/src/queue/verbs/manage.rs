@@ -31,7 +31,8 @@ impl State {
             self.dedup.plain = self.messages.used();
         }
         if self.features.calls && !before.calls {
-            // Earlier creations and deletions were not recorded, so assume that they all happened in this entry.
+            // Earlier creations and deletions of queues were not recorded, so assume that they all happened in this
+            // entry.
             self.calls.deletions = Deletions::at(index);
             let queues = self.queues.iter_mut().filter(|queue| !queue.meta.is_deleted);
             queues.for_each(|queue| queue.history.created = index);
@@ -46,7 +47,7 @@ impl State {
         queue
     }
 
-    /// Turns a tombstone into a new queue; leaves a queue as it is.
+    /// Recreates a deleted queue from its tombstone. Does nothing if the queue exists.
     pub(super) fn create_from_tombstone(&mut self, queue: QueueId) {
         if self.queues[queue].meta.is_deleted {
             let created = if self.features.operations { self.now } else { Hlc::ZERO };
@@ -77,7 +78,8 @@ impl State {
         Ok(Response::Done)
     }
 
-    /// Replaces a queue's settings. A tagged setting stays unless the new settings set it or `resets` has its bit.
+    /// Replaces a queue's settings. A setting added after cluster level 7 (a tagged setting) keeps its value, unless
+    /// the new settings set it or its bit is set in `resets`.
     pub(super) fn update(
         &mut self,
         id: QueueId,

@@ -1,7 +1,8 @@
 //! How requests and advancing log time change the state.
 //!
-//! Reads no time but the stamps of log entries, and no limit that may differ between nodes. The rules that span several
-//! parts of the state are all here. Next: `transition` for the state transitions of a message, which all requests use.
+//! This code is deterministic: its only clock is the timestamps of log entries, and it reads no limit that may differ
+//! between nodes. The rules that span several parts of the state are all here. Next: `transition` for the state
+//! transitions of a message, which all requests use.
 
 mod admit;
 mod age;
@@ -30,7 +31,7 @@ use crate::ids::Position;
 use crate::state_machine::CommandContext;
 
 impl State {
-    /// Applies a request whose values are within their bounds.
+    /// Applies a request that has passed validation.
     #[inline(always)]
     pub(crate) fn execute(
         &mut self,

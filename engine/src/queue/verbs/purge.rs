@@ -14,8 +14,8 @@ use crate::queue::store::key::Mask;
 use crate::queue::store::message::{MessageState, QueueId, Slot};
 use alloc::vec::Vec;
 
-/// The number of discarded index entries to drop per freed message: a message is in at most this many indexes of its
-/// queue.
+/// How many items of discarded indexes to free along with each purged message; a message is in at most this many
+/// indexes of its queue.
 const GARBAGE_PER_MESSAGE: usize = 4;
 
 impl State {
@@ -104,7 +104,7 @@ impl State {
         count
     }
 
-    /// Whether nothing waits to be freed.
+    /// Whether no purged messages or discarded containers are waiting to be freed.
     #[inline]
     pub(crate) fn is_tidy(&self) -> bool {
         self.detached.is_empty() && self.garbage.is_empty() && !self.queues.can_shrink()
@@ -148,9 +148,9 @@ impl State {
         self.free_detached(1);
     }
 
-    /// Frees a bounded number of the purged messages that would affect the entry at `log_time`: those whose expired
-    /// leases or delays would use up its expiry budget, and dead letters that would prevent the deletion of an unused
-    /// queue. Returns whether none is left.
+    /// Frees a bounded number of the purged messages that would change the effect of the log entry at `log_time`: those
+    /// whose expired leases or delays would count against its limit on expiries, and dead letters that would prevent
+    /// the deletion of an unused queue. Returns whether none is left.
     pub(super) fn free_purged_before_advance(&mut self, log_time: Hlc) -> bool {
         if self.detached.is_empty() {
             return true;

@@ -86,7 +86,7 @@ impl State {
         infos
     }
 
-    /// The description of a queue that clients can see, and the details that level 8 added.
+    /// Describes a queue that is visible to clients, with the extra details that cluster level 8 added.
     pub(crate) fn describe(&self, name: &str) -> Option<(Description, Vec<Detail>)> {
         let id = self.queues.find(name).filter(|id| !self.queues[*id].is_reorder_buffer())?;
         let queue = &self.queues[id];
@@ -123,7 +123,7 @@ impl State {
         self.queues.find(name).filter(|queue| self.queues[*queue].ready_count() > 0)
     }
 
-    /// A page with the first message of this id, if there is one.
+    /// A result page with the queue's first message that has this id, or an empty page.
     pub(crate) fn get(&self, name: &str, id: MessageId) -> Page {
         let mut page = Page::default();
         if let Some(slot) = self.queues.find(name).and_then(|queue| self.find_by_id(queue, id)) {

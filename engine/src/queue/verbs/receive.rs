@@ -149,7 +149,8 @@ impl State {
         notes.times.push((self.messages.stamp(slot), self.messages.extras(slot).first_delivered));
     }
 
-    /// The other queue in which a message last failed. For a dead letter from before level 8, the one it was sent to.
+    /// The queue from which a message was last dead-lettered, if that is not its current queue. For a dead letter from
+    /// before cluster level 8, the queue that it was sent to.
     fn failed_in(&self, slot: Slot) -> Option<QueueId> {
         let letter = self.messages.dead_letter_at(StateVersion::Now, slot)?;
         let source = letter.source().or(letter.sent_to().filter(|_| letter.deliveries > 0));

@@ -1,6 +1,6 @@
 //! Redrives: dead letters move back to their queues, or on to another.
 //!
-//! Owns the rate at which messages move. Each entry continues at most one redrive, the one that has been due longest,
+//! Owns the rate at which messages move. Each log entry continues at most one redrive, the most overdue one,
 //! before the entry's commands run. Next: `settle` for how a moved message gets its position in the new queue.
 
 use crate::hlc::Hlc;
@@ -52,7 +52,7 @@ impl State {
         Ok(redrive)
     }
 
-    /// Continues the redrive that has been due longest, if any.
+    /// Continues the most overdue redrive, if any is due.
     pub(super) fn continue_redrive(&mut self) {
         let Some(queue) = self.queues.redrive_due(self.now) else { return };
         let mut redrive = self.queues[queue].meta.redrives[0].clone();
@@ -97,7 +97,7 @@ impl State {
         to.filter(|to| *to != from && !queue.meta.is_deleted && !queue.is_reorder_buffer())
     }
 
-    /// Moves an available message, which then counts as never delivered.
+    /// Moves an available message to the queue `to`, and resets its delivery count to 0.
     fn move_and_reset_deliveries(&mut self, slot: Slot, to: QueueId, sent_to: Option<QueueId>) {
         self.hide(slot);
         self.messages.change_extras(slot, |extras| extras.first_delivered = Hlc::ZERO);
@@ -129,7 +129,7 @@ impl State {
         history.skipped_last = Some(self.messages.place(slot));
     }
 
-    /// The first `count` available messages after the last that was skipped.
+    /// The next `count` available messages to redrive, starting after the last message that the redrive skipped.
     fn next_to_redrive(&self, queue: QueueId, count: usize) -> Vec<Slot> {
         let queue = &self.queues[queue];
         let later = queue.available_after(&self.messages, queue.history.skipped_last);

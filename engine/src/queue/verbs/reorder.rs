@@ -39,7 +39,8 @@ impl State {
             Reordering::WhileOrdered => {
                 (buffer.dead_letter, window_millis(buffer.retention()).is_some())
             }
-            // Only the queue in the buffer's name counts, so a restored snapshot yields the same links.
+            // Look the queue up by the name embedded in the buffer's name, so that a restored snapshot yields the same
+            // links.
             Reordering::Always => {
                 let queue = self.queues.find_including_deleted(name);
                 (queue, buffer.dead_letter == queue)
@@ -58,7 +59,7 @@ impl State {
         (has_window || self.features.reordering != Reordering::Always).then_some(buffer)
     }
 
-    /// Delays a message that was just sent until its window ends.
+    /// Adds a message that was just sent to a reorder buffer, delayed until its reordering window ends.
     #[cold]
     pub(super) fn append_to_buffer(
         &mut self,

@@ -2,8 +2,8 @@
 //!
 //! Owns when messages are dropped. Limits apply to available messages: a leased or delayed message is neither counted
 //! nor dropped until it returns. The oldest available message is due at once while its queue is over a size limit, and
-//! otherwise when it reaches the age limit. Messages are dropped in order of due time, then of place, across all
-//! queues. So the log alone determines the drops, even when more are due than one entry may drop.
+//! otherwise when it reaches the age limit. Messages are dropped in order of due time, then of queue position, across
+//! all queues. So the log alone determines the drops, even when more are due than one entry may drop.
 //! Next: `age` for when a message's age begins, `state::drops` for the schedule.
 
 use crate::hlc::Hlc;
@@ -43,7 +43,7 @@ impl State {
             true if queue.meta.is_paused() => return None,
             true => queue.longest_waiting(&self.messages)?.0.max(queue.history.resumed),
         };
-        // Ties in time are broken by the place of the queue's first message, which never decreases.
+        // Ties in time are broken by the queue position of the first message, which never decreases.
         let kept = (self.timeline.ages_from(), self.messages.place(queue.first()?));
         let (since, place) = if since < kept.0 { kept } else { (since, place) };
         Some((since.after_millis(max_age_millis), place))
@@ -75,7 +75,7 @@ impl State {
         }
     }
 
-    /// Recomputes a bounded number of the outdated drop times that an entry at `now` would find due. Returns whether
+    /// Recomputes a bounded number of scheduled drop times that are due at `now` and may be outdated. Returns whether
     /// none is left.
     #[inline]
     pub(super) fn refresh_stale_drop_deadlines(&mut self, now: Hlc) -> bool {
@@ -112,7 +112,7 @@ impl State {
 
     #[inline(never)]
     fn drop_due(&mut self, now: Hlc) {
-        // Budget work for correcting the drop times that this step has made outdated.
+        // Allow the work meter one unit for recomputing a drop time that this step has made outdated.
         self.messages.work.allow(1);
         while self.drops.budget > 0
             && let Some((known, queue)) = { self.drops.iter().next() }

@@ -17,7 +17,7 @@ use alloc::format;
 pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
     let Some(request) = compat::decode(command, limits::BODY_BYTES_MAX) else { return Ok(()) };
     let destination = match &request.verb {
-        // Validation refuses a message that names another queue than its request.
+        // Validation refuses a message that is addressed to a different queue than its request.
         Verb::Send { messages, .. } => {
             let each = messages
                 .iter()
@@ -81,7 +81,7 @@ fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
     if has_other { Ok(()) } else { user.check(needed, queue) }
 }
 
-/// Whether a user may ask a query.
+/// Checks that a user may run a query.
 pub(crate) fn check_query(user: &User, query: &[u8]) -> Result<(), Denied> {
     if let Some(inquiry) = Inquiry::decode(query) {
         return check_inquiry(user, &inquiry);

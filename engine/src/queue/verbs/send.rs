@@ -128,7 +128,7 @@ impl State {
         if let Some(known) = self.find_global_id_duplicate(&sent) {
             return Sent { receipt: self.messages.receipt(known), duplicate: true };
         }
-        // While ids are global, a duplicate send must not create its queue.
+        // Before ids are scoped per queue, a duplicate send must not create its target queue.
         let queue =
             self.queues.scope().is_per_queue().then(|| self.find_or_create_send_queue(sent.to));
         let key = queue.map_or(Mask::NONE, |queue| self.queues[queue].mask).key(sent.id());

@@ -1,13 +1,14 @@
 //! Ends deliveries: decides which leases a [`Settlement`] accepts, and what happens to the message.
 //!
 //! After its last allowed delivery a message moves to the end of the dead-letter queue, or is dropped if there is none.
-//! It keeps its id, receipt, body, dedup key and the position that names its leases. Only its place is new, and the new
-//! queue counts deliveries from zero. It moves at most once per delivery, so a cycle of dead-letter queues is harmless.
+//! It keeps its id, receipt, body, dedup key and the log position that identifies its leases. Only its queue position
+//! (*place*) is new, and the new queue counts deliveries from zero. It moves at most once per delivery, so a cycle of
+//! dead-letter queues is harmless.
 //!
 //! A *place* is a unique [`Position`]. For a sent message it is the position in the log. A nacked dead letter gets a
-//! position within the nack command, which has more bytes than messages. A dead letter whose lease expired gets a
-//! position past the end of the previous entry, because leases expire before an entry's commands run. So later arrivals
-//! always have greater places.
+//! position within the nack command, which is at least one byte long per message. A dead letter whose lease expired
+//! gets a position past the end of the previous entry, because leases expire before an entry's commands run. So later
+//! arrivals always have greater places.
 
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, MessageId, Position};
@@ -136,8 +137,8 @@ impl State {
         Ok(Hold { position, until: self.now, token, slot })
     }
 
-    /// Finds the message at `position` in `queue`, if it is leased, delayed or back from a lease. Returns its slot and
-    /// the token of its last lease in that queue, or zero if it had none.
+    /// Finds the message at `position` in `queue`, if it is leased, delayed, or available again after a lease. Returns
+    /// its slot and the token of its last lease in that queue, or zero if it had none.
     fn last_lease(
         &self,
         queue: Option<QueueId>,
@@ -159,7 +160,7 @@ impl State {
         let previous = self.messages.extras(slot).previous;
         self.messages.set_lapsed_lease(slot, previous);
         self.messages.change_extras(slot, |extras| {
-            // It is unknown whether the previous lease's receive was repeated, so assume that it was.
+            // It is unknown whether the receive that granted the previous lease was retried, so assume that it was.
             (extras.previous, extras.is_seen) = (LeaseToken::ZERO, previous != LeaseToken::ZERO);
             if is_undelivered {
                 extras.first_delivered = Hlc::ZERO;
@@ -170,7 +171,7 @@ impl State {
 
     fn release(&mut self, hold: Hold, delay_millis: u64) {
         self.record_lapsed_lease(hold);
-        // A delay postpones the next delivery, so it does not apply after the last.
+        // Ignore the delay if the message has no deliveries left: there is no next delivery to postpone.
         if delay_millis == 0 || self.has_no_delivery_left(hold.slot) {
             return self.end_delivery(hold.slot);
         }
@@ -227,7 +228,7 @@ impl State {
         };
         queue.dead_lettered_total += 1;
         let letter = if queue.is_reorder_buffer() {
-            // It was never delivered, and now enters the queue that it was sent to.
+            // A message leaving a reorder buffer was never delivered, and now enters the queue that it was sent to.
             DeadLetter::new(self.place_next, 0, self.now, Some(to))
         } else {
             DeadLetter::new(
@@ -242,7 +243,7 @@ impl State {
         self.move_hidden(slot, to, letter);
     }
 
-    /// Removes messages whatever their state. Returns for each id whether one was there.
+    /// Removes messages by id, whatever their state. Returns, for each id, whether a message was found.
     pub(super) fn remove_by_id(
         &mut self,
         queue: Option<QueueId>,

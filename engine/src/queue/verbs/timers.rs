@@ -2,11 +2,11 @@
 //!
 //! After a large forward jump (leap) of log time, the queues avoid losing data:
 //!
-//! | | |
-//! |---|---|
-//! | drops for age, the end of unused queues | wait for the end of the hold; see `retention` and `manage` |
-//! | a lease that the leap has ended | does not drop its message; a dead letter can be redriven, and is made as usual |
-//! | ids of messages and calls | are remembered for one more window |
+//! - Messages are not dropped for their age, and unused queues are not deleted, while expiry is suspended; see
+//!   `retention` and `manage`.
+//! - A lease that the jump has ended does not cause its message to be dropped. The message is still dead-lettered as
+//!   usual, since a dead letter can be redriven.
+//! - Message ids and call ids are remembered for one more dedup window.
 //!
 //! Deduplication keys are not extended: a key that outlived its window would drop a new message as a duplicate.
 //! Next: `timekeeping::Timeline` for what is known of the leap.
@@ -34,7 +34,7 @@ impl State {
         self.place_next = place_before(index);
         if !self.is_tidy() {
             while !self.free_purged_before_advance(log_time) {}
-            // Free a few purged messages here too, for callers that never call `tidy`.
+            // Free a few purged messages here too, in case the caller never runs the background cleanup (`tidy`).
             self.free_detached(FREED_PER_STEP_MAX.get().div_ceil(16));
         }
         let mut expiries = 0;
@@ -95,7 +95,7 @@ impl State {
             .min()
     }
 
-    /// The time against which ids of messages and calls expire: log time, except that it pauses for one dedup window
+    /// The clock for expiring message ids and call ids: log time, except that it stands still for one dedup window
     /// after a forward jump.
     #[inline]
     pub(super) fn retry_time(&self) -> Hlc {

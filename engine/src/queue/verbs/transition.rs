@@ -30,8 +30,8 @@ impl State {
         });
     }
 
-    /// Hides an available message from receives, or removes the lease or delay of an unavailable one. The caller
-    /// changes its state next.
+    /// Prepares a message for a state change: hides it from receives if it is available, or else removes its lease or
+    /// delay. The caller changes its state next.
     #[inline]
     pub(super) fn hide(&mut self, slot: Slot) {
         match self.messages[slot].state() {
@@ -49,7 +49,7 @@ impl State {
         assert!(hold.is_some(), "a leased or delayed message is held");
     }
 
-    /// Leases a message that is already hidden from receives, or delays it if `hold.token` is zero.
+    /// Leases a message that is already hidden from receives, or delays it if the given token is zero.
     #[inline(always)]
     pub(super) fn hold(&mut self, hold: Hold) {
         let is_delay = hold.token == LeaseToken::ZERO;
@@ -120,7 +120,8 @@ impl State {
         (message, position)
     }
 
-    /// Removes a deleted message from the dead-letter index, and frees its slot if its id is outside the dedup window.
+    /// Removes a message that has left its queue from the dead-letter index, and frees its slot if its id is outside
+    /// the dedup window.
     #[inline]
     pub(super) fn release_slot(&mut self, slot: Slot, message: &QueuedMessage) {
         if message.is_dead_letter() {

@@ -19,7 +19,8 @@ const GROUP_LEN: usize = 16;
 /// too.
 const NEIGHBOUR_SHARDS_SWEPT: usize = 32;
 
-/// Slot numbers by the hash of their key. Each `hash_of` gives the hash of a number's current key; `None` if it is free.
+/// A hash table of slot numbers, looked up by the hash of each slot's key. The `hash_of` argument of its methods gives
+/// that hash for a slot, or `None` if the slot is free.
 #[derive(Debug)]
 pub(crate) struct LazyTable {
     table: Table<u32>,
@@ -55,7 +56,7 @@ impl LazyTable {
             .iter()
             .map(|(shard, at)| is_full(shard, *at) + is_full(shard, at + GROUP_LEN - 1));
         core::hint::black_box(tags.sum::<usize>());
-        // An empty bucket cannot be read, but its neighbour is in the same cache line.
+        // An empty bucket cannot be read, so read an adjacent one to prefetch the same cache line.
         let mut values = [&0; PREFETCH_MAX];
         for (value, (shard, at)) in values.iter_mut().zip(&*buckets) {
             *value = shard.get_bucket(at ^ (1 - is_full(shard, *at))).unwrap_or(&0);
@@ -107,8 +108,8 @@ impl LazyTable {
         }
     }
 
-    /// Rebuilds a full shard, and its neighbours that are nearly full. The keys of all shards lie in the same pages, so
-    /// rebuilding them together amortises the TLB misses, which are most of the cost.
+    /// Rebuilds a full shard, and its neighbours that are nearly full. The keys of all shards are in the same memory
+    /// pages, so rebuilding them together amortises the TLB misses, which are most of the cost.
     #[cold]
     fn grow(&mut self, full: usize, hash_of: impl Fn(&u32) -> Option<u64> + Copy) {
         let (first, mut values) =
@@ -123,7 +124,7 @@ impl LazyTable {
         }
     }
 
-    /// Rebuilds a shard without its stale values, and with room for at least half as many again.
+    /// Rebuilds a shard without its stale values, with at least 50% spare capacity.
     #[cold]
     fn sweep(&mut self, at: usize, hash_of: impl Fn(&u32) -> Option<u64> + Copy) {
         let stale = core::mem::take(&mut self.stale[at]) as usize;
@@ -175,7 +176,7 @@ mod tests {
             Self { table: LazyTable::new(), keys: vec![None; numbers], hash }
         }
 
-        /// Frees a number, and then gives it `key`, unless that is `None` or already in use.
+        /// Frees a slot number, and then assigns `key` to it, unless `key` is `None` or already in use.
         fn set(&mut self, number: usize, key: Option<u64>) {
             let Self { table, keys, hash } = self;
             let old = keys[number].take();

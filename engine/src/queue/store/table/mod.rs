@@ -1,6 +1,6 @@
 //! A hash table that grows one shard at a time.
 //!
-//! Owns the split into shards: rehashing millions of values at once stalls the node, while a shard has only a few
+//! The table is sharded because rehashing millions of values at once stalls the node, while a shard has only a few
 //! thousand. Shards differ in size, the last being twice the first. So they double at different times, and the total
 //! share of free space stays about constant. Beyond millions of values, shards are split one at a time. Nothing depends
 //! on table order; hashes are the same on every node. Next: `dedup`, `expiring` and `holds`, which use it.
@@ -64,8 +64,8 @@ impl<T> Table<T> {
     #[inline]
     fn shard(&self, hash: u64) -> usize {
         let even = ((hash & SHARD_BITS) >> SHARD_BITS.trailing_zeros()) as usize;
-        // Close to the logarithm of 1 + even / HASH_RANGE, so that each shard gets slightly more hashes than the one
-        // before.
+        // Skews the uniform hash by roughly log2(1 + even / HASH_RANGE), so that each shard gets slightly more hashes
+        // than the one before.
         let bent = even + even * (HASH_RANGE - even) / HASH_RANGE * 11 / 32;
         let first = bent / (HASH_RANGE / SHARDS);
         let count = self.shards.len();
@@ -86,7 +86,7 @@ impl<T> Table<T> {
         }
         self.inserts = 0;
         let count = self.shards.len();
-        // An odd stride samples shards of all sizes.
+        // Shards differ in size; an odd stride makes the sample include all sizes.
         let sample = self.shards.iter().step_by((count / SHARDS) | 1).map(HashTable::len);
         let average = sample.clone().sum::<usize>() / sample.len();
         let is_due = VALUES_PER_SHARD_MAX.is_exceeded_by(average);
@@ -163,7 +163,7 @@ impl<T> Table<T> {
         garbage.add_blocks(self.shards, HashTable::allocation_size);
     }
 
-    /// Values in the table; adds up the shards.
+    /// The number of values in the table, summed over all shards.
     pub(crate) fn len(&self) -> usize {
         self.shards.iter().map(HashTable::len).sum()
     }
