@@ -211,7 +211,7 @@ impl Log {
             self.settled.get(last as usize).into_iter().cloned().collect()
         } else {
             let new = written.payloads.iter().take(8).zip(kept + 1..);
-            new.map(|(payload, index)| self.seal(index, *payload)).collect()
+            new.map(|(payload, index)| self.build_record(index, *payload)).collect()
         };
         self.present.records.truncate((kept - self.present.base.index.0) as usize);
         // The commit index stays 0: committed entries are never replaced, and here any entry may be.
@@ -251,7 +251,7 @@ impl Log {
                 self.term = self.term.next();
                 let end = last.max(self.last_snapshotted_index()) + 1 + u64::from(ahead % 8);
                 let unsettled = self.last_snapshotted_index() + 1..=end;
-                let records: Vec<Record> = unsettled.map(|index| self.seal(index, 3)).collect();
+                let records: Vec<Record> = unsettled.map(|index| self.build_record(index, 3)).collect();
                 self.settled.extend(records);
                 let leader = State { records: self.settled.clone(), ..State::default() };
                 let snapshot = snapshot(&leader, end, (*kept % 8).into());
@@ -287,7 +287,7 @@ impl Log {
         self.store.save_snapshot(snapshot);
     }
 
-    fn seal(&self, index: u64, payload: u8) -> Record {
+    fn build_record(&self, index: u64, payload: u8) -> Record {
         let mut builder = RecordBuilder::default().paged(true);
         // The highest value selects a payload long enough to get a table of per-page checksums.
         let bytes = if payload == u8::MAX { 3_100 } else { payload.into() };

@@ -142,10 +142,10 @@ impl Reply {
     /// reply.
     #[inline]
     pub(in crate::queue) fn with_relocated(self, moved: &[(usize, Position)]) -> Self {
-        if moved.is_empty() { self } else { self.wrapped(moved) }
+        if moved.is_empty() { self } else { self.wrap_in_moved(moved) }
     }
 
-    fn wrapped(self, moved: &[(usize, Position)]) -> Self {
+    fn wrap_in_moved(self, moved: &[(usize, Position)]) -> Self {
         let mut bodies = Vec::new();
         self.bodies(&mut bodies);
         moved.iter().for_each(|(at, position)| bodies[*at].position = *position);
