@@ -4,10 +4,10 @@
 //! earlier terms, so that a failover never revives a revoked right. It *denies* only after confirming that there is no
 //! newer leader. Queries are checked when they are answered, so a stale read uses rights as old as its messages. A
 //! session belongs to the user who opened it: ids can be guessed, and another user could otherwise take its next
-//! sequence number or read its remembered replies.
+//! sequence number or read its cached replies.
 //!
-//! Once clients without credentials (*strangers*) are refused, senders are verified: no unauthenticated command follows
-//! that entry.
+//! After the entry that makes credentials mandatory, the log holds no unauthenticated command, so message senders count
+//! as verified from that entry on.
 //!
 //! Next: `crate::access` for the values, `apply` for the entry, `snapshots` for their place in a snapshot.
 

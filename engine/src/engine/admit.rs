@@ -38,13 +38,13 @@ impl<S: StateMachine> Engine<S> {
         if let Err(response) = outcome {
             effects.push(Effect::Respond { token, response });
         }
-        // Raft may have immediate outputs, such as failed reads.
+        // Dispatching the request may have made Raft emit outputs at once, such as a failed read.
         if !self.outputs.is_empty() {
             self.process_raft_outputs(now, effects);
         }
     }
 
-    /// Handles an administrative request. These request types were introduced after cluster level 1.
+    /// Handles an administrative request. Each of these request types needs a cluster level (feature version) above 1.
     ///
     /// # Errors
     /// The reason why the request is refused.

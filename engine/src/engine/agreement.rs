@@ -1,4 +1,5 @@
-//! How the members agree on a higher level or on new settings.
+//! Replicates the *agreement*: the cluster level (the feature version that all members support) and the cluster-wide
+//! settings.
 //!
 //! Owns the level that each member reports, the agreement as of the last applied entry and, on a leader, the pending
 //! settings request. An entry carries the whole agreement, so only the newest matters.
@@ -22,14 +23,14 @@ use alloc::vec::Vec;
 /// The current cluster level and replicated settings, and a leader's state for changing them.
 #[derive(Debug)]
 pub(super) struct AgreementState {
-    /// The agreement as of the last applied entry.
+    /// The cluster level and the replicated settings, as of the last applied entry.
     agreed: Agreement,
     /// The highest cluster level that this member supports. While this is unset, the member never raises the level, and
     /// accepts any level that the build knows.
     own_level: Option<u16>,
-    /// The level that each other member last reported.
+    /// The highest supported cluster level that each other member last reported.
     levels: BTreeMap<NodeId, u16>,
-    /// On a leader: the last agreement entry that it appended.
+    /// On a leader: the index of the last control entry (such as a settings or user change) that it appended.
     appended: Option<LogIndex>,
     /// The request that waits for the `appended` entry to be applied.
     waiting: Option<Token>,
@@ -71,7 +72,7 @@ impl<S: StateMachine> Engine<S> {
         &self.agreeing.agreed
     }
 
-    /// The agreement, with each member's level and reachability.
+    /// The cluster level and the replicated settings, with each member's supported level and reachability.
     #[must_use]
     pub fn agreement_status(&self, now: Micros) -> AgreementStatus {
         let members = self.raft.membership().members().iter();
@@ -125,8 +126,8 @@ impl<S: StateMachine> Engine<S> {
         self.append_control_entry(now, None, |payload| next.write(payload));
     }
 
-    /// Whether a new agreement entry may be appended. All earlier ones, from any leader, must be applied first, so that
-    /// the new one does not overwrite their changes.
+    /// Whether a new control entry, such as a settings change, may be appended. All earlier ones, from any leader, must
+    /// be applied first, so that the new one does not overwrite their changes.
     pub(super) fn may_append_control_entry(&self) -> bool {
         let is_under_way = self.agreeing.appended.is_some_and(|index| index > self.applied_index);
         self.has_applied_earlier_terms() && !is_under_way && self.raft.transferring_to().is_none()
@@ -180,7 +181,7 @@ impl<S: StateMachine> Engine<S> {
         Err(AskError::Level { level, needed, held_back_by })
     }
 
-    /// Checks that a new agreement may be proposed now.
+    /// Checks that a control entry, such as a settings change, may be proposed now: no other may be pending.
     pub(super) fn check_may_append_control_entry(&self) -> Result<(), AskError> {
         let may = self.agreeing.waiting.is_none() && self.may_append_control_entry();
         may.then_some(()).ok_or(AskError::Pending)
@@ -202,7 +203,7 @@ impl<S: StateMachine> Engine<S> {
         respond_all(self.agreeing.waiting.take_if(|_| is_awaited), &self.changed(index), effects);
     }
 
-    /// Puts `agreed` into effect from entry `index` on.
+    /// Puts the cluster level and the settings in `agreed` into effect from entry `index` on.
     pub(super) fn adopt_agreement(&mut self, index: LogIndex, agreed: Agreement) {
         self.agreeing.agreed = agreed;
         self.raft.note_agreement(agreed.since);

@@ -35,8 +35,8 @@ pub(super) struct ApplyState<R> {
     pub(super) fetched: VecDeque<Record>,
     /// A partly applied entry and its progress, if it was too expensive to finish in one turn.
     paused: Option<(Record, EntryProgress<R>)>,
-    /// The responses to the blocks of one entry, without their bodies. They are sent once the entry is fully applied,
-    /// and before the next entry begins.
+    /// The responses to the client requests (blocks) in one entry, without their message bodies. They are sent once the
+    /// entry is fully applied, and before the next entry begins.
     responses: VecDeque<Response<R>>,
 }
 
@@ -96,8 +96,8 @@ impl<S: StateMachine> Engine<S> {
             self.send_responses(effects);
             self.turn.has_resumed = true;
         }
-        // The loop never starts an entry while responses are unsent: they remain only if the turn's work budget is
-        // spent.
+        // Responses remain unsent only if the turn's work budget is spent, so this loop never starts an entry before
+        // they are sent.
         while self.may_apply() && self.turn.may_begin_entry() && self.is_between_entries() {
             let Some(record) = self.next_record().cloned() else {
                 self.applying.fetched.clear();
@@ -141,8 +141,8 @@ impl<S: StateMachine> Engine<S> {
         self.is_between_entries() && self.machine.is_tidy()
     }
 
-    /// Whether an entry may be applied now. To bound memory, applying pauses while too many bytes of answers wait for
-    /// the disk: each entry may add more.
+    /// Whether an entry may be applied now. To bound memory, applying pauses while the responses that wait for disk
+    /// reads are too large in total, because each entry may add more.
     fn may_apply(&self) -> bool {
         let has_room = self.bodies.waiting_bytes() < self.limits.waiting_bytes_max as u64;
         self.has_unapplied() && has_room && !self.is_installing() && !self.snapshots.is_preparing
@@ -362,12 +362,13 @@ impl<S: StateMachine> Engine<S> {
         Some(results)
     }
 
-    /// Answers the blocks of the last applied entry, until the turn's work budget is spent.
+    /// Sends the responses to the client requests (blocks) in the last applied entry, until the turn's work budget is
+    /// spent.
     fn send_responses(&mut self, effects: &mut Effects<S>) {
         while !self.turn.applying.is_double_budget_spent()
             && let Some(mut response) = self.applying.responses.pop_front()
         {
-            // No token is left if this leader was deposed: it has already answered with `Response::Unknown`.
+            // A deposed leader has no request token left: it has already answered its clients with `Response::Unknown`.
             let Some(token) = self.proposals.take_token(self.applied_index) else {
                 return self.applying.responses.clear();
             };

@@ -36,8 +36,8 @@ pub(super) struct Backups {
 #[derive(Debug)]
 struct BackupPin {
     backup: u64,
-    /// The snapshot must cover this entry. It was the applied index when the pin was set, so no record that the
-    /// snapshot refers to was released earlier.
+    /// The backup's snapshot must include this entry. It is the applied index at the start of the backup, so every
+    /// record that the snapshot refers to is still stored.
     wanted: LogIndex,
     until: Micros,
 }
@@ -85,7 +85,7 @@ impl Backups {
         self.pulls.len()
     }
 
-    /// Drops the pin if it has timed out.
+    /// Ends the backup in progress if its client has timed out, so that its data may be deleted again.
     pub(super) fn expire(&mut self, now: Micros) {
         self.pin.take_if(|pin| pin.until <= now);
     }
@@ -168,7 +168,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// The last entry in the snapshot that this backup is pulled from.
+    /// The index of the last entry in the snapshot that this backup downloads.
     fn backup_snapshot_index(
         &mut self,
         now: Micros,
@@ -235,7 +235,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Aborts the backup, because a leader's snapshot replaces the data being pulled.
+    /// Aborts the backup, because a leader's snapshot replaces the data being downloaded.
     pub(super) fn abandon_backup(&mut self, effects: &mut Effects<S>) {
         self.backups.pin = None;
         for pull in core::mem::take(&mut self.backups.pulls).into_values() {

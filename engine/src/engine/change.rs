@@ -166,7 +166,7 @@ impl<S: StateMachine> Engine<S> {
         }));
     }
 
-    /// Answers the pending change once its last entry is committed by the resulting voters.
+    /// Answers the pending membership change once its final entry is committed under the new membership.
     pub(super) fn answer_change(&mut self, effects: &mut Effects<S>) {
         self.answer_address_changes(effects);
         if self.changes.waiting.is_none() {

@@ -81,6 +81,6 @@ pub struct Status {
     pub sessions: usize,
     /// Requests waiting for an answer.
     pub waiting_requests: usize,
-    /// Disk space, here and in the cluster.
+    /// This node's free disk space, and whether the cluster as a whole is short of space.
     pub room: DiskSpace,
 }

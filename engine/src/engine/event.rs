@@ -71,7 +71,7 @@ pub enum Event {
         /// True for a snapshot, false for a record.
         is_snapshot: bool,
     },
-    /// Something other than a record or a snapshot is damaged. No data is missing now; see
+    /// File contents other than a record or a snapshot are damaged. No data is missing now; see
     /// [`Damage`](crate::storage::Damage) for the effect on the next start.
     FileDamaged(Damaged),
     /// All damaged or missing data is repaired, except entries that no member has.
@@ -79,7 +79,8 @@ pub enum Event {
         /// The number of entries repaired since the previous such event.
         entries: u64,
     },
-    /// No member has a record that the state refers to. Requests for its bodies are answered as lost.
+    /// No member has a record that the state refers to. Requests for the message bodies in it fail, and report them as
+    /// lost.
     Lost {
         /// The lost entry.
         index: LogIndex,

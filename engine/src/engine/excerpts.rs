@@ -15,8 +15,8 @@ use crate::state_machine::StateMachine;
 use crate::storage::{ExcerptPlan, Pages};
 use core::ops::Range;
 
-/// Bytes of read-ahead credit earned per delivered byte. With 2, entries are still read whole for a queue that holds
-/// half of their bytes.
+/// How many bytes may be read ahead for each byte delivered. With 2, entries are still read whole when the queue being
+/// consumed holds only half of their bytes.
 const CREDIT_PER_BYTE: usize = 2;
 
 /// The read-ahead budget: bytes that may be read in addition to those that pending responses need.
@@ -24,7 +24,8 @@ const CREDIT_PER_BYTE: usize = 2;
 pub(super) struct ReadAheadCredit(usize);
 
 impl ReadAheadCredit {
-    /// Adds the credit for delivering bodies from the disk, or from the cache of fetched entries.
+    /// Increases the read-ahead budget after `body_bytes` were delivered from the disk, or from the cache of fetched
+    /// entries.
     pub(super) fn earn(&mut self, body_bytes: usize) {
         self.0 = READ_CREDIT_BYTES_MAX.cap(self.0 + CREDIT_PER_BYTE * body_bytes);
     }

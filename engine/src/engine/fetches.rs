@@ -37,13 +37,13 @@ pub(super) enum FetchPurpose {
     Member(NodeId),
     /// A snapshot chunk: follower, snapshot index and byte offset.
     Snapshot(NodeId, LogIndex, u64),
-    /// A piece of the snapshot that is being installed.
+    /// A chunk of the snapshot that is being installed.
     Install,
     /// Records that a backup client has requested.
     Backup(u64),
     /// A snapshot chunk that a backup client has requested.
     BackupState(u64),
-    /// An entry whose live bodies are being relocated.
+    /// An entry whose still-referenced message bodies are being copied into a new entry.
     Relocation,
     /// Message bodies for pending responses. Holds the index range, so that a short read can be continued.
     Bodies(Range<LogIndex>),
@@ -185,7 +185,7 @@ impl<R> Bodies<R> {
         self.stuck.extend(answers.map(|(answer, _)| (until, *answer)));
     }
 
-    /// When the next wait for a repair times out.
+    /// The earliest deadline of the responses that wait for a missing entry to be repaired.
     pub(super) fn next_deadline(&self) -> Option<Micros> {
         self.stuck.front().map(|(until, _)| *until)
     }
@@ -355,7 +355,7 @@ impl<S: StateMachine> Engine<S> {
         self.raft.cached(index).or_else(|| self.bodies.cached_record(index))
     }
 
-    /// Fails the answers whose wait for a repair has timed out.
+    /// Fails the responses that have timed out waiting for a missing entry to be repaired.
     pub(super) fn expire_repair_waits(&mut self, now: Micros, effects: &mut Effects<S>) {
         while let Some((until, answer)) = self.bodies.stuck.front().copied() {
             if until > now {
@@ -479,7 +479,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Fails all waiting answers: the log is reset, so their entries may be gone.
+    /// Fails all pending responses: the log is being reset, so the entries with their message bodies may be gone.
     pub(super) fn abandon_pending_responses(&mut self, effects: &mut Effects<S>) {
         let leader = self.raft.leader();
         for PendingResponse { token, .. } in core::mem::take(&mut self.bodies).waiting.into_values()

@@ -22,7 +22,7 @@ const CHECK_INTERVAL: Micros = Micros::from_millis(10);
 /// The state kept between health checks of this member's clocks and apply progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct HealthMonitor {
-    /// Monotonic and wall time at the start of the current window.
+    /// The monotonic and wall clock readings at the start of the current comparison of their rates.
     began: Option<(Micros, Micros)>,
     /// Monotonic and cluster time at the start of the current comparison.
     compared: Option<(Micros, Claim)>,
@@ -102,7 +102,8 @@ impl HealthMonitor {
         if went.max(wall_went) < CLOCK_COMPARISON_WINDOW.0 {
             return;
         }
-        // The tolerance of 10% is far above a healthy clock's drift, and below the error that any limit here tolerates.
+        // The tolerance of 10% is far above a healthy clock's drift, yet below the clock error that the engine's time
+        // limits can tolerate.
         let is_apart = went.abs_diff(wall_went) > went.max(wall_went) / 10;
         self.bad_windows = if is_apart { self.bad_windows.saturating_add(1) } else { 0 };
         self.began = Some((now.monotonic, now.wall));

@@ -72,7 +72,7 @@ mod tests {
     #[test]
     fn runs_are_the_set_of_their_entries() {
         let (mut runs, mut set) = (IndexSet::default(), BTreeSet::new());
-        // Runs a small pseudo-random generator through its full period, so that runs are merged and split in every
+        // Runs a small pseudo-random generator through its full period, so that ranges are merged and split in every
         // order.
         let mut number = 7_u64;
         for step in 0..4_000 {

@@ -42,8 +42,8 @@ enum Stage<R> {
     Saving(Box<Restorer<R>>),
     /// Reads the state from the file. Holds the id and length of the read in flight, if any.
     Restoring(Box<Restorer<R>>, Option<(FetchId, usize)>),
-    /// Collects the indices of the live entries that precede the log. Holds the next part of the state machine to scan,
-    /// and the indices found so far.
+    /// Collects the indices of the entries before the log's start that the state still refers to. Holds the next part
+    /// of the state machine to scan, and the indices found so far.
     Listing(usize, IndexSet),
     /// Checks which of the needed entries the store lacks. Holds the next index to check, and the entries still to
     /// check.
@@ -180,12 +180,13 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Marks the live entries in part `at` of the state machine as referenced, and advances `at`. Returns true once no
-    /// part is left.
+    /// Marks as referenced the entries that part `at` of the state machine refers to, and advances `at`. Returns true
+    /// once no part is left.
     fn collect_live_entries(&mut self, at: &mut usize, before_log: &mut IndexSet) -> bool {
         let (mut weighed, mut entries) = (Vec::new(), Vec::new());
         let is_done = !self.machine.weigh_entries(*at, &mut weighed);
-        // A machine without relocation does not list its entries in parts, so ask for all of them at once.
+        // A state machine that does not support relocation cannot list its referenced entries incrementally, so ask for
+        // all of them at once.
         if is_done && *at == 0 {
             self.machine.live_entries(&mut entries);
         }

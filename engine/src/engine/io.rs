@@ -90,8 +90,8 @@ pub enum Effect<R> {
         /// The needed entries, ascending.
         live: Vec<LogIndex>,
     },
-    /// Make missing records, fetched from another member, durable beside the log, and report that with
-    /// [`Input::Archived`]. They are committed entries, and do not change the log.
+    /// Durably store missing records that were fetched from another member, and report that with [`Input::Archived`].
+    /// They are committed entries, and go into the archive without changing the log.
     Archive {
         /// The records, by ascending index.
         records: Vec<Record>,
@@ -99,9 +99,9 @@ pub enum Effect<R> {
     /// Find which of these archived entries have less than 1/`parts` of their bytes still referenced. Answer with
     /// [`Input::Sparse`].
     Weigh {
-        /// The entries in any order, each with its live bytes.
+        /// The entries in any order, each with the number of its bytes that are still referenced.
         entries: Vec<(LogIndex, u32)>,
-        /// An entry counts as sparse if less than 1/`parts` of it is live; at least 2.
+        /// An entry counts as sparse if less than 1/`parts` of its bytes is still referenced. The minimum value is 2.
         parts: u64,
     },
     /// Send a message to another member. Delivery need not be reliable.

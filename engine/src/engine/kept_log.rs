@@ -11,9 +11,10 @@ use crate::raft::Joiner;
 use crate::state_machine::StateMachine;
 use alloc::collections::VecDeque;
 
-/// How many snapshot intervals of log a follower may lag, in addition to [`KEPT_LOG_BYTES_MAX`]. The follower is two
-/// intervals behind when its snapshot transfer begins. A third is written during the transfer, if the link is as fast
-/// as the writes. The fourth covers rounding.
+/// How far a follower may lag, in addition to [`KEPT_LOG_BYTES_MAX`], before the log is no longer retained for it. The
+/// unit is the amount of log written between two snapshots. A follower is two units behind when its snapshot transfer
+/// begins, and falls one more behind during the transfer if the link is as fast as the writes. The fourth unit allows
+/// for rounding.
 const LAG_SNAPSHOT_INTERVALS_MAX: u64 = 4;
 
 /// The size of the log, counted per interval between two snapshots.

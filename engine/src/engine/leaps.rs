@@ -24,7 +24,8 @@ use crate::timekeeping::{
 const CLUSTER_TIME_WAIT_TIMEOUT: Micros = Micros::from_secs(2);
 /// The interval at which a leader rechecks whether message expiry must stay paused after a jump of log time.
 const EXPIRY_PAUSE_RECHECK_INTERVAL: Micros = Micros::from_secs(1);
-/// An idle leader appends this many ticks per `LEAP_MILLIS_MAX`, so that an idle period is not mistaken for an outage.
+/// How many empty (tick) entries an idle leader appends per `LEAP_MILLIS_MAX`, so that the gap between two timestamps
+/// is not mistaken for an outage.
 const IDLE_TICKS_PER_LEAP_THRESHOLD: u64 = 3;
 
 /// A member's state for making log time (the clock behind entry timestamps) jump forward, as after a restart.
@@ -33,8 +34,9 @@ pub(super) struct TimeLeapState {
     pub(super) timeline: Timeline,
     /// Whether this process has initialised its log time since it started.
     is_settled: bool,
-    /// Whether log time must be initialised again once the cluster reaches `LEVEL_TIME`. True if, below that level, it
-    /// was initialised or taken from a peer's timestamps, and this process has timestamped no commands.
+    /// Whether the initialisation of log time must be repeated once the cluster supports clock synchronisation
+    /// (`LEVEL_TIME`). Set if log time was initialised, or taken from a peer's timestamps, before then, and this
+    /// process has timestamped no commands.
     is_provisional: bool,
     /// Whether this process has seen a timestamp issued by another member.
     has_observed: bool,
@@ -140,7 +142,7 @@ impl<S: StateMachine> Engine<S> {
     /// for it.
     pub(super) fn set_log_time_early(&mut self, now: Now) {
         if !self.is_log_time_unsynchronised() {
-            // A new cluster's first stamp comes from the wall clock, so there is nothing to step.
+            // A new cluster's first timestamp comes from the wall clock, so its log time needs no correction.
             self.leaps.is_settled |= self.time.is_kept() && self.raft.is_leader();
             return;
         }
@@ -161,9 +163,9 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// On a leader: synchronises log time once the whole log is applied, and resumes expiry that was paused after a
-    /// jump once no item depends on the pause. Runs after the level is raised, so that a cluster restored from an older
-    /// release's backup gets that pause too.
+    /// On a leader: synchronises log time with cluster time once the whole log is applied. Also resumes message expiry
+    /// that was paused after a time jump, once no item would expire as a result. Runs after the cluster level is
+    /// raised, so that expiry is also paused in a cluster restored from an older release's backup.
     #[inline]
     pub(super) fn append_time_change(&mut self, now: Now) {
         if self.is_log_time_unsynchronised() {

@@ -18,7 +18,8 @@ impl<'a, I: Iterator<Item = &'a [u8]>> Lookahead<I> {
         Self { upcoming: commands, shown: 0 }
     }
 
-    /// Prefetches further commands if none is left prefetched. Call it before each command, even one that is skipped.
+    /// Prefetches the next group of commands once the previous group is used up. Call it before each command, even one
+    /// that is skipped.
     #[inline]
     pub(super) fn before_command(&mut self, machine: &impl StateMachine) {
         if self.shown == 0 {

@@ -104,7 +104,7 @@ pub struct Engine<S: StateMachine> {
     machine: S,
     sessions: Sessions<S::Reply>,
     applied_index: LogIndex,
-    /// The stamp of the last applied entry.
+    /// The timestamp of the last applied entry.
     applied_stamp: Hlc,
     /// Whether anything was applied since watchers were last woken.
     has_applied: bool,
@@ -524,7 +524,8 @@ impl<S: StateMachine> Engine<S> {
             return None;
         }
         let due = self.machine.next_deadline().into_iter().chain(self.idle_tick_due()).min()?;
-        // Add one millisecond, because the deadline's logical counter may be above zero.
+        // Wait one more millisecond: the deadline is a hybrid logical timestamp, and its logical counter may be above
+        // zero.
         let wait = (due.millis() + 1).saturating_sub(self.log_time(now).as_millis());
         Some(now.monotonic + Micros::from_millis(wait))
     }
@@ -621,7 +622,7 @@ impl<S: StateMachine> Engine<S> {
         self.seed
     }
 
-    /// Checks every named invariant but the state machine's own.
+    /// Checks all invariants of the engine, but not those of the state machine.
     ///
     /// # Panics
     /// With the name of the invariant that does not hold.

@@ -18,7 +18,8 @@ use alloc::string::ToString;
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
     batch: RecordBuilder,
-    /// The token of each pending block, oldest first: blocks in the log, then those of the open batch.
+    /// The request token of each pending block of commands, oldest first: blocks in the log, then those in the batch
+    /// not yet appended.
     tokens: VecDeque<Token>,
     /// The number of blocks in the batch that is not yet appended to the log.
     batch_blocks: usize,
@@ -44,7 +45,7 @@ impl Proposals {
         self.appended.front().is_some_and(|appended| appended.index == index)
     }
 
-    /// The token of the next block of entry `index`, if a client waits for it.
+    /// Takes the request token of the next unanswered block of commands in entry `index`, if a client waits for it.
     pub(super) fn take_token(&mut self, index: LogIndex) -> Option<Token> {
         let appended = self.appended.front_mut().filter(|appended| appended.index == index)?;
         appended.blocks -= 1;
@@ -68,7 +69,7 @@ impl Proposals {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Adds a block to the batch.
+    /// Adds a client's block of commands to the batch that becomes the next log entry.
     pub(super) fn propose(&mut self, now: Now, token: Token, bytes: &[u8]) -> ServeResult<S> {
         let max = self.limits.uncommitted_bytes_max as u64;
         let used = (self.proposals.uncommitted_bytes + self.proposals.batch.payload_len()) as u64;
@@ -122,7 +123,8 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// At the end of a turn, appends the open batch as an entry, unless the disk is busy: the batch then keeps growing,
-    /// and the next flush carries more. If the leader's own disk has stalled, the followers' disks set the pace.
+    /// and the next flush carries more. Entries that the followers have committed count as flushed, so a stalled disk
+    /// on the leader does not delay batches.
     pub(super) fn seal_batch(&mut self, now: Now) {
         let settled_index = self.raft.durable_index().max(self.raft.commit_index());
         // Saturate: just after a snapshot is installed, the log's last index can be below the commit index.

@@ -48,7 +48,7 @@ pub(super) struct ReadQueue {
     bytes: usize,
     /// Total size of the watches.
     watches_bytes: usize,
-    /// Confirmed queries with their read indices, which never decrease.
+    /// Queries for which a quorum has confirmed leadership, each with its read index. The indices never decrease.
     pub(super) confirmed: VecDeque<(LogIndex, Token)>,
     /// Stale queries that arrived while an entry was partly applied, or after the turn's work budget was spent.
     deferred: VecDeque<(Token, Bytes)>,
@@ -58,7 +58,7 @@ pub(super) struct ReadQueue {
     watches: BTreeMap<Token, Watch>,
     /// For each key that still has watchers: its last wake-up, to check later whether the item was taken.
     announced: BTreeMap<u64, WakeUp>,
-    /// The keys of `announced`, ordered by when they are checked.
+    /// The keys in `announced`, ordered by when to check whether their woken watcher took its item.
     looks: BTreeSet<(Micros, u64)>,
     /// Keys for which a watcher was woken since the last turn.
     woken: Vec<u64>,
@@ -93,7 +93,7 @@ impl ReadQueue {
         self.watches_bytes
     }
 
-    /// Bytes of queries that wait.
+    /// The total size of the pending queries, in bytes.
     pub(super) fn waiting_bytes(&self) -> usize {
         self.bytes
     }
@@ -245,7 +245,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Whether the log has reached the applied index, so that every body is readable. False for a while after a
+    /// Whether the log extends to the applied index, so that every message body can be read. False for a while after a
     /// snapshot is installed.
     fn are_bodies_readable(&self) -> bool {
         self.applied_index <= self.raft.last_index() && !self.is_installing()
@@ -325,7 +325,7 @@ impl<S: StateMachine> Engine<S> {
         let known = woken.len();
         self.machine.take_woken(&mut woken);
         woken[known..].iter().for_each(|key| self.reads.wake(*key, effects));
-        // Only keys that still have watchers need a later check, and usually there are none.
+        // Whether an item was taken is checked later only for keys with further watchers, and usually there are none.
         woken.retain(|key| self.reads.watchers.contains_key(key));
         woken.dedup();
         self.reads.woken = woken;

@@ -12,7 +12,8 @@ use crate::record::{EntryKind, RecordBuilder};
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
 
-/// The pause between snapshots while disk space is short. The time to write one at `SNAPSHOT_WRITE_BYTES_PER_US` is added.
+/// The minimum pause between snapshots while disk space is short. The estimated time to write the snapshot, at
+/// `SNAPSHOT_WRITE_BYTES_PER_US`, is added to it.
 const LOW_SPACE_SNAPSHOT_INTERVAL: Micros = Micros::from_secs(1);
 /// The assumed speed of writing a snapshot: 16 MB a second.
 const SNAPSHOT_WRITE_BYTES_PER_US: u64 = 16;
@@ -39,8 +40,8 @@ impl<S: StateMachine> Engine<S> {
             return;
         }
         self.collect_body_changes();
-        // Take a snapshot once the unreferenced archived bytes reach the size of one snapshot interval. Each logged
-        // byte becomes unreferenced only once, so this rule at most doubles the cost of snapshots.
+        // Take a snapshot once it would free as many archived bytes as are normally logged between two snapshots. A
+        // logged byte can be freed only once, so these extra snapshots are at most as frequent as the regular ones.
         let is_worth_it =
             self.live.dead_bytes(archived_bytes) >= self.snapshots.interval_bytes(&self.limits);
         if is_worth_it || self.is_reclaim_urgent(now) {
@@ -63,8 +64,8 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Whether the whole cluster is short of space and the pause since the last such snapshot is over. If only one node
-    /// is short, the log still grows and triggers the usual snapshots.
+    /// Whether the whole cluster is short of space and the pause since the last snapshot taken to free space is over.
+    /// If only one node is short, the log still grows and triggers the usual snapshots.
     fn is_reclaim_urgent(&self, now: Micros) -> bool {
         self.space.shortage.is_some() && self.reclaim.next_at <= now
     }

@@ -1,5 +1,5 @@
-//! Tracks which entries are needed for their bodies: those that the state machine refers to, and those that a
-//! remembered reply or a pending answer still refers to (*pinned*).
+//! Tracks which entries are needed for their bodies: those that the state machine refers to, and those that a cached
+//! reply or a pending response still refers to (*pinned*).
 //!
 //! Owns one bit per applied entry of the log. Of archived entries it tracks only those that are no longer referenced:
 //! the store knows the rest. Never reads a record. Next: `snapshots` for when entries leave the log, `repair` for
@@ -20,13 +20,13 @@ const WORD_BITS: u64 = u64::BITS as u64;
 /// this many units of work in a turn.
 const BODY_CHANGES_INTERVAL: u64 = 64;
 
-/// The set of referenced entries.
+/// The set of log entries whose message bodies are still needed.
 #[derive(Debug, Default)]
 pub(super) struct ReferencedEntries {
     /// The last entry before the log.
     base: LogIndex,
-    /// The number of the first word in `words`, a bitmap with one bit per log entry. A bit is set while the state
-    /// machine may refer to a body in the entry.
+    /// The position of `words[0]` in a bitmap with one bit per log index, counted in 64-bit words. A bit is set while
+    /// the state machine may refer to a message body in that entry.
     first_word: u64,
     words: VecDeque<u64>,
     /// Archived entries that the state machine no longer refers to.
@@ -79,7 +79,7 @@ impl ReferencedEntries {
     }
 
     /// Builds the set for a log that begins after `base`, and replies that refer to `pinned`. The caller then adds the
-    /// state machine's entries with [`mark_referenced`](Self::name).
+    /// state machine's entries with [`mark_referenced`](Self::mark_referenced).
     pub(super) fn with_pinned(base: LogIndex, mut pinned: BTreeSet<LogIndex>) -> Self {
         pinned.split_off(&base.next());
         Self { ended: pinned, ..Self::restored(base, &[], &BTreeSet::new()) }
@@ -287,7 +287,7 @@ impl<S: StateMachine> Engine<S> {
         pinned
     }
 
-    /// The entries up to `last` that remembered replies refer to.
+    /// The entries up to `last` that cached replies (kept for retries) refer to.
     pub(super) fn reply_entries_until(&self, last: LogIndex) -> BTreeSet<LogIndex> {
         let mut pinned = BTreeSet::new();
         let mut bodies = Vec::new();

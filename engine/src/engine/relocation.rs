@@ -10,8 +10,8 @@
 //! and then reads the sparse ones, oldest first. A pass reads at most twice as many bytes as are logged between two
 //! snapshots, and so writes no more than the log does anyway; only one small entry is in flight at a time. An idle log
 //! takes no snapshots, and so runs no passes. Never touches an entry that is mostly live or has a single message, since
-//! nothing would be gained. A remembered reply from before the move still pins the old entry, because a retry must get
-//! the same bytes.
+//! nothing would be gained. A cached reply from before the move still pins the old entry, because a retry must get the
+//! same bytes.
 //!
 //! ```text
 //!  payload
@@ -41,10 +41,10 @@ const PAYLOAD_VERSION: u8 = 1;
 /// The header before each body in a payload.
 const ITEM_HEADER_BYTES: usize = 16;
 
-/// An entry is sparse if less than 1/`SPARSE_DIVISOR` of its bytes is live.
+/// An entry is sparse, and so worth compacting, if less than 1/`SPARSE_DIVISOR` of its bytes is still referenced.
 const SPARSE_DIVISOR: u64 = 2;
-/// Replaces `SPARSE_DIVISOR` while this node is short of space: only much emptier entries are relocated, since copying uses
-/// space before it frees any.
+/// Replaces `SPARSE_DIVISOR` while this node is short of disk space. Copying uses space before it frees any, so only
+/// entries with far fewer referenced bytes are relocated.
 const SPARSE_DIVISOR_LOW_SPACE: u64 = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -52,9 +52,9 @@ enum Stage {
     /// Idle until the next purge.
     #[default]
     Resting,
-    /// Measuring the live bytes of each entry; holds the next part of the state to measure.
+    /// Counting the still-referenced bytes of each entry; holds the next part of the state machine to scan.
     Weighing(usize),
-    /// Reading the live bodies of sparse entries and appending them in new entries.
+    /// Copying the still-referenced message bodies of mostly unreferenced entries into new entries.
     Moving,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct Relocation {
     stage: Stage,
     /// The entries to relocate: those in which most bytes are no longer referenced.
     sparse: BTreeSet<LogIndex>,
-    /// The total dead bytes in the `sparse` entries.
+    /// The total number of unreferenced bytes in the `sparse` entries.
     dead_bytes: u64,
     /// The remaining read budget of this pass, in bytes.
     budget_bytes: u64,
@@ -77,14 +77,15 @@ pub(super) struct Relocation {
 }
 
 impl Relocation {
-    /// Starts a pass after a purge, unless one is running.
+    /// Starts a relocation pass after a log purge, unless one is running.
     pub(super) fn begin(&mut self, budget_bytes: u64) {
         if self.stage == Stage::Resting {
             *self = Self { stage: Stage::Weighing(0), budget_bytes, ..Self::default() };
         }
     }
 
-    /// Ends the search for sparse entries. If they have too few dead bytes, they are left for a later pass.
+    /// Ends the search for mostly unreferenced entries. If relocating them would free too few bytes, they are left for
+    /// a later pass.
     fn finish_sparse_scan(&mut self, dead_bytes_min: u64) {
         let is_worth_it = self.dead_bytes > dead_bytes_min;
         self.stage = if is_worth_it { Stage::Moving } else { Stage::Resting };
@@ -197,7 +198,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Records the sparse entries that the store found, with their dead bytes.
+    /// Records the mostly unreferenced entries that the store found, each with its number of unreferenced bytes.
     pub(super) fn on_sparse(&mut self, sparse: &[(LogIndex, u64)]) {
         for (index, dead_bytes) in sparse {
             self.relocation.dead_bytes += dead_bytes;

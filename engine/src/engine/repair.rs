@@ -191,8 +191,8 @@ impl<S: StateMachine> Engine<S> {
     /// missing ones.
     pub(super) fn settle(&mut self, effects: &mut Effects<S>) {
         let base = self.raft.base().index;
-        // The log's start can also move without a state restore: a received snapshot may only reset a log that lags the
-        // state.
+        // The log's first index can also jump without the state being restored: a received snapshot that is no newer
+        // than this member's own only resets the log.
         let has_jumped = base != self.live.base() && !self.is_purge_due();
         if core::mem::take(&mut self.repair.wants_settling) || has_jumped {
             let live = self.rebuild_referenced(base);
@@ -288,7 +288,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Forgets missing entries that the state no longer refers to; other members may have released them too. A read
-    /// that still waits for one saw an earlier state, and must be retried.
+    /// that still waits for such an entry ran on an earlier state, and must be retried.
     fn forget_unreferenced(&mut self, effects: &mut Effects<S>) {
         self.collect_body_changes();
         let base = self.live.base();
@@ -319,8 +319,9 @@ impl<S: StateMachine> Engine<S> {
         for index in self.repair.missing.iter_from(LogIndex::ZERO) {
             let absence = self.repair.absent.get(&index).unwrap_or(&alone);
             let is_known = !self.repair.archiving.contains_key(&index) && index <= commit_index;
-            // A follower that lacks an unapplied entry cannot wait until it has caught up: it needs that entry to do
-            // so, and the members that applied it may have released it.
+            // Normally an entry is declared lost only after this member has caught up with the others. A follower
+            // cannot wait for that if the entry is unapplied: it needs the entry to catch up, and the members that
+            // applied it may have deleted it.
             let is_in_the_way = index > self.applied_index && !self.raft.is_leader();
             let is_certain = is_in_the_way || self.has_caught_up_to(absence.applied);
             if is_known && is_everybodys(absence) && is_certain {
@@ -403,7 +404,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// The term of an entry, as far as the log and the newest snapshot reach back.
+    /// The term of an entry, if the log or the newest snapshot's metadata covers its index.
     fn known_term(&self, index: LogIndex) -> Option<Term> {
         let in_snapshot = || self.raft.snapshot().and_then(|meta| meta.term_at(index));
         self.raft.term_at(index).or_else(in_snapshot)

@@ -32,7 +32,7 @@ pub(super) struct RepairCount {
 }
 
 impl RepairCount {
-    /// Starts with the damage that recovery found.
+    /// Creates the counter, with a repair pending if recovery found damage.
     pub(super) fn of(recovered: &Recovered) -> Self {
         let has_vouched = recovered.vouched > LogPosition::default();
         Self {

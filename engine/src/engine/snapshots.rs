@@ -149,7 +149,7 @@ impl Snapshots {
         *self = Self { wanted, sink, newest_bytes: meta.bytes, ..Self::default() };
     }
 
-    /// Whether the last snapshot is saved and its purge is done.
+    /// Whether no snapshot is being written or saved, and no log purge is pending.
     pub(super) fn is_idle(&self) -> bool {
         self.writing.is_none() && self.saving.is_none() && self.purge.is_none()
     }
@@ -172,8 +172,8 @@ impl Snapshots {
         self.wanted = Some(self.wanted.map_or(at_least, |wanted| wanted.max(at_least)));
     }
 
-    /// Bytes of entries between two snapshots. At least the size of a snapshot, so that snapshots cost no more to write
-    /// than the entries did.
+    /// How many bytes of entries are applied between two snapshots. At least the size of a snapshot, so that writing
+    /// snapshots costs no more than writing the entries.
     pub(super) fn interval_bytes(&self, limits: &Limits) -> u64 {
         limits.snapshot_log_bytes.max(self.newest_bytes)
     }
@@ -221,7 +221,8 @@ impl<S: StateMachine> Engine<S> {
         let Some(goal) = self.snapshots.purge.filter(|_| !self.backups.is_in_progress()) else {
             return self.live.abandon_purge();
         };
-        // Postpone the purge: unsent responses may refer to bodies that no cached reply keeps alive any more.
+        // Postpone the purge: unsent responses may need message bodies that no cached reply protects from deletion any
+        // more.
         if self.applying.has_responses() {
             return;
         }
@@ -248,7 +249,8 @@ impl<S: StateMachine> Engine<S> {
         self.snapshots.purge.is_some()
     }
 
-    /// A backup overrides the schedule: it needs a snapshot when it begins, and forbids another while it runs.
+    /// Whether to take a snapshot now. A backup overrides the schedule: it needs a snapshot when it begins, and forbids
+    /// another while it runs.
     fn is_snapshot_due(&self, newest: LogIndex) -> bool {
         let by_backup = self.backups.wants_snapshot(newest);
         by_backup.unwrap_or_else(|| self.snapshots.is_due(self.applied_index, &self.limits))
@@ -348,7 +350,7 @@ impl<S: StateMachine> Engine<S> {
         self.snapshots.is_disk_behind = SNAPSHOT_UNWRITTEN_BYTES_MAX.is_reached_by(bytes);
     }
 
-    /// The stamp of the newest entry that is known here, in the log or in a snapshot.
+    /// The timestamp of the newest entry that is known here, in the log or in a snapshot.
     pub(super) fn newest_stamp(&self) -> Hlc {
         self.raft.last_stamp().max(self.applied_stamp)
     }

@@ -63,7 +63,7 @@ impl DiskSpaceState {
         self.is_short = is_refusing || free_bytes < enough;
     }
 
-    /// Records whether the quorum is short of space now.
+    /// Records whether every quorum now includes a node that is low on disk space.
     fn note(&mut self, is_quorum_short: Option<bool>, now: Micros) {
         let Some(is_short) = is_quorum_short else { return };
         if self.opinion.is_none_or(|(before, _)| before != is_short) {
@@ -71,8 +71,8 @@ impl DiskSpaceState {
         }
     }
 
-    /// Whether the quorum is short of space; `None` until that value has been stable for the given time. The delay is
-    /// needed because a new leader gets its followers' reports one by one.
+    /// Whether every quorum includes a node that is low on disk space; `None` until that value has been stable for the
+    /// given time. The delay is needed because a new leader gets its followers' reports one by one.
     fn stable_quorum_shortage(&self, patience: Micros, now: Micros) -> Option<bool> {
         let (is_short, since) = self.opinion?;
         (now.since(since) >= patience).then_some(is_short)
@@ -99,7 +99,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Checks this node's free space and, on a leader, the quorum's.
+    /// Checks this node's free disk space and, on a leader, whether a quorum has enough.
     pub(super) fn check_disk_space(&mut self, now: Now) {
         let reserve_bytes = self.reserve_bytes();
         self.space.update_is_short(reserve_bytes);

@@ -15,7 +15,7 @@ use crate::timekeeping::{
 };
 use alloc::vec::Vec;
 
-/// A tighter error bound for timestamps is logged only after it has held for this long.
+/// A tighter error bound for timestamps is logged only after it has been valid for this long.
 const BOUND_TIGHTENING_DELAY: Micros = Micros::from_secs(60);
 
 /// Tracks the logged error bounds of entry timestamps, and decides when a leader logs a new one.
@@ -23,9 +23,10 @@ const BOUND_TIGHTENING_DELAY: Micros = Micros::from_secs(60);
 pub(super) struct StampBoundTracker {
     /// The logged bounds, as of the last applied entry.
     pub(super) bounds: StampBounds,
-    /// On a leader: the last bound that it logged in this term.
+    /// On a leader: the last error bound for timestamps that it logged in this term.
     said: Option<StampBound>,
-    /// On a leader: since when a tighter error bound than the logged one has held, and that bound.
+    /// On a leader, while timestamps are more accurate than the logged error bound says: when that began, and the
+    /// tighter bound that has been valid since.
     narrower: Option<(Micros, StampBound)>,
     /// On a leader: whether it has logged a finite error bound in this term, and whether it has logged one that is
     /// based on time servers.
@@ -141,7 +142,7 @@ impl<S: StateMachine> Engine<S> {
         Micros(self.leaps.timeline.ahead_millis().saturating_mul(1_000))
     }
 
-    /// The interval in which log time should be now: the trusted time plus the offset.
+    /// The range in which log time should lie now: the trusted estimate of UTC, plus log time's offset from UTC.
     pub(super) fn expected_log_time(&self, now: Now) -> Option<Claim> {
         let offset = self.utc_offset();
         let own = || self.clock.log_time(self.time.steady(now), &Guide::Pace(now.wall)) - offset;
@@ -169,8 +170,8 @@ impl<S: StateMachine> Engine<S> {
         self.clock.stamp_led(self.time.steady(now), &guide)
     }
 
-    /// Called before appending client commands: logs a new error bound for timestamps if the last one is too tight, or
-    /// has long been too loose.
+    /// Called before appending client commands: logs a new error bound for timestamps if the current error exceeds the
+    /// last logged bound, or has long been below it.
     pub(super) fn append_stamp_bound(&mut self, now: Now) {
         self.note_stamping_commands();
         if !self.has_timekeeping_level() {

@@ -1,8 +1,8 @@
-//! The work budgets (*rations*) of a turn, and the count of the work done in it.
+//! The work budgets of one turn (iteration) of the event loop, and the count of the work done in it.
 //!
 //! A member with much to apply or to answer, as after a restart, must still answer heartbeats. So entries and queries
-//! are handled in *steps* (a command, a query, the passing of time) until the turn's ration is spent, and the next turn
-//! follows at once. Next: `apply` and `read`, which spend the rations, and `work` for the units.
+//! are handled in *steps* (a command, a query, the passing of time) until the turn's budget is spent, and the next turn
+//! follows at once. Next: `apply` and `read`, which spend the budgets, and `work` for the units.
 
 use super::Engine;
 use crate::limits::bounds::{APPLY_BYTES_PER_TURN, APPLY_WORK_PER_TURN};
@@ -13,8 +13,8 @@ use crate::work::Work;
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct TurnStepCounter {
     units: u64,
-    /// The largest allowance (work justified by a known limit) of any single step. Only the last step can exceed the
-    /// turn's budget, so allowances are not summed.
+    /// The most work that any single step was allowed by a known limit (see `Work::allowed`). This is a maximum and not
+    /// a sum, because only the last step can overrun the turn's budget.
     allowed_max: u64,
 }
 

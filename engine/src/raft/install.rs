@@ -51,14 +51,14 @@ impl Raft {
         self.respond_to_append(from, AppendOutcome::WantsSnapshot { at_least }, out);
     }
 
-    /// Acknowledges the chunks that have arrived, unless the disk is behind.
+    /// Acknowledges the received snapshot chunks, unless too many of them still wait to be written to the disk.
     fn answer_chunks(&mut self, out: &mut Vec<Output>) {
         let Receiving { incoming: Some(incoming), is_disk_behind: false, .. } = &mut self.receiving
         else {
             return;
         };
         let (last, next_offset) = (incoming.meta.last, incoming.received);
-        // A round counts only in its own term.
+        // A read round (the leader's heartbeat sequence number) is valid only in the term in which it was sent.
         if let Some((_, round)) = incoming.unanswered.take().filter(|(term, _)| *term == self.term)
             && let Some(leader) = self.leader()
         {
@@ -73,8 +73,8 @@ impl Raft {
         if let Some(at_least) = self.promises.damaged_to() {
             return meta.last.index >= at_least;
         }
-        // Acknowledgements of this term must stay true: resetting the log to an earlier position would drop entries
-        // that the leader counts on.
+        // Do not reset the log to an earlier position: that would drop entries that this member has acknowledged in
+        // this term, and that the leader relies on.
         if self.validated_index >= meta.base.index && self.log.last_index() >= meta.base.index {
             return false;
         }
@@ -84,7 +84,8 @@ impl Raft {
         (is_newer || bridges_a_gap) && !self.log.matches(meta.last)
     }
 
-    /// §7: answers a snapshot that is not needed. If the log holds its last entry, that entry is committed.
+    /// §7: responds to a snapshot that this member does not need. If the log holds the snapshot's last entry, marks
+    /// that entry as committed.
     fn catch_up_with(&mut self, from: NodeId, meta: &SnapshotMeta, out: &mut Vec<Output>) {
         if self.promises.damaged_to().is_none() && self.log.matches(meta.last) {
             self.commit_index = self.commit_index.max(meta.last.index);
@@ -119,15 +120,16 @@ impl Raft {
     }
 }
 
-/// For a caller that streams snapshots to files.
+/// The interface for a caller that streams received snapshots to files.
 impl Raft {
-    /// From now on chunks come out of [`take_received`](Self::take_received).
+    /// Switches to streaming: received snapshot chunks are returned by [`take_received`](Self::take_received) instead
+    /// of being collected in memory.
     pub(crate) fn stream_snapshots(&mut self) {
         self.receiving.sink = Sink::File(Vec::new());
     }
 
-    /// The writes since the last call. After a `Finish` the caller restores the state of the newest snapshot, and
-    /// reports how that ended.
+    /// Takes the snapshot file writes queued since the last call. After a `Finish`, the caller restores the state from
+    /// that snapshot, and then calls `on_restored` or `on_restore_failed`.
     #[inline]
     pub(crate) fn take_received(&mut self) -> Option<Vec<SnapshotWrite>> {
         match &mut self.receiving.sink {
@@ -136,13 +138,13 @@ impl Raft {
         }
     }
 
-    /// Whether a part of a snapshot has arrived.
+    /// Whether a snapshot from the leader is partly received.
     pub(crate) fn is_receiving(&self) -> bool {
         self.receiving.incoming.is_some()
     }
 
-    /// Once a turn: acknowledges what has waited for the disk, and gives up a snapshot that a later leader has made
-    /// needless.
+    /// Called once per event loop turn: sends the chunk acknowledgements that were delayed by a slow disk, and abandons
+    /// an incoming snapshot that is no longer needed, as after a leader change.
     pub(crate) fn continue_receiving(&mut self, is_disk_behind: bool, out: &mut Vec<Output>) {
         self.receiving.is_disk_behind = is_disk_behind;
         let Some(incoming) = &self.receiving.incoming else { return };
@@ -152,12 +154,13 @@ impl Raft {
         self.answer_chunks(out);
     }
 
-    /// The state of the newest snapshot is restored.
+    /// Called when the caller has restored its state from the newest snapshot.
     pub(crate) fn on_restored(&mut self) {
         self.receiving.state = State::Present;
     }
 
-    /// The newest snapshot cannot be read back, and the state before it is gone: asks for one that is no older.
+    /// Called when the newest snapshot cannot be read back from its file. The previous state is already discarded, so
+    /// this requests a snapshot that is at least as new.
     pub(crate) fn on_restore_failed(&mut self) {
         self.receiving.state = State::Lost;
         self.request_snapshot();

@@ -25,19 +25,20 @@ pub(super) struct Log {
     /// strictly.
     term_runs: Vec<(LogIndex, Term)>,
     memberships: MembershipHistory,
-    /// To be carried by the next persist.
+    /// A pending reset of the log to a snapshot, to be included in the next `Persist`.
     reset: Option<Box<Reset>>,
     last_index: LogIndex,
     last_stamp: Hlc,
     /// The newest entries, without gaps up to the last.
     cache: VecDeque<Record>,
-    /// Entries that a purge took from the cache. They are freed in rations, because there may be a million.
+    /// Entries that a purge took from the cache. They are freed a limited number at a time, because there may be a
+    /// million.
     purged: Vec<Record>,
     /// The bytes in `cache` and `purged`.
     cache_bytes: usize,
-    /// First entry that no persist has carried yet.
+    /// The first entry not yet handed to the store in a `Persist`.
     persist_from: LogIndex,
-    /// Persists that are under way, oldest first.
+    /// The writes handed to the store that are not yet durable, oldest first.
     in_flight: VecDeque<InFlight>,
     last_io: IoId,
     durable_io: IoId,
@@ -48,8 +49,8 @@ pub(super) struct Log {
 struct InFlight {
     io: IoId,
     issued_at: Micros,
-    /// The last entry that this persist makes durable. Lowered when entries are truncated, so that a late completion
-    /// never counts for their replacements.
+    /// The last entry that this write makes durable. Lowered when entries are truncated, so that a write that completes
+    /// late never marks the entries that replaced them as durable.
     last_index: LogIndex,
 }
 
@@ -126,7 +127,7 @@ impl Log {
         LogPosition { term: self.term_runs[run].1, index: run_end.min(index) }
     }
 
-    /// The term runs that cover `base` to `last`, as a snapshot records them.
+    /// The first index and term of each run of same-term entries from `base` to `last`, for a snapshot's metadata.
     pub(super) fn term_runs_between(
         &self,
         base: LogIndex,
@@ -237,7 +238,7 @@ impl Log {
         bytes_max: usize,
     ) -> Vec<Record> {
         let Some(offset) = first.0.checked_sub(self.cache_first().0) else { return Vec::new() };
-        // With one entry in flight, all that is wanted is the last.
+        // Fast path for the common case in which only the newest entry is requested.
         if first == self.last_index
             && let Some(last) = self.cache.back()
         {
@@ -261,7 +262,8 @@ impl Log {
         if !self.purged.is_empty() {
             self.free_purged();
         }
-        // The index is counted, not read: the oldest record has long left the processor's cache.
+        // `cache_first` computes the index instead of reading it from the oldest record, which would be a CPU cache
+        // miss.
         while bounds::LOG_CACHE_BYTES_MAX.note_if(self.cache_bytes > bytes_max)
             && self.cache_first() <= self.durable_index
         {
@@ -270,12 +272,12 @@ impl Log {
         }
     }
 
-    /// Whether entries wait for a persist to carry them.
+    /// Whether any entries, or a log reset, have yet to be handed to the store.
     pub(super) fn has_unissued(&self) -> bool {
         self.persist_from <= self.last_index || self.reset.is_some()
     }
 
-    /// Builds the next persist from all entries not yet issued.
+    /// Builds the next write for the store, with all entries not yet handed to it.
     pub(super) fn issue(&mut self, hard_state: HardState, now: Micros) -> Persist {
         let records = self.cached_run(self.persist_from, usize::MAX, usize::MAX);
         self.persist_from = self.last_index.next();
@@ -285,17 +287,17 @@ impl Log {
         Persist { io, hard_state, reset: self.reset.take(), records }
     }
 
-    /// When the oldest persist that is still under way was issued.
+    /// When the oldest write that is not yet durable was handed to the store.
     pub(super) fn oldest_issue(&self) -> Option<Micros> {
         self.in_flight.front().map(|persist| persist.issued_at)
     }
 
-    /// The persist that is issued next.
+    /// The id that the next `Persist` will get.
     pub(super) fn next_io(&self) -> IoId {
         IoId(self.last_io.0 + 1)
     }
 
-    /// The persist that was issued last.
+    /// The id of the most recently issued `Persist`.
     pub(super) fn last_io(&self) -> IoId {
         self.last_io
     }
@@ -304,13 +306,13 @@ impl Log {
         self.durable_io
     }
 
-    /// All persists up to `io` are durable. A completion that covers no persist in flight has no effect.
+    /// Records that all writes up to `io` are durable. Has no effect if none of them was still in flight.
     pub(super) fn on_persisted(&mut self, io: IoId) {
         while self.in_flight.front().is_some_and(|persist| persist.io <= io) {
             let persist = self.in_flight.pop_front().expect("checked by the loop");
             self.durable_io = persist.io;
-            // A persist that replaces a longer durable tail covers less than that tail. `max` is right all the same,
-            // because `truncate_from` has already lowered `durable_index`.
+            // After a truncation, this write may end before the entries that were durable until then. Taking the
+            // maximum is still correct, because `truncate_from` has already lowered `durable_index`.
             self.durable_index = self.durable_index.max(persist.last_index);
         }
     }

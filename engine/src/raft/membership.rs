@@ -18,39 +18,40 @@ use bincode::{Decode, Encode};
 pub struct Claim(pub [u8; 16]);
 
 impl Claim {
-    /// The claim of founding members, which need no proof.
+    /// The all-zero value used for founding members, which need no proof of identity.
     pub const FOUNDER: Self = Self([0; 16]);
 }
 
-/// A node that gets the log.
+/// A member of the group: a voter or a learner to which the log is replicated.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub struct Member {
     /// The member's id.
     pub node: NodeId,
     /// Where peers and clients reach the member; opaque to the engine, and unique.
     pub address: String,
-    /// The claim of the node that joined as this member; `None` until one has.
+    /// The random identity token of the node that joined as this member; `None` until one has joined.
     pub claim: Option<Claim>,
-    /// A learner that the leader makes a voter as soon as it has caught up.
+    /// Whether this is a learner that the leader will promote to voter as soon as it has caught up.
     pub is_joining: bool,
 }
 
-/// Who ends the joint phase of a change.
+/// Whether the joint-consensus phase of a membership change ends automatically or on an operator's request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 pub enum Leave {
-    /// The leader, as soon as the joint membership is committed.
+    /// The leader ends the joint phase as soon as the joint membership is committed.
     #[default]
     Automatic,
-    /// The operator, with [`ChangeRequest::Leave`] or [`ChangeRequest::Cancel`].
+    /// The operator ends the joint phase, with [`ChangeRequest::Leave`] or [`ChangeRequest::Cancel`].
     Explicit,
 }
 
-/// The members of a group. While it is joint, everything needs a majority of both voter sets.
+/// The members of a group. During joint consensus, elections and commits need a majority of both the old and the new
+/// voters.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 pub struct Membership {
     members: Vec<Member>,
     voters: Vec<NodeId>,
-    /// Empty unless the membership is joint.
+    /// The old voters during joint consensus; otherwise empty.
     outgoing: Vec<NodeId>,
     /// Members that are removed when the joint phase ends with the new voters.
     departing: Vec<NodeId>,
@@ -66,7 +67,7 @@ pub enum Step {
     Add {
         /// The new member's address.
         address: String,
-        /// The joining node's claim, if already known.
+        /// The joining node's random identity token, if already known.
         claim: Option<Claim>,
         /// Whether it becomes a voter as soon as it has caught up.
         is_joining: bool,
@@ -84,7 +85,7 @@ pub enum Step {
 pub struct Change {
     /// The steps, applied in order.
     pub steps: Vec<Step>,
-    /// Who ends the joint phase, if there is one.
+    /// Whether the joint-consensus phase, if there is one, ends automatically or on an operator's request.
     pub leave: Leave,
 }
 
@@ -111,10 +112,10 @@ pub enum ChangeError {
     /// The leader has not committed an entry of its term yet.
     #[error("the leader has not committed an entry of its term yet; retry in a moment")]
     LeaderTooNew,
-    /// The membership is joint.
+    /// An earlier change is still in its joint-consensus phase.
     #[error("the membership is joint; leave or cancel the change under way first")]
     Joint,
-    /// The membership is not joint.
+    /// There is no joint-consensus phase to end or cancel.
     #[error("no membership change is under way; nothing to leave or cancel")]
     NotJoint,
     /// Another request ended the change.
@@ -169,7 +170,7 @@ pub enum ChangeError {
 }
 
 impl Membership {
-    /// Voters without addresses: for tests, and for transports that route by node id.
+    /// Creates a membership of these voters, without addresses: for tests, and for transports that route by node id.
     ///
     /// # Panics
     /// If there are more than [`VOTERS_MAX`].
@@ -246,7 +247,7 @@ impl Membership {
         &self.outgoing
     }
 
-    /// Every voter of either set, once.
+    /// All voters, old and new during joint consensus, without duplicates.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         let only_outgoing = self.outgoing.iter().filter(|node| !self.voters.contains(node));
         self.voters.iter().chain(only_outgoing).copied()
@@ -257,13 +258,13 @@ impl Membership {
         self.members.iter().map(|member| member.node).filter(|node| !self.is_voter(*node))
     }
 
-    /// Whether `node` gets the log.
+    /// Whether `node` is a member: a voter or a learner.
     #[must_use]
     pub fn contains(&self, node: NodeId) -> bool {
         self.members.iter().any(|member| member.node == node)
     }
 
-    /// Whether `node` votes, in either set.
+    /// Whether `node` is a voter. During joint consensus, both old and new voters count.
     #[must_use]
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.outgoing.contains(&node)
@@ -275,7 +276,7 @@ impl Membership {
         !self.outgoing.is_empty()
     }
 
-    /// Who ends the joint phase.
+    /// Whether the joint-consensus phase ends automatically or on an operator's request.
     #[must_use]
     pub fn leave(&self) -> Leave {
         self.leave
@@ -360,8 +361,8 @@ impl Membership {
         }
     }
 
-    /// Adds a learner. Idempotent for the same address and claim; an unclaimed member takes the first claim presented
-    /// for its address.
+    /// Adds a learner. Idempotent for the same address and identity token (`claim`). A member that has no token yet
+    /// takes the first one presented for its address.
     fn add(
         &mut self,
         address: &str,
@@ -413,12 +414,12 @@ impl Membership {
         Ok(next)
     }
 
-    /// Whether the same nodes vote, in the same sets.
+    /// Whether `other` has the same voters and, during joint consensus, the same outgoing voters.
     pub(super) fn has_voters_of(&self, other: &Self) -> bool {
         self.voters == other.voters && self.outgoing == other.outgoing
     }
 
-    /// The end of the joint phase with the new voters.
+    /// The membership after leaving joint consensus: only the new voters vote, and departing members are removed.
     ///
     /// # Errors
     /// [`ChangeError::NotJoint`].
@@ -429,8 +430,8 @@ impl Membership {
         Ok(next)
     }
 
-    /// The old voters alone, as before the change. Safe only while the joint entry is uncommitted and its author still
-    /// leads: then no member can have switched to the new voters.
+    /// The membership after aborting a change: only the old voters vote. Safe only while the joint entry is uncommitted
+    /// and its author still leads: then no member can have switched to the new voters.
     ///
     /// # Errors
     /// [`ChangeError::NotJoint`].
@@ -448,7 +449,8 @@ impl Membership {
         Ok(Self { voters: next.outgoing, outgoing: next.voters, ..next })
     }
 
-    /// What all ends of a joint phase have in common: nobody is left to depart, and no operator is waited for.
+    /// The first step in completing or cancelling joint consensus: a copy with no departing members, whose joint phase
+    /// ends automatically.
     fn ending(&self) -> Result<Self, ChangeError> {
         let next = Self { departing: Vec::new(), leave: Leave::Automatic, ..self.clone() };
         self.is_joint().then_some(next).ok_or(ChangeError::NotJoint)

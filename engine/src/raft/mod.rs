@@ -6,9 +6,9 @@
 //! here until the write is durable.
 //!
 //! Read `role` for the states, then `election`, `follower` with `install`, and `leader` with `replicate`, `reads`,
-//! `reconfigure` and `transfer`; `log`, `membership_history`, `progress` and `quorum` are their bookkeeping.
-//! `promises` has what a member must never forget, and what waits for the disk. `timeout` and `liveness` fit the
-//! timers to far and slow links.
+//! `reconfigure` and `transfer`; `log`, `membership_history`, `progress` and `quorum` are their bookkeeping. `promises`
+//! has what a member must never forget, and what waits for the disk. `timeout` and `liveness` adapt the timeouts to
+//! links with high latency or low bandwidth.
 
 mod compact;
 mod election;
@@ -65,8 +65,8 @@ use receiving::Receiving;
 use role::{Follower, Role};
 use timing::Timing;
 
-/// A term that no cluster reaches: an election every microsecond takes 36,000 years to get there.
-/// A message with a greater one is damaged or malicious, and believing it would end all elections.
+/// The largest valid term; even one election per microsecond would take 36,000 years to reach it. A message with a
+/// greater term is damaged or malicious, and adopting that term could leave none for further elections.
 const TERM_MAX: Term = Term(1 << 60);
 
 /// How a member is set up.
@@ -76,16 +76,16 @@ pub struct Settings {
     pub node: NodeId,
     /// The members that the group began with; empty on a member that joined later.
     pub founding: Membership,
-    /// Shortest election timeout; each is drawn from this to twice this.
+    /// The minimum election timeout. Actual timeouts are random, between this and twice this.
     pub election_timeout: Micros,
     /// Heartbeat interval.
     pub heartbeat_interval: Micros,
-    /// Leadership goes to the member with the highest priority that is fit and has caught up.
+    /// Election priority: leadership goes to the healthy, up-to-date member with the highest value.
     pub priority: u8,
     /// If set, the leader answers reads without a quorum round while no other leader can have been elected. The value
     /// bounds the drift between any two members' clocks, in parts per million.
     pub lease_drift_ppm: Option<u32>,
-    /// Bounds of windows and messages.
+    /// Limits on replication windows and message sizes.
     pub limits: Limits,
     /// The only source of randomness.
     pub seed: u64,
@@ -96,7 +96,7 @@ pub struct Settings {
 pub enum RoleName {
     /// Follows a leader or waits for one.
     Follower,
-    /// Asks whether it could win.
+    /// Runs a pre-vote: asks whether it could win an election, without raising its term.
     PreCandidate,
     /// Asks for votes.
     Candidate,
@@ -107,34 +107,34 @@ pub enum RoleName {
 /// One member of a group.
 #[derive(Clone, Debug)]
 pub struct Raft {
-    /// As given, except that the election timeout is the one in force.
+    /// The configured settings, except that `election_timeout` holds the current value, adapted to round-trip times.
     settings: Settings,
     timing: Timing,
-    /// The leader that was heard last, and its term. Not part of the role, because it outlasts a timeout.
+    /// The leader last heard from, with its term. Kept outside `role`, because it must survive an election timeout.
     last_leader: Option<(Term, NodeId)>,
     rng: Xoshiro256PlusPlus,
     term: Term,
     voted_for: Option<NodeId>,
-    /// The persist that carries the present term and vote, if they changed since the start.
+    /// The id of the write that makes the current term and vote durable, if they have changed since startup.
     hard_state_io: IoId,
     log: Log,
     commit_index: LogIndex,
-    /// Our log matches that of this term's leader up to here, not necessarily durably. Not part of the role, because
-    /// acknowledgements bind for the whole term.
+    /// Our log matches that of this term's leader up to here, not necessarily durably. Kept outside `role`, because an
+    /// acknowledgement must stay valid for the whole term, across role changes.
     validated_index: LogIndex,
-    /// The newest snapshot that is saved here, or will be before any later write.
+    /// The newest snapshot. It is durable here, or will become durable before any later write.
     snapshot: Option<SnapshotMeta>,
-    /// Where the log would begin if no follower needed earlier entries.
+    /// The index up to which the log is due to be purged, while that purge is postponed for a lagging follower.
     deferred_base: Option<LogIndex>,
     receiving: Receiving,
     promises: Promises,
     /// The entry that removed this member, as reported by another.
     removed_at: Option<LogIndex>,
-    /// The entry since which the members agree on settings; 0 if they do not yet.
+    /// The index of the entry from which all members use the same replicated settings; 0 if they do not yet.
     agreed_at: LogIndex,
-    /// What keeps this member from leading, besides its disk.
+    /// Health problems detected outside Raft that make this member unsuitable as leader.
     handicap: HealthFlags,
-    /// Whether this member may lead, as of the last turn.
+    /// Whether this member is healthy enough to lead, as of the last event loop turn.
     is_fit: bool,
     /// Whether its disk is short of space.
     is_short: bool,
@@ -143,7 +143,7 @@ pub struct Raft {
     role: Role,
 }
 
-// Its name in earlier releases.
+// `Handicap` is the name of `HealthFlags` in earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub use HealthFlags as Handicap;
 
@@ -160,7 +160,8 @@ pub struct HealthFlags {
     pub is_disk_full: bool,
 }
 
-/// Hashes all state that affects a member's behaviour, except the random generator and what is known of links.
+/// Hashes all state that affects a member's behaviour, except the random generator and the measurements of its network
+/// links.
 impl Hash for Raft {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self { settings, rng: _, term, voted_for, hard_state_io, log, commit_index, .. } = self;
@@ -217,8 +218,8 @@ impl Raft {
         raft
     }
 
-    /// Records the entry since which the members agree on settings. Each applied earlier entries with its own settings,
-    /// which a member that joins later cannot know.
+    /// Records the index of the entry from which all members use the same replicated settings. Earlier entries were
+    /// applied with each member's local settings, so a member that joins later cannot replay them.
     pub fn note_agreement(&mut self, at: LogIndex) {
         self.agreed_at = at;
     }
@@ -228,7 +229,7 @@ impl Raft {
         self.rng.random()
     }
 
-    /// Takes a message from another member.
+    /// Handles a message from another member.
     pub fn on_message(
         &mut self,
         from: NodeId,
@@ -332,8 +333,8 @@ impl Raft {
             return true;
         }
         match message.body {
-            // A candidate that failed may be in a higher term than a leader that works; its answer
-            // is how the leader learns of the term, steps down and is elected anew.
+            // After a failed election this member's term may be higher than that of a working leader. The response
+            // tells the leader that term, so that it steps down and can be re-elected in a higher one.
             Body::Append { .. } | Body::Snapshot { .. } => {
                 let (round, standing, outcome) = (0, self.standing(), AppendOutcome::StaleTerm);
                 let body = Body::AppendResponse { round, standing, outcome };
@@ -378,7 +379,7 @@ impl Raft {
         self.follow_voters(now);
     }
 
-    /// Everything up to the persist `io` is durable.
+    /// Called when all writes up to `io` are durable.
     pub fn on_persisted(&mut self, io: IoId, now: Micros, out: &mut Vec<Output>) {
         self.log.on_persisted(io);
         self.release_withheld(out);
@@ -408,8 +409,7 @@ impl Raft {
         }
     }
 
-    /// Follows `leader`, or waits for one, in `term`. In the same term the vote stays: it was given
-    /// for the whole term.
+    /// Becomes a follower in `term`, of `leader` if known. If the term is unchanged, the vote cast in it is kept.
     #[cold]
     fn become_follower(
         &mut self,
@@ -439,11 +439,11 @@ impl Raft {
         });
     }
 
-    /// §5.2: randomised, so that split votes are rare and do not repeat.
+    /// Picks the next election deadline. It is randomised so that split votes are rare and do not repeat (§5.2).
     fn draw_election_deadline(&mut self, now: Micros) -> Micros {
         let shortest = self.settings.election_timeout.0;
         let drawn = self.rng.random_range(shortest..shortest * 2);
-        // An unfit member lets the others campaign first.
+        // An unhealthy member waits longer, so that the others campaign first.
         now + Micros(if self.is_fit { drawn } else { drawn + shortest })
     }
 

@@ -1,4 +1,4 @@
-//! What a follower has of the snapshot that it receives. Next: `install`, which handles the chunks.
+//! A follower's state while it receives a snapshot. Next: `install`, which handles the chunks.
 
 use super::output::Output;
 use super::snapshot::{Snapshot, SnapshotMeta, SnapshotWrite};
@@ -8,21 +8,21 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// The follower's side of transfers.
+/// The follower's state for receiving snapshots from the leader.
 #[derive(Clone, Hash, Default, Debug)]
 pub(super) struct Receiving {
     pub(super) incoming: Option<Incoming>,
     pub(super) sink: Sink,
-    /// Whether too many chunks wait for the disk. They are not acknowledged meanwhile, which stops the leader.
+    /// Whether too many chunks wait for the disk. They are not acknowledged meanwhile, so the leader stops sending.
     pub(super) is_disk_behind: bool,
     pub(super) state: State,
 }
 
-/// Where chunks go.
+/// The destination of received snapshot chunks.
 #[derive(Clone, Hash, Debug)]
 pub(super) enum Sink {
     Memory(Vec<u8>),
-    /// To the caller, who takes the writes after each message.
+    /// Queued as file writes, which the caller takes after each message.
     File(Vec<SnapshotWrite>),
 }
 
@@ -32,7 +32,7 @@ impl Default for Sink {
     }
 }
 
-/// Whether the caller has the state of the newest snapshot.
+/// The caller's progress in restoring its state machine from the newest snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub(super) enum State {
     #[default]
@@ -45,7 +45,7 @@ pub(super) enum State {
 /// A partly received snapshot.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Incoming {
-    /// As of the latest chunk: the base may differ between leaders.
+    /// The snapshot's metadata from the latest chunk. Its `base` may change when a new leader resumes the transfer.
     pub(super) meta: SnapshotMeta,
     pub(super) received: u64,
     pub(super) checksum: RunningChecksum,
@@ -59,7 +59,8 @@ impl Receiving {
         self.state == State::Present
     }
 
-    /// Takes a chunk if it is the next one. A chunk of another snapshot begins that one.
+    /// Accepts a chunk if it is the next one expected. A chunk of a different snapshot abandons the current one and
+    /// starts over.
     pub(super) fn take(
         &mut self,
         meta: &SnapshotMeta,

@@ -1,10 +1,11 @@
-//! One snapshot on its way to one follower: which chunk is next, and which were lost.
+//! Tracks the transfer of one snapshot to one follower: which chunk is next, and which were lost.
 //!
-//! Silence proves nothing, as a chunk may take long on a slow link. After a silence the leader sends a *probe*, an
-//! empty chunk in a new round, which queues behind the others. Only the chunks that the follower still lacks when it
-//! answers that round are sent again. So nothing crosses a live connection twice.
+//! A missing acknowledgement does not mean that a chunk was lost, as it may take long on a slow link. So after a
+//! timeout the leader sends a *probe*: an empty chunk with a new read round number, which queues behind the other
+//! chunks. Only the chunks that the follower still lacks when it answers the probe are resent, so none is sent twice
+//! over a working connection.
 //!
-//! Pure bookkeeping; sends nothing. Next: `replicate`, which does.
+//! Only tracks state. Next: `replicate`, which sends the messages.
 
 use super::snapshot::SnapshotMeta;
 use crate::limits::Limits;
@@ -15,7 +16,7 @@ use alloc::boxed::Box;
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Sending {
     pub(super) meta: Box<SnapshotMeta>,
-    /// When this snapshot was chosen.
+    /// When the leader selected this snapshot for the follower.
     pub(super) chosen_at: Micros,
     /// Bytes acknowledged.
     pub(super) acked: u64,
@@ -34,7 +35,7 @@ pub(super) struct Sending {
 #[derive(Clone, Copy, Hash, Debug)]
 struct Probe {
     round: u64,
-    /// Bytes sent before it.
+    /// The number of snapshot bytes sent before this probe.
     sent: u64,
 }
 
@@ -63,7 +64,8 @@ impl Sending {
         Some((self.sent, usize::try_from(len).expect("a chunk fits in memory")))
     }
 
-    /// The follower lacked everything from `next_offset` on when a chunk of `round` had arrived.
+    /// Handles the follower's response to a chunk of read round `round`: it has received the bytes before
+    /// `next_offset`.
     pub(super) fn on_response(&mut self, round: u64, next_offset: u64, now: Micros) {
         let heard = next_offset.min(self.meta.bytes);
         if heard > self.acked {

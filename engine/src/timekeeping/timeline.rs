@@ -1,8 +1,10 @@
-//! What the log records of its own time: large leaps, the hold that follows one, and the offset from UTC.
+//! The replicated history of log time: its large forward jumps (*leaps*), the pause of expiry that follows one (the
+//! *hold*), and its offset from UTC.
 //!
-//! Nobody can tell a long outage from clocks that are all wrong. So after a large leap, whatever cannot be undone is
-//! held back until an operator has decided. Log time never goes back; if it is in the future, the log records by how much.
-//! Owns the replicated values and how an entry changes them. Next: `engine::leaps` for who appends those entries.
+//! A long outage cannot be distinguished from all clocks being wrong. So after a large jump, irreversible actions such
+//! as expiry are paused until an operator has decided. Log time never goes back; if it is ahead of UTC, the log records
+//! by how much. Owns the replicated values and how an entry changes them. Next: `engine::leaps` for who appends those
+//! entries.
 
 use crate::encoding::{self, WireError};
 use crate::hlc::Hlc;
@@ -12,21 +14,21 @@ use crate::record::compat::Control;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-/// The number of offsets kept. Stamps from before the oldest are taken for UTC.
+/// How many of log time's offsets from UTC are kept. Timestamps older than the oldest offset are treated as UTC.
 const OFFSETS: usize = 4;
 
-/// A large step of log time between two entries.
+/// A large forward jump of log time between two consecutive entries.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct Leap {
-    /// The last stamp before it.
+    /// The last timestamp before the jump.
     pub from: Hlc,
-    /// The first stamp after it.
+    /// The first timestamp after the jump.
     pub to: Hlc,
 }
 
 impl Leap {
-    /// Its length in milliseconds.
+    /// The size of the jump in milliseconds.
     #[must_use]
     pub const fn millis(&self) -> u64 {
         self.to.millis().saturating_sub(self.from.millis())
@@ -37,24 +39,28 @@ impl Leap {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum TimeRequest {
-    /// End the hold, and count the leap: what is too old is dropped.
+    /// Resume the expiry that a time jump paused, and count the jump as elapsed time: items that are now too old are
+    /// dropped.
     Release,
-    /// End the hold, and do not count the leap: ages begin anew at its end.
+    /// Resume the expiry that a time jump paused, but do not count the jump as elapsed time: ages restart at the end of
+    /// the jump.
     Keep,
-    /// Set log time to the cluster's time at once: forward by a leap, or back by an offset.
+    /// Correct log time to cluster time at once: by a forward jump if it is behind, or by recording an offset from UTC
+    /// if it is ahead.
     Step,
 }
 
-/// An entry about log time. It takes effect before log time advances to its stamp.
+/// A log entry that corrects log time, or pauses or resumes expiry. It takes effect before log time advances to the
+/// entry's timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum TimeChange {
-    /// The leader has set its clock, so this entry's stamp may have leapt.
+    /// The leader has stepped its log time, so this entry's timestamp may have jumped forward.
     Step {
         /// How far log time is ahead of UTC from now on, in milliseconds.
         ahead_millis: u64,
     },
-    /// The first step of a cluster that was restored. It begins a hold, however short it is.
+    /// The first correction of log time after the cluster was restored. It pauses expiry, however small the jump is.
     Restored,
     /// See [`TimeRequest::Release`].
     Release,
@@ -82,42 +88,44 @@ impl TimeChange {
 /// [`LEVEL_TIMELINE`](crate::agreement::LEVEL_TIMELINE).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 pub struct Timeline {
-    /// The latest large leap. One that comes during a hold extends it.
+    /// The latest large jump of log time. A further jump while expiry is paused is merged into it.
     leap: Option<Leap>,
     is_held: bool,
     ages_from: Hlc,
-    /// From which stamp on log time is ahead of UTC by how many milliseconds, the newest first.
+    /// The recent offsets from UTC, newest first: the timestamp from which each applies, and how many milliseconds log
+    /// time is ahead.
     offsets: [(Hlc, u64); OFFSETS],
 }
 
 impl Timeline {
-    /// The latest large leap.
+    /// The latest large forward jump of log time.
     #[must_use]
     pub const fn leap(&self) -> Option<Leap> {
         self.leap
     }
 
-    /// The leap since which nothing may expire for its age, while that hold lasts.
+    /// While age-based expiry is paused: the jump of log time that caused the pause.
     #[must_use]
     pub fn hold(&self) -> Option<Leap> {
         self.leap.filter(|_| self.is_held)
     }
 
-    /// No age counts from before this stamp, the end of the latest leap that was not counted.
+    /// The earliest timestamp from which ages are measured: the end of the latest time jump that was not counted as
+    /// elapsed time.
     #[must_use]
     pub const fn ages_from(&self) -> Hlc {
         self.ages_from
     }
 
-    /// Whether something that cannot be undone, and is due at `deadline`, is held back.
+    /// Whether an irreversible action due at `deadline`, such as an expiry, is paused because of a jump of log time.
     #[must_use]
     #[inline]
     pub fn holds_back(&self, deadline: Hlc) -> bool {
         self.hold().is_some_and(|leap| deadline > leap.from)
     }
 
-    /// The time by which retries are forgotten at log time `now`. It stands still for one window after a leap, because
-    /// nobody could retry during the leap.
+    /// The time used to expire deduplication state when log time is `now`. After a time jump it stays at the jump's
+    /// start for one deduplication window, because clients could not retry during the jump.
     #[must_use]
     #[inline]
     pub fn retry_time(&self, now: Hlc, window_millis: u64) -> Hlc {
@@ -138,15 +146,15 @@ impl Timeline {
         self.offsets[0].1
     }
 
-    /// The UTC of a stamp or deadline. It equals the stamp unless an operator has stepped log time back. Only the stamps
-    /// themselves are sure to rise with the log.
+    /// Converts a log timestamp or deadline to UTC. The two are equal unless an operator has corrected a log time that
+    /// was ahead. Unlike log timestamps, the results may decrease along the log.
     #[must_use]
     pub fn utc(&self, stamp: Hlc) -> Hlc {
         let offset = self.offsets.iter().find(|(from, _)| *from <= stamp);
         Hlc(stamp.0.saturating_sub(offset.map_or(0, |(_, millis)| Hlc::from_millis(*millis).0)))
     }
 
-    /// Log time goes from `from` to `to` in one step: begins a hold if that is large.
+    /// Records a jump of log time from `from` to `to`, and pauses expiry if the jump is large.
     #[doc(hidden)]
     pub fn note_step(&mut self, from: Hlc, to: Hlc) {
         if LEAP_MILLIS_MAX.is_exceeded_by(Leap { from, to }.millis()) {
@@ -154,7 +162,7 @@ impl Timeline {
         }
     }
 
-    /// Applies the entry with the stamp `to`, which follows one with the stamp `from`.
+    /// Applies `change` from an entry with the timestamp `to`; `from` is the previous entry's timestamp.
     #[doc(hidden)]
     pub fn apply(&mut self, change: TimeChange, from: Hlc, to: Hlc) {
         match change {
@@ -182,7 +190,8 @@ impl Timeline {
         }
     }
 
-    /// If the latest leap explains the error, the stamps since then are corrected too.
+    /// Records that log time is `ahead_millis` ahead of UTC. If the latest time jump explains the error, the offset
+    /// also applies to all timestamps since that jump.
     fn step_back(&mut self, ahead_millis: u64, now: Hlc) {
         let error_millis = ahead_millis - self.ahead_millis();
         let is_cause = |leap: &Leap| leap.to > self.offsets[0].0 && leap.millis() >= error_millis;
