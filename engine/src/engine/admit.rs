@@ -29,10 +29,10 @@ impl<S: StateMachine> Engine<S> {
                     Ok(())
                 }
                 Request::QueryStale(query) => self.query_stale(token, &query, effects),
-                Request::Change(request) => self.change(now, token, &request, effects),
-                Request::Transfer { to } => self.transfer(now, token, to, effects),
-                Request::Watch { query, until } => self.watch(token, &query, until),
-                Request::Backup(request) => self.backup(now, token, request, effects),
+                Request::Change(request) => self.handle_membership_change(now, token, &request, effects),
+                Request::Transfer { to } => self.handle_leadership_transfer(now, token, to, effects),
+                Request::Watch { query, until } => self.register_watch(token, &query, until),
+                Request::Backup(request) => self.handle_backup_request(now, token, request, effects),
             },
         };
         if let Err(response) = outcome {
@@ -91,7 +91,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     pub(super) fn check_capacity(&self) -> Result<(), Rejection> {
-        if REQUESTS_MAX.note_if(self.requests().is_full()) {
+        if REQUESTS_MAX.note_if(self.request_pool_usage().is_full()) {
             return Err(self.busy_rejection());
         }
         // The byte limit covers both pending queries and responses that wait for disk reads.
@@ -99,19 +99,19 @@ impl<S: StateMachine> Engine<S> {
     }
 
     fn check_watches(&self) -> Result<(), Rejection> {
-        let watches = self.watches();
+        let watches = self.watch_pool_usage();
         if WATCHES_MAX.note_if(watches.is_full()) {
             return Err(too_many_requests(watches));
         }
         self.check_bytes(self.reads.watches_bytes() as u64)
     }
 
-    pub(super) fn watches(&self) -> PoolUse {
+    pub(super) fn watch_pool_usage(&self) -> PoolUse {
         let max = WATCHES_MAX.get().min(self.limits.waiting_requests_max as u64);
         PoolUse::new(Pool::Watches, self.reads.watches_len() as u64, max)
     }
 
-    pub(super) fn requests(&self) -> PoolUse {
+    pub(super) fn request_pool_usage(&self) -> PoolUse {
         let max = REQUESTS_MAX.get().min(self.limits.waiting_requests_max as u64);
         let used = self.waiting_requests() - self.reads.watches_len();
         PoolUse::new(Pool::Requests, used as u64, max)
@@ -126,17 +126,17 @@ impl<S: StateMachine> Engine<S> {
     }
 
     pub(super) fn waiting_requests(&self) -> usize {
-        self.proposals.waiting()
-            + self.reads.waiting()
-            + self.bodies.waiting()
-            + self.backups.waiting()
-            + self.changes.waiting()
-            + self.agreeing.waiting()
+        self.proposals.pending_request_count()
+            + self.reads.pending_request_count()
+            + self.bodies.pending_request_count()
+            + self.backups.pending_request_count()
+            + self.changes.pending_request_count()
+            + self.agreeing.pending_request_count()
     }
 
     /// A rejection that makes the client retry shortly.
     pub(super) fn busy_rejection(&self) -> Rejection {
-        too_many_requests(self.requests())
+        too_many_requests(self.request_pool_usage())
     }
 }
 

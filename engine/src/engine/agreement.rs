@@ -50,7 +50,7 @@ impl AgreementState {
         }
     }
 
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn pending_request_count(&self) -> usize {
         usize::from(self.waiting.is_some())
     }
 }
@@ -200,7 +200,7 @@ impl<S: StateMachine> Engine<S> {
     /// Answers the request that waits for this entry, if any.
     pub(super) fn answer_control_request(&mut self, index: LogIndex, effects: &mut Effects<S>) {
         let is_awaited = self.agreeing.appended == Some(index);
-        respond_all(self.agreeing.waiting.take_if(|_| is_awaited), &self.changed(index), effects);
+        respond_all(self.agreeing.waiting.take_if(|_| is_awaited), &self.membership_changed_response(index), effects);
     }
 
     /// Puts the cluster level and the settings in `agreed` into effect from entry `index` on.

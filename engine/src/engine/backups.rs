@@ -54,7 +54,7 @@ struct BackupRead {
 
 impl BackupRead {
     /// Adds the next record, unless the answer would become too large. A single record always fits.
-    fn take(&mut self, record: &Record) -> bool {
+    fn try_add_record(&mut self, record: &Record) -> bool {
         let bytes = self.bytes + record.bytes().len();
         let has_room = self.found.is_empty() || bytes <= limits::DELIVERY_BYTES_TARGET;
         if self.left.front() != Some(&record.index()) || !has_room {
@@ -81,7 +81,7 @@ impl Backups {
         self.pin.as_ref().map(|pin| newest < pin.wanted)
     }
 
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn pending_request_count(&self) -> usize {
         self.pulls.len()
     }
 
@@ -92,7 +92,7 @@ impl Backups {
 
     /// If the backup in progress has the id `backup`, extends its timeout and returns the entry that its snapshot must
     /// cover.
-    fn touch(&mut self, backup: u64, now: Micros) -> Option<LogIndex> {
+    fn renew_lease(&mut self, backup: u64, now: Micros) -> Option<LogIndex> {
         let pin = self.pin.as_mut().filter(|pin| pin.backup == backup)?;
         pin.until = now + limits::BACKUP_PATIENCE;
         Some(pin.wanted)
@@ -105,7 +105,7 @@ fn backup_response<R>(answer: BackupAnswer) -> Response<R> {
 
 impl<S: StateMachine> Engine<S> {
     /// Serves one backup request.
-    pub(super) fn backup(
+    pub(super) fn handle_backup_request(
         &mut self,
         now: Now,
         token: Token,
@@ -160,7 +160,7 @@ impl<S: StateMachine> Engine<S> {
         if self.applied_index < at_least || self.is_installing() {
             return preparing;
         }
-        let wanted = self.backups.touch(backup, now).unwrap_or(self.applied_index);
+        let wanted = self.backups.renew_lease(backup, now).unwrap_or(self.applied_index);
         self.backups.pin = Some(BackupPin { backup, wanted, until: now + limits::BACKUP_PATIENCE });
         match self.raft.snapshot().filter(|meta| meta.last.index >= wanted) {
             Some(meta) => BackupAnswer::Ready { group: self.group, meta: Box::new(meta.clone()) },
@@ -174,7 +174,7 @@ impl<S: StateMachine> Engine<S> {
         now: Micros,
         backup: u64,
     ) -> Result<LogIndex, BackupAnswer> {
-        let wanted = self.backups.touch(backup, now).ok_or(BackupAnswer::Gone)?;
+        let wanted = self.backups.renew_lease(backup, now).ok_or(BackupAnswer::Gone)?;
         let newest = self.raft.snapshot().map(|meta| meta.last.index);
         newest.filter(|newest| *newest >= wanted).ok_or(BackupAnswer::Gone)
     }
@@ -195,7 +195,7 @@ impl<S: StateMachine> Engine<S> {
         let Some(pull) = self.backups.pulls.get_mut(&number) else { return };
         let mut is_full = false;
         while let Some(record) = pull.left.front().and_then(|index| self.raft.cached(*index)) {
-            is_full = !pull.take(record);
+            is_full = !pull.try_add_record(record);
             if is_full {
                 break;
             }
@@ -219,7 +219,7 @@ impl<S: StateMachine> Engine<S> {
     ) {
         let Some(pull) = self.backups.pulls.get_mut(&number) else { return };
         let is_any = !records.is_empty();
-        if is_any && records.iter().all(|record| pull.take(record)) {
+        if is_any && records.iter().all(|record| pull.try_add_record(record)) {
             return self.continue_backup_read(number, effects);
         }
         // A missing record may still arrive: repair fetches it from another member.

@@ -40,14 +40,14 @@ impl MembershipRequests {
         Self { told_version: raft.membership_version(), is_member, ..Self::default() }
     }
 
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn pending_request_count(&self) -> usize {
         usize::from(self.waiting.is_some()) + self.moves.len() + self.transfers.len()
     }
 
     /// Whether there is nothing to report: no request is pending, the newest membership was already reported, and this
     /// node is still a member.
     #[inline]
-    pub(super) fn is_settled(&self, raft: &Raft) -> bool {
+    pub(super) fn has_nothing_to_report(&self, raft: &Raft) -> bool {
         let is_idle =
             self.waiting.is_none() && self.moves.is_empty() && self.transfers_until.is_none();
         let is_reported = self.told_version == raft.membership_version();
@@ -60,7 +60,7 @@ impl MembershipRequests {
 }
 
 impl<S: StateMachine> Engine<S> {
-    pub(super) fn change(
+    pub(super) fn handle_membership_change(
         &mut self,
         now: Now,
         token: Token,
@@ -69,7 +69,7 @@ impl<S: StateMachine> Engine<S> {
     ) -> ServeResult<S> {
         let refused = |error| Response::Rejected(Rejection::Change(error));
         match self.raft.plan_change(request, now.monotonic).map_err(refused)? {
-            Planned::Done(index) => Err(self.changed(index)),
+            Planned::Done(index) => Err(self.membership_changed_response(index)),
             Planned::Append(membership) => {
                 // Raft accepts only a cancellation while a change is in progress. So if an earlier request is still
                 // waiting, tell it that it was cancelled.
@@ -152,7 +152,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    pub(super) fn changed(&self, index: LogIndex) -> Response<S::Reply> {
+    pub(super) fn membership_changed_response(&self, index: LogIndex) -> Response<S::Reply> {
         Response::Changed { index, membership: Box::new(self.raft.membership().clone()) }
     }
 
@@ -176,11 +176,11 @@ impl<S: StateMachine> Engine<S> {
         let membership = self.raft.membership();
         let is_over = !membership.is_joint() || membership.leave() == Leave::Explicit;
         if is_over && index <= self.raft.commit_index() {
-            respond_all(self.changes.waiting.take(), &self.changed(index), effects);
+            respond_all(self.changes.waiting.take(), &self.membership_changed_response(index), effects);
         }
     }
 
-    pub(super) fn transfer(
+    pub(super) fn handle_leadership_transfer(
         &mut self,
         now: Now,
         token: Token,

@@ -26,7 +26,7 @@ pub(super) struct ReadAheadCredit(usize);
 impl ReadAheadCredit {
     /// Increases the read-ahead budget after `body_bytes` were delivered from the disk, or from the cache of fetched
     /// entries.
-    pub(super) fn earn(&mut self, body_bytes: usize) {
+    pub(super) fn add_for_delivery(&mut self, body_bytes: usize) {
         self.0 = READ_CREDIT_BYTES_MAX.cap(self.0 + CREDIT_PER_BYTE * body_bytes);
     }
 }

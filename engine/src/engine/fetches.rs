@@ -107,7 +107,7 @@ pub(super) fn take_consecutive_range<'a>(
 
 /// Responses that wait for message bodies to be read, and a cache of recently fetched entries.
 #[derive(Debug)]
-pub(super) struct Bodies<R> {
+pub(super) struct PendingBodyReads<R> {
     last_answer: u64,
     waiting: BTreeMap<u64, PendingResponse<R>>,
     /// The total size of the message bodies of pending responses.
@@ -131,7 +131,7 @@ struct PendingResponse<R> {
     bytes: u64,
 }
 
-impl<R> Default for Bodies<R> {
+impl<R> Default for PendingBodyReads<R> {
     fn default() -> Self {
         Self {
             last_answer: 0,
@@ -144,8 +144,8 @@ impl<R> Default for Bodies<R> {
     }
 }
 
-impl<R> Bodies<R> {
-    pub(super) fn waiting(&self) -> usize {
+impl<R> PendingBodyReads<R> {
+    pub(super) fn pending_request_count(&self) -> usize {
         self.waiting.len()
     }
 
@@ -174,9 +174,9 @@ impl<R> Bodies<R> {
     }
 
     /// Fills pending responses from an entry that arrived from the disk or from another member, and caches the entry.
-    pub(super) fn take(&mut self, record: &Record, effects: &mut Vec<Effect<R>>) {
+    pub(super) fn fill_responses_from(&mut self, record: &Record, effects: &mut Vec<Effect<R>>) {
         self.fill_waiting_answers(record.index(), |body| Some(body_of(record, body)), effects);
-        self.recent.keep(record.clone());
+        self.recent.insert(record.clone());
     }
 
     /// Makes the responses that need this entry wait for its repair, until the deadline `until`.
@@ -191,7 +191,7 @@ impl<R> Bodies<R> {
     }
 
     /// Removes a pending response. The reads started for it may still complete.
-    fn end(&mut self, answer: u64) -> Option<PendingResponse<R>> {
+    fn remove_response(&mut self, answer: u64) -> Option<PendingResponse<R>> {
         let waiting = self.waiting.remove(&answer)?;
         self.bytes -= waiting.bytes;
         for body in &waiting.wanted {
@@ -241,7 +241,7 @@ struct RecordCache {
 }
 
 impl RecordCache {
-    fn keep(&mut self, record: Record) {
+    fn insert(&mut self, record: Record) {
         let (index, bytes) = (record.index(), record.bytes().len());
         if self.entries.insert(index, record).is_none() {
             self.ages.push_back(index);
@@ -332,7 +332,7 @@ impl<S: StateMachine> Engine<S> {
             }
             waiters.push((answer, slot));
         }
-        self.read_credit.earn(old_bytes);
+        self.read_credit.add_for_delivery(old_bytes);
         if missing == 0 {
             effects.push(Effect::Respond { token, response: with_bodies(response, found) });
             return;
@@ -362,7 +362,7 @@ impl<S: StateMachine> Engine<S> {
                 break;
             }
             self.bodies.stuck.pop_front();
-            let Some(PendingResponse { token, wanted, .. }) = self.bodies.end(answer) else {
+            let Some(PendingResponse { token, wanted, .. }) = self.bodies.remove_response(answer) else {
                 continue;
             };
             let mut entries = wanted.iter().map(|body| body.position.index);
@@ -382,7 +382,7 @@ impl<S: StateMachine> Engine<S> {
     ) {
         for (answer, _) in self.bodies.asked.get(&entry).cloned().unwrap_or_default() {
             // A response is listed twice if it needs two bodies of the entry, so it may be removed already.
-            let Some(PendingResponse { token, .. }) = self.bodies.end(answer) else { continue };
+            let Some(PendingResponse { token, .. }) = self.bodies.remove_response(answer) else { continue };
             let response = Response::BodyMissing { entry, is_lost };
             effects.push(Effect::Respond { token, response });
         }
@@ -533,7 +533,7 @@ impl<S: StateMachine> Engine<S> {
         effects: &mut Effects<S>,
     ) {
         for record in records {
-            self.bodies.take(record, effects);
+            self.bodies.fill_responses_from(record, effects);
         }
         let until = self.turned_at + REPAIR_TIMEOUT;
         let mut next = records.last().map_or(run.start, |last| last.index().next());

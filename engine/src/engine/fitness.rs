@@ -44,7 +44,7 @@ impl HealthMonitor {
 
     /// Runs the health checks on the clocks and the applied index. Applying counts as stalled after `stall` without
     /// progress.
-    pub(super) fn watch(
+    pub(super) fn check_health(
         &mut self,
         now: Now,
         applied_index: LogIndex,
@@ -123,7 +123,7 @@ mod tests {
     }
 
     fn watch(fitness: &mut HealthMonitor, now: Now) -> HealthFlags {
-        fitness.watch(now, LogIndex(1), LogIndex(1), STALL, false, None)
+        fitness.check_health(now, LogIndex(1), LogIndex(1), STALL, false, None)
     }
 
     #[test]
@@ -158,7 +158,7 @@ mod tests {
         let mut fitness = HealthMonitor::default();
         let mut watch = |ms, applied, commit| {
             let (applied, commit) = (LogIndex(applied), LogIndex(commit));
-            fitness.watch(at(ms, ms), applied, commit, STALL, false, None).is_apply_stalled
+            fitness.check_health(at(ms, ms), applied, commit, STALL, false, None).is_apply_stalled
         };
         assert!(!watch(0, 5, 5));
         assert!(!watch(1_000, 5, 5), "nothing waits");
@@ -175,7 +175,7 @@ mod tests {
                 let middle = Micros::from_millis(1_000 * second + 100 + ahead_millis(second));
                 let claim = Claim::around(middle, Micros::from_millis(5));
                 let now = at(1_000 * second, 7);
-                fitness.watch(now, LogIndex(1), LogIndex(1), STALL, false, Some(claim)).is_clock_bad
+                fitness.check_health(now, LogIndex(1), LogIndex(1), STALL, false, Some(claim)).is_clock_bad
             })
         };
         assert!(!ever_bad(|second| second / 3 % 2 * 80));
@@ -190,7 +190,7 @@ mod tests {
             // The monotonic clock races for three seconds. The wall clock is irrelevant.
             monotonic += if (5..8).contains(&second) { 2_000 } else { 1_000 };
             let claim = Claim::around(Micros::from_secs(second), Micros::from_millis(20));
-            let handicap = fitness.watch(
+            let handicap = fitness.check_health(
                 at(monotonic, 7),
                 LogIndex(1),
                 LogIndex(1),

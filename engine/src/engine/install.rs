@@ -82,7 +82,7 @@ impl<R: Clone> Install<R> {
         }
     }
 
-    fn stop(&mut self) {
+    fn abort_restore(&mut self) {
         if let Stage::Saving(restorer) | Stage::Restoring(restorer, _) =
             core::mem::replace(&mut self.stage, Stage::Failed)
         {
@@ -108,7 +108,7 @@ impl<S: StateMachine> Engine<S> {
         let meta = self.raft.snapshot().expect("a snapshot has arrived").clone();
         self.abandon_work_on_old_state(&meta, effects);
         let mut discarded = self.install.take().map_or_else(Vec::new, |mut install| {
-            install.stop();
+            install.abort_restore();
             install.discarded
         });
         discarded.push(core::mem::replace(&mut self.sessions, Sessions::new(&self.limits)));
@@ -171,7 +171,7 @@ impl<S: StateMachine> Engine<S> {
                 install.stage = Stage::Listing(0, IndexSet::default());
             }
             Err(RestoreFailure::Damaged) => {
-                install.stop();
+                install.abort_restore();
                 self.raft.on_restore_failed();
                 self.repair.count.mark_pending();
                 effects.push(Effect::Event(Event::Damaged { index, is_snapshot: true }));

@@ -51,7 +51,7 @@ impl<S: StateMachine> Engine<S> {
                 self.snapshots.log_sizes.bytes_after(joiner.needs_after).saturating_sub(usual);
             // If this leader lacks an entry that the follower needs, only a newer snapshot can help the follower.
             !self.repair.is_any_missing_after(joiner.needs_after)
-                && !self.space.is_short()
+                && !self.space.is_low_on_space()
                 && !KEPT_LOG_BYTES_MAX.is_exceeded_by(beyond)
         })
     }

@@ -87,7 +87,7 @@ impl<S: StateMachine> Engine<S> {
     /// Whether this process has initialised its log time. A provisional value stops counting once the cluster reaches
     /// `LEVEL_TIME`.
     #[inline]
-    pub(super) fn is_settled(&self) -> bool {
+    pub(super) fn is_log_time_initialised(&self) -> bool {
         self.leaps.is_settled && !(self.leaps.is_provisional && self.has_timekeeping_level())
     }
 
@@ -110,7 +110,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Whether log time is not yet synchronised since startup, so that a leader should not timestamp commands with it.
     fn is_log_time_unsynchronised(&self) -> bool {
-        !self.is_settled() && self.time.is_kept() && self.clock.last() != Hlc::ZERO
+        !self.is_log_time_initialised() && self.time.is_kept() && self.clock.last() != Hlc::ZERO
     }
 
     /// Whether a leader must refuse commands for now, because its log time is about to jump to cluster time.
@@ -118,11 +118,11 @@ impl<S: StateMachine> Engine<S> {
     pub(super) fn is_waiting_for_cluster_time(&self, now: Now) -> bool {
         self.is_log_time_unsynchronised()
             && (self.leaps.waits_until.is_none_or(|until| now.monotonic < until)
-                || self.leap_target(now).is_some())
+                || self.log_time_jump_target(now).is_some())
     }
 
     /// The value that this member's log time should jump to; `None` without a trusted time source.
-    fn leap_target(&self, now: Now) -> Option<Micros> {
+    fn log_time_jump_target(&self, now: Now) -> Option<Micros> {
         let (log, offset) = (self.log_time(now), self.utc_offset());
         Some(log.max(self.time.leap_target(now, log - offset)? + offset))
     }
@@ -156,7 +156,7 @@ impl<S: StateMachine> Engine<S> {
             && !self.leaps.is_restored;
         if is_informed
             && !has_begun
-            && let Some(target) = self.leap_target(now)
+            && let Some(target) = self.log_time_jump_target(now)
             && !self.is_large_leap(now, target)
         {
             self.set_log_time(now, target);
@@ -185,7 +185,7 @@ impl<S: StateMachine> Engine<S> {
         }
         let log = self.log_time(now);
         let target = match self.has_timekeeping_level() {
-            true => self.leap_target(now),
+            true => self.log_time_jump_target(now),
             false => Some(if self.leaps.has_observed { log } else { log.max(now.wall) }),
         };
         let Some(target) = target else { return };

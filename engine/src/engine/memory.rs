@@ -28,7 +28,7 @@ impl<S: StateMachine> Engine<S> {
         self.machine.usage(self.sessions.state_bytes(), &mut usage);
         let sessions_max = self.agreement().settings.sessions_max;
         usage.pools.push(PoolUse::new(Pool::Sessions, self.sessions.len() as u64, sessions_max));
-        usage.pools.extend([self.watches(), self.requests()]);
+        usage.pools.extend([self.watch_pool_usage(), self.request_pool_usage()]);
         usage.is_bound_set = self.agreement().state.is_set;
         let members = self.raft.membership().members().iter();
         usage.memory.extend(members.filter_map(|it| Some((it.node, *self.memory.get(&it.node)?))));

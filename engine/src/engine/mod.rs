@@ -76,7 +76,7 @@ use apply::ApplyState;
 use backups::Backups;
 use change::MembershipRequests;
 use excerpts::ReadAheadCredit;
-use fetches::{Bodies, FetchPurpose, Fetches};
+use fetches::{FetchPurpose, Fetches, PendingBodyReads};
 use fitness::HealthMonitor;
 use install::Install;
 use io::{Effects, ServeResult, not_leader, respond_all};
@@ -128,7 +128,7 @@ pub struct Engine<S: StateMachine> {
     turn_work: Work,
     proposals: Proposals,
     reads: ReadQueue,
-    bodies: Bodies<S::Reply>,
+    bodies: PendingBodyReads<S::Reply>,
     fetches: Fetches,
     read_credit: ReadAheadCredit,
     live: ReferencedEntries,
@@ -218,7 +218,7 @@ impl<S: StateMachine> Engine<S> {
             applied_stamp,
             has_applied: false,
             reclaim: ReclaimSchedule::default(),
-            snapshots: Snapshots::recovered(recovered.snapshot.as_ref()),
+            snapshots: Snapshots::from_recovered(recovered.snapshot.as_ref()),
             install: None,
             backups: Backups::default(),
             fitness: HealthMonitor::default(),
@@ -233,7 +233,7 @@ impl<S: StateMachine> Engine<S> {
             turn_work: Work::default(),
             proposals: Proposals::default(),
             reads: ReadQueue::default(),
-            bodies: Bodies::default(),
+            bodies: PendingBodyReads::default(),
             fetches: Fetches::default(),
             read_credit: ReadAheadCredit::default(),
             live: ReferencedEntries::default(),
@@ -250,7 +250,7 @@ impl<S: StateMachine> Engine<S> {
         };
         let own = *engine.agreement();
         engine.machine.agree(LogIndex::ZERO, &own);
-        engine.repair.recovered(recovered);
+        engine.repair.init_from_recovery(recovered);
         engine
     }
 
@@ -293,7 +293,7 @@ impl<S: StateMachine> Engine<S> {
             // All messages other than repair messages go to Raft, which matches on them exhaustively.
             _ => {
                 self.raft.on_message(from, message, now.monotonic, &mut self.outputs);
-                self.take_received(effects);
+                self.forward_received_snapshot_chunks(effects);
                 self.process_raft_outputs(now, effects);
             }
         }
@@ -364,7 +364,7 @@ impl<S: StateMachine> Engine<S> {
         }
         self.relocate(now, effects);
         self.raft.continue_receiving(self.snapshots.is_disk_behind(), &mut self.outputs);
-        self.take_received(effects);
+        self.forward_received_snapshot_chunks(effects);
         self.raft.on_turn(now.monotonic, &mut self.outputs);
         self.process_raft_outputs(now, effects);
         self.check_wake_ups(now.monotonic, effects);
@@ -374,7 +374,7 @@ impl<S: StateMachine> Engine<S> {
             self.maintain_snapshots(effects);
             self.collect_body_changes_if_many();
             self.report_repaired(effects);
-            self.settle(effects);
+            self.reconcile_archive_with_state(effects);
             self.request_missing_entries(now.monotonic, effects);
         }
         self.raft.trim_cache();
@@ -383,7 +383,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     fn check_health(&mut self, now: Now) {
-        let is_incomplete = self.repair.missing() > 0 || self.is_installing();
+        let is_incomplete = self.repair.missing_count() > 0 || self.is_installing();
         if !self.fitness.is_due(now, is_incomplete) {
             return;
         }
@@ -392,7 +392,7 @@ impl<S: StateMachine> Engine<S> {
         let commit =
             if self.is_entry_partly_applied() { applied } else { self.raft.commit_index() };
         let cluster = self.time.cluster_time(now).map(|time| time.claim);
-        let handicap = self.fitness.watch(
+        let handicap = self.fitness.check_health(
             now,
             applied,
             commit,
@@ -414,7 +414,7 @@ impl<S: StateMachine> Engine<S> {
         }
         self.observe_peer_stamps(now);
         let role = (self.raft.role(), self.raft.term(), self.raft.leader());
-        if self.told != role || !self.changes.is_settled(&self.raft) {
+        if self.told != role || !self.changes.has_nothing_to_report(&self.raft) {
             self.report_changes(now, effects);
         }
         self.apply_committed(effects);
@@ -532,7 +532,7 @@ impl<S: StateMachine> Engine<S> {
 
     fn append(&mut self, now: Now, builder: RecordBuilder, kind: EntryKind) -> LogIndex {
         let index = self.raft.next_index();
-        let stamp = self.stamp(now);
+        let stamp = self.next_timestamp(now);
         let builder = builder.paged(self.agreement().level >= LEVEL_PAGE_CHECKSUMS);
         let record = builder.seal(self.seed, self.group, index, self.raft.term(), stamp, kind);
         self.raft.append(record);
@@ -571,8 +571,8 @@ impl<S: StateMachine> Engine<S> {
             membership_index: self.raft.membership_index(),
             is_removed: self.raft.is_removed(),
             is_fit: self.raft.is_fit(),
-            missing: self.repair.missing(),
-            lost: self.repair.lost(),
+            missing: self.repair.missing_count(),
+            lost: self.repair.lost_count(),
             snapshot_index: self.raft.snapshot().map_or(LogIndex::ZERO, |meta| meta.last.index),
             followers: self.raft.followers(),
             transfer: self.raft.transferring_to(),
@@ -585,7 +585,7 @@ impl<S: StateMachine> Engine<S> {
     /// The number of entries repaired since this engine started.
     #[must_use]
     pub fn repaired(&self) -> u64 {
-        self.repair.count.entries()
+        self.repair.count.repaired_entries()
     }
 
     /// The fatal error that stopped the engine, if any.

@@ -36,7 +36,7 @@ struct ProposedEntry {
 }
 
 impl Proposals {
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn pending_request_count(&self) -> usize {
         self.tokens.len()
     }
 
@@ -93,7 +93,7 @@ impl<S: StateMachine> Engine<S> {
         self.proposals.batch_blocks += 1;
         let is_full = self.proposals.batch.payload_len() >= self.limits.batch_bytes_target;
         if bounds::BATCH_BYTES_TARGET.note_if(is_full) {
-            self.seal(now);
+            self.append_batch_entry(now);
         }
         Ok(())
     }
@@ -138,11 +138,11 @@ impl<S: StateMachine> Engine<S> {
     /// Appends the open batch to the log, if it is not empty, so that further blocks go into a later entry.
     pub(super) fn seal_open_batch(&mut self, now: Now) {
         if self.proposals.batch_blocks > 0 {
-            self.seal(now);
+            self.append_batch_entry(now);
         }
     }
 
-    fn seal(&mut self, now: Now) {
+    fn append_batch_entry(&mut self, now: Now) {
         // The term's no-op must come first, and a batch may fill up in the same turn in which this member was elected.
         self.append_first_entry(now);
         self.append_stamp_bound(now);

@@ -76,7 +76,7 @@ pub(crate) fn request_bytes(request: &Request) -> usize {
 }
 
 impl ReadQueue {
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn pending_request_count(&self) -> usize {
         self.queries.len() + self.deferred.len() + self.watches.len()
     }
 
@@ -307,7 +307,7 @@ impl<S: StateMachine> Engine<S> {
         self.respond_with_bodies(token, response(reply), wanted, effects);
     }
 
-    pub(super) fn watch(&mut self, token: Token, query: &[u8], until: Micros) -> ServeResult<S> {
+    pub(super) fn register_watch(&mut self, token: Token, query: &[u8], until: Micros) -> ServeResult<S> {
         match self.machine.watch(query) {
             Watched::Ready | Watched::Invalid => Err(Response::Ready),
             Watched::Wait(key) => {

@@ -43,7 +43,7 @@ impl<S: StateMachine> Engine<S> {
         // Take a snapshot once it would free as many archived bytes as are normally logged between two snapshots. A
         // logged byte can be freed only once, so these extra snapshots are at most as frequent as the regular ones.
         let is_worth_it =
-            self.live.dead_bytes(archived_bytes) >= self.snapshots.interval_bytes(&self.limits);
+            self.live.unreferenced_archived_bytes(archived_bytes) >= self.snapshots.interval_bytes(&self.limits);
         if is_worth_it || self.is_reclaim_urgent(now) {
             self.snapshots.request_covering(self.applied_index);
             self.reclaim.next_at = now

@@ -70,7 +70,7 @@ pub(super) struct ArchiveChanges {
 impl ReferencedEntries {
     /// Builds the set for a log that begins after `base`, a state that refers to `entries` (ascending), and replies
     /// that refer to `pinned`.
-    fn restored(base: LogIndex, entries: &[LogIndex], pinned: &BTreeSet<LogIndex>) -> Self {
+    fn from_restored_state(base: LogIndex, entries: &[LogIndex], pinned: &BTreeSet<LogIndex>) -> Self {
         let mut live = Self { base, first_word: base.next().0 / WORD_BITS, ..Self::default() };
         entries.iter().filter(|index| **index > base).for_each(|index| live.set(*index, true));
         let is_only_pinned = |index: &&LogIndex| entries.binary_search(index).is_err();
@@ -82,7 +82,7 @@ impl ReferencedEntries {
     /// state machine's entries with [`mark_referenced`](Self::mark_referenced).
     pub(super) fn with_pinned(base: LogIndex, mut pinned: BTreeSet<LogIndex>) -> Self {
         pinned.split_off(&base.next());
-        Self { ended: pinned, ..Self::restored(base, &[], &BTreeSet::new()) }
+        Self { ended: pinned, ..Self::from_restored_state(base, &[], &BTreeSet::new()) }
     }
 
     /// Marks the entry as referenced by the state machine.
@@ -121,7 +121,7 @@ impl ReferencedEntries {
         word.is_some_and(|word| word >> (index.0 % WORD_BITS) & 1 == 1)
     }
 
-    fn take(&mut self, changes: &mut BodyChanges) {
+    fn apply_body_changes(&mut self, changes: &mut BodyChanges) {
         changes.begun.drain(..).for_each(|index| self.mark_referenced(index));
         for index in changes.ended.drain(..) {
             if let Some(pass) = self.pass.as_mut().filter(|pass| index < pass.first) {
@@ -138,7 +138,7 @@ impl ReferencedEntries {
 
     /// The total size of the archived entries that became unreferenced since the last purge. Each entry is counted only
     /// once, even if a cached reply keeps it beyond the next purge.
-    pub(super) fn dead_bytes(&mut self, weigh: impl Fn(LogIndex) -> u64) -> u64 {
+    pub(super) fn unreferenced_archived_bytes(&mut self, weigh: impl Fn(LogIndex) -> u64) -> u64 {
         let rest = self.unweighed.len() - WEIGHED_AT_ONCE_MAX.cap(self.unweighed.len());
         self.dead_bytes += self.unweighed.drain(rest..).map(weigh).sum::<u64>();
         self.dead_bytes
@@ -230,7 +230,7 @@ impl<S: StateMachine> Engine<S> {
         self.live.noted_index = self.applied_index;
         self.machine.take_body_changes(&mut self.live.changes);
         let mut changes = core::mem::take(&mut self.live.changes);
-        self.live.take(&mut changes);
+        self.live.apply_body_changes(&mut changes);
         self.live.changes = changes;
     }
 
@@ -242,7 +242,7 @@ impl<S: StateMachine> Engine<S> {
         let mut entries = Vec::new();
         self.machine.live_entries(&mut entries);
         let pinned = self.pinned_entries_up_to(LogIndex(u64::MAX));
-        self.live = ReferencedEntries::restored(base, &entries, &pinned);
+        self.live = ReferencedEntries::from_restored_state(base, &entries, &pinned);
         self.live.noted_index = self.applied_index;
         entries.extend(pinned);
         entries.retain(|index| *index <= base);
@@ -336,9 +336,9 @@ mod tests {
     fn what_dies_during_a_pass_is_kept_for_the_next() {
         let far = LogIndex(PASSED_PER_TURN_MAX.get() as u64 + 5);
         let mut live = ReferencedEntries::default();
-        live.take(&mut changes(&[1, far.0], &[]));
+        live.apply_body_changes(&mut changes(&[1, far.0], &[]));
         assert_eq!(pass(&mut live, far.next(), &set(&[])).keep, indices(&[1]));
-        live.take(&mut changes(&[], &[1, far.0]));
+        live.apply_body_changes(&mut changes(&[], &[1, far.0]));
         let rest = ArchiveChanges { keep: indices(&[far.0]), release: Vec::new() };
         assert_eq!((pass(&mut live, far.next(), &set(&[])), live.is_purging()), (rest, false));
         assert_eq!(pass(&mut live, far.next(), &set(&[])).release, indices(&[1, far.0]));
@@ -347,7 +347,7 @@ mod tests {
     #[test]
     fn what_is_named_or_pinned_is_kept_when_the_log_passes_it() {
         let mut live = ReferencedEntries::default();
-        live.take(&mut changes(&[1, 2, 63, 64, 130], &[2]));
+        live.apply_body_changes(&mut changes(&[1, 2, 63, 64, 130], &[2]));
         let passing = pass(&mut live, LogIndex(65), &set(&[2, 200]));
         assert_eq!(passing, ArchiveChanges { keep: indices(&[1, 2, 63, 64]), release: Vec::new() });
         let passing = pass(&mut live, LogIndex(131), &BTreeSet::new());
@@ -357,8 +357,8 @@ mod tests {
     #[test]
     fn what_ends_before_the_log_is_released_once_nothing_pins_it() {
         let mut live =
-            ReferencedEntries::restored(LogIndex(100), &indices(&[5, 70, 101]), &set(&[7]));
-        live.take(&mut changes(&[], &[70]));
+            ReferencedEntries::from_restored_state(LogIndex(100), &indices(&[5, 70, 101]), &set(&[7]));
+        live.apply_body_changes(&mut changes(&[], &[70]));
         assert!(live.is_referenced(LogIndex(5)) && live.is_referenced(LogIndex(101)));
         assert!(!live.is_referenced(LogIndex(70)) && !live.is_referenced(LogIndex(7)));
         assert_eq!(pass(&mut live, LogIndex(101), &set(&[7, 70])).release, []);
@@ -369,7 +369,7 @@ mod tests {
     #[test]
     fn a_log_may_begin_anywhere_within_a_word() {
         for base in 0..200 {
-            let mut live = ReferencedEntries::restored(
+            let mut live = ReferencedEntries::from_restored_state(
                 LogIndex(base),
                 &indices(&[base + 1, base + 64]),
                 &set(&[]),
@@ -379,7 +379,7 @@ mod tests {
             );
             let passing = pass(&mut live, LogIndex(base + 65), &BTreeSet::new());
             assert_eq!(passing.keep, indices(&[base + 1, base + 64]));
-            live.take(&mut changes(&[base + 65], &[]));
+            live.apply_body_changes(&mut changes(&[base + 65], &[]));
             assert!(live.is_referenced(LogIndex(base + 65)));
         }
     }

@@ -91,7 +91,7 @@ impl Relocation {
         self.stage = if is_worth_it { Stage::Moving } else { Stage::Resting };
     }
 
-    fn take(&mut self, from: Position, body: Bytes) {
+    fn queue_body(&mut self, from: Position, body: Bytes) {
         self.bodies_bytes += ITEM_HEADER_BYTES + body.len();
         self.bodies.push_back((from, body));
     }
@@ -259,7 +259,7 @@ impl<S: StateMachine> Engine<S> {
         for body in bodies_in::<S>(record) {
             let bytes = body_of(record, body);
             if self.machine.is_live(body.position, &bytes) {
-                self.relocation.take(body.position, bytes);
+                self.relocation.queue_body(body.position, bytes);
             }
         }
     }

@@ -70,9 +70,9 @@ struct AbsenceReports {
 
 impl Repair {
     /// Initialises the repair state from what recovery found.
-    pub(super) fn recovered(&mut self, recovered: &Recovered) {
+    pub(super) fn init_from_recovery(&mut self, recovered: &Recovered) {
         self.restart_search();
-        self.count = RepairCount::of(recovered);
+        self.count = RepairCount::from_recovered(recovered);
     }
 
     /// Starts the search for missing entries over, after a recovery or when a snapshot is installed.
@@ -108,16 +108,16 @@ impl Repair {
 
     /// Whether the store was checked, and nothing is missing except lost entries.
     pub(super) fn is_done(&self) -> bool {
-        !self.wants_settling && self.missing() == 0
+        !self.wants_settling && self.missing_count() == 0
     }
 
     /// The number of entries that are missing here and that another member may still have.
-    pub(super) fn missing(&self) -> u64 {
-        self.missing.len() - self.lost()
+    pub(super) fn missing_count(&self) -> u64 {
+        self.missing.len() - self.lost_count()
     }
 
     /// The number of missing entries that no member has.
-    pub(super) fn lost(&self) -> u64 {
+    pub(super) fn lost_count(&self) -> u64 {
         self.lost.len() as u64
     }
 
@@ -189,7 +189,7 @@ impl Repair {
 impl<S: StateMachine> Engine<S> {
     /// After a recovery or a log reset: tells the store which archived entries are needed, so that it reports the
     /// missing ones.
-    pub(super) fn settle(&mut self, effects: &mut Effects<S>) {
+    pub(super) fn reconcile_archive_with_state(&mut self, effects: &mut Effects<S>) {
         let base = self.raft.base().index;
         // The log's first index can also jump without the state being restored: a received snapshot that is no newer
         // than this member's own only resets the log.
@@ -349,7 +349,7 @@ impl<S: StateMachine> Engine<S> {
             }
         }
         self.repair.absent.clear();
-        let is_open = self.repair.missing() > 0;
+        let is_open = self.repair.missing_count() > 0;
         self.repair.rests_until =
             now + if is_open { REPAIR_BACKOFF } else { LOST_ENTRY_RETRY_INTERVAL };
     }
@@ -391,7 +391,7 @@ impl<S: StateMachine> Engine<S> {
                 let bytes = record.bytes().len();
                 self.repair.archiving.insert(record.index(), bytes);
                 self.repair.archiving_bytes += bytes;
-                self.bodies.take(&record, effects);
+                self.bodies.fill_responses_from(&record, effects);
                 taken.push(record);
             }
         }

@@ -33,17 +33,17 @@ pub(super) struct RepairCount {
 
 impl RepairCount {
     /// Creates the counter, with a repair pending if recovery found damage.
-    pub(super) fn of(recovered: &Recovered) -> Self {
+    pub(super) fn from_recovered(recovered: &Recovered) -> Self {
         let has_vouched = recovered.vouched > LogPosition::default();
         Self {
             is_awaited: has_vouched || !recovered.damaged.is_empty(),
             shortened: has_vouched.then_some((recovered.last_index, recovered.vouched.index)),
-            was_cut: recovered.torn_bytes > 0 || recovered.damaged.iter().any(is_in_log),
+            was_cut: recovered.torn_bytes > 0 || recovered.damaged.iter().any(is_log_segment_damage),
             ..Self::default()
         }
     }
 
-    pub(super) fn entries(&self) -> u64 {
+    pub(super) fn repaired_entries(&self) -> u64 {
         self.entries
     }
 
@@ -108,7 +108,7 @@ impl<S: StateMachine> Engine<S> {
     }
 }
 
-fn is_in_log(damaged: &Damaged) -> bool {
+fn is_log_segment_damage(damaged: &Damaged) -> bool {
     matches!(damaged.file, FileName::Segment(_))
 }
 

@@ -30,7 +30,7 @@ struct RepairResponseBuilder {
 }
 
 impl RepairResponseBuilder {
-    fn take(&mut self, record: Record) {
+    fn add_record(&mut self, record: Record) {
         self.bytes += record.bytes().len();
         self.records.push(record);
         self.done += 1;
@@ -76,7 +76,7 @@ impl<S: StateMachine> Engine<S> {
             if self.repair.is_missing(index) {
                 serving.mark_absent(index);
             } else if let Some(record) = self.record_in_memory(index) {
-                serving.take(record.clone());
+                serving.add_record(record.clone());
             } else {
                 let mut rest = serving.indices[serving.done..].iter().peekable();
                 let run = take_consecutive_range(&mut rest).expect("`index` is left");
@@ -110,7 +110,7 @@ impl<S: StateMachine> Engine<S> {
             let is_committed = index <= self.raft.commit_index()
                 && self.raft.term_at(index).is_none_or(|term| term == record.term());
             if is_committed && serving.indices.get(serving.done) == Some(&index) {
-                serving.take(record);
+                serving.add_record(record);
             }
         }
         if serving.done == done {

@@ -154,7 +154,7 @@ impl Snapshots {
         self.writing.is_none() && self.saving.is_none() && self.purge.is_none()
     }
 
-    pub(super) fn recovered(snapshot: Option<&Snapshot>) -> Self {
+    pub(super) fn from_recovered(snapshot: Option<&Snapshot>) -> Self {
         let newest_bytes = snapshot.map_or(0, |snapshot| snapshot.meta.bytes);
         Self { newest_bytes, ..Self::default() }
     }
@@ -321,7 +321,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Forwards the received chunks of the leader's snapshot to the store, and begins the install after the last one.
     #[inline]
-    pub(super) fn take_received(&mut self, effects: &mut Effects<S>) {
+    pub(super) fn forward_received_snapshot_chunks(&mut self, effects: &mut Effects<S>) {
         for write in self.raft.take_received().into_iter().flatten() {
             self.snapshots.yield_temp_file();
             let is_last = matches!(write, SnapshotWrite::Finish { .. });

@@ -52,7 +52,7 @@ impl DiskSpaceState {
         self.own.is_some_and(|space| !space.is_refusing && space.free_bytes >= bytes)
     }
 
-    pub(super) fn is_short(&self) -> bool {
+    pub(super) fn is_low_on_space(&self) -> bool {
         self.is_short
     }
 
@@ -64,7 +64,7 @@ impl DiskSpaceState {
     }
 
     /// Records whether every quorum now includes a node that is low on disk space.
-    fn note(&mut self, is_quorum_short: Option<bool>, now: Micros) {
+    fn record_quorum_shortage(&mut self, is_quorum_short: Option<bool>, now: Micros) {
         let Some(is_short) = is_quorum_short else { return };
         if self.opinion.is_none_or(|(before, _)| before != is_short) {
             self.opinion = Some((is_short, now));
@@ -114,7 +114,7 @@ impl<S: StateMachine> Engine<S> {
             return;
         }
         let is_quorum_short = self.raft.is_quorum_short(now.monotonic);
-        self.space.note(is_quorum_short, now.monotonic);
+        self.space.record_quorum_shortage(is_quorum_short, now.monotonic);
     }
 
     /// On a leader: logs the start or the end of a cluster-wide shortage of disk space.
@@ -217,11 +217,11 @@ mod tests {
     #[test]
     fn an_opinion_counts_once_it_has_stayed_the_same_for_long() {
         let (mut watch, patience) = (watch(0), Micros(300));
-        watch.note(Some(true), Micros(0));
-        watch.note(None, Micros(100));
+        watch.record_quorum_shortage(Some(true), Micros(0));
+        watch.record_quorum_shortage(None, Micros(100));
         assert_eq!(watch.stable_quorum_shortage(patience, Micros(299)), None);
         assert_eq!(watch.stable_quorum_shortage(patience, Micros(300)), Some(true));
-        watch.note(Some(false), Micros(400));
+        watch.record_quorum_shortage(Some(false), Micros(400));
         assert_eq!(watch.stable_quorum_shortage(patience, Micros(600)), None);
         assert_eq!(watch.stable_quorum_shortage(patience, Micros(700)), Some(false));
     }

@@ -128,7 +128,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// The time source that log time follows. Without clock synchronisation it is the leader's wall clock.
     fn time_source(&self, now: Now) -> Guide {
-        match (self.time.is_kept(), self.is_settled()) {
+        match (self.time.is_kept(), self.is_log_time_initialised()) {
             (true, false) => Guide::Pace(now.wall),
             (true, true) if self.has_timekeeping_level() => {
                 self.expected_log_time(now).map_or(Guide::Pace(now.wall), Guide::Time)
@@ -165,7 +165,7 @@ impl<S: StateMachine> Engine<S> {
         self.clock.log_time(self.time.steady(now), &self.time_source(now))
     }
 
-    pub(super) fn stamp(&mut self, now: Now) -> Hlc {
+    pub(super) fn next_timestamp(&mut self, now: Now) -> Hlc {
         let guide = self.time_source(now);
         self.clock.stamp_led(self.time.steady(now), &guide)
     }
