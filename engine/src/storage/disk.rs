@@ -16,16 +16,16 @@ pub enum DiskOp {
     Read {
         /// The file to read.
         file: FileName,
-        /// Bytes from its start.
+        /// The offset in the file, in bytes.
         offset: u64,
-        /// Bytes wanted.
+        /// The number of bytes to read.
         len: usize,
     },
     /// Write the parts one after another at `offset`, creating the file if there is none.
     Write {
         /// The file to write.
         file: FileName,
-        /// Bytes from its start.
+        /// The offset in the file, in bytes.
         offset: u64,
         /// The data, written without gaps.
         parts: Vec<Bytes>,
@@ -81,13 +81,13 @@ impl DiskOp {
     }
 }
 
-/// The answer to [`DiskOp::Space`].
+/// Encodes a number of free bytes as the result of [`DiskOp::Space`].
 #[must_use]
 pub fn free_bytes_answer(free_bytes: u64) -> Bytes {
     Bytes::copy_from_slice(&free_bytes.to_le_bytes())
 }
 
-/// The number of bytes in an answer to [`DiskOp::Space`], if it is one.
+/// Decodes the number of free bytes from the result of [`DiskOp::Space`]; `None` if it is malformed.
 #[must_use]
 pub fn free_bytes_in(answer: &[u8]) -> Option<u64> {
     Some(u64::from_le_bytes(answer.try_into().ok()?))
@@ -97,7 +97,7 @@ pub fn free_bytes_in(answer: &[u8]) -> Option<u64> {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{operation} of {file} failed: {reason}")]
 pub struct DiskError {
-    /// `read`, `write`, `sync`, ...
+    /// The name of the failed operation, such as `read`, `write` or `sync`.
     pub operation: &'static str,
     /// The file, or the directory.
     pub file: String,
@@ -145,12 +145,12 @@ pub trait Disk {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct JobId(pub u64);
 
-/// Which queue a job waits in.
+/// The disk queue, for writes or for reads, that a job is submitted to.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Lane {
-    /// One writer, in order: the store never has more than one of these under way.
+    /// Write jobs, performed in order. The store never has more than one in progress.
     Write,
-    /// Any number at a time, in any order.
+    /// Read jobs, of which any number may run at a time, in any order.
     Read,
 }
 

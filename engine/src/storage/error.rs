@@ -8,7 +8,7 @@ use crate::ids::{ClusterId, GroupId, LogIndex, NodeId};
 use alloc::boxed::Box;
 use core::fmt;
 
-/// The owner of a file or directory.
+/// The cluster, group and node that a file or directory belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Whose {
     /// The owner's cluster.
@@ -31,7 +31,7 @@ pub enum StorageError {
     /// The disk failed.
     #[error("{0}; mend the disk, then start the node again")]
     Disk(#[from] DiskError),
-    /// A directory to be initialised is in use.
+    /// The directory to be initialised already holds a node's files.
     #[error(
         "the data directory already holds {file}: it belongs to a node; choose an empty directory"
     )]
@@ -58,7 +58,7 @@ pub enum StorageError {
         file: FileName,
         /// The owner named in the file.
         found: Box<Whose>,
-        /// The owner that tried to open it.
+        /// The cluster, group and node that tried to open the directory.
         expected: Box<Whose>,
     },
     /// Written by a build with another disk format.
@@ -69,7 +69,7 @@ pub enum StorageError {
     UnknownVersion {
         /// The file with the unknown version.
         file: FileName,
-        /// Bytes from its start.
+        /// The offset of the header in the file, in bytes.
         offset: u64,
         /// The version found.
         version: u8,
@@ -125,7 +125,7 @@ pub enum StorageError {
     Damaged {
         /// The damaged file.
         file: FileName,
-        /// Bytes from its start to where the damage was noticed.
+        /// The offset in the file at which the damage was detected, in bytes.
         offset: u64,
         /// What is wrong.
         damage: Damage,
@@ -140,7 +140,7 @@ pub enum StorageError {
         index: LogIndex,
         /// The segment that holds it.
         file: FileName,
-        /// Bytes from its start.
+        /// The offset of the record in the file, in bytes.
         offset: u64,
     },
 }

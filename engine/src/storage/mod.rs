@@ -1,4 +1,5 @@
-//! The log store: segments of flushes of records in a directory of files, without doing any IO itself.
+//! The log store, which does no IO itself. The log is a series of segment files; a segment holds flushes, and a flush
+//! is a batch of records that one sync makes durable.
 //!
 //! Owns what is durable: the log, Raft's hard state and the directory's identity. Never performs an
 //! operation: a [`Store`] makes jobs of a few disk operations, a driver performs them on a
@@ -21,7 +22,7 @@
 //!
 //! | module | owns |
 //! |---|---|
-//! | `store` | the door: composes the next four |
+//! | `store` | the entry point: combines `log`, `archive`, `snapshots` and `scrub` |
 //! | `log` | the queue of persists, flushes and segments; `log::writer` plans the writes and syncs of term and vote, which `node::disk` performs |
 //! | `archive` | live entries before the log, repairs, cleaning |
 //! | `snapshots` | the snapshot files |

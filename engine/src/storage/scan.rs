@@ -4,11 +4,12 @@
 //! `recovery::replay`, which builds the log from the results.
 //!
 //! A flush starts only after the previous one was synced. So a bad flush with a valid one anywhere after it was once
-//! durable and is now damaged: it is a *hole*, and truncating it would forget acknowledged entries. A bad flush with
-//! nothing after it is either torn (never acknowledged) or damaged. A torn write lacks sectors: the file ends early, or
-//! they read as zeros or as `filler`. So a bad flush that has all its sectors is damaged, and a hole. If sectors may be
-//! absent, one log alone cannot distinguish the two cases (Alagappan et al., "Protocol-Aware Recovery for
-//! Consensus-Based Storage", FAST 2018), and the whole flush is truncated, since a flush is atomic.
+//! durable and is now damaged: it leaves a *hole* in the log, and truncating it would forget acknowledged entries. A
+//! bad flush with nothing after it is either torn (never acknowledged) or damaged. A torn write lacks sectors: the file
+//! ends early, or they read as zeros or as `filler`. So a bad flush that has all its sectors is damaged, and leaves a
+//! hole too. If sectors may be absent, one log alone cannot distinguish the two cases (Alagappan et al.,
+//! "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018), and the whole flush is truncated, since a flush
+//! is atomic.
 //!
 //! After a hole the scan resumes at the next valid flush. A header's checksum covers its location, so no header is
 //! mistaken for another. Each header repeats the previous flush's span of entries.
@@ -38,7 +39,7 @@ const BLANK_BYTES: usize = 32;
 pub struct Expected {
     /// The segment's number.
     pub segment: u64,
-    /// The sequence of its first flush; `None` if the log before it is gone.
+    /// The sequence number of the segment's first flush; `None` if the earlier segments are gone.
     pub sequence: Option<u64>,
     /// Whether no later segment exists: only then can its end be torn.
     pub is_last: bool,
@@ -50,17 +51,17 @@ pub struct Expected {
 /// An intact record found by a scan.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ScannedRecord {
-    /// Its index; unless it is archived, it replaces whatever the log holds from there on.
+    /// The entry's log index. Unless the record is an archived copy, it replaces all log entries from this index on.
     pub index: LogIndex,
     /// The term of the leader that created the entry.
     pub term: Term,
-    /// The leader's stamp on the entry.
+    /// The timestamp that the leader gave the entry.
     pub hlc: Hlc,
-    /// Whether it is a copy of a committed entry: it says nothing about where the log ends.
+    /// Whether the record is a rewritten copy of a committed entry. Such a copy does not move the log's end.
     pub is_archived: bool,
-    /// Bytes from the segment's start.
+    /// The offset in the segment, in bytes.
     pub offset: u64,
-    /// Bytes, header included.
+    /// The record's size in bytes, including its header.
     pub len: usize,
 }
 
@@ -69,13 +70,13 @@ pub struct ScannedRecord {
 pub struct ScannedFlush {
     /// The verified header.
     pub header: FlushHeader,
-    /// Bytes from the segment's start to the header.
+    /// The offset of the flush's header in the segment, in bytes.
     pub offset: u64,
     /// Its intact records, in file order.
     pub records: Vec<ScannedRecord>,
     /// The offset and payload of each membership record.
     pub memberships: Vec<(u64, Bytes)>,
-    /// Where and how it is damaged, if it is.
+    /// The offset and the kind of the damage, if the flush is damaged.
     pub damage: Option<(u64, Damage)>,
 }
 
@@ -111,7 +112,7 @@ pub enum Found<'a> {
     Flush(&'a ScannedFlush),
     /// An unknown number of damaged flushes, up to the next valid one or the segment's end.
     Gap {
-        /// Bytes from the segment's start.
+        /// The offset in the segment, in bytes.
         offset: u64,
         /// What is wrong.
         damage: Damage,
@@ -126,7 +127,7 @@ struct Window<'a, D: Disk> {
     file: FileName,
     /// Bytes of the file.
     len: usize,
-    /// Where `bytes` begin.
+    /// The file offset at which the buffered `bytes` begin.
     offset: usize,
     bytes: Bytes,
 }
@@ -154,7 +155,7 @@ impl<'a, D: Disk> Window<'a, D> {
     }
 }
 
-/// A result that has not been returned yet.
+/// A scan result that is queued and has not been returned yet.
 #[derive(Clone, Copy, Debug)]
 enum Next {
     /// The flush that was scanned last.
@@ -174,10 +175,10 @@ pub struct Scan<'a, D: Disk> {
     flush: ScannedFlush,
     next: VecDeque<Next>,
     is_after_gap: bool,
-    /// The offset and sequence at which the next flush is expected.
+    /// The offset and the sequence number at which the next flush is expected.
     start: usize,
     due: u64,
-    /// Bytes from this offset on are torn, or filler.
+    /// The end of the valid data. Later bytes are a torn write or preallocated filler.
     end: usize,
     last_flush_offset: u64,
 }
@@ -239,8 +240,9 @@ impl<'a, D: Disk> Scan<'a, D> {
         }
     }
 
-    /// Judges a last segment in which neither the header nor any flush is whole. The header is synced
-    /// before the first flush is written; the first segment's before the directory gets its identity.
+    /// Decides whether a last segment without an intact header or flush is torn or damaged. A header is synced before
+    /// the segment's first flush is written, and the first segment's header before the directory gets its identity
+    /// file.
     fn without_header(mut self, damage: Damage) -> Result<Self, StorageError> {
         let is_first = self.expected.segment == SEGMENT_FIRST;
         let is_lost =
@@ -328,7 +330,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         self.end as u64
     }
 
-    /// The bytes after the durable ones that are no filler, valid once the scan is finished.
+    /// The number of bytes after the durable ones, excluding preallocated filler. Valid once the scan is finished.
     pub(super) fn torn_bytes(&mut self) -> Result<u64, StorageError> {
         let mut torn = 0;
         for start in (self.end..self.window.len).step_by(FLUSH_ALIGNMENT) {
@@ -338,8 +340,8 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(torn)
     }
 
-    /// Ends the scan at `from` if only filler follows. A segment after which recovery began another may still have
-    /// some, if the power failed before it was cut off.
+    /// Ends the scan at `from` if only preallocated filler follows. Even a closed segment may have filler, if recovery
+    /// began the next segment and the power failed before the filler was truncated.
     fn end_at_filler(&mut self, from: usize) -> Result<(), StorageError> {
         for start in (from..self.end).step_by(FLUSH_ALIGNMENT) {
             if !filler::is_unit(self.window.at(start, FLUSH_ALIGNMENT)?) {
@@ -354,7 +356,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         if self.next.is_empty() { self.find_next() } else { Ok(()) }
     }
 
-    /// Scans the next flush, if any, and queues it with the gaps around it.
+    /// Scans the next flush, if any, and queues it as a result, along with any unreadable regions around it.
     fn find_next(&mut self) -> Result<(), StorageError> {
         self.end_at_filler(self.start)?;
         if self.start >= self.end {
@@ -428,7 +430,7 @@ impl<'a, D: Disk> Scan<'a, D> {
     }
 
     /// Reads the flush at `start` into `self.flush`, noting any damage. The inner error means that there is no valid
-    /// header with a sequence of at least `due`.
+    /// header with a sequence number of at least `due`.
     fn scan_flush(&mut self, start: usize, due: u64) -> Result<Result<(), Damage>, StorageError> {
         let Some(header) = self.flush_header(start)? else {
             return Ok(Err(Damage::FlushHeader { sequence: due }));
@@ -463,7 +465,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(if_intact(header, self.window.file, place.offset)?.filter(FlushHeader::is_sound))
     }
 
-    /// The offset of the first flush at or after `from` whose sequence is at least `sequence`.
+    /// The offset of the first flush at or after `from` whose sequence number is at least `sequence`.
     fn next_flush(&mut self, from: usize, sequence: u64) -> Result<Option<usize>, StorageError> {
         let first = from.next_multiple_of(FLUSH_ALIGNMENT);
         for start in (first..self.window.len).step_by(FLUSH_ALIGNMENT) {
@@ -475,8 +477,8 @@ impl<'a, D: Disk> Scan<'a, D> {
     }
 }
 
-/// Verifies the records in `bytes` and adds them to `flush`. If the flush is damaged, keeps only the records whose role
-/// is certain.
+/// Verifies the records in `bytes` and adds them to `flush`. If the flush is damaged, keeps only the records that are
+/// known to be either log entries or copies.
 fn take_records(
     owner: &Owner,
     segment: u64,
@@ -524,7 +526,7 @@ fn take_records(
     }
     if flush.damage.is_none() && (digest != header.record_digest || at != bytes.len()) {
         flush.damage = Some((flush.offset, Damage::Digest { sequence }));
-        // The wrong record cannot be identified, so none is trusted.
+        // The digest does not show which record is wrong, so all records of the flush are dropped.
         flush.records.clear();
     }
     if flush.damage.is_some() {
@@ -533,8 +535,8 @@ fn take_records(
     Ok(())
 }
 
-/// Keeps the records of a damaged flush whose role (log entry or copy) is certain. Keeps none if one persist replaced
-/// entries of another within the flush, since a record could belong to either.
+/// Keeps the records of a damaged flush whose role (log entry or copy) is certain. Keeps none if one write request
+/// replaced entries of another within the flush, since a record could belong to either.
 fn keep_certain(flush: &mut ScannedFlush) {
     let span = flush.header.entries;
     let log_count = flush.header.record_count.saturating_sub(flush.header.archived_count);

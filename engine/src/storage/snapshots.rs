@@ -2,10 +2,10 @@
 //!
 //! Owns the saved snapshots and the one being written. Never decides when a snapshot is made. A snapshot is written to
 //! a temporary file in pieces, each synced, so that no commit waits for more than one piece. The file is renamed once
-//! all persists queued before it are durable, so the log is never shorter than a snapshot made from it. Two generations
-//! are kept, in case the newer one is damaged, and an older one while a follower is getting it.
+//! all log writes queued before it are durable, so the log is never shorter than a snapshot made from it. Two
+//! generations are kept, in case the newer one is damaged, and an older one while it is being sent to a follower.
 //!
-//! The state is written as it comes, so a large one is never whole in memory. Next: `recovery::choose_snapshot`.
+//! The state is streamed to disk, so a large one is never entirely in memory. Next: `recovery::choose_snapshot`.
 
 use super::disk::{DiskOp, FileName};
 use super::format::{self, Owner};
@@ -16,14 +16,14 @@ use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// A snapshot that is durable under its name.
+/// A snapshot that is durable under its final file name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Saved {
-    /// The last entry in it.
+    /// The index of the last entry that the snapshot covers.
     pub(super) index: LogIndex,
-    /// The term of that entry.
+    /// The term of the last entry that the snapshot covers.
     pub(super) term: Term,
-    /// Where its state begins, bytes from the file's start.
+    /// The offset of the snapshot's state in its file, in bytes.
     pub(super) state_offset: u64,
     /// Bytes of the state.
     pub(super) state_bytes: u64,
@@ -41,15 +41,16 @@ impl Saved {
 /// A snapshot that is not durable yet.
 #[derive(Debug)]
 struct Unsaved {
-    /// Its size is that of the state so far.
+    /// The snapshot's metadata. Its size field counts the state received so far.
     meta: SnapshotMeta,
-    /// What is not written yet.
+    /// The pieces of the state that are not written yet.
     pieces: VecDeque<Bytes>,
-    /// Once the state is complete: it becomes durable after this persist.
+    /// Set once the state is complete: the log write that must be durable before this snapshot.
     after: Option<IoId>,
-    /// Bytes of header and description; 0 until the file is begun.
+    /// The size of the file's header and metadata; 0 until writing has begun.
     head_bytes: u64,
-    /// Whether the file begins with room for its head, because size and checksum were not known.
+    /// Whether the header and metadata are still to be written. Space is reserved for them if the state's size and
+    /// checksum were not known at first.
     lacks_head: bool,
     written: u64,
 }
@@ -58,14 +59,15 @@ struct Unsaved {
 #[derive(Debug)]
 pub(super) struct Snapshots {
     piece_bytes_max: usize,
-    /// Oldest first; at most two.
+    /// The durable snapshots, oldest first; at most two.
     saved: Vec<Saved>,
-    /// The snapshots that followers are getting, and the outdated ones that stay for that reason.
+    /// The snapshots that are being sent to followers. `retained` keeps those of them that are outdated.
     pinned: Vec<LogIndex>,
     retained: Vec<Saved>,
     /// Damaged snapshots and leftovers of a crash. They are deleted when the next snapshot is saved.
     others: Vec<LogIndex>,
-    /// The first has the temporary file; only the last may be incomplete.
+    /// The snapshots that are not durable yet. The first is being written to the temporary file; only the last may be
+    /// incomplete.
     unsaved: VecDeque<Unsaved>,
     /// Whether the temporary file holds an abandoned snapshot.
     has_leftover: bool,
@@ -84,8 +86,8 @@ impl Snapshots {
         }
     }
 
-    /// Queues a step. A finished snapshot becomes durable after the persist `after`. It replaces the snapshot that
-    /// waits before it, unless `is_counted_on` returns true for that one.
+    /// Queues one step of writing a snapshot. A finished snapshot becomes durable after the log write `after`. It
+    /// replaces the snapshot queued before it, unless `is_counted_on` returns true for that one.
     pub(super) fn write(
         &mut self,
         write: SnapshotWrite,
@@ -117,7 +119,7 @@ impl Snapshots {
         }
     }
 
-    /// Bytes that wait in memory for a job.
+    /// The bytes of snapshots that are buffered in memory and not yet passed to a write job.
     pub(super) fn unwritten_bytes(&self) -> u64 {
         self.unsaved.iter().map(|it| it.head_bytes + it.meta.bytes - it.written).sum()
     }
@@ -169,8 +171,8 @@ impl Snapshots {
         self.saved.last().map_or(LogIndex::ZERO, |saved| saved.index)
     }
 
-    /// Adds the next piece to a job. `durable` is the last persist that is durable when the piece is written. Returns
-    /// the snapshot that the job makes durable, if any.
+    /// Adds the next piece of a snapshot to a write job. `durable` is the last log write that is durable when the piece
+    /// is written. Returns the snapshot that the job makes durable, if any.
     #[inline]
     pub(super) fn next_piece(
         &mut self,
@@ -240,7 +242,8 @@ impl Snapshots {
         Some((next.index, next.state_bytes))
     }
 
-    /// A read of `len` bytes of a snapshot's state at `offset`, fewer at its end; none if it is gone.
+    /// Plans a read of `len` bytes of a snapshot's state at `offset`, fewer at its end; `None` if the snapshot was
+    /// deleted.
     pub(super) fn read(&self, index: LogIndex, offset: u64, len: usize) -> Option<DiskOp> {
         let saved = self.saved.iter().chain(&self.retained).find(|saved| saved.index == index)?;
         let offset = offset.min(saved.state_bytes);

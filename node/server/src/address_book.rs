@@ -23,7 +23,7 @@ pub fn host_of(address: &str) -> &str {
 pub(crate) struct GivenAddresses {
     /// Whether the operator gave this node's own address.
     pub(crate) is_own: bool,
-    /// Addresses to try for other members.
+    /// Additional addresses at which to try to reach other members.
     pub(crate) others: BTreeMap<NodeId, String>,
 }
 
@@ -32,9 +32,9 @@ pub(crate) struct GivenAddresses {
 pub(crate) struct DialledAddresses {
     /// The address at which the peer answered.
     pub(crate) at: String,
-    /// The peer's advertised address; `None` if its build does not send one.
+    /// The address that the peer advertises for itself; `None` if its build does not send one.
     pub(crate) own: Option<String>,
-    /// The address that the peer has for this node.
+    /// This node's address, according to the peer.
     pub(crate) caller: Option<String>,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct AddressBook {
     this_node: NodeId,
     /// This node's advertised address.
     own: String,
-    /// Whether another member reaches this node at `own`.
+    /// Whether another member has confirmed that it reaches this node at the advertised address `own`.
     is_own_confirmed: bool,
     given: GivenAddresses,
     members: BTreeMap<NodeId, MemberAddresses>,
@@ -82,7 +82,7 @@ impl AddressBook {
         &self.own
     }
 
-    /// Takes the newest membership, and returns whether this node adopts a new address from it. It does not if the
+    /// Records the newest membership, and returns whether this node adopts a new address from it. It does not if the
     /// operator gave its address at this start.
     pub(crate) fn on_membership(&mut self, now: Micros, membership: &Membership) -> bool {
         self.members.retain(|node, _| membership.contains(*node));

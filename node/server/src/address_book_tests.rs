@@ -1,4 +1,4 @@
-//! Which address wins when the reached, advertised and registered ones differ.
+//! Tests of which address is used when a member's dialled, advertised and registered addresses differ.
 
 use super::*;
 

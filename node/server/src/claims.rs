@@ -4,9 +4,10 @@
 //! Every data directory has a random id, its *claim*, which is lost with it. A node presents its claim whenever it
 //! dials a peer. The peer persists the claim before it first admits the caller, and then admits no other claim under
 //! that number: votes and acknowledgements from a directory that has forgotten earlier ones never count. A caller also
-//! sends the claim that it expects of the callee, so a node learns of its loss even if it dials nobody.
+//! sends the claim that it expects of the callee, so a node learns that it has lost its directory even if it dials
+//! nobody.
 //!
-//! A directory may also be an older copy of itself. The members remember how far each one's log has reached
+//! A directory may also have been restored from an older copy. The members remember how far each one's log has reached
 //! (`raft::promises`), and a node persists this at shutdown, since all nodes may be stopped together. Owns the files
 //! `claim`, `known`, `vouched`, `settings` and `address`, beside the engine's.
 //!
@@ -79,7 +80,7 @@ fn or_default_with_warning<T: Default>(read: Result<T, ClaimError>) -> T {
     read.inspect_err(|error| log::warn!("{error}")).unwrap_or_default()
 }
 
-/// The id (claim) of this node's data directory, and the first directory id that each peer presented.
+/// The random id (claim) of this node's data directory, and the first directory id that each peer presented.
 #[derive(Debug, Default)]
 pub struct Claims {
     /// This node's directory and its id; `None` in a simulation, where no directory is ever recreated.
@@ -105,11 +106,12 @@ impl Claims {
     pub fn open(data: &Path, identity: &Identity) -> Result<Self, ClaimError> {
         let (home, address) = (NodeDirectory::of(data, identity), &identity.address);
         if let Ok(Some(claim)) = NodeDirectory::without_node_id(data).read_claim(address) {
-            // The node has just joined with this claim: rewrite the file, so that it is bound to the new node id.
+            // The node has just joined with this directory id (claim). Rewrite the file to bind it to the new node id.
             home.write_claim(claim, address)?;
         }
         let claim = home.read_or_make_claim(address)?;
-        // This file may be lost: other nodes remember the claims too, and each peer is recorded again when it connects.
+        // The file of the peers' directory ids may be lost without harm: other nodes store them too, and each peer is
+        // recorded again when it connects.
         let known = Mutex::new(or_default_with_warning(home.read_peer_claims()));
         Ok(Self { own: Some((claim, home)), known, given: GivenAddresses::default() })
     }
@@ -183,7 +185,7 @@ impl Claims {
         wanted
     }
 
-    /// Deletes the claim files that a previous node left in a newly initialised directory.
+    /// Deletes the directory id (claim) files that a previous node left in a newly initialised directory.
     ///
     /// # Errors
     /// A file cannot be deleted, or the directory cannot be synced.

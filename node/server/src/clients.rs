@@ -1,4 +1,4 @@
-//! The clients of a node: their connections, and which answer belongs to which call.
+//! The clients of a node: their connections, and the routing of responses to their pending requests.
 //!
 //! Owns the engine's request tokens and the identity of each client. Never looks into a request. Next: `driver`, which
 //! calls this module.
@@ -47,14 +47,14 @@ pub(crate) struct Clients {
     /// A separate rate limit for login lines, so that they cannot crowd out the audit lines about changes.
     login_limit: LogLimit,
     calls: Vec<Slot>,
-    /// Slots of `calls` without a call.
+    /// The indices of the free slots in `calls`.
     vacant: Vec<u32>,
 }
 
 /// The identity under which a client was admitted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ClientIdentity {
-    /// Unauthenticated, which this node allows.
+    /// An unauthenticated client, on a node that admits those.
     Anybody,
     Administrator,
     /// A user, and how it authenticated.
@@ -65,9 +65,9 @@ pub(crate) enum ClientIdentity {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum AuthMethod {
     Token([u8; 32]),
-    /// The secret key derived from this token.
+    /// Authenticated with the secret key that is derived from the token with this hash.
     SecretKey(TokenHash),
-    /// A certificate for a name with this checksum.
+    /// Authenticated with a client certificate. Holds the checksum of the name in the certificate.
     Certificate(u64),
 }
 
@@ -100,8 +100,8 @@ struct Client {
     heard_at: Micros,
 }
 
-/// A slot for a pending call. Its generation rises with every use, so that a late answer to a forgotten token never
-/// reaches the slot's next call.
+/// A slot for a pending call. Its generation is incremented with every use, so that a late response to a cancelled call
+/// never reaches the slot's next call.
 #[derive(Debug)]
 struct Slot {
     generation: u32,
@@ -188,7 +188,8 @@ impl Clients {
         self.client_of(token).map(|client| (client.standing.who(), client.address))
     }
 
-    /// A rejection for a read, if its client's send queue is so full that more responses would get it disconnected.
+    /// Returns a rejection for a read if its client's send queue is so full that more responses would overflow it and
+    /// disconnect the client.
     pub(crate) fn congestion(&self, token: Token) -> Option<Rejection> {
         let (used, max) = self.client_of(token)?.outbound.congestion()?;
         Some(Rejection::Full { what: Bounded::WaitingBytes, used: used as u64, max: max as u64 })
@@ -293,7 +294,7 @@ impl Clients {
         }
     }
 
-    /// Ends the connection of the client that was silent for longest, if it seems to be gone.
+    /// Disconnects the client that has been idle longest, if it seems to be dead.
     fn evict_idle_client(&mut self, now: Micros) -> bool {
         if now < self.silent_when_full_at {
             return false;
@@ -354,19 +355,19 @@ impl Clients {
         Some(join(place.generation, slot))
     }
 
-    /// Holds the budget reservation `share` until the call with this new `token` ends.
+    /// Keeps the reservation `share` of the proposal budget until the call with this new `token` ends.
     pub(crate) fn hold_reservation(&mut self, token: Token, share: ProposalShare) {
         self.calls[split(token).1].share = share;
     }
 
-    /// Answers the call of `token`; `write` gets the client's request number. Does nothing if the call was forgotten.
+    /// Answers the call of `token`; `write` gets the client's request number. Does nothing if the call was cancelled.
     pub(crate) fn respond(&mut self, token: Token, write: impl FnOnce(&mut BytesMut, u64)) {
         if let Some((request, client)) = self.end_call(token) {
             client.append(|out| write(out, request));
         }
     }
 
-    /// Frees the slot of `token`, and returns its request number and client; `None` if the call was forgotten.
+    /// Frees the slot of `token`, and returns its request number and client; `None` if the call was cancelled.
     fn end_call(&mut self, token: Token) -> Option<(u64, &Client)> {
         let (generation, slot) = split(token);
         let place = self.calls.get(slot)?;
@@ -436,7 +437,7 @@ impl Client {
     }
 }
 
-/// Sends a greeting, which is the first thing on its connection.
+/// Sends the greeting: the server's handshake reply, and the first frame on a connection.
 pub(crate) fn greet(outbound: &Outbound, greeting: &Greeting) {
     outbound
         .append(|out| wire::write_frame(out, greeting, &[], TailCheck::Frame))

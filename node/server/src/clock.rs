@@ -6,8 +6,8 @@ use engine::time::Micros;
 use rustix::time::ClockId;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The assumed error of the wall clock while nothing measures it. An NTP client easily stays within it, and an
-/// unsynchronised machine does not. The setting `clock_error` overrides it.
+/// The assumed maximum error of the wall clock, if no measurement is available. A clock synchronised by NTP easily
+/// stays within it; an unsynchronised one does not. The setting `clock_error` overrides it.
 const ASSUMED_ERROR: Micros = Micros::from_millis(250);
 
 /// Reads the clocks of the operating system and never sets them.
@@ -23,17 +23,18 @@ impl ClockPort for SystemClock {
         Wall { time: Micros(micros), error: ASSUMED_ERROR }
     }
 
-    /// `Instant` stands still on Linux while the machine is suspended; this clock does not.
+    /// Reads `CLOCK_BOOTTIME`, which unlike `Instant` on Linux keeps running while the machine is suspended.
     #[cfg(all(target_os = "linux", not(feature = "sim")))]
     fn since_boot(&mut self) -> Option<std::time::Duration> {
         read(ClockId::Boottime)
     }
 
-    /// No daemon adjusts the raw clock, but it stops during suspend. So this adds the time spent suspended:
-    /// `CLOCK_BOOTTIME` minus `CLOCK_MONOTONIC`.
+    /// Reads `CLOCK_MONOTONIC_RAW`, which NTP does not adjust. It stops during suspend, so this adds the time spent
+    /// suspended: `CLOCK_BOOTTIME` minus `CLOCK_MONOTONIC`.
     #[cfg(all(target_os = "linux", not(feature = "sim")))]
     fn steady(&mut self) -> Option<std::time::Duration> {
-        // In this order, a pause between the two readings cannot by itself make the result step back.
+        // Read the monotonic clock first, so that a pause between the two readings cannot by itself make the result
+        // step back.
         let (awake, all) = (read(ClockId::Monotonic)?, read(ClockId::Boottime)?);
         Some(read(ClockId::MonotonicRaw)? + all.saturating_sub(awake))
     }

@@ -31,8 +31,8 @@ pub(crate) const HANDSHAKE_TIMEOUT_ERROR: ConnectionError =
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 16 * 1024;
 /// The initial read size, kept until a read fills the buffer.
 const READ_BYTES_MIN: usize = 8 * 1024;
-/// The read size on a busy connection. A longer frame grows its buffer as it comes in, so that memory follows bytes
-/// received and never a length that somebody merely claims.
+/// The read size on a busy connection. For a longer frame the buffer grows as data arrives, so that memory use depends
+/// on the bytes received, not on an untrusted length field.
 const READ_BYTES_MAX: usize = 64 * 1024;
 /// A new buffer is allocated once less than this is free. Frames share the buffer's memory, so allocating earlier would
 /// let a small record keep a large buffer alive.
@@ -45,7 +45,7 @@ pub(crate) struct ConnectionId(pub(crate) u64);
 /// Events from connections to the driver.
 #[derive(Debug)]
 pub(crate) enum Inbound {
-    /// A caller sent a valid hello; the driver sends the greeting.
+    /// A client or peer has sent a valid hello. The driver completes the handshake by sending the greeting.
     Opened { connection: ConnectionId, caller: Admitted, outbound: Arc<Outbound> },
     /// Frames from a client, with the proposal budget that their commands reserve until they are answered.
     Calls {
@@ -62,7 +62,7 @@ pub(crate) enum Inbound {
     Closed { connection: ConnectionId },
     /// Messages of another node.
     Messages { from: NodeId, messages: Vec<PeerMessage>, room: InboxPermit },
-    /// A part of a long message has come from a peer, or has reached it.
+    /// The transfer of a long message to or from a peer has made progress.
     BytesMoving { node: NodeId },
     /// The handshake with a peer took this long.
     RoundTrip { node: NodeId, round_trip: Duration },
@@ -74,7 +74,7 @@ pub(crate) enum Inbound {
     Speaks { node: NodeId, level: u16 },
     /// A packet from the time server with this index.
     ServerTime { server: usize, packet: Vec<u8> },
-    /// Peer `by` remembers a different data directory for this node.
+    /// Peer `by` has recorded a different data directory id for this node, so this node has lost its earlier data.
     Disowned { by: NodeId },
 }
 
@@ -128,7 +128,7 @@ impl InboxBudget {
     }
 }
 
-/// An admitted caller.
+/// A client or peer whose handshake was accepted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Admitted {
     /// A client, with its address, protocol version and the identity that it presents.
@@ -208,8 +208,8 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
         Ok(count > 0)
     }
 
-    /// Waits for a whole frame or for a further part of a long one, and appends every whole frame at hand; `false` when
-    /// the stream has ended.
+    /// Waits for a complete frame or for a further part of a long one, and appends all complete frames in the buffer.
+    /// Returns `false` at the end of the stream.
     pub(crate) async fn next_frames(
         &mut self,
         frames: &mut Vec<Frame>,

@@ -1,7 +1,7 @@
 //! The budget of file descriptors: every connection and every open file takes one.
 //!
 //! Divides the descriptors, so that clients can never use up those that a node needs for its files and its peers. Next:
-//! `clients` and `listener` for the bounds, and `disk` (`worker`) for what happens when descriptors run out.
+//! `clients` and `listener` for the connection limits, and `disk` (`worker`) for what happens when descriptors run out.
 
 use crate::log;
 #[cfg(not(feature = "sim"))]

@@ -36,14 +36,14 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// From this protocol level on, a node's greeting carries its actual address; below it, only the address listed in the
-/// membership.
+/// From this protocol level (version) on, a node's handshake reply carries its actual address. At lower levels it
+/// carries only the address listed in the membership.
 const LEVEL_ADVERTISED_ADDRESSES: u16 = 2;
 /// First and longest timeout per address, if a peer has several candidates; doubles each round.
 const ADDRESS_TIMEOUTS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
 /// The connect timeout per socket address. A name may resolve to several, and the first may never answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A live peer acknowledges received data well within this time, plus [`SILENT_ROUND_TRIPS`].
+/// The timeout for a peer to acknowledge sent data, not counting the round trips that are added for network latency.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// Round trips added to the silence timeout, so that TCP can resend a lost segment on a high-latency link.
 const SILENT_ROUND_TRIPS: u32 = 4;
@@ -148,7 +148,7 @@ impl Dialer {
                 Err(DialError::Refused(Refusal::Forgetful { node }))
                     if node == self.shared.identity.node =>
                 {
-                    // This refusal is permanent, so the node stops.
+                    // The peer knows this node by a different data directory. That is permanent, so the node stops.
                     let _ = self.shared.inbox.send(Inbound::Disowned { by: to }).await;
                     return;
                 }
@@ -329,7 +329,7 @@ impl Dialer {
     }
 }
 
-/// The hello with which the node of `identity` calls a peer.
+/// The first handshake message (hello) that the node of `identity` sends when it dials peer `to`.
 pub(crate) fn hello_to(to: NodeId, identity: &Identity) -> Hello {
     let Identity { cluster, group, node: from, .. } = *identity;
     Hello::new(Caller::Peer { cluster, group, from, to, address: identity.address.clone() })

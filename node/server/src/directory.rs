@@ -44,13 +44,13 @@ pub enum SetupError {
         /// What is wrong with it.
         error: StorageError,
     },
-    /// The claim files cannot be used.
+    /// The files with the directory ids (claims) cannot be used.
     #[error(transparent)]
     Claims(#[from] ClaimError),
-    /// The stored cluster id does not match the stored founders.
+    /// The stored cluster id was not generated for the stored list of founding members.
     #[error(transparent)]
     OtherFounders(#[from] FoundersError),
-    /// The node is not among the founders.
+    /// The node is not in the list of founding members.
     #[error(
         "node {node} is not among the founders; name it there with its address, or give another number"
     )]
@@ -58,7 +58,7 @@ pub enum SetupError {
         /// The node's number.
         node: NodeId,
     },
-    /// Two founders share a number or an address, or a founder lacks either.
+    /// Two founding members have the same node id or address, or one lacks a valid id or address.
     #[error(
         "founder {node} at `{address}` has not a number from 1 on and an address, both its own; correct the list"
     )]
@@ -68,7 +68,7 @@ pub enum SetupError {
         /// The founder's address.
         address: String,
     },
-    /// More founders than a cluster can have voters.
+    /// There are more founding members than the maximum number of voters.
     #[error("{count} founders, but a cluster has at most {VOTERS_MAX}; let the others join later")]
     TooManyFounders {
         /// The number of founders given.
@@ -82,7 +82,7 @@ pub enum SetupError {
         /// Why the request failed.
         error: CallError,
     },
-    /// The node was added, and removed again at once.
+    /// The node was added to the cluster, but removed again before the join completed.
     #[error("the place at {address} was taken away again; join once more")]
     PlaceLost {
         /// The node's advertised address.

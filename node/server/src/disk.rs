@@ -302,7 +302,8 @@ impl Directory {
         Ok(Bytes::new())
     }
 
-    /// Logs when inodes run out or return: the engine reports only bytes, and `df` shows plenty of those.
+    /// Logs when the file system runs out of inodes, and when it has some again. The engine reports only a lack of
+    /// bytes, while `df` shows plenty of free space.
     fn log_inode_shortage(&mut self, has_room: bool) {
         if has_room == self.is_out_of_files {
             let path = self.path.display();

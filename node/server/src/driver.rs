@@ -1,9 +1,9 @@
 //! The event loop that drives the replica: inputs, one turn of the engine, effects.
 //!
-//! Owns the replica and all state that only the loop touches. Every turn feeds in all pending input, from sockets and
-//! disk alike, before the engine seals its batch; so a batch is whatever arrived while the last one was in flight, and
-//! no timer delays anything. Never waits for a socket or the log; only small files are written on its thread, and
-//! seldom: a new peer's directory id, a new address, whether unauthenticated callers are admitted.
+//! Owns the replica and all state that only the loop touches. Every turn (iteration) feeds in all pending input, from
+//! sockets and disk alike, before the engine seals its batch; so a batch is whatever arrived while the last one was in
+//! flight, and no timer delays anything. Never waits for a socket or the log; only small files are written on its
+//! thread, and seldom: a new peer's directory id, a new address, whether unauthenticated callers are admitted.
 //!
 //! Next: `opener` for start-up, `place` for the listening address, `clock` for time, `calls` for client requests,
 //! `admission` for authentication, `damage` for reports of disk damage, `stop` for shutdown, `engine::replica` for what
@@ -207,8 +207,8 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
             if deadline < timer.deadline() || timer.is_elapsed() {
                 timer.as_mut().reset(deadline);
             }
-            // A replica with much to apply needs back-to-back loop iterations. Yield, so that the connection tasks on
-            // this thread can still deliver heartbeats.
+            // A replica with many entries to apply needs back-to-back loop iterations. Yield, so that the connection
+            // tasks on this thread can still deliver heartbeats.
             if deadline <= Instant::now() {
                 tokio::task::yield_now().await;
             }
@@ -434,7 +434,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 
     fn respond(&mut self, token: Token, mut response: Response<ReplyOf<S>>) {
-        // Small read requests can ask for any number of megabytes, so some may be refused. The client retries those.
+        // A small read request can ask for many megabytes, so it is refused if the client's send queue is congested.
+        // The client then retries.
         if let Response::Answer { bodies, .. } | Response::Stale { bodies, .. } = &response
             && !bodies.is_empty()
             && let Some(full) = self.clients.congestion(token)

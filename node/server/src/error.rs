@@ -31,7 +31,7 @@ pub enum NodeError {
         /// The error of the operating system.
         error: io::Error,
     },
-    /// The node had another data directory before.
+    /// The node was a member before with a different data directory, so it has lost its earlier votes and entries.
     #[error(
         "node {node} took part in this cluster before with another data directory, as node {by} remembers. \
          This one has forgotten whom it voted for and what it acknowledged, so the node must not go on under \

@@ -8,7 +8,8 @@ pub fn is_active(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Displays its value on one line, with [active](is_active) characters escaped as in Rust. Escaping is idempotent.
+/// Displays its value on one line. The characters that [`is_active`] selects are escaped as in Rust. Escaping is
+/// idempotent.
 #[derive(Debug)]
 pub struct Escaped<T>(pub T);
 

@@ -1,4 +1,4 @@
-//! Negotiation of the protocol level (version): the handshake's side of [`engine::agreement`].
+//! Negotiation of the protocol level (version): the part that handshakes play in [`engine::agreement`].
 //!
 //! Owns the connections' copy of the cluster's level. The driver sets it; `listener` and `dialer` read it.
 
@@ -39,8 +39,8 @@ impl Levels {
         self.common(hello, LEVEL_MIN)
     }
 
-    /// The highest protocol level common to this node and the caller. It must be at least the cluster's: an older node
-    /// cannot decode what the members send and store.
+    /// The highest protocol level common to this node and the caller. It must be at least the cluster's agreed level:
+    /// an older node cannot decode what the members send and store.
     pub(crate) fn negotiate_with_peer(&self, hello: &Hello) -> Result<u16, Refusal> {
         self.common(hello, self.agreed())
     }

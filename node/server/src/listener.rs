@@ -85,7 +85,7 @@ async fn listen(address: &str) -> io::Result<TcpListener> {
     TcpListener::bind(address).await
 }
 
-/// What every connection's task needs.
+/// The state shared by all connection tasks.
 #[derive(Debug)]
 struct Shared {
     node: DialerContext,
@@ -209,7 +209,7 @@ impl Shared {
         };
         let outbound = Arc::new(Outbound::open(self.outbound_bytes_max));
         let opened = Inbound::Opened { connection, caller, outbound: outbound.clone() };
-        // The inbox closes when the node stops; then there is nobody to serve.
+        // The driver's inbox is closed when the node stops, so the connection cannot be served.
         if self.node.inbox.send(opened).await.is_err() {
             return Ok(());
         }
@@ -298,8 +298,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Waits for proposal budget for a client's commands. The client's pings are not read meanwhile, so both ends need
-    /// other keepalives.
+    /// Waits until a client's commands fit into the byte budget for pending proposals. The client's pings are not read
+    /// meanwhile, so both ends need other keepalives.
     async fn wait_for_proposal_budget(
         &self,
         connection: ConnectionId,
@@ -391,9 +391,9 @@ impl Throttle {
 /// A caller's decoded first frame.
 struct DecodedHello {
     hello: Hello,
-    /// Sent only by peers.
+    /// The data directory ids in the handshake; sent only by peers.
     acquaintance: Option<DirectoryIds>,
-    /// Sent only by clients.
+    /// The user name and token; sent only by clients.
     credentials: Option<Credentials>,
     /// Bytes already read past the hello.
     read: BytesMut,
@@ -416,8 +416,8 @@ async fn read_hello(stream: &mut Wire) -> Result<Option<DecodedHello>, Connectio
     Ok(Some(DecodedHello { hello, acquaintance, credentials, read }))
 }
 
-/// The protocol version and the kind of the caller, or a refusal. Membership is not checked: this node's log may lag,
-/// and a removed peer must learn of its removal.
+/// Validates a hello. Returns the protocol version and the kind of the caller, or a refusal. Membership is not checked:
+/// this node's log may lag, and a removed peer must learn of its removal.
 fn admit(
     identity: &Identity,
     claims: &Claims,

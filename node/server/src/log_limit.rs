@@ -14,7 +14,8 @@ pub struct LogLimit {
 }
 
 impl LogLimit {
-    /// Whether a line may be written at `now`, and then how many were suppressed since the last one.
+    /// Returns `None` if a line at `now` must be suppressed, and otherwise the number of lines suppressed since the
+    /// last one that was written.
     pub fn admit(&mut self, now: Micros) -> Option<u64> {
         if now.since(self.window_start) >= WINDOW {
             self.window_start = now;

@@ -7,7 +7,7 @@ use crate::NodeConfig;
 use engine::limits::{FRAME_BYTES_MAX, RECORD_PAYLOAD_BYTES_MAX};
 use std::path::Path;
 
-/// What the operating system says about memory.
+/// Access to the operating system's memory limits and usage.
 pub trait MemoryPort {
     /// The text of a file under `/proc` or `/sys`.
     fn read(&self, path: &Path) -> Option<String>;
@@ -77,7 +77,7 @@ fn cgroup_memory_limit(port: &impl MemoryPort) -> Option<u64> {
     groups.lines().filter_map(of_group).min()
 }
 
-/// Lowers a node's caches and buffers to fit `memory_bytes`. From 2 GiB on they keep their defaults.
+/// Shrinks a node's caches and buffers to fit `memory_bytes`. With 2 GiB or more they keep their default sizes.
 pub fn fit(config: &mut NodeConfig, memory_bytes: u64) {
     let part = usize::try_from(memory_bytes / 32).unwrap_or(usize::MAX).max(2 << 20);
     let limits = &mut config.limits;

@@ -86,7 +86,7 @@ impl<C: Fn() -> Duration, T: FnMut(Stage, Duration)> ProgressThrottle<C, T> {
     }
 }
 
-/// A segment of the log.
+/// A log segment file, as tracked for the progress report.
 #[derive(Clone, Copy, Debug)]
 struct Segment {
     number: u64,
@@ -107,7 +107,7 @@ struct CountingDisk<'a, D, C, T> {
     read_bytes: u64,
     /// Whether the snapshot is being read a second time, to restore the state machine.
     is_restoring: &'a Cell<bool>,
-    /// The current segment, and the offset reached in it.
+    /// The number of the segment being read, and the offset reached in it.
     place: (u64, u64),
 }
 
@@ -148,7 +148,8 @@ impl<D: Disk, C, T> CountingDisk<'_, D, C, T> {
         };
         let is_scan = len > FLUSH_HEADER_BYTES as u64 && (offset == 0 || number == self.place.0);
         if is_scan {
-            // The last flush is read twice, and padding may follow it, so the position must not move back.
+            // Recovery reads the last flush (batch of records) twice, and padding may follow it. The reported position
+            // must not move back.
             let reached = if offset == 0 { len } else { self.place.1.max(offset + len) };
             self.place = (number, reached);
             // If the snapshot is unusable, the whole log is read after all.

@@ -11,7 +11,8 @@ pub struct RunOptions {
     /// The highest protocol level that the node supports; upgrade tests use it to imitate older builds. See
     /// [`engine::agreement`].
     pub level_max: u16,
-    /// Time servers, `host` or `host:port`, in any order. Without any, the members' wall clocks vote on the time.
+    /// Time servers, `host` or `host:port`, in any order. Without any, the time is derived from a majority of the
+    /// members' wall clocks.
     pub time_servers: Vec<String>,
     /// The assumed maximum error of the wall clock; `None`: the clock port's value.
     pub clock_error: Option<Micros>,

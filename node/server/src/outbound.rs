@@ -36,7 +36,7 @@ struct Pending {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
-    /// No connection: what is appended is dropped.
+    /// There is no connection; appended bytes are dropped.
     Closed,
     Open,
     /// The queued bytes are still written, then the connection ends.
@@ -94,7 +94,7 @@ impl Outbound {
         Ok(())
     }
 
-    /// The number of queued bytes and half the limit, if the queue is more than half full.
+    /// If the queue is more than half full, returns the number of queued bytes and that threshold (half the limit).
     pub(crate) fn congestion(&self) -> Option<(usize, usize)> {
         let pending = self.lock();
         let (waiting, half) = (pending.bytes.len() + pending.writing, self.bytes_max / 2);

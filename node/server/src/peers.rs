@@ -49,7 +49,8 @@ pub(crate) struct Peers {
     /// The time added to timeouts for the network latency to the other voters.
     allowance: Micros,
     begun_at: Micros,
-    /// Whether a member has connected to this node, or the wait for that has ended.
+    /// Whether the check for inbound connections is over: a member has connected to this node, or the timeout has
+    /// passed.
     is_call_settled: bool,
     /// When to next ask a member to confirm this node's address, and the interval until the attempt after that.
     ask_at: Micros,
@@ -70,13 +71,14 @@ struct NonMember {
 struct Peer {
     /// Candidate addresses, in the order in which they are tried.
     places: Vec<String>,
-    /// A new address advertised under this peer's number while it was still connected at the old one.
+    /// A new address that was advertised with this peer's node id while the peer was still connected at its old
+    /// address.
     rival: Option<String>,
     outbound: Arc<Outbound>,
     dialer: DialerId,
-    /// The dialer, once it runs.
+    /// The dialer's task, once it is started.
     task: Option<AbortOnDrop>,
-    /// When dialling ends; `None` for a member.
+    /// When to stop dialling this non-member; `None` for a member.
     until: Option<Micros>,
     is_connected: bool,
     heard_at: Option<Micros>,
@@ -357,7 +359,8 @@ impl Peers {
         self.address_book.moved_members(now, is_connected)
     }
 
-    /// Reconnects to a member, a different one each time: its greeting has the address at which it reaches this node.
+    /// Reconnects to a member, a different one each time, because its handshake reply contains the address at which it
+    /// reaches this node.
     fn confirm_own_address(&mut self, now: Micros) {
         self.ask_at = now + self.ask_interval;
         self.ask_interval = self.ask_interval + self.ask_interval;

@@ -23,10 +23,10 @@ pub trait DiskPort: Send + 'static {
     /// The blocking interface, which recovery uses.
     type Recovery: Disk;
 
-    /// The blocking interface, used only before [`start`](Self::start).
+    /// Returns the blocking disk interface. Used only before [`start`](Self::start).
     fn recovery(&mut self) -> &mut Self::Recovery;
 
-    /// Recovery is over: jobs follow, and each is reported on `done` exactly once.
+    /// Ends recovery and starts accepting jobs. The result of each job is sent on `done` exactly once.
     fn start(&mut self, done: UnboundedSender<JobDone>);
 
     /// Queues a job and returns at once. Jobs of [`Lane::Write`](engine::storage::disk::Lane::Write)
@@ -44,9 +44,10 @@ pub struct Wall {
     pub error: Micros,
 }
 
-/// The clocks that `tokio::time` does not have. Timers are tokio's, which the simulator replaces itself.
+/// The clocks that `tokio::time` does not provide. Timers are not included: the simulator replaces tokio's timers
+/// directly.
 pub trait ClockPort: Send + 'static {
-    /// Reads the wall clock. It may jump; the other members then outvote it.
+    /// Reads the wall clock. It may jump; the cluster then follows the majority of the members' clocks.
     fn wall(&mut self) -> Wall;
 
     /// Time since some moment before the node started, on a monotonic clock that keeps running during suspend. The
@@ -81,7 +82,8 @@ pub trait Observer: Send + 'static {
         let _ = view;
     }
 
-    /// Called along with [`on_view`](Self::on_view). `is_up` is false if the node hears a leader but cannot dial it.
+    /// Called along with [`on_view`](Self::on_view). `is_up` is false if the node receives messages from a leader but
+    /// cannot connect to it.
     #[doc(hidden)]
     fn on_leader_link(&mut self, is_up: bool) {
         let _ = is_up;
@@ -121,7 +123,7 @@ pub struct Ports<D, C> {
     pub clock: C,
     /// The seed of all the node's randomness. Give a real node a fresh one at every start.
     pub seed: u64,
-    /// When to stop.
+    /// A future that completes when the node must stop.
     pub shutdown: Shutdown,
     /// Simulated flow control; `None` on a real network, which has its own.
     pub window: Option<Arc<dyn WindowPort>>,
@@ -146,7 +148,7 @@ pub struct MachinePorts<D, C> {
     pub clock: C,
     /// The seed of all the node's randomness. Give a real node a fresh one at every start.
     pub seed: u64,
-    /// When to stop.
+    /// A future that completes when the node must stop.
     pub shutdown: Shutdown,
     /// Simulated flow control; `None`, the default, on a real network.
     pub window: Option<Arc<dyn WindowPort>>,

@@ -12,7 +12,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// The minimum byte budget of each size class of proposals, small and large, so that a few slow answers do not block
 /// all clients.
 const BUDGET_BYTES_MIN: usize = 64 * 1024;
-/// A block of commands counts as large if it exceeds the budget divided by this: 64 KiB by default.
+/// A block of commands counts as large if it exceeds the byte budget divided by this number. By default that threshold
+/// is 64 KiB.
 const LARGE_BLOCK_DIVISOR: usize = 256;
 
 /// The byte budget for the unanswered command blocks of all clients.
@@ -49,8 +50,8 @@ impl ProposalBudget {
         ProposalShare(room.acquire_many_owned(permits).await.ok())
     }
 
-    /// The semaphore and the permits for a block of `bytes`: at most half of the budget, so that two of the largest
-    /// blocks can be in flight.
+    /// Selects the semaphore for a command block of `bytes`, and the number of permits to take. That is at most half of
+    /// the budget, so that two of the largest blocks can be in flight.
     fn semaphore_and_permits(&self, bytes: usize) -> (Arc<Semaphore>, u32) {
         let room =
             if bytes <= self.bytes_max / LARGE_BLOCK_DIVISOR { &self.small } else { &self.large };

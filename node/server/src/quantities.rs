@@ -1,4 +1,4 @@
-//! Quantities as people write them: spans of time, sizes, and how far clocks drift.
+//! Parses and formats human-readable quantities: durations, byte sizes and clock drift.
 //!
 //! `posthasted` and `posthaste` share this parser. Formatting round-trips, and uses the unit that gives the smallest
 //! whole number.
@@ -10,7 +10,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// A span of time as people write it: `500us`, `150ms`, `2s`, `10m`, `36h`, `7d`.
+/// A human-readable duration: `500us`, `150ms`, `2s`, `10m`, `36h`, `7d`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span(pub Micros);
 
@@ -29,12 +29,11 @@ const SPAN_UNITS: [(&str, u64); 9] = [
 const MINUTE: u64 = 60_000_000;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
-/// The longest span that is formatted in hours: people say 24h, 48h and 72h, but 7d.
+/// The longest duration that is formatted in hours instead of days: 24h, 48h and 72h, but 7d.
 const HOURS_MAX: u64 = 72 * HOUR;
 
-/// A number of bytes as people write it: `65536`, `500k`, `4M`, `4MiB`, `2GB`. As GNU's tools have it, `k`, `M`, `G` and
-/// `T` are powers of 1,024, with or without `iB`, and `kB`, `MB`, `GB` and `TB` are powers of 1,000. Upper and lower case
-/// mean the same.
+/// A human-readable byte size: `65536`, `500k`, `4M`, `4MiB`, `2GB`. As in GNU tools, `k`, `M`, `G` and `T` are powers
+/// of 1,024, with or without `iB`, and `kB`, `MB`, `GB` and `TB` are powers of 1,000. Units are case-insensitive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size(pub u64);
 

@@ -2,8 +2,8 @@
 //!
 //! Each founder dials every other with the normal peer handshake. A founder that has its directory answers as usual: it
 //! admits the caller, or objects that it remembers a different directory. A founder without one answers that it is
-//! waiting too. Nobody votes or promises anything until all have answered. `founding` decides about directories. Next:
-//! `listener` and `dialer`, which do the same handshake in a running node.
+//! waiting too. No node votes or acknowledges entries until all have answered. `founding` decides about directories.
+//! Next: `listener` and `dialer`, which do the same handshake in a running node.
 
 use crate::Failure;
 use crate::connection::{FrameReader, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT};
@@ -26,22 +26,22 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The log target by which existing filters know this module.
+/// The log target of this module, kept stable for existing log filters.
 const LOG_TARGET: &str = "node::cli::roll_call";
 /// The reply of a founding node that is still waiting for the other founders. A running node allows at least one
 /// connection, so it never sends a limit of 0. Clients and running members that get it retry later.
 const STILL_WAITING_REPLY: Refusal = Refusal::Full { max: 0 };
 /// How often the other founding nodes are dialled.
 const CALL_INTERVAL: Duration = Duration::from_millis(200);
-/// How often the founding nodes that have not yet agreed are logged.
+/// How often to log the founding nodes that have not yet accepted this node's handshake.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
-/// A founder that remembers a different directory for this node.
+/// A founding node's refusal of this node, because it has recorded a different data directory id for it.
 #[derive(Debug)]
 pub struct Objection {
-    /// The founder that objects.
+    /// The founding node that refused.
     pub by: NodeId,
-    /// Its address.
+    /// The address of the founding node that refused.
     pub address: String,
 }
 
@@ -50,21 +50,21 @@ pub struct RollCall {
     identity: Identity,
     claim: Claim,
     listener: TcpListener,
-    /// In a secured cluster, only founders with the secret count.
+    /// In a secured cluster, the keys with which founding nodes prove that they have the cluster secret.
     security: Option<Security>,
     others: RefCell<BTreeMap<NodeId, OtherFounder>>,
-    /// A running founder has connected and knows this directory's id, which proves that all founders agreed in an
-    /// earlier run.
+    /// Whether a founding node that is already running has connected and knows this directory's id. That proves that
+    /// all founding nodes passed this check in an earlier run.
     is_recognised: Cell<bool>,
 }
 
-/// What is known of another founder.
+/// The state of the start-up check with one other founding node.
 #[derive(Debug)]
 struct OtherFounder {
     address: String,
     /// The directory id that this founder presented when it connected.
     claim: Option<Claim>,
-    /// Why this founder is still waited for; `None` once it has agreed.
+    /// Why this founding node is still awaited; `None` once it has accepted this node's handshake.
     missing: Option<String>,
 }
 
@@ -105,7 +105,7 @@ impl RollCall {
     }
 
     /// Returns the other founders' directory ids once all of them have accepted this node and connected to it, or the
-    /// first objection.
+    /// first refusal because of a directory id mismatch.
     pub async fn wait_for_all(self) -> Result<Vec<(NodeId, Claim)>, Objection> {
         tokio::select! {
             biased;
@@ -145,7 +145,7 @@ impl RollCall {
         let agreed = others.iter().filter(|(_, other)| other.missing.is_none());
         let heard: Vec<_> =
             agreed.filter_map(|(node, other)| Some((*node, other.claim?))).collect();
-        // A node that was interrupted after all had agreed need not wait for founders that are down now.
+        // If the check passed in an earlier, interrupted run, do not wait for founding nodes that are down now.
         (heard.len() == others.len() || self.is_recognised.get()).then_some(heard)
     }
 
@@ -187,7 +187,7 @@ impl RollCall {
         }
     }
 
-    /// Answers incoming connections until a caller objects.
+    /// Answers incoming handshakes until one shows that the caller has recorded a different directory id for this node.
     async fn answer_all(&self) -> Objection {
         loop {
             let Ok((stream, _)) = self.listener.accept().await else {
@@ -266,7 +266,7 @@ impl RollCall {
     }
 }
 
-/// Calls another founder with the same handshake as a dialer.
+/// Dials another founding node, with the same handshake that a running node uses.
 async fn call(
     identity: Identity,
     claim: Claim,

@@ -52,16 +52,17 @@ use zeroize::Zeroizing;
 
 /// The name of the administrator's credentials file in a data directory.
 const ADMIN_CREDENTIALS_FILE: &str = "admin.pass";
-/// The first bytes of TLS: the handshake record type and the major version. Our own hello would have to be 790 bytes
-/// long to begin this way.
+/// The first bytes of TLS: the handshake record type and the major version. A plaintext Posthaste hello would have to
+/// be 790 bytes long to begin this way.
 const TLS_PREFIX: [u8; 2] = [22, 3];
 /// The prefix of the server names that peers use; a caller that requests one must present a certificate.
 const PEER_SERVER_NAME_PREFIX: &str = "node-";
-/// TLS handshakes per second; each takes up to a millisecond of the node's thread. Peers have their own limit, so ten
-/// thousand clients connecting at once neither lock out a peer nor delay messages.
+/// The limit on client TLS handshakes per second; each takes up to a millisecond of the node's thread. Peers have their
+/// own limit, so ten thousand clients connecting at once neither lock out a peer nor delay messages.
 const CLIENTS_PER_SECOND: u32 = 500;
 const NODES_PER_SECOND: u32 = 50;
-/// HTTP callers have their own limits too. A resumed handshake needs no certificate and no signature.
+/// The limit on full TLS handshakes of HTTP clients. Resumed handshakes need no certificate and no signature, and have
+/// a separate limit.
 const HTTP_CALLERS_PER_SECOND: u32 = 500;
 const RESUMPTIONS_PER_SECOND: u32 = 5_000;
 const LOCK_NOT_POISONED: &str = "nothing panics while it holds this lock";
@@ -74,7 +75,7 @@ struct Shared {
     identity: Identity,
     keys: RwLock<Arc<Keys>>,
     is_gradual: AtomicBool,
-    /// The data directory in which `is_gradual` is persisted.
+    /// The data directory that stores whether unauthenticated callers are admitted (`is_gradual`).
     data: OnceLock<PathBuf>,
     handshakes: HandshakeLimits,
     counts: Counts,
@@ -105,13 +106,13 @@ impl Eq for Security {}
 /// The identity that a client presents, before users are checked against the replicated state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum PresentedIdentity {
-    /// No credentials, and none are required.
+    /// The client has presented no credentials, and none are required.
     Nobody,
-    /// The client has the token derived from the secret.
+    /// The client has presented the administrator's token, which is derived from the cluster secret.
     Administrator,
-    /// A user, if the replicated state knows its name and token.
+    /// The client has presented a user name and token, which still have to be checked against the replicated state.
     User(Credentials),
-    /// The user of this name, if the certificate is valid for that user.
+    /// The client has presented a user name and a certificate, which still has to be checked for that user.
     Certified(String, Certificate),
 }
 
@@ -213,7 +214,8 @@ impl Security {
         &self.0.counts
     }
 
-    /// Persists changes of [`is_gradual`](Self::is_gradual) in this data directory.
+    /// Sets the data directory that stores whether unauthenticated callers are admitted
+    /// ([`is_gradual`](Self::is_gradual)).
     #[must_use]
     pub fn kept_in(self, data: &Path) -> Self {
         // If a directory is set already, it is kept.
@@ -327,7 +329,7 @@ impl Security {
         }
     }
 
-    /// Whether this is the administrator's token of one of the secrets.
+    /// Whether `token` is the administrator's token derived from any of this node's cluster secrets.
     #[doc(hidden)]
     pub fn is_administrator(&self, token: &[u8; 32]) -> bool {
         is_among(&self.keys().tokens, token)
@@ -394,7 +396,7 @@ impl Secret {
     /// The administrator's credentials, with `nodes` as the client's seed addresses.
     ///
     /// # Errors
-    /// No keys can be made.
+    /// Key generation fails.
     pub fn administrator(&self, nodes: Vec<String>) -> Result<Pass, SecretError> {
         let (token, authority) =
             (self.derive(ADMINISTRATOR_TOKEN), Authority::new(self).map_err(tls_error)?);
@@ -405,7 +407,7 @@ impl Secret {
     /// secret is in use.
     ///
     /// # Errors
-    /// No keys can be made.
+    /// Key generation fails.
     pub fn certify(&self, user: &User, nodes: Vec<String>) -> Result<Pass, SecretError> {
         let (authority, name) = (Authority::new(self).map_err(tls_error)?, certified_name(user));
         let key = authority::fresh_key(Holder::User, self, &name).map_err(tls_error)?;
@@ -493,7 +495,8 @@ mod tests {
         let shown = Shown::Certificate(certificate.der().clone());
         assert_eq!(security.check(&peer(2), &shown, None), Ok(PresentedIdentity::Nobody));
         assert_eq!(security.check(&peer(3), &shown, None), Err(Denial::WrongCertificate));
-        // A node's certificate admits no client, and a caller without one is not admitted as a node.
+        // A node's certificate does not authenticate a client, and a caller without a node certificate is not admitted
+        // as a peer.
         let client = Caller::Client { cluster: None };
         assert_eq!(security.check(&client, &shown, None), Err(Denial::Unknown));
         assert_eq!(security.check(&peer(2), &Shown::Nothing, None), Err(Denial::Unknown));

@@ -34,7 +34,7 @@ pub(crate) trait Service: Send + 'static {
     /// Encodes a response into a connection's send buffer.
     fn write_response(out: &mut BytesMut, request: u64, response: Response<ReplyOf<Self>>);
 
-    /// The numbers of messages and queues, for the status; zero for other machines.
+    /// The numbers of messages and queues, for the node's status; zero for custom state machines.
     fn count(_machine: &Self::Machine) -> (u64, u64) {
         (0, 0)
     }
@@ -44,7 +44,7 @@ pub(crate) trait Service: Send + 'static {
         None
     }
 
-    /// The last message that a reply hands out under a lease.
+    /// The lease of the last message that a reply delivers, if any.
     fn last_lease(_reply: &ReplyOf<Self>) -> Option<LeaseRef> {
         None
     }

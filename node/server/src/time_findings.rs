@@ -3,14 +3,14 @@
 use engine::timekeeping::{ServerFault, TimelineStatus};
 use std::fmt;
 
-/// The threshold for reporting wrong log timestamps; a smaller error is slewed away within minutes.
+/// The threshold for reporting wrong log timestamps. A smaller error is corrected gradually, within minutes.
 const LOG_TIME_ERROR_MICROS_MAX: u64 = 60_000_000;
 
 /// Advice on how to resume message expiry, which is suspended after a jump in time.
 pub const END_OF_HOLD: &str = "`posthaste time release` drops what is too old, if the time is right; \
                                `posthaste time keep` lets all ages begin anew";
 
-/// A problem with time that an operator should look at.
+/// A warning about clocks or time servers, with advice for the operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Trouble {
     /// What is wrong.
@@ -37,7 +37,7 @@ pub fn hold(status: &TimelineStatus) -> Option<Trouble> {
     Some(Trouble { what, remedy: END_OF_HOLD })
 }
 
-/// A warning if all members' wall clocks contradict the only time server.
+/// A warning if only one time server is in use and all members' wall clocks disagree with it.
 #[must_use]
 pub fn dispute(status: &TimelineStatus) -> Option<Trouble> {
     let what = format!(

@@ -86,7 +86,7 @@ fn with_port(name: &str) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// Whether this can be the name of a time server.
+/// Whether `name` is a syntactically valid time server address.
 pub fn is_name(name: &str) -> bool {
     let (host, port) = split(name);
     let is_address = host.parse::<Ipv6Addr>().is_ok();

@@ -1,6 +1,7 @@
-//! Cleaning: reads the live records of the oldest segment, so that they can be moved and the segment deleted.
+//! Cleaning (log compaction): reads the live records of the oldest segment, so that they can be moved and the segment
+//! deleted.
 //!
-//! Owns the decision when to clean, and the read position. Next: `copies`, which has the records written.
+//! Owns the decision when to clean, and the read position. Next: `copies`, which queues the records for rewriting.
 //!
 //! Only the oldest segment is ever deleted, as in a log-structured file system whose log is a ring (Rosenblum and
 //! Ousterhout, "The Design and Implementation of a Log-Structured File System", SOSP 1991). A live record is read,
@@ -19,7 +20,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::iter::repeat_n;
 
-/// Live records of the oldest segment that a job reads.
+/// A plan for a job that reads the live records of the oldest segment, so that they can be moved.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CleaningPlan {
     segment: u64,
@@ -64,7 +65,8 @@ impl CleaningPlan {
         plan
     }
 
-    /// Each entry with its slot and, if that is intact in `reads`, its record.
+    /// Decodes the bytes in `reads`. Yields each planned entry with its disk location, and its record if that is
+    /// intact.
     pub(crate) fn decode(
         &self,
         seed: ChecksumSeed,
@@ -93,10 +95,11 @@ impl CleaningPlan {
     }
 }
 
-/// The progress of cleaning.
+/// The progress of cleaning, which moves live records out of the oldest segment so that it can be deleted.
 #[derive(Debug, Default)]
 pub(super) struct Cleaning {
-    /// Bytes that segments may hold beyond the log plus twice the archive.
+    /// The garbage that is tolerated: cleaning keeps disk usage within the size of the log, plus twice that of the
+    /// archived entries, plus this many bytes.
     slack_bytes: u64,
     is_reading: bool,
     /// The segment that is being cleaned, and up to where its entries have been read.
@@ -104,7 +107,8 @@ pub(super) struct Cleaning {
     next: LogIndex,
     /// Limit on the entries of the next read, set after a larger read failed.
     entries_max: Option<usize>,
-    /// Cached result of the peak estimate, valid while `judged` holds the first and the last segment's numbers.
+    /// The cached decision whether cleaning is due. Valid while the first and the last segment's numbers equal
+    /// `judged`.
     was_due: bool,
     judged: (u64, u64),
 }
@@ -114,7 +118,7 @@ impl Cleaning {
         Self { slack_bytes, ..Self::default() }
     }
 
-    /// The next read; `None` if cleaning is not due, not possible, or already reading.
+    /// Plans the next read of live records; `None` if cleaning is not due, not possible, or already reading.
     pub(super) fn plan(
         &mut self,
         log: &Log,
@@ -138,7 +142,8 @@ impl Cleaning {
         let bytes_max = bounds::CLEANING_READ_BYTES_MAX.get();
         let mut found = places.in_segment(segment, self.next, bytes_max);
         if found.is_empty() && waiting_bytes == 0 && is_idle {
-            // All records that were read have moved, so the remaining ones were archived behind the read position.
+            // All records that were read have moved. The remaining ones were archived later, with indices before the
+            // read position, so start over.
             found = places.in_segment(segment, LogIndex::ZERO, bytes_max);
         }
         found.truncate(self.entries_max.take().unwrap_or(usize::MAX));
@@ -153,7 +158,8 @@ impl Cleaning {
         self.is_reading = false;
     }
 
-    /// Has the first half of a failed read tried again. Returns false for a single record.
+    /// After a failed read, limits the next read to the first half of its records. Returns false if it had only one
+    /// record.
     pub(super) fn retry_half(&mut self, plan: &CleaningPlan) -> bool {
         let half = plan.entries.len() / 2;
         if half > 0 {
@@ -184,8 +190,8 @@ impl Cleaning {
 
 /// Peak disk usage if cleaning starts now and does not pause.
 ///
-/// By the time a segment is deleted, the live records in it and in all older segments have been rewritten, along
-/// with half as many bytes of new entries (the pace is two to one):
+/// By the time a segment is deleted, the live records in it and in all older segments have been rewritten, along with
+/// half as many bytes of new entries (two bytes are moved per new byte):
 ///
 /// ```text
 /// peak(segment) = bytes after it + live bytes up to it * (1 + 1/2)

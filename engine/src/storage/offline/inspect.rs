@@ -28,17 +28,17 @@ pub struct SegmentFindings {
     pub bytes: u64,
     /// Whether the segment resets the log.
     pub is_reset: bool,
-    /// Flushes with a whole header.
+    /// The number of flushes with an intact header.
     pub flushes: u64,
-    /// Whole records that were appended to the log here, replaced ones too.
+    /// The number of intact log entries in this segment, including those that were overwritten later.
     pub entries: u64,
-    /// The first and the last index among them, if there are any.
+    /// The first and the last index of the segment's log entries, if it has any.
     pub range: Option<(LogIndex, LogIndex)>,
-    /// Whole records that are copies of older entries.
+    /// The number of intact records that are copies of older entries.
     pub archived: u64,
-    /// Bytes of a torn tail.
+    /// The size of an incomplete (torn) write at the segment's end, in bytes.
     pub torn_bytes: u64,
-    /// Bytes of its index, if it is closed and has one, whole or damaged.
+    /// The size of the segment's index file, intact or damaged, if the segment is closed and has one.
     pub index_bytes: Option<u64>,
 }
 
@@ -68,16 +68,16 @@ pub struct SnapshotFindings {
     pub is_whole: bool,
 }
 
-/// What a node would start with.
+/// The state that a node would recover from this directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Start {
     /// Term, vote and known commit index.
     pub hard_state: HardState,
     /// The last entry in the snapshot that recovery chooses; 0 without one.
     pub snapshot: LogIndex,
-    /// The log begins after this.
+    /// The index of the entry just before the log's first.
     pub base: LogIndex,
-    /// The log ends here, before the first entry that is missing.
+    /// The index of the log's last entry; the log ends before the first missing entry.
     pub last_index: LogIndex,
     /// The position up to which the log must be repaired before the node may lead; 0 if nothing is missing.
     pub vouched: LogPosition,
@@ -85,20 +85,21 @@ pub struct Start {
     pub live_bytes: u64,
 }
 
-/// Everything that was found.
+/// The result of inspecting a data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Inspection {
-    /// Whose directory it is, or why that is not known.
+    /// The identity of the directory's node, or why it cannot be read.
     pub identity: Result<Identity, StorageError>,
     /// The segments, in order.
     pub segments: Vec<SegmentFindings>,
     /// The snapshots, in order.
     pub snapshots: Vec<SnapshotFindings>,
-    /// What a node would start with, or why it would refuse.
+    /// The state that a node would recover, or why it would refuse to start.
     pub start: Result<Start, StorageError>,
-    /// Everything that is damaged, where and how.
+    /// The location and kind of all damage that was found.
     pub damaged: Vec<Damaged>,
-    /// Files that cannot be judged: of another node, or of a version that this build does not know.
+    /// Files that cannot be checked, because they belong to another node or have a version that this build does not
+    /// know.
     pub unreadable: Vec<StorageError>,
 }
 
@@ -155,7 +156,8 @@ impl Inspection {
             || !self.unreadable.is_empty()
     }
 
-    /// Turns the refusal of a file into a finding. Only a failure of the disk stays an error.
+    /// Records an error about a file's contents as a finding, and continues. Only a disk failure is returned as an
+    /// error.
     fn unless_refused<T>(&mut self, read: Result<T, StorageError>) -> Result<Option<T>, DiskError> {
         match read {
             Ok(read) => return Ok(Some(read)),
@@ -168,7 +170,8 @@ impl Inspection {
         Ok(None)
     }
 
-    /// Inspects a segment whose first flush should have the sequence `due`. Returns the sequence due after it.
+    /// Inspects a segment whose first flush should have the sequence number `due`. Returns the sequence number expected
+    /// in the next segment.
     fn inspect_segment(
         &mut self,
         disk: &mut impl Disk,
@@ -195,14 +198,14 @@ impl Inspection {
             archived: 0,
             torn_bytes: 0,
         };
-        // `start` reports whether the node could start without this segment.
+        // Whether the node could start without this segment is reported separately, in `Inspection::start`.
         let expected = Expected { segment, sequence, is_last, may_be_lost: false };
         let next = self.inspect_flushes(disk, owner, expected, &mut findings);
         self.segments.push(findings);
         Ok(self.unless_refused(next)?.flatten())
     }
 
-    /// The index of a segment, if there is one that is whole.
+    /// Reads a segment's index file, if it exists and is intact.
     fn read_index(
         &mut self,
         disk: &mut impl Disk,
@@ -223,7 +226,7 @@ impl Inspection {
         self.damaged.push(Damaged { file, offset: 0, damage: Damage::Index });
     }
 
-    /// Counts a segment's contents. Returns the sequence expected after its last flush, if it has a flush.
+    /// Counts a segment's contents. Returns the sequence number expected after its last flush, if it has a flush.
     fn inspect_flushes(
         &mut self,
         disk: &mut impl Disk,
@@ -241,7 +244,7 @@ impl Inspection {
         while let Some(found) = scan.next_found()? {
             let damage = match found {
                 Found::Gap { offset, damage } => {
-                    // The index cannot be compared across a gap.
+                    // After unreadable flushes, the index file can no longer be compared with the scan.
                     indexed = None;
                     Some((offset, damage))
                 }

@@ -16,7 +16,7 @@ use crate::storage::store::Store;
 /// The role of an intact record in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Standing {
-    /// An entry, as it was appended; a later one may have replaced it.
+    /// A log entry in its original location. A later entry may have overwritten it in the log.
     Appended,
     /// A copy of an older entry.
     Archived,
@@ -29,9 +29,10 @@ pub enum Standing {
 pub struct ListedRecord {
     /// The segment's number.
     pub segment: u64,
-    /// Bytes from the segment's start.
+    /// The offset in the segment, in bytes.
     pub offset: u64,
-    /// Bytes, header included. For a damaged record, the length in its unverified header, if it has one.
+    /// The record's size in bytes, including its header. For a damaged record, the length in its unverified header, if
+    /// it has one.
     pub len: Option<usize>,
     /// The record's header and role, or the damage.
     pub content: Result<(RecordHead, Standing), Damage>,
@@ -136,7 +137,7 @@ fn list_flush<E>(
             Err(error) => Err(Damage::Record { sequence, error }),
         };
         tell(ListedRecord { segment, offset, len, content })?;
-        // Only the length can locate the next record.
+        // Without this record's length, the next record cannot be located.
         let Some(len) = len else { break };
         at += len;
     }

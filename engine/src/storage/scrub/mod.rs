@@ -1,9 +1,10 @@
 //! Scrubbing: rereads stored data in the background, to find damage while other members still have intact copies
 //! (Schwarz et al., "Disk Scrubbing in Large Archival Storage Systems", MASCOTS 2004).
 //!
-//! Owns the position in a round: the live entries in index order, then segment indices, headers, the identity, the vote
-//! and the snapshots. Never repairs a record: it marks the entry as missing, and the engine fetches it from another
-//! member. Next: `headers` for segment and flush headers, `replica`, which sets the pace.
+//! Owns the position in a round (one pass over all data): the live entries in index order, then segment indices,
+//! headers, the identity, the vote and the snapshots. Never repairs a record: it marks the entry as missing, and the
+//! engine fetches it from another member. Next: `headers` for segment and flush headers, `replica`, which sets the
+//! pace.
 
 mod headers;
 mod plan;
@@ -25,7 +26,7 @@ use core::mem::replace;
 use headers::Headers;
 use snapshots::SnapshotScrub;
 
-/// More than any identity file has: a few members, each with an address.
+/// An upper bound on the size of the identity file, which lists a few members with their addresses.
 const IDENTITY_BYTES_MAX: usize = 64 * 1024;
 
 /// The parts of the store that a scrub checks, and in which it marks the damage.
@@ -46,7 +47,7 @@ pub(super) struct Scrub {
     damaged: u64,
 }
 
-/// The progress of the current round.
+/// The progress of the current scrub pass over all stored data.
 #[derive(Default, Debug)]
 struct Round {
     /// The next entry to check.
@@ -71,7 +72,7 @@ impl Scrub {
         self.damaged
     }
 
-    /// The next job; `None` at the end of a round. `is_idle` says that no write is under way.
+    /// Plans the next scrub read; `None` at the end of a pass. `is_idle` means that no write is in progress.
     pub(super) fn plan(
         &mut self,
         stored: &Stored<'_>,
@@ -97,7 +98,8 @@ impl Scrub {
             let op = DiskOp::Read { file: FileName::Index(segment), offset: 0, len: read_len };
             return Some((Job::read(id, [op]), ScrubPlan::Index { segment, len }));
         }
-        // Skip an empty log: its one header would make up the whole round, and be paced to take a day.
+        // Skip an empty log. Its one header would be all that a pass reads, and rate limiting would stretch that pass
+        // to a day.
         if log.entries().bytes() + archive.places().bytes() > 0
             && let Some((op, plan)) = self.headers.plan(log, is_idle).or_else(|| self.plan_file())
         {
@@ -111,7 +113,7 @@ impl Scrub {
         self.round.snapshots.plan(snapshots, id)
     }
 
-    /// The read of the identity, then that of the vote, each once per round.
+    /// Plans the read of the identity file, and next time that of the vote file; each is read once per pass.
     fn plan_file(&mut self) -> Option<(DiskOp, ScrubPlan)> {
         if !replace(&mut self.round.has_identity, true) {
             let op = DiskOp::Read { file: FileName::Identity, offset: 0, len: IDENTITY_BYTES_MAX };
@@ -144,7 +146,7 @@ impl Scrub {
             }
             ScrubPlan::Snapshot { index, len, .. } => {
                 let piece: &[u8] = match reads {
-                    // The state is useless without an intact header and description.
+                    // If the snapshot's header or metadata is damaged, treat its state as unreadable too.
                     [head, _] if !format::is_snapshot_head(&owner, *index, head) => &[],
                     _ => &read,
                 };
@@ -157,7 +159,7 @@ impl Scrub {
                 let Some(index) = damaged else { return Scrubbed::Whole };
                 // The entries after the damaged one have not been checked.
                 self.round.next = self.round.next.min(index.next());
-                // The entry may have been released meanwhile.
+                // The entry may have been released (no longer live) during the read.
                 let kept = archive.slot(log, index).map(|_| index);
                 kept.filter(|_| archive.mark_unreadable(log, plan, index)).map(Scrubbed::Record)
             }
@@ -194,7 +196,7 @@ impl Scrub {
         }
     }
 
-    /// Counts a damaged header or file, and has the log make up for it.
+    /// Counts a damaged header or file. Schedules a rewrite of term and vote, or drops a damaged index, as needed.
     fn act_on(&mut self, found: Scrubbed, log: &mut Log) -> Scrubbed {
         match found {
             Scrubbed::Whole | Scrubbed::Record(_) | Scrubbed::Snapshot(_) => return found,
@@ -209,7 +211,7 @@ impl Scrub {
     }
 }
 
-/// The first entry from `index` on that is kept.
+/// The first entry at or after `index` that is stored, in the log or in the archive.
 fn next_kept(log: &Log, archive: &Archive, index: LogIndex) -> Option<LogIndex> {
     let mut in_log = (index.max(log.entries().first()).0..log.entries().end().0).map(LogIndex);
     let in_log = in_log.find(|index| archive.slot(log, *index).is_some());

@@ -14,18 +14,18 @@ pub enum ScrubPlan {
     Index {
         /// The segment's number.
         segment: u64,
-        /// Bytes of the index.
+        /// The size of the index file, in bytes.
         len: u64,
     },
     /// Headers of a segment and its flushes.
     Headers {
         /// The segment's number.
         segment: u64,
-        /// Bytes from its start.
+        /// The offset in the segment, in bytes.
         offset: u64,
-        /// Bytes that are read.
+        /// The number of bytes to read.
         len: u64,
-        /// Bytes of the segment.
+        /// The size of the whole segment, in bytes.
         bytes: u64,
     },
     /// A record whose flush header is damaged. It is read in order to be rewritten.
@@ -38,7 +38,7 @@ pub enum ScrubPlan {
     Snapshot {
         /// The snapshot's last entry.
         index: LogIndex,
-        /// Bytes from the beginning of its state.
+        /// The offset of the piece in the snapshot's state, in bytes.
         offset: u64,
         /// Bytes of the piece.
         len: u64,
@@ -60,7 +60,8 @@ impl ScrubPlan {
         }
     }
 
-    /// Bytes that count towards the scrub's pace, without gaps between records; 0 for reads that are not paced.
+    /// The bytes that count towards the scrub's rate limit, without gaps between records; 0 for reads that are not
+    /// rate-limited.
     #[must_use]
     pub fn kept_bytes(&self) -> u64 {
         match self {

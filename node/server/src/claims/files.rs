@@ -1,4 +1,4 @@
-//! The small files that a node keeps beside the engine's: their bytes, and how each is replaced atomically.
+//! The metadata files that a node keeps beside the engine's files: their formats, and how each is replaced atomically.
 //!
 //! ```text
 //!  claim: the directory's own claim, and the address of its node
@@ -119,7 +119,7 @@ pub enum ClaimError {
         /// The version found.
         version: u8,
     },
-    /// The directory is that of a node at another address.
+    /// The directory belongs to a node with a different address.
     #[error(
         "this directory has asked for a place at {own} before; join with --address {own}, or with an empty \
          directory"

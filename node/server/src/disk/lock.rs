@@ -69,7 +69,8 @@ fn operation(purpose: AccessMode) -> FlockOperation {
     }
 }
 
-/// Process id and host. The id alone misleads on shared storage: in most containers the node is process 1.
+/// Describes this process by id and host name. The id alone is ambiguous on shared storage: in most containers the node
+/// is process 1.
 fn this_process() -> String {
     let system = rustix::system::uname();
     format!("{} on host {}", std::process::id(), system.nodename().to_string_lossy())
@@ -77,7 +78,7 @@ fn this_process() -> String {
 
 /// The error that names the holder of this handle's lock.
 fn in_use(path: &Path, handle: &OwnedFd) -> DirectoryError {
-    // The file names only the last writer. Readers hold a shared lock.
+    // The lock file names only the last writer, so first check whether readers hold a shared lock.
     let is_looked_at = rustix::fs::flock(handle, FlockOperation::NonBlockingLockShared).is_ok();
     let holder = match fs::read_to_string(path.join(LOCK_FILE)) {
         _ if is_looked_at => format!("a process that reads it, such as `{} inspect`", program()),

@@ -151,7 +151,7 @@ fn whoever_looks_writes_nothing_and_shares_the_directory_with_others_who_look() 
     assert!(error.contains(&format!("in use by process {}", std::process::id())), "{error}");
 }
 
-/// Older builds lock only the file.
+/// Older builds lock only the file `lock`, not the directory itself.
 #[test]
 fn the_lock_of_older_builds_is_respected_and_they_are_kept_out() {
     let home = tempfile::tempdir().unwrap();

@@ -69,7 +69,7 @@ impl Worker {
                 if job.lane == Lane::Write {
                     full_disk_log.on_write_result(report.result.as_ref().err());
                 }
-                // Nobody listens once the driver has stopped; the rest of the queue is still done.
+                // Sending fails once the driver has stopped. The remaining jobs are still performed.
                 let _ = done.send(report);
             }
         };

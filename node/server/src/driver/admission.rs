@@ -20,7 +20,8 @@ use engine::wire::operator::{AdminRequest, AdminResponse};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The slot number (low 32 bits) in the tokens of the node's own requests; `clients` never allocates such a high slot.
+/// The slot number (low 32 bits) in the request tokens that the node uses for its own internal requests. `clients`
+/// never allocates such a high slot.
 const INTERNAL_REQUEST_SLOT: u64 = u32::MAX as u64 - 1;
 
 /// The state of authentication.
@@ -29,7 +30,8 @@ pub(super) struct Admission {
     /// Clients whose authentication waits for a linearizable read, keyed by the number of that read.
     unknown: BTreeMap<u64, (PendingClient, PresentedIdentity)>,
     last: u64,
-    /// The log index of the last change to users against which open connections were checked.
+    /// The log index of the last change to the user list. Open connections have been checked against the users as of
+    /// this index.
     seen: LogIndex,
 }
 
@@ -101,7 +103,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         Ok(ClientIdentity::User(known.id, proof))
     }
 
-    /// Issues a linearizable read, since this node may lag: once it is answered, the applied state is recent enough.
+    /// Defers authentication until a linearizable read has completed, because this node's copy of the users may be
+    /// stale.
     fn recheck_after_read(&mut self, newcomer: PendingClient, claimed: PresentedIdentity) {
         self.admission.last = self.admission.last.wrapping_add(1) & u64::from(u32::MAX);
         let number = self.admission.last;
@@ -138,7 +141,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 
     /// If the cluster was secured before its first start, records in the log that authentication is required. Backups
     /// then carry the requirement, and consumers know that the senders of messages are authenticated. Only founders do
-    /// so: a node that joined cannot know whether the others are still being secured.
+    /// so: a node that joined cannot know whether authentication is still being rolled out to the other nodes.
     fn require_authentication(&mut self) {
         let Some(security) = &self.dialling.security else { return };
         if self.replica.access().admits_strangers.is_none()

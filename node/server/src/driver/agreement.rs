@@ -99,7 +99,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 let tokens = tokens.iter().take(limits::MESSAGES_PER_RECEIVE_MAX);
                 AdminResponse::Holders(tokens.map(|token| self.holder(*token)).collect())
             }
-            // This request gets no response.
+            // Cancelling a watch has no response.
             AdminRequest::Unwatch { request } => {
                 let forgotten = self.clients.forget(connection, *request);
                 return forgotten.into_iter().for_each(|token| self.step(Input::Forget { token }));

@@ -85,7 +85,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         }
     }
 
-    /// Whether this node leads and the client is authorised. Denials are logged separately.
+    /// Whether the request will be executed: this node is the leader and the client is authorised. Denials are logged
+    /// separately.
     fn will_execute(
         &self,
         connection: ConnectionId,

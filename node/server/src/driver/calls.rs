@@ -44,7 +44,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             self.clients.hold_reservation(token, share.split(block.len()));
         }
         if self.is_removed || self.stopping.is_some() {
-            // The client picks another node from its view of the cluster.
+            // The client then picks another node from the members that it knows.
             return self.respond(token, Response::Rejected(Rejection::ShuttingDown));
         }
         self.audit(connection, &AuditEvent::Request(&asked));

@@ -5,8 +5,8 @@ use engine::time::{Micros, Now};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Tracks three clocks. Tokio's timer clock stops during suspend. The boot clock of the `ClockPort` keeps running, as
-/// the peers do, so it measures leases and timeouts. The steady clock is never adjusted.
+/// Tracks three clocks: tokio's timer clock, which stops during suspend; the boot clock of the `ClockPort`, which keeps
+/// running and therefore measures leases and timeouts; and the steady clock, which is never adjusted.
 pub(super) struct Clock<C> {
     /// When the node started, on tokio's timer clock.
     origin: Instant,
@@ -14,7 +14,7 @@ pub(super) struct Clock<C> {
     port_origin: Option<Duration>,
     /// How far tokio's timer clock, which stops during suspend, lags behind the boot clock.
     lag: Micros,
-    /// The last reading of the steady clock.
+    /// The last reading of the steady clock (monotonic, and never adjusted by NTP).
     steady: Micros,
     /// Overrides the `ClockPort`'s bound on the error of the wall clock.
     wall_error: Option<Micros>,

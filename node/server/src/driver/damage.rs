@@ -11,7 +11,7 @@ use engine::storage::{Damage, Damaged};
 /// The maximum number of damaged regions that are logged individually at start-up; further ones are only counted.
 const DAMAGE_LINES_MAX: usize = 20;
 
-/// Logs the torn and damaged bytes that recovery found.
+/// Logs the torn writes and the corruption that recovery found.
 pub(super) fn log_recovered(damaged: &[Damaged], wear: &DamageStats) {
     let torn_bytes = wear.torn_bytes;
     if torn_bytes > 0 {
@@ -40,7 +40,7 @@ pub(super) fn log_damaged(index: LogIndex, is_snapshot: bool) {
     log::error!(%index, "the disk has damaged {what} {index}, or cannot read it; it is made good: check the disk");
 }
 
-/// Logs file damage that has not cost any log entry.
+/// Logs damage to a file that has not caused the loss of any log entry.
 pub(super) fn log_file_damaged(damaged: &Damaged) {
     let file = damaged.file;
     let remedy = if damaged.damage == Damage::Identity {

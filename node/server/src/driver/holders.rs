@@ -1,7 +1,7 @@
 //! Records which client holds each lease, so that operators can find a stuck consumer.
 //!
 //! The replicated state knows a lease's token and expiry. Only the leader that answered the receive knows the client,
-//! and only in memory: one entry per receive, however many messages it had.
+//! and only in memory: one entry per receive request, however many messages it returned.
 
 use super::Driver;
 use crate::ports::{ClockPort, DiskPort};
@@ -45,12 +45,12 @@ struct Receive {
     address: SocketAddr,
 }
 
-/// The recent receives and their clients. Both lists are ordered by fencing token.
+/// Records which client made each recent receive request. Both lists are ordered by fencing token.
 #[derive(Default)]
 pub(super) struct Holders {
     recent: VecDeque<Receive>,
-    /// Receives whose lease was still held when they were evicted from `recent`, so that fast consumers do not displace
-    /// the record of a stuck one.
+    /// Receive requests whose lease was still active when they were evicted from `recent`. They are kept separately so
+    /// that fast consumers do not displace the record of a stuck one.
     lasting: VecDeque<Receive>,
 }
 
@@ -68,7 +68,7 @@ impl Holders {
     }
 }
 
-/// Inserts a receive in token order, and returns the oldest one if that was evicted.
+/// Inserts a receive request in order of fencing token. Returns the oldest request if that was evicted.
 fn insert(list: &mut VecDeque<Receive>, receive: Receive) -> Option<Receive> {
     let oldest =
         if bounds::HOLDERS_MAX.is_reached_by(list.len()) { list.pop_front() } else { None };
@@ -76,7 +76,7 @@ fn insert(list: &mut VecDeque<Receive>, receive: Receive) -> Option<Receive> {
     if list.back().is_none_or(is_earlier) {
         list.push_back(receive);
     } else {
-        // A receive is answered out of order if its bodies were read from disk, or if it is a retry.
+        // A receive request is answered out of order if its message bodies were read from disk, or if it is a retry.
         list.insert(list.partition_point(is_earlier), receive);
     }
     oldest

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// was merely busy.
 const LOG_DEBOUNCE: Micros = Micros::from_secs(3);
 
-/// The state of the election timeout that was logged last.
+/// The election timeout as it was last logged, to detect changes.
 #[derive(Debug)]
 pub(super) struct LoggedTimeout {
     timeout: Micros,
@@ -27,7 +27,7 @@ impl LoggedTimeout {
         Self { timeout, is_too_short: false, outdated_since: None }
     }
 
-    /// Whether to log this state now. A change by less than a quarter is jitter.
+    /// Whether to log this election timeout now. A change of less than 25% is ignored as jitter.
     fn should_log(&mut self, now: Micros, timeout: Micros, is_too_short: bool) -> bool {
         let is_same = is_too_short == self.is_too_short
             && timeout.0.abs_diff(self.timeout.0) < self.timeout.0 / 4;
@@ -54,7 +54,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.replica.note_round_trip(self.now, node, round_trip);
     }
 
-    /// Logs when the timeout changes, when a configured one turns out to be too short, and when it no longer is.
+    /// Logs when the election timeout changes, when a configured timeout turns out to be too short, and when it no
+    /// longer is.
     pub(super) fn log_election_timeout_changes(&mut self) {
         let status = self.replica.raft().timeout_status();
         let (timeout, needed) = (status.election_timeout, status.needed());

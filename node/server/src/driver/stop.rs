@@ -12,7 +12,7 @@ use engine::time::Micros;
 /// A leader stops after this time even if the transfer has not finished, plus the time that network latency adds to the
 /// election timeout.
 const HANDOVER_TIMEOUT: Micros = Micros::from_secs(1);
-/// The token of the transfer request; `clients` never allocates such a high slot.
+/// The request token of the leadership transfer at shutdown. `clients` never allocates a token this high.
 const HANDOVER_TOKEN: Token = Token(u64::MAX);
 
 /// The state of a graceful shutdown in progress.

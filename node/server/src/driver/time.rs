@@ -9,8 +9,8 @@ use crate::time_servers::{self, TimeServers};
 use engine::time::Micros;
 use engine::timekeeping::{ServerFault, TimeEffect, TimelineStatus};
 
-/// After a jump in time, message expiry is suspended. This is logged once it has lasted this long; a suspension that
-/// protects no data ends sooner.
+/// The delay before the node logs that message expiry is suspended after a time jump. A suspension that protects no
+/// data ends before that.
 const EXPIRY_HOLD_LOG_DELAY: Micros = Micros::from_secs(1);
 /// The interval at which a continuing suspension of message expiry is logged again.
 const EXPIRY_HOLD_LOG_INTERVAL: Micros = Micros::from_secs(3_600);
@@ -23,7 +23,7 @@ pub(super) struct LoggedTimeProblems {
     is_log_time_wrong: bool,
     /// When the suspension of message expiry is logged next, and whether it has been logged yet.
     hold: Option<(Micros, bool)>,
-    /// The name and the fault of each time server.
+    /// The name of each time server, and the fault that was last logged for it.
     servers: Vec<(String, Option<ServerFault>)>,
 }
 

@@ -1,6 +1,6 @@
 //! The secret keys with which AWS clients sign.
 //!
-//! Checking a signature takes the key itself, and the log must hold nothing that grants access. So a key is derived
+//! Checking a signature requires the key itself, and the log must hold nothing that grants access. So a key is derived
 //! from the cluster's secret and the hash of a user's token, and becomes invalid when either is revoked. The key is
 //! also accepted in place of that token, which lets the HTTP listener connect as the user. The administrator's token is
 //! derived already, and is its own key.

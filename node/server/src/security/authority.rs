@@ -25,7 +25,7 @@ const KEY_PREFIX: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
 
-/// Who holds a certificate, which decides its extended key usage.
+/// The kind of a certificate's subject, which determines its extended key usage.
 #[derive(Clone, Copy)]
 pub(super) enum Holder {
     Node,
@@ -57,7 +57,8 @@ impl Authority {
         Self::self_signed(Self::params(), derived_key(secret, "key of the authority")?)
     }
 
-    /// Credentials files contain the self-signed certificate, so its name and its path length of 0 can never change.
+    /// The parameters of the authority's self-signed certificate. Credentials files contain that certificate, so its
+    /// name and its path length of 0 can never change.
     fn params() -> CertificateParams {
         authority_params("Posthaste authority", 0)
     }

@@ -30,12 +30,13 @@ impl Certificate {
     }
 }
 
-/// The name in a user's cluster-issued certificates. It includes the user's id, so it is void once the user is removed.
+/// The name in the certificates that the cluster issues to a user. It includes the user's id, so those certificates
+/// become invalid once the user is removed.
 pub(crate) fn certified_name(user: &User) -> String {
     format!("{}.{}.user.posthaste", user.name, user.id)
 }
 
-/// The certificate of an HTTP connection. Unlike a native client, its holder does not say which user it is.
+/// The client certificate of an HTTP connection. Unlike a native client, an HTTP client sends no user name with it.
 #[derive(Debug)]
 pub struct HttpCertificate {
     certificate: Certificate,

@@ -31,7 +31,7 @@ pub(super) struct Https {
 }
 
 struct SecretTlsConfigs {
-    /// The server name (SNI) that a client with a credentials file requests.
+    /// The server name (SNI) that a client requests if it uses a credentials file.
     name: String,
     /// The configuration whose chain is valid both for callers that trust the root and for those that trust only the
     /// authority in their credentials file.
@@ -42,8 +42,8 @@ struct SecretTlsConfigs {
     by_root_digest: String,
 }
 
-/// Adds what proxies and older runtimes need to the algorithms of `client::tls`. A simulation keeps its fake
-/// algorithms.
+/// The crypto provider for HTTPS: the algorithms of `client::tls`, plus those that proxies and older runtimes need. A
+/// simulation keeps its fake algorithms.
 pub(super) fn provider() -> Arc<CryptoProvider> {
     let native = client::tls::provider();
     if cfg!(feature = "sim") {

@@ -1,4 +1,4 @@
-//! The TLS configurations of both sides, derived from a node's secrets.
+//! The TLS configurations for accepting and for dialling, derived from a node's secrets.
 //!
 //! During a rotation there are several secrets: the first is active, and all are trusted. So nodes with the same
 //! secrets in a different order accept each other. Next: `authority` for certificates, `client::tls` for the
@@ -19,12 +19,12 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig, version};
 use std::sync::Arc;
 
-/// The label that derives the administrator's token from the secret.
+/// The HKDF label with which the administrator's token is derived from the cluster secret.
 pub(super) const ADMINISTRATOR_TOKEN: &str = "token of admin";
 
 /// Everything derived from a node's secrets.
 pub(super) struct Keys {
-    /// The active secret comes first.
+    /// The cluster secrets; the active one comes first.
     pub(super) secrets: Vec<Secret>,
     /// The fingerprint of the active secret.
     pub(super) fingerprint: String,
@@ -33,7 +33,8 @@ pub(super) struct Keys {
     /// The administrator's token hash for each secret.
     pub(super) tokens: Vec<TokenHash>,
     pub(super) for_nodes: Arc<ServerConfig>,
-    /// The configurations for clients, by the fingerprint that they request; the active secret comes first.
+    /// The TLS configurations for clients, keyed by the fingerprint of the secret that a client requests. The active
+    /// secret comes first.
     pub(super) for_clients: Vec<(String, Arc<ServerConfig>)>,
     pub(super) calling: Arc<ClientConfig>,
     /// The operator-supplied certificate, for server names outside `.posthaste`.
@@ -106,7 +107,7 @@ fn without_session_tickets(mut config: ServerConfig) -> Arc<ServerConfig> {
 }
 
 impl Keys {
-    /// `secrets` must not be empty.
+    /// Derives all keys and TLS configurations from `secrets`, which must not be empty.
     pub(super) fn new(
         secrets: &[Secret],
         identity: &Identity,

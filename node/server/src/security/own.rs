@@ -68,7 +68,7 @@ pub enum OwnError {
     /// A certificate was given without a key, or a key without a certificate.
     #[error("tls_certificate and tls_key go together; set both or none")]
     Half,
-    /// The files are well-formed, and TLS cannot work with them.
+    /// The files are well-formed, but TLS rejects their contents.
     #[error("cannot use {files}: {reason}")]
     Unusable {
         /// The paths of the files.
@@ -162,7 +162,8 @@ fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, OwnError> {
     found.ok().filter(|found| !found.is_empty()).ok_or_else(form)
 }
 
-/// RFC 5280, section 4.1: the validity follows the version, the serial number, the algorithm and the issuer.
+/// Parses a certificate's expiry time. The validity field follows the version, the serial number, the algorithm and the
+/// issuer (RFC 5280, section 4.1).
 fn ends_at(certificate: &CertificateDer<'_>) -> Option<u64> {
     let end = yasna::parse_der(certificate, |certificate| {
         certificate.read_sequence(|parts| {
@@ -187,7 +188,7 @@ fn ends_at(certificate: &CertificateDer<'_>) -> Option<u64> {
     u64::try_from(end.ok()?).ok()
 }
 
-/// Seconds since 1970. Years from 2050 on are a `GeneralizedTime`, earlier ones a `UTCTime`.
+/// Parses an ASN.1 time into seconds since 1970. Years from 2050 on are a `GeneralizedTime`, earlier ones a `UTCTime`.
 fn time(reader: BERReader<'_, '_>) -> ASN1Result<i64> {
     let short = reader.lookahead_tag()? == yasna::tags::TAG_UTCTIME;
     let time = if short {

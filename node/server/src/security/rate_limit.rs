@@ -41,7 +41,8 @@ impl RateLimit {
             *next = Some(turn + self.span);
             turn
         };
-        // Timers tick in milliseconds: a shorter sleep would hold a caller longer than the rate limit requires.
+        // Timers have a resolution of one millisecond, so skip shorter sleeps: they would delay the caller more than
+        // the rate limit requires.
         if turn >= now + Duration::from_millis(1) {
             sleep_until(turn).await;
         }

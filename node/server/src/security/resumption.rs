@@ -1,4 +1,4 @@
-//! TLS session resumption for HTTP callers, and detecting a resumption before any work is spent on its handshake.
+//! TLS session resumption for HTTP callers, and detection of a resumption before any work is spent on its handshake.
 //!
 //! Sessions end when the node's secrets or certificates change. Next: `https`, which uses them.
 

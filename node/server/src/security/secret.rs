@@ -76,7 +76,7 @@ pub enum SecretError {
         /// The path of the file.
         file: String,
     },
-    /// No keys can be made.
+    /// Keys or certificates cannot be generated.
     #[error("cannot make a key: {reason}")]
     Unusable {
         /// The library's error message.
