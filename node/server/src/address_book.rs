@@ -101,7 +101,7 @@ impl AddressBook {
                 Some(_) => {}
             }
         }
-        let registered = self.registered(self.this_node).unwrap_or_default();
+        let registered = self.registered_address(self.this_node).unwrap_or_default();
         if !is_own_new || self.given.is_own || registered == self.own || registered.is_empty() {
             return false;
         }
@@ -121,7 +121,7 @@ impl AddressBook {
     }
 
     /// A member's address in the newest membership.
-    pub(crate) fn registered(&self, node: NodeId) -> Option<&str> {
+    pub(crate) fn registered_address(&self, node: NodeId) -> Option<&str> {
         self.members.get(&node).map(|place| place.registered.as_str())
     }
 
@@ -178,7 +178,7 @@ impl AddressBook {
 
     /// Whether this node's address differs from the membership.
     pub(crate) fn has_own_address_changed(&self) -> bool {
-        let registered = self.registered(self.this_node);
+        let registered = self.registered_address(self.this_node);
         !self.own.is_empty() && registered.is_some_and(|it| it != self.own && !it.is_empty())
     }
 

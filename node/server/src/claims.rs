@@ -142,7 +142,7 @@ impl Claims {
     }
 
     /// The addresses that the operator gave at this start.
-    pub(crate) fn given(&self) -> &GivenAddresses {
+    pub(crate) fn given_addresses(&self) -> &GivenAddresses {
         &self.given
     }
 

@@ -317,7 +317,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         );
         damage::log_recovered(replica.damaged_at_start(), &replica.wear());
         service.on_open(&status);
-        let mut peers = Peers::new(config, dialling.claims.given(), now.monotonic);
+        let mut peers = Peers::new(config, dialling.claims.given_addresses(), now.monotonic);
         peers.on_membership(now.monotonic, &status.membership);
         let (node, membership) = (status.node, &status.membership);
         if status.is_removed {

@@ -373,7 +373,7 @@ impl Peers {
 
     fn warn_no_inbound_connection(&self) {
         let (node, own) = (self.this_node, self.own_address());
-        let registered = self.address_book.registered(node).unwrap_or_default();
+        let registered = self.address_book.registered_address(node).unwrap_or_default();
         log::warn!(
             "no other member has called this node for ten seconds. It is at {own}, and the members have node {node} \
              at {registered}. Can they reach {own}? If they have moved, too, start this node with their new addresses, \

@@ -40,7 +40,7 @@ pub(crate) trait Service: Send + 'static {
     }
 
     /// The timestamp of the log entry of a leased or delayed message.
-    fn stamp_of_held(_machine: &Self::Machine, _position: Position) -> Option<Hlc> {
+    fn leased_or_delayed_timestamp(_machine: &Self::Machine, _position: Position) -> Option<Hlc> {
         None
     }
 
@@ -87,7 +87,7 @@ impl Service for QueueService {
         (machine.message_count(), machine.queue_count())
     }
 
-    fn stamp_of_held(machine: &Queues, position: Position) -> Option<Hlc> {
+    fn leased_or_delayed_timestamp(machine: &Queues, position: Position) -> Option<Hlc> {
         machine.stamp_of_held(position)
     }
 

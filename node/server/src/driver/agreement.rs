@@ -92,7 +92,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 let machine = self.replica.machine();
                 // Look up no more positions than one receive can return, so that no client can stall the loop.
                 let positions = positions.iter().take(limits::MESSAGES_PER_RECEIVE_MAX);
-                let stamps = positions.map(|position| S::stamp_of_held(machine, *position));
+                let stamps = positions.map(|position| S::leased_or_delayed_timestamp(machine, *position));
                 AdminResponse::Stamps(stamps.collect())
             }
             AdminRequest::Holders(tokens) => {

@@ -22,7 +22,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             return;
         }
         let Some((who, address)) = self.clients.caller(token) else { return };
-        let is_held = |position| S::stamp_of_held(self.replica.machine(), position).is_some();
+        let is_held = |position| S::leased_or_delayed_timestamp(self.replica.machine(), position).is_some();
         for last in results.iter().flatten().filter_map(S::last_lease) {
             self.holders.record(Receive { last, who, address }, is_held);
         }
