@@ -1,10 +1,10 @@
-//! Measures flush latency for each way of writing a segment: the basis of the write lane's design.
+//! Measures flush latency for each way of writing a segment: the basis for the design of the log writer.
 //!
-//! Writes small, medium and large flushes to one file per way, in rotating order, so that other load on the machine
-//! affects all ways alike; compares medians within the run. The cost of preparing a file, such as filling it with
-//! zeros, is reported separately. Needs no privileges.
+//! Writes small, medium and large flushes to one file per write strategy, in rotating order, so that other load on the
+//! machine affects all strategies alike; compares medians within the run. The cost of preparing a file, such as filling
+//! it with zeros, is reported separately. Needs no privileges.
 //!
-//! The store fills ahead of small flushes only; docs/internals/decisions.md (41) says why.
+//! The store pre-fills a segment only when flushes are small; docs/internals/decisions.md (41) says why.
 //!
 //! ```text
 //! cargo run --release -p node --example flush -- DIRECTORY [ROUNDS]
@@ -23,7 +23,7 @@ const BLOCK_BYTES: usize = 4_096;
 const FLUSH_BYTES: [usize; 3] = [4 * 1024, 64 * 1024, 1024 * 1024];
 const ROUNDS_DEFAULT: usize = 200;
 
-/// A way of writing a segment.
+/// A strategy for writing a log segment file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Way {
     /// Each flush makes the file longer.
@@ -32,9 +32,9 @@ enum Way {
     Reserved,
     /// The whole file was written with zeros, and synced.
     Zeroed,
-    /// As [`Way::Append`], past the page cache.
+    /// As [`Way::Append`], but with direct I/O, which bypasses the page cache.
     DirectAppend,
-    /// As [`Way::Zeroed`], past the page cache.
+    /// As [`Way::Zeroed`], but with direct I/O, which bypasses the page cache.
     DirectZeroed,
 }
 
@@ -57,7 +57,7 @@ impl Way {
     }
 }
 
-/// A file that is written in one way.
+/// A benchmark file, written with one of the write strategies.
 struct Lane {
     way: Way,
     path: PathBuf,

@@ -1,8 +1,8 @@
 //! Settings: the same keys as flags, environment variables and TOML, in this order of precedence.
 //!
-//! Owns the names. `election_timeout = "150ms"` in the file is `--election-timeout 150ms` on the command line and
-//! `POSTHASTE_ELECTION_TIMEOUT=150ms` in the environment. Next: `gathered` for the sources, `ranges` for the valid
-//! values, and `config` for the result.
+//! Defines the settings' names. `election_timeout = "150ms"` in the file is `--election-timeout 150ms` on the command
+//! line and `POSTHASTE_ELECTION_TIMEOUT=150ms` in the environment. Next: `gathered` for the sources, `ranges` for the
+//! valid values, and `config` for the result.
 
 mod gathered;
 mod http;
@@ -227,7 +227,7 @@ impl Settings {
         errors.into_iter().next().map_or(Ok(settings), Err)
     }
 
-    /// Fills unset settings from `lower`.
+    /// Fills unset settings from `lower`, a source of lower precedence.
     #[must_use]
     pub fn or(self, lower: Self) -> Self {
         macro_rules! first_of {

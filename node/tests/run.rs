@@ -1,4 +1,4 @@
-//! `node::run` in this process, with the ports that only a test would give it.
+//! Runs `node::run` in this process, with test doubles for its disk and observer.
 #![cfg(not(feature = "sim"))]
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
-/// A cluster of one, which elects itself and so writes at once.
+/// Formats the directory of a single-node cluster, whose node elects itself and so writes to disk at once.
 fn format(home: &Path) -> NodeConfig {
     let members = vec![(NodeId(1), "127.0.0.1:0".to_owned())];
     let cluster = ClusterId([1; 16]);
@@ -45,7 +45,7 @@ fn run<D: DiskPort>(
 struct FailingDisk {
     files: FileDisk,
     done: Option<UnboundedSender<JobDone>>,
-    /// Writes that were to be synced.
+    /// The number of submitted writes that required a sync.
     writes: Arc<AtomicU64>,
 }
 

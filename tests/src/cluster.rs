@@ -51,7 +51,7 @@ pub struct Reports {
     pub installs: usize,
 }
 
-/// Replicas, the network between them, and a client.
+/// A test cluster: replicas, the simulated network between them, and a client.
 pub struct Cluster {
     /// The members, their messages in flight, and the responses that the test has not taken yet.
     pub nodes: host::Cluster<Queues, SimDisk>,
@@ -63,13 +63,13 @@ pub struct Cluster {
     pub trouble: u32,
     /// Selects messages that are always dropped.
     pub is_dropped: fn(&Body) -> bool,
-    /// The session of [`Self::command`].
+    /// The client session that [`Self::command`] uses.
     pub session: Session,
     /// How many records were delivered for repair, outside log replication.
     pub pulled: usize,
 }
 
-/// The body of message `number`, which contains the number as a searchable mark.
+/// The body of message `number`, which contains the number as a marker that can be found on disk.
 fn body(number: u64) -> Vec<u8> {
     let mut body = mark(number);
     body.resize(150, b'.');

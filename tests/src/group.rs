@@ -1,5 +1,5 @@
-//! A group of Raft members in one thread, in which every delivery, flush, timeout and crash is a
-//! decision of the test. Checks the five safety properties (Figure 3) after each, comparing entries by index and term.
+//! A group of Raft members in one thread, in which the test controls every delivery, flush, timeout and crash. Checks
+//! Raft's five safety properties (Figure 3 of the paper) after each step, comparing entries by index and term.
 
 use crate::raft_disk::{self, RaftDisk};
 use bytes::Bytes;
@@ -32,8 +32,8 @@ pub struct Member {
     pub reads_failed: Vec<u64>,
     /// The error of each failed leadership transfer.
     pub transfers_ended: Vec<TransferError>,
-    /// Set if the member's disk was rolled back: an entry that it lacks although, according to a leader, it once
-    /// acknowledged it.
+    /// Set if the member's disk was rolled back: the position of an entry that the member lacks, although a leader says
+    /// that the member acknowledged it.
     pub older_than: Option<LogPosition>,
     /// Whether the member has crashed and not restarted; it then ignores all input.
     pub is_down: bool,
@@ -166,7 +166,7 @@ impl Group {
         self
     }
 
-    /// Member `node`.
+    /// The member with the id `node`.
     pub fn member(&mut self, node: u64) -> &mut Member {
         &mut self.members[node as usize - 1]
     }
@@ -273,9 +273,9 @@ impl Group {
         }
     }
 
-    /// Checks that a vote, vote request or acknowledgement sent in the member's current term claims only what is
-    /// durable (Figure 2: "updated on stable storage before responding"). One from an earlier term may have been
-    /// superseded.
+    /// Checks that a vote, vote request or acknowledgement sent in the member's current term reports only state that is
+    /// durable (Figure 2: "updated on stable storage before responding"). Messages from earlier terms are not checked,
+    /// since their state may have been overwritten.
     fn check_promise(&mut self, node: u64, to: NodeId, message: &Message) {
         let member = self.member(node);
         if message.term != member.raft.term() {
@@ -326,7 +326,7 @@ impl Group {
         self.member(node).raft.append(record);
     }
 
-    /// Index, term and stamp of a leader's next entry.
+    /// The index, term and timestamp of a leader's next entry.
     fn next_entry(&mut self, node: u64) -> (u64, u64, Hlc) {
         let raft = &self.members[node as usize - 1].raft;
         let stamp = Hlc(self.proposals + 1).max(raft.last_stamp().next());
@@ -384,7 +384,7 @@ impl Group {
         self.turn(node);
     }
 
-    /// The member appends an entry, if it leads.
+    /// Makes the member append an entry, if it is the leader.
     pub fn propose(&mut self, node: u64) {
         if self.member(node).raft.is_leader() && !self.member(node).raft.wants_first_entry() {
             self.append(node);
@@ -538,7 +538,7 @@ impl Group {
         self.network.retain(|packet| !is_between(packet.from.0, packet.to.0));
     }
 
-    /// The terms of the member's entries after its base, in order.
+    /// The terms of the entries in the member's log, in order, without its compacted prefix.
     #[must_use]
     pub fn log(&self, node: u64) -> Vec<u64> {
         let raft = &self.members[node as usize - 1].raft;

@@ -1,6 +1,6 @@
 //! Shared fixtures of the integration tests in `tests/tests/`. Each suite's header says what it covers.
 //!
-//! | under test | alone | with peers that the test plays | with real peers |
+//! | under test | alone | with peers that the test scripts | with real peers |
 //! |---|---|---|---|
 //! | the queue machine | `queues` | | |
 //! | Raft, on a `raft_disk` | | `single_raft` | `group` |

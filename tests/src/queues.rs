@@ -91,7 +91,7 @@ impl CheckedQueues {
         reply
     }
 
-    /// Sets the limits of a queue.
+    /// Sets the retention limits of a queue.
     pub fn set(&mut self, queue: &str, retention: Retention) -> Reply {
         self.apply(&Command::Configure { queue: queue.into(), retention })
     }
@@ -187,7 +187,7 @@ impl CheckedQueues {
     }
 }
 
-/// The message with this number; its body is empty.
+/// Builds the test message with this number and an empty body.
 pub fn message(queue: &str, number: u64) -> Message {
     let plain = host::message(queue, number, Vec::new());
     Message { from: "test".into(), sent_at: Hlc(number), ..plain }

@@ -23,7 +23,7 @@ pub struct RaftDisk {
 }
 
 impl RaftDisk {
-    /// A disk with a log of entries of `terms`, on a member that has seen `term` and not voted in it.
+    /// A disk with one log entry for each term in `terms`, the current term `term`, and no vote.
     #[must_use]
     pub fn with_log(term: u64, terms: &[u64]) -> Self {
         let hard_state = HardState { term: Term(term), ..HardState::default() };
@@ -59,7 +59,7 @@ impl RaftDisk {
         last.map_or(self.base, |last| LogPosition { term: last.term(), index: last.index() })
     }
 
-    /// Where an entry is in `log`.
+    /// The offset of the entry `index` in the vector `log`.
     fn offset(&self, index: LogIndex) -> usize {
         (index.0 - self.base.index.next().0) as usize
     }

@@ -41,8 +41,8 @@ pub struct SingleRaft {
     pub transfers_ended: Vec<TransferError>,
     /// The size in bytes of each snapshot that was rejected as too large.
     pub too_large: Vec<u64>,
-    /// Set if the member's disk was rolled back: an entry that it lacks although, according to a leader, it once
-    /// acknowledged it.
+    /// Set if the member's disk was rolled back: the position of an entry that the member lacks, although a leader says
+    /// that the member acknowledged it.
     pub older_than: Option<LogPosition>,
     /// Pending snapshot reads: follower, last entry, offset and length.
     pub pieces: Vec<(u64, u64, u64, usize)>,
@@ -59,7 +59,7 @@ impl SingleRaft {
         Self::with_log(members, 0, &[])
     }
 
-    /// Member 1 of `members`, started in `term` on a log of entries of `terms`.
+    /// Starts member 1 of a group of `members` in `term`, with one log entry for each term in `terms`.
     #[must_use]
     pub fn with_log(members: u64, term: u64, terms: &[u64]) -> Self {
         Self::on_disk(settings(1, members, 1), RaftDisk::with_log(term, terms))
@@ -92,8 +92,8 @@ impl SingleRaft {
         }
     }
 
-    /// Member 1 of `members` in `role` and `term`, with entries of `terms`, of which the last is of
-    /// an earlier term. A leader has appended, and not yet replicated, the first entry of its term.
+    /// Creates member 1 of a group of `members`, in `role` and `term`. Its log entries have the terms in `terms`, the
+    /// last of which must be below `term`. A leader has appended, and not yet replicated, the first entry of its term.
     #[must_use]
     pub fn in_role(role: RoleName, members: u64, term: u64, terms: &[u64]) -> Self {
         let is_past_election = matches!(role, RoleName::Candidate | RoleName::Leader);
@@ -342,7 +342,7 @@ impl SingleRaft {
         self.act(|_, _, _| {});
     }
 
-    /// The member, a leader, appends an entry.
+    /// Makes the member, which must be the leader, append an entry.
     pub fn propose(&mut self) {
         self.propose_sized(0);
     }
@@ -371,7 +371,7 @@ impl SingleRaft {
         Self::started(settings, self.disk, self.now)
     }
 
-    /// The terms of all entries after the base, in order.
+    /// The terms of the entries in the log, in order, without its compacted prefix.
     #[must_use]
     pub fn log(&self) -> Vec<u64> {
         let term = |index| self.raft.term_at(LogIndex(index)).expect("within the log").0;
@@ -397,7 +397,7 @@ impl SingleRaft {
         followers.iter().map(|follower| (follower.node.0, follower.match_index.0)).collect()
     }
 
-    /// The hard state on its disk.
+    /// The Raft hard state on the member's disk.
     #[must_use]
     pub fn durable(&self) -> HardState {
         self.disk.hard_state

@@ -62,7 +62,7 @@ impl SingleReplica {
         self.host.take_response(Token(token))
     }
 
-    /// Proposes the smallest possible block, which opens a session.
+    /// Submits the smallest possible proposal: a request to open a session.
     pub fn propose(&mut self, token: u64) -> Option<Response<Reply>> {
         self.ask(token, Session::open_request())
     }

@@ -43,7 +43,7 @@ pub fn boot(disk: SimDisk, identity: &Identity, limits: &Limits) -> Host<Queues,
 pub struct SoleVoter {
     /// The replica under test, with its disk.
     pub host: Host<Queues, SimDisk>,
-    /// The session of [`Self::command`].
+    /// The client session that [`Self::command`] uses.
     pub session: Session,
     /// The number of disk reads that requests have caused.
     pub reads: usize,
@@ -75,7 +75,7 @@ impl SoleVoter {
         self.host.take_response(Token(1)).expect("it answers at once")
     }
 
-    /// Advances the monotonic clock. The wall clock stands still.
+    /// Advances the monotonic clock, but not the wall clock.
     pub fn wait(&mut self, span: Micros) {
         self.host.now.monotonic = self.host.now.monotonic + span;
         self.host.run(Input::Turn);

@@ -259,7 +259,7 @@ fn since_when_senders_are_known_outlives_snapshots_and_ends_when_strangers_come_
     let (mut cluster, _) = with_shop(8);
     change(&mut cluster, AccessChange::AdmitStrangers(false));
     let since = verified_since(&cluster)[0].unwrap();
-    // Repeating the change must not move the point from which senders count as verified.
+    // Refusing unauthenticated callers a second time must not change since when messages' senders count as verified.
     change(&mut cluster, AccessChange::AdmitStrangers(false));
     cluster.send(1..=60);
     let learner = cluster.join();

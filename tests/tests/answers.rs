@@ -14,7 +14,8 @@ use tests::sole_voter::SoleVoter;
 const BODY_BYTES: usize = 6 * 1024 * 1024;
 const MESSAGES: u64 = 4;
 
-/// A node that was sent `MESSAGES` large messages. Writes complete at once, reads when the test calls `read`.
+/// A node that holds `MESSAGES` large messages. Disk writes complete at once; disk reads wait until the test calls
+/// `read`.
 struct SlowReads {
     node: SoleVoter,
     held: Vec<Job>,

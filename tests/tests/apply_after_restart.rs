@@ -1,6 +1,6 @@
 //! Applying entries that a member must first read back from its disk.
 //!
-//! Owns cases that fuzzing found. Next: `engine::engine`'s fetches.
+//! Includes cases that fuzzing found. Next: the log reads (fetches) in `engine::engine`.
 
 use engine::hlc::Hlc;
 use engine::host::{Host, config, founder};
@@ -58,8 +58,8 @@ fn an_entry_that_was_replaced_is_not_applied_though_the_disk_still_has_it() {
     assert_eq!(applied(&mut host), expected);
 }
 
-/// Four megabytes become committed at once: they are applied over several turns, which follow one
-/// another at once but let messages in between, so that a busy member is not taken for a dead one.
+/// Four megabytes are committed at once. They are applied over several back-to-back event loop turns, with messages
+/// handled in between, so that a busy member is not mistaken for a failed one.
 #[test]
 fn a_long_log_is_applied_in_turns_that_let_heartbeats_in() {
     const ENTRIES: u64 = 40;

@@ -42,7 +42,7 @@ fn take_bodies(node: &mut SoleVoter) -> Vec<Vec<u8>> {
     node.command(&take("q", 100)).1.into_iter().map(|message| message.body).collect()
 }
 
-/// Pulls a backup that was begun; `between` is called between any two steps of it.
+/// Downloads a backup that was already started, calling `between` between consecutive steps of the download.
 fn pull(
     node: &mut SoleVoter,
     meta: SnapshotMeta,
@@ -74,7 +74,7 @@ fn pull(
     file
 }
 
-/// Begins and pulls a backup while nothing else happens.
+/// Starts and downloads a backup while the node is idle; returns the backup file.
 pub(crate) fn file_of(node: &mut SoleVoter) -> Vec<u8> {
     let meta = begin(node, BACKUP).unwrap();
     pull(node, meta, |_| ())
@@ -126,7 +126,7 @@ fn thinned() -> SoleVoter {
     node
 }
 
-/// A backup pulled from an idle node.
+/// A backup file downloaded from an idle node.
 static FILE: LazyLock<Vec<u8>> = LazyLock::new(|| file_of(&mut loaded()));
 
 #[test]

@@ -227,7 +227,8 @@ fn a_dead_letter_in_a_snapshot_is_pinned() {
         &[0; 15],
         // The message was stored in entry 2 of term 1, at 3 ms, at byte offset 46.
         &[2, 1, 252, 0, 0, 3, 0, 46, len],
-        // It became a dead letter in entry 6, 4 ms later, after two deliveries, and has not been delivered since.
+        // The message became a dead letter in entry 6, 4 ms later, after two deliveries, and has not been delivered
+        // since.
         &[1, 4, 40, 252, 0, 0, 4, 0, 2],
     ];
     assert_eq!(bytes[1..], expected.concat(), "whatever the version");

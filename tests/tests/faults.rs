@@ -52,7 +52,7 @@ fn a_node_whose_turns_take_long_turns_seldom_and_holds_nobody_up() {
     assert!(run(&scenario).counts.answered > 100);
 }
 
-/// The time at the beginning of a line.
+/// Parses the timestamp at the start of a trace line, in microseconds.
 fn time_us(line: &str) -> u64 {
     let time = line.split_whitespace().next().expect("a line begins with its time");
     time.replace('.', "").parse().expect("seconds and microseconds")
@@ -126,8 +126,8 @@ fn what_a_running_node_cannot_read_it_gets_from_the_others() {
     }
 }
 
-/// The recorded choices (the tape) fix where a disk is damaged, although each run has a different seed, and thus
-/// different random draws and different files.
+/// The scenario's recorded choices (its tape) determine where a disk is damaged, although each run has a different
+/// seed, and thus different random draws and different files.
 #[test]
 fn a_disk_is_struck_where_the_tape_says() {
     let rot = |at_ms, how| (at_ms, Fault::DiskRot { node: 2, how });
@@ -177,8 +177,8 @@ fn recovered(scenario: &Scenario) -> u64 {
     found.iter().next().expect("it starts again")
 }
 
-/// The recorded choices (the tape) fix what a power failure leaves on disk. Without them, each run's seed would give a
-/// different crash state.
+/// The scenario's recorded choices (its tape) determine what a power failure leaves on disk. Without them, each run's
+/// seed would give a different crash state.
 #[test]
 fn a_power_failure_leaves_what_the_tape_says() {
     let fault = Fault::CrashAtWrite { node: 2, operations: 1, for_ms: 300 };

@@ -1,6 +1,6 @@
-//! Full disks: at any byte of any write, and on a quorum of a cluster. Service resumes when space is freed. A failed
-//! sync is never followed by another, which would report the dropped page as durable. The seed sweeps of both
-//! simulators fill disks as well.
+//! Tests of disks that fill up, at any byte of any write, and on a quorum of members at once. Service resumes when
+//! space is freed. A failed sync is never followed by another, which would report the dropped page as durable. The seed
+//! sweeps of both simulators fill disks as well.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use engine::api::{Rejection, Response, Shortage, Token};
@@ -90,8 +90,8 @@ impl Node {
         self.host.responses.len() as u64
     }
 
-    /// The number of messages that a restart would find after a power failure now, with `fate` applied to every
-    /// unsynced disk operation.
+    /// The number of messages that a restart would find after a power failure now, where `fate` says what happens to
+    /// each unsynced disk operation.
     fn messages_after(&self, fate: &Fate) -> u64 {
         let mut disk = self.host.disk.clone();
         disk.crash_with(|_, _| fate.clone());
@@ -198,7 +198,7 @@ fn a_failed_sync_is_never_followed_by_one_that_vouches_for_the_lost_page() {
     assert!(failed > 20, "{failed} syncs failed for want of space");
 }
 
-/// A leader of three with a reserve of a thousand bytes.
+/// The leader of a three-member cluster, with 1,000 bytes of disk space reserved.
 fn leading() -> SingleReplica {
     SingleReplica::leading(3, Limits { reserve_bytes: 1_000, ..Limits::default() })
 }
@@ -311,7 +311,8 @@ fn disks_that_are_all_full_refuse_sends_though_the_fact_cannot_be_stored() {
     assert_eq!(refused, Some(Response::Rejected(Rejection::NoSpace(shortage))));
 }
 
-/// When all disks have only their reserved space left, everything except sends still works, on real logs.
+/// When all disks have only their reserved space left, everything except sends still works. The members use the real
+/// log store.
 #[test]
 fn on_full_disks_everything_but_sends_works_and_then_sends_too() {
     let reserve_bytes = 200_000;
@@ -397,8 +398,8 @@ fn a_purge_ends_a_shortage() {
     cluster.take_all([100]);
 }
 
-/// Entries are purged only at the second snapshot after them. That snapshot needs a new entry, which no client provides
-/// here.
+/// Log entries are deleted only once two later snapshots exist. The second snapshot needs a new entry, and no client
+/// writes one in this test.
 #[test]
 fn a_log_of_dead_entries_does_not_keep_a_quiet_node_short() {
     let (data_bytes_max, snapshot_log_bytes) = (200_000, 1_000_000);

@@ -52,7 +52,7 @@ proptest! {
     }
 
     /// The durations of leases and dedup windows are off by at most an eighth, however a leader's wall clock jumps. The
-    /// rounding error is at most 1 ms, however many stamps are made.
+    /// rounding error is at most 1 ms, however many timestamps are issued.
     #[test]
     fn log_time_keeps_the_monotonic_pace_however_the_wall_clock_jumps(uses in uses()) {
         let mut clock = Clock::default();
@@ -67,7 +67,8 @@ proptest! {
         }
     }
 
-    /// A restarted leader does not know cluster time yet. A jump of log time to its wall clock could never be undone.
+    /// A restarted leader does not know the cluster's time yet. It must not advance log timestamps to its own wall
+    /// clock, since such a jump could never be undone.
     #[test]
     fn no_wall_clock_sets_log_time_ahead_once_members_talk_of_time(uses in uses()) {
         let start = 1_000_000;

@@ -47,7 +47,7 @@ fn wait(node: &mut SoleVoter, seconds: u64) {
     (0..seconds).for_each(|_| node.host.wait(Micros::from_secs(1)));
 }
 
-/// Ten messages in a queue that limits their age and drops them after one delivery.
+/// A node with ten messages, in a queue with a maximum message age and a limit of one delivery.
 fn loaded(level: u16) -> SoleVoter {
     let identity = identity(1, 1);
     let mut node = boot(host::formatted(SimDisk::new(), &identity), &identity, level, START);
@@ -116,7 +116,7 @@ fn a_restart_at_a_wrong_time_spares_messages_last_deliveries_ids_and_unused_queu
     wait(&mut node, 2 * MAX_AGE);
     assert_eq!((messages(&node), node.host.replica.machine().queue_count()), (9, 2));
 
-    // The suspension of expiry by age, which follows a clock jump, survives a snapshot and a restart.
+    // After a clock jump, expiry by age is suspended. That suspension survives a snapshot and a restart.
     for number in 0..100 {
         sent(&mut node, "other", number);
     }

@@ -135,7 +135,7 @@ fn a_reader_of_the_trace_changes_nothing() {
     assert!(lines.iter().count() > 100);
 }
 
-/// Few messages for many watchers, with 40% packet loss: a wake-up often reaches nobody.
+/// Many receivers wait for few messages, with 40% packet loss, so a wake-up notification is often lost.
 #[test]
 fn nobody_waits_behind_a_client_that_was_woken_in_vain() {
     for seed in 1..=6 {
@@ -194,7 +194,8 @@ fn check(run: &Run, history: &History) -> Result<(), Violation> {
 fn small_runs() -> impl Iterator<Item = (u64, Run, Vec<search::Event>)> {
     (0..40).filter_map(|seed| {
         let run = run_lockstep(&small_scenario(seed));
-        // The search, like a client, does not see positions, so browses after a position are left out.
+        // The linearizability search, like a client, does not see log positions, so it omits browses that start after a
+        // position.
         let events = search::events(&run.history)?;
         Some((seed, run, events))
     })
@@ -227,7 +228,7 @@ fn a_message_that_is_delivered_twice_is_noticed_by_both_checks() {
     assert!(corrupted >= 10, "only {corrupted} histories could be corrupted");
 }
 
-/// Copies the result of a non-empty take into an empty take.
+/// Fakes a duplicate delivery in the history, by copying the messages of one receive into a receive that got none.
 fn deliver_twice(history: &mut History) -> bool {
     let is_take = |ordinal: &usize| {
         let operation = &history.operations[*ordinal];

@@ -113,7 +113,8 @@ fn a_killed_leader_is_replaced_sooner_than_any_election_timeout() {
     assert!(longest < 200_000, "a send took {longest} us");
 }
 
-/// TCP takes a quarter of an hour to detect a half-open connection, and two of them can cost a cluster its majority.
+/// TCP takes a quarter of an hour to detect a half-open connection, and two such connections can leave a cluster
+/// without a quorum.
 #[test]
 fn connections_between_nodes_that_fall_half_open_are_made_anew() {
     let mut scenario = scenario(21, Mix { send: 1, ..NOTHING }, Vec::new());
@@ -217,7 +218,7 @@ fn stale_reads_are_answered_by_all_nodes_also_without_a_leader() {
     assert!(reads.len() > 200 && nodes.len() == 3, "{} reads of {nodes:?}", reads.len());
 }
 
-/// The leader needs no heartbeat round, so a read takes a single round trip.
+/// With a read lease the leader needs no heartbeat round, so a read takes a single round trip.
 #[test]
 fn under_a_lease_reads_take_one_round_less() {
     let median_us = |lease_drift_ppm| {

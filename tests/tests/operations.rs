@@ -18,7 +18,7 @@ use tests::queues::{CheckedQueues, message};
 
 const LEASE: u64 = 100;
 
-/// Queues that are restored from their snapshot before every operation.
+/// The fixture under test: a queue state machine that is restored from its own snapshot before every operation.
 struct Subject {
     queues: CheckedQueues,
     /// The outcome of each send; a message's number is its index.
@@ -303,7 +303,8 @@ fn dead_letters_outlive_their_queue_and_bring_their_dead_letter_queue_back() {
 fn below_their_level_operations_are_answered_as_older_builds_answer_them() {
     let mut queues = CheckedQueues::new(Limits::default());
     let before = queues.snapshot();
-    // The empty queue name is invalid, but an older build cannot decode far enough to tell.
+    // Even with an invalid, empty queue name the reply must be `Undecodable`, since an older build fails to decode the
+    // operation before it sees the name.
     for queue in ["q", ""] {
         let create = encoded(&Operation::new(queue, Action::Create(Box::default())));
         assert_eq!(queues.feeder.apply(&create), Reply::Invalid(Invalid::Undecodable));
@@ -311,8 +312,8 @@ fn below_their_level_operations_are_answered_as_older_builds_answer_them() {
     assert_eq!(queues.snapshot(), before);
 }
 
-/// A state with groups, a key, a delay, an expired lease, a tombstone, a queue that expires when unused, and a running
-/// redrive.
+/// A state with message groups, a deduplication key, a delayed message, an expired lease, a tombstone, a queue that
+/// expires when unused, and a running redrive.
 fn one_of_each(level: u16) -> Subject {
     let mut it = Subject::with_dead_letters_at(level, 2);
     let grouped = settings(|it| {

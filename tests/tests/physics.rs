@@ -1,5 +1,5 @@
-//! Limited bandwidth, latency and CPU time slow a cluster down and do no other harm. The oracles that check this detect
-//! violations.
+//! Limited bandwidth, latency and CPU time slow a cluster down and do no other harm. Also tests that the simulator's
+//! checks (oracles) for this detect violations.
 
 use sim::cli::World;
 use sim::coverage::Coverage;

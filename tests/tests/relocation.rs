@@ -23,13 +23,13 @@ fn limits() -> Limits {
         slack_bytes: 4 * SEGMENT_BYTES,
         snapshot_log_bytes: SEGMENT_BYTES,
         log_cache_bytes_max: 2_000,
-        // Remembered ids add to the size of snapshots.
+        // Keep the dedup window short, since the ids that it remembers enlarge snapshots.
         dedup_window_millis: 1_000,
         ..Limits::default()
     }
 }
 
-/// A node that is sent batches, and its client.
+/// A node under a workload of message batches, and its client.
 struct Loaded {
     node: SoleVoter,
     sent: u64,

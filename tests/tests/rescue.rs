@@ -25,7 +25,8 @@ use tests::sole_voter::{SoleVoter, identity, small_limits};
 const GONE: u64 = 60;
 const KEPT: u64 = 60;
 
-/// Sends message `number` as the command of that number, and acknowledges no reply after the first `GONE`.
+/// Sends message `number` with the same number as its session sequence number, and acknowledges no reply after the
+/// first `GONE`.
 fn send_kept(node: &mut SoleVoter, number: u64) -> Reply {
     let request = proposal(node.session.id, number, GONE + 1, &[send("kept", number, 150)]);
     node.session.last = Sequence(number);
@@ -108,7 +109,7 @@ fn nothing_of_the_old_cluster_passes_in_the_new_one_and_the_other_way_round() {
     };
     let error = open(&mut new, &identity(1, 1)).unwrap_err();
     assert!(matches!(error, StorageError::Foreign { file: FileName::Identity, .. }), "{error}");
-    // A segment or a snapshot of an old member, put among the new one's files.
+    // Copy a segment or a snapshot of the old cluster's member into the new node's directory.
     for (file, bytes) in files(&mut disk) {
         let mut mixed = new.clone();
         if matches!(file, FileName::Segment(_) | FileName::Snapshot(_)) {

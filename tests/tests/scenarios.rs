@@ -21,7 +21,7 @@ use sim::scenario::{Fault, LeaderFault, Moment, Scenario, Workload};
 use std::ops::Range;
 use tests::scenarios::{calm, run_lockstep as run};
 
-/// How long faults last in these runs, milliseconds.
+/// The duration of the fault phase in these runs, in milliseconds.
 const FAULTS_MS: u64 = 6_000;
 
 /// A healthy network and disks, three clients, and these faults.
@@ -30,7 +30,7 @@ fn scenario(seed: u64, nodes: u64, faults: Vec<(u64, Fault)>) -> Scenario {
     Scenario { nodes, faults_ms: FAULTS_MS, healing_ms: 20_000, workload, ..calm(seed, faults) }
 }
 
-/// Operations that were answered between two times.
+/// The number of client operations that were answered between `from_ms` and `to_ms`.
 fn answered(run: &Run, from_ms: u64, to_ms: u64) -> usize {
     let times = from_ms * 1_000..to_ms * 1_000;
     let operations = run.history.operations.iter();
@@ -151,7 +151,7 @@ fn a_leader_whose_disk_stalls_hands_leadership_over() {
 fn power_failures_of_all_nodes_at_once_lose_nothing_acknowledged() {
     for seed in 0..10 {
         let faults = (0..5).flat_map(|round| {
-            // After a start, commands wait up to 1.5 s for time servers that are silent.
+            // Space the power failures out: after a start, commands wait up to 1.5 s for unresponsive time servers.
             let at_ms = 700 + round * 2_500;
             let back = (1..=3).map(move |node| (at_ms + 20 * node, Fault::Restart { node }));
             std::iter::once((at_ms, Fault::CrashAll)).chain(back)
@@ -234,7 +234,7 @@ fn a_vote_that_decays_is_written_again() {
     assert_heals(&[Decay::VoteBit], 0..8, 32);
 }
 
-/// A machine returns with an empty disk. Its node refuses every start, and the others keep serving.
+/// A machine returns with an empty disk. Its node refuses to start, and the others keep serving.
 #[test]
 fn a_node_whose_disk_vanished_does_not_come_back_under_its_name() {
     for seed in 0..5 {
@@ -272,7 +272,8 @@ fn full_disks_everywhere_hold_the_cluster_up_until_there_is_space() {
             scenario.engine.snapshot_log_bytes = 8_000;
             scenario.engine.snapshot_chunk_bytes_max = 500;
             scenario.workload.mix.send = 80;
-            // After many rejections, a client waits three seconds for a response that the power failure dropped.
+            // Extend the run: after many rejections, a client waits three seconds for a response lost in the power
+            // failure.
             scenario.faults_ms = FAULTS_MS + 3_000;
             let run = run(&scenario);
             assert_eq!(run.outcome.counts.lives, 6, "seed {seed}: no process stopped by itself");
@@ -298,8 +299,8 @@ fn a_full_disk_on_one_node_stops_nobody() {
     }
 }
 
-/// One node's syncs do nothing, and it loses power twice. The others hold all acknowledged data, and the node is
-/// detected rather than counted for entries that it lacks.
+/// One node's syncs do nothing, and it loses power twice. The others hold all acknowledged data, and the node's data
+/// loss is detected, so it does not count towards a quorum for entries that it lacks.
 #[test]
 fn a_lying_disk_on_a_minority_that_loses_power_costs_nothing_acknowledged() {
     for seed in 0..6 {

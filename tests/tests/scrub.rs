@@ -13,7 +13,8 @@ use tests::sole_voter::{SoleVoter, identity, small_limits};
 
 type Node = Host<Queues, SimDisk>;
 
-/// A node that was sent `messages` messages and keeps one in `every`, so that live records are far apart.
+/// A node that was sent `messages` messages, of which all but one in `every` were deleted, so that live records are far
+/// apart.
 fn node(limits: Limits, messages: u64, every: u64) -> Node {
     // Slow timers: with the default heartbeat, a simulated day takes millions of turns.
     let identity = identity(1, 1);
@@ -32,7 +33,7 @@ fn node(limits: Limits, messages: u64, every: u64) -> Node {
     for some in gone.chunks(500) {
         node.command(&delete("q", some.iter().copied()));
     }
-    // Further commands, so that nothing refers to the deleted messages and the log is short.
+    // Run more commands, so that nothing refers to the deleted messages and the log is short.
     for _ in 0..30 {
         node.command(&Command::Purge { queue: "other".into() });
     }

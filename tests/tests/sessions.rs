@@ -101,7 +101,7 @@ enum Step {
     Close {
         id: u64,
     },
-    /// A block of `count` commands that starts at the expected sequence plus `ahead` minus `behind`.
+    /// A batch of `count` commands whose first sequence number is the expected one plus `ahead` minus `behind`.
     Block {
         id: u64,
         behind: u64,
@@ -247,7 +247,7 @@ proptest! {
             sessions.check_invariants();
             let again = restore(&snapshot(&sessions)).unwrap();
             prop_assert_eq!(again.digest(|reply| *reply), sessions.digest(|reply| *reply));
-            // No earlier than any stamp that the damaged snapshot may contain.
+            // Advance to a time no earlier than any timestamp that the damaged snapshot may contain.
             sessions.advance(Hlc(u64::MAX));
             sessions.open(Hlc(u64::MAX));
             sessions.check_invariants();
@@ -430,7 +430,7 @@ fn digests_tell_apart_sessions_that_differ_in_anything() {
         &|sessions| {
             replied(sessions, 2);
         },
-        // Differs from the second state only in the expected sequence.
+        // A session that differs from one with a single reply only in its next expected sequence number.
         &|sessions| {
             let id = replied(sessions, 1);
             sessions.touch(id, Sequence(2), Hlc(1));

@@ -24,7 +24,8 @@ fn empty() -> CheckedQueues {
 
 #[test]
 fn equal_states_give_equal_bytes_whatever_their_histories() {
-    // The histories create their queues in different orders and expire different messages, so their slots differ.
+    // The histories create their queues in different orders and expire different messages, so their internal storage
+    // slots differ.
     let mut histories =
         [("zoo", "ark", 1_000), ("ark", "zoo", 2_000)].map(|(one, other, number)| {
             let mut queues = empty();
@@ -208,11 +209,11 @@ fn the_snapshot_of_queues_is_pinned() {
         &[1, b'q', 1, 0, 0, 0, 251, 44, 1, 0, 0, 0], // one is gone, not dropped; a limit of bytes
         &[1, b'r', 0, 0, 0, 0, 0, 0, 0, 0],
         &[6],
-        // Past the dedup window: entry 1 of term 3 at 2 ms; it is delayed until 1 011 ms.
+        // A message older than the dedup window, stored in entry 1 of term 3 at 2 ms and delayed until 1,011 ms.
         &[0b1110_1011],
         &id(1),
         &[1, 3, 252, 0, 0, 2, 0, 46, len, 4, 252, 0, 0, 241, 3, 0],
-        // Past the dedup window: entry 2, in the other queue; its lease has ended.
+        // A message older than the dedup window, stored in entry 2, in the second queue; its lease has ended.
         &[0b0101_1001],
         &id(2),
         &[1, 0, 252, 0, 0, 1, 0, 46, 1, 4],
@@ -342,11 +343,11 @@ fn every_contradiction_between_messages_is_named() {
         let flags = flags | REMEMBERED | ENTRY | LEN | ATTEMPTS;
         message(flags, 1, &[&ENTRY_1_LEN, &[4][..], hold].concat())
     };
-    // Also in entry 1; the attempts field marks it as a dead letter.
+    // Encodes a second message of entry 1, whose attempts field marks it as a dead letter.
     let letter = |place: [u8; 2], rest: &[u8]| {
         message(AVAILABLE | REMEMBERED | ATTEMPTS, 2, &[&[9, 1][..], &place, rest].concat())
     };
-    // Here the attempts field marks the body as relocated.
+    // Encodes a message whose attempts field marks its body as relocated.
     let moved = |place: &[u8]| {
         let flags = AVAILABLE | REMEMBERED | ENTRY | LEN | ATTEMPTS;
         message(flags, 1, &[&ENTRY_1_LEN, &[2][..], place].concat())

@@ -21,7 +21,7 @@ enum Fault {
     FrozenClock,
 }
 
-/// Three members, whose leader has a fault since its election.
+/// A three-member cluster whose leader is faulty from its election on.
 struct Group {
     nodes: Cluster<Queues>,
     leader: NodeId,

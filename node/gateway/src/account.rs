@@ -1,6 +1,7 @@
 //! One user's connections to the cluster, and the queue descriptions that are cached for that user.
 //!
-//! To the cluster an account is an ordinary client, so rights, verified senders and the audit log apply unchanged.
+//! The cluster sees an account as an ordinary client, so permissions, sender verification and the audit log apply as
+//! for any other client.
 
 use crate::budget::SMALL_BODY_BYTES;
 use crate::ports::Environment;
@@ -16,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-/// How long a call may take. Below 30 s, the shortest timeout of the SDKs.
+/// The timeout of a call to the cluster. It is below 30 s, the shortest timeout among the AWS SDKs.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 /// The maximum number of cluster clients per account. A client runs its calls in order, so concurrent receives get a
 /// client of their own, and so do large requests. Each connects on first use.
@@ -46,7 +47,7 @@ impl ConnectParams {
     }
 }
 
-/// What all requests of one user share.
+/// The cluster connections and caches that all requests of one user share.
 pub(crate) struct Account {
     pub(crate) client: Client,
     /// `None` for unauthenticated callers and for the administrator; no per-user rights are checked for either.

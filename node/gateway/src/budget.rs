@@ -1,8 +1,8 @@
 //! Memory limits for all requests and responses, and the reading of request bodies within those limits.
 //!
 //! Small and large transfers have separate pools, so large ones never delay small ones. A stalled transfer keeps its
-//! reservation only while no other request needs the memory. Next: `pool`, and `caller` for what is read from the
-//! cluster.
+//! reservation only while no other request needs the memory. Next: `pool`, and `caller` for the memory of messages
+//! fetched from the cluster.
 
 use crate::exchange::Rejection;
 use crate::pool::{MemoryReservation, Pool};

@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 /// The response bytes per message, in addition to its body and headers.
 const MESSAGE_OVERHEAD_BYTES: usize = 1 << 10;
 
-/// What all requests of a gateway share.
+/// The resources that all requests of a gateway share.
 pub(crate) struct Resources {
     pub(crate) budget: Budget,
     pub(crate) lifecycle: Lifecycle,

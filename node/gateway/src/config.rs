@@ -16,7 +16,7 @@ pub struct Config {
     pub identity: Identity,
     /// The node's keys; `None` in an open cluster.
     pub security: Option<Security>,
-    /// Further names of this machine, each `HOST` or `HOST:PORT`.
+    /// Additional host names of this machine, each `HOST` or `HOST:PORT`.
     pub host_names: Vec<String>,
     /// The URL under which callers reach the gateway; if `None`, it is derived from each request.
     pub public_url: Option<PublicUrl>,
@@ -28,7 +28,7 @@ pub struct Config {
     pub idle_timeout: Duration,
     /// How long a stopping node reports "not ready" but still accepts connections, so that load balancers notice.
     pub stop_delay: Duration,
-    /// How long requests are held while no leader answers. After that they are refused, so that callers go elsewhere.
+    /// How long requests wait while no leader answers. After that they are refused, so that callers try another node.
     pub failover_hold: Duration,
     /// The gateway's state, shared with the node's listener for metrics and probes.
     pub lifecycle: Lifecycle,
@@ -37,7 +37,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// The defaults, for the gateway of this node.
+    /// The default configuration for the gateway of the node `identity`.
     #[must_use]
     pub fn new(identity: Identity, security: Option<Security>) -> Self {
         Self {

@@ -1,7 +1,8 @@
 //! Serves one connection of the HTTP port until it ends, stalls, or is evicted.
 //!
-//! Owns its deadlines, and a response's memory and leases until it is written. When a client hangs up, its request's
-//! future is dropped and its calls are cancelled. Next: `routes` for the responses, `budget` for the memory limits.
+//! Owns the connection's timeouts, and keeps a response's memory reservation and message leases until the response is
+//! written. When a client hangs up, its request's future is dropped and its calls are cancelled. Next: `routes` for the
+//! responses, `budget` for the memory limits.
 
 use crate::budget::STALL_TIMEOUT;
 use crate::exchange::{ConnectionInfo, Response};
@@ -72,7 +73,8 @@ impl Connection {
     }
 
     async fn timed_out(&self) {
-        // The deadline may move earlier, but is always set at least `step` ahead, so waking once per `step` is enough.
+        // The connection's deadline may move earlier, but is always set at least `step` into the future, so checking it
+        // once per `step` is enough.
         let step = self.idle_timeout.min(REQUEST_TIMEOUT);
         while Instant::now() < self.deadline.get() {
             sleep_until(self.deadline.get().min(Instant::now() + step)).await;
@@ -154,14 +156,14 @@ impl Connection {
     }
 }
 
-/// A socket wrapper that tells the connection when responses are written, which a flush shows: hyper flushes only once
-/// its own buffer is empty.
+/// A socket wrapper that notifies the connection when responses are fully written. A flush signals that, because hyper
+/// flushes only once its own buffer is empty.
 struct Socket<'a> {
     wire: &'a mut Wire,
     connection: &'a Connection,
     /// A timer that runs while the client reads no bytes.
     stall: Option<Pin<Box<Sleep>>>,
-    /// Whether hyper waits for input, and so will see a hang-up itself.
+    /// Whether hyper is waiting to read from the socket, and so will detect a client disconnect itself.
     is_reading: bool,
     read_ahead: BytesMut,
 }

@@ -30,9 +30,9 @@ const DAY_SECONDS: u64 = 86_400;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Urgency {
-    /// Messages are lost or refused, or anybody can read them.
+    /// Act now: messages are lost or refused, or anybody can read them.
     Now,
-    /// One more failure would make it urgent.
+    /// Act soon: one more failure would make the problem urgent.
     Soon,
     /// No immediate risk.
     Later,
@@ -75,9 +75,9 @@ pub(crate) struct NodeReport {
     security: Result<SecurityStatus, OperateError>,
     /// The node's election timeout; `None` also if its build is too old to report it.
     timeout: Option<TimeoutStatus>,
-    /// The node's status of log time, such as recent time jumps; `None` from an older build.
+    /// The state of the clock that timestamps the node's log, such as recent jumps; `None` from an older build.
     timeline: Option<TimelineStatus>,
-    /// Whether other machines can reach its address.
+    /// Whether other machines can reach the node's address.
     is_exposed: bool,
 }
 
@@ -91,7 +91,7 @@ pub struct Examination {
 }
 
 impl Examination {
-    /// Sends all queries concurrently, so it takes about [`PATIENCE`] and some round trips at most.
+    /// Sends all diagnostic queries concurrently, so it takes at most the timeout [`PATIENCE`] plus a few round trips.
     pub async fn of(client: &Client) -> Self {
         let client = client.with_timeout(client.allow_for_distance(PATIENCE));
         let mut asked = Vec::new();
@@ -160,7 +160,8 @@ impl Examination {
         let timelines = self.nodes.iter().filter_map(|it| Some((it.node, it.timeline.as_ref()?)));
         let timelines = Vec::from_iter(timelines);
         found.extend(log_time_findings(&timelines));
-        // If the only time server contradicts all wall clocks, it is unknown which clock is wrong.
+        // Skip the clock findings if the only time server disagrees with all nodes' wall clocks: it is then unknown
+        // which side is wrong.
         if timelines.iter().all(|(_, it)| it.lone_server_ahead_micros.is_none()) {
             found.extend(self.time.iter().flat_map(clock_findings));
         }

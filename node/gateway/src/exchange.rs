@@ -1,4 +1,4 @@
-//! Requests and responses, as every route sees them.
+//! The HTTP request and response types that all routes share, and helpers for them.
 
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -49,8 +49,8 @@ impl Rejection {
     }
 }
 
-/// Shortens a long error message by cutting out its middle, which is quoted input. The cause comes before that, and the
-/// remedy after.
+/// Shortens a long error message by cutting out its middle, where it quotes the caller's input. This keeps the cause at
+/// its start and the remedy at its end.
 pub(crate) fn truncate_middle(text: String) -> String {
     const KEPT_BYTES: usize = 320;
     if text.len() <= 2 * KEPT_BYTES + " ... ".len() {
@@ -69,7 +69,7 @@ pub(crate) fn respond(status: StatusCode, content_type: &'static str, body: Stri
     response
 }
 
-/// The first header of this name; empty if it is not ASCII.
+/// The value of the first header with this name; empty if it is not ASCII.
 pub(crate) fn header(request: &Request, name: impl AsHeaderName) -> Option<&str> {
     request.headers().get(name).map(|value| value.to_str().unwrap_or_default())
 }

@@ -1,8 +1,9 @@
-//! Makes a change of a queue harmless if it arrives late.
+//! Fencing for changes to a queue, so that a change does no harm if it reaches the cluster late.
 //!
 //! A command that is on the wire cannot be taken back, and may be applied long after its caller has gone, repeated the
-//! call elsewhere, and sent new messages. So it carries a log index from the time when its caller was still connected,
-//! and touches nothing that came later. Next: `sqs::invocation` for calls that have an id as well.
+//! call elsewhere, and sent new messages. So the command carries a log index from the time when its caller was still
+//! connected, and affects nothing committed after that index. Next: `sqs::invocation` for calls that have an id as
+//! well.
 
 use crate::account::CALL_TIMEOUT;
 use crate::caller::Caller;
@@ -11,8 +12,8 @@ use tokio::time::Instant;
 
 /// A queue handle fenced at the current log index: its changes affect nothing that is committed later.
 pub(crate) async fn as_of_now(caller: &Caller, queue: &str) -> Result<Queue, QueueError> {
-    // Read the index even if the protocol level has no fencing: the read waits for a leader, so a caller who
-    // disconnects during an outage leaves no command in flight.
+    // Read the commit index even if the cluster's protocol level does not support fencing: the read waits for a leader,
+    // so a caller who disconnects during an outage leaves no command in flight.
     let queue = caller.client.queue(queue);
     let index = queue.read_index().await?;
     Ok(if caller.supports_call_ids() { queue.as_of(index) } else { queue })

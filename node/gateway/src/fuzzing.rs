@@ -1,5 +1,5 @@
-//! The gateway's parsers, for the fuzz targets in fuzz/src, which hold the assertions. Errors are the texts that
-//! callers get.
+//! The gateway's parsers, for the fuzz targets in fuzz/src, which hold the assertions. Errors are returned as the
+//! messages that HTTP callers would get.
 
 pub use crate::rest::fuzzing::{batch, handles, parameters, settings};
 pub use crate::sqs::fuzzing::{form, is_signed_by, json, open_receipt, seal_receipt};

@@ -29,9 +29,10 @@ use tokio::sync::{OnceCell, watch};
 use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
 
-/// The descriptors budgeted for one account: each client connects to every member, and few clusters have more than 7.
+/// The file descriptors budgeted for one account: each client connects to every member, and few clusters have more than
+/// 7.
 const DESCRIPTORS_PER_ACCOUNT: usize = 7 * CLIENTS_MAX;
-/// How many accounts connect to every member. Each further one takes a single descriptor.
+/// The maximum number of accounts that connect to every member. Each further account uses a single connection.
 const FULLY_CONNECTED_ACCOUNTS_MAX: usize = 16;
 /// How long a request waits for the members of a new cluster to agree on a protocol level.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -130,7 +131,8 @@ impl Gateway {
     /// Delays a request until a new cluster has agreed on its protocol level.
     pub(crate) async fn await_level_agreement(&self) {
         if *self.node.level.borrow() < LEVEL_OPERATIONS {
-            // Polled, since a `watch` wakes several requests in an order that no simulation can replay.
+            // Poll instead of awaiting the `watch` channel, whose random wake-up order would make simulations
+            // nondeterministic.
             let agreed = timeout(AGREEMENT_TIMEOUT, async {
                 while *self.node.level.borrow() < LEVEL_OPERATIONS {
                     tokio::time::sleep(AGREEMENT_PAUSE).await;
@@ -174,7 +176,7 @@ impl Gateway {
         let find = |security: &Security, access: &Access| {
             let shown = hash(&token);
             let has_token = |user: &&User| user.tokens.contains(&shown);
-            // If the token has an account already, that avoids searching all users.
+            // Look for an existing account with this token first, to avoid searching all users.
             let accounts = self.accounts.borrow();
             let account = accounts.get(&Some((shown.0, security.fingerprint())));
             let known = account.and_then(|(_, slot)| access.user(slot.get()?.user.as_ref()?.id));
@@ -204,7 +206,7 @@ impl Gateway {
         self.authenticate(request, &find, way).await
     }
 
-    /// The node's own account, which may do everything.
+    /// The node's own account, which has all rights.
     pub(crate) async fn node_account(&self) -> Result<Rc<Account>, Rejection> {
         let token = self.security.as_ref().map(Security::administrator_token);
         let login = token.map(|token| Login { user: None, token });

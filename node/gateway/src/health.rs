@@ -66,7 +66,7 @@ fn check_readiness(status: &Status, leader_commit: LogIndex) -> Result<&'static 
     } else if !status.is_fit {
         "the node's disk, its clock or its state machine does not keep up; see its log".to_owned()
     } else if status.room.shortage.is_some() {
-        // The node serves everything but sends, and must stay ready, so that receivers can free the space.
+        // Only sends are refused. The node must stay ready, so that receivers can drain queues and free disk space.
         return Ok(", but the cluster refuses sends for want of disk space");
     } else {
         return Ok(if status.room.is_short { ", but short of disk space" } else { "" });

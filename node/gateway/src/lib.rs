@@ -1,8 +1,8 @@
-//! Everything of a node that speaks HTTP: SQS, plain HTTP and the console on one port, metrics on another.
+//! The HTTP side of a node: SQS, plain HTTP and the console on one port, metrics on another.
 //!
-//! Reaches the cluster as a client, so any node answers and a request outlasts a fail-over. Keeps no state that a
-//! restart would miss. Time, entropy and sockets come through [`Ports`], so the simulator runs the same code.
-//! Programs use this through the crate `node`; all of it may change.
+//! Reaches the cluster as a client, so any node can answer and a request survives a fail-over. Keeps no state that has
+//! to survive a restart. Time, entropy and sockets come through [`Ports`], so the simulator runs the same code.
+//! Programs use this through the crate `node`; this crate's API is unstable.
 //!
 //! | for | read |
 //! |---|---|

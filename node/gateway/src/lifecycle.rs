@@ -21,7 +21,7 @@ pub(crate) enum Phase {
 pub(crate) enum LeaderReachability {
     #[default]
     Reached,
-    /// No leader has answered recently. Requests are held, since a fail-over may be under way.
+    /// No leader has answered recently. Requests wait, since a fail-over may be under way.
     Lost,
     /// No leader has answered for longer than a fail-over takes. Requests are refused.
     CutOff,
@@ -32,15 +32,16 @@ pub(crate) enum LeaderReachability {
 #[derive(Clone, Debug, Default)]
 pub struct Lifecycle(Arc<Channels>);
 
-/// Two channels, so that a change of [`LeaderReachability`] does not wake every idle connection.
+/// The shutdown phase and leader reachability, in separate channels so that a change of [`LeaderReachability`] does not
+/// wake every idle connection.
 #[derive(Debug, Default)]
 struct Channels {
     phase: Signal<Phase>,
     reach: Signal<LeaderReachability>,
 }
 
-/// A value that tasks can wait for. Tokio's `watch` wakes its waiters in a random order, which no simulation can
-/// replay.
+/// A value that tasks can wait for. Tokio's `watch` wakes its waiters in a random order, which would make simulations
+/// nondeterministic.
 #[derive(Debug, Default)]
 struct Signal<T> {
     value: Mutex<T>,

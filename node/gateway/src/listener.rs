@@ -96,7 +96,7 @@ impl ConnectionSlots {
         oldest.into_iter().for_each(|oldest| oldest.remove().1.notify_one());
     }
 
-    /// Whether anybody has ever connected.
+    /// Whether this listener has ever accepted a connection.
     pub(crate) fn was_ever_used(&self) -> bool {
         self.idle_last.get() > 0
     }

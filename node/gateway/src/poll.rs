@@ -1,8 +1,8 @@
 //! Long polls.
 //!
-//! A receive costs a log entry, so a poll first checks with a read whether there are messages, and sleeps if not. Only
-//! on a busy queue does it skip that check. Of a user's polls for one queue, only one watches it at the leader, so
-//! polls that hang up leave no watches behind. Next: `receive`, `traffic`.
+//! A receive costs a log entry, so a poll first checks with a read whether there are messages, and sleeps if not. It
+//! skips that check only on a busy queue. Among a user's polls for one queue, only one registers a watch for new
+//! messages at the leader, so polls whose clients disconnect leave no watches behind. Next: `receive`, `traffic`.
 
 use crate::caller::Caller;
 use crate::lifecycle::Phase;
@@ -16,10 +16,10 @@ use tokio::time::{Instant, sleep_until};
 
 /// A queue counts as busy for this long after a receive returned as many messages as it asked for.
 const BUSY_QUEUE_WINDOW: Duration = Duration::from_secs(1);
-/// If the poll that watches a queue is woken within this time after the previous watcher got messages, that counts as a
-/// burst, and it wakes sleeping polls too.
+/// The window for detecting a burst of messages. If the long poll that watches a queue is woken within this time after
+/// the previous watcher got messages, it also wakes the queue's sleeping polls.
 const BURST_WINDOW: Duration = Duration::from_millis(20);
-/// How long past its deadline a poll waits for the leader to end its watch.
+/// The grace period after a long poll's deadline, in which the poll still waits for the leader to answer its watch.
 const WATCH_SLACK: Duration = Duration::from_millis(500);
 
 /// A guard that counts a poll in its queue's [`QueueTraffic`] until it is dropped.
@@ -31,7 +31,7 @@ impl Drop for PollCountGuard<'_> {
     }
 }
 
-/// Returns as soon as there are messages, or without any once the wait is over or the gateway stops.
+/// Returns as soon as there are messages, or without any once the long-poll timeout has passed or the gateway stops.
 pub(crate) async fn receive(
     caller: &Caller,
     receive: Receive<'_>,
@@ -122,7 +122,7 @@ async fn wake_sleeping_polls(
 async fn is_worth_receiving(caller: &Caller, receive: Receive<'_>) -> Result<bool, QueueError> {
     let Receive { queue, precondition, .. } = receive;
     let filled_at = caller.cached(queue).and_then(|known| known.filled_at.get());
-    // A caller without the right must get the leader's denial, even if the queue is empty.
+    // A caller without the receive right must get an access-denied error from the leader, even if the queue is empty.
     let is_denied = caller.user.iter().any(|user| user.check(Right::Receive, queue).is_err());
     // A retried receive must run even if no message is available: it returns the messages of its earlier attempt.
     if is_denied

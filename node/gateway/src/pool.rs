@@ -54,13 +54,13 @@ impl Pool {
         self.charge(bytes)
     }
 
-    /// Reserves without waiting, if there is room and nobody waits.
+    /// Reserves without waiting, if enough bytes are free and no other reservation is waiting.
     pub(crate) fn try_reserve(&self, bytes: usize) -> Option<MemoryReservation> {
         let has_room = self.0.used.get() + bytes <= self.0.bytes_max && !self.is_contended();
         has_room.then(|| self.charge(bytes))
     }
 
-    /// Counts bytes that are in memory already, even beyond the bound.
+    /// Reserves bytes that are already allocated, without waiting, even if that exceeds the pool's limit.
     pub(crate) fn charge(&self, bytes: usize) -> MemoryReservation {
         self.0.used.update(|used| used + bytes);
         MemoryReservation { pool: self.clone(), bytes }

@@ -16,7 +16,7 @@ type WallClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 /// A gateway's interfaces to the outside world.
 #[non_exhaustive]
 pub struct Ports {
-    /// Where HTTP clients connect.
+    /// The socket on which HTTP clients connect.
     pub listener: TcpListener,
     /// The gateway's random seed. Give a real gateway a fresh one at every start.
     pub seed: [u8; 32],
@@ -25,7 +25,7 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// Ports with these fields.
+    /// Bundles a listening socket, a random seed and a wall clock.
     #[must_use]
     pub fn new(listener: TcpListener, seed: [u8; 32], wall_millis: WallClock) -> Self {
         Self { listener, seed, wall_millis }
@@ -60,7 +60,7 @@ impl Environment {
 
     /// Options for a client of the cluster that uses this clock and entropy.
     pub(crate) fn client_options(&self) -> Options {
-        // Without a seed a real client takes its entropy from the system, and so notices when its process is cloned.
+        // Without a seed a real client takes its entropy from the system, and so detects a fork of its process.
         let seed = cfg!(feature = "sim").then(|| self.random.borrow_mut().next_u64());
         Options { seed, now_millis: self.wall_millis.clone(), ..Options::default() }
     }

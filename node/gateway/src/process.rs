@@ -52,10 +52,10 @@ pub fn spawn_metrics(
     Ok(observer)
 }
 
-/// Listens with a long backlog, which the standard library cannot set when it binds.
+/// Binds a listening socket with a large accept backlog, which the standard library's `bind` cannot set.
 fn bind(runtime: &Runtime, address: &str) -> io::Result<TcpListener> {
-    /// After a node fails, all its clients reconnect at once, and a client that finds the backlog full retries only
-    /// after a second.
+    /// The size of the accept backlog. After a node fails, all its clients reconnect at once, and a client that finds
+    /// the backlog full retries only after a second.
     const BACKLOG: i32 = 4_096;
     let listener = std::net::TcpListener::bind(address)?;
     rustix::net::listen(&listener, BACKLOG)?;

@@ -14,11 +14,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
-/// Longer than a typical fail-over on low-latency links, so that the nodes do not all report "not ready" at once.
+/// The probe's timeout. It is longer than a typical fail-over on low-latency links, so that the nodes do not all report
+/// "not ready" at once.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Probes for ever. Requests are refused once a probe has had no answer for `hold`.
+/// Probes the leader in an endless loop. Requests are refused once a probe has been unanswered for the duration `hold`.
 pub(crate) async fn probe(gateway: Rc<Gateway>, hold: Duration) {
     let lifecycle = &gateway.resources.lifecycle;
     loop {
@@ -28,7 +29,7 @@ pub(crate) async fn probe(gateway: Rc<Gateway>, hold: Duration) {
             }
         });
         let allowance = gateway.node.distance_allowance();
-        // A fail-over may take two rounds, each of up to twice the election timeout.
+        // A fail-over may take two election rounds, each of up to twice the election timeout.
         let (patience, hold) = (PROBE_TIMEOUT + 2 * allowance, hold + 4 * allowance);
         if !is_answered(answered.as_mut(), patience, &gateway.node).await {
             lifecycle.set_reach(LeaderReachability::Lost);
@@ -42,8 +43,8 @@ pub(crate) async fn probe(gateway: Rc<Gateway>, hold: Duration) {
     }
 }
 
-/// Whether `answered` completes within `patience`. The wait is extended, up to [`CALL_TIMEOUT`], while a long message
-/// between members makes progress, since the majority's answer may be queued behind it.
+/// Whether `answered` completes within the timeout `patience`. The timeout is extended, up to [`CALL_TIMEOUT`], while a
+/// large message between members is still being transferred, since the majority's answer may be queued behind it.
 async fn is_answered(
     mut answered: Pin<&mut impl Future>,
     patience: Duration,

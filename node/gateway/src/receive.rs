@@ -1,8 +1,8 @@
 //! One receive, and the return of messages that never reached their receiver.
 //!
 //! A receive runs in a task that outlives its request: a command that was sent may be applied at any later time. The
-//! task gives the messages back unless it is notified that the HTTP response was written. Next: `poll`, which waits for
-//! messages.
+//! task returns the messages to their queue unless it is notified that the HTTP response was written. Next: `poll`,
+//! which waits for messages.
 
 use crate::account::CALL_TIMEOUT;
 use crate::caller::Caller;
@@ -39,7 +39,8 @@ pub(crate) struct Receive<'a> {
 pub(crate) struct Leases(Option<oneshot::Sender<()>>);
 
 impl Leases {
-    /// Attaches the leases to a response: they are kept if it is written, and given back otherwise.
+    /// Attaches the leases to a response: they are kept if the response is written; otherwise the messages return to
+    /// their queue.
     pub(crate) fn attach(self, response: &mut Response) {
         if self.0.is_some() {
             response.extensions_mut().insert(Arc::new(self));
@@ -56,7 +57,7 @@ impl Leases {
     }
 }
 
-/// Receives without waiting.
+/// Receives the messages that are available now, without long polling.
 pub(crate) async fn without_waiting(
     caller: &Caller,
     receive: Receive<'_>,
@@ -78,7 +79,7 @@ pub(crate) async fn without_waiting(
     Ok((messages, Leases::default()))
 }
 
-/// Settles all these messages in the same way.
+/// Applies one settlement, such as an ack or a release, to all these messages.
 pub(crate) async fn settle(
     queue: &Queue,
     messages: &[Received],
@@ -100,8 +101,9 @@ async fn lease_within_budget(
         let info = &known.description.info;
         (info.bytes / info.available.max(1) * info.available.min(receive.max.into())) as usize
     };
-    // The path for small receives may return messages to the queue. So it needs a protocol level at which that does not
-    // count as a delivery, and it excludes receives with an id, whose retry could race with the return.
+    // A receive that is expected to be small returns its messages to the queue if they exceed its memory reservation.
+    // So this path needs a protocol level at which a return does not count as a delivery, and is not used for receives
+    // with an id, whose retry could race with the return.
     if caller.supports_call_ids()
         && receive.id.is_none()
         && let Some(guess) = traffic.small_receive_bytes(described)

@@ -24,7 +24,7 @@ use tokio::time::timeout;
 /// The last second that a `Date` header can express.
 const DATE_SECONDS_MAX: u64 = 253_402_300_799;
 
-/// The state of all routes.
+/// The state that all routes share.
 pub(crate) struct Routes {
     pub(crate) gateway: Rc<Gateway>,
     ingress: Ingress,

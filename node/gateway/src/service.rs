@@ -33,7 +33,7 @@ pub struct Service {
     config: Config,
     node: NodeView,
     start_console: Box<dyn FnOnce(Rc<Gateway>) -> Rc<Console> + Send>,
-    /// Dropping it lets the node stop.
+    /// The node's shutdown waits until this sender is dropped.
     running: oneshot::Sender<()>,
 }
 
@@ -45,7 +45,7 @@ pub struct Attachment {
     stopped: oneshot::Receiver<()>,
 }
 
-/// Makes a gateway.
+/// Creates a gateway's two parts: the service that handles requests, and its attachment to the node.
 pub fn prepare(config: Config) -> (Service, Attachment) {
     let (node, publisher) = view::open();
     let (recorder, start_console) = console::prepare();
@@ -83,7 +83,8 @@ impl Service {
         lifecycle.advance(Phase::Closing);
         let drained = async {
             places.wait_until_empty().await;
-            // Without a leader, undelivered messages cannot be given back, so there is nothing to wait for.
+            // Without a leader, undelivered messages cannot be returned to their queues, so there is nothing to wait
+            // for.
             lifecycle.unless_cut_off(resources.background.closed()).await;
         };
         if timeout(DRAIN_TIMEOUT, drained).await.is_err() {

@@ -8,7 +8,8 @@ use std::cell::Cell;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
 
-/// How many fetches of small messages may run at once. With the largest messages, an eighth as many.
+/// How many fetches of small messages may run at once. For messages of the maximum size, the limit is an eighth of
+/// this.
 const FETCHES_MAX: usize = 16;
 /// How many small receives of the minimum size may run at once.
 const SMALL_RECEIVES_MAX: usize = 256;
@@ -57,7 +58,7 @@ impl QueueTraffic {
     }
 
     /// Records the size of a fetch. The estimate rises at once and falls by at most half, so that one small fetch among
-    /// large ones does not admit many more at once.
+    /// large ones does not let many more fetches run concurrently.
     pub(crate) fn note_fetched(&self, bytes: usize) {
         self.fetched_bytes.update(|before| Some(bytes.max(before.unwrap_or(0) / 2)));
     }

@@ -27,7 +27,7 @@ pub(crate) struct NodeView {
     pub(crate) access: watch::Receiver<Access>,
     pub(crate) level: watch::Receiver<u16>,
     pub(crate) timeline: watch::Receiver<Timeline>,
-    /// A local instant and the cluster's time at that instant, if the node knows it.
+    /// A reference point for converting local monotonic time to cluster time; `None` while cluster time is unknown.
     clock: watch::Receiver<Option<(Instant, u64)>>,
     facts: Arc<LoopState>,
     inspections: mpsc::Sender<Inspection>,
@@ -109,7 +109,8 @@ impl NodeView {
         self.facts.flushes.load(Ordering::Relaxed)
     }
 
-    /// When a long message between the node and another member last made progress, on the node's clock.
+    /// When the transfer of a large message between the node and another member last made progress, on the node's
+    /// clock.
     pub(crate) fn bytes_moved_at(&self) -> Micros {
         Micros(self.facts.bytes_moved_at_us.load(Ordering::Relaxed))
     }

@@ -71,7 +71,7 @@ fn is_loopback(address: &str) -> bool {
 
 /// Whether the host is this machine. A name that does not resolve counts as remote.
 pub(super) fn is_local_host(address: &str) -> bool {
-    // Only a local address can be bound.
+    // Test by binding a socket, which succeeds only for an address of this machine.
     let host = host_of(address).trim_start_matches('[').trim_end_matches(']');
     TcpListener::bind((host, 0)).is_ok()
 }

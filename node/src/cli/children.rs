@@ -1,7 +1,7 @@
 //! A cluster of real node processes on this machine, for `cluster` and `demo`.
 //!
-//! Owns the processes: none outlives this one. Dropping kills them, and if this process dies without
-//! dropping anything, they notice the end of their standard input. Next: `cluster`, `demo`.
+//! Owns the child processes, none of which outlives this process. They are killed on drop, and if this process dies
+//! abruptly, they stop when their standard input closes. Next: `cluster`, `demo`.
 
 use super::init::generate_cluster_id;
 use super::start::variables;
@@ -53,7 +53,7 @@ impl DataRoot {
         }
     }
 
-    /// Keeps a temporary directory.
+    /// Prevents a temporary directory from being removed on exit, and returns the path.
     pub(super) fn keep(self) -> PathBuf {
         match self {
             Self::Temporary(home) => home.keep(),
@@ -70,7 +70,7 @@ pub(super) struct Nodes {
     pub(super) home: DataRoot,
 }
 
-/// One node, running or not.
+/// One node of the local cluster, whose process may or may not be running.
 pub(super) struct Member {
     pub(super) node: NodeId,
     pub(super) address: String,
@@ -122,7 +122,7 @@ impl Nodes {
 
     /// Gives every node an HTTP listener, from `first_port` on or on free ports.
     pub(super) fn listen_for_http(&mut self, first_port: Option<u16>) -> Result<(), Failure> {
-        // The nodes do not run yet, so their own ports would look free.
+        // Bind the nodes' own ports during the search: the nodes are not running yet, so those ports would look free.
         let _held: Vec<_> = self.addresses().iter().map(TcpListener::bind).collect();
         let count = self.members.len() as u64;
         let ports = match first_port {
@@ -217,7 +217,7 @@ impl Member {
         let program = std::env::current_exe().map_err(failed)?;
         let mut command = Command::new(program);
         for variable in variables() {
-            // An inherited setting would apply to every node.
+            // Remove settings from the child's environment, where they would apply to every node alike.
             command.env_remove(variable);
         }
         let process = command
@@ -243,7 +243,7 @@ impl Member {
         self.process.as_ref().map(Child::id)
     }
 
-    /// `kill -9`, and waits until the process is gone.
+    /// Sends SIGKILL, and waits until the process has exited.
     pub(super) fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             // Errors mean that the process has exited already.
@@ -301,7 +301,7 @@ fn initialise(home: &Path, count: u64, first_port: Option<u16>) -> Result<Identi
     let members: Vec<_> = (1..).map(NodeId).zip(addresses).collect();
     let cluster = generate_cluster_id(&members)?;
     let identity = |node| Identity::founder(cluster, GROUP, node, members.clone());
-    // Node 1 comes last: its directory marks the cluster as complete.
+    // Create node 1's directory last: its presence shows that all the cluster's directories exist.
     for node in (1..=count).rev().map(NodeId) {
         let data = data_directory_of(home, node);
         data::format(&mut FileDisk::create(&data)?, &data, &identity(node))?;

@@ -1,4 +1,5 @@
-//! The member flags of `start`: they found the cluster at the first start, and give current addresses at later ones.
+//! The member flags of `start`: they bootstrap the cluster at the first start, and give current addresses at later
+//! ones.
 //!
 //! Owns the decision whether a data directory may be created. An empty directory may be new or wiped, and looks the
 //! same either way. So every founder has to agree: see `roll_call`. Founders record each other's directory ids (claims)
@@ -27,8 +28,8 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The maximum length of a cluster's name, in bytes.
 const NAME_BYTES_MAX: usize = 100;
 
-/// Environment variables for these flags. The one for `--node` has a longer name, since `POSTHASTE_NODES` is the
-/// client's.
+/// The environment variables for the cluster bootstrap flags. The one for `--node` has a longer name, since
+/// `POSTHASTE_NODES` is the client's.
 pub(super) const VARIABLES: [&str; 4] =
     ["POSTHASTE_CLUSTER", "POSTHASTE_MEMBERS", "POSTHASTE_NODE_NUMBER", "POSTHASTE_ADDRESS"];
 
@@ -179,7 +180,7 @@ impl Founding {
                 (Some(_), ..) | (_, Some(_), _) => Err(MISSING_FLAGS_MESSAGE.into()),
             };
         }
-        // For an existing cluster the list may be partial.
+        // For an existing cluster the member list may be partial, and need not include this node.
         let some_node = node.filter(|_| name.is_some()).unwrap_or(members[0].0);
         members = check_members(some_node, members)?;
         let all = members.iter().map(|(_, address)| address.as_str());
@@ -200,7 +201,7 @@ impl Founders {
         cluster.err().map(|error| error.to_string())
     }
 
-    /// The id of the cluster that is to be founded.
+    /// The id of the cluster that is being bootstrapped.
     fn cluster(&self, data: &Path) -> Result<ClusterId, Failure> {
         let (Some(name), [(some_node, address), others @ ..]) = (&self.name, &self.members[..])
         else {
@@ -359,8 +360,8 @@ fn own_claim(data: &Path, identity: &Identity) -> Result<Claim, Failure> {
         claim => claim,
     };
     claim.map_err(|error| match error {
-        // The claim file is bound to a node id only after the identity file is written. So a bound claim here means
-        // that the identity file was lost.
+        // The directory id (claim) file is bound to a node id only after the identity file is written. So if it is
+        // already bound here, the identity file was lost.
         ClaimError::Damaged { file, .. } => format!(
             "{file} is that of a node, or damaged, and the node's identity is missing beside it. Put the whole \
              directory back; if it is lost, empty it and start again, to be told how the node comes back"
@@ -375,8 +376,8 @@ fn clear_claims(data: &Path) -> Result<(), Failure> {
 }
 
 /// Initialises the directory, and records the other founders' directory ids (claims). The identity file is written
-/// first, since a claim bound to a node id without that file is taken to mean that the file was lost. After a crash in
-/// between, the node learns the claims when its peers connect.
+/// first, since a directory id that is bound to a node id without an identity file is taken to mean that this file was
+/// lost. After a crash in between, the node learns the directory ids when its peers connect.
 fn initialise(
     data: &Path,
     disk: &mut FileDisk,

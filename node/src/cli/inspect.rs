@@ -58,7 +58,7 @@ impl Inspect {
         }
         let mut inspection = Inspection::of(&mut disk)
             .map_err(|error| format!("cannot inspect {}: {error}", self.data().display()))?;
-        // The claim files cannot be verified without the identity.
+        // The directory id (claim) files cannot be verified without the node's identity.
         let identity = inspection.identity.as_ref().ok();
         let claims =
             identity.map_or_else(Vec::new, |identity| claims::inspect(self.data(), identity));

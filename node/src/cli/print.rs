@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 /// The first error in writing to standard output.
 static FAILURE: OnceLock<String> = OnceLock::new();
 
-/// Prints a line. `println!` and `anstream::println!` panic where nothing can be written.
+/// Prints a line. `println!` and `anstream::println!` panic if the write fails; this does not.
 macro_rules! say {
     () => { $crate::cli::print::print(format_args!("")) };
     ($($text:tt)+) => { $crate::cli::print::print(format_args!($($text)+)) };
@@ -19,7 +19,7 @@ macro_rules! say {
 
 pub(crate) fn print(line: fmt::Arguments<'_>) {
     match writeln!(anstream::stdout(), "{line}") {
-        // A closed pipe is not an error: the reader has seen enough.
+        // A closed pipe is not an error: the reader, such as `head`, wants no more output.
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             let _ = FAILURE.set(error.to_string());
         }

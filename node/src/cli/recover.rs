@@ -102,7 +102,7 @@ impl Recover {
     /// missing, since no other member will repair them.
     fn keep_live_entries(&self, rescue: &mut Rescue<'_, Directory>) {
         let state = rescue.snapshot().map(|it| State::restore(&it.meta, &it.bytes));
-        // With an application's own state machine the live entries are unknown, so everything is copied.
+        // With a custom state machine it is unknown which entries are still referenced, so everything is copied.
         let Some(Ok(state)) = state else { return };
         let missing = rescue.keep_only(&state.live_entries());
         let Some(first) = missing.first() else { return };

@@ -87,7 +87,8 @@ impl Secure {
         let data = self.data.display();
         let known = self.given.read()?.or(Secret::of(&self.data)?);
         let secret = known.map_or_else(Secret::mint, Ok)?;
-        // Store this flag before the secret: after a crash in between, the node must not lock out its peers.
+        // Store the `--gradually` flag before the secret: after a crash in between, the node must not lock out its
+        // peers.
         Secret::set_gradual(&self.data, self.gradually)?;
         secret.keep(&self.data)?;
         secure(&self.data, &identity)?;

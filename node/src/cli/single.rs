@@ -1,8 +1,8 @@
 //! `node single`: a cluster of one node, by one command.
 //!
-//! Owns the command's defaults, and the check that a directory was created by this command. Unlike `founding` it cannot
-//! tell a lost directory from a new one, so it never runs a node that another command made. Next: `start` for what
-//! runs.
+//! Owns the command's defaults, and the check that a directory was created by this command. Unlike the bootstrap in
+//! `founding`, it cannot distinguish a lost data directory from a new one, so it never runs a node that another command
+//! made. Next: `start` for what runs.
 
 use super::addresses::{is_wildcard_or_multicast, parse_address};
 use super::init::generate_cluster_id;
@@ -47,7 +47,7 @@ impl Single {
         let mut gathered = self.run_args.gather();
         let secret = self.run_args.secret.read()?;
         let data = gathered.settings.data.as_deref();
-        // A member that joined later has none of the environment variables that found a cluster. If its volume is
+        // A member that joined later has none of the environment variables that bootstrap a cluster. If its volume is
         // missing, a secret or an HTTP address is the only sign that it is a member.
         let may_be_lost =
             !data.is_some_and(has_node) && (secret.is_some() || gathered.http.sqs.is_some());

@@ -1,4 +1,4 @@
-//! `node start`: one node, until a signal or a failure.
+//! `node start`: runs one node until a signal or a failure.
 //!
 //! Collects the node's settings from their sources. Next: `founding` for the first start, `server` for what runs.
 
@@ -86,7 +86,7 @@ pub(super) struct Setup {
     security: SecuritySettings,
     pub(super) secret: GivenSecret,
     stop_with_parent: bool,
-    /// Supplies data to the metrics and health endpoint, which is already up while the cluster is being founded.
+    /// Supplies data to the metrics and health endpoint, which is already up while the cluster is being bootstrapped.
     observer: Option<Box<dyn Observer>>,
     /// The node's keys; set once its identity is known.
     secured: Arc<OnceLock<Security>>,
@@ -261,7 +261,7 @@ impl Setup {
     fn security(&self, identity: &Identity) -> Result<Option<Security>, Failure> {
         match (Secret::of(&self.data)?, self.secret.read()?) {
             (None, Some(_)) => return Err(secure::open_with_a_secret(&self.data)),
-            // `keep` fails unless the directory already has this secret.
+            // This only verifies the given secret: the call fails unless the directory already has it.
             (Some(_), Some(given)) => given.keep(&self.data)?,
             (Some(_), None) => {}
             (None, None) => {

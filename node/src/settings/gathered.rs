@@ -209,7 +209,7 @@ impl Gathered {
             SettingsError::Toml { .. } | SettingsError::UnknownKey { .. } => error.to_string(),
         });
         let mut all: Vec<_> = read.chain(told).collect();
-        // A stray carriage return can cause the same error seven times.
+        // Remove repeats: one stray carriage return in the file can produce the same parse error seven times.
         all.dedup();
         all
     }
@@ -251,7 +251,7 @@ fn line_of(before: &[u8]) -> usize {
     1 + before.iter().filter(|byte| **byte == b'\n').count()
 }
 
-/// The text of a file, which may begin with a byte order mark; or the line that is not UTF-8, and what to do.
+/// Decodes a file as UTF-8, allowing a byte order mark. The error has the invalid line's number and a remedy.
 fn decode(bytes: &[u8]) -> Result<&str, (usize, String)> {
     // Detect UTF-16: each Latin letter in it has a zero byte, which valid TOML never contains.
     if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) || bytes.contains(&0) {

@@ -1,4 +1,4 @@
-//! The setting of a node's memory. See docs/guide/memory.md.
+//! The setting that limits a node's memory. See docs/guide/memory.md.
 
 use super::{SettingsError, Size};
 use serde::Deserialize;
@@ -35,7 +35,7 @@ impl MemorySettings {
         Some(SettingsError::OutOfRange { key: Self::KEYS[0], value, rule })
     }
 
-    /// The bytes that this node may use, which it also logs.
+    /// Determines and logs this node's memory limit, in bytes.
     #[cfg(not(feature = "sim"))]
     pub(crate) fn bytes(&self) -> Option<u64> {
         let set = self.memory_bytes.map(|size| (size.0, "memory_bytes"));

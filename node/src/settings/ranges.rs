@@ -149,7 +149,7 @@ impl Ranges {
         self.set_count("client_connections_max", settings.client_connections_max, connections);
     }
 
-    /// Records an error unless `is_right`; `told` returns the value and the rule for it.
+    /// Records a range error unless `is_right`. The closure returns the invalid value and the valid range, as text.
     fn check(
         &mut self,
         is_right: bool,

@@ -79,8 +79,8 @@ fn a_vote_request_is_ignored_while_a_leader_is_heard() {
     }
 }
 
-/// Case: a superseding leader. A candidate gets no votes while the others hear from their leader; once they no longer
-/// do, it is elected, and the old leader follows.
+/// A candidate gets no votes while the other members hear from their leader. Once they no longer do, the candidate is
+/// elected, and the old leader becomes its follower.
 #[test]
 fn a_leader_is_superseded_once_it_is_not_heard() {
     let mut group = Group::new(3).with_manual_timers().led_by(1);
@@ -132,7 +132,7 @@ fn a_follower_that_is_deaf_for_a_while_does_not_disrupt() {
         if group.member(3).raft.next_deadline() <= group.now {
             group.time_out(3);
         }
-        // Messages from 3 arrive; messages to it do not.
+        // Messages from member 3 are delivered; messages to it are dropped.
         while let Some(at) = group.network.iter().position(|packet| packet.from.0 == 3) {
             group.deliver(at);
         }

@@ -1,5 +1,5 @@
 //! High-latency and slow links: the election timeout follows the round trip (§5.6), and a partly transferred message
-//! counts as a sign of life.
+//! shows that its sender is alive.
 
 use engine::host::STANDING;
 use engine::ids::{LogIndex, NodeId, Term};
@@ -215,8 +215,8 @@ fn a_leader_stays_while_its_bytes_reach_a_quorum_and_they_confirm_nothing() {
 
 #[test]
 fn after_a_stall_a_leader_waits_longer_for_its_quorum_for_a_minute() {
-    // How long node 3 was silent, how long ago that ended, and how long the leader then stays in office without any
-    // response.
+    // Each case gives how long node 3 was unresponsive, how long ago that ended, and how long the leader then remains
+    // leader without any response.
     for (silence_ms, since_ms, stays_ms) in
         [(50, 0, 100), (250, 0, 600), (250, 60_000, 100), (2_000, 0, 100)]
     {

@@ -31,8 +31,8 @@ fn a_member_starts_as_a_follower_whatever_it_was() {
     }
 }
 
-/// §5.2: "leaders send periodic heartbeats ... to all followers": one to each at every interval,
-/// also when there is nothing else to say, and none in between.
+/// §5.2: "leaders send periodic heartbeats ... to all followers": one per follower and heartbeat interval, even when
+/// there are no entries to send, and none in between.
 #[test]
 fn a_leader_sends_a_heartbeat_to_everybody_at_every_interval() {
     let mut solo = SingleRaft::in_role(RoleName::Leader, 5, 1, &[]);
@@ -59,7 +59,7 @@ fn a_follower_and_a_candidate_start_a_new_election_when_their_time_is_over() {
         assert_eq!((solo.raft.role(), solo.raft.term()), (RoleName::PreCandidate, Term(2)));
         let asked = pre_vote_request(3, position(1, 1));
         assert_eq!(solo.take_sent(), [(2, asked.clone()), (3, asked)]);
-        // With a quorum of pre-votes it increments its term, votes for itself and requests votes.
+        // With a quorum of pre-votes the member increments its term, votes for itself and requests votes.
         let asked = vote_request(3, position(1, 1));
         let sent = solo.ask(3, pre_vote_response(3, true));
         assert_eq!(solo.standing(), (RoleName::Candidate, 3, Some(1)));
@@ -151,7 +151,7 @@ fn a_member_votes_for_one_candidate_a_term() {
         // The vote survives a crash (Figure 2: votedFor is persistent).
         let mut solo = solo.restarted(tests::group::settings(1, 3, 2));
         assert_eq!(solo.ask(second, request), [(second, vote_response(2, is_granted))]);
-        // It may vote again in the next term.
+        // The member may vote again in the next term.
         let next = vote_request(3, position(1, 1));
         assert_eq!(solo.ask(second, next), [(second, vote_response(3, true))]);
     }
@@ -255,7 +255,7 @@ fn a_single_member_elects_itself_once_its_vote_is_durable() {
 fn duelling_candidates_come_to_one_leader() {
     let disks = [1, 1, 1].map(|term| RaftDisk::with_log(term, &[]));
     let mut group = Group::on_disks(disks.to_vec()).with_manual_timers();
-    // Both 1 and 3 get 2's pre-vote before either has requested a vote.
+    // Members 1 and 3 both get member 2's pre-vote before either has requested a vote.
     group.time_out(1);
     group.time_out(3);
     group.network.clear();
@@ -324,7 +324,7 @@ fn a_candidate_concedes_and_takes_the_winners_log() {
     group.say(2, 3, pre_vote_response(term + 1, true));
     group.network.clear();
     assert_eq!(group.member(3).raft.role(), RoleName::Candidate);
-    // Meanwhile 1 is elected again, in the candidate's own term.
+    // Meanwhile member 1 is elected again, in the candidate's own term.
     group.crash(1, 9);
     group.elect_among(1, &[1, 2]);
     group.settle_among(&[1, 2]);
@@ -339,7 +339,7 @@ fn a_candidate_concedes_and_takes_the_winners_log() {
     assert_eq!((loser, group.member(3).raft.commit_index().0), (winner, 3));
 }
 
-/// §5.2: every member can lead, one after the other, and each learns the log of the one before.
+/// §5.2: every member can lead, one after the other, and each has the log of the previous leader.
 #[test]
 fn leadership_can_pass_through_every_member() {
     let mut group = Group::new(5).with_manual_timers();
@@ -384,8 +384,8 @@ fn a_member_of_a_smaller_term_can_complete_an_election() {
     assert_eq!(group.log(2), [2, 9]);
 }
 
-/// §5.2: the vote for oneself in an election that is lost or given up does not count in a later one,
-/// however late it becomes durable.
+/// §5.2: a candidate's own vote in a lost or abandoned election does not count in a later election, however late it
+/// becomes durable.
 #[test]
 fn a_vote_for_oneself_after_a_lost_election_does_not_count() {
     for ending in [vote_response(3, false), append(2, position(0, 0), 0, Vec::new())] {
@@ -399,7 +399,7 @@ fn a_vote_for_oneself_after_a_lost_election_does_not_count() {
         solo.flush(9);
         assert_eq!(solo.raft.role(), RoleName::Follower);
     }
-    // Likewise when the member campaigns again: only its vote in the new election counts.
+    // When the member campaigns again, only its vote in the new election counts.
     let mut solo = SingleRaft::in_role(RoleName::PreCandidate, 3, 1, &[]);
     solo.is_disk_slow = true;
     solo.hear(2, pre_vote_response(2, true));

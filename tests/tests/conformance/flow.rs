@@ -88,7 +88,7 @@ fn the_window_bounds_the_entries_under_way_and_slides() {
     assert_eq!(solo.entries_sent_to(2), [[12]], "free again");
 }
 
-/// Case: in-flight window. One follower that does not answer holds up nobody else.
+/// Case: in-flight window. An unresponsive follower does not delay replication to the other followers.
 #[test]
 fn a_full_window_holds_up_its_own_follower_only() {
     let mut solo = SingleRaft::replicating(3, 1, &[]);

@@ -158,7 +158,7 @@ fn a_joining_learner_is_promoted_by_the_leader() {
 fn a_joint_membership_commits_with_both_majorities_and_is_left() {
     let mut solo = with_learner();
     let index = solo.raft.last_index().0 + 1;
-    // Old voters 1, 2, 3; new ones 1, 4.
+    // The old voters are 1, 2 and 3; the new voters are 1 and 4.
     let steps = vec![promote(4), remove(2), remove(3)];
     solo.change(&automatic(steps)).expect("legal");
     assert_eq!(parts(solo.raft.membership()), (vec![1, 4], vec![1, 2, 3], vec![]));
@@ -202,8 +202,8 @@ fn an_explicit_joint_membership_stays_until_it_is_left_or_cancelled() {
     }
 }
 
-/// Cancelling a change: while its own joint entry is uncommitted, a leader reverts directly, since no member can have
-/// left the joint phase. After the commit one may have, so reverting needs both majorities again.
+/// Cancelling a membership change: while its own joint entry is uncommitted, a leader reverts directly, since no member
+/// can have left the joint phase. After the commit a member may have left it, so reverting needs both majorities again.
 #[test]
 fn a_change_is_cancelled_straight_only_before_it_is_committed() {
     let mut solo = SingleRaft::replicating(3, 1, &[]);
@@ -264,8 +264,7 @@ fn changes_are_made_one_at_a_time() {
     solo.change(&automatic(vec![add("five")])).expect("the first is committed");
 }
 
-/// The erratum to thesis §4.1: a leader changes nothing before it has committed an entry of its own
-/// term.
+/// The erratum to thesis §4.1: a leader makes no membership change before it has committed an entry of its own term.
 #[test]
 fn a_leader_changes_nothing_before_its_first_commit() {
     let mut solo = SingleRaft::in_role(RoleName::Leader, 3, 4, &[1, 1]);
@@ -277,7 +276,7 @@ fn a_leader_changes_nothing_before_its_first_commit() {
     assert_eq!(solo.change(&change), Ok(()));
 }
 
-/// Case: demote and replace. Both happen at once, through one joint membership.
+/// Case: demote and replace. A learner replaces a voter in a single joint-consensus change.
 #[test]
 fn a_voter_is_replaced_by_a_learner_in_one_change() {
     let mut solo = with_learner();
@@ -361,20 +360,21 @@ fn a_leader_that_is_removed_leads_until_that_is_committed_and_does_not_count() {
 fn what_waited_is_committed_when_the_silent_are_removed() {
     let mut group = Group::new(4).with_manual_timers().led_by(1);
     group.propose(1);
-    // 3 and 4 are silent: nothing more is committed, and removing one of them needs three of four.
+    // Members 3 and 4 are unreachable: nothing more is committed, and removing one of them needs three of the four
+    // voters.
     group.settle_among(&[1, 2]);
     let before = group.member(1).raft.commit_index();
     group.change(1, &automatic(vec![remove(4)])).expect("legal");
     group.settle_among(&[1, 2]);
     assert_eq!(group.member(1).raft.commit_index(), before);
-    // 3 comes back.
+    // Member 3 is reachable again.
     for _ in 0..4 {
         group.time_out(1);
         group.settle_among(&[1, 2, 3]);
     }
     assert_eq!(nodes(group.member(1).raft.membership().incoming()), [1, 2, 3]);
     assert_eq!(group.member(1).raft.commit_index(), group.member(1).raft.last_index());
-    // Two of three are enough from now on.
+    // From now on, two of the three voters are a quorum.
     group.propose(1);
     group.settle_among(&[1, 2]);
     assert_eq!(group.member(1).raft.commit_index(), group.member(1).raft.last_index());
@@ -390,7 +390,7 @@ fn a_membership_counts_from_its_entry_on_and_is_undone_with_it() {
     let entry = membership_record(2, 1, Hlc(900), &new);
     solo.hear(2, append(1, position(1, 1), 1, vec![entry]));
     assert_eq!((solo.raft.membership(), solo.commit()), (&new, 1));
-    // It campaigns among all five members.
+    // The member requests votes under the new five-member configuration.
     solo.sent.clear();
     solo.time_out();
     assert_eq!(solo.take_sent().iter().map(|(to, _)| *to).collect::<Vec<_>>(), [2, 3, 4, 5]);
@@ -487,8 +487,8 @@ fn a_node_that_knows_no_membership_yet_votes_and_follows() {
     assert_eq!((solo.raft.membership(), solo.raft.role()), (&four, RoleName::PreCandidate));
 }
 
-/// Case: a removed node is quiet (thesis §4.2.3). If it knows of its removal, it never campaigns. Otherwise it is
-/// notified when it requests votes, and disrupts nothing until then.
+/// Case: a removed node causes no disruption (thesis §4.2.3). If it knows of its removal, it never campaigns. Otherwise
+/// it is notified when it requests votes, and disrupts nothing until then.
 #[test]
 fn a_removed_node_is_quiet() {
     let mut group = Group::new(4).with_manual_timers().led_by(1);
@@ -538,7 +538,8 @@ fn the_news_of_a_removal_is_believed_unless_a_newer_membership_is_committed() {
         solo.hear(2, append(1, position(1, 1), commit, vec![entry]));
         solo
     };
-    // The membership at 2 is committed, so a removal at 2 is false and a removal at 3 is credible.
+    // The membership at index 2 is committed and includes this member, so it ignores a notice of removal at index 2 and
+    // accepts one at index 3.
     for (told, is_removed) in [(1, false), (2, false), (3, true)] {
         let mut solo = with_entries(2);
         solo.hear(3, removed(1, told));

@@ -1,9 +1,9 @@
 //! The standard behaviours of a Raft core, each tested through the public API and tied to its section of the paper
 //! ("thesis" is Ongaro's). `cargo test -- --list` prints them all.
 //!
-//! Other suites have the rest: `raft` the paper's named cases, `scripts` the same cases step by step for
-//! readers (Figure 7, Figure 8, joint consensus, duelling candidates), `unfit_leader` stalled disks,
-//! `apply_after_restart` committed entries that are read back in parts.
+//! Other suites have the rest: `raft` tests the paper's named cases, `scripts` shows them step by step (Figure 7,
+//! Figure 8, joint consensus, duelling candidates), `unfit_leader` tests stalled disks, and `apply_after_restart` tests
+//! committed entries that are read back from disk in parts.
 //!
 //! Not supported: forwarding of proposals. A follower rejects a command and names the leader, and the client contacts
 //! the leader itself, so that no request has two senders.

@@ -1,6 +1,6 @@
 //! Asynchronous persistence (thesis §10.2.1: writing to the leader's disk in parallel; Figure 2: "updated on stable
-//! storage before responding"). Completions arrive late, coalesced, or after a term change; no message may claim more
-//! than is durable.
+//! storage before responding"). Completions arrive late, coalesced, or after a term change; no message may report state
+//! that is not durable yet.
 
 use engine::ids::{LogIndex, NodeId};
 use engine::raft::{AppendOutcome, Body, RoleName};
@@ -65,7 +65,7 @@ fn completions_may_be_coalesced_repeated_and_out_of_order() {
     }
     solo.report(IoId(ios[2].0 + 99));
     assert_eq!((acknowledged(&mut solo), solo.raft.durable_index()), (vec![4], LogIndex(4)));
-    // The completion above, although its id is too high, does not cover writes issued after it.
+    // A disk completion whose id was higher than any issued write does not cover writes issued after it.
     solo.hear(2, append(1, position(1, 4), 1, records(5, &[1])));
     assert_eq!((acknowledged(&mut solo), solo.raft.durable_index()), (vec![], LogIndex(4)));
 }
@@ -122,8 +122,8 @@ fn durable_entries_that_are_being_replaced_are_durable_no_more() {
     assert_eq!((solo.raft.durable_index(), acknowledged(&mut solo)), (LogIndex(3), vec![1, 3]));
 }
 
-/// Thesis §10.2.1: "the leader may even commit an entry before it has been written to its own disk, if
-/// a majority of followers have written it"; with its own disk needed, it waits.
+/// Thesis §10.2.1: "the leader may even commit an entry before it has been written to its own disk, if a majority of
+/// followers have written it"; if its own copy is needed for the majority, it waits for its disk.
 #[test]
 fn a_leader_counts_itself_only_for_what_is_durable() {
     let mut solo = SingleRaft::replicating(5, 1, &[]);
@@ -142,8 +142,8 @@ fn a_leader_counts_itself_only_for_what_is_durable() {
     assert_eq!((solo.commit(), solo.raft.durable_index()), (3, LogIndex(2)));
 }
 
-/// Case: a leader with an unpersisted tail. It crashes, comes back without the tail that the others
-/// committed, and gets it from the next leader.
+/// Case: a leader with an unpersisted tail. The leader crashes, restarts without the entries that the others committed,
+/// and gets them from the next leader.
 #[test]
 fn a_leader_that_forgets_its_tail_gets_it_back_from_the_others() {
     let mut group = Group::new(3).with_manual_timers().led_by(1);
@@ -233,7 +233,8 @@ fn votes_wait_for_the_disk_each_for_its_own_term() {
     assert_eq!(solo.durable().voted_for, Some(NodeId(3)));
 }
 
-/// Figure 2: a member that crashes before its vote is durable has not voted, and nobody heard of it.
+/// Figure 2: a member that crashes before its vote is durable has not voted, and no other member has received that
+/// vote.
 #[test]
 fn a_vote_that_was_not_durable_was_not_given() {
     let mut solo = SingleRaft::with_log(3, 1, &[1]);

@@ -32,7 +32,8 @@ fn a_split_pre_vote_raises_no_term_and_is_resolved() {
     let mut group = Group::new(4).with_manual_timers();
     group.time_out(1);
     group.time_out(2);
-    // 3 answers only 1, and 4 only 2: each has two of four pre-votes, including its own.
+    // Member 3 answers only member 1, and member 4 only member 2: each pre-candidate has two of four pre-votes,
+    // including its own.
     group.drop_packets_between(1, 2);
     group.drop_packets_between(2, 3);
     group.drop_packets_between(1, 4);
@@ -48,7 +49,7 @@ fn a_split_vote_is_resolved_in_a_later_term() {
     let mut group = Group::new(2).with_manual_timers();
     group.time_out(1);
     group.time_out(2);
-    // Each grants the other a pre-vote, so both vote for themselves in term 1.
+    // The two members grant each other a pre-vote, so both vote for themselves in term 1.
     group.settle();
     assert_eq!(group.terms(), [1, 1]);
     assert_eq!(group.roles(), [RoleName::Follower; 2], "each refused the other");
@@ -57,7 +58,7 @@ fn a_split_vote_is_resolved_in_a_later_term() {
 }
 
 /// Thesis §4.2.3 and §9.6: within the minimum election timeout of hearing from a leader, a pre-vote is refused however
-/// good the log; afterwards it is granted (case: with check-quorum).
+/// up to date the candidate's log is; afterwards it is granted (case: with check-quorum).
 #[test]
 fn no_promise_is_given_while_a_leader_is_heard() {
     for (waited_ms, is_granted) in [(0, false), (99, false), (100, true)] {
@@ -159,8 +160,8 @@ fn a_stuck_pre_candidate_is_freed() {
     assert!(group.member(leader).raft.term().0 > 7);
 }
 
-/// Case: deadlock cases of mixed terms and logs. Whatever terms and logs three members start with, any
-/// two of them elect one of those with the newest log.
+/// Case: no election deadlock. Whatever terms and logs three members start with, any two of them elect a leader whose
+/// log is at least as up to date as the other's.
 #[test]
 fn no_mixture_of_terms_and_logs_is_a_deadlock() {
     let logs: [&[u64]; 4] = [&[], &[1], &[1, 1], &[2]];

@@ -146,13 +146,13 @@ fn reads_of_a_deposed_leader_fail() {
         solo.hear(2, message);
         solo.reads_failed.sort_unstable();
         assert_eq!((solo.reads_failed.clone(), solo.reads.clone()), (vec![1, 2, 3], vec![]));
-        // Late responses to its rounds have no effect.
+        // Late responses to the deposed leader's heartbeat rounds have no effect.
         solo.hear(2, matched_in_round(1, 1, 1));
         assert_eq!(solo.reads, []);
     }
 }
 
-/// Rounds are numbered per term: responses from an earlier term do not confirm a re-elected leader.
+/// Read-confirmation rounds are numbered per term: responses from an earlier term do not confirm a re-elected leader.
 #[test]
 fn a_round_of_an_earlier_term_confirms_nothing() {
     let mut solo = SingleRaft::replicating(3, 1, &[]);
@@ -247,7 +247,7 @@ fn reads_of_a_follower_fail_when_its_leader_is_gone() {
     assert_eq!(solo.reads_failed, [1, 2, 3, 4], "at once");
 }
 
-/// Reads on every member of a group see what was committed before they came; the group checks it.
+/// A read on any member sees everything committed before the read arrived; the `Group` fixture asserts this.
 #[test]
 fn every_member_answers_reads_linearizably() {
     let mut group = Group::new(3).with_manual_timers().led_by(1);
@@ -360,12 +360,12 @@ fn a_voter_keeps_its_word_to_a_leader_that_reads_under_a_lease() {
     };
     let mut solo = heard();
     refuses(&mut solo);
-    // A late refusal of its own earlier pre-vote request raises its term.
+    // A late refusal of the voter's own earlier pre-vote request raises the voter's term.
     let mut solo = heard();
     solo.hear(3, pre_vote_response(9, false));
     assert_eq!(solo.raft.term().0, 9);
     refuses(&mut solo);
-    // After a restart it cannot know whether it just heard from a leader.
+    // After a restart the voter cannot know whether it just heard from a leader.
     let mut solo = heard().restarted(lease_settings(0));
     refuses(&mut solo);
     solo.now = solo.now + Micros::from_millis(100);

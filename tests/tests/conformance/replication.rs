@@ -39,7 +39,7 @@ fn an_entry_is_committed_once_a_majority_has_it() {
         let mut solo = SingleRaft::replicating(members, 1, &[]);
         solo.propose();
         for follower in 2..2 + has_it {
-            // An answer that comes twice counts once.
+            // A duplicated acknowledgement counts only once.
             solo.hear(follower, matched(1, 2));
             solo.hear(follower, matched(1, 2));
         }
@@ -84,7 +84,7 @@ fn check_commits(members: u64, order: &[(u64, u64)]) {
     }
 }
 
-/// §5.3: this "also commits all preceding entries in the leader's log, including entries created by
+/// §5.3: committing an entry "also commits all preceding entries in the leader's log, including entries created by
 /// previous leaders".
 #[test]
 fn a_commit_commits_everything_before_it() {
@@ -123,8 +123,8 @@ fn a_follower_commits_what_the_leader_has_and_the_append_validates() {
     assert_eq!((solo.commit(), solo.log()), (3, vec![1, 1, 2]));
 }
 
-/// §5.3: "if the follower does not find an entry in its log with the same index and term, then it
-/// refuses the new entries" (case: the append check). The refusal says up to where the logs may agree.
+/// §5.3: "if the follower does not find an entry in its log with the same index and term, then it refuses the new
+/// entries" (case: the append check). The rejection gives the last position at which the logs may match.
 #[test]
 fn entries_are_taken_only_after_an_equal_entry() {
     for (previous, answer) in [
@@ -181,8 +181,8 @@ const FIGURE_7: [&[u64]; 6] = [
 ];
 const FIGURE_7_LEADER: &[u64] = &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
 
-/// Delivers messages between the two until both are idle. Returns the number of rejections and the number of non-empty
-/// appends.
+/// Delivers messages between the leader and the follower until both are idle. Returns the number of rejections and the
+/// number of non-empty appends.
 fn exchange(leader: &mut SingleRaft, follower: &mut SingleRaft) -> (usize, usize) {
     let (mut refusals, mut appends) = (0, 0);
     let id = follower.raft.node().0;
@@ -229,7 +229,8 @@ fn every_follower_of_figure_7_is_brought_to_the_leaders_log_by_probing() {
         let (refusals, _) = exchange(&mut leader, &mut follower);
         assert_eq!(follower.log(), leader.log(), "({name})");
         assert_eq!(follower.log(), [1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 8]);
-        // (c) and (d) have the leader's last entry from before its term; their later entries are replaced.
+        // Followers (c) and (d) of Figure 7 have the leader's last entry from before its term; their later entries are
+        // replaced.
         let expected = if matches!(name, 'c' | 'd') { 0 } else { 1 };
         assert_eq!(refusals, expected, "({name})");
         assert_eq!(leader.commit(), 11, "the two are a majority of three");
@@ -258,8 +259,8 @@ fn every_follower_of_figure_7_is_brought_to_the_leaders_log_by_replicating() {
     }
 }
 
-/// Figure 7 as one cluster of seven: the leader of term 8 is elected by (a), (b), (e) and (f), while
-/// (c) and (d) refuse, and brings all of them to its log.
+/// Figure 7 as one cluster of seven: the leader of term 8 is elected by members (a), (b), (e) and (f), while (c) and
+/// (d) refuse, and all logs converge to the leader's.
 #[test]
 fn the_whole_of_figure_7_elects_the_leader_and_converges() {
     let logs = std::iter::once(FIGURE_7_LEADER).chain(FIGURE_7);
@@ -291,9 +292,9 @@ fn logs(len: usize, terms: u64) -> Vec<Vec<u64>> {
     all
 }
 
-/// §5.3, its last paragraphs: "the leader can decrement nextIndex to bypass all of the conflicting
-/// entries in that term; one AppendEntries RPC will be required for each term with conflicting
-/// entries, rather than one RPC per entry". For all pairs of small logs that can occur.
+/// §5.3, its last paragraphs: "the leader can decrement nextIndex to bypass all of the conflicting entries in that
+/// term; one AppendEntries RPC will be required for each term with conflicting entries, rather than one RPC per entry".
+/// Checked for all pairs of small logs that can occur.
 #[test]
 fn a_refusal_bypasses_a_whole_term_at_once() {
     let all = logs(5, 3);
@@ -413,7 +414,7 @@ fn an_old_acknowledgement_takes_nothing_back() {
     assert_eq!(solo.entries_sent_to(2), [[5]]);
 }
 
-/// Case: old messages. An append of a deposed leader changes nothing, whatever it holds.
+/// Case: stale messages. An append from a deposed leader changes nothing, whatever entries it contains.
 #[test]
 fn an_append_of_a_deposed_leader_changes_nothing() {
     let mut group = Group::new(3).with_manual_timers().led_by(1);
@@ -474,8 +475,8 @@ fn a_commit_is_announced_though_no_entry_follows() {
     assert_eq!(follower.commit(), 2);
 }
 
-/// Case: slow follower. Entries that have left the leader's memory are read from its disk, once, and are sent like any
-/// others; a read that failed is tried again.
+/// Case: slow follower. Entries that the leader no longer caches are read from its disk once and then sent as usual; a
+/// failed read is retried.
 #[test]
 fn entries_that_left_the_memory_are_read_back_for_a_slow_follower() {
     let mut solo = SingleRaft::in_role(RoleName::Leader, 3, 2, &[1, 1, 1, 1]);
@@ -518,7 +519,7 @@ fn a_late_flush_of_an_earlier_term_does_not_acknowledge_a_new_entry() {
     solo.hear(2, tests::messages::vote_response(4, true));
     assert!(solo.raft.is_leader());
     assert_eq!((solo.raft.durable_index(), solo.log()), (LogIndex(3), vec![1, 2, 3, 4]));
-    // Its own entry of term 4 is not durable: with one follower there is no majority.
+    // The leader's entry of term 4 is not durable on its own disk, so one follower's acknowledgement is no majority.
     solo.hear(2, matched(4, 4));
     assert_eq!(solo.commit(), 2);
     solo.flush(9);
@@ -562,8 +563,8 @@ fn entries_that_no_leader_could_send_are_not_taken() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
-    /// §5.3, Log Matching (Figure 3): whatever part of the leader's log arrives in whatever order, the
-    /// follower's log is the leader's as far as it was validated.
+    /// §5.3, Log Matching (Figure 3): whichever of the leader's entries arrive, in any order, the follower's log equals
+    /// the leader's up to the last index that an append has validated.
     #[test]
     fn any_appends_of_one_leader_in_any_order_keep_the_logs_matching(
         ours in prop::collection::vec(1..4_u64, 1..8),

@@ -97,8 +97,8 @@ fn figure_8_at_c() -> Group {
     group
 }
 
-/// Figure 8, (c): an entry of term 2 is on three of five, and yet not committed, since it is counted
-/// in term 4 (§5.4.2).
+/// Figure 8, (c): an entry of term 2 is on three of five members but is not committed, since the leader of term 4
+/// counts replicas only for entries of its own term (§5.4.2).
 #[test]
 fn figure_8_an_old_entry_on_a_majority_is_not_committed() {
     let mut group = figure_8_at_c();
@@ -135,8 +135,8 @@ fn figure_8_an_old_entry_on_a_majority_can_be_replaced() {
     assert_eq!(group.log(1), [1, 3, term]);
 }
 
-/// Figure 8, (e): once the entry of term 4 is on a majority, both are committed, and S5 cannot win an
-/// election.
+/// Figure 8, (e): once the entry of term 4 is on a majority, it and the earlier entry of term 2 are committed, and S5
+/// cannot win an election.
 #[test]
 fn figure_8_an_entry_of_the_own_term_on_a_majority_protects_the_old_one() {
     let mut group = figure_8_at_c();
@@ -171,8 +171,8 @@ fn a_leader_counts_only_entries_of_its_own_term() {
     }
 }
 
-/// §5.4.2 and §8: without an entry of the new term nothing is committed, even if everybody has
-/// everything; that is why a leader begins with one.
+/// §5.4.2 and §8: without an entry of the new term nothing is committed, even if all members have all entries; that is
+/// why a leader starts its term by appending an entry.
 #[test]
 fn nothing_is_committed_without_an_entry_of_the_new_term() {
     let mut solo = SingleRaft::in_role(RoleName::Leader, 5, 7, &[1, 1, 2, 3]);

@@ -15,13 +15,12 @@ use tests::single_raft::SingleRaft;
 /// The size of the test snapshots' state, in bytes; one chunk carries at most 100.
 const BYTES: usize = 250;
 
-/// A snapshot that a leader of term 2 made after entries of terms 1, 1, 2, 2, of which the log keeps
-/// the last two.
+/// A snapshot from a leader of term 2 that covers four entries, with terms 1, 1, 2 and 2. The log keeps the last two.
 fn snapshot() -> Snapshot {
     snapshot_at(4, 2)
 }
 
-/// A snapshot of a leader of term 2 at `last`, after a previous one at `base`.
+/// A snapshot from a leader of term 2 that ends at index `last`; the previous snapshot ended at index `base`.
 fn snapshot_at(last: u64, base: u64) -> Snapshot {
     let mut leader = SingleRaft::replicating(3, 2, &[1, 1]);
     for index in 4..=last {
@@ -36,7 +35,7 @@ fn snapshot_at(last: u64, base: u64) -> Snapshot {
     leader.raft.make_snapshot(LogIndex(last), stamp, vec![last as u8; BYTES])
 }
 
-/// A follower of term 2 with a log of `terms`.
+/// A follower in term 2 with one log entry for each term in `terms`.
 fn follower(terms: &[u64]) -> SingleRaft {
     let mut solo = SingleRaft::with_log(3, 2, terms);
     solo.hear(2, append(2, position(0, 0), 0, Vec::new()));
@@ -72,7 +71,7 @@ fn a_follower_begins_anew_from_a_snapshot() {
         // The entries after the base arrive in an append.
         let sent = solo.ask(2, append(2, position(1, 2), 4, records(3, &[2, 2])));
         assert_eq!((sent, solo.log()), (vec![(2, matched(2, 4))], vec![2, 2]));
-        // All of this survives a restart.
+        // The installed snapshot and the entries after it survive a restart.
         let again = solo.restarted(settings(1, 3, 2));
         assert_eq!(
             (again.raft.base(), again.commit(), again.log()),
@@ -81,8 +80,8 @@ fn a_follower_begins_anew_from_a_snapshot() {
     }
 }
 
-/// A snapshot that would not fit into memory is rejected at its first piece and reported, since only the operator can
-/// help this member.
+/// A snapshot that would not fit into memory is rejected at its first chunk and reported, since only the operator can
+/// fix that.
 #[test]
 fn a_snapshot_that_is_too_large_is_refused_aloud() {
     let mut snapshot = snapshot();
@@ -191,8 +190,8 @@ fn entries_up_to_the_snapshots_last_must_be_those_of_the_snapshot() {
     assert_eq!(solo.log(), [2, 2]);
 }
 
-/// Case: slow node restores. After a dropped, duplicated or reordered piece, the follower requests the next offset that
-/// it needs.
+/// Case: slow node restores. After a dropped, duplicated or reordered snapshot chunk, the follower requests the next
+/// offset that it needs.
 #[test]
 fn pieces_in_any_order_make_one_snapshot() {
     let snapshot = snapshot();
@@ -210,8 +209,8 @@ fn pieces_in_any_order_make_one_snapshot() {
     assert_eq!(solo.installed, std::slice::from_ref(&snapshot));
 }
 
-/// Case: snapshot in flight while leadership changes. Equal states have equal bytes, so the next leader resumes at the
-/// same offset. Pieces from the deposed leader are rejected.
+/// Case: snapshot in flight while leadership changes. Snapshots of the same state are byte-identical, so the next
+/// leader resumes at the same offset. Chunks from the deposed leader are rejected.
 #[test]
 fn a_transfer_of_a_snapshot_goes_on_under_the_next_leader() {
     let snapshot = snapshot();
@@ -345,8 +344,8 @@ fn slow_pieces_do_not_go_again() {
     assert_eq!(solo.pieces, []);
 }
 
-/// Case: failure. If pieces were dropped, sending resumes at the offset with which the follower answers an empty piece;
-/// that offset is 0 if the follower has restarted.
+/// Case: failure. If snapshot chunks were dropped, the leader sends an empty chunk and resumes at the offset in the
+/// follower's response; that offset is 0 if the follower has restarted.
 #[test]
 fn lost_pieces_go_again() {
     for (answered, next_offset) in [(0, 0), (0, 100), (200, 0)] {
@@ -423,8 +422,8 @@ fn a_member_with_a_damaged_log_asks_for_a_snapshot() {
     assert_eq!((solo.installed.len(), solo.commit()), (1, 4));
 }
 
-/// The leader's side: it requests a new snapshot if its own is too old, and sends it even though it still has the
-/// entries.
+/// When a follower asks for a snapshot, the leader has a new one made if its current one is too old, and sends it even
+/// though the leader's log still has the entries.
 #[test]
 fn a_leader_serves_a_follower_that_asks_for_a_snapshot() {
     let mut solo = SingleRaft::replicating(3, 2, &[1, 1]);
@@ -468,8 +467,8 @@ fn a_refusal_of_an_older_terms_append_says_nothing_of_the_log() {
     }
 }
 
-/// Once a follower has acknowledged entries up to a snapshot's base, late pieces must not reset its log: the leader
-/// relies on the acknowledgement.
+/// Once a follower has acknowledged entries up to a snapshot's base, late snapshot chunks must not reset its log: the
+/// leader relies on the acknowledgement.
 #[test]
 fn a_snapshot_does_not_take_back_what_was_matched_in_this_term() {
     let mut solo = follower(&[1, 1]);

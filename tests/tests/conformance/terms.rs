@@ -90,8 +90,8 @@ fn a_message_of_a_stale_term_changes_nothing() {
     }
 }
 
-/// §5.1: the answer to a request of an old term carries the new one, so that a deposed leader or a
-/// late candidate learns of it; stale answers are not answered.
+/// §5.1: the response to a request with a stale term carries the current term, so that a deposed leader or a late
+/// candidate learns it. Responses with a stale term get no reply.
 #[test]
 fn whoever_asks_in_a_stale_term_is_told_the_new_one() {
     for role in ROLES {
@@ -131,7 +131,8 @@ fn a_new_term_is_durable_before_anything_is_said_in_it() {
     }
 }
 
-/// Not in the paper: a term that no cluster can reach is corrupt, and adopting it would prevent all further elections.
+/// Not in the paper: a term too high for any real cluster to reach is corrupt, and adopting it would prevent all
+/// further elections.
 #[test]
 fn a_term_beyond_all_reach_is_not_believed() {
     for role in ROLES {

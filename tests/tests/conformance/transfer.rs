@@ -52,8 +52,8 @@ fn a_follower_that_lags_is_told_when_it_has_everything() {
     assert_eq!(timeout_now_targets(&mut solo), [2], "once more");
 }
 
-/// Thesis §3.10: the target "starts a new election, incrementing its term and becoming a candidate" with
-/// no pre-vote, and the others vote though they hear their leader.
+/// Thesis §3.10: the target "starts a new election, incrementing its term and becoming a candidate" with no pre-vote,
+/// and the other members vote even though they still hear from their leader.
 #[test]
 fn the_target_campaigns_at_once_and_the_others_do_not_stay_true() {
     let mut solo = SingleRaft::following();
@@ -147,7 +147,7 @@ fn a_second_transfer_goes_on_or_takes_the_place_of_the_first() {
     assert_eq!(timeout_now_targets(&mut solo), [3]);
 }
 
-/// Case: removed or demoted target. The transfer ends; there is nobody to wait for.
+/// Case: removed or demoted target. The leadership transfer ends, since its target is no longer a voter.
 #[test]
 fn a_transfer_ends_when_its_target_votes_no_more() {
     for step in [Step::Remove(NodeId(3)), Step::Demote(NodeId(3))] {

@@ -16,9 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use tests::commands::applied;
 
 pub(crate) const MEMBERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
-/// The member whose disk fails.
+/// The member under test: a power failure is simulated after each of its disk operations.
 pub(crate) const WATCHED: NodeId = NodeId(1);
-/// Small, so that small writes tear in many ways.
+/// A small sector size, so that even small writes can be torn in many ways.
 const SECTOR_BYTES: u64 = 128;
 
 pub(crate) type Node = Host<Queues, SimDisk>;
@@ -54,7 +54,7 @@ pub(crate) struct Promises {
     pub(crate) committed: BTreeMap<LogIndex, Term>,
     /// Every entry that was ever handed to a disk.
     pub(crate) written: BTreeSet<(LogIndex, Term)>,
-    /// Messages whose sends were acknowledged and that nobody asked to take.
+    /// Messages that must still be queued: their sends were acknowledged, and no client has requested their removal.
     pub(crate) waiting: BTreeSet<(String, MessageId)>,
     /// Messages that were ever sent.
     pub(crate) sent: BTreeSet<(String, MessageId)>,
@@ -88,7 +88,8 @@ fn records_in(op: &DiskOp) -> Vec<Record> {
     parts.iter().filter_map(|part| Record::take(seed, &mut part.clone()).ok()).collect()
 }
 
-/// Called after each disk operation of the watched member, with the current disks and promises.
+/// Called after each disk operation of the watched member, with the current disks and the record of what was
+/// acknowledged.
 pub(crate) type Watch<'w> = &'w mut dyn FnMut(&Nodes, &Promises);
 
 pub(crate) struct Cluster<'w> {
@@ -101,7 +102,7 @@ pub(crate) struct Cluster<'w> {
 }
 
 impl<'w> Cluster<'w> {
-    /// Three new members.
+    /// Starts a cluster of three members with empty disks.
     pub(crate) fn new(watch: Watch<'w>) -> Self {
         let empty = || SimDisk::with_sector_bytes(SECTOR_BYTES);
         let disks = MEMBERS.map(|node| host::formatted(empty(), &host::founder(node.0, 3)));
@@ -174,7 +175,7 @@ impl<'w> Cluster<'w> {
         assert!(disk.flip_bit(file, at as u64, 3));
     }
 
-    /// Asks a member, and waits for its answer.
+    /// Submits a request to a member, and waits for the response.
     pub(crate) fn answer(&mut self, node: NodeId, request: Request) -> Response<Reply> {
         let token = self.nodes.submit(node, request);
         self.run_until("an answer", |nodes| nodes.is_answered(token));

@@ -4,8 +4,8 @@
 //!
 //! The watched member leads, is deposed and has its entries replaced, makes snapshots, falls behind and installs one,
 //! fetches missing records, repairs damaged ones, and cleans its segments. `recovery` does the same to a store alone,
-//! with exact expectations. Crash states are opened in isolation, and a whole cluster resumes from every nth. The
-//! environment variable `CRASH_POINTS_EVERY` sets n; 1 means all.
+//! with exact expectations. Each crash state is recovered on its own, and every nth is also used to restart a whole
+//! cluster. The environment variable `CRASH_POINTS_EVERY` sets n; 1 means all.
 
 mod cluster;
 
@@ -84,7 +84,7 @@ fn a_power_failure_after_any_operation_in_any_legal_way_loses_and_invents_nothin
     assert!(events.iter().any(|event| matches!(event, Event::Installed { .. })), "no install");
     assert!(cluster.relocations > 0, "no body has moved");
     println!("{count:?}");
-    // Slightly below the actual counts, so that the test fails if the workload gets weaker.
+    // These thresholds are slightly below the actual counts, so that the test fails if the workload gets weaker.
     assert!(count.operations >= 500 && count.legal >= 10_000, "{count:?}");
     assert!(count.opened >= 9_000 && count.torn > 1_000 && count.snapshots > 1_000, "{count:?}");
     assert_eq!(count.resumed, count.opened / effort.resume_every, "{count:?}");

@@ -1,4 +1,5 @@
-//! Calls that are repeated or arrive late, deliveries that nobody saw, older handles, and the sources of dead letters.
+//! Tests of retried or delayed calls, deliveries that never reached a client, outdated receipt handles, and the source
+//! queues of dead letters.
 
 use super::{LEASE, Subject, encoded, hex, plain, settings};
 use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
@@ -269,7 +270,8 @@ fn a_dead_letter_whose_source_is_gone_stops_no_other() {
     assert!(it.queues.get("there", 2).is_some());
 }
 
-/// Details are sent only on request, since clients of feature level 7 reject trailing bytes after an outcome.
+/// A reply's extra details are sent only on request, since clients of feature level 7 reject trailing bytes after an
+/// outcome.
 #[test]
 fn details_go_only_to_those_who_ask() {
     let mut it = Subject::with_dead_letters(1);
@@ -299,8 +301,8 @@ fn at_level_7_calls_are_undecodable_and_the_step_to_level_8_knows_nothing_of_the
     assert_eq!(it.details("dead"), [Detail::Source { queue: "q".into(), handouts: vec![0] }]);
 }
 
-/// The state of `super::one_of_each`, plus the features of level 8: a call, a repeated receive, a restarted age, a
-/// bounded purge and a skipped message.
+/// The state of `super::one_of_each`, plus what feature level 8 adds: a remembered call id, a retried receive, a
+/// message whose age was reset, a purge limited to a log index, and a skipped message.
 pub(super) fn one_of_each() -> Subject {
     let mut it = super::one_of_each(LEVEL_IDEMPOTENT_CALLS);
     it.perform(&as_of(LogIndex(1), "dead", Action::Purge));

@@ -16,7 +16,8 @@ fn ending(settings: &mut QueueSettings) {
     settings.unused_millis_max = Some(UNUSED);
 }
 
-/// Checks that message `number` is kept for a full age limit after `story` at level 8, but dropped sooner at level 7.
+/// Runs the setup closure `story`, then checks that message `number` is kept for the queue's full maximum age at
+/// feature level 8, but is dropped sooner at level 7.
 #[track_caller]
 fn has_its_time(grouped: bool, number: u64, story: impl Fn(&mut Subject)) {
     for level in [LEVEL_OPERATIONS, LEVEL_IDEMPOTENT_CALLS] {
@@ -110,7 +111,8 @@ fn a_full_queue_drops_what_has_waited_longest_and_not_what_has_just_become_due()
     }
 }
 
-/// Checks that after `story` the unused, empty queue `q` escapes deletion only at level 8, and only until `release`.
+/// Runs the setup closure `story`, then checks that the unused, empty queue `q` expires at feature level 7, but at
+/// level 8 is kept until the closure `release` has run.
 #[track_caller]
 fn is_kept(story: impl Fn(&mut Subject), release: impl Fn(&mut Subject)) {
     for level in [LEVEL_OPERATIONS, LEVEL_IDEMPOTENT_CALLS] {

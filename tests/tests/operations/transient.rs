@@ -1,4 +1,5 @@
-//! Transient ids, which no client sends again, are forgotten with their messages, even when mixed with remembered ids.
+//! Transient message ids, which no client resends, are not kept for deduplication after their messages are removed,
+//! even when mixed with ordinary ids.
 
 use engine::agreement::LEVEL_OPERATIONS;
 use engine::bound::lowered::LoweredBoundsGuard;
@@ -39,7 +40,7 @@ fn a_transient_id_counts_while_its_message_waits_and_takes_no_room_afterwards() 
     assert!(matches!(again, Reply::SentOne(sent) if !sent.duplicate), "{again:?}");
 }
 
-/// Applies step number `at`, which `kind` and `count` describe.
+/// Applies step number `at` of a random history: `kind` selects the action, and `count` the number of messages.
 fn step(queues: &mut CheckedQueues, at: u64, (kind, queue, count): (u8, usize, u32)) {
     let (queue, numbers) = (["a", "b", "dead"][queue], at * 1_000..at * 1_000 + u64::from(count));
     match kind {

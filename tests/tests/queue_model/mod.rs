@@ -1,4 +1,4 @@
-//! The queues against the simulator's reference model, on random histories.
+//! Compares the queue state machine with the simulator's reference model, on random histories.
 //!
 //! Every reply is compared, then every queue and every read; the machine's own invariants are checked
 //! after each step, and a second machine fed the same log must have the same digest and snapshot. Now
@@ -23,7 +23,7 @@ use sim::envelope;
 use sim::oracle::queues::QueueModel;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Short enough that random sequences see ids forgotten.
+/// A dedup window short enough that message ids expire within a random history.
 const WINDOW_MILLIS: u64 = 50;
 const QUEUES: [&str; 3] = ["a", "b", "queue with a longer name"];
 
@@ -175,7 +175,7 @@ enum Step {
         /// The feature level; ignored if a higher one was agreed before.
         level: u16,
     },
-    /// An operation, or a change of a reorder buffer, drawn from this seed.
+    /// A random queue operation or reorder buffer change, generated from this seed.
     Operate(u64),
     /// Relocates these messages' bodies to a new entry. If the flag is set, the source is the original position, so a
     /// body that has already moved stays where it is.
@@ -369,7 +369,8 @@ impl Run {
             let context = self.context;
             let to = Position { index: context.index, offset: context.offset };
             let known = self.model.bodies.iter_mut().filter(|(_, body)| body.id == id(*number));
-            // Messages that share an id are relocated in turn.
+            // Among messages with the same id, pick the one whose body is earliest in the log, so that each gets a
+            // turn.
             let (from, encoded) = match known.min_by_key(|(_, body)| body.position) {
                 None => (to, message(*number, 0, 0).encode()),
                 Some((first, body)) => {
@@ -444,7 +445,8 @@ impl Run {
         check(Query::List { after: None, max: 10 });
         check(Query::List { after: Some(before_reorder_buffers()), max: 10 });
         check(Query::List { after: Some("a".into()), max: 1 });
-        // The deadline may be early: the expiry of a message that was taken from the front is not cancelled.
+        // The machine's deadline may be earlier than the model's: removing a queue's oldest message does not cancel
+        // that message's expiry timer.
         match (self.machine.next_deadline(), self.model.next_deadline()) {
             (None, None) => {}
             (Some(deadline), Some(expected)) => assert!(deadline <= expected),
@@ -580,7 +582,7 @@ fn check_damage(before: &[Step], after: &[Step], at: prop::sample::Index, value:
     let mut again = Queues::new(&limits());
     again.restore(&snapshot(&run.machine)).unwrap();
     assert_eq!(again.digest(), run.machine.digest());
-    // Later than any index and stamp that the damaged snapshot may contain.
+    // Continue at a log position later than any index and timestamp that the damaged snapshot may contain.
     run.context.index = LogIndex(1 << 62);
     run.context.log_time = Hlc(u64::MAX / 2);
     for step in after {

@@ -1,4 +1,4 @@
-//! Histories that mix operations with commands on the same queues, and that begin at level 1, 6, 7 or 8.
+//! Histories that mix operations with commands on the same queues, and that begin at feature level 1, 6, 7 or 8.
 //!
 //! `PROPTEST_CASES=100000 cargo test --release --test suites queue_model::operations` runs many more.
 
@@ -17,7 +17,7 @@ use sim::envelope;
 use sim::streams::Stream;
 use std::sync::LazyLock;
 
-/// The deliveries in the reply to a receive of either kind.
+/// The leases in the reply to a receive, whether it was sent as a command or as an operation.
 pub(super) fn leases(reply: &Reply) -> Vec<LeaseRef> {
     let (token, deliveries) = match (reply.clone(), Outcome::of(reply)) {
         (Reply::Received { token, deliveries, .. }, _) => (token, deliveries),
@@ -29,7 +29,7 @@ pub(super) fn leases(reply: &Reply) -> Vec<LeaseRef> {
     deliveries.iter().map(|delivered| LeaseRef { position: delivered.position, token }).collect()
 }
 
-/// Draws a request that mostly fits the state of its queue.
+/// Generates a random request that is usually valid for its queue's current state.
 pub(super) fn draw(run: &Run, seed: u64) -> Command {
     let stream = &mut Stream::new(seed, "operation");
     let queue = stream.weighted(&[3, 2, 1]);
@@ -159,7 +159,7 @@ fn mixed(len_max: usize) -> impl Strategy<Value = Vec<Step>> {
     vec(step, 0..len_max)
 }
 
-/// A history with rising levels: optional steps at each of the levels 1, 6 and 7, then many at level 7 or 8.
+/// A history with rising feature levels: optional steps at each of the levels 1, 6 and 7, then many at level 7 or 8.
 fn rising() -> impl Strategy<Value = Vec<Step>> {
     let early = || prop::option::of(mixed(50));
     let last = prop_oneof![1 => Just(LEVEL_OPERATIONS), 3 => Just(LEVEL_IDEMPOTENT_CALLS)];

@@ -55,7 +55,7 @@ fn a_vote_survives_a_crash_and_the_second_candidate_is_refused() {
 fn stepping_down_in_the_same_term_keeps_the_vote() {
     let mut group = Group::new(3).led_by(1);
     let term = group.member(1).raft.term();
-    // The leader hears nobody for longer than an election timeout.
+    // The leader hears from no follower for longer than an election timeout.
     group.now = group.now + Micros::from_millis(200);
     group.turn(1);
     let raft = &group.member(1).raft;
@@ -235,7 +235,7 @@ fn a_member_that_was_cut_off_does_not_raise_the_term_when_it_is_back() {
         group.settle_among(&[1, 2]);
     }
     assert_eq!(group.member(3).raft.role(), RoleName::PreCandidate);
-    // Its log is up to date, but members that hear from the leader still refuse the pre-vote.
+    // The pre-candidate's log is up to date, but members that hear from the leader still refuse the pre-vote.
     let last = LogPosition { term, index: group.member(3).raft.last_index() };
     group.say(3, 2, pre_vote_request(term.next().0, last));
     assert_eq!(group.network[0].message, pre_vote_response(term.0, false));

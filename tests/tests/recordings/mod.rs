@@ -1,8 +1,9 @@
 //! Replays recorded logs: every reply, digest and snapshot must match the recording byte for byte.
 //!
-//! There is one recording for each level. It begins at level 1, and uses every command, operation and query, also below
-//! their level. Release 8162c28 gives the same answers for levels 1 to 7, so those files never change.
-//! `RECORD_LEVEL=8 cargo test --test suites recordings::` records the level that is not released yet.
+//! There is one recording for each feature level. Each begins at level 1, and uses every command, operation and query,
+//! even at levels that do not support them yet. Release 8162c28 gives the same answers for levels 1 to 7, so those
+//! files never change. `RECORD_LEVEL=8 cargo test --test suites recordings::` records the level that is not released
+//! yet.
 
 mod draw;
 mod replay;

@@ -1,4 +1,4 @@
-//! Data that outlives the log: archived entries, the cleaning of old segments, and disk usage.
+//! Data that is kept after log compaction: archived entries, the cleaning of old segments, and disk usage.
 
 use super::*;
 
@@ -13,7 +13,7 @@ fn open(disk: &mut SimDisk, segment_bytes_max: u64) -> (Store, Recovered) {
     Store::open(disk, CLUSTER, GROUP, NODE, &limits).unwrap()
 }
 
-/// A store, and a model of its engine's state.
+/// A log store under test, and a model of the state of the engine that would use it.
 struct World {
     disk: SimDisk,
     store: Store,
@@ -89,7 +89,8 @@ impl World {
         self.persist(None, self.last, records);
     }
 
-    /// Releases the live entry at position `at`, modulo their number, if there is any.
+    /// Marks one live entry, if there is any, as no longer referenced. `at` selects it, modulo the number of live
+    /// entries.
     fn end(&mut self, at: usize) {
         let at = at % self.live.len().max(1);
         if let Some(index) = self.live.iter().nth(at).copied() {
@@ -246,7 +247,7 @@ impl World {
         }
     }
 
-    /// The power fails, and the node starts again.
+    /// Simulates a power failure and restarts the node.
     fn crash(&mut self, mode: CrashMode, seed: u64) {
         self.disk.crash(mode, &mut Xoshiro256PlusPlus::seed_from_u64(seed));
         self.restart();

@@ -54,7 +54,7 @@ fn indices(disk: &SimDisk) -> Vec<FileName> {
     disk.files().into_iter().filter(|file| matches!(file, FileName::Index(_))).collect()
 }
 
-/// Checks that a directory opens with its indices as it does without them.
+/// Checks that recovery of a directory gives the same result with and without its index files.
 pub(super) fn assert_adds_nothing(disk: &SimDisk, segment_bytes_max: u64) {
     let without = disk.without(indices(disk));
     let (with, without) = (opened(disk, segment_bytes_max), opened(&without, segment_bytes_max));

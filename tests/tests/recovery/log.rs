@@ -483,7 +483,7 @@ fn a_bit_that_flips_under_a_running_node_is_not_served() {
         let error = plan.decode(writer.store.record_seed(), &reads).unwrap_err();
         assert_eq!(error, StorageError::Unreadable { index: LogIndex(2), file, offset });
     }
-    // An intact record, but not the one that was asked for.
+    // This record is intact, but belongs to a different entry than the requested one.
     let other = record(1, 1, 40).bytes().clone();
     assert!(plan.decode(writer.store.record_seed(), &[other]).is_err());
     assert!(plan.decode(writer.store.record_seed(), &[]).is_err());
@@ -520,7 +520,7 @@ fn flushes_that_reach_across_the_pieces_in_which_a_segment_is_read_are_whole() {
         writer.append_durably(1, at as u64 + 1, &[len]);
     }
     assert_eq!(recover(&mut writer.disk.clone()), Ok(writer.latest.clone()));
-    // Even in a flush longer than one read, later flushes distinguish damage from a torn write.
+    // Even if a damaged flush spans several reads, the flushes after it show recovery that it is corrupt, not torn.
     let (file, offset) = writer.places[4];
     let mut disk = writer.disk.flipped(file, offset + 7 * MIB as u64, 3);
     let (state, vouched) = recover_damaged(&mut disk).unwrap();

@@ -57,7 +57,8 @@ impl State {
         self.records.last().map_or(LogPosition::default(), position_of)
     }
 
-    /// Checks that `state` is a prefix of this one, and that `vouched` names the former end if entries are missing.
+    /// Checks that the log in `state` is a prefix of this log and, if entries are missing, that `vouched` is the
+    /// position where the complete log ended.
     fn assert_shortened_to(&self, state: &Self, vouched: LogPosition, case: &str) {
         assert_eq!(state.hard_state, self.hard_state, "{case}");
         let kept = state.records.len();
@@ -104,7 +105,7 @@ fn recover_damaged(disk: &mut SimDisk) -> Result<(State, LogPosition), StorageEr
     Ok((State { hard_state: recovered.hard_state, records }, recovered.vouched))
 }
 
-/// Checks that a log that was written as `whole` and then damaged opens as a prefix, remembers where it ended, and can
+/// Checks that a damaged log recovers to a prefix of its original contents `whole`, records its original end, and can
 /// be fully repaired despite further crashes.
 fn assert_repairable(disk: &SimDisk, whole: &State, case: &str) {
     let mut disk = disk.clone();
@@ -127,7 +128,7 @@ fn assert_repairable(disk: &SimDisk, whole: &State, case: &str) {
     }
 }
 
-/// A log being written.
+/// A test fixture that writes a log and tracks its expected contents.
 struct Writer {
     disk: SimDisk,
     store: Store,
@@ -207,8 +208,8 @@ impl Writer {
     }
 }
 
-/// A log whose flushes cover every case: votes alone, empty payloads, padding of several lengths, coalesced persists,
-/// truncations within and across flushes.
+/// A log whose flushes cover every case: votes without entries, empty payloads, padding of several lengths, coalesced
+/// persists, truncations within and across flushes.
 fn small_log(
     sector_bytes: u64,
     segment_bytes_max: u64,

@@ -9,7 +9,7 @@ pub(super) const NODE: NodeId = NodeId(1);
 pub(super) const SEGMENT_BYTES_SMALL: u64 = 400;
 /// A segment size that no recovery test reaches.
 pub(super) const SEGMENT_BYTES_LARGE: u64 = 1 << 20;
-/// Sectors so small that the flushes of a few bytes tear.
+/// A sector size so small that even a flush of a few bytes can be torn.
 pub(super) const SECTOR_BYTES_SMALL: u64 = 32;
 /// A segment size that holds only a few entries.
 pub(super) const SEGMENT_BYTES: u64 = 2_048;
@@ -193,8 +193,8 @@ impl Directory for SimDisk {
     }
 }
 
-/// Lets `action` fail at each of its operations in turn, and at last succeed. Each time the power then fails, and
-/// `check` gets every state that this can leave, with the number of the failed operation.
+/// Runs `action` repeatedly, failing it at each of its disk operations in turn, until it succeeds. After each run,
+/// simulates a power failure and calls `check` with every possible crash state and the number of the failed operation.
 pub(super) fn interrupt<T>(
     disk: &SimDisk,
     action: impl Fn(&mut SimDisk) -> Result<T, StorageError>,

@@ -82,7 +82,7 @@ fn what_no_member_has_is_told_and_the_receive_is_refused_by_name() {
     assert!((1..=3).all(|node| cluster.rot(node, 7) > 0));
     cluster.take_all(1..=6);
     let Response::BodyMissing { entry, is_lost: true } = cluster.take() else { panic!("lost") };
-    // The leader may be about to transfer: it does not know yet that its peers lack the entry too.
+    // The leader may be about to transfer leadership, since it does not know yet that its peers lack the entry too.
     cluster.run_until("somebody leads who knows it", |cluster| {
         let status = cluster.leader().map(|leader| cluster.status(leader));
         status.is_some_and(|it| it.lost == 1 && it.missing == 0 && it.is_fit)
@@ -127,7 +127,7 @@ fn a_leader_that_cannot_get_what_it_lacks_hands_over_to_one_that_lacks_nothing()
         let Status { is_fit, missing, .. } = cluster.status(leader);
         !is_fit && missing == 1
     });
-    // The next leader answers, since this one never gets the body.
+    // The retry is answered by the next leader, since the current leader never obtains the damaged message body.
     cluster.session.rewind();
     cluster.take_all(7..=12);
     assert_ne!(cluster.leader(), Some(leader));
@@ -155,7 +155,7 @@ fn a_follower_catches_up_past_an_entry_that_its_leader_has_to_get_first() {
         assert!(cluster.rot(leader, 14) > 0);
         let installs = cluster.reports(follower).installs;
         cluster.nodes.cut_off.clear();
-        // Otherwise the leader would transfer to a member with an intact log.
+        // Drop `TimeoutNow`, or the leader would transfer leadership to a member with an intact log.
         cluster.is_dropped = |body| matches!(body, Body::TimeoutNow);
         cluster.run_until("it has caught up", |cluster| cluster.is_complete(follower));
         assert_eq!(cluster.reports(follower).installs, installs, "entry by entry");

@@ -54,7 +54,7 @@ fn a_learner_that_joins_ends_with_every_body_that_is_live() {
         cluster.run_until("it lacks nothing", |cluster| cluster.is_complete(learner));
         assert!(cluster.reports(learner).installs > 0 && cluster.pulled >= 30);
         assert_eq!(cluster.browse(learner), (11..=80).collect::<Vec<u64>>());
-        // The same holds after a restart, with an empty cache.
+        // The new member still has all message bodies after a restart, which empties its cache.
         cluster.crash(learner);
         cluster.run_until("it lacks nothing", |cluster| cluster.is_complete(learner));
         let pulled = cluster.pulled;

@@ -40,7 +40,7 @@ fn a_follower_gets_what_surrounds_an_entry_that_its_leader_cannot_read() {
     }
 }
 
-/// The snapshot that a follower needs cannot be read: it gets the next one.
+/// If the leader cannot read the snapshot that a follower needs, the follower gets a newer snapshot.
 #[test]
 fn a_snapshot_that_cannot_be_read_is_made_anew_for_the_follower_that_needs_it() {
     let mut cluster = Cluster::with_laggard(1);

@@ -1,5 +1,6 @@
-//! Snapshots between replicas: each crosses a slow link once, a member joins under load, no snapshot is held in memory
-//! at once or is too large to send, and a member answers heartbeats while it installs one.
+//! Snapshot transfers between replicas: a snapshot crosses a slow link only once, a member can join under load, no
+//! snapshot is held in memory as a whole or is too large to send, and a member answers heartbeats while it installs
+//! one.
 
 mod ballast;
 

@@ -175,8 +175,8 @@ proptest! {
         match take_frame(&mut damaged) {
             // With a larger length the reader waits for bytes that never come, until pings end the connection.
             Err(_) | Ok(None) => {}
-            // A frame does not checksum a tail of log records, which carry their own checksums, so damage there must
-            // show on decoding.
+            // A frame's checksum does not cover trailing log records, which have their own checksums, so damage to them
+            // must be detected when they are decoded.
             Ok(Some(taken)) => {
                 prop_assert_eq!(&taken.head, &whole.head);
                 if let Ok(message) = read_message(seed(), GROUP, &whole) {
@@ -225,7 +225,7 @@ proptest! {
 fn the_checks_of_a_frame_cover_its_lengths() {
     let mut out = BytesMut::new();
     write_client_frame(&mut out, &ClientFrame::Ping(1), &[Bytes::from_static(b"tail")]);
-    // One byte moves from the tail to the head; the bytes themselves stay.
+    // Change the two length fields, so that one byte of the frame's tail counts as part of its head.
     out[0] += 1;
     out[4] -= 1;
     assert_eq!(take_frame(&mut out), Err(wire::WireError::Checksum));

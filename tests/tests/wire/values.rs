@@ -1,4 +1,4 @@
-//! Strategies for the values that go over the wire.
+//! Proptest strategies for the values that go over the wire.
 
 use bytes::Bytes;
 use engine::api::{

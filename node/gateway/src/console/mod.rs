@@ -49,7 +49,7 @@ pub(crate) const PARAMETERS: &[&str] = &["search", "sort", "reverse", "offset", 
 pub(crate) struct Console {
     gateway: Rc<Gateway>,
     timeline: watch::Receiver<Timeline>,
-    /// A local instant, and the cluster's time at that instant.
+    /// A reference point for converting local monotonic time to cluster time: an instant, and the cluster's time then.
     clock: Cell<(Instant, u64)>,
     watched_until: Cell<Instant>,
     /// Wakes the two background tasks when the console comes into use.
@@ -90,7 +90,7 @@ pub(crate) fn serves(path: &str) -> bool {
 }
 
 impl Console {
-    /// `None` if the request is not for the console.
+    /// Answers a console request; `None` if the request is not for the console.
     pub(crate) async fn answer(&self, request: &Request) -> Option<Result<Response, Rejection>> {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             return None;

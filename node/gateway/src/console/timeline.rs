@@ -1,7 +1,7 @@
-//! Elections, hand-overs and outages, as this node has seen them since its start.
+//! Elections, leadership transfers and outages, as this node has seen them since its start.
 //!
-//! Records the cluster views that the node sends to its clients, and derives the rest on request. Causes no network
-//! traffic.
+//! Records the cluster views that the node sends to its clients, and derives events and per-node periods from them on
+//! request. Causes no network traffic.
 
 use super::state::{Event, Period, Phase};
 use engine::ids::{NodeId, Term};
@@ -37,7 +37,7 @@ pub(super) struct Since {
 struct TimedView {
     at_millis: u64,
     view: ClusterView,
-    /// Whether the term began with a hand-over; `None` if the node missed its election.
+    /// Whether the term began with a leadership transfer; `None` if the node missed its election.
     is_handover: Option<bool>,
 }
 
@@ -77,7 +77,7 @@ impl Timeline {
         self.moments.push(moment);
     }
 
-    /// `None` until the node has opened its log.
+    /// The latest cluster view; `None` until the node has opened its log.
     pub(super) fn view(&self) -> Option<&ClusterView> {
         self.moments.last().map(|last| &last.view)
     }
@@ -87,7 +87,7 @@ impl Timeline {
         self.moments[0].at_millis.max(now.saturating_sub(HOUR_MILLIS))
     }
 
-    /// Since when `aspect` has had its present value.
+    /// The time since which the property that `aspect` extracts from the cluster view has had its current value.
     pub(super) fn since<T: PartialEq>(&self, aspect: impl Fn(&ClusterView) -> T) -> Since {
         let present = self.view().map(&aspect);
         let other = self.moments.iter().rposition(|it| Some(aspect(&it.view)) != present);
@@ -167,11 +167,11 @@ impl TimedView {
     }
 }
 
-/// Writes the timeline from the node's loop.
+/// The observer that records the timeline on the node's event loop.
 #[derive(Default)]
 pub(super) struct Recorder {
     pub(super) timeline: watch::Sender<Timeline>,
-    /// The last election that the node took part in, and whether it was a hand-over.
+    /// The last election that the node took part in, and whether a leadership transfer caused it.
     election: Option<(Term, bool)>,
     /// A new cluster view, to be timestamped at the end of this iteration of the node's loop.
     changed: Option<ClusterView>,

@@ -32,7 +32,7 @@ use std::{fmt, io};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
-/// The connection limit of this port. The descriptors come out of the node's reserve.
+/// The connection limit of this port. Its sockets count against the file descriptors that the node reserves.
 const CONNECTIONS_MAX: usize = 32;
 /// The maximum lifetime of a connection, answered or not. A healthy node's event loop responds several times a second.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,10 +41,10 @@ const OPEN_METRICS: HeaderValue =
 const PROMETHEUS: HeaderValue =
     HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
 
-/// The endpoint of one node.
+/// The HTTP endpoint that serves one node's metrics and health probes.
 pub struct Endpoint {
     node: NodeView,
-    /// Set when a secured node starts to run; before that there are no metrics to protect.
+    /// The node's keys, set when a secured node starts to run; before that there are no metrics to protect.
     security: Arc<OnceLock<Security>>,
     lifecycle: Lifecycle,
 }

@@ -1,4 +1,4 @@
-//! The metrics themselves: their names, what they mean, and where they come from.
+//! The metric definitions: their names, help texts and data sources.
 //!
 //! Owns the lists of node and queue metrics, with their help texts. Names follow Prometheus conventions
 //! (<https://prometheus.io/docs/practices/naming/>): counters end in `_total`, and units are part of the name. Next:
@@ -48,7 +48,7 @@ pub(super) struct Sample {
     usage: Usage,
     /// The resident memory of the process; read outside the node's thread.
     resident_bytes: Option<u64>,
-    /// The counts of refused connections and denied calls; `None` in an open cluster.
+    /// The counts of refused connections and denied calls; `None` in an unsecured cluster.
     turned_away: Option<Counted>,
     /// Seconds until the operator-supplied certificate expires.
     certificate_seconds: Option<u64>,
@@ -264,7 +264,7 @@ fn describe<'e>(
     meaning: &str,
 ) -> Result<(MetricEncoder<'e>, MetricType), fmt::Error> {
     let (name, kind) = match name.strip_suffix("_total") {
-        // The encoder adds `_total` back.
+        // A counter's name is passed without its `_total` suffix, which the encoder appends.
         Some(name) => (name, MetricType::Counter),
         None => (name, MetricType::Gauge),
     };

@@ -28,8 +28,8 @@ impl Forwarded {
         }
         let standard = Self::from_forwarded_header(headers, &is_trusted);
         let customary = Self::from_x_forwarded_headers(headers, &is_trusted);
-        // A proxy writes either `Forwarded` or `X-Forwarded-*`, and passes the other on. If they differ, the caller
-        // forged one.
+        // A proxy writes either `Forwarded` or `X-Forwarded-*`, and forwards the other kind unchanged. If the two
+        // disagree, the caller forged one of them.
         Self {
             client: merge_unless_conflicting(standard.client, customary.client),
             is_https: merge_unless_conflicting(standard.is_https, customary.is_https),

@@ -23,12 +23,13 @@ pub(crate) struct Ingress {
     trusted_proxies: Vec<Network>,
 }
 
-/// What is known of a request from the public URL and trusted proxies; stored in its extensions unless empty.
+/// A request's original target, the public URL, and the values from trusted proxies' headers. Stored in the request's
+/// extensions unless empty.
 #[derive(Clone)]
 struct Resolved {
     public_url: Option<Arc<PublicUrl>>,
     forwarded: Forwarded,
-    /// The target as it arrived, with the public URL's path if the proxy has left that in.
+    /// The request target as received, including the public URL's path prefix if the proxy did not strip it.
     target: Uri,
 }
 
@@ -82,7 +83,7 @@ pub(crate) fn base_url(request: &Request) -> String {
     if let Some(url) = public_url(request) {
         return url.to_string();
     }
-    // This header is trusted from anybody, since it changes only the sender's own response.
+    // `X-Forwarded-Proto` is trusted from any peer here, since it only affects URLs in that peer's own response.
     let is_claimed = header(request, "x-forwarded-proto") == Some("https");
     let scheme = if is_claimed || arrival(request).is_encrypted { "https" } else { "http" };
     match host(request) {

@@ -11,7 +11,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// An IPv4 caller of an IPv6 listener counts by its IPv4 address.
+    /// Whether `address` is in this range. An IPv4-mapped IPv6 address is compared as its IPv4 address.
     pub(crate) fn contains(self, address: IpAddr) -> bool {
         let shared_bits = |address| match (self.address, address) {
             (IpAddr::V4(own), IpAddr::V4(it)) => {

@@ -4,7 +4,8 @@ use hyper::Uri;
 use std::fmt;
 use std::str::FromStr;
 
-/// The longest public URL. Any DNS name and port fit, and every queue's URL repeats it.
+/// The maximum length of the public URL: enough for any DNS name and port, but bounded because every queue URL contains
+/// it.
 const BYTES_MAX: usize = 512;
 /// The first segments of the listener's own routes. A public URL's path must not begin with one: it would be unclear
 /// whether a proxy has already stripped it from a request.
@@ -42,7 +43,7 @@ impl PublicUrl {
         format!("{}://{}", self.scheme, self.authority)
     }
 
-    /// The target without this URL's path; `None` if it does not begin with one.
+    /// Strips this URL's path prefix from a request target; `None` if the target has no such prefix.
     pub(super) fn strip_path(&self, target: &Uri) -> Option<Uri> {
         let whole = target.path_and_query().filter(|_| !self.path.is_empty())?;
         let rest = whole.as_str().strip_prefix(&self.path)?;

@@ -26,7 +26,8 @@ pub(super) fn bad_request(reason: impl Into<String>) -> Rejection {
     Rejection::new(StatusCode::BAD_REQUEST, reason)
 }
 
-/// A message with at most `body_max` bytes of its body, which is `body_base64` unless it is UTF-8.
+/// Formats a message as JSON, with at most `body_max` bytes of its body. A body that is not UTF-8 goes in the field
+/// `body_base64`.
 pub(super) fn message(
     message: &Message,
     position: Position,

@@ -23,7 +23,7 @@ impl Body {
         match self {
             // Large enough to read options sent in the body by mistake, and answer with where they belong.
             Self::None => 4 << 10,
-            // Holds a message of 1 MiB however it is escaped.
+            // Large enough for a message of 1 MiB however it is escaped.
             Self::Message | Self::Batch => 8 << 20,
             // A handle has at most 52 characters; the rest is for quotes and indentation.
             Self::Handles => 128 * MESSAGES_PER_RECEIVE_MAX,
@@ -43,8 +43,8 @@ impl Body {
         if caller.user.as_ref().is_none_or(|user| user.check(right, queue.name()).is_ok()) {
             return Ok(());
         }
-        // This node may lag, and the leader audits denials. So let the leader decide, with a call that changes nothing
-        // because no queue has this revision.
+        // This node's copy of the rights may be stale, and the leader writes denials to the audit log. So let the
+        // leader decide, with a call whose revision precondition always fails, so that it changes nothing.
         let never = queue.clone().provided(Precondition::Revision(u64::MAX));
         let answer = match self {
             Self::Batch => {

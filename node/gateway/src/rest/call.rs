@@ -15,9 +15,9 @@ pub(super) struct Call<'a> {
     pub(super) gateway: &'a Gateway,
     pub(super) request: &'a Request,
     pub(super) caller: &'a Caller,
-    /// The path's `{queue}`.
+    /// The queue named by the `{queue}` segment of the request's path.
     pub(super) queue: Queue,
-    /// The path's `{id}`.
+    /// The `{id}` segment of the request's path.
     pub(super) id: &'a str,
     pub(super) parameters: Parameters<'a>,
     pub(super) body: &'a [u8],
@@ -41,7 +41,7 @@ impl Call<'_> {
         })
     }
 
-    /// Refuses a body, whose options would otherwise be ignored silently.
+    /// Refuses a request that has a body, because options sent in it would be ignored silently.
     pub(super) fn check_no_body(&self) -> Result<(), Rejection> {
         match self.body.trim_ascii() {
             b"" | b"{}" => Ok(()),

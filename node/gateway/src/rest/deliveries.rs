@@ -79,7 +79,7 @@ pub(super) async fn extend(call: Call<'_>) -> Answer {
     settle(&call, Settlement::Extend { lease_millis }).await
 }
 
-/// The handles of the query string, and then those of the body.
+/// Parses the delivery handles in the query string, followed by those in the body.
 pub(super) fn handles(parameters: &Parameters<'_>, body: &[u8]) -> Result<Vec<Handle>, Rejection> {
     let Handles { handles } = json::read(body, PhantomData)?;
     let listed = handles.map_or(Ok(Vec::new()), BoundedList::into_items);

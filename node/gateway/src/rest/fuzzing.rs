@@ -17,7 +17,7 @@ pub fn handles(request: &Request) -> Result<Vec<Handle>, String> {
     super::deliveries::handles(&parameters, request.body()).map_err(|it| it.reason)
 }
 
-/// The messages of a batch.
+/// Parses the body of a batch send into its messages.
 pub fn batch(body: &[u8]) -> Result<Vec<NewMessage>, String> {
     let messages = super::send::parse_batch(body).map_err(|it| it.reason)?;
     Ok(messages.into_iter().map(|(message, _)| message).collect())

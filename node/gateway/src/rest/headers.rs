@@ -63,12 +63,12 @@ pub(super) fn trace_headers(request: &Request) -> Vec<(String, String)> {
     ["traceparent", "tracestate"].into_iter().map_while(pair).collect()
 }
 
-/// The identity of a request with an `Idempotency-Key`, which is the same for all its retries.
+/// A hash that identifies a request with an `Idempotency-Key`; it is the same for all retries of that request.
 #[derive(Clone, Copy)]
 pub(super) struct IdempotencyHash(u128);
 
 impl IdempotencyHash {
-    /// Hashes the whole request, so a caller who reuses a key for other messages does not lose them.
+    /// Hashes the whole request, so that different messages sent under a reused key are not dropped as duplicates.
     pub(super) fn of(request: &Request, user: &str, queue: &str) -> Option<Self> {
         let key = request.headers().get("idempotency-key")?.as_bytes();
         // The standard puts the key in quotes; most clients do not.

@@ -32,7 +32,7 @@ pub(super) struct BoundedList<T, const MAX: usize> {
 }
 
 impl<T, const MAX: usize> BoundedList<T, MAX> {
-    /// All items; or their number, if that is above `MAX`.
+    /// Returns all items, or their count as an error if there are more than `MAX`.
     pub(super) fn into_items(self) -> Result<Vec<T>, usize> {
         if self.count > MAX { Err(self.count) } else { Ok(self.items) }
     }

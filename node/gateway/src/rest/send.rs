@@ -143,7 +143,7 @@ pub(super) fn parse_batch(body: &[u8]) -> Result<Vec<(NewMessage, SendOptions)>,
     drafts.into_iter().map(MessageInput::parse).collect()
 }
 
-/// The memory of parsed messages besides their text; for short messages it is many times their JSON.
+/// The memory that parsed messages use in addition to their text; for short messages it is many times their JSON size.
 fn overhead_bytes(messages: &[(NewMessage, SendOptions)], inherited: &[(String, String)]) -> usize {
     let inherited: usize =
         inherited.iter().map(|(_, value)| HEADER_OVERHEAD_BYTES + value.len()).sum();

@@ -153,7 +153,8 @@ fn value(call: &Call<'_>, queue: &Description, name: &str, rule: Rule) -> Option
         Rule::Share => queue.settings.share_bytes?.to_string(),
         Rule::Redrive => {
             let policy = (retention.dead_letter.clone()?, retention.max_deliveries?);
-            // Tools poll until they read back the exact text that they wrote, so return it while it matches the policy.
+            // Some tools poll until they read back the exact policy text that they wrote, so return that text as long
+            // as it matches the current redrive policy.
             let written = kept.filter(|text| parse_redrive(text).is_ok_and(|it| it == policy));
             written.unwrap_or_else(|| {
                 let (arn, count) = (call.arn(&policy.0), policy.1);

@@ -1,4 +1,4 @@
-//! One request, as every action sees it: its queue, its batch and its answer.
+//! The context of one SQS request, shared by all action handlers: its queue, its batch and its answer.
 //!
 //! Actions on messages use cached settings, and so cost only one commit. That is safe because each operation has the
 //! cached revision as its precondition, and a refusal that rests only on cached settings is checked again with settings
@@ -36,7 +36,7 @@ pub(super) struct Call<'a> {
     pub(super) began: Instant,
 }
 
-/// An entry of a batch. A single action is a batch of one, with an empty id.
+/// An entry of a batch. A non-batch action is treated as a batch of one, with an empty id.
 pub(super) struct Entry<'a> {
     pub(super) id: &'a str,
     pub(super) input: &'a Value<'a>,
@@ -52,7 +52,7 @@ impl<'a> Call<'a> {
         Output::new(self.protocol, self.action, false)
     }
 
-    /// A queue's URL. Many clients connect to the host in it, so that must be one that they can reach.
+    /// A queue's URL. Many clients connect to the host in this URL, so they must be able to reach that host.
     pub(super) fn url(&self, queue: &str) -> String {
         format!("{}/{ACCOUNT}/{}", proxy::base_url(self.request), escaped(queue))
     }
@@ -92,7 +92,7 @@ impl<'a> Call<'a> {
         self.find(&self.queue_name()?).await?.ok_or_else(Error::no_queue)
     }
 
-    /// A handle whose operations take effect only while the queue has these settings.
+    /// A queue handle whose operations take effect only while the queue's settings are still at the described revision.
     pub(super) fn queue_at_revision(&self, queue: &Description) -> Queue {
         self.caller.client.queue(&queue.info.name).provided(Precondition::Revision(queue.revision))
     }

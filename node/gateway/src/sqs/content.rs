@@ -13,7 +13,7 @@ pub(super) const TRACE_HEADER: &str = "sqs:trace";
 pub(super) const DEDUPLICATION_HEADER: &str = "sqs:deduplication-id";
 const TYPE_PREFIX: &str = "sqs:type:";
 const ATTRIBUTES_MAX: usize = 10;
-/// The longest name or type of an attribute.
+/// The maximum length of a message attribute's name or type.
 const NAME_CHARACTERS_MAX: usize = 256;
 
 /// Whether XML 1.0 allows this character.

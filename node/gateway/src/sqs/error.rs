@@ -40,7 +40,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// The Query code of an error that all AWS services share.
+    /// The error code in the Query protocol, if this error is common to all AWS services.
     fn common_code(self) -> Option<&'static str> {
         Some(match self {
             Self::AccessDeniedException => "AccessDenied",
@@ -64,7 +64,7 @@ impl Kind {
         }
     }
 
-    /// The code of the Query protocol, which JSON clients get too.
+    /// The error code in the Query protocol; JSON clients get it too.
     pub(super) fn code(self) -> String {
         match self {
             Self::QueueDoesNotExist => "AWS.SimpleQueueService.NonExistentQueue".to_owned(),

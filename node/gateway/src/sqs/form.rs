@@ -6,7 +6,8 @@ use percent_encoding::percent_decode;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// The deepest name is `SendMessageBatchRequestEntry.1.MessageAttribute.1.Value.StringListValue.1`.
+/// The maximum nesting depth of a parameter name. The deepest valid name is
+/// `SendMessageBatchRequestEntry.1.MessageAttribute.1.Value.StringListValue.1`.
 const DEPTH_MAX: usize = 7;
 
 /// A tree of parameters, keyed by the dot-separated parts of their names.
@@ -69,7 +70,7 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// The items in the order of their numbers. A single one may come without a number.
+    /// A list's items, sorted by the index in their parameter names. A single item may have no index.
     fn into_items(self) -> Vec<Self> {
         let is_numbered = self.children.keys().all(|key| key.parse::<u32>().is_ok());
         if !is_numbered || self.value.as_ref().is_some_and(|value| !value.is_empty()) {

@@ -1,8 +1,8 @@
 //! Recognises the retries of one SDK call.
 //!
-//! SDKs repeat a call under its invocation id. But a process that was forked, or restored from a snapshot, gives the
-//! same ids to other calls. So the whole request is part of a call's identity, and two first attempts never count as
-//! the same call. Next: `send` for messages, `fence` for late copies of calls without an id.
+//! SDKs repeat a call under its invocation id. But a process that was forked, or restored from a snapshot, reuses the
+//! same ids for different calls. So the whole request is part of a call's identity, and two first attempts never count
+//! as the same call. Next: `send` for messages, `fence` for late copies of calls without an id.
 
 use super::call::Call;
 use super::error::{Error, Result};
@@ -23,7 +23,7 @@ pub(super) struct Invocation {
 /// The outcome of a successful change.
 pub(super) enum ChangeOutcome<T> {
     Now(T),
-    /// An earlier attempt made the change. Holds the id of its move task, if it has one.
+    /// An earlier attempt of this call made the change. Holds the id of the message move task that it started, if any.
     Earlier(u64),
 }
 
@@ -83,8 +83,9 @@ pub(super) fn change_outcome<T>(
 ) -> Result<ChangeOutcome<T>> {
     match result {
         Ok(value) => Ok(ChangeOutcome::Now(value)),
-        // A first attempt with a known id is either a different call that reuses the id, or a delayed attempt whose
-        // disconnect a proxy has hidden. Applying it could destroy messages, and reporting success could be false.
+        // A first attempt whose id the cluster has already seen is either a different call that reuses the id, or a
+        // delayed attempt whose client disconnected behind a proxy. Applying it could destroy messages, and reporting
+        // success could be false.
         Err(QueueError::Refused { refusal: Refusal::Repeated { .. }, .. }) if is_first(call) => {
             Err(Error::invalid(
                 "An equal call was made under this amz-sdk-invocation-id already, so this one has changed nothing. \
@@ -106,8 +107,8 @@ pub(super) async fn ignore_refusal_if_already_applied(
 ) -> Result<()> {
     let id = change_id(call).filter(|_| !is_first(call) && refusal.kind.status().is_client_error());
     let Some(id) = id else { return Err(refusal) };
-    // No queue has this revision, so nothing changes; the call only checks whether the id is known, which happens
-    // first.
+    // The revision precondition always fails, so nothing changes. The call only finds out whether the cluster has seen
+    // the id, which is checked before the precondition.
     let queue = call.caller.client.queue(queue).once(id).provided(Precondition::Revision(u64::MAX));
     match queue.set(QueueSettings::default()).await {
         Err(QueueError::Refused { refusal: Refusal::Repeated { .. }, .. }) => Ok(()),

@@ -1,8 +1,8 @@
 //! The API of Amazon SQS, in its JSON and Query protocols. See docs/guide/sqs.md.
 //!
-//! Translates only: all state is in the engine, and every queue is an SQS queue. Owns the list of actions. Next:
-//! `input` and `output` for the protocols, `call` for how cached settings stay safe, `send`, `receive` and `settle` for
-//! the path of a message.
+//! Only translates requests: all state is in the engine, and every queue can be used through SQS. Owns the list of
+//! actions. Next: `input` and `output` for the protocols, `call` for how cached settings stay safe, `send`, `receive`
+//! and `settle` for the path of a message.
 
 mod attributes;
 mod call;

@@ -1,4 +1,4 @@
-//! The names that SQS gives to things: URLs, ARNs, ids and receipt handles.
+//! SQS identifiers: URLs, ARNs, ids and receipt handles.
 
 use super::error::{Error, Kind, Result};
 use base64::Engine;
@@ -13,7 +13,7 @@ use uuid::{Builder, Uuid};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 pub(super) const ACCOUNT: &str = "000000000000";
-/// All but the unreserved characters of RFC 3986.
+/// The characters to percent-encode: all but the unreserved characters of RFC 3986.
 pub(super) const PERCENT_ENCODED_CHARACTERS: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 /// The longest name of a queue, a batch entry or a permission.
@@ -24,7 +24,7 @@ pub(super) fn is_valid_sqs_name(text: &str) -> bool {
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
 }
 
-/// Percent-encodes a text. Queues of Posthaste's own clients may have any name.
+/// Percent-encodes a text, since queues created through the native API may have any characters in their names.
 pub(super) fn escaped(text: &str) -> impl Display {
     utf8_percent_encode(text, PERCENT_ENCODED_CHARACTERS)
 }
@@ -45,7 +45,7 @@ pub(super) fn sequence_number(Position { index, offset }: Position) -> String {
     format!("{:020}", entry + u128::from(offset))
 }
 
-/// What a receipt handle holds.
+/// The decoded contents of an SQS receipt handle.
 #[derive(Clone, Copy)]
 pub(super) struct Receipt {
     pub(super) handle: Handle,
@@ -77,7 +77,7 @@ impl TokenCodec {
         String::from_utf8(bytes).ok().filter(|_| is_intact)
     }
 
-    /// Makes a receipt handle, whose scope is its queue.
+    /// Encodes a receipt handle. The codec's scope must be the message's queue.
     pub(super) fn encode_receipt(&self, Receipt { handle, received_millis }: Receipt) -> String {
         self.encode_token(
             received_millis
@@ -102,7 +102,7 @@ impl TokenCodec {
     }
 }
 
-/// Checks a group, deduplication or attempt id.
+/// Validates a message group id, deduplication id or receive attempt id.
 pub(super) fn check_id(parameter: &str, id: Option<&str>) -> Result<()> {
     let is_valid =
         |id: &str| (1..=128).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_graphic());

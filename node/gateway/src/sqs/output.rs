@@ -79,7 +79,7 @@ impl<'a> Output<'a> {
         });
     }
 
-    /// `key` names the XML element of each key.
+    /// Writes a map. In XML, `key` is the name of the element that holds each entry's key.
     pub(super) fn map<'k, T>(
         &mut self,
         [json, xml, key]: [&str; 3],
@@ -226,7 +226,7 @@ pub(super) fn failure(protocol: Protocol, error: &Error, request_id: &str) -> Re
         _ => &error.message,
     };
     if protocol == Protocol::QueryWithJson {
-        // An error has no envelope.
+        // Discard the response envelope that was already begun: error responses have none.
         output.bytes.truncate("{".len());
     }
     output.member("Error", |output| {

@@ -17,7 +17,7 @@ const TAGS_MAX: usize = 50;
 const TAG_KEY_CHARACTERS_MAX: usize = 128;
 const TAG_VALUE_CHARACTERS_MAX: usize = 256;
 
-/// Idempotent, so an SDK's retry gets the URL and changes nothing.
+/// Handles `CreateQueue`. It is idempotent, so an SDK's retry gets the queue's URL and changes nothing.
 pub(super) async fn create<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let name = call.input.text("QueueName")?.ok_or_else(|| Error::missing("QueueName"))?;
     let known = loop {
@@ -152,8 +152,8 @@ async fn try_update(
     check_dead_letter_queue(call, queue.name(), &settings).await?;
     let is_so_already = settings == known.description.settings;
     match queue.provided(Precondition::Revision(known.description.revision)).set(settings).await {
-        // The settings are as requested, so this is a success even if another caller used the same invocation id, as
-        // forked workers do when each sets up the queue.
+        // The queue already has the requested settings, so this is a success even if another caller used the same
+        // invocation id, as forked workers do when each sets up the queue.
         Err(QueueError::Refused { refusal: Refusal::Repeated { .. }, .. }) if is_so_already => {
             Ok(())
         }

@@ -1,4 +1,4 @@
-//! `ReceiveMessage`: a long poll for leases, and each message with the attributes that were asked for.
+//! `ReceiveMessage`: long-polls for messages, leases them, and returns each with the requested attributes.
 
 use super::attributes::{VISIBILITY, WAIT};
 use super::call::Call;
@@ -53,8 +53,8 @@ pub(super) async fn receive<'a>(call: &Call<'a>, queue: &Description) -> Result<
     let (messages, leases) = poll::receive(call.caller, receive, wait).await?;
     let mut output = call.output();
     if visibility == 0 && !messages.is_empty() {
-        // Release at once: the client's next receive could come before even the shortest lease ends. If the release
-        // fails, the lease has ended anyway.
+        // With a visibility timeout of 0, release the messages at once: the client's next receive could come before
+        // even the shortest lease ends. If the release fails, the lease has ended anyway.
         let release = Settlement::Release { delay_millis: 0 };
         let _ = settle(&call.caller.client.queue(receive.queue), &messages, release).await;
         leases.keep();
@@ -144,8 +144,8 @@ impl Format<'_> {
         add("DeadLetterQueueSourceArn", &|| source.map(|source| self.call.arn(source)));
         add("MessageGroupId", &|| message.group().map(Into::into));
         add("MessageDeduplicationId", &|| match source.is_some() && is_fifo {
-            // Report the message id instead: tools resend a dead letter under this value, and its source queue might
-            // drop it as a duplicate under the original deduplication id.
+            // For a FIFO dead letter, report the message id as its deduplication id: tools resend a dead letter under
+            // this value, and its source queue might drop it as a duplicate under the original deduplication id.
             true => Some(uuid::Uuid::from_bytes(message.id.0).to_string()),
             false => header(DEDUPLICATION_HEADER),
         });

@@ -49,7 +49,8 @@ pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Out
             let group = options.group.as_deref().unwrap_or_default();
             let names = [&queue.info.name, entry.id, group, delay];
             message.id = invocation.map(|invocation| invocation.message_id(names, &message));
-            // Add this after the id is computed: tracers and load balancers give each attempt a different header.
+            // Add the trace header after the message id is computed: tracers and load balancers give each attempt a
+            // different header.
             add_trace_header(call, &mut message);
             valid.push((entry, message.id));
             messages.push((message, options));
@@ -79,8 +80,8 @@ pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Out
     Ok(output)
 }
 
-/// Stores under fresh ids the entries of a first attempt that were reported as duplicates. The caller is still waiting,
-/// so it has not retried: the messages stored under the original ids belong to another call.
+/// Resends, with fresh message ids, the entries of a first attempt that were reported as duplicates. The caller is
+/// still waiting and so has not retried, which means that a different call has used the same ids.
 async fn store_under_fresh_ids(
     call: &Call<'_>,
     queue: &Description,

@@ -52,8 +52,8 @@ pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<O
     results.remove(0).map(|()| call.empty_output())
 }
 
-/// Converts a settlement to one that accepts outdated handles. On Amazon's standard queues, every handle that a message
-/// has had works, even after others have received it.
+/// Converts a settlement to one that accepts outdated handles. On Amazon's standard queues, all of a message's earlier
+/// receipt handles stay valid, even after it is received again.
 fn accepting_stale_handles(call: &Call<'_>, settlement: Settlement) -> Settlement {
     match settlement {
         _ if !call.caller.supports_call_ids() => settlement,

@@ -1,6 +1,6 @@
 //! AWS Signature Version 4, in the `Authorization` header or in a presigned URL.
 //!
-//! An open cluster reads only the access key and the region. In a secured one the access key names a user, and the
+//! An unsecured cluster reads only the access key and the region. In a secured one the access key names a user, and the
 //! secret key is one that every node derives; see `security::access_keys`.
 
 use super::error::{Error, Kind, Result};
@@ -23,7 +23,7 @@ use std::rc::Rc;
 use zeroize::Zeroizing;
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-/// How far the signer's clock may be from the cluster's.
+/// The maximum clock skew between the signer and the cluster.
 const SKEW_SECONDS_MAX: u64 = 15 * 60;
 const PRESIGNED_SECONDS_MAX: u64 = 7 * 24 * 60 * 60;
 const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
@@ -34,11 +34,11 @@ const ACCESS_KEY_HINT: &str =
 /// The signature fields of a request. Missing parts are empty.
 #[derive(Default)]
 pub(super) struct Signature<'a> {
-    /// `KEY/DAY/REGION/SERVICE/aws4_request`.
+    /// The access key and credential scope: `KEY/DAY/REGION/SERVICE/aws4_request`.
     credential: Cow<'a, str>,
     signed_headers: Cow<'a, str>,
     digits: Cow<'a, str>,
-    /// Like `20260131T235959Z`.
+    /// The signing time, like `20260131T235959Z`.
     time: Cow<'a, str>,
     valid_seconds: u64,
     is_payload_unsigned: bool,
@@ -96,8 +96,8 @@ impl<'a> Signature<'a> {
         self.credential.rsplit('/').nth(1) == Some("sts")
     }
 
-    /// The caller who signed. While unauthenticated callers are admitted, an access key that is not of this cluster's
-    /// form counts as unauthenticated.
+    /// Authenticates the caller by the request's signature. While unauthenticated callers are admitted, an access key
+    /// that is not of this cluster's form counts as unauthenticated.
     pub(super) async fn authenticate(
         &self,
         gateway: &Gateway,
@@ -258,7 +258,7 @@ fn canonical_header(request: &Request, name: &str) -> Vec<u8> {
     values.collect::<Vec<_>>().join(&b',')
 }
 
-/// `Sat, 31 Jan 2026 23:59:59 GMT` as `20260131T235959Z`.
+/// Converts an HTTP date like `Sat, 31 Jan 2026 23:59:59 GMT` to the form `20260131T235959Z`.
 fn from_http_date(date: &str) -> Option<String> {
     const MONTHS: [&str; 12] =
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];

@@ -204,7 +204,7 @@ impl Backlog {
     }
 }
 
-/// Resident memory once it stops falling: snapshots and the allocator take a while to let go of it.
+/// Resident memory once it stops falling: snapshots and the allocator take a while to release memory.
 async fn stable_resident_bytes(process: u32) -> Result<u64, Failure> {
     let mut least = memory_bytes(process, "VmRSS:")?;
     let mut looks_left = STABLE_SAMPLES;

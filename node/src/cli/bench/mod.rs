@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// The name of the queue that the benchmarks use.
 const QUEUE: &str = "bench";
-/// Messages that are sent with one call.
+/// The number of messages sent per call.
 const BATCH: usize = 256;
 /// The number of sending clients.
 const SENDERS: u64 = 4;

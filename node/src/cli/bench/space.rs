@@ -46,7 +46,7 @@ struct Report {
     live_bytes: u64,
     disk_bytes: u64,
     disk_bytes_max: u64,
-    /// The most by which disk use exceeded twice the size of the waiting messages' bodies.
+    /// The peak of disk use minus twice the size of the queued messages' bodies.
     beyond_twice_bytes_max: u64,
     /// The greatest ratio of disk use to live bytes in the second half of the run.
     ratio_max: f64,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 /// What was sent, acknowledged and received.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
-    /// Distinct messages handed to a client.
+    /// The number of distinct messages submitted for sending.
     pub(super) sent: u64,
     acknowledged: HashMap<MessageId, Position>,
     received: HashSet<MessageId>,
@@ -26,7 +26,7 @@ pub(super) struct Tally {
     gap: Gap,
 }
 
-/// The longest time without an acknowledgement since the crash.
+/// Tracks the longest time without a send acknowledgement since the leader was killed.
 #[derive(Debug, Default)]
 struct Gap {
     last_acknowledged: Option<Instant>,
@@ -35,7 +35,7 @@ struct Gap {
 }
 
 impl Tally {
-    /// A message was stored, at `now`.
+    /// Records that a send was acknowledged at time `now`.
     pub(super) fn on_acknowledged(&mut self, id: MessageId, position: Position, now: Instant) {
         self.acknowledged.insert(id, position);
         if let (true, Some(last)) = (self.gap.is_open, self.gap.last_acknowledged) {
@@ -58,7 +58,7 @@ impl Tally {
         self.gap.is_open = true;
     }
 
-    /// The receiver got a message.
+    /// Records that the receiver got a message.
     pub(super) fn on_received(&mut self, id: MessageId, at: Position, sender: &str, sequence: u64) {
         if !self.received.insert(id) {
             self.duplicated += 1;

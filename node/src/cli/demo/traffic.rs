@@ -1,7 +1,8 @@
 //! The demo's senders and its receiver.
 //!
-//! Each sender has its own client, numbers its messages and keeps a window of them in flight. Some ids are sent twice
-//! at once, as by an impatient application, and again at the end from another session, as by a restarted one.
+//! Each sender has its own client, numbers its messages and keeps a window of them in flight. Some messages are sent
+//! twice at once, like an early retry, and again at the end from another session, like a retry after an application
+//! restart.
 
 use super::tally::Tally;
 use crate::cli::Failure;
@@ -78,8 +79,7 @@ impl Traffic {
         Ok(())
     }
 
-    /// Waits until all is sent, then repeats some ids from another session. Returns how many sends
-    /// were repetitions.
+    /// Waits until all messages are sent, then resends some from another session. Returns the number of repeated sends.
     pub(super) async fn finish(&mut self, nodes: &mut Nodes) -> Result<u64, Failure> {
         let sent = u64::MAX;
         self.acknowledged(sent, nodes).await?;

@@ -24,13 +24,13 @@ struct Watcher {
     security: Security,
     secrets: Vec<Secret>,
     own: Own,
-    /// The last contents of the secret file and of the operator's files.
+    /// The last seen contents of the secret file and of the operator's TLS certificate and key files.
     seen: (Option<Vec<u8>>, [Option<Vec<u8>>; 3]),
     /// The day of the last expiry warning, counted from 1970.
     told_on: u64,
 }
 
-/// The contents of the operator's files, for detecting changes.
+/// The contents of the operator's TLS certificate and key files, for detecting changes.
 fn contents(files: &OwnFiles) -> [Option<Vec<u8>>; 3] {
     [&files.certificate, &files.key, &files.clients_authority]
         .map(|file| std::fs::read(file.as_ref()?).ok())

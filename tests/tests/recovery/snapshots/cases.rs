@@ -314,7 +314,7 @@ fn a_large_snapshot_goes_in_pieces_that_commits_wait_for_one_at_a_time() {
         let written = writer.write().unwrap();
         assert_eq!(written.io, Some(io), "no commit waits for the snapshot");
         let operations = writer.crashes.len() - before;
-        // Two of these operations write the vote, which changes each time.
+        // The limit includes two disk operations for the vote, which this test changes with every write.
         assert!(operations <= 13, "{operations} operations");
         pieces += 1;
         if written.snapshot.is_some() {

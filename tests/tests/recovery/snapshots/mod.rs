@@ -92,7 +92,7 @@ impl Log {
         Snapshot { meta, bytes: Bytes::from(bytes) }
     }
 
-    /// Checks that a log opened as this one.
+    /// Checks that the recovered store matches this expected log.
     fn assert_opened_as(&self, store: &Store, recovered: &Recovered, disk: &mut SimDisk) {
         assert_eq!(recovered.last_index, self.last_index());
         let base = recovered.base;
@@ -129,7 +129,7 @@ struct Crash {
     own: Option<LogIndex>,
 }
 
-/// A log with snapshots, being written.
+/// A test fixture that writes a log with snapshots and tracks its expected contents.
 struct Writer {
     disk: SimDisk,
     store: Store,
@@ -240,7 +240,7 @@ impl Writer {
         self.write_all();
     }
 
-    /// Ends the process and starts again.
+    /// Simulates a process restart by reopening the store.
     fn reopen(&mut self) -> Recovered {
         self.write_all();
         let (store, recovered) = open(&mut self.disk).unwrap();
@@ -382,7 +382,7 @@ enum Step {
     Purge { back: u64 },
     /// Perform up to `jobs` write jobs.
     Write { jobs: usize },
-    /// Perform a part of a job, lose the power, and start again.
+    /// Perform part of a write job and restart; with a seed in `power_failure`, lose power as well.
     Restart { operations: usize, power_failure: Option<u64> },
 }
 
