@@ -74,12 +74,12 @@ pub(crate) fn header(request: &Request, name: impl AsHeaderName) -> Option<&str>
     request.headers().get(name).map(|value| value.to_str().unwrap_or_default())
 }
 
-pub(crate) fn arrival(request: &Request) -> ConnectionInfo {
+pub(crate) fn connection_info(request: &Request) -> ConnectionInfo {
     *request.extensions().get().expect("its connection adds it to every request")
 }
 
 pub(crate) fn is_encrypted(request: &Request) -> bool {
-    arrival(request).is_encrypted
+    connection_info(request).is_encrypted
 }
 
 /// Whether a header has an AWS signature, valid or not.

@@ -3,7 +3,7 @@
 //! An open cluster trusts whoever reaches its port, and any page can make a browser send requests there. Browsers mark
 //! such requests with headers that a page cannot remove. Other clients send none of these headers, and are let through.
 
-use crate::exchange::{Rejection, Request, arrival, header, is_signed};
+use crate::exchange::{Rejection, Request, connection_info, header, is_signed};
 use crate::proxy;
 use hyper::header::{HOST, ORIGIN, REFERER, USER_AGENT};
 use hyper::http::uri::Authority;
@@ -46,7 +46,7 @@ impl CrossSiteGuard {
     /// an origin with it. TLS rules that out. An SDK may use any name: unlike a browser, it posts without an `Origin`.
     /// On addresses other than loopback, the valid names are known only if a public URL is configured.
     fn may_be_dns_rebinding(&self, request: &Request) -> bool {
-        let (arrival, public) = (arrival(request), proxy::public_url(request));
+        let (arrival, public) = (connection_info(request), proxy::public_url(request));
         let is_sdk = request.method() == Method::POST
             && is_signed(request)
             && !request.headers().contains_key(ORIGIN);

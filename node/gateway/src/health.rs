@@ -40,7 +40,7 @@ pub(crate) async fn readiness(node: &NodeView, gateway: &Lifecycle) -> Response 
         Ok(None) => stopping(),
         Ok(Some(Err(why))) => not_ready(&why),
         Ok(Some(Ok(_)))
-            if node.is_leader_link_down() || gateway.reach() != LeaderReachability::Reached =>
+            if node.is_leader_link_down() || gateway.leader_reachability() != LeaderReachability::Reached =>
         {
             not_ready(
                 "the node gets no answer from the leader; can it connect to the other members?",

@@ -88,7 +88,7 @@ impl Lifecycle {
         self.0.phase.wait_for(|present| present >= phase).await;
     }
 
-    pub(crate) fn reach(&self) -> LeaderReachability {
+    pub(crate) fn leader_reachability(&self) -> LeaderReachability {
         *self.0.reach.lock()
     }
 

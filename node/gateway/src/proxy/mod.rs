@@ -10,7 +10,7 @@ mod public_url;
 pub use network::Network;
 pub use public_url::PublicUrl;
 
-use crate::exchange::{ConnectionInfo, Request, arrival, header};
+use crate::exchange::{ConnectionInfo, Request, connection_info, header};
 use forwarded::Forwarded;
 use hyper::Uri;
 use hyper::header::{HOST, HeaderValue};
@@ -85,10 +85,10 @@ pub(crate) fn base_url(request: &Request) -> String {
     }
     // `X-Forwarded-Proto` is trusted from any peer here, since it only affects URLs in that peer's own response.
     let is_claimed = header(request, "x-forwarded-proto") == Some("https");
-    let scheme = if is_claimed || arrival(request).is_encrypted { "https" } else { "http" };
+    let scheme = if is_claimed || connection_info(request).is_encrypted { "https" } else { "http" };
     match host(request) {
         Some(host) => format!("{scheme}://{host:.300}"),
-        None => format!("{scheme}://{}", arrival(request).local),
+        None => format!("{scheme}://{}", connection_info(request).local),
     }
 }
 
@@ -115,7 +115,7 @@ pub(crate) fn possible_paths(request: &Request) -> Vec<String> {
 
 /// Where a request came from, for the audit log.
 pub(crate) fn source(request: &Request) -> String {
-    let peer = arrival(request).remote;
+    let peer = connection_info(request).remote;
     match resolved(request).and_then(|it| it.forwarded.client) {
         Some(client) => format!("{client} through {peer}"),
         None => peer.to_string(),

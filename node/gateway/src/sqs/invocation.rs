@@ -72,11 +72,11 @@ fn change_id(call: &Call<'_>) -> Option<CallId> {
 }
 
 /// A handle on the queue that applies a change only once, however often this call is retried.
-pub(super) fn once(call: &Call<'_>, queue: Queue) -> Queue {
+pub(super) fn with_retry_deduplication(call: &Call<'_>, queue: Queue) -> Queue {
     change_id(call).into_iter().fold(queue, Queue::once)
 }
 
-/// Interprets the result of a change that was made through a handle from [`once`].
+/// Interprets the result of a change that was made through a handle from [`with_retry_deduplication`].
 pub(super) fn change_outcome<T>(
     call: &Call<'_>,
     result: Result<T, QueueError>,

@@ -3,7 +3,7 @@
 
 use super::call::Call;
 use super::error::{Error, Kind, Result};
-use super::invocation::{ChangeOutcome, change_outcome, once};
+use super::invocation::{ChangeOutcome, change_outcome, with_retry_deduplication};
 use super::names::queue_name_from_url_or_arn;
 use super::output::Output;
 use crate::account::CachedQueue;
@@ -28,7 +28,7 @@ pub(super) async fn start<'a>(call: &Call<'a>) -> Result<Output<'a>> {
         }
         to = Some(other.info.name.clone());
     }
-    let start = async |queue| once(call, queue).redrive(to.as_deref(), per_second).await;
+    let start = async |queue| with_retry_deduplication(call, queue).redrive(to.as_deref(), per_second).await;
     let id = match change_outcome(call, fence::change(call.caller, &source.info.name, start).await)?
     {
         ChangeOutcome::Now(redrive) => redrive.id,
@@ -55,7 +55,7 @@ pub(super) async fn cancel<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let task = content.split_once(' ').and_then(|(id, queue)| Some((id.parse().ok()?, queue)));
     let (id, queue) =
         task.ok_or_else(|| Error::invalid("Value for parameter TaskHandle is invalid."))?;
-    let cancelled = once(call, call.caller.client.queue(queue)).cancel_redrive(id).await;
+    let cancelled = with_retry_deduplication(call, call.caller.client.queue(queue)).cancel_redrive(id).await;
     let moved = match change_outcome(call, cancelled) {
         Ok(ChangeOutcome::Now(redrive)) => redrive.moved,
         Ok(ChangeOutcome::Earlier(_)) => {

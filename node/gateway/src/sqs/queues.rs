@@ -4,7 +4,7 @@ use super::attributes::{self, REDRIVE_ALLOW_POLICY, REDRIVE_POLICY};
 use super::call::Call;
 use super::error::{Error, Kind, Result};
 use super::input::Value;
-use super::invocation::{change_outcome, ignore_refusal_if_already_applied, once};
+use super::invocation::{change_outcome, ignore_refusal_if_already_applied, with_retry_deduplication};
 use super::names::{SQS_NAME_BYTES_MAX, is_valid_sqs_name, queue_name_from_url_or_arn};
 use super::output::Output;
 use crate::fence;
@@ -28,7 +28,7 @@ pub(super) async fn create<'a>(call: &Call<'a>) -> Result<Output<'a>> {
         check_name(name, settings.grouped)?;
         check_dead_letter_queue(call, name, &settings).await?;
         add_tags(call, &mut settings)?;
-        let queue = once(call, fence::as_of_now(call.caller, name).await?);
+        let queue = with_retry_deduplication(call, fence::as_of_now(call.caller, name).await?);
         match change_outcome(call, queue.create(settings).await) {
             Err(error) if call.should_repeat(&error) => {}
             created => return created.map(|_| url_output(call, name)),
@@ -105,13 +105,13 @@ fn url_output<'a>(call: &Call<'a>, name: &str) -> Output<'a> {
 }
 
 pub(super) async fn delete<'a>(call: &Call<'a>) -> Result<Output<'a>> {
-    let delete = async |queue| once(call, queue).delete().await;
+    let delete = async |queue| with_retry_deduplication(call, queue).delete().await;
     change_outcome(call, fence::change(call.caller, &call.queue_name()?, delete).await)?;
     Ok(call.empty_output())
 }
 
 pub(super) async fn purge<'a>(call: &Call<'a>) -> Result<Output<'a>> {
-    let queue = once(call, fence::as_of_now(call.caller, &call.queue_name()?).await?);
+    let queue = with_retry_deduplication(call, fence::as_of_now(call.caller, &call.queue_name()?).await?);
     change_outcome(call, queue.provided(Precondition::Exists).purge().await)?;
     Ok(call.empty_output())
 }
@@ -145,7 +145,7 @@ async fn try_update(
     call: &Call<'_>,
     change: fn(&Call<'_>, &mut QueueSettings) -> Result<()>,
 ) -> Result<()> {
-    let queue = once(call, fence::as_of_now(call.caller, &call.queue_name()?).await?);
+    let queue = with_retry_deduplication(call, fence::as_of_now(call.caller, &call.queue_name()?).await?);
     let known = call.describe().await?;
     let mut settings = known.description.settings.clone();
     change(call, &mut settings)?;
