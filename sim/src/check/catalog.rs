@@ -62,7 +62,7 @@ impl<T> Interner<T> {
     }
 
     /// Returns the id of the value with this key, interning the value first if it is new.
-    fn number(&self, key: u64, value: impl FnOnce() -> T) -> u32 {
+    fn intern(&self, key: u64, value: impl FnOnce() -> T) -> u32 {
         let mut numbers = self.numbers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(number) = numbers.get(&key) {
             return *number;
@@ -199,7 +199,7 @@ impl Catalog {
         let digests_without_disk = self.canonical_digests_without_disk(&member);
         let summary = Summary::of(&member);
         let entry = || MemberEntry { member, summary, digests, digests_without_disk };
-        self.members.number(digests.unpermuted(), entry)
+        self.members.intern(digests.unpermuted(), entry)
     }
 
     /// Saves `member` for `audit_members` if it has the canonical form of interned member `number` but is not identical
@@ -217,7 +217,7 @@ impl Catalog {
         let Sent { to, message } = sent;
         let digests = DigestContext::at_start(&self.renamings).digest(&(from, to, &message));
         let entry = || MessageEntry { from, to, message, digests };
-        self.messages.number(digests.unpermuted(), entry)
+        self.messages.intern(digests.unpermuted(), entry)
     }
 
     fn input(&self, event: Event) -> Input {

@@ -131,7 +131,7 @@ impl<'a> DigestContext<'a> {
 
     pub(super) fn digest_text(self, text: &str) -> Digests {
         let mut reader = DebugParser { text: text.as_bytes(), at: 0, frame: self };
-        let item = reader.value();
+        let item = reader.parse_value();
         assert_eq!(reader.at, text.len(), "derived Debug text is read whole: {text}");
         item.digests
     }
@@ -205,7 +205,7 @@ impl<'a> DebugParser<'a> {
         is_next
     }
 
-    fn value(&mut self) -> ParsedValue {
+    fn parse_value(&mut self) -> ParsedValue {
         match self.peek() {
             b'[' => self.list(b']'),
             b'{' => self.list(b'}'),
@@ -308,7 +308,7 @@ impl<'a> DebugParser<'a> {
             let field = self.word();
             assert!(self.consume(": "));
             let at = self.at;
-            let mut value = self.value();
+            let mut value = self.parse_value();
             if name == b"Record" && field == b"bytes" {
                 let fields = &self.text[start..at];
                 if fields.ends_with(b"kind: Membership, bytes: ") {
@@ -368,9 +368,9 @@ impl<'a> DebugParser<'a> {
         self.at += 1;
         let mut items = Vec::new();
         while self.peek() != end {
-            let mut item = self.value();
+            let mut item = self.parse_value();
             if self.consume(": ") {
-                let value = self.value();
+                let value = self.parse_value();
                 item.digests.then(&value.digests, self.frame.renamings.len());
             }
             items.push(item);

@@ -24,7 +24,7 @@ pub(super) struct DiskImage {
 }
 
 impl DiskImage {
-    fn take(&mut self, persist: &Persist) {
+    fn apply_write(&mut self, persist: &Persist) {
         self.hard_state = persist.hard_state;
         replace_tail(&mut self.log, &persist.records);
     }
@@ -184,7 +184,7 @@ impl Member {
             Input::Flush(count) => member.flush(*count, &mut out),
             Input::Crash(kept) => {
                 let mut image = member.image.clone();
-                member.unsynced.iter().take(*kept).for_each(|persist| image.take(persist));
+                member.unsynced.iter().take(*kept).for_each(|persist| image.apply_write(persist));
                 *member = Self::start(member.raft.node().0, setup, image);
                 return outcome;
             }
@@ -203,7 +203,7 @@ impl Member {
         self.issued_at.drain(..count);
         for persist in self.unsynced.drain(..count) {
             self.durable_io = persist.io;
-            self.image.take(&persist);
+            self.image.apply_write(&persist);
         }
         self.raft.on_persisted(self.durable_io, self.now, out);
     }
@@ -231,7 +231,7 @@ impl Outcome {
             member.append(EntryKind::Membership, &next.encode());
         }
         member.raft.on_turn(member.now, &mut out);
-        out.into_iter().for_each(|output| self.take(output));
+        out.into_iter().for_each(|output| self.handle_output(output));
     }
 
     /// A departing leader picks the best voter as its successor, and breaks ties by id. That would break symmetry, so
@@ -243,7 +243,7 @@ impl Outcome {
         self.sent.extend(others.map(|to| Sent { to: *to, message: message.clone() }));
     }
 
-    fn take(&mut self, output: Output) {
+    fn handle_output(&mut self, output: Output) {
         match output {
             Output::Send { to, message } if matches!(message.body, Body::TimeoutNow) => {
                 self.send_timeout_now_to_all_voters(to, &message);
@@ -260,7 +260,7 @@ impl Outcome {
                     self.member.log_with_unsynced().into_iter().skip(at).take(1).collect();
                 let mut out = Vec::new();
                 self.member.raft.on_fetched(follower, records, &mut out);
-                out.into_iter().for_each(|output| self.take(output));
+                out.into_iter().for_each(|output| self.handle_output(output));
             }
             Output::Truncated { .. } => self.is_truncated = true,
             Output::SnapshotTooLarge { .. } => unreachable!("no snapshot is sent here"),

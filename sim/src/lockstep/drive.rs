@@ -39,7 +39,7 @@ impl DamagePicker {
 
     /// The target of the latest fault of this kind. Consumes random numbers even when replaying a tape, so that later
     /// random choices stay the same.
-    fn take(&self, disk: &mut SimDisk, harm: Harm, stream: &mut Stream) -> Option<Damage> {
+    fn pick_target(&self, disk: &mut SimDisk, harm: Harm, stream: &mut Stream) -> Option<Damage> {
         let drawn = Spot::draw(disk, harm, stream);
         let ordinal = self.faults.iter().filter(|other| **other == harm).count() as u64;
         let is_it = |line: &&Damage| (line.harm, line.ordinal) == (harm, ordinal);
@@ -48,7 +48,7 @@ impl DamagePicker {
     }
 
     /// Records damage on the replay tape.
-    fn note(&self, damage: Damage) {
+    fn record_on_tape(&self, damage: Damage) {
         self.recorder.note(|tape| tape.damages.push(damage));
     }
 }
@@ -217,9 +217,9 @@ impl Drive {
 
     /// Tries to misdirect a write, and returns whether it did.
     fn misdirect(&mut self, op: &DiskOp) -> bool {
-        let damage = self.aim.take(&mut self.disk, Harm::Misdirect, &mut self.stream);
+        let damage = self.aim.pick_target(&mut self.disk, Harm::Misdirect, &mut self.stream);
         let struck = damage.filter(|it| it.spot.misdirect(&mut self.disk, op).is_some());
-        struck.map(|damage| self.aim.note(damage)).is_some()
+        struck.map(|damage| self.aim.record_on_tape(damage)).is_some()
     }
 
     /// Whether a fault has ever made the disk fail.
@@ -228,23 +228,23 @@ impl Drive {
     }
 
     /// Damages durable bytes and describes where; `None` if there is no suitable file.
-    pub(super) fn decay(&mut self, how: Decay) -> Option<String> {
-        let damage = self.aim.take(&mut self.disk, Harm::Decay(how), &mut self.stream)?;
+    pub(super) fn corrupt_durable_bytes(&mut self, how: Decay) -> Option<String> {
+        let damage = self.aim.pick_target(&mut self.disk, Harm::Decay(how), &mut self.stream)?;
         let what = damage.spot.decay(&mut self.disk, how)?;
-        self.aim.note(damage);
+        self.aim.record_on_tape(damage);
         Some(what)
     }
 
     /// A copy of the disk with this damage applied.
     pub(super) fn damaged_copy(&self, how: Decay) -> SimDisk {
         let mut disk = self.disk.clone();
-        let damage = self.aim.take(&mut disk, Harm::Decay(how), &mut self.stream.clone());
+        let damage = self.aim.pick_target(&mut disk, Harm::Decay(how), &mut self.stream.clone());
         let _ = damage.and_then(|damage| damage.spot.decay(&mut disk, how));
         disk
     }
 
     /// Replaces the disk with an empty one.
-    pub(super) fn vanish(&mut self) {
+    pub(super) fn wipe_disk(&mut self) {
         self.disk.vanish();
         self.disk.set_sync_lying(self.is_lying);
     }

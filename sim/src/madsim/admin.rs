@@ -114,8 +114,8 @@ impl Admin {
     async fn send_request(&self, client: &Client, deed: Deed) -> Result<(), CallError> {
         let asked_us = {
             let mut world = self.shared.lock();
-            world.event(kind::CALL, u64::MAX, [0, 0]);
-            world.tell(Party::Operator, format_args!("asks: {deed:?}"));
+            world.hash_event(kind::CALL, u64::MAX, [0, 0]);
+            world.trace_text(Party::Operator, format_args!("asks: {deed:?}"));
             world.now_us()
         };
         let result = match deed {
@@ -124,8 +124,8 @@ impl Admin {
         };
         let mut world = self.shared.lock();
         let at_us = world.now_us();
-        world.event(kind::ANSWER, u64::MAX, [u64::from(result.is_ok()), 0]);
-        world.tell(Party::Operator, format_args!("is told: {result:?}"));
+        world.hash_event(kind::ANSWER, u64::MAX, [u64::from(result.is_ok()), 0]);
+        world.trace_text(Party::Operator, format_args!("is told: {result:?}"));
         if let Some(changed) = result? {
             let (index, membership) = (changed.index, changed.membership);
             world.changes.push(ChangeAnswer { asked_us, at_us, index, membership });

@@ -137,11 +137,11 @@ impl Simulation {
         E: Display,
     {
         let seed = self.scenario.seed;
-        let outcome = simulate(self.scenario.clone(), |_| self.course(trace, story));
+        let outcome = simulate(self.scenario.clone(), |_| self.run_phases(trace, story));
         outcome.unwrap_or_else(|message| Outcome::crashed(seed, message))
     }
 
-    async fn course<R, E: Display>(self, trace: Trace, story: impl FnOnce(Cluster) -> R) -> Outcome
+    async fn run_phases<R, E: Display>(self, trace: Trace, story: impl FnOnce(Cluster) -> R) -> Outcome
     where
         R: Future<Output = Result<(), E>> + Send + 'static,
     {
@@ -164,7 +164,7 @@ impl Simulation {
         let deadline_us = scenario.healed_us() + limit.as_micros() as u64;
         let on_repair = || cluster.is_repaired.store(true, Ordering::Relaxed);
         let obstacles = |world: &World| {
-            let mut found = world.obstacles(&[], true);
+            let mut found = world.convergence_blockers(&[], true);
             match ending.get().cloned() {
                 None => found.insert(0, "the story has not come to its end".to_owned()),
                 Some(end) => {
@@ -254,7 +254,7 @@ impl Cluster {
 
     /// Writes a line of yours into the readable trace.
     pub fn note(&self, who: &str, what: &str) {
-        self.shared.lock().tell(Party::Program(who.to_owned()), format_args!("{what}"));
+        self.shared.lock().trace_text(Party::Program(who.to_owned()), format_args!("{what}"));
     }
 }
 
@@ -293,7 +293,7 @@ impl Programs {
                     continue;
                 }
                 *is_alive = !*is_alive;
-                let host = self.tell(number, *is_alive);
+                let host = self.trace_kill_or_restart(number, *is_alive);
                 if *is_alive {
                     handle.restart(host.id());
                     *due_us = now_us + stream.skewed(KILL_GAP_US_MIN, gap_us_max);
@@ -304,17 +304,17 @@ impl Programs {
             }
         }
         for (number, _) in lives.iter().enumerate().filter(|(_, (_, is_alive))| !is_alive) {
-            handle.restart(self.tell(number, true).id());
+            handle.restart(self.trace_kill_or_restart(number, true).id());
         }
     }
 
     /// Traces a program's kill or restart, and returns its machine.
-    fn tell(&self, number: usize, is_alive: bool) -> &NodeHandle {
+    fn trace_kill_or_restart(&self, number: usize, is_alive: bool) -> &NodeHandle {
         let (name, host) = &self.hosts[number];
         let mut world = self.cluster.shared.lock();
-        world.event(kind::OTHER, number as u64, [u64::from(is_alive), 0]);
+        world.hash_event(kind::OTHER, number as u64, [u64::from(is_alive), 0]);
         let what = if is_alive { "starts again" } else { "is killed" };
-        world.tell(Party::Program(name.clone()), format_args!("{what}"));
+        world.trace_text(Party::Program(name.clone()), format_args!("{what}"));
         host
     }
 }

@@ -111,8 +111,8 @@ impl Caller for RecordingCaller {
 
     /// Kills and restarts the client's process. The outcomes of its pending calls stay unknown.
     fn restart(&self) -> bool {
-        self.shared.lock().event(kind::STOP, u64::MAX, [self.client, 0]);
-        self.shared.lock().tell(Party::Client(self.client), format_args!("dies and comes back"));
+        self.shared.lock().hash_event(kind::STOP, u64::MAX, [self.client, 0]);
+        self.shared.lock().trace_text(Party::Client(self.client), format_args!("dies and comes back"));
         let (handle, host) = (Handle::current(), madsim::plugin::node());
         // Closes its connections. Every task on the host, including this one, stops at its next await.
         handle.kill(host);
@@ -126,7 +126,7 @@ impl RecordingCaller {
     fn begin(&self, action: &Action, is_waiting: bool) -> usize {
         let mut world = self.shared.lock();
         let (now_us, operation) = (world.now_us(), world.calls.len());
-        world.event(kind::CALL, self.client, [operation as u64, 0]);
+        world.hash_event(kind::CALL, self.client, [operation as u64, 0]);
         let asks = || What::Asks { operation, what: format::action(action) };
         world.trace_step(Party::Client(self.client), asks);
         world.calls.push(Call::new(self.client, action.clone(), is_waiting, now_us));
@@ -140,7 +140,7 @@ impl RecordingCaller {
             CallResult::NoEffect(_) => 2,
             CallResult::Unknown => 3,
         };
-        world.event(kind::ANSWER, self.client, [operation as u64, mark]);
+        world.hash_event(kind::ANSWER, self.client, [operation as u64, mark]);
         let words = || match &end {
             CallResult::Answered(reply) => format::reply(reply),
             CallResult::Read { read, .. } => format::reply(&read.value),

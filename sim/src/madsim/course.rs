@@ -4,7 +4,7 @@
 //! breaks, `explain` for the judgement.
 
 use super::admin::Admin;
-use super::explain::explain;
+use super::explain::build_history_from_log;
 use super::faults::Faults;
 use super::world::{Shared, World, is_secured};
 use super::{Run, clients, process, stranger, time_servers};
@@ -41,7 +41,7 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Run {
         clients.stop();
         hosts.last().expect("the probe has a host").spawn(Arc::clone(&clients).probe());
     };
-    let obstacles = |world: &World| Ok(world.obstacles(&clients.poll(), clients.is_drained()));
+    let obstacles = |world: &World| Ok(world.convergence_blockers(&clients.poll(), clients.is_drained()));
     let stage = RunningCluster { shared: shared.clone(), scenario, faults, admin };
     let result = stage.run_to_convergence(deadline_us, on_repair, obstacles).await;
     let run = judge(&shared.lock(), result);
@@ -118,7 +118,7 @@ impl RunPhases for RunningCluster {
 fn judge(world: &World, result: Result<(), Violation>) -> Run {
     let (engine, log) = (&world.scenario.engine, world.committed.log());
     let model = Model::new(engine.dedup_window_millis, engine.sessions_max);
-    let history = explain(&world.calls, log, &world.applied_us, model);
+    let history = build_history_from_log(&world.calls, log, &world.applied_us, model);
     let has_converged = result.is_ok();
     let checks = || verify(world, history.as_ref().map_err(Violation::clone)?, has_converged);
     let mut outcome = world.outcome(conclude(result, checks));

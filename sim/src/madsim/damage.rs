@@ -24,7 +24,7 @@ impl World {
             return false;
         }
         if let Err(refusal) = self.may_damage(node) {
-            self.tell(Party::Node(node), format_args!("is not damaged: {refusal}"));
+            self.trace_text(Party::Node(node), format_args!("is not damaged: {refusal}"));
             return false;
         }
         self.machine(node).is_struck = true;
@@ -84,7 +84,7 @@ impl World {
 
 impl Machine {
     /// Damages durable bytes and describes where; `None` if the disk has no bytes of that kind.
-    pub(super) fn decay(&mut self, how: Decay) -> Option<String> {
+    pub(super) fn corrupt_durable_bytes(&mut self, how: Decay) -> Option<String> {
         damage::decay(&mut self.disk, how, &mut self.stream)
     }
 
@@ -94,7 +94,7 @@ impl Machine {
     }
 
     /// Replaces the disk with an empty one.
-    pub(super) fn vanish(&mut self) {
+    pub(super) fn wipe_disk(&mut self) {
         self.disk.vanish();
         self.disk.set_sync_lying(self.is_lying);
     }

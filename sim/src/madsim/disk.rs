@@ -83,7 +83,7 @@ impl MachineHandle {
 
     fn report(&self, done: &UnboundedSender<JobDone>, report: JobDone) {
         let numbers = [report.id.0, u64::from(report.result.is_ok())];
-        self.shared.lock().event(kind::DISK, self.node, numbers);
+        self.shared.lock().hash_event(kind::DISK, self.node, numbers);
         drop(done.send(report));
     }
 
@@ -121,7 +121,7 @@ impl MachineHandle {
                 if let Ok(record) = Record::take(seed, &mut part.clone()) {
                     let now_us = world.now_us();
                     let result = world.committed.saw_record(now_us, &record);
-                    world.judge(result);
+                    world.record_if_violation(result);
                 }
             }
         }

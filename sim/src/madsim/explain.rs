@@ -35,7 +35,7 @@ struct LogReplay {
 ///
 /// # Errors
 /// An answer that the log does not explain.
-pub(super) fn explain(
+pub(super) fn build_history_from_log(
     calls: &[Call],
     log: &CommittedLog,
     applied_us: &[u64],
@@ -210,7 +210,7 @@ mod tests {
     use engine::queue::Command;
 
     fn explained(call: &Call) -> Result<History, Violation> {
-        explain(core::slice::from_ref(call), &CommittedLog::default(), &[], Model::new(1_000, 10))
+        build_history_from_log(core::slice::from_ref(call), &CommittedLog::default(), &[], Model::new(1_000, 10))
     }
 
     fn ended(action: Action, end: CallResult) -> Call {

@@ -62,7 +62,7 @@ impl Faults {
         {
             return vec![(RESTART_POLL_MS, fault.clone())];
         }
-        self.shared.lock().event(kind::FAULT, 0, [number as u64, 0]);
+        self.shared.lock().hash_event(kind::FAULT, 0, [number as u64, 0]);
         self.shared.lock().trace_step(Party::World, || What::Fault(format::fault(fault)));
         let now_us = self.shared.lock().now_us();
         self.shared.lock().injected.push((now_us, fault.clone()));
@@ -148,7 +148,7 @@ impl Faults {
             Fault::DiskLies { node, lies } => {
                 self.with_machine(node, |it| it.set_ignores_syncs(lies))
             }
-            Fault::DiskVanish { node } => self.vanish(node),
+            Fault::DiskVanish { node } => self.wipe_disk(node),
             Fault::LowerBound { .. }
             | Fault::PeerLinks { .. }
             | Fault::ClientLinks { .. }
@@ -213,16 +213,16 @@ impl Faults {
             self.kill(node);
         }
         let mut world = self.shared.lock();
-        if let Some(what) = world.machine(node).decay(how) {
-            world.tell(Party::Node(node), format_args!("{what}"));
+        if let Some(what) = world.machine(node).corrupt_durable_bytes(how) {
+            world.trace_text(Party::Node(node), format_args!("{what}"));
         }
     }
 
     /// The machine loses its disk.
-    fn vanish(&mut self, node: u64) {
+    fn wipe_disk(&mut self, node: u64) {
         if self.shared.lock().try_mark_damaged(node) {
             self.kill(node);
-            self.with_machine(node, Machine::vanish);
+            self.with_machine(node, Machine::wipe_disk);
         }
     }
 
@@ -241,14 +241,14 @@ impl Faults {
             world.trace_node_event(node, Sign::Crashes, "loses power");
         }
         world.machine(node).lose_power(is_torn);
-        world.event(kind::STOP, node, [1, 0]);
+        world.hash_event(kind::STOP, node, [1, 0]);
     }
 
     /// The process is killed: its connections end, and what it wrote stays written.
     fn kill(&mut self, node: u64) {
         if self.with_machine(node, |it| it.is_alive()) {
             self.with_machine(node, |it| it.end_incarnation(Process::Killed));
-            self.shared.lock().event(kind::STOP, node, [2, 0]);
+            self.shared.lock().hash_event(kind::STOP, node, [2, 0]);
             self.shared.lock().trace_node_event(node, Sign::Crashes, "is killed");
             self.handle.kill(self.host(node));
         }
@@ -296,7 +296,7 @@ impl Faults {
         let now_us = self.shared.lock().now_us();
         for node in 1..=self.nodes.len() as u64 {
             self.with_machine(node, |it| it.repair(now_us));
-            self.shared.lock().event(kind::REPAIR, node, [0, 0]);
+            self.shared.lock().hash_event(kind::REPAIR, node, [0, 0]);
             self.resume(node);
             // Restart a process that may not have noticed its damage, so that recovery finds it.
             if self.shared.lock().is_damaged(node) {
@@ -312,7 +312,7 @@ impl Faults {
         for node in 1..=self.nodes.len() as u64 {
             let (id, life, process) =
                 self.with_machine(node, |it| (it.id, it.life, it.process.clone()));
-            let level = self.shared.lock().level(id, life);
+            let level = self.shared.lock().supported_level(id, life);
             let is_too_old = level < self.shared.lock().agreed;
             if is_too_old && process == Process::Running {
                 self.kill(node);

@@ -38,7 +38,7 @@ impl WindowReader {
     }
 
     /// Reports that the relay has read this many bytes.
-    pub(super) fn take(&self, bytes: usize) {
+    pub(super) fn report_read(&self, bytes: usize) {
         let windows = &mut self.shared.lock().windows;
         if let Some(unread) = windows.unread.get_mut(&self.caller) {
             // Bytes written before the connection was registered were never added, so the count may fall short.

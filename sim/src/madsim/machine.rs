@@ -50,7 +50,7 @@ pub(super) struct ObservedState {
 
 /// The times of a graceful shutdown, in microseconds.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Stop {
+pub(super) struct GracefulShutdown {
     pub(super) asked_us: u64,
     /// When the process was restarted, if it was.
     pub(super) restarted_us: Option<u64>,
@@ -66,7 +66,7 @@ pub(super) struct Machine {
     /// Asks the process to shut down gracefully.
     stop: Option<oneshot::Sender<()>>,
     /// The graceful shutdowns requested so far.
-    pub(super) stops: Vec<Stop>,
+    pub(super) stops: Vec<GracefulShutdown>,
     /// The machine's wall clock and monotonic clock.
     pub(super) clock: Clock,
     pub(super) disk: SimDisk,
@@ -183,7 +183,7 @@ impl Machine {
     /// Asks the process to shut down gracefully, unless it is dead or was asked before.
     pub(super) fn ask_to_stop(&mut self, now_us: u64) {
         if self.is_alive() && self.stop.take().is_some_and(|stop| stop.send(()).is_ok()) {
-            self.stops.push(Stop { asked_us: now_us, restarted_us: None });
+            self.stops.push(GracefulShutdown { asked_us: now_us, restarted_us: None });
         }
     }
 

@@ -203,7 +203,7 @@ fn matching_key(command: &Command) -> Vec<u8> {
 /// A reply as the client library exposes it.
 fn as_seen_by_caller(reply: &Reply) -> Reply {
     match reply {
-        Reply::Received { deliveries, .. } if deliveries.is_empty() => library::received(&[]),
+        Reply::Received { deliveries, .. } if deliveries.is_empty() => library::receive_reply(&[]),
         other => without_lengths(other),
     }
 }

@@ -47,12 +47,12 @@ async fn run_node(shared: Shared, node: u64) {
             world.machines[node_index(node)].start_incarnation(&world.scenario, now_us);
         let life = world.machine(node).life;
         let mut options = RunOptions::default();
-        options.level_max = world.level(NodeId(node), life);
+        options.level_max = world.supported_level(NodeId(node), life);
         options.time_servers = time_servers::names(world.time_servers.len());
         options.security = world.secret.as_ref().map(|secret| {
             Security::new(secret, &config.identity, false).expect("deriving keys needs no entropy")
         });
-        world.event(kind::START, node, [life, seed]);
+        world.hash_event(kind::START, node, [life, seed]);
         world.trace_node_event(node, Sign::Starts, &format!("starts, life {life}"));
         let ports = Ports {
             disk: MachineDisk::new(port.clone()),
@@ -83,9 +83,9 @@ async fn run_node(shared: Shared, node: u64) {
     relay.inspect(|relay| relay.abort());
     let mut world = shared.lock();
     world.trace_node_event(node, Sign::Refuses, &format!("ends: {result:?}"));
-    world.event(kind::STOP, node, [3, 0]);
+    world.hash_event(kind::STOP, node, [3, 0]);
     let result = check_exit(&mut world, node, result);
-    world.judge(result);
+    world.record_if_violation(result);
     drop(world);
     if has_gateway {
         // madsim would keep the HTTP port bound, and callers must be refused.

@@ -137,9 +137,9 @@ impl Pipe {
                 return Ok(());
             }
             self.inject_faults(&mut buffer[..count]).await?;
-            self.reader.iter().for_each(|reader| reader.take(count));
+            self.reader.iter().for_each(|reader| reader.report_read(count));
             let due = Instant::now()
-                + Duration::from_micros(self.draw_way_us() + self.transmission_us(count));
+                + Duration::from_micros(self.draw_delay_us() + self.transmission_us(count));
             // Fragmentation is normal for TCP, so it continues after the fault phase.
             let is_cut = count > 1 && self.stream.chance(self.settings.cut_ppm);
             let cut = if is_cut { 1 + self.stream.below(count - 1) } else { count };
@@ -160,7 +160,7 @@ impl Pipe {
     }
 
     /// The delay of the next bytes. A retransmission after loss costs a round trip, doubled for each further one.
-    fn draw_way_us(&mut self) -> u64 {
+    fn draw_delay_us(&mut self) -> u64 {
         let Network { latency_us_min, mut loss_ppm, mut straggler_ppm, straggler_us_max, .. } =
             self.network;
         if self.port.shared.lock().is_healed {

@@ -234,46 +234,46 @@ impl Watcher {
             Event::Role { role, term, leader } => {
                 self.term = *term;
                 let result = self.check_role(world, *role, *term);
-                world.judge(result);
-                world.event(kind::ROLE, node, [term.0, leader.map_or(0, |leader| leader.0)]);
+                world.record_if_violation(result);
+                world.hash_event(kind::ROLE, node, [term.0, leader.map_or(0, |leader| leader.0)]);
             }
             Event::Applied { index, term, hlc } => {
-                world.event(kind::APPLIED, node, [index.0, hlc.0]);
+                world.hash_event(kind::APPLIED, node, [index.0, hlc.0]);
                 let now_us = world.now_us();
                 let applied = Applied { index: *index, term: *term, stamp: *hlc };
                 let result = world.committed.applied(now_us, self.node, self.term, applied);
                 if world.committed.log().last_index().0 > world.applied_us.len() as u64 {
                     world.applied_us.push(now_us);
                 }
-                world.judge(result);
+                world.record_if_violation(result);
             }
-            Event::Truncated { from } => world.event(kind::OTHER, node, [1, from.0]),
+            Event::Truncated { from } => world.hash_event(kind::OTHER, node, [1, from.0]),
             Event::Membership { index, membership } => {
                 self.memberships[1] = (**membership).clone();
-                world.event(kind::OTHER, node, [3, index.0]);
+                world.hash_event(kind::OTHER, node, [3, index.0]);
             }
             Event::Removed { index } => {
                 self.is_removed = true;
-                world.event(kind::OTHER, node, [4, index.0]);
+                world.hash_event(kind::OTHER, node, [4, index.0]);
             }
             Event::Installed { index, term, hlc } => {
-                world.event(kind::OTHER, node, [5, index.0]);
+                world.hash_event(kind::OTHER, node, [5, index.0]);
                 world.timeliness.installed(self.node);
                 let applied = Applied { index: *index, term: *term, stamp: *hlc };
                 let result = world.committed.installed(world.now_us(), self.node, applied);
-                world.judge(result);
+                world.record_if_violation(result);
             }
-            Event::SnapshotTooLarge { index, .. } => world.event(kind::OTHER, node, [11, index.0]),
-            Event::Lost { index } => world.event(kind::OTHER, node, [6, index.0]),
+            Event::SnapshotTooLarge { index, .. } => world.hash_event(kind::OTHER, node, [11, index.0]),
+            Event::Lost { index } => world.hash_event(kind::OTHER, node, [6, index.0]),
             Event::Damaged { index, is_snapshot } => {
-                world.event(kind::OTHER, node, [7 + u64::from(*is_snapshot), index.0]);
+                world.hash_event(kind::OTHER, node, [7 + u64::from(*is_snapshot), index.0]);
             }
-            Event::FileDamaged(damaged) => world.event(kind::OTHER, node, [10, damaged.offset]),
-            Event::Repaired { entries } => world.event(kind::OTHER, node, [11, *entries]),
+            Event::FileDamaged(damaged) => world.hash_event(kind::OTHER, node, [10, damaged.offset]),
+            Event::Repaired { entries } => world.hash_event(kind::OTHER, node, [11, *entries]),
             Event::Space { shortage } => {
-                world.event(kind::OTHER, node, [9, u64::from(shortage.is_some())]);
+                world.hash_event(kind::OTHER, node, [9, u64::from(shortage.is_some())]);
             }
-            Event::Fatal { .. } => world.event(kind::OTHER, node, [2, 0]),
+            Event::Fatal { .. } => world.hash_event(kind::OTHER, node, [2, 0]),
         }
     }
 }
@@ -294,7 +294,7 @@ impl Observer for Watcher {
                 let world = &mut *self.shared.lock();
                 let (now_us, receiver) = (world.now_us(), (self.node, self.life));
                 let result = world.timeliness.received(now_us, *from, receiver, message);
-                world.judge(result);
+                world.record_if_violation(result);
             }
             _ => {}
         }
@@ -311,14 +311,14 @@ impl Observer for Watcher {
             Effect::Event(event) => return self.on_event(world, event),
             Effect::Disk(_) => return,
         };
-        world.judge(result);
+        world.record_if_violation(result);
     }
 
     fn on_turn(&mut self, now: Now, replica: &Replica<Queues>) {
         replica.check_invariants();
         let shared = self.shared.clone();
         let mut world = shared.lock();
-        world.event(kind::TURN, self.node.0, [self.life, 0]);
+        world.hash_event(kind::TURN, self.node.0, [self.life, 0]);
         if world.trace.is_read() {
             self.trace_state(&mut world, now, replica);
         }
@@ -329,7 +329,7 @@ impl Observer for Watcher {
         }
         work::add_processing_time(&shared, &mut world, self.node.0, work_us);
         let result = self.check_replica(&mut world, now, replica);
-        world.judge(result);
+        world.record_if_violation(result);
         world.agreed = world.agreed.max(replica.agreement().level);
         let seen = self.state(world.is_healed, &replica.status(), replica.machine());
         world.machine(self.node.0).seen = Some(seen);

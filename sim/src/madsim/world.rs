@@ -165,8 +165,8 @@ impl MachineHandle {
     /// Traces a fault on one of the node's connections.
     pub(super) fn trace_connection(&self, what: &str) {
         let mut world = self.shared.lock();
-        world.event(kind::STREAM, self.node, [what.len() as u64, 0]);
-        world.tell(Party::Node(self.node), format_args!("a connection {what}"));
+        world.hash_event(kind::STREAM, self.node, [what.len() as u64, 0]);
+        world.trace_text(Party::Node(self.node), format_args!("a connection {what}"));
     }
 }
 
@@ -198,7 +198,7 @@ impl World {
 
     /// The highest cluster level (protocol version) that a node supports in the given incarnation. Runs with gateways
     /// use no old builds, because those have no gateway.
-    pub(super) fn level(&self, node: NodeId, life: u64) -> u16 {
+    pub(super) fn supported_level(&self, node: NodeId, life: u64) -> u16 {
         if self.has_gateways { LEVEL_MAX } else { self.scenario.level(node, life) }
     }
 
@@ -209,12 +209,12 @@ impl World {
     }
 
     /// Adds an event to the trace's hash, at the current time.
-    pub(super) fn event(&mut self, kind: u8, who: u64, numbers: [u64; 2]) {
+    pub(super) fn hash_event(&mut self, kind: u8, who: u64, numbers: [u64; 2]) {
         self.trace.event(self.now_us(), kind, who, numbers);
     }
 
     /// Traces a line of text, if the trace has a reader.
-    pub(super) fn tell(&mut self, who: Party, what: std::fmt::Arguments<'_>) {
+    pub(super) fn trace_text(&mut self, who: Party, what: std::fmt::Arguments<'_>) {
         self.trace_step(who, || What::Words(what.to_string()));
     }
 
@@ -232,19 +232,19 @@ impl World {
 
     /// Reports that a rule is violated now.
     pub(super) fn report_violation(&mut self, rule: Rule, what: String) {
-        self.judge(Err(Violation::new(rule, self.now_us(), what)));
+        self.record_if_violation(Err(Violation::new(rule, self.now_us(), what)));
     }
 
     /// Records `result` if it is the run's first violation.
-    pub(super) fn judge(&mut self, result: Result<(), Violation>) {
+    pub(super) fn record_if_violation(&mut self, result: Result<(), Violation>) {
         if let Err(violation) = result {
-            self.tell(Party::World, format_args!("{violation}"));
+            self.trace_text(Party::World, format_args!("{violation}"));
             self.violation.get_or_insert(violation);
         }
     }
 
     /// Why the cluster has not converged, one line each; empty once it has.
-    pub(super) fn obstacles(&self, clients: &[ClientState], is_probe_served: bool) -> Vec<String> {
+    pub(super) fn convergence_blockers(&self, clients: &[ClientState], is_probe_served: bool) -> Vec<String> {
         let states = self.members().map(|machine| (machine.id, machine.state()));
         let mut found = obstacles(&states.collect::<Vec<_>>(), clients, is_probe_served);
         if !self.committed.memberships().is_settled() {

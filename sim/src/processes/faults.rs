@@ -46,7 +46,7 @@ impl Faults {
         Self { links, members, clients, stream, skipped, replaced }
     }
 
-    fn count(&self) -> u64 {
+    fn node_count(&self) -> u64 {
         self.members.len() as u64
     }
 
@@ -67,7 +67,7 @@ impl Faults {
     /// # Errors
     /// A process cannot be started.
     pub(super) async fn inject(&mut self, fault: &Fault) -> Result<FollowUpFaults, String> {
-        if fault.nodes().iter().any(|node| *node > self.count()) {
+        if fault.nodes().iter().any(|node| *node > self.node_count()) {
             self.skip("faults of spares");
             return Ok(Vec::new());
         }
@@ -145,7 +145,7 @@ impl Faults {
     }
 
     fn cut(&mut self, fault: &Fault) {
-        for Cut { from, to, is_mutual } in cuts(fault, self.count(), self.clients) {
+        for Cut { from, to, is_mutual } in cuts(fault, self.node_count(), self.clients) {
             self.links.cut(from, to);
             if is_mutual {
                 self.links.cut(to, from);

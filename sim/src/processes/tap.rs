@@ -163,12 +163,12 @@ impl Recorder {
                 Ok(())
             }
             (WireAnswer::Answer { at, reply }, PendingRequest::Query(operation)) => {
-                self.conclude(operation, at, reply, bodies)
+                self.record_reply(operation, at, reply, bodies)
             }
             (WireAnswer::Stale { at, log_time, reply }, PendingRequest::Query(operation)) => {
                 let by = (NodeId(node), self.lives[node_index(node)]);
                 self.history.stale_reads.push(StaleRead { operation, by, log_time });
-                self.conclude(operation, at, reply, bodies)
+                self.record_reply(operation, at, reply, bodies)
             }
             // A refusal does not conclude the operation, because the client may retry.
             (_, _) => Ok(()),
@@ -189,7 +189,7 @@ impl Recorder {
             let operation = self.operations.get(&(session, sequence)).copied();
             let operation = operation.expect("its block was noted");
             match result {
-                Ok(reply) => self.conclude(operation, index, reply, bodies)?,
+                Ok(reply) => self.record_reply(operation, index, reply, bodies)?,
                 Err(error @ CommandError::SessionExpired) => {
                     self.history.conclude(operation, now_us, Outcome::Failed { index, error });
                 }
@@ -215,7 +215,7 @@ impl Recorder {
     }
 
     /// Records a reply, after checking the messages that came with it.
-    fn conclude(
+    fn record_reply(
         &mut self,
         operation: OperationId,
         index: LogIndex,

@@ -143,7 +143,7 @@ impl<C: Caller> WorkloadClient<C> {
                 let take = Command::Receive { queue: queue.name.clone(), max, mode };
                 // Whatever the result, the next round finds any remaining messages.
                 let taken = self.ask(client, Intent::Command(take), Place::Leader).await;
-                if has_operations && taken == Some(library::received(&[])) {
+                if has_operations && taken == Some(library::receive_reply(&[])) {
                     self.unblock(client, &queue.name).await;
                 }
             }

@@ -80,7 +80,7 @@ pub(crate) async fn command(
             let options = ReceiveOptions { max: max as usize, mode, wait };
             let deliveries = client.receive(&queue, options).await?;
             deliveries.iter().for_each(|delivery| inspect(&delivery.message));
-            Ok(received(&deliveries))
+            Ok(receive_reply(&deliveries))
         }
         Command::Acknowledge { queue, held } => {
             client.ack(&queue, &handles(held)).await.map(Reply::Settled)
@@ -103,7 +103,7 @@ pub(crate) async fn command(
 }
 
 /// The reply to a receive. Token and lease are zero if nothing was delivered.
-pub(crate) fn received(deliveries: &[Delivery]) -> Reply {
+pub(crate) fn receive_reply(deliveries: &[Delivery]) -> Reply {
     let token = deliveries.first().map_or(LeaseToken::ZERO, |first| first.handle.0.token);
     let until = deliveries.first().map_or(Hlc::ZERO, |first| first.leased_until);
     let delivered =

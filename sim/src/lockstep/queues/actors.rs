@@ -118,8 +118,8 @@ impl World<'_, QueueTest> {
         };
         let client = usize::try_from(client).ok().and_then(|client| self.own.clients.get(client));
         // The client has forgotten this request, so nobody sees the answer.
-        let Some(read) = client.and_then(|client| client.read(number)) else { return Ok(()) };
-        self.own.judge.read(self.now_us, &self.own.history, read, *at, reply)
+        let Some(read) = client.and_then(|client| client.operation_id_of_read(number)) else { return Ok(()) };
+        self.own.judge.check_read(self.now_us, &self.own.history, read, *at, reply)
     }
 
     pub(super) fn respond(

@@ -160,7 +160,7 @@ impl Client {
     }
 
     /// The history's id for a request, if that is a read which the client still tracks.
-    pub(super) fn read(&self, request: u64) -> Option<OperationId> {
+    pub(super) fn operation_id_of_read(&self, request: u64) -> Option<OperationId> {
         match self.requests.get(&request)?.purpose {
             RequestKind::Query { operation } => Some(operation),
             RequestKind::Open

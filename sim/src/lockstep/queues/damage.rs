@@ -43,7 +43,7 @@ impl World<'_, QueueTest> {
         if how == Decay::File {
             self.node(node).stop(DownReason::Crashed, false);
         }
-        if let Some(what) = self.node(node).drive.decay(how) {
+        if let Some(what) = self.node(node).drive.corrupt_durable_bytes(how) {
             self.trace_text(node, format_args!("{what}"));
         }
     }
@@ -56,10 +56,10 @@ impl World<'_, QueueTest> {
     }
 
     /// Erases the machine's whole disk, if the damage budget allows it.
-    pub(super) fn vanish(&mut self, node: u64) {
+    pub(super) fn wipe_disk(&mut self, node: u64) {
         if self.try_allow_data_loss(node) {
             self.node(node).stop(DownReason::Crashed, false);
-            self.node(node).drive.vanish();
+            self.node(node).drive.wipe_disk();
         }
     }
 

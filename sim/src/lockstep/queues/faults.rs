@@ -40,7 +40,7 @@ impl World<'_, QueueTest> {
             Fault::DiskRot { node, how } => self.corrupt_disk(node, how),
             Fault::DiskMisdirect { node } => self.misdirect(node),
             Fault::DiskLies { node, lies } => self.node(node).drive.set_syncs_ignored(lies),
-            Fault::DiskVanish { node } => self.vanish(node),
+            Fault::DiskVanish { node } => self.wipe_disk(node),
             other => unreachable!("already applied to a link or a machine: {other:?}"),
         }
         Ok(())

@@ -69,11 +69,11 @@ impl Judge {
     pub(super) fn follow(&mut self, now_us: u64, history: &History, log: &CommittedLog) -> Checked {
         let answers = &history.answers[self.answers..];
         self.answers = history.answers.len();
-        self.follow_to(now_us, history, log, log.last_index(), answers)
+        self.check_entries_up_to(now_us, history, log, log.last_index(), answers)
     }
 
     /// Applies the entries up to `last`, and checks `answers`.
-    fn follow_to(
+    fn check_entries_up_to(
         &mut self,
         now_us: u64,
         history: &History,
@@ -105,7 +105,7 @@ impl Judge {
     ///
     /// # Errors
     /// [`Rule::Linearizability`].
-    pub(super) fn read(
+    pub(super) fn check_read(
         &mut self,
         now_us: u64,
         history: &History,
@@ -199,10 +199,10 @@ pub fn judge_again(
         let due = answers.iter().take_while(|answer| answer.index <= *index).count();
         let (due, later) = answers.split_at(due);
         answers = later;
-        judge.follow_to(now_us, history, log, *index, due)?;
+        judge.check_entries_up_to(now_us, history, log, *index, due)?;
         while let Some((_, read)) = reads.next_if(|(at, _)| at <= index) {
             let (at, reply) = history.operations[read].reply().expect("it was answered");
-            judge.read(now_us, history, read, at, reply)?;
+            judge.check_read(now_us, history, read, at, reply)?;
         }
     }
     judge.finish(history, log).map(drop)
@@ -293,8 +293,8 @@ mod tests {
     fn a_read_is_judged_at_once_or_when_all_nodes_are_there_or_at_the_end() {
         let (mut judge, history, log, _, read) = run();
         let wrong = Reply::Available(true);
-        assert!(judge.read(3, &history, read, LogIndex(2), &wrong).is_err());
-        assert_eq!(judge.read(3, &history, read, LogIndex(1), &wrong), Ok(()));
+        assert!(judge.check_read(3, &history, read, LogIndex(2), &wrong).is_err());
+        assert_eq!(judge.check_read(3, &history, read, LogIndex(1), &wrong), Ok(()));
         assert_eq!(judge.catch_up(&history, &log, || LogIndex(0)), Ok(()));
         let violation = judge.finish(&history, &log).expect_err("nothing was there either");
         assert_eq!((violation.rule, violation.at_us), (Rule::Linearizability, 3));
@@ -305,9 +305,9 @@ mod tests {
     fn a_read_of_a_node_that_went_back_is_judged_at_the_end() {
         let (mut judge, history, log, _, read) = run();
         let (right, wrong) = (Reply::Available(false), Reply::Available(true));
-        assert_eq!(judge.read(3, &history, read, LogIndex(1), &right), Ok(()));
+        assert_eq!(judge.check_read(3, &history, read, LogIndex(1), &right), Ok(()));
         assert_eq!(judge.catch_up(&history, &log, || LogIndex(2)), Ok(()));
-        assert_eq!(judge.read(4, &history, read, LogIndex(0), &wrong), Ok(()));
+        assert_eq!(judge.check_read(4, &history, read, LogIndex(0), &wrong), Ok(()));
         assert_eq!(judge.catch_up(&history, &log, || LogIndex(2)), Ok(()));
         assert!(judge.finish(&history, &log).is_err());
     }
@@ -329,7 +329,7 @@ mod tests {
         let query = Query::Available { queue: "q".to_owned() };
         let mut ask = |at_us, action: fn(Query) -> Action| {
             let read = history.invoke(0, at_us, None, action(query.clone()));
-            judge.read(4, &history, read, LogIndex(1), &Reply::Available(false))
+            judge.check_read(4, &history, read, LogIndex(1), &Reply::Available(false))
         };
         assert_eq!(ask(2, Action::Query), Ok(()), "applied at the same time");
         assert_eq!(ask(3, Action::StaleQuery), Ok(()));

@@ -70,7 +70,7 @@ impl World<'_, QueueTest> {
     }
 }
 
-fn ask(host: &mut QueueHost, request: BackupRequest) -> Option<(BackupAnswer, Vec<Bytes>)> {
+fn request_backup(host: &mut QueueHost, request: BackupRequest) -> Option<(BackupAnswer, Vec<Bytes>)> {
     match host.ask(Token(1), Request::Backup(request))? {
         Response::Backup { answer, bodies } => Some((answer, bodies)),
         _ => None,
@@ -85,7 +85,7 @@ fn back_up(
     let (backup, at_least) = (1, host.replica.applied_index());
     let meta = (0..10).find_map(|_| {
         host.wait(Micros::from_millis(1));
-        match ask(host, BackupRequest::Begin { backup, at_least })?.0 {
+        match request_backup(host, BackupRequest::Begin { backup, at_least })?.0 {
             BackupAnswer::Ready { meta, .. } => Some(*meta),
             _ => None,
         }
@@ -94,7 +94,7 @@ fn back_up(
     let ((mut encoder, mut file), mut state) = (Encoder::new(&header), Vec::new());
     while (state.len() as u64) < header.meta.bytes {
         let request = BackupRequest::State { backup, offset: state.len() as u64, len: 64 * 1024 };
-        let piece = ask(host, request)?.1.pop()?;
+        let piece = request_backup(host, request)?.1.pop()?;
         file.extend_from_slice(&encoder.state(&piece));
         file.extend_from_slice(&piece);
         state.extend_from_slice(&piece);
@@ -102,7 +102,7 @@ fn back_up(
     let live =
         State::restore(&header.meta, &state).expect("a backup's state is sound").live_entries();
     for index in live {
-        let (_, records) = ask(host, BackupRequest::Records { backup, indices: vec![index] })?;
+        let (_, records) = request_backup(host, BackupRequest::Records { backup, indices: vec![index] })?;
         file.extend_from_slice(&encoder.records(&records));
         file.extend_from_slice(records.first()?);
     }

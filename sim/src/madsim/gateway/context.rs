@@ -1,7 +1,7 @@
 //! What the HTTP clients of a run share: the history, which nodes are ready, and the phase of the run.
 
 use super::super::world::{Shared, World};
-use super::history::{FaultSummary, History, Limits, NEVER, SECOND_US, Stop};
+use super::history::{FaultSummary, History, Limits, NEVER, SECOND_US, GracefulShutdown};
 use crate::oracle::Violation;
 use crate::real_nodes::lock;
 use crate::real_nodes::pause::pause_us;
@@ -111,7 +111,7 @@ impl Context {
         let has_greedy_caller = self.lock().has_greedy_caller;
         let world = self.shared.lock();
         let stops = world.machines.iter().flat_map(|machine| {
-            machine.stops.iter().map(|stop| Stop {
+            machine.stops.iter().map(|stop| GracefulShutdown {
                 node: machine.id.0,
                 asked_us: stop.asked_us,
                 restarted_us: stop.restarted_us.unwrap_or(NEVER),

@@ -33,7 +33,7 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Outcome {
 
     let deadline_us = scenario.end_us();
     let on_repair = || context.enter(Phase::Finishing);
-    let obstacles = |world: &World| Ok(world.obstacles(&[], context.phase() == Phase::Drained));
+    let obstacles = |world: &World| Ok(world.convergence_blockers(&[], context.phase() == Phase::Drained));
     let stage = RunningCluster { shared: shared.clone(), scenario, faults, admin };
     let result = stage.run_to_convergence(deadline_us, on_repair, obstacles).await;
 

@@ -234,7 +234,7 @@ pub(super) struct Probe {
 
 /// A graceful shutdown of a node, and its restart.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Stop {
+pub(super) struct GracefulShutdown {
     pub(super) node: u64,
     pub(super) asked_us: u64,
     pub(super) restarted_us: u64,
@@ -252,7 +252,7 @@ pub(super) struct FaultSummary {
     pub(super) slowness_us: u64,
     pub(super) are_clocks_sound: bool,
     pub(super) has_greedy_caller: bool,
-    pub(super) stops: Vec<Stop>,
+    pub(super) stops: Vec<GracefulShutdown>,
 }
 
 /// The calls and health checks of a whole run. The run ends with a drain, which deletes messages until every queue

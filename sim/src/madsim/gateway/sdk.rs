@@ -255,7 +255,7 @@ impl Sdk {
     /// Traces an attempt. A failed attempt is checked at once, because simulating a stuck gateway to the end is slow.
     fn report(&self, call: &Call, attempt: Attempt, response: Option<&Response>) {
         let hash = response.map_or(0, |response| xxh3_64(response.body.as_bytes()));
-        self.context.shared.lock().event(kind::ANSWER, self.client, [call.number as u64, hash]);
+        self.context.shared.lock().hash_event(kind::ANSWER, self.client, [call.number as u64, hash]);
         let failure = response.filter(|response| is_transient(response.status));
         self.trace(|| {
             let said = failure.map_or("", |response| response.body.trim());
@@ -265,7 +265,7 @@ impl Sdk {
             let conditions = self.context.conditions();
             let probes = &self.context.lock().history.probes;
             let result = judge::check_served(&conditions, probes, call, &attempt);
-            self.context.shared.lock().judge(result);
+            self.context.shared.lock().record_if_violation(result);
         }
     }
 

@@ -201,7 +201,7 @@ impl Worker {
             (1, _) => self.receive(queue).await,
             (3, _) if !self.is_plain() => self.set_attribute(queue).await,
             (4, Queue::Purged | Queue::Recreated) if self.workload.may_purge_or_delete() => {
-                self.remove(queue).await;
+                self.purge_or_delete(queue).await;
             }
             _ => {
                 if self.call(queue, Action::Describe).await == Some(Reply::NoQueue) {
@@ -219,7 +219,7 @@ impl Worker {
         match queues.find(|queue| matches!(queue, Queue::Purged | Queue::Recreated)) {
             Some(queue) if self.workload.may_purge_or_delete() => {
                 lock(&self.workload.latest).removes_until_us = 0;
-                self.remove(queue).await;
+                self.purge_or_delete(queue).await;
             }
             _ => self.set_attribute(self.workload.queues[0]).await,
         }
@@ -230,7 +230,7 @@ impl Worker {
         self.call(queue, Action::SetAttribute(value)).await;
     }
 
-    async fn remove(&mut self, queue: Queue) {
+    async fn purge_or_delete(&mut self, queue: Queue) {
         if queue == Queue::Purged {
             self.call(queue, Action::Purge).await;
         } else {

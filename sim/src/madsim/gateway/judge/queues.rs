@@ -25,7 +25,7 @@ pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
     for queue in Queue::ALL {
         let calls = Vec::from_iter(model.effects.iter().filter(|call| call.queue == queue));
         check_register("the number of such queues", &calls, existence_access)?;
-        check_register("the attribute", &calls, attribute)?;
+        check_register("the attribute", &calls, attribute_access)?;
     }
     Ok(())
 }
@@ -45,7 +45,7 @@ fn existence_access(call: &Effect<'_>) -> Access {
     (written, proved)
 }
 
-fn attribute(call: &Effect<'_>) -> Access {
+fn attribute_access(call: &Effect<'_>) -> Access {
     match (&call.action, &call.reply) {
         (Action::CreateQueue, _) => (Some(ATTRIBUTE_DEFAULT), None),
         (Action::SetAttribute(value), _) => {

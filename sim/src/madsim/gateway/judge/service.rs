@@ -4,7 +4,7 @@
 //! These are timing guarantees, so they are checked only under [`FaultSummary`] in which they can be met.
 
 use super::super::history::{
-    Attempt, AttemptResult, Call, FaultSummary, History, NEVER, Probe, SECOND_US, Stop,
+    Attempt, AttemptResult, Call, FaultSummary, History, NEVER, Probe, SECOND_US, GracefulShutdown,
 };
 use crate::oracle::{Rule, Violation};
 
@@ -62,7 +62,7 @@ pub(in super::super) fn check_served(
     let own_stop = own().find(|stop| stop.asked_us >= life_us && stop.asked_us <= ended_us);
     let is_accepting = own_stop
         .is_none_or(|stop| began_us + conditions.slowness_us <= stop.asked_us + STOP_GRACE_US);
-    let is_out = |stop: &&Stop| {
+    let is_out = |stop: &&GracefulShutdown| {
         stop.asked_us <= ended_us && began_us <= ready_us(probes, stop.node, stop.restarted_us)
     };
     let out = conditions.stops.iter().filter(is_out).count() as u64;
@@ -113,7 +113,7 @@ fn check_ready(
 fn check_stop_announced(
     history: &History,
     conditions: &FaultSummary,
-    stop: &Stop,
+    stop: &GracefulShutdown,
 ) -> Result<(), Violation> {
     let is_during = |node, began_us, ended_us: u64| {
         node == stop.node

@@ -109,7 +109,7 @@ impl Run {
     }
 
     fn stop(&mut self, at_ms: u64) {
-        self.conditions.stops.push(Stop { node: 1, asked_us: at_ms * 1_000, restarted_us: NEVER });
+        self.conditions.stops.push(GracefulShutdown { node: 1, asked_us: at_ms * 1_000, restarted_us: NEVER });
     }
 }
 
