@@ -17,7 +17,7 @@ use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
 
 type NumberMap<K, V> = HashMap<K, V, FixedHash>;
 
-/// The number of rows in an `AppendOnlyTable`; each is twice as long as the one before.
+/// The number of lazily allocated rows in an `AppendOnlyTable`; each row is twice as long as the one before.
 const ROWS: usize = 32;
 
 /// An append-only table of values, indexed by number. Any thread may add to it, and reads take no lock.
@@ -30,7 +30,7 @@ impl<T> AppendOnlyTable<T> {
         Self { rows: [const { OnceLock::new() }; ROWS] }
     }
 
-    /// The row that holds `number`, the length of that row, and the offset within it.
+    /// The row that contains the element with index `number`, the length of that row, and the offset within it.
     fn locate(number: u32) -> (usize, usize, usize) {
         let number = number + 1;
         let row = number.ilog2();
@@ -88,7 +88,8 @@ pub(super) struct MemberEntry {
     pub(super) member: Member,
     pub(super) summary: Summary,
     pub(super) digests: Digests,
-    /// Digests without the stored and unsynced hard states, which matter only after a crash.
+    /// Digests of the member that omit its durable and unsynced Raft hard state (term and vote), which matter only
+    /// after a crash.
     pub(super) digests_without_disk: Digests,
 }
 
@@ -103,7 +104,7 @@ pub(super) struct MessageEntry {
 /// An input to a member, with messages and requests referred to by number.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Event {
-    /// The interned message with this id is delivered.
+    /// The member receives the interned message with this id.
     Deliver(u32),
     /// The member's next timer fires; see [`Input::TimeOut`].
     TimeOut,
@@ -117,7 +118,7 @@ pub(super) enum Event {
     Crash(u8),
 }
 
-/// The result of an event at a member.
+/// The memoised result of applying an event to one Raft member.
 #[derive(Default, Debug)]
 pub(super) struct Step {
     /// The interned id of the member's state after the step.
@@ -132,7 +133,7 @@ pub(super) struct Step {
 
 const SHARDS: usize = 64;
 
-/// All members, messages and steps seen so far.
+/// Interning tables for all member states, messages and state transitions (steps) that the search has seen.
 pub(super) struct Catalog {
     pub(super) renamings: IdPermutations,
     pub(super) setup: Setup,
@@ -249,7 +250,7 @@ impl Catalog {
         if let Some(number) = self.cached_step(member, event) {
             return number;
         }
-        // Another thread may compute the same step; the first to finish assigns the number.
+        // Another thread may compute the same step; the first to finish assigns its id.
         let step = self.compute(member, event);
         let mut known = self.shard(member, event).write().unwrap_or_else(PoisonError::into_inner);
         *known.entry((member, event)).or_insert_with(|| {

@@ -1,4 +1,4 @@
-//! Canonical forms: two states count as the same if their forms are equal.
+//! Canonical forms, by which the model checker deduplicates states: two states are equivalent if their forms are equal.
 //!
 //! A value's form is its derived `Debug` text, parsed as a tree. The compiler generates that text, so no present or
 //! future field of the engine can be forgotten, and ids, instants and counts are recognisable by their types. Three
@@ -20,7 +20,7 @@ pub(super) const MEMBERS_MAX: usize = 4;
 /// Maximum number of permutations of the members' ids: the factorial of `MEMBERS_MAX`.
 const PERMUTATIONS_MAX: usize = 24;
 /// The members' initial clock reading. It is far above every duration, so that instants and durations can be
-/// distinguished, and long before a leader's next periodic `Vouched` message, which no check reaches.
+/// distinguished. It is also far below the time of a leader's next periodic `Vouched` message, so no check sends one.
 pub(super) const CLOCK_START: Micros = Micros(1 << 40);
 /// Instants further in the past than this many microseconds are equivalent, because no timeout exceeds a microsecond.
 const PAST_MICROS_MAX: u64 = 2;
@@ -37,7 +37,7 @@ impl IdPermutations {
     pub(super) fn of(members: usize) -> Self {
         assert!((1..=MEMBERS_MAX).contains(&members));
         let mut tables = vec![[1, 2, 3, 4]];
-        // From each table, derive the tables that swap position `at` with a later one.
+        // Extend the list of permutations: for each one so far, add those that swap position `at` with a later one.
         for at in 0..members {
             for table in tables.clone() {
                 for other in at + 1..members {
@@ -72,7 +72,7 @@ impl IdPermutations {
 pub(super) fn mix(a: u64, b: u64) -> u64 {
     let product = u128::from(a ^ 0xa076_1d64_78bd_642f) * u128::from(b ^ 0xe703_7ed1_a0b4_28db);
     let folded = (product >> 64) as u64 ^ product as u64;
-    // Mix in both inputs again, so that the hash depends on one even if the other makes the product zero.
+    // XOR both inputs in again, so that a zero product caused by one input does not erase the other from the hash.
     folded ^ a.rotate_left(23) ^ b.rotate_left(47)
 }
 
@@ -100,7 +100,7 @@ impl Digests {
         }
     }
 
-    /// Combines with `other`, independently of order.
+    /// Combines these digests with `other` commutatively, as needed for the elements of a set.
     fn mix_unordered(&mut self, other: &Self, renamings: usize) {
         for (digest, other) in self.0.iter_mut().zip(&other.0).take(renamings) {
             *digest = digest.wrapping_add(mix(*other, 0x5f35_6495));
@@ -119,7 +119,7 @@ pub(super) struct DigestContext<'a> {
 }
 
 impl<'a> DigestContext<'a> {
-    /// The reference values at the start, before any time has passed or anything was persisted.
+    /// The digest context of the initial state, before any time has passed or anything was persisted.
     pub(super) fn at_start(renamings: &'a IdPermutations) -> Self {
         Self { renamings, now: CLOCK_START, durable_io: IoId(0) }
     }
@@ -140,11 +140,11 @@ impl<'a> DigestContext<'a> {
 /// A node in the tree of a canonical form.
 struct ParsedValue {
     digests: Digests,
-    /// Whether the item begins with a member's id. A list of such items is a set or map sorted by id, so its order is
-    /// ignored.
+    /// Whether the value begins with a node id. A list of such values is a set or map sorted by node id, so its order
+    /// is left out of the digest.
     is_by_member: bool,
-    /// Whether the item is a message that is withheld until a write is durable. The order of such messages is ignored,
-    /// because each contains the id of its write.
+    /// Whether the value is an outgoing message that waits for a write to become durable. The order of such messages is
+    /// left out of the digest, because each contains the id of its write.
     is_withheld: bool,
 }
 
@@ -232,7 +232,8 @@ impl<'a> DebugParser<'a> {
 
     fn word(&mut self) -> &'a [u8] {
         let rest = &self.text[self.at..];
-        // Uses `matches!` because searching a list of bytes takes a third of a check's time in a test build.
+        // `matches!` is for speed: searching a slice of delimiters takes a third of a model check's time in a test
+        // build.
         let is_end = |byte: &u8| {
             matches!(byte, b',' | b'(' | b')' | b'{' | b'}' | b'[' | b']' | b':' | b' ')
         };
@@ -317,16 +318,16 @@ impl<'a> DebugParser<'a> {
                     item.digests.then(&digests, self.frame.renamings.len());
                 }
             }
-            // This field counts the ids assigned so far, so it is not renamed.
+            // `node_last` counts the node ids assigned so far, so it is not permuted like a node id.
             if field == b"node_last" {
                 value.digests = Digests::uniform(value.digests.unpermuted());
             }
             let is_left_out = match field {
-                // A record's bytes only repeat its fields, with a checksum.
+                // Ignore a record's encoded bytes: they only repeat its other fields, with a checksum.
                 b"bytes" => name == b"Record",
-                // Catch-up state affects only promotions, which the model check never makes.
+                // Ignore catch-up state: it affects only the promotion of learners, which the model check never makes.
                 b"catch_up" => true,
-                // Ignore membership version counters: by the end of every turn a leader has the latest one.
+                // Ignore membership version counters: a leader has the latest version after every event-loop iteration.
                 b"version" | b"membership_version" => true,
                 _ => is_random_state,
             };

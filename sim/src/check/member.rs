@@ -66,7 +66,7 @@ fn replace_tail(log: &mut Vec<Record>, records: &[Record]) {
 pub(super) enum Input {
     /// A message arrives.
     Deliver { from: NodeId, message: Message },
-    /// The clock reaches the next deadline: an election, or on a leader a heartbeat.
+    /// The member's next timer fires: the election timeout, or the heartbeat timer on a leader.
     TimeOut,
     /// The leader appends an entry.
     Propose,
@@ -109,7 +109,7 @@ pub(super) struct Member {
     pub(super) durable_io: IoId,
 }
 
-/// The result of an input.
+/// The result of applying one input to a member: its new state and what happened in the step.
 pub(super) struct Outcome {
     pub(super) member: Member,
     pub(super) sent: Vec<Sent>,
@@ -119,7 +119,8 @@ pub(super) struct Outcome {
     pub(super) is_fetched: bool,
 }
 
-/// Builds the record for an index and term. It is unique, because a term has one leader, which writes each index once.
+/// Builds the log record for an index and term. These two identify it, because a term has one leader, which writes each
+/// index once.
 fn record(index: LogIndex, term: Term, kind: EntryKind, payload: &[u8]) -> Record {
     let seed = ChecksumSeed::of(ClusterId([7; 16]), GroupId(0));
     let stamp = Hlc(index.0 << 16 | term.0);
@@ -132,8 +133,8 @@ fn settings(node: u64, setup: Setup) -> Settings {
     Settings {
         node: NodeId(node),
         founding: Membership::new((1..=setup.members as u64).map(NodeId).collect()),
-        // With this smallest value the randomised timeout, drawn from 1..2, is always 1. The model decides when it
-        // expires.
+        // With the minimum election timeout, the randomised one (drawn from 1..2) is always 1. The model decides when
+        // it expires.
         election_timeout: Micros(1),
         heartbeat_interval: Micros(1),
         priority: 0,
@@ -234,8 +235,9 @@ impl Outcome {
         out.into_iter().for_each(|output| self.handle_output(output));
     }
 
-    /// A departing leader picks the best voter as its successor, and breaks ties by id. That would break symmetry, so
-    /// the model lets it pick any voter.
+    /// Sends `TimeoutNow` to all other voters. A real leader that leaves the group picks the best voter as its
+    /// successor and breaks ties by node id. That would break symmetry reduction, so the model lets any voter succeed
+    /// it.
     fn send_timeout_now_to_all_voters(&mut self, picked: NodeId, message: &Message) {
         let voters = self.member.raft.membership().incoming();
         assert!(voters.contains(&picked), "only a voter can succeed");
@@ -335,14 +337,15 @@ pub(super) struct Summary {
     pub(super) log: Terms,
     /// The log on the disk.
     pub(super) disk: Terms,
-    /// The term on the disk.
+    /// The current term as stored durably on the member's disk.
     pub(super) disk_term: u8,
     pub(super) unsynced: u8,
-    /// The voters of the newest membership in its log.
+    /// The voters of the newest membership in the member's log.
     pub(super) voters: Voters,
     /// Whether the member knows that it was removed from the group.
     pub(super) is_removed: bool,
-    /// Whether a write has been pending for one timeout. After a second timeout the disk would count as stalled.
+    /// Whether a timer has fired while a write was pending. If a second one fired, Raft would consider the disk
+    /// stalled.
     pub(super) is_disk_late: bool,
 }
 

@@ -75,9 +75,9 @@ pub enum End {
     Exhausted,
     /// Every state within the depth limit was visited.
     Depth,
-    /// Like `Depth`, but parallel threads may have skipped a few of the deepest states.
+    /// The search reached its depth limit, but parallel threads may have skipped a few of the deepest states.
     AboutDepth,
-    /// The limit on states was exceeded.
+    /// The search stopped early because it exceeded the limit on visited states.
     GaveUp,
     /// A property was violated.
     Violated,
@@ -107,7 +107,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// As one JSON object.
+    /// The report as one JSON object.
     #[must_use]
     pub fn to_json(&self) -> Value {
         json!({

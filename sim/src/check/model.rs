@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 pub(super) struct Shared {
     pub(super) catalog: Catalog,
     pub(super) witnesses: Witnesses,
-    /// States visited.
+    /// The number of states visited so far.
     pub(super) visited: AtomicUsize,
     /// Set to stop the search early.
     pub(super) is_stopped: AtomicBool,
@@ -35,7 +35,7 @@ pub(super) struct Group {
     pub(super) shared: Arc<Shared>,
 }
 
-/// One transition.
+/// One transition of the model: an event at one member, and which of the resulting messages are lost.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Action {
     /// The zero-based index of the member that takes the step.
@@ -128,7 +128,7 @@ impl Group {
         // Time the voter out so that it forgets the previous leader; drop the messages that it then sends.
         self.apply_event(&mut state, voter, Event::TimeOut);
         let is_roomy = self.bounds.in_flight > 1;
-        // The first campaign may only reveal that the candidate's term is stale.
+        // Retry the election: a first attempt may fail and only teach the candidate a newer term.
         for _ in 0..3 {
             let mut waiting = VecDeque::from([(leader, Event::TimeOut)]);
             while let Some((node, event)) = waiting.pop_front() {
@@ -214,7 +214,7 @@ impl Group {
             .chain(crashes.map(Event::Crash))
     }
 
-    /// Adds an event's actions: one for each subset of its messages that may get through.
+    /// Adds the transitions for an event: one for each subset of the resulting messages that may escape loss.
     fn add_actions(
         &self,
         state: &State,
@@ -284,7 +284,7 @@ impl Model for Group {
             let leader = if term == 2 || term == 3 { 3 } else { 1 };
             state = self.with_isolated_leader(&state, leader, 2);
             if term == 1 {
-                // An extra entry makes the oldest leader's log the longest, though not the most up to date (§5.4.1).
+                // An extra entry makes the first leader's log the longest, but not the most up to date (Raft §5.4.1).
                 self.apply_event(&mut state, leader, Event::Propose);
                 self.flush(&mut state, leader);
             }

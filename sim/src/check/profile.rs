@@ -28,9 +28,10 @@ pub struct Bounds {
     pub unsynced: u8,
     /// Maximum number of entries in one message, and in flight to one follower.
     pub window: u8,
-    /// The number of terms that precede the initial state, to make logs diverge. Their leaders were members 1, 3, 3 and
-    /// 1, elected by member 2, and none replicated its entries: two in term 1, one in every other. If two messages may
-    /// be in flight, the last leader's request for the third vote is still in flight.
+    /// The number of setup terms that run before the search starts, to make the logs diverge. In each, member 2 elects
+    /// a leader (members 1, 3, 3 and 1, in that order) whose entries are never replicated: two in term 1, one in every
+    /// other term. If two messages may be in flight, the last leader's vote request to the third member is still in
+    /// flight.
     pub feuds: u8,
 }
 
@@ -49,7 +50,7 @@ impl Bounds {
         }
     }
 
-    /// As a JSON object.
+    /// The bounds as a JSON object.
     #[must_use]
     pub fn to_json(&self) -> Value {
         json!(self)

@@ -67,10 +67,10 @@ fn nothing_lost(group: &Group, state: &State) -> bool {
     })
 }
 
-/// A situation that a thorough check should reach.
+/// A coverage target: a situation that the search should reach, to show that a passing check is not vacuous.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Witness {
-    /// A leader of term 2 or later.
+    /// A leader was elected in term 2 or later.
     LaterLeader,
     /// A leader stepped down.
     Deposed,
@@ -103,7 +103,7 @@ pub enum Witness {
 }
 
 impl Witness {
-    /// Every witness, in order of declaration.
+    /// All coverage targets, in order of declaration.
     pub const ALL: [Self; 15] = [
         Self::LaterLeader,
         Self::Deposed,

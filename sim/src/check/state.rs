@@ -41,7 +41,7 @@ impl Network {
     }
 }
 
-/// Past elections and commits, which later states must respect.
+/// The record of past elections and commits, against which the safety of later states is checked.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct History {
     /// A bitmask of the terms that had a leader.
@@ -50,7 +50,7 @@ pub(super) struct History {
     pub(super) committed: Terms,
     /// For each entry of `committed`, the term in which a member first considered it committed.
     pub(super) committed_in: Terms,
-    /// The voters that committed the newest entry.
+    /// The voter configuration under which the newest committed entry was committed.
     pub(super) committed_by: Voters,
 }
 
@@ -121,7 +121,7 @@ impl State {
         let members = numbers.iter().take(members_count).map(|number| catalog.member(*number));
         let oldest = members.clone().map(|entry| entry.summary.disk_term).min();
         self.history.forget_leaders_before(oldest.unwrap_or(0));
-        // With no crashes left, the hard state on disk is never read again.
+        // Once the crash budget is used up, the hard state on disk is never read again, so the fingerprint omits it.
         let is_disk_read = self.crashes_left > 0;
         let mut digests = [None; MEMBERS_MAX];
         for (slot, entry) in digests.iter_mut().zip(members) {

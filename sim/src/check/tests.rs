@@ -1,4 +1,4 @@
-//! Tests that merged states are equivalent, and that a check reports why it ended.
+//! Tests that the states which the model checker deduplicates are equivalent, and that it reports why it ended.
 
 use super::form::{DigestContext, Digests, IdPermutations};
 use super::model::Group;

@@ -9,7 +9,7 @@ use std::ops::Range;
 /// One contiguous chunk of a file; it starts where the previous chunk ends.
 #[derive(Clone, Debug)]
 struct Piece {
-    /// The file offset of the piece's end.
+    /// The file offset at which this chunk ends.
     end: usize,
     /// The chunk's data; never empty.
     bytes: Bytes,
@@ -62,7 +62,7 @@ impl Contents {
         self.overlapping_pieces(range).map(|(bytes, part)| bytes.slice(part)).collect()
     }
 
-    /// Like `part`, as one contiguous buffer.
+    /// The bytes in `range`, clipped to the end of the contents, as one contiguous buffer.
     pub(super) fn read(&self, range: Range<usize>) -> Bytes {
         let len = range.end.min(self.len()).saturating_sub(range.start);
         let mut pieces = self.overlapping_pieces(range).peekable();

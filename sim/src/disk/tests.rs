@@ -1,4 +1,4 @@
-//! What each kind of failure leaves on the simulated disk.
+//! Tests of the simulated disk's contents after each kind of failure.
 
 use super::*;
 use rand::SeedableRng;
@@ -185,7 +185,7 @@ fn what_cannot_be_read_is_readable_again_once_it_is_written_anew() {
     assert!(error.is_damage() && !error.may_be_repeated());
     assert_eq!(disk.perform(&read(0, 4)).unwrap().as_ref(), b"aaaa");
     assert_eq!(disk.perform(&read(8, 9)).unwrap().as_ref(), b"cccc");
-    // A power failure repairs nothing, and a write repairs only the bytes that it covers.
+    // Unreadable bytes stay unreadable after a power failure; a write repairs only the bytes that it covers.
     disk.crash_with(|_, _| Fate::Lost);
     perform(&mut disk, &[write(FILE, 3, b"ddd")]);
     assert_eq!(disk.perform(&read(3, 3)).unwrap().as_ref(), b"ddd");

@@ -9,7 +9,7 @@ use crate::scenario::{Fault, Scenario};
 use crate::streams::Stream;
 use engine::time::{Micros, Now};
 
-/// Simulated time 0 on a true wall clock: 2025-12-31 23:59:48 UTC, microseconds since 1970.
+/// The UTC time at which a simulation starts: 2025-12-31 23:59:48 UTC, microseconds since 1970.
 pub(crate) const EPOCH_US: u64 = 1_767_225_588_000_000;
 /// The simulated time at which the year ends. Some runs insert a leap second here, which repeats the last second.
 pub(crate) const LEAP_US: u64 = 12_000_000;
@@ -36,7 +36,7 @@ fn at_rate(span: u64, ppm: i64) -> u64 {
 pub(crate) struct Clock {
     /// How much too fast the clocks run, in parts per million; above -1,000,000.
     rate_ppm: i64,
-    /// The simulated time of the last change to the clocks. The next two fields hold their readings at that time.
+    /// The simulated time of the last change to the clocks. The stored clock readings are those of that time.
     since_us: u64,
     monotonic_us: u64,
     wall_us: i64,
@@ -53,7 +53,7 @@ pub(crate) struct Clock {
     has_leap: bool,
     /// Whether the machine is notified of the leap second.
     knows_of_leap: bool,
-    /// True time skipped by outages, in addition to simulated time, in microseconds.
+    /// Total length of the simulated outages, in microseconds. True time advances by it, but simulated time does not.
     skipped_us: u64,
 }
 
@@ -68,7 +68,8 @@ impl Clock {
         Self { monotonic_us, wall_us, wall_error_us: 1_000, steady_us: 1 << 41, ..Self::default() }
     }
 
-    /// Adds a leap second if `has_leap`. Only machines that are notified of it step their wall clocks.
+    /// Adds a leap second to UTC if `has_leap`. Only machines that are notified of the leap second step their wall
+    /// clocks.
     pub(crate) fn with_leap_second(mut self, has_leap: bool, seed: u64, node: u64) -> Self {
         self.has_leap = has_leap;
         self.knows_of_leap = has_leap && !Stream::of(seed, "leap second", node).one_in(4);
@@ -101,7 +102,7 @@ impl Clock {
         self.drift_ppm + if self.is_crystal_bad { self.rate_ppm } else { 0 }
     }
 
-    /// The steady clock's reading at a simulated time.
+    /// The reading of the steady clock (the machine's uncorrected clock, which survives restarts) at a simulated time.
     pub(crate) fn steady(&self, true_us: u64) -> Micros {
         Micros(self.steady_us + at_rate(true_us - self.since_us, self.steady_ppm()))
     }
@@ -130,7 +131,7 @@ impl Clock {
         }
     }
 
-    /// True time, UTC, at a simulated time.
+    /// The true UTC time at a simulated time, unaffected by this machine's clock errors.
     pub(crate) fn truth(&self, true_us: u64) -> Micros {
         Micros(utc_us(true_us, self.has_leap) + self.skipped_us)
     }
@@ -188,7 +189,7 @@ impl Clock {
         self.wall_us = self.wall_us.saturating_add(by_us).max(0);
     }
 
-    /// Stops the wall clock until it is repaired.
+    /// Freezes the wall clock until `repair` is called.
     pub(crate) fn freeze(&mut self, true_us: u64) {
         self.rebase(true_us);
         self.is_wall_frozen = true;

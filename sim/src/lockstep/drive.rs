@@ -32,13 +32,13 @@ impl DamagePicker {
         Self { node: node.0, taped, faults: Vec::new(), recorder: recorder.clone() }
     }
 
-    /// Counts a fault, whether or not it finds anything to damage.
+    /// Counts an attempt to damage the disk, even one that finds no bytes to damage.
     pub(super) fn begin(&mut self, harm: Harm) {
         self.faults.push(harm);
     }
 
-    /// The target of the latest fault of this kind. Consumes random numbers even when replaying a tape, so that later
-    /// random choices stay the same.
+    /// Picks the disk location that the latest fault of kind `harm` damages. Consumes random numbers even when
+    /// replaying a tape, so that later random choices stay the same.
     fn pick_target(&self, disk: &mut SimDisk, harm: Harm, stream: &mut Stream) -> Option<Damage> {
         let drawn = Spot::draw(disk, harm, stream);
         let ordinal = self.faults.iter().filter(|other| **other == harm).count() as u64;
@@ -58,7 +58,8 @@ impl DamagePicker {
 pub(super) struct Faults {
     /// Disk jobs take this much longer.
     pub(super) slow_us: u64,
-    /// A pending power failure: after how many operations of the next write job, and for how many milliseconds.
+    /// A pending power failure: the number of operations of the next write job that precede it, and the downtime in
+    /// milliseconds.
     pub(super) crash_after: Option<(u64, u64)>,
     /// Whether the next write job fails.
     pub(super) fails_next_job: bool,
@@ -76,7 +77,7 @@ pub(super) struct Drive {
     pub(super) aim: DamagePicker,
     /// Decides which unsynced writes survive a power failure.
     pub(super) power: PowerFailures,
-    /// Whether a fault makes its syncs do nothing.
+    /// Whether a fault makes the disk acknowledge syncs without making anything durable.
     pub(super) is_lying: bool,
     /// Whether the disk was ever damaged.
     pub(super) is_struck: bool,
@@ -85,7 +86,7 @@ pub(super) struct Drive {
     pub(super) disk: SimDisk,
     /// The entries that are durable on the disk.
     pub(super) durable: Durable,
-    /// The current random stream; each start and each stop begins a new one.
+    /// The disk's random number stream; replaced whenever the node's process starts or stops.
     pub(super) stream: Stream,
     /// The disk jobs that are under way, in order.
     jobs: Vec<Job>,
@@ -158,7 +159,7 @@ impl Drive {
         }
     }
 
-    /// Queues a disk job and returns its completion time. Jobs of the write lane complete in order.
+    /// Queues a disk job and returns its completion time. Write jobs complete in submission order.
     pub(super) fn submit(&mut self, now_us: u64, latency_us: u64, job: Job) -> u64 {
         let latency_us = latency_us + self.faults.slow_us;
         let done_us = match job.lane {
@@ -176,8 +177,8 @@ impl Drive {
         self.jobs.iter().position(|job| job.id == id)
     }
 
-    /// Performs a whole job at its completion time. The process cannot observe when a write happens, so an earlier
-    /// crash is equivalent to a crash before or during the job.
+    /// Performs all operations of a job at its completion time. The process cannot observe when a write really happens,
+    /// so a crash before that time can be simulated as a crash before or during the job.
     pub(super) fn perform(&mut self, id: JobId) -> Option<JobDone> {
         let job = self.jobs.remove(self.index_of_job(id)?);
         let has_write = job.ops.iter().any(|op| matches!(op, DiskOp::Write { .. }));
@@ -203,7 +204,7 @@ impl Drive {
         Some(for_ms)
     }
 
-    /// Performs a job, and misdirects its last write.
+    /// Performs a job, but sends its last write to a wrong disk offset.
     fn perform_misdirected(&mut self, job: &Job) -> JobDone {
         let last = job.ops.iter().rposition(|op| matches!(op, DiskOp::Write { .. }));
         for (at, op) in job.ops.iter().enumerate() {
@@ -215,7 +216,7 @@ impl Drive {
         JobDone { id: job.id, result: Ok(Vec::new()), rest: Vec::new() }
     }
 
-    /// Tries to misdirect a write, and returns whether it did.
+    /// Tries to send a write to a wrong disk offset, and returns whether it did.
     fn misdirect(&mut self, op: &DiskOp) -> bool {
         let damage = self.aim.pick_target(&mut self.disk, Harm::Misdirect, &mut self.stream);
         let struck = damage.filter(|it| it.spot.misdirect(&mut self.disk, op).is_some());
@@ -258,7 +259,7 @@ impl Drive {
         self.disk.set_sync_lying(is_lying);
     }
 
-    /// Whether a job of the write lane is under way.
+    /// Whether a write job has been submitted and has not completed yet.
     pub(super) fn is_about_to_write(&self) -> bool {
         self.jobs.iter().any(|job| job.lane == Lane::Write)
     }

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 pub(super) enum Event<E> {
     /// An event that the test (`Subject`) defines and handles itself, such as a message or a client's wake-up.
     Own(E),
-    /// A node runs one turn of its loop.
+    /// A node runs one iteration of its event loop. `life` is the incarnation number of its process.
     Turn { node: u64, life: u64 },
     /// A node's timer fires; ignored if its deadline has changed since.
     Deadline { node: u64, life: u64 },
@@ -17,7 +17,7 @@ pub(super) enum Event<E> {
     DiskDone { node: u64, life: u64, job: JobId },
     /// The scenario's next fault is due.
     Fault(usize),
-    /// A later step of a fault is due, usually its end.
+    /// A later step of a multi-step fault is due, usually the step that undoes the fault.
     FollowUp(Fault),
     /// The fault phase ends, and everything is repaired.
     Repair,
@@ -33,7 +33,7 @@ pub(super) enum Event<E> {
 #[derive(Debug)]
 pub(super) struct EventQueue<E> {
     now_us: u64,
-    /// The events of the current instant.
+    /// The events that are due at the current simulated time.
     due: VecDeque<E>,
     /// The buckets of future events, each event with its time.
     later: [Vec<(u64, E)>; u64::BITS as usize],
@@ -83,7 +83,7 @@ impl<E> EventQueue<E> {
         self.now_us = next.iter().map(|(at_us, _)| *at_us).min()?;
         // Reinsert in order, so that events of one instant keep their order.
         next.drain(..).for_each(|(at_us, event)| self.push(at_us, event));
-        // Reuse the allocation.
+        // Put the emptied bucket back, to reuse its allocation.
         self.later[bit as usize] = next;
         Some(())
     }

@@ -34,9 +34,9 @@ pub use queues::judge::judge_again;
 pub struct Run {
     /// The verdict and statistics.
     pub outcome: Outcome,
-    /// What clients saw.
+    /// The clients' operations and their results.
     pub history: History,
-    /// What was committed.
+    /// The committed log.
     pub log: CommittedLog,
 }
 
@@ -58,8 +58,8 @@ pub fn run_traced(scenario: &Scenario, trace: Trace) -> Run {
     run(scenario, trace, &Recorder::default())
 }
 
-/// Runs a scenario and records its random decisions on a tape that reproduces the run. A panic is caught and returned
-/// as an outcome, with its tape.
+/// Runs a scenario and records its random decisions on a replay tape, which reproduces the run. A panic is caught and
+/// returned as an outcome, with its tape.
 #[must_use]
 pub fn record(scenario: &Scenario) -> (Outcome, Tape) {
     let recorder = Recorder::new();

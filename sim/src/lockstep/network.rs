@@ -1,8 +1,8 @@
 //! The simulated network: which messages arrive, how often and when.
 //!
-//! Owns link state and the fate of each message: whether it is lost, duplicated or delayed. Links are one-way, between
-//! nodes and between a node and all clients. A message's fate follows from the seed and its name: sender, receiver,
-//! kind, and its ordinal among such messages. Never looks into a message. Next: `world` delivers.
+//! Owns link state, and decides whether each message is lost, duplicated or delayed. Links are one-way, between nodes
+//! and between a node and all clients. That decision follows from the seed and the message's identity: sender,
+//! receiver, kind, and its ordinal among such messages. Never looks into a message. Next: `world` delivers.
 
 use super::node::slot;
 use crate::fixed_hash::FixedHash;
@@ -21,7 +21,7 @@ const HEALED_LATENCY_US_MAX: u64 = 2_000;
 #[derive(Clone, Debug)]
 pub(super) struct Links {
     settings: Network,
-    /// Whether links have a simulated bandwidth. Such links keep messages in order, unless one is specially delayed.
+    /// Whether links have a simulated bandwidth. Such links keep messages in order, except for injected delays.
     has_wires: bool,
     seed: u64,
     /// The losses, duplicates and delays on the replay tape; unlisted messages arrive normally. `None` if they are
@@ -47,8 +47,8 @@ struct Lag {
 }
 
 impl Lag {
-    /// The delay grows as fast as time passes, so messages arrive at half their rate and never stop. A sudden silence
-    /// of that length would make a leader step down.
+    /// The extra delay at `now_us`. It ramps up by one microsecond per microsecond, so messages keep arriving at half
+    /// their rate. Applying the full delay at once would cause a silence that makes a leader step down.
     fn at(self, now_us: u64) -> u64 {
         self.by_us.min(now_us.saturating_sub(self.since_us))
     }
@@ -244,7 +244,7 @@ impl Links {
         (!stream.one_in(15)).then_some([there_us, back_us])
     }
 
-    /// Assigns the name that identifies a new message: its sender, receiver, kind and ordinal.
+    /// Assigns a new message its identity on the replay tape: its sender, receiver, kind and ordinal.
     fn name(&mut self, from: Address, to: Address, kind: Kind) -> MessageName {
         let name = MessageName { from, to, kind, ordinal: 0 };
         let [from, to, kind, _] = name.numbers();
@@ -279,7 +279,7 @@ impl Links {
             if is_straggler { stream.between(0, straggler_us_max) } else { 0 }
         };
         let (first, copy) = ((!is_lost).then(&mut late_us), is_doubled.then(&mut late_us));
-        // If only one of the two copies arrives, treat it as the first: they are indistinguishable.
+        // If only the duplicate of a message arrives, treat it as the original: they are indistinguishable.
         Fate { first: first.or(copy), copy: first.and(copy) }
     }
 }

@@ -35,7 +35,7 @@ use engine::timekeeping::{PACKET_BYTES, TimeMessage, TimeRequest};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// All invariants are checked after one turn in this many; other turns skip the sums over all files.
+/// The full invariant check runs once in this many event-loop iterations; the others skip the sums over all files.
 const TURNS_PER_FULL_CHECK: u64 = 64;
 
 /// A node's address. Never resolved: packets are routed by node number.
@@ -51,9 +51,9 @@ pub(super) fn slot(node: u64) -> usize {
 /// A request from a client to a node.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Call {
-    /// A block of commands to propose.
+    /// An encoded batch (block) of commands to propose.
     Propose(Bytes),
-    /// A read.
+    /// A linearizable read, as an encoded query.
     Query(Bytes),
     /// A linearizable read that the receiving node answers itself.
     QueryHere(Bytes),
@@ -61,7 +61,7 @@ pub(super) enum Call {
     QueryStale(Bytes),
     /// The operator's request for a membership change or a leadership transfer.
     Deed(Deed),
-    /// A block of commands from an authenticated user.
+    /// An encoded batch (block) of commands from an authenticated user.
     OfUser(UserId, Bytes),
     /// An administrator's change to users or rights.
     Access(AccessChange),
@@ -105,7 +105,7 @@ impl Call {
     }
 }
 
-/// An input for a node's next turn.
+/// An input that is queued for the next iteration (turn) of a node's event loop.
 #[derive(Clone, Debug)]
 pub(super) enum Arrival {
     /// A Raft message from another node.
@@ -116,7 +116,7 @@ pub(super) enum Arrival {
     ServerTime(usize, [u8; PACKET_BYTES]),
     /// A request, with the client's number and the request's number.
     Call(u64, u64, Call),
-    /// An operator's request concerning log time, such as a step. Its response is discarded.
+    /// An operator's request about the log's clock, such as to step it. Its response is discarded.
     Decision(TimeRequest),
     /// A client has closed its connection.
     Disconnected(u64),
@@ -144,26 +144,26 @@ pub(super) enum DownReason {
 pub(super) struct Driver {
     /// Whether the process is stopped (SIGSTOP).
     pub(super) is_paused: bool,
-    /// Whether a turn is scheduled.
+    /// Whether an event-loop iteration (turn) is scheduled.
     pub(super) has_turn: bool,
-    /// How many turns were scheduled since the process started.
+    /// How many event-loop iterations were scheduled since the process started.
     pub(super) turns: u64,
-    /// When the replica's deadline is scheduled.
+    /// The simulated time for which the replica's timer is scheduled.
     pub(super) deadline_us: Option<u64>,
-    /// The loop is busy with the last turn until this time.
+    /// The event loop is busy with its last iteration until this time.
     pub(super) busy_until_us: u64,
-    /// When the last turn's work is done and its messages are sent.
+    /// When the simulated processing of the last event-loop iteration ends and its messages are sent.
     pub(super) works_until_us: u64,
-    /// Consecutive turns that came without any input and changed nothing.
+    /// The number of consecutive event-loop iterations that had no input and changed nothing.
     pub(super) idle_turns: u32,
     arrivals: Vec<Arrival>,
-    /// The client and request number of each unanswered token.
+    /// For each unanswered request, by the token given to the replica: the client's number and its request number.
     tokens: BTreeMap<Token, (u64, u64)>,
     forgotten: BTreeSet<Token>,
 }
 
 impl Driver {
-    /// The earliest time of the next turn.
+    /// The earliest time of the next event-loop iteration.
     pub(super) fn next_turn_us_min(&self) -> u64 {
         self.busy_until_us.max(self.works_until_us)
     }
@@ -174,11 +174,11 @@ impl Driver {
 pub(super) struct OracleState {
     /// The node's membership before and after its latest turn.
     pub(super) memberships: [Arc<Membership>; 2],
-    /// Its term, commit index and applied index since the process started.
+    /// The node's term, commit index and applied index since the process started.
     pub(super) indices: Indices,
-    /// Checks the stamps of the entries that it appends.
+    /// Checks the rate at which timestamps advance in the entries that the node appends as leader.
     pub(super) pace: Pace,
-    /// Checks the watches received since the process started.
+    /// Checks that watch requests (waits for a message) are answered correctly; reset when the process starts.
     pub(super) wake_ups: WakeUps,
     /// Whether the node has reported its own removal from the cluster since its process started.
     pub(super) is_removed: bool,
@@ -200,11 +200,11 @@ pub(super) struct Node<S: StateMachine = Queues> {
     pub(super) remains: Option<Replica<S>>,
     /// Why the process is down; meaningful only while it is.
     pub(super) standstill: DownReason,
-    /// The role and term that it last reported.
+    /// The Raft role and term that the node last reported.
     pub(super) role: (RoleName, Term),
-    /// Each turn takes this much longer.
+    /// Injected extra duration of each event-loop iteration, in microseconds.
     pub(super) turn_slow_us: u64,
-    /// Injection points, which make rare branches frequent.
+    /// The enabled fault injection points, which make rare but legal behaviour of the driver frequent.
     pub(super) points: Points,
     /// How often an enabled injection point was reached.
     pub(super) points_met: u64,
@@ -309,7 +309,8 @@ impl<S: StateMachine> Node<S> {
         self.seen = OracleState { memberships, pace, ..OracleState::default() };
     }
 
-    /// Notes a record being written. Copies of entries up to the log's base are not part of the log.
+    /// Tells the durability oracle that a log record is being written. Records at or below the log's base index (the
+    /// compaction point) are only copies, and are ignored.
     pub(super) fn note_record_write(&mut self, now_us: u64, index: LogIndex, term: Term) {
         let is_in_log = |replica: &Replica<S>| replica.raft().base().index < index;
         if self.replica.as_ref().is_some_and(is_in_log) {
@@ -317,7 +318,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Whether an entry is durable on its disk. Entries covered by a snapshot are committed, so any term matches.
+    /// Whether an entry is durable on the node's disk. Entries covered by a snapshot are committed, so any term
+    /// matches.
     pub(super) fn has_durable_entry(&self, index: LogIndex, term: Term) -> bool {
         let Some(replica) = self.latest_replica() else { return false };
         let raft = replica.raft();
@@ -447,7 +449,8 @@ impl<S: StateMachine> Node<S> {
             || self.try_injection_point(Point::TurnForNothing).is_some()
     }
 
-    /// The client and request number of a token, which must be resolved only once.
+    /// Marks the request with this token as answered, and returns its client and request number. A request must be
+    /// answered only once.
     ///
     /// # Errors
     /// [`Rule::ResolvedOnce`].
@@ -469,7 +472,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Requests that the process has not answered.
+    /// The number of requests that the process has not answered.
     pub(super) fn unresolved(&self) -> usize {
         self.driver.tokens.len()
     }
@@ -532,7 +535,7 @@ impl<S: StateMachine> Node<S> {
             };
         };
         let status = replica.status();
-        // A lagging node differs from the others anyway, so it needs no digest.
+        // Skip the state digest of a node with unapplied entries: it has not converged anyway.
         let is_complete = status.applied_index == status.last_index;
         NodeState::Up {
             term: status.term,

@@ -13,7 +13,7 @@ use engine::storage::disk::Lane;
 const CONTENTION_DELAY_US_MAX: u64 = 50_000;
 
 impl<S: StateMachine> Node<S> {
-    /// A random stream if the injection point fires now.
+    /// Decides whether the fault injection point fires now; if so, returns a random stream for choosing its effect.
     pub(super) fn try_injection_point(&mut self, point: Point) -> Option<Stream> {
         let ppm = self.points.ppm(point);
         if ppm == 0 {

@@ -29,7 +29,7 @@ impl PowerFailures {
         Self { node: node.0, is_torn, taped, failures: 0, recorder: recorder.clone() }
     }
 
-    /// Counts a power failure, even one that is then not carried out.
+    /// Counts an attempted power failure, even one that is then not carried out.
     pub(super) fn begin(&mut self) {
         self.failures += 1;
     }
@@ -64,8 +64,8 @@ impl PowerFailures {
         Crash { node: self.node, ordinal: self.failures, done, fates }
     }
 
-    /// Performs the prefixes of the jobs, and returns the outcomes of unsynced operations, as recorded on the replay
-    /// tape.
+    /// Replays a power failure from the replay tape: performs the recorded prefix of each job, and returns the recorded
+    /// outcomes of the unsynced operations.
     fn replay_crash(&self, line: &Crash, disk: &mut SimDisk, jobs: &[Job]) -> Crash {
         let counts = line.done.iter().copied().chain(std::iter::repeat(0));
         let done = jobs.iter().zip(counts);

@@ -1,4 +1,4 @@
-//! Simulated time servers, correct or faulty.
+//! Simulated NTP servers, which may be correct or faulty.
 //!
 //! Owns their behaviour, which follows from the seed alone. Half of all scenarios have time servers. Next:
 //! `queues::peers` delivers requests and replies.
@@ -25,7 +25,7 @@ enum Behaviour {
     Right { ahead_us: i64 },
     /// The server's error exceeds the bound that it states.
     Lying { ahead_us: i64 },
-    /// Alternates between wrong and true time.
+    /// The server alternates between a wrong time and the true time.
     Jumping { ahead_us: i64, every_us: u64 },
     /// Never replies.
     Silent,
@@ -39,7 +39,7 @@ pub(crate) struct TimeServers {
     servers: Vec<Behaviour>,
     /// Whether the servers announce a leap second.
     pub(super) has_leap: bool,
-    /// True time skipped by outages, in addition to simulated time, in microseconds.
+    /// Total length of the simulated outages, in microseconds. True time advances by it, but simulated time does not.
     pub(crate) skipped_us: u64,
     /// The error in microseconds that a fault adds to all servers, and whether a fault has ever done so.
     lie: (i64, bool),
@@ -51,7 +51,7 @@ impl TimeServers {
         let count = if stream.one_in(2) { stream.between(1, 5) } else { 0 };
         let servers: Vec<Behaviour> = (0..count).map(|_| draw_behaviour(&mut stream)).collect();
         let right = servers.iter().filter(|it| matches!(it, Behaviour::Right { .. })).count();
-        // An unannounced leap second would leave every node a second off.
+        // Insert a leap second only if most servers are correct; otherwise every node could end up a second off.
         let has_leap = 2 * right > servers.len() && Stream::new(seed, "leap second").one_in(3);
         Self { servers, has_leap, skipped_us: 0, lie: (0, false) }
     }
@@ -93,7 +93,7 @@ impl TimeServers {
         self.servers.iter().map(|_| POLL_INTERVAL)
     }
 
-    /// Whether fewer than half of the servers report a wrong time, or have ever done so.
+    /// Whether fewer than half of the servers report a wrong time, and no fault has ever skewed all of them.
     pub(crate) fn are_sound(&self) -> bool {
         let is_lying =
             |it: &&Behaviour| matches!(it, Behaviour::Lying { .. } | Behaviour::Jumping { .. });
@@ -123,7 +123,7 @@ impl TimeServers {
         Some(self.reply(question, at_us, ahead_us))
     }
 
-    /// The packet of RFC 5905, figure 8, from a server that says it is off by 5.9 ms at most.
+    /// Builds an NTP reply packet (RFC 5905, figure 8) that states an error bound of 5.9 ms.
     fn reply(
         &self,
         question: &[u8; PACKET_BYTES],

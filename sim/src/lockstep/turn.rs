@@ -1,4 +1,4 @@
-//! The nodes' loops: schedules their turns and performs their effects.
+//! Runs the nodes' event loops: schedules each iteration (turn) and performs its effects.
 //!
 //! Owns turns, deadlines and disk jobs. Events, messages and responses are passed to the test (`Subject`). Next: `node`
 //! for the machine.
@@ -133,8 +133,8 @@ impl<T: Subject> World<'_, T> {
             let explanation = format!("node {node} stopped, and its disk is sound: {reason}");
             return self.fail(Rule::Recovery, explanation);
         }
-        // After the fault phase, a node with a damaged disk is restarted once. If it stops again for the same reason,
-        // it may stay down.
+        // After the fault phase, a node with a damaged disk is restarted once. If it fails again with the same error,
+        // it is allowed to stay down.
         let why = DownReason::DiskFailed(reason);
         let is_excused = is_healed && machine.drive.is_struck && machine.standstill == why;
         machine.stop(if is_excused { DownReason::Refuses(Excuse::StopsAgain) } else { why }, false);

@@ -30,7 +30,7 @@ pub(super) const CHECK_EVERY_US: u64 = 50_000;
 /// A run is aborted after this many events: a hundred times what the busiest generated scenario needs.
 const EVENTS_PER_RUN_MAX: u64 = 10_000_000;
 
-/// Kinds of events in the trace's hash.
+/// Tags for the kinds of events that are hashed into the trace, to compare runs for determinism.
 pub(super) mod kind {
     pub(crate) const PEER: u8 = 1;
     pub(crate) const CALL: u8 = 2;
@@ -102,7 +102,7 @@ pub(super) trait Subject: Sized {
     }
     /// A disk job is about to be performed.
     fn before_job(_: &mut World<Self>, _node: u64) {}
-    /// Whether a power failure takes place. If not, only the process is killed.
+    /// Whether a requested power failure is carried out. If not, only the process is killed.
     fn loses_power(_: &mut World<Self>, _node: u64) -> bool {
         true
     }
@@ -176,7 +176,7 @@ impl<'s, T: Subject> World<'s, T> {
         self.fail(Rule::Progress, format!("no end in sight after {EVENTS_PER_RUN_MAX} events"))
     }
 
-    /// Returns whether the cluster has converged.
+    /// Handles one event, and returns whether the cluster has converged.
     fn handle(&mut self, event: Event<T::Event>) -> Checked<bool> {
         match event {
             Event::Own(event) => T::handle(self, event)?,
@@ -243,7 +243,7 @@ impl<'s, T: Subject> World<'s, T> {
         }
     }
 
-    /// Ends the run, because `rule` is broken now.
+    /// Returns a violation of `rule` at the current time, which ends the run.
     pub(super) fn fail(&self, rule: Rule, explanation: String) -> Checked {
         Err(Violation::new(rule, self.now_us, explanation))
     }

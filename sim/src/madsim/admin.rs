@@ -81,7 +81,7 @@ impl Admin {
             self.request_with_retries(&client, &mut operator, deed).await;
         }
         while self.membership().is_joint() && self.membership().leave() == Leave::Explicit {
-            // Refused if the joint phase has already ended; the next iteration checks.
+            // Ignore the result: the next iteration checks whether the joint configuration has ended.
             drop(self.send_request(&client, Deed::Change(ChangeRequest::Leave)).await);
             pause_us(PAUSE_US).await;
         }

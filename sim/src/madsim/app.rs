@@ -70,14 +70,14 @@ pub struct Simulation {
 }
 
 impl Simulation {
-    /// A cluster of 1 to 5 nodes whose network, disks, clocks and machines fail as the seed draws it, for
-    /// 3 to 20 simulated seconds; then everything is repaired.
+    /// A cluster of 1 to 5 nodes whose network, disks, clocks and machines fail at random, as determined by the seed,
+    /// for 3 to 20 simulated seconds; then everything is repaired.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
         Self::of(Scenario::without_physics(seed).without_capacity_bounds())
     }
 
-    /// Three nodes, and nothing ever fails.
+    /// A fault-free cluster of three nodes.
     #[must_use]
     pub fn calm(seed: u64) -> Self {
         let text = format!("seed = {seed}\nnodes = 3\nfaults_ms = 1\nhealing_ms = 20000\n");
@@ -218,7 +218,7 @@ impl Cluster {
         Options { timeout: Duration::from_secs(2), seed, ..options_with_clock(self.origin, 0) }
     }
 
-    /// Connects with [`options`](Self::options), however long it takes.
+    /// Connects with [`options`](Self::options), retrying until it succeeds.
     pub async fn connect(&self) -> Client {
         loop {
             if let Some(client) = self.shared.connect(self.options()).await {
@@ -252,7 +252,7 @@ impl Cluster {
         }
     }
 
-    /// Writes a line of yours into the readable trace.
+    /// Writes your own line of text to the human-readable trace.
     pub fn note(&self, who: &str, what: &str) {
         self.shared.lock().trace_text(Party::Program(who.to_owned()), format_args!("{what}"));
     }

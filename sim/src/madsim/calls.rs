@@ -15,7 +15,7 @@ pub(super) enum CallResult {
     /// A read was answered. `life` is the incarnation number of the answering node; `None` if it restarted during the
     /// call.
     Read { read: Read<Reply>, life: Option<u64> },
-    /// Rejected: it has no effect, now or later.
+    /// The call was rejected, and never takes effect.
     NoEffect(String),
     /// The outcome is unknown.
     Unknown,

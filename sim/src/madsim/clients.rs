@@ -20,7 +20,7 @@ use madsim::runtime::{Handle, NodeHandle};
 use madsim_tokio::time::Instant;
 use std::sync::Arc;
 
-/// Longest body, in bytes: madsim's TCP hands over one packet a millisecond, so a longer one would hold up heartbeats.
+/// Longest body, in bytes: madsim's TCP delivers one packet per millisecond, so a longer body would delay heartbeats.
 const BODY_BYTES_MAX: u64 = 100_000;
 /// Most clients in a run. Each is costly: it is a simulated host whose client library keeps searching for the leader.
 const CLIENTS_MAX: u64 = 50;
@@ -114,7 +114,7 @@ impl Caller for RecordingCaller {
         self.shared.lock().hash_event(kind::STOP, u64::MAX, [self.client, 0]);
         self.shared.lock().trace_text(Party::Client(self.client), format_args!("dies and comes back"));
         let (handle, host) = (Handle::current(), madsim::plugin::node());
-        // Closes its connections. Every task on the host, including this one, stops at its next await.
+        // Killing the host closes its connections. Every task on the host, including this one, stops at its next await.
         handle.kill(host);
         handle.restart(host);
         true

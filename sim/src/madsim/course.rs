@@ -58,7 +58,8 @@ pub(super) struct RunningCluster {
 }
 
 impl RunningCluster {
-    /// Runs the fault phase, repairs everything, waits until there are no `obstacles`, and ends all processes.
+    /// Runs the fault phase, repairs everything, waits until `obstacles` lists nothing that prevents convergence, and
+    /// ends all processes.
     pub(super) async fn run_to_convergence(
         mut self,
         deadline_us: u64,

@@ -19,7 +19,7 @@ impl World {
     /// Whether the node's disk may be damaged in any way now. If so, marks it as damaged, and lets the vote oracle
     /// accept that the node forgets its past votes.
     pub(super) fn try_mark_damaged(&mut self, node: u64) -> bool {
-        // The cluster level rises only if all members agree, which a node that refuses its damaged disk never does.
+        // Raising the cluster's feature level needs all members, and a node with a damaged disk may refuse to start.
         if self.has_gateways && self.agreed < LEVEL_MAX {
             return false;
         }

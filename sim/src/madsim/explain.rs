@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 /// The result of replaying the log.
 struct LogReplay {
     effects: Vec<Effect>,
-    /// The entry and the full reply of each correctly answered read, by call number.
+    /// The log index and the full reply of each correctly answered read, by call number.
     reads: BTreeMap<usize, (LogIndex, Reply)>,
 }
 

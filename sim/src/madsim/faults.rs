@@ -41,7 +41,7 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    /// An injector with no fault in force.
+    /// Creates a fault injector with no active faults.
     pub(super) fn new<'a>(
         shared: &Shared,
         nodes: Vec<Host>,
@@ -176,8 +176,8 @@ impl Faults {
         self.cut.iter().for_each(|(from, to)| self.net.clog_link(*from, *to));
     }
 
-    /// Isolates the latest leader. The madsim runner injects faults on a fixed schedule, so the moment after an
-    /// election is hit only by chance, and no follower loses power.
+    /// Isolates the latest leader. This approximates an event-triggered fault (`ambush`): the madsim runner injects
+    /// faults on a fixed schedule, so it hits the moment after an election only by chance, and no follower loses power.
     fn isolate_latest_leader(&mut self) {
         self.repair_links(|_, _| true);
         let leader = self.shared.lock().last_leader;
@@ -218,7 +218,7 @@ impl Faults {
         }
     }
 
-    /// The machine loses its disk.
+    /// Erases the machine's whole disk, if the cluster can survive that.
     fn wipe_disk(&mut self, node: u64) {
         if self.shared.lock().try_mark_damaged(node) {
             self.kill(node);
@@ -244,7 +244,7 @@ impl Faults {
         world.hash_event(kind::STOP, node, [1, 0]);
     }
 
-    /// The process is killed: its connections end, and what it wrote stays written.
+    /// Kills the node's process: its connections close, but its unsynced writes are not lost.
     fn kill(&mut self, node: u64) {
         if self.with_machine(node, |it| it.is_alive()) {
             self.with_machine(node, |it| it.end_incarnation(Process::Killed));

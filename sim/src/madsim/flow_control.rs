@@ -37,11 +37,11 @@ impl WindowReader {
         Self { shared: shared.clone(), caller }
     }
 
-    /// Reports that the relay has read this many bytes.
+    /// Reports that the proxy has read this many bytes.
     pub(super) fn report_read(&self, bytes: usize) {
         let windows = &mut self.shared.lock().windows;
         if let Some(unread) = windows.unread.get_mut(&self.caller) {
-            // Bytes written before the connection was registered were never added, so the count may fall short.
+            // Saturate: bytes that were written before the connection was registered were never counted as unread.
             *unread = unread.saturating_sub(bytes);
             windows.read.notify_waiters();
         }

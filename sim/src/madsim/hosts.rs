@@ -41,12 +41,12 @@ impl Subnet {
     }
 }
 
-/// Where a node is reached.
+/// The network address at which clients and peers reach a node.
 pub(super) fn address(node: u64) -> String {
     format!("{}:{PORT}", Subnet::Nodes.ip(node))
 }
 
-/// Where a node's gateway is reached.
+/// The network address of a node's HTTP gateway.
 pub(super) fn http_address(node: u64) -> String {
     format!("{}:{HTTP_PORT}", Subnet::Nodes.ip(node))
 }

@@ -42,9 +42,9 @@ pub(super) enum Process {
 /// The last observed state of a node.
 #[derive(Clone, Debug)]
 pub(super) struct ObservedState {
-    /// Its indices, leader and digest.
+    /// The node's log indices, known leader and state digest.
     pub(super) state: NodeState,
-    /// Its queues; empty until the fault phase is over and the node has applied its whole log.
+    /// The contents of the node's queues; empty until the fault phase is over and the node has applied its whole log.
     pub(super) contents: Arc<Contents>,
 }
 
@@ -73,26 +73,26 @@ pub(super) struct Machine {
     pub(super) process: Process,
     /// The last observed state of the node since its process started.
     pub(super) seen: Option<ObservedState>,
-    /// The last entry that its disk was known to hold, in any incarnation; the term is `None` if a snapshot covers the
-    /// entry.
+    /// The last log entry known to be durable on the machine's disk, in any incarnation; the term is `None` if a
+    /// snapshot covers the entry.
     pub(super) durable: (Option<Term>, LogIndex),
     /// Extra latency of each disk operation, in microseconds.
     pub(super) disk_slow_us: u64,
     /// The queue of disk reads, which share the disk's bandwidth.
     pub(super) reads: Wire,
-    /// Simulated processing time that the process has not been paused for yet, in microseconds.
+    /// Accumulated processing time that is still to be simulated by pausing the process, in microseconds.
     pub(super) work_owed_us: u64,
     /// Whether the process is paused to simulate processing time.
     pub(super) is_working: bool,
     /// Whether the next write or sync fails.
     pub(super) fails_next_operation: bool,
-    /// Whether a fault has ever made its disk fail.
+    /// Whether a fault has ever made the machine's disk fail.
     pub(super) has_broken_disk: bool,
     /// For how many more writes a pending misdirected-write fault is attempted.
     pub(super) misdirects: u32,
-    /// Whether a fault makes its syncs do nothing.
+    /// Whether a fault makes the disk acknowledge syncs without making anything durable.
     pub(super) is_lying: bool,
-    /// Whether its disk was ever damaged.
+    /// Whether the machine's disk was ever damaged.
     pub(super) is_struck: bool,
     /// The error message of the disk failure that last made the process exit.
     pub(super) last_failure: Option<String>,
@@ -205,7 +205,7 @@ impl Machine {
         self.disk.crash(mode, self.stream.rng());
     }
 
-    /// Ends the faults of its disk and clocks. Damaged bytes stay damaged.
+    /// Ends the machine's disk and clock faults. Damaged bytes stay damaged.
     pub(super) fn repair(&mut self, now_us: u64) {
         self.disk.set_room(None);
         self.disk.mend();

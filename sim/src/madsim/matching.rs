@@ -71,8 +71,8 @@ impl<'a> CallMatching<'a> {
         self.by_call.get(&call).copied()
     }
 
-    /// The effects that are no call's result (empty polls of long-polling receives, and the library's own commands),
-    /// each with its client (0 if unknown).
+    /// The applied commands whose reply no caller saw (empty polls of long-polling receives, and the library's own
+    /// commands), each with its client's number (0 if unknown).
     pub(super) fn background_effects(&self) -> impl Iterator<Item = (usize, u64)> {
         self.owners.iter().enumerate().filter_map(|(ordinal, owner)| match owner {
             EffectOrigin::EmptyAttempt(call) => Some((ordinal, self.calls[*call].client)),
@@ -113,7 +113,7 @@ impl<'a> CallMatching<'a> {
         }
     }
 
-    /// If the effect is an empty receive, a long-polling receive that was in flight at that time.
+    /// If the effect is a receive that returned no messages, finds a long-polling call that was in flight at that time.
     fn waiting_receive_for(&self, group: &Group, effect: usize) -> Option<usize> {
         let at_us = self.effects[effect].at_us;
         let is_empty = matches!(&self.exposed[effect], Reply::Received { deliveries, .. } if deliveries.is_empty());
@@ -189,7 +189,8 @@ fn is_sent_by_library(Effect { command, reply, .. }: &Effect) -> bool {
     is_own || is_placeholder(command)
 }
 
-/// A command as its caller gave it, before the client stamped its messages or asked for details.
+/// The key by which calls and log commands are matched: the command as its caller gave it, before the client library
+/// stamped its messages or added a request for delivery details.
 fn matching_key(command: &Command) -> Vec<u8> {
     let mut command = command.clone();
     if let Some(mut operation) = envelope::open(&command) {

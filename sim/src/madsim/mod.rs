@@ -80,13 +80,13 @@ fn simulate<F: Future<Output: Send + 'static>>(
         let _lowered = scenario.lower_bounds();
         Runtime::with_seed_and_config(scenario.seed, config).block_on(course(scenario))
     };
-    // A thread of its own: madsim seeds the hash maps of a thread once, at its first runtime.
+    // Run on a new thread: madsim seeds a thread's hash maps only once, when its first runtime starts.
     let ended = std::thread::spawn(|| sweep::guarded(run)).join();
     ended.map_err(|_| "the thread of a run ended without a word: no result and no panic message")?
 }
 
-/// The network of the fault phase. Packet loss only causes delay, because TCP retransmits. If nodes have
-/// fault-injecting proxies, those add the latency and loss instead, because madsim treats all links alike.
+/// madsim's network configuration for the fault phase. Packet loss only causes delay, because TCP retransmits. If nodes
+/// have fault-injecting proxies, those add the latency and loss instead, because madsim treats all links alike.
 fn network(scenario: &Scenario) -> ::madsim::net::Config {
     if tcp_faults::needs_relays(scenario) {
         let (from, until) = (Duration::ZERO, Duration::from_micros(1));

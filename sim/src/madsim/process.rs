@@ -88,7 +88,7 @@ async fn run_node(shared: Shared, node: u64) {
     world.record_if_violation(result);
     drop(world);
     if has_gateway {
-        // madsim would keep the HTTP port bound, and callers must be refused.
+        // Kill the host so that connections are refused; madsim would otherwise keep the HTTP port bound.
         Handle::current().kill(madsim::plugin::node());
     }
 }

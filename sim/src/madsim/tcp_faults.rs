@@ -108,12 +108,13 @@ struct Pipe {
     link: Option<Link>,
     wire: Wire,
     stream: Stream,
-    /// A separate stream for bit flips, so that they do not change the other random decisions.
+    /// A separate random stream for bit flips, so that they do not change the other random decisions.
     flips: Stream,
 }
 
 impl Pipe {
-    /// Bytes in flight still arrive after a normal close, but are dropped if a fault ends the connection.
+    /// Forwards bytes in this direction. Bytes in flight still arrive after a normal close, but are dropped if a fault
+    /// ends the connection.
     async fn forward(
         self,
         from: impl AsyncRead + Unpin,
@@ -197,7 +198,7 @@ impl Pipe {
         }
         if self.stream.chance(stall_ppm) {
             self.port.trace_connection("stands still");
-            // Nothing is read meanwhile either: a node that writes has to wait once the window is full.
+            // The proxy reads nothing during the stall, so the writing node blocks once its send window is full.
             sleep(Duration::from_micros(self.stream.between(0, stall_us_max))).await;
         }
         if self.stream.chance(half_open_ppm) {
@@ -219,7 +220,7 @@ async fn deliver(
     while let Some((due, piece)) = pieces.recv().await {
         pause_until(due).await;
         to.write_all(&piece).await?;
-        // Only flushed bytes are sent, and they arrive as one piece.
+        // madsim sends bytes only on a flush, and delivers them together.
         to.flush().await?;
     }
     Ok(())

@@ -46,7 +46,7 @@ pub(super) struct Watcher {
     memberships: [Membership; 2],
     /// Whether the node knows that it was removed.
     is_removed: bool,
-    /// Cached once the fault phase is over: an applied index, and the digest and contents at that index.
+    /// A cache, used after the fault phase: an applied index, with the state digest and queue contents at that index.
     settled: Option<(LogIndex, u64, Arc<Contents>)>,
     /// The state last written to the trace.
     traced: NodeNumbers,

@@ -32,7 +32,7 @@ use madsim_tokio::time::Instant;
 use node::security::Secret;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Kinds of events in the trace's hash.
+/// Tags for the kinds of events that are hashed into the trace, to compare runs for determinism.
 pub(super) mod kind {
     pub(in crate::madsim) const START: u8 = 1;
     pub(in crate::madsim) const STOP: u8 = 2;
@@ -170,8 +170,8 @@ impl MachineHandle {
     }
 }
 
-/// Whether the scenario's connections are encrypted. Never with old builds, which cannot encrypt, or with flow control,
-/// which counts bytes as they are written.
+/// Whether the scenario's connections are encrypted. Never with old builds, which cannot encrypt, or with simulated TCP
+/// flow control, whose byte counts encryption would upset.
 pub(super) fn is_secured(scenario: &Scenario) -> bool {
     let is_new = |node| (1..=3).all(|life| scenario.level(NodeId(node), life) == LEVEL_MAX);
     Stream::new(scenario.seed, "secured").one_in(4)
@@ -179,7 +179,8 @@ pub(super) fn is_secured(scenario: &Scenario) -> bool {
         && (1..=scenario.machines()).all(is_new)
 }
 
-/// Client options whose clock shows true time. `origin` is `origin_us` after the start of the run.
+/// Client options whose clock shows true time. The instant `origin` lies `origin_us` microseconds after the start of
+/// the run.
 pub(super) fn options_with_clock(origin: Instant, origin_us: u64) -> Options {
     let now_millis = move || (EPOCH_US + origin_us + origin.elapsed().as_micros() as u64) / 1_000;
     Options { now_millis: Arc::new(now_millis), ..Options::default() }
@@ -243,7 +244,7 @@ impl World {
         }
     }
 
-    /// Why the cluster has not converged, one line each; empty once it has.
+    /// The reasons why the cluster has not converged, one string each; empty once it has.
     pub(super) fn convergence_blockers(&self, clients: &[ClientState], is_probe_served: bool) -> Vec<String> {
         let states = self.members().map(|machine| (machine.id, machine.state()));
         let mut found = obstacles(&states.collect::<Vec<_>>(), clients, is_probe_served);

@@ -82,7 +82,7 @@ async fn replay_operations(
         if matches!(ask, Ask::Leave | Ask::Resume) {
             connection = None;
         }
-        // Wait for pending receives: a client can settle only leases that it knows of.
+        // Wait for pending receives: a client can acknowledge, nack or extend only leases that it has received.
         if matches!(ask, Ask::Acknowledge { .. } | Ask::Nack { .. } | Ask::Extend { .. })
             || matches!(Task::of(&ask), Some(Task { verb: Verb::Settle(_), .. }))
         {

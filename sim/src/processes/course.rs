@@ -32,7 +32,8 @@ use xxhash_rust::xxh3::xxh3_64;
 /// that a message stays delayed beyond its lease.
 const CONVERGENCE_MARGIN_US: u64 = 20_000_000;
 
-/// Everything that a run owns. The field order kills the processes before their directory is deleted.
+/// Everything that a run owns. The fields' drop order ensures that the processes are killed before their directory is
+/// deleted.
 struct ClusterRun<'a> {
     scenario: &'a Scenario,
     faults: Faults,
@@ -126,7 +127,7 @@ impl<'a> ClusterRun<'a> {
     /// Runs all phases before the final checks.
     async fn run_phases(&mut self) -> Result<ConvergedState, Halt> {
         let scenario = self.scenario;
-        // The run's time begins now: the set-up does not count.
+        // Restart the recorder's clock, so that the run's timestamps exclude the set-up.
         *lock(&self.proxy.recorder) = Recorder::new();
         let began = Instant::now();
         self.start_nodes()?;

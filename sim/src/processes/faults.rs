@@ -33,7 +33,7 @@ pub(super) struct Faults {
     stream: Stream,
     /// Counts of skipped faults and settings, by name.
     pub(super) skipped: BTreeMap<String, u64>,
-    /// Counts of approximated faults and operations, by name and substitute.
+    /// How often each unsupported fault or operation was approximated, keyed by its name and what replaced it.
     pub(super) replaced: BTreeMap<String, u64>,
 }
 

@@ -54,8 +54,8 @@ pub fn judge(evidence: &Evidence) -> Result<(), Violation> {
     Ok(())
 }
 
-/// The client library may send a placeholder under the session and sequence of an abandoned command. For each such
-/// operation, records in the history which of the two took effect in the log. If neither did, the operation is
+/// The client library may send a no-op (placeholder) under the session and sequence of an abandoned command. For each
+/// such operation, records in the history which of the two took effect in the log. If neither did, the operation is
 /// unchanged.
 pub(super) fn resolve_placeholders(
     evidence: &mut Evidence,

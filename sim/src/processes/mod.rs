@@ -41,7 +41,7 @@ pub struct Report {
     pub outcome: Outcome,
     /// How often each unsupported feature was skipped, by its name in scenario files.
     pub skipped: BTreeMap<String, u64>,
-    /// How often each feature was approximated, by its name and substitute.
+    /// How often each unsupported feature was approximated, keyed by its name and what replaced it.
     pub replaced: BTreeMap<String, u64>,
     /// The recorded history and committed log, if the nodes could be started and their disks read.
     pub evidence: Option<Evidence>,

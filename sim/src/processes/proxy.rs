@@ -148,7 +148,7 @@ async fn forward(
                 return;
             }
             piece = BytesMut::with_capacity(CHUNK_BYTES_MAX);
-            // The other end sees a read error as a normal close.
+            // A read error is passed on to the other end as a normal close.
             match reader.read_buf(&mut piece).await {
                 Ok(0) | Err(_) => return,
                 Ok(_) => {}

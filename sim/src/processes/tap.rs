@@ -1,4 +1,4 @@
-//! The history of a run, read from the clients' connections.
+//! Records the history of a run by decoding the client traffic that passes through the proxy.
 //!
 //! A command is invoked when the proxy first hands its block to a node, on any connection, and returns with the first
 //! answer from a node. So each interval contains the moment of effect and excludes delays inside the client library.
@@ -34,8 +34,8 @@ pub(super) struct Recorder {
     origin: Instant,
     pub(super) history: History,
     operations: BTreeMap<(SessionId, Sequence), OperationId>,
-    /// Further commands sent with an operation's sequence number: the placeholders that the client library sends for an
-    /// abandoned command, or the original if a placeholder arrived first.
+    /// Other commands sent under the same sequence number as an operation: the no-ops (placeholders) that the client
+    /// library sends for an abandoned command, or the original if a placeholder arrived first.
     pub(super) placeholders: BTreeMap<OperationId, Vec<Command>>,
     /// For each session, the sequence below which the client has acknowledged all replies.
     acknowledged: BTreeMap<SessionId, Sequence>,
@@ -170,7 +170,7 @@ impl Recorder {
                 self.history.stale_reads.push(StaleRead { operation, by, log_time });
                 self.record_reply(operation, at, reply, bodies)
             }
-            // A refusal does not conclude the operation, because the client may retry.
+            // A refusal does not end the operation, because the client may retry.
             (_, _) => Ok(()),
         }
     }
@@ -344,7 +344,7 @@ struct Frames {
 }
 
 impl Frames {
-    /// Returns the frames that these bytes complete, except the connection's first, which is a greeting.
+    /// Returns the frames that these bytes complete, except the connection's first, which is the handshake.
     fn push(&mut self, bytes: &[u8]) -> Vec<Frame> {
         self.buffer.extend_from_slice(bytes);
         // The receiver closes the connection at a malformed frame, so nothing follows it.

@@ -1,8 +1,8 @@
 //! The clients: the real client library, driven by the scenario's workload.
 //!
-//! An [`WorkloadClient`] is a client that makes random requests, as many at once as its window allows. One more client, the
-//! *probe*, starts after the fault phase, checks that the cluster serves it, and drains all queues. Records nothing.
-//! Next: each runner's `clients` for its [`Caller`].
+//! A [`WorkloadClient`] is a client that makes random requests, as many at once as its window allows. One more client,
+//! the *probe*, starts after the fault phase, checks that the cluster serves it, and drains all queues. Records
+//! nothing. Next: each runner's `clients` for its [`Caller`].
 
 use super::library::{self, Request};
 use super::pause::pause_us;
@@ -22,19 +22,19 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Shortest mean pause between operations of all clients together, in microseconds. A faster stream would only queue
-/// up: madsim's TCP hands over one packet a millisecond, and real processes share one machine.
+/// Shortest mean pause between operations of all clients together, in microseconds. Faster requests would only queue
+/// up: madsim's TCP delivers one packet per millisecond, and real processes share one machine.
 const PAUSE_US_MIN: u64 = 3_000;
 /// The queue to which the final liveness probe sends; no other client uses it.
 const PROBE_QUEUE: &str = "probe";
 /// Retry and polling interval of the probe, in microseconds.
 const PROBE_PAUSE_US: u64 = 100_000;
-/// Most messages that the probe takes at once.
+/// Maximum number of messages per receive when the probe client drains the queues.
 const PROBE_RECEIVE_MAX: u32 = 100;
 
 /// The runner-specific way in which a client connects and makes calls.
 pub(crate) trait Caller: Send + Sync + 'static {
-    /// The options that do not depend on the workload.
+    /// The client library options that do not depend on the workload.
     fn options(&self) -> Options;
 
     /// One attempt to connect.
@@ -59,7 +59,7 @@ pub(crate) struct WorkloadClient<C> {
     /// Yields a new seed for each session.
     seeds: Mutex<Stream>,
     is_stopped: AtomicBool,
-    /// Calls that have not ended.
+    /// The number of calls in flight.
     pub(crate) unanswered: AtomicUsize,
 }
 
@@ -111,7 +111,7 @@ impl<C: Caller> WorkloadClient<C> {
         }
     }
 
-    /// Makes a call, and learns from its reply which leases the client holds.
+    /// Makes a call, and updates the client's record of its message leases from the reply.
     pub(crate) async fn ask(&self, client: &Client, intent: Intent, place: Place) -> Option<Reply> {
         let request = Request::new(intent, place);
         let action = request.action.clone();
@@ -126,7 +126,7 @@ impl<C: Caller> WorkloadClient<C> {
         reply
     }
 
-    /// Takes messages from all queues until none has any.
+    /// Receives and removes messages until all queues are empty.
     async fn drain(&self, client: &Client, has_operations: bool) {
         loop {
             let listed = self.ask(client, Intent::Query(LIST), Place::Leader).await;
@@ -211,7 +211,8 @@ impl<C: Caller> Clients<C> {
         self.actors.iter().for_each(|actor| actor.is_stopped.store(true, Relaxed));
     }
 
-    /// The probe's task: sends a message, waits for [`poll`](Self::poll) to allow it, and drains all queues.
+    /// The task of the final liveness probe: sends a message, waits until [`poll`](Self::poll) finds the other clients
+    /// idle, and drains all queues.
     pub(crate) async fn probe(self: Arc<Self>) {
         let client = self.probe.connect().await.expect("the probe is never stopped");
         let id = mint(self.probe.number, 1);

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Interval between checks of the cluster, in microseconds.
 pub(crate) const POLL_INTERVAL_US: u64 = 20_000;
 
-/// The faults that follow from another, each with its delay in milliseconds.
+/// The later steps of a fault, such as its repair, each with its delay in milliseconds.
 pub(crate) type FollowUpFaults = Vec<(u64, Fault)>;
 
 /// A running cluster, which the madsim or real-process runner takes through the phases of a run.

@@ -18,7 +18,7 @@ pub(crate) struct Cut {
     pub(crate) is_mutual: bool,
 }
 
-/// The links that `fault` cuts among this many nodes and clients. A link may be named twice.
+/// The links that `fault` cuts among this many nodes and clients. The list may contain duplicates.
 pub(crate) fn cuts(fault: &Fault, nodes: u64, clients: u64) -> Vec<Cut> {
     let one_way = |from, to| Cut { from: Node(from), to: Node(to), is_mutual: false };
     let mutual = |node, to| Cut { from: Node(node), to, is_mutual: true };
@@ -44,8 +44,8 @@ pub(crate) fn cuts(fault: &Fault, nodes: u64, clients: u64) -> Vec<Cut> {
                 cuts.extend(chain.iter().skip(at + 2).map(|other| mutual(*one, Node(*other))));
             }
         }
-        // Each client is on the side of one node: only clients that reach nothing but a deposed leader can detect its
-        // stale answers.
+        // Each client is put on one node's side of the partition, because only a client that can reach nothing but a
+        // deposed leader would see that leader's stale responses.
         Fault::Partition { ref group } => {
             let is_inside = |end| match end {
                 Node(node) => group.contains(&node),

@@ -49,8 +49,8 @@ impl Request {
     }
 }
 
-/// Whether the library sent this in place of an abandoned command, with that command's sequence number. If the command
-/// is still in flight, either of the two may take effect.
+/// Whether this is the no-op that the client library sends in place of an abandoned command, with that command's
+/// sequence number. If the command is still in flight, either of the two may take effect.
 pub(crate) fn is_placeholder(command: &Command) -> bool {
     command.is_noop()
 }
@@ -102,7 +102,7 @@ pub(crate) async fn command(
     reply.or_else(|error| Ok(Outcome::Full(Box::new(error.full().ok_or(error)?)).to_reply()))
 }
 
-/// The reply to a receive. Token and lease are zero if nothing was delivered.
+/// The reply to a receive. Its fencing token and lease are zero if nothing was delivered.
 pub(crate) fn receive_reply(deliveries: &[Delivery]) -> Reply {
     let token = deliveries.first().map_or(LeaseToken::ZERO, |first| first.handle.0.token);
     let until = deliveries.first().map_or(Hlc::ZERO, |first| first.leased_until);

@@ -9,7 +9,7 @@ use engine::queue::{Query, Reply};
 use engine::record::EntryKind;
 use engine::state_machine::CommandContext;
 
-/// Most queues that are listed, and most messages that are browsed in one. Must equal what `nothing_lost` asks for.
+/// The page size for listing queues and for browsing one queue. Must equal the page size of the `nothing_lost` oracle.
 const PAGE_MAX: u32 = 4_096;
 /// Lists all queues.
 pub(crate) const LIST: Query = Query::List { after: None, max: PAGE_MAX };
@@ -17,7 +17,7 @@ pub(crate) const LIST: Query = Query::List { after: None, max: PAGE_MAX };
 /// A node's replies to [`LIST`] and to its [`browse_queries`].
 pub(crate) type Contents = Vec<(Query, Reply)>;
 
-/// A browse of each queue in the reply to [`LIST`], and of the reorder buffers that may hold messages.
+/// The queries that browse each queue in the reply to [`LIST`], and each reorder buffer that may contain messages.
 pub(crate) fn browse_queries(listed: &Reply) -> Vec<Query> {
     let Reply::Queues(queues) = listed else { return Vec::new() };
     let names = queues.iter().map(|queue| queue.name.clone());
@@ -26,7 +26,7 @@ pub(crate) fn browse_queries(listed: &Reply) -> Vec<Query> {
     names.chain(buffers).map(|queue| Query::Browse { queue, after: None, max: PAGE_MAX }).collect()
 }
 
-/// Answers a query from a node's recorded contents. A queue that it did not list is empty.
+/// Answers a query from a node's recorded contents. A queue that the node did not list counts as empty.
 pub(crate) fn look_up(contents: &Contents, query: &Query) -> Reply {
     let known = contents.iter().find(|(asked, _)| asked == query);
     known.map_or(Reply::Browsed(Vec::new()), |(_, reply)| reply.clone())

@@ -1,4 +1,5 @@
-//! Drives the actors, which are the clients, the operator and the users: wakes them and hands them their responses.
+//! Drives the simulated actors (clients, operator and access-control users): fires their timers and delivers their
+//! responses.
 //!
 //! An actor is known by its client number. Next: `client`, `admin` and `users` for what each does.
 
@@ -63,7 +64,8 @@ impl World<'_, QueueTest> {
         self.perform_outputs(actor);
     }
 
-    /// Hands an actor the response to its request `number`. `life` is the incarnation of the `node` that answered.
+    /// Delivers to an actor the response to its request `number`. `life` is the incarnation of the `node` that
+    /// answered.
     pub(super) fn on_response(
         &mut self,
         actor: u64,
@@ -91,7 +93,7 @@ impl World<'_, QueueTest> {
         Ok(())
     }
 
-    /// Sends what an actor has asked to send, and schedules its next wake-up.
+    /// Sends an actor's pending requests and disconnects, and schedules its next wake-up.
     fn perform_outputs(&mut self, actor: u64) {
         let mut wishes = std::mem::take(&mut self.own.wishes);
         for wish in wishes.drain(..) {
@@ -117,7 +119,7 @@ impl World<'_, QueueTest> {
             return Ok(());
         };
         let client = usize::try_from(client).ok().and_then(|client| self.own.clients.get(client));
-        // The client has forgotten this request, so nobody sees the answer.
+        // If the client no longer tracks this request, it ignores the response, so there is nothing to check.
         let Some(read) = client.and_then(|client| client.operation_id_of_read(number)) else { return Ok(()) };
         self.own.judge.check_read(self.now_us, &self.own.history, read, *at, reply)
     }

@@ -16,7 +16,7 @@ use engine::queue::Reply;
 use engine::raft::{ChangeError, ChangeRequest, Leave, Membership};
 use std::collections::VecDeque;
 
-/// An unanswered request is retried after this many microseconds. Longer than an unhindered change takes.
+/// An unanswered request is retried after this many microseconds. A fault-free membership change takes less.
 const REQUEST_TIMEOUT_US: u64 = 1_000_000;
 /// The pause before a refused request is retried, microseconds.
 const PAUSE_US: u64 = 50_000;
@@ -30,7 +30,7 @@ struct PendingChange {
     tries: u32,
     /// The number and send time of the request in flight.
     asked: Option<(u64, u64)>,
-    /// When to ask again.
+    /// When to retry the request, in microseconds.
     again_us: u64,
 }
 
@@ -50,7 +50,7 @@ pub(super) struct Admin {
 }
 
 impl Admin {
-    /// The operator of a scenario.
+    /// Creates the simulated cluster operator for a scenario.
     pub(super) fn new(scenario: &Scenario, recorder: &Recorder) -> Self {
         let mut operator = Operator::new(scenario, address);
         let tape = scenario.tape.as_ref();
@@ -89,12 +89,12 @@ impl Admin {
         self.operator.draw(membership)
     }
 
-    /// The random stream for decisions until the next request.
+    /// The random stream for the operator's decisions; each request starts a new one.
     fn decision_stream(&self) -> Stream {
         Stream::decision(self.seed, "operator", [self.next_request])
     }
 
-    /// Starts no new requests, except to end a joint phase that waits for the operator.
+    /// Starts no new requests, except to leave a joint configuration that only the operator can end.
     pub(super) fn stop(&mut self) {
         self.is_active = false;
     }
@@ -104,7 +104,7 @@ impl Admin {
         self.under_way.is_some()
     }
 
-    /// When [`wake`](Self::wake) should come next.
+    /// The time at which [`wake`](Self::wake) should next be called.
     pub(super) fn next_wake_us(&self) -> Option<u64> {
         match &self.under_way {
             Some(PendingChange { asked: Some((_, asked_us)), .. }) => {
@@ -226,7 +226,8 @@ impl Admin {
         }
     }
 
-    /// Mostly retries after a transient refusal; sometimes cancels the pending change; otherwise gives up.
+    /// Handles a refused membership change. Usually retries if the error is transient, sometimes cancels the pending
+    /// change, and otherwise gives up.
     fn on_refusal(&mut self, now_us: u64, error: &ChangeError) {
         let may_pass = matches!(
             error,

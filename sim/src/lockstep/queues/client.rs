@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// An action that a client asks the simulator to perform.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum ClientOutput {
-    /// Send a request to a node, under the client's number for it.
+    /// Send a request to node `to`; `request` is the client's id for the request.
     Send { to: u64, request: u64, call: Call },
     /// Close the connection to a node, abandoning all requests on it.
     Disconnect { from: u64 },
@@ -56,11 +56,11 @@ struct Request {
 /// The maximum number of timed-out or superseded requests that a client remembers.
 const LATE_REQUESTS_MAX: usize = 64;
 
-/// Limit on blocks in flight.
+/// Limit on command batches (blocks) in flight.
 const BLOCKS_MAX: usize = 64;
 /// Cap on the growing request timeout, microseconds, unless the initial timeout is longer.
 const REQUEST_TIMEOUT_US_MAX: u64 = 3_000_000;
-/// After this many consecutive redirects the pause doubles each time, up to about 25 ms.
+/// After this many consecutive redirects the pause before a retry doubles each time, up to about 25 ms.
 const REDIRECTS_BEFORE_BACKOFF: u32 = 8;
 /// The request timeout doubles at most this many times.
 const TIMEOUT_DOUBLINGS_MAX: u32 = 5;
@@ -70,7 +70,7 @@ pub(super) struct Client {
     id: u64,
     machines: u64,
     seed: u64,
-    /// The random stream for decisions until the next request, which starts a new one.
+    /// The random stream for the client's decisions; each request starts a new one.
     stream: Stream,
     generator: Generator,
     /// The operations from the replay tape; `None` if they are generated randomly.
@@ -87,7 +87,8 @@ pub(super) struct Client {
     next_request: u64,
     next_operation_us: Option<u64>,
     retry_at_us: Option<u64>,
-    /// Current limit on blocks in flight. Each failure halves it, so that retries do not overload a slow cluster.
+    /// Current limit on command batches in flight. Each failure halves it, so that retries do not overload a slow
+    /// cluster.
     blocks_max: usize,
     /// Failures since the last success; each doubles the request timeout, up to its cap.
     failures: u32,
@@ -100,7 +101,7 @@ pub(super) struct ClientContext<'a> {
     pub(super) now_us: u64,
     /// The history in which operations are recorded.
     pub(super) history: &'a mut History,
-    /// The client's outputs.
+    /// Collects the sends and disconnects that the client asks the simulator to perform.
     pub(super) wishes: &'a mut Vec<ClientOutput>,
 }
 
@@ -143,7 +144,8 @@ impl Client {
         let mut client = Self::new(scenario, id, &Recorder::default());
         client.script = script.into_iter().map(|intent| (intent, Place::Leader)).collect();
         client.is_generating = false;
-        // The only scripted client, the final probe, runs after all faults: a longer timeout would hide a lost answer.
+        // Only the final liveness probe is scripted. It runs after all faults, and a longer timeout would hide a lost
+        // response.
         client.request_timeout_us = 1_000_000;
         client
     }
@@ -159,7 +161,7 @@ impl Client {
         self.session.as_ref().map_or(0, Session::unanswered) + self.script.len()
     }
 
-    /// The history's id for a request, if that is a read which the client still tracks.
+    /// The operation id of `request` in the history, if it is a read that the client still tracks.
     pub(super) fn operation_id_of_read(&self, request: u64) -> Option<OperationId> {
         match self.requests.get(&request)?.purpose {
             RequestKind::Query { operation } => Some(operation),
@@ -170,7 +172,7 @@ impl Client {
         }
     }
 
-    /// When [`wake`](Self::wake) should come next.
+    /// The time at which [`wake`](Self::wake) should next be called.
     pub(super) fn next_wake_us(&self) -> Option<u64> {
         let timeout =
             self.pending_requests().next().map(|request| request.sent_us + self.timeout_us());
@@ -201,7 +203,7 @@ impl Client {
             if let Some(session) = &mut self.session {
                 session.send_again();
             }
-            // Resent blocks supersede the ones in flight, whose answers are still accepted.
+            // Resent command batches supersede the ones in flight, whose responses are still accepted.
             for request in self.requests.values_mut() {
                 request.is_late |= matches!(request.purpose, RequestKind::Block { .. });
             }
@@ -237,7 +239,7 @@ impl Client {
         self.recorder.note(|tape| tape.operations.push(operation));
     }
 
-    /// Invokes queued requests and sends blocks, up to the limits on commands and blocks in flight.
+    /// Starts queued requests and sends command batches, up to the limits on commands and batches in flight.
     fn send_pending(&mut self, around: &mut ClientContext<'_>) {
         while let Some((intent, place)) = self.script.pop_front() {
             match intent {
@@ -352,7 +354,7 @@ impl Client {
             if self.stream.one_in(2) {
                 around.wishes.push(ClientOutput::Disconnect { from: node });
             }
-            // Try nodes in turn: a random choice could hit only dead nodes for the whole run.
+            // Try the nodes round-robin: a random choice could hit only dead nodes for the whole run.
             self.retry_with(Some(node % self.machines + 1), around.now_us);
         }
     }
@@ -364,7 +366,7 @@ impl Client {
             Some(_) | None => self.stream.between(1, self.machines),
         };
         if self.retry_at_us.is_none() {
-            // During a leadership transfer, two nodes redirect to each other.
+            // Back off exponentially: during a leadership transfer, two nodes may keep redirecting to each other.
             let turns = self.failures.saturating_sub(REDIRECTS_BEFORE_BACKOFF).min(8);
             let pause_us =
                 if leader.is_some() { 100 << turns } else { self.stream.between(1_000, 40_000) };
@@ -461,8 +463,8 @@ impl Client {
         Ok(())
     }
 
-    /// Handles the reply to a read: learns from a queue's description, or requests the next page of a list from the
-    /// same node.
+    /// Handles the reply to a read: updates the workload's state from a queue description, or requests the next page of
+    /// a list from the same node.
     fn on_read(&mut self, reply: &Reply, place: Place) {
         self.generator.learn_description(reply);
         if self.is_generating {
@@ -473,7 +475,8 @@ impl Client {
     fn on_opened(&mut self, session: SessionId, around: &mut ClientContext<'_>) {
         let (client, at_us) = (self.id, around.now_us);
         around.history.sessions.push(OpenedSession { client, at_us, session });
-        // If a session is already open, this answers another attempt; the extra session is left to expire.
+        // If a session is already open, this response belongs to a duplicate open request; the extra session is left to
+        // expire.
         if self.session.is_none() {
             self.session = Some(Session::new(session));
         }

@@ -55,7 +55,7 @@ impl World<'_, QueueTest> {
         machine.drive.faults.misdirects = MISDIRECTIONS_TRIED_MAX;
     }
 
-    /// Erases the machine's whole disk, if the damage budget allows it.
+    /// Erases the machine's whole disk, if the cluster can survive that without losing data.
     pub(super) fn wipe_disk(&mut self, node: u64) {
         if self.try_allow_data_loss(node) {
             self.node(node).stop(DownReason::Crashed, false);
@@ -77,8 +77,8 @@ impl World<'_, QueueTest> {
         }
     }
 
-    /// Whether the damage budget allows this machine to lose all its data now; if so, the oracle also forgets its
-    /// votes.
+    /// Whether the cluster can survive this machine losing all its data now. If so, the vote oracle also forgets the
+    /// machine's past votes.
     pub(super) fn try_allow_data_loss(&mut self, node: u64) -> bool {
         let survey = self.survey(node);
         self.allow_total_loss(node, &survey)
@@ -92,8 +92,8 @@ impl World<'_, QueueTest> {
         may_strike
     }
 
-    /// Whether the damage budget allows partial damage to this machine's disk, after which the node may still know what
-    /// it is missing.
+    /// Whether the cluster can survive partial damage to this machine's disk. Unlike after a total loss, the node may
+    /// still know which entries it is missing.
     fn allow_partial_damage(&mut self, node: u64, how: Decay) -> bool {
         // Losing a whole file also ends the process and its pending writes.
         if how == Decay::File {
@@ -150,7 +150,7 @@ impl World<'_, QueueTest> {
         let needs = Needs { committed, claimed, term };
         let is_campaigning = |role| matches!(role, RoleName::PreCandidate | RoleName::Candidate);
         let place = |machine: &Node| {
-            // Only the disks of other voters matter to the budget, so no other disk is opened.
+            // Only the other voters' disks decide whether the damage is survivable, so no other disk is opened.
             let counts = machine.id != NodeId(node) && membership.is_voter(machine.id);
             let open = || Copy::durable(&machine.drive.disk, self.config(machine));
             let copy = counts.then(open).flatten();
@@ -188,8 +188,8 @@ impl World<'_, QueueTest> {
         let mut found = Vec::new();
         for node in 1..=self.scenario.machines() {
             let machine = &self.nodes[slot(node)];
-            // An opened copy of the disk has applied only its snapshot, so entries released since appear to be missing.
-            // Once the process itself has reread the disk, trust its status.
+            // `is_damaged` opens a copy of the disk and loads only its snapshot, so entries freed after that snapshot
+            // look missing. So once the node has restarted and reread its disk, trust its own status instead.
             let has_looked = machine.drive.is_rechecked && machine.reports_no_damage();
             if machine.replica.is_none() || has_looked || !self.is_damaged(machine) {
                 continue;

@@ -1,5 +1,5 @@
-//! Faults that test the engine: faults that target the current leader, ambushes that isolate a leader at a chosen
-//! moment, wrong time servers, and upgrades.
+//! Faults that test the engine: faults that target the current leader, partitions that isolate a leader when a chosen
+//! event occurs (`ambush` faults), wrong time servers, and upgrades.
 //!
 //! Next: `damage` for the faults of disks.
 
@@ -46,7 +46,7 @@ impl World<'_, QueueTest> {
         Ok(())
     }
 
-    /// Isolates `leader` if the next pending ambush is set to trigger at this event (`moment`).
+    /// Partitions `leader` off if the next pending event-triggered fault (`ambush`) waits for the event `moment`.
     pub(super) fn trigger_ambush(&mut self, leader: u64, moment: Moment) {
         let (moments, blink) = &mut self.own.ambush;
         let is_caught = moment == Moment::Committed && self.own.ambushed == Some(leader);

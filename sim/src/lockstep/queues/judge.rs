@@ -18,7 +18,7 @@ use engine::ids::LogIndex;
 use engine::queue::Reply;
 use std::collections::BTreeMap;
 
-/// An answered read that waits to be checked.
+/// An answered read whose check is deferred, because the reference model is already past its log index.
 #[derive(Debug)]
 struct LateRead {
     read: OperationId,
@@ -39,7 +39,7 @@ pub(super) struct Judge {
     applied_us: Vec<u64>,
     /// How many of the history's answers have been checked.
     answers: usize,
-    /// A second model, which trails the slowest node.
+    /// A second reference model, kept at or behind the slowest node's applied index, to check reads of older states.
     behind: State,
     /// Reads that were answered at an index that the model had already passed, and so are checked later.
     late_reads: LateReads,
@@ -47,7 +47,7 @@ pub(super) struct Judge {
 }
 
 impl Judge {
-    /// The state before the first entry is applied.
+    /// Creates the oracle with an empty reference model.
     pub(super) fn new(engine: &EngineSettings) -> Self {
         let (dedup_window_millis, sessions_max) = (engine.dedup_window_millis, engine.sessions_max);
         Self {
@@ -135,7 +135,7 @@ impl Judge {
         Ok(())
     }
 
-    /// Checks the waiting reads up to `slowest()`, the lowest applied index among running nodes. No node shows an
+    /// Checks the deferred reads up to `slowest()`, the lowest applied index among running nodes. No node shows an
     /// earlier state again unless it restarts.
     ///
     /// # Errors
@@ -174,8 +174,8 @@ impl Judge {
     }
 }
 
-/// Checks a finished run the way a run in progress is checked: entry by entry, each with the answers from it. Sorts the
-/// answers by index.
+/// Rechecks a finished run as if it were in progress: applies the log entry by entry, and checks the answers given at
+/// each index. Sorts the answers by index.
 ///
 /// # Errors
 /// The first rule that does not hold.
@@ -208,7 +208,8 @@ pub fn judge_again(
     judge.finish(history, log).map(drop)
 }
 
-/// Advances the model `behind` to each read's index and checks the read. It must not be past the first read's index.
+/// Advances the model `behind` to each read's index and checks the read. That model must not already be past the first
+/// read's index.
 fn check_late_reads(
     behind: &mut State,
     replay: &Replay,
@@ -248,7 +249,7 @@ mod tests {
         });
     }
 
-    /// A new session purges a queue that does not exist; then a client reads that queue.
+    /// Builds a small test run: a new session purges a queue that does not exist; then a client reads that queue.
     fn run() -> (Judge, History, CommittedLog, Answer, OperationId) {
         let (mut history, mut log) = (History::default(), CommittedLog::default());
         commit(&mut log, &BlockBuilder::open_session());

@@ -1,7 +1,7 @@
 //! A final check in some runs: a member's backup is restored long after it was made.
 //!
-//! The backup must hold what the member held, and the time since must not count for any message's age. The run's own
-//! nodes are left as they are. Next: `oracle::true_spans` for leaps within a run.
+//! The restored node must have the member's data, and the time since the backup must not count towards any message's
+//! age. The run's own nodes are left as they are. Next: `oracle::true_spans` for jumps in time within a run.
 
 use super::QueueTest;
 use crate::coverage::SlowEvent;
@@ -77,7 +77,7 @@ fn request_backup(host: &mut QueueHost, request: BackupRequest) -> Option<(Backu
     }
 }
 
-/// The header and the file of a backup; `None` if the member refuses.
+/// Takes a backup from a member, and returns its header and file contents; `None` if the member refuses.
 fn back_up(
     host: &mut QueueHost,
     header: impl FnOnce(NodeId, SnapshotMeta) -> Header,

@@ -56,8 +56,8 @@ use tracing::LastTraced;
 use users::{USERS, Users};
 use wires::{Connection, FrameInTransit, Wires};
 
-/// A node counts as spinning after this many consecutive turns without input or effect. Writing a snapshot in small
-/// slices takes a few thousand.
+/// A node counts as busy-looping after this many consecutive event-loop iterations without input or effect. Writing a
+/// snapshot in small slices takes a few thousand.
 const SPIN_TURNS_MAX: u32 = 10_000;
 
 /// The highest latency of a disk job after the fault phase has ended, in microseconds.
@@ -70,13 +70,13 @@ enum QueueTestEvent {
     Packet { from: Address, to: Address, connection: Connection, payload: Box<Payload> },
     /// A part of a long frame arrives at the receiver.
     Part(FrameInTransit),
-    /// The sender of a long frame learns that a part has arrived.
+    /// The sender of a long frame gets the acknowledgement for a part of it.
     PartHeard(FrameInTransit),
     /// A timekeeping message from another node arrives.
     Time { from: u64, to: u64, message: TimeMessage },
     /// A time server's reply arrives.
     ServerTime { node: u64, life: u64, server: usize, packet: Box<[u8; PACKET_BYTES]> },
-    /// A leader is cut off; with `blink`, its followers lose power.
+    /// An event-triggered fault partitions the leader off; if `blink` is set, its followers also lose power briefly.
     Ambush { leader: u64, blink: bool },
     /// The timer of a client, the operator or the users fires.
     Wake { actor: u64 },
@@ -87,19 +87,20 @@ struct QueueTest {
     clients: Vec<Client>,
     admin: Admin,
     users: Users,
-    /// When each actor's wake-up is scheduled.
+    /// The time of the next scheduled wake-up of each actor (client, operator or user), by client number.
     wakes: HashMap<u64, u64, FixedHash>,
     wishes: Vec<ClientOutput>,
     history: History,
     time_servers: TimeServers,
-    /// The events at which the next leaders are partitioned off, and whether their followers briefly lose power.
+    /// Pending event-triggered faults: the events that each make the simulator partition a leader off, and whether that
+    /// leader's followers also lose power briefly.
     ambush: (VecDeque<Moment>, bool),
-    /// The last leader that an ambush fault partitioned off.
+    /// The last leader that an event-triggered fault (`ambush`) partitioned off.
     ambushed: Option<u64>,
     /// The most recent peer messages.
     sent_lately: VecDeque<(Address, Address, Payload)>,
     wires: Wires,
-    /// How many times disk damage was allowed.
+    /// The number of disk damage faults that were found survivable, and so were not skipped.
     damaged: u64,
     /// The extra latency of disk jobs from the replay tape; `None` if it is chosen randomly.
     stalls: Option<BTreeMap<[u64; 3], u64>>,
@@ -259,7 +260,7 @@ impl Subject for QueueTest {
         Ok(())
     }
 
-    /// Checks that an older build stores no record above its level.
+    /// Checks that an older build writes no record that needs a higher feature level than it supports.
     fn check_job(world: &World<Self>, node: u64, job: &Job) -> Checked {
         let machine = &world.nodes[slot(node)];
         let spoken = world.scenario.level(machine.id, machine.life);
@@ -305,8 +306,8 @@ impl Subject for QueueTest {
         world.decide_misdirected_write(node);
     }
 
-    /// Whether a power failure takes place. If the disk's syncs do nothing, it would lose acknowledged data, so it
-    /// happens only if other nodes have that data.
+    /// Whether a requested power failure is carried out. On a disk that ignores syncs it would lose acknowledged data,
+    /// so there it is allowed only if other nodes have that data.
     fn loses_power(world: &mut World<Self>, node: u64) -> bool {
         world.node(node).drive.power.begin();
         !world.node(node).drive.is_lying || world.try_allow_data_loss(node)

@@ -42,7 +42,7 @@ pub(super) enum Payload {
 }
 
 impl Payload {
-    /// The packet's kind, which is part of the name that identifies it on the replay tape.
+    /// The packet's kind, which is part of its identity on the replay tape.
     pub(super) fn kind(&self) -> Kind {
         match self {
             Self::Peer(message) => Kind::of(&message.body),
@@ -187,8 +187,8 @@ impl World<'_, QueueTest> {
         Ok(())
     }
 
-    /// Simulates the connection handshake, which tells the receiver the sender's feature level. Returns false, as if
-    /// there were no connection, if either build is older than an agreed level that either node knows.
+    /// Simulates the connection handshake, which tells the receiver the sender's feature level. Returns false (no
+    /// connection) if either node's build is too old for the cluster's agreed feature level, as known to either node.
     pub(super) fn handshake(&mut self, from: NodeId, node: u64) -> bool {
         let agreed =
             |machine: &Node| machine.latest_replica().map_or(LEVEL_MIN, |it| it.agreement().level);
@@ -218,7 +218,7 @@ impl World<'_, QueueTest> {
         }
     }
 
-    /// Resends the most recent peer messages, as far as the links allow.
+    /// Sends duplicates of the most recent peer messages; those on cut links are lost.
     pub(super) fn resend_recent_messages(&mut self) {
         for (from, to, payload) in self.own.sent_lately.clone() {
             self.send(from, to, payload);

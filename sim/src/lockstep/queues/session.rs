@@ -24,20 +24,20 @@ struct Pending {
 #[derive(Clone, Debug)]
 pub(super) struct Session {
     id: SessionId,
-    /// The sequence of the first of `pending`.
+    /// The sequence number of the first command in `pending`.
     first: Sequence,
-    /// Commands from the oldest unanswered one on.
+    /// The oldest unanswered command and all later ones, in order.
     pending: VecDeque<Pending>,
     /// How many of `pending` have been sent.
     sent: usize,
 }
 
-/// The outcome of a block, according to its results.
+/// What the response to a batch (block) of commands means for the session.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum BlockOutcome {
-    /// The commands that this block answered for the first time.
+    /// The commands that got their first reply in this response.
     Replies(Vec<OperationId>),
-    /// An earlier command is missing: send again.
+    /// The node found a gap in the sequence numbers, so the unanswered commands must be resent.
     Gap,
     /// The session has expired, and these commands remain unanswered.
     Expired(Vec<OperationId>),
@@ -61,7 +61,7 @@ impl Session {
         self.pending.len()
     }
 
-    /// Invokes a command with the next sequence.
+    /// Records a new command in the history, and queues it under the next sequence number.
     pub(super) fn invoke(
         &mut self,
         client: u64,
@@ -80,7 +80,7 @@ impl Session {
         self.sent = 0;
     }
 
-    /// The next block of up to `commands_max` unsent commands, if there are any.
+    /// The next batch of up to `commands_max` unsent commands, if there are any.
     pub(super) fn next_block(
         &mut self,
         commands_max: usize,
@@ -99,7 +99,7 @@ impl Session {
         Some((first, Bytes::from(block.finish())))
     }
 
-    /// Records the results of a block whose first command has the sequence `first`.
+    /// Records the results of a command batch that starts at the sequence number `first`.
     ///
     /// # Errors
     /// [`Rule::ExactlyOnce`] if the cluster forgot a reply that the client had not acknowledged.

@@ -180,7 +180,7 @@ fn state(machine: &Node, before: NodeState, now_us: u64) -> NodeState {
     machine.replica.as_ref().map_or(state, |replica| state.with_numbers_of(replica))
 }
 
-/// Transitions that a node does not report itself.
+/// Describes, for the trace, the changes between two node states for which the node emits no event.
 fn unreported_transitions(before: &NodeState, after: &NodeState) -> Vec<(Sign, String)> {
     let mut found = Vec::new();
     let (is_up, was_up) = (after.role != Role::Down, before.role != Role::Down);

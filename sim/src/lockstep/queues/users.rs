@@ -24,7 +24,7 @@ pub(super) const USERS: u64 = u64::MAX - 1;
 const REQUEST_TIMEOUT_US: u64 = 300_000;
 /// The longest pause between requests, microseconds.
 const PAUSE_US_MAX: u64 = 40_000;
-/// The queue that the right applies to. It is never created.
+/// The queue on which the user's permission is granted and revoked. It is never created.
 const QUEUE: &str = "guarded";
 
 /// The state of the current user's access right.
@@ -32,9 +32,9 @@ const QUEUE: &str = "guarded";
 enum RightState {
     /// The user does not exist yet.
     Coming,
-    /// The user has the right.
+    /// The user has the permission.
     May(UserId),
-    /// The administrator is revoking the right.
+    /// The administrator is revoking the permission.
     Losing(UserId),
     /// The revocation was confirmed at this time.
     MayNot(UserId, u64),
@@ -72,8 +72,8 @@ pub(super) struct Users {
 }
 
 impl Users {
-    /// The two actors are active in one scenario out of three, and never in a gentle one, whose workload is sized to
-    /// the links' bandwidth.
+    /// Creates the user and the administrator. They are active in a third of the scenarios, but never in `gentle` ones,
+    /// whose workload is sized to the links' bandwidth.
     pub(super) fn new(scenario: &Scenario) -> Self {
         Self {
             seed: scenario.seed,
@@ -99,7 +99,7 @@ impl Users {
         self.is_active = false;
     }
 
-    /// When [`wake`](Self::wake) should come next.
+    /// The time at which [`wake`](Self::wake) should next be called.
     pub(super) fn next_wake_us(&self) -> Option<u64> {
         let due = |asked: Option<PendingRequest>, next_us: u64| match asked {
             Some(asked) => asked.sent_us + REQUEST_TIMEOUT_US,
@@ -121,7 +121,7 @@ impl Users {
         format!("user-{}", self.number)
     }
 
-    /// The administrator's next change.
+    /// The administrator's next change to the user or its permission.
     fn change(&self) -> AccessChange {
         let name = self.name();
         let mut rights = Rights::default();
@@ -270,7 +270,7 @@ impl Users {
         self.standing = match self.standing {
             RightState::Coming => match access.and_then(|access| access.named(&self.name())) {
                 Some(user) => RightState::May(user.id),
-                // The node that confirmed the change has stopped since.
+                // The node that confirmed the change has since stopped, so the user's id is unknown.
                 None => RightState::Coming,
             },
             RightState::May(id) | RightState::Losing(id) | RightState::MayNot(id, _) => {

@@ -182,7 +182,7 @@ impl World<'_, QueueTest> {
         // Twice the current election timeout, which adapts to the round-trip time.
         let patience = raft.election_timeout() + raft.election_timeout();
         let waits = machine.drive.durable.waits(machine.clock.now(now_us).monotonic);
-        // A damaged disk also writes repaired records, which a leader does not wait for.
+        // Skip disks that were damaged: they also write repaired records, and a leader does not wait for those writes.
         if waits < patience || !raft.is_fit() || machine.drive.is_struck {
             return Ok(());
         }
@@ -205,7 +205,8 @@ impl World<'_, QueueTest> {
         let [before, now] = &machine.seen.memberships;
         let holds = |voter: NodeId| {
             let mut machines = self.nodes.iter();
-            // A damaged disk may lack entries that it acknowledged; the damage budget ensures that it is the only one.
+            // A damaged disk may lack entries that it acknowledged; the limit on injected damage ensures that it is
+            // the only such disk.
             let has_it =
                 |machine: &Node| machine.drive.is_struck || machine.has_durable_entry(commit, term);
             machines.any(|machine| machine.id == voter && has_it(machine))
@@ -217,7 +218,7 @@ impl World<'_, QueueTest> {
     pub(super) fn check_match_is_durable(&self, node: u64, term: Term, index: LogIndex) -> Checked {
         let machine = &self.nodes[slot(node)];
         let Some(replica) = &machine.replica else { return Ok(()) };
-        // A response that waited for the disk may refer to entries that were replaced since.
+        // A response from an earlier term, delayed until a sync, may refer to entries that were replaced since.
         let is_late = replica.raft().term() != term;
         if is_late || machine.drive.is_struck || self.scenario.disk.lying_sync {
             return Ok(());
@@ -250,8 +251,8 @@ impl World<'_, QueueTest> {
         self.nodes.iter().filter(|machine| membership.contains(machine.id))
     }
 
-    /// Whether the probe client received its message. A refusal by a full cluster also counts; the replay checks that
-    /// the cluster was full.
+    /// Whether the probe client received its message. A refusal for lack of space also counts; the reference model
+    /// checks that the refusal was justified.
     fn is_probe_answered(&self) -> bool {
         let probe = self.own.clients.len() as u64 - 1;
         self.own.history.operations.iter().rev().any(|operation| {
@@ -300,7 +301,8 @@ impl World<'_, QueueTest> {
         Err(stuck(self.now_us, self.scenario.healed_us(), &found))
     }
 
-    /// Lists the members at `LEVEL_TIME` or above that have no cluster time. Empty if too many time servers are wrong.
+    /// Lists the members that support timekeeping (`LEVEL_TIME`) but do not know the cluster time yet. Empty if too
+    /// many time servers are wrong.
     fn members_without_time(&self) -> Vec<String> {
         let knows = |machine: &Node, replica: &Replica<Queues>| {
             let now = machine.clock.now(self.now_us);

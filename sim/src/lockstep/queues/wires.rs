@@ -18,7 +18,7 @@ use engine::time::Micros;
 use engine::wire::{client, peer};
 use std::collections::BTreeMap;
 
-/// The size of a frame that has no body or block, in bytes.
+/// The size of a frame that carries no message body or command batch, in bytes.
 const SMALL_FRAME_BYTES: u64 = 48;
 
 /// Identifies a connection between two endpoints: the sum of their processes' incarnation numbers, which changes when
@@ -34,7 +34,7 @@ pub(super) struct FrameInTransit {
     from: u64,
     to: u64,
     connection: Connection,
-    /// When its last byte arrives.
+    /// When the frame's last byte arrives.
     ends_us: u64,
 }
 

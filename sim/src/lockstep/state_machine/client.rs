@@ -14,7 +14,7 @@ use engine::block::BlockBuilder;
 use engine::ids::{Sequence, SessionId};
 use engine::state_machine::StateMachine;
 
-/// What a client asks of the state machine, in its own encoding.
+/// A client's request to the state machine, in the state machine's own encoding.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Operation {
     /// A write: it is applied exactly once on every node.
@@ -37,9 +37,9 @@ pub(super) enum NextStep {
 pub(super) struct Client {
     id: u64,
     nodes: u64,
-    /// The node that gets its requests.
+    /// The node to which the client sends its requests.
     target: u64,
-    /// Its session, and the sequence of its next command.
+    /// The client's session, and the sequence number of its next command.
     session: Option<(SessionId, Sequence)>,
     /// The current operation.
     pub(super) operation: Option<Operation>,
@@ -66,7 +66,7 @@ impl Client {
         }
     }
 
-    /// The next request and its destination. After a timeout the destination is drawn again.
+    /// The next request and its destination. After a timeout, a new destination is chosen at random.
     ///
     /// # Panics
     /// If there is no current operation.
@@ -122,7 +122,7 @@ impl Client {
             Response::Answer { at, reply, .. } => {
                 reference.check_read(now_us, self.id, at, &reply)?;
             }
-            // An earlier copy of the command may still take effect, under the same sequence.
+            // Abandon the session: an earlier copy of the command may still take effect under this sequence number.
             Response::Invalid { .. } | Response::TooLarge { .. } => return Ok(self.give_up()),
             Response::Rejected(Rejection::Malformed { reason }) => {
                 let explanation = format!("client {} asks what no node takes: {reason}", self.id);

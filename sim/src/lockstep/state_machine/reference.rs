@@ -26,14 +26,15 @@ struct Read<R> {
     replies: Vec<R>,
 }
 
-/// A state machine that no fault affects.
+/// The reference copy of the user's state machine: it applies the committed log once, and no fault affects it.
 pub(super) struct Reference<'r, S: StateMachine> {
     machine: S,
     invariant: &'r dyn Fn(&S),
     sessions: Sessions<S::Reply>,
     applied: LogIndex,
-    /// The stamp of the last applied entry, and the agreement in force after it.
+    /// The timestamp of the last applied entry.
     stamp: Hlc,
+    /// The cluster's feature level and replicated settings after the last applied entry.
     agreement: Option<Agreement>,
     timeline: Timeline,
     /// The reply to every command that took effect.
@@ -62,7 +63,7 @@ impl<'r, S: StateMachine> Reference<'r, S> {
         self.applied
     }
 
-    /// The digest that nodes must have after the same entry.
+    /// The reference state's digest; every node must have the same digest at this applied index.
     pub(super) fn digest(&self) -> u64 {
         self.machine.digest()
     }
@@ -135,7 +136,7 @@ impl<'r, S: StateMachine> Reference<'r, S> {
                     (block.first_sequence.0..).zip(block.commands())
                 {
                     let sequence = Sequence(sequence);
-                    // Skip duplicates and commands after a gap.
+                    // Skip duplicates and commands that follow a gap in their session's sequence numbers.
                     if session.check(sequence) != Verdict::Apply {
                         continue;
                     }

@@ -1,8 +1,8 @@
 //! The lockstep test (`Subject`) of a user's state machine.
 //!
 //! Owns the clients and the reference copy, and connects them to the loop in `lockstep::world`. Omits what finds bugs
-//! only in the engine: ambushes, stalled and damaged disks, timekeeping and upgrades. Next: `reference` for the
-//! expected results.
+//! only in the engine: event-triggered leader partitions, stalled and damaged disks, timekeeping and upgrades. Next:
+//! `reference` for the expected results.
 
 use super::Simulation;
 use super::client::{Client, NextStep, Operation};
@@ -40,7 +40,7 @@ enum MachineTestEvent<R> {
     AtNode { node: u64, arrival: Arrival },
     /// An answer reaches a client, with the request's number.
     AtClient { client: u64, asked: u64, response: Response<R> },
-    /// A client sends or retries a request, unless `asked` is obsolete.
+    /// A client sends or retries a request, unless the request number `asked` is no longer its latest.
     Wake { client: u64, asked: u64 },
 }
 
@@ -110,14 +110,14 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
                 let leader = leaders.max_by_key(|machine| machine.role.1);
                 leader.map_or(Vec::new(), |leader| blow.against(leader.id.0, for_ms))
             }
-            // Ambushes and disk damage are not injected in this test.
+            // Event-triggered leader partitions and disk damage are not injected in this test.
             _ => Vec::new(),
         };
         steps.into_iter().for_each(|(after_ms, step)| world.follow_up(after_ms, step));
         Ok(())
     }
 
-    /// Each client completes one more operation, to show that all are served.
+    /// When the fault phase ends, gives each client one more operation, to check that all are served.
     fn on_repair(world: &mut World<Self>) {
         world.own.clients.iter_mut().for_each(|client| client.left = Some(1));
         Self::start_clients(world);
@@ -168,7 +168,7 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
         Ok(())
     }
 
-    /// Compares a node's state with that of the others, if it has changed.
+    /// If a node's state has changed, compares it with the other nodes' state at the same index.
     fn check_node(world: &mut World<Self>, node: u64) -> Checked {
         let now_us = world.now_us;
         let machine = world.node(node);

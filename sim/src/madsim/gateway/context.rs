@@ -12,9 +12,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 /// How often a client checks whether the run has reached the phase it waits for, in microseconds.
 const POLL_INTERVAL_US: u64 = 50_000;
-/// Most round trips that a call takes: the gateway may connect, open a session, read a queue's settings and retry.
+/// Upper bound on the network round trips of one call: the gateway may connect, open a session, read a queue's settings
+/// and retry.
 const CALL_ROUND_TRIPS: u64 = 8;
-/// Most bytes that a call and its answer take.
+/// Upper bound on the size of a request and its response together, in bytes.
 const CALL_BYTES: u64 = 8_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -31,7 +32,7 @@ pub(super) enum Phase {
 pub(super) struct State {
     pub(super) history: History,
     pub(super) phase: Phase,
-    /// Calls begun so far.
+    /// The number of calls started so far.
     pub(super) calls: usize,
     /// The nodes whose latest health check succeeded.
     pub(super) ready: Vec<u64>,
@@ -81,7 +82,7 @@ impl Context {
         Self { shared: shared.clone(), seed, machines, limits, slowness_us, pass, state }
     }
 
-    /// Never keep the guard across an await.
+    /// Locks the clients' shared state. Never keep the guard across an await.
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
     }

@@ -48,13 +48,14 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Outcome {
     outcome
 }
 
-/// Whether this run uses TLS and credentials. Never with flow control, which counts bytes as they are written.
+/// Whether this run uses TLS and credentials. Never with simulated TCP flow control, whose byte counts encryption would
+/// upset.
 fn is_secured(scenario: &Scenario) -> bool {
     Stream::new(scenario.seed, "secured").one_in(4) && scenario.streams.window_bytes == 0
 }
 
-/// Starts the workload's clients, the client that creates and drains the queues, the greedy clients and the balancer.
-/// Returns their hosts.
+/// Starts the workload's clients, the client that creates and drains the queues, the clients that overload a gateway,
+/// and the load balancer. Returns their hosts.
 fn start_clients(context: &Context, scenario: &Scenario) -> Vec<NodeHandle> {
     let count = scenario.workload.clients.min(CLIENTS_MAX);
     let host = |client| Subnet::Clients.host(client + 1, &format!("c{client}"));

@@ -9,8 +9,8 @@ use crate::streams::Stream;
 use std::io;
 
 const RECEIVERS: usize = 192;
-/// The number of receivers if `ANSWER_BYTES_TARGET` is lowered and latency is not checked: enough to fill one batch of
-/// commands. More would delay other callers.
+/// The number of concurrent receivers in runs that lower `ANSWER_BYTES_TARGET`, where latency is not checked. It is
+/// enough to fill one batch of commands. More would delay other callers.
 const RECEIVERS_WITHOUT_LATENCY_CHECK: usize = 12;
 /// The number of single receives that measure the baseline latency.
 const SAMPLES: usize = 4;
@@ -30,7 +30,7 @@ pub(super) async fn generate_load(context: Context, scenario: Scenario) {
     context.lock().has_greedy_caller = true;
     let node = Stream::new(context.seed, "crowd").between(1, context.machines);
     let receivers = if is_judged { RECEIVERS } else { RECEIVERS_WITHOUT_LATENCY_CHECK };
-    // A connection that fails only ends the measurement.
+    // A connection error ends the measurement, but is no violation.
     let Ok((alone_us, crowd_us)) = measure(&context, node, receivers).await else { return };
     if is_judged
         && context.conditions().calm_until_us == NEVER

@@ -16,7 +16,8 @@ pub(super) enum Queue {
     Standard,
     /// Clients purge this queue now and then.
     Purged,
-    /// Clients delete this queue and create it again. Only SQS is used on it, since a plain send creates its queue.
+    /// Clients delete this queue and create it again. They use only the SQS API on it, because a send through the plain
+    /// HTTP API would create the queue.
     Recreated,
     Fifo,
     /// Moves a message to [`DeadLetters`](Self::DeadLetters) after [`Limits::receives_max`] deliveries.
@@ -119,7 +120,7 @@ pub(super) enum Settlement {
     ChangeVisibility {
         timeout_s: u64,
     },
-    /// Gives the message back after a delay. Only plain HTTP has this, not SQS.
+    /// Makes the message available again after a delay. Only the plain HTTP API has this, not SQS.
     Nack {
         delay_s: u64,
     },
@@ -138,7 +139,7 @@ pub(super) enum Action {
     Purge,
     DeleteQueue,
     CreateQueue,
-    /// Sets `MaximumMessageSize`, which affects no message here, to a value that no other call sets.
+    /// Sets `MaximumMessageSize`, which is too high to affect any test message, to a value unique to this call.
     SetAttribute(u64),
     Describe,
 }
@@ -163,7 +164,7 @@ pub(super) struct Description {
     pub(super) available: u64,
     pub(super) in_flight: u64,
     pub(super) delayed: u64,
-    /// `MaximumMessageSize`; plain HTTP does not show it.
+    /// The queue's `MaximumMessageSize`; `None` from the plain HTTP API, which does not report it.
     pub(super) attribute: Option<u64>,
 }
 
@@ -188,7 +189,7 @@ pub(super) enum AttemptResult {
         status: u16,
         closes: bool,
     },
-    /// The client stopped waiting.
+    /// The client stopped waiting for the response.
     GaveUp,
     /// The connection was refused, or ended before the answer.
     Broken,
@@ -198,10 +199,10 @@ pub(super) enum AttemptResult {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Attempt {
     pub(super) node: u64,
-    /// When its connection was opened; earlier than `began_us` if that was kept alive.
+    /// When the attempt's connection was opened; earlier than `began_us` if a keep-alive connection was reused.
     pub(super) connected_us: u64,
     pub(super) began_us: u64,
-    /// When its last byte was written, if it was.
+    /// When the last byte of the request was written; `None` if it was not sent in full.
     pub(super) written_us: Option<u64>,
     pub(super) ended_us: u64,
     /// When the node could see that the client stopped waiting. Later than `ended_us` if the close was delayed.
@@ -212,7 +213,7 @@ pub(super) struct Attempt {
 /// A call of an SDK, with all its attempts.
 #[derive(Clone, Debug)]
 pub(super) struct Call {
-    /// Its number in the trace.
+    /// The number that identifies the call in the trace.
     pub(super) number: usize,
     pub(super) queue: Queue,
     pub(super) action: Action,
@@ -223,7 +224,7 @@ pub(super) struct Call {
     pub(super) reply: Option<Reply>,
 }
 
-/// A request for `/readyz`.
+/// One readiness check of a node (a request for `/readyz`), and its result.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Probe {
     pub(super) node: u64,
@@ -244,7 +245,7 @@ pub(super) struct GracefulShutdown {
 #[derive(Clone, Debug)]
 pub(super) struct FaultSummary {
     pub(super) nodes: u64,
-    /// Until this time, the only faults were orderly stops and restarts.
+    /// Until this time, the only faults were graceful shutdowns and restarts.
     pub(super) calm_until_us: u64,
     /// Until this time, the only faults were cut links between nodes, and no cut was repaired.
     pub(super) steady_until_us: u64,

@@ -16,7 +16,7 @@ pub(super) struct Request {
     pub(super) method: &'static str,
     /// The path with its query.
     pub(super) target: String,
-    /// Names are in lower case.
+    /// The request headers, with lower-case names.
     pub(super) headers: Vec<(&'static str, String)>,
     pub(super) body: String,
 }
@@ -88,7 +88,8 @@ impl Connection {
     /// Reads one response.
     ///
     /// # Panics
-    /// If it is not HTTP with a length and a body of text, which is all that a gateway answers here.
+    /// If the response is not HTTP with a content length and a text body; the gateway sends no other kind in these
+    /// tests.
     pub(super) async fn read(&mut self) -> io::Result<Response> {
         let mut bytes = Vec::new();
         loop {

@@ -23,7 +23,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const BACKOFF_US: u64 = 50_000;
 /// Longest delay until a node sees that the client has closed the connection, in microseconds.
 const LINGER_US_MAX: u64 = 4 * SECOND_US;
-/// Longest timeout of an attempt that is directed at one node by [`Sdk::aim`], in microseconds.
+/// Longest timeout of an attempt that is pinned to one node by [`Sdk::aim`], in microseconds.
 const DIRECTED_TIMEOUT_US_MAX: u64 = 300_000;
 /// Longest pause in the middle of a request, in microseconds.
 const UPLOAD_PAUSE_US_MAX: u64 = 700_000;
@@ -230,7 +230,7 @@ impl Sdk {
         }
         let now_ms = (EPOCH_US + self.context.now_us()) / 1_000;
         match pass {
-            // The administrator's token is its own secret key.
+            // The administrator's token also serves as the secret key for signing.
             Some(pass) => {
                 let access_key = format!("{ACCESS_KEY_PREFIX}{}", pass.user);
                 signature::sign(request, &access_key, &pass.token(), now_ms)

@@ -38,7 +38,7 @@ pub(super) fn request(
     Request::new("POST", "/", form).header("content-type", "application/x-www-form-urlencoded")
 }
 
-/// The name of the action, and its parameters.
+/// The SQS action name and the request parameters for `action`.
 fn input(queue: Queue, action: &Action, limits: Limits) -> (String, Value) {
     let (name, input) = match action {
         Action::Send(entries) => return batch("SendMessage", entries.iter().map(message)),
@@ -107,7 +107,7 @@ fn message(Entry { content, delay_s }: &Entry) -> Value {
     message
 }
 
-/// The name and parameters of an action: its single form for one entry, its batch form for several.
+/// The SQS action name and parameters for `entries`: the single-message action for one, the batch action for several.
 fn batch(name: &str, entries: impl Iterator<Item = Value>) -> (String, Value) {
     let mut entries = Vec::from_iter(entries);
     if entries.len() == 1 {

@@ -15,7 +15,7 @@ use crate::scenario::{Fault, Scenario};
 use crate::streams::Stream;
 use std::sync::{Arc, Mutex};
 
-/// Most received messages that a client keeps to settle later; it forgets older ones.
+/// Limit on received messages that a client keeps to delete or release later; it forgets older ones.
 const UNSETTLED_DELIVERIES_MAX: usize = 8;
 /// Pause between two rounds of the final drain, which waits for invisible messages, in microseconds.
 const DRAIN_PAUSE_US: u64 = 300_000;
@@ -32,7 +32,8 @@ pub(super) struct Workload {
     pause_us: u64,
     /// Relative frequencies of the calls: send, receive, describe, set attribute, and purge or delete queue.
     weights: [u32; 5],
-    /// Probability that a client repeats the invocation id of another, as after a fork, in parts per million.
+    /// Probability that a client reuses another client's invocation id, as a forked process would, in parts per
+    /// million.
     fork_ppm: u32,
     latest: Arc<Mutex<WorkloadState>>,
 }
@@ -106,7 +107,7 @@ impl Workload {
         self.context.enter(Phase::Working);
     }
 
-    /// Receives and deletes until each queue says that it is empty.
+    /// Receives and deletes messages until each queue reports that it is empty.
     pub(super) async fn drain(&self, sdk: &mut Sdk) {
         sdk.habits.dialect = Dialect::Sqs(Protocol::Json);
         for queue in self.queues.iter().copied() {
@@ -147,7 +148,7 @@ struct Worker {
     stream: Stream,
     sends_id: bool,
     numbers_attempts: bool,
-    /// Received messages that the client may settle later, perhaps after their visibility timeout.
+    /// Received messages that the client may delete or release later, perhaps after their visibility timeout.
     held: Vec<(Queue, Delivery)>,
 }
 

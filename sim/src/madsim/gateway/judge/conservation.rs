@@ -1,8 +1,8 @@
 //! Checks that no message is lost: each acknowledged message is still queued, was deleted by a receiver, or was removed
 //! by a configured limit or by a purge or queue deletion.
 //!
-//! The final drain shows what is still there. A message with an age limit has expired by then, so the counts and the
-//! empty receives during the run show whether it was available earlier.
+//! The final drain shows which messages are still queued. A message with an age limit has expired by then, so its
+//! earlier availability is checked against the queue counts and empty receives observed during the run.
 
 use super::super::history::{Action, Call, Description, Queue, Reply};
 use super::model::{Message, Model};

@@ -65,8 +65,8 @@ impl<'a> Effect<'a> {
 
     /// The latest time at which the call may take effect.
     pub(super) fn latest_effect_us(&self) -> u64 {
-        // A queue creation or deletion applies only to the state that existed while its caller waited, so a delayed
-        // attempt has no effect after the answer.
+        // Creating or deleting a queue is conditional on the queue's state while the caller was connected, so a delayed
+        // attempt has no effect after the response.
         let is_bounded = matches!(self.action, Action::DeleteQueue | Action::CreateQueue)
             && self.reply.is_some()
             && self.closed_us() <= self.ended_us();
@@ -124,7 +124,8 @@ impl Call {
         self.attempts[..count].iter().filter(|attempt| attempt.written_us.is_some())
     }
 
-    /// Whether two calls under one invocation id may be treated as one call, if their requests are equal.
+    /// Whether the server may mistake one of two calls for a retry of the other, assuming that their requests are
+    /// equal.
     pub(super) fn may_merge_with(&self, other: &Self) -> bool {
         let is_plainly_first = |call: &Self| {
             call.attempts.len() == 1 && call.invocation.is_some_and(|it| it.is_numbered)

@@ -14,7 +14,7 @@ use std::fmt;
 const CLOCK_ERROR_US: u64 = 300_000;
 /// The time in which a healthy node notices a closed connection, and cancels that caller's request.
 const DISCONNECT_DETECTION_US: u64 = 50_000;
-/// Like [`DISCONNECT_DETECTION_US`], but during an orderly stop, when the leader may change.
+/// Like [`DISCONNECT_DETECTION_US`], but during a graceful shutdown, when the leader may change.
 const SHUTDOWN_DISCONNECT_DETECTION_US: u64 = 5 * SECOND_US;
 
 /// All calls of a run, and the messages that they may have stored.
@@ -27,7 +27,7 @@ pub(super) struct Model<'a> {
     /// The messages that appeared in the reply to a send or a receive.
     pub(super) messages: BTreeMap<Key<'a>, Message<'a>>,
     lost_receives: Vec<UnansweredReceive>,
-    /// The purges and the deletions of queues.
+    /// The calls that purge or delete a queue.
     removals: Vec<Effect<'a>>,
 }
 
@@ -48,9 +48,9 @@ fn key(content: Content, id: &str) -> Key<'_> {
 /// One stored message. Retried sends may store several with the same payload.
 pub(super) struct Message<'a> {
     pub(super) key: Key<'a>,
-    /// The queue to which it was sent.
+    /// The queue to which the message was sent.
     pub(super) queue: Queue,
-    /// The earliest time at which it can have been stored.
+    /// The earliest time at which the message can have been stored.
     pub(super) sent_us: u64,
     pub(super) delay_us: u64,
     /// When a send of this message was first acknowledged.
@@ -82,7 +82,7 @@ pub(super) struct PossibleSettlement<'a> {
 struct UnansweredReceive {
     queue: Queue,
     began_us: u64,
-    /// The receive can count as a delivery only of messages that were sent before this time.
+    /// Only messages that were sent before this time can have had their receive count raised by this request.
     counts_until_us: u64,
     hides_until_us: u64,
 }
@@ -254,7 +254,8 @@ impl<'a> Model<'a> {
         message.stored_us() <= from_us && !may_be_dead && !self.may_be_removed(message, until_us)
     }
 
-    /// Whether a message must be available throughout the interval. Never in a FIFO queue, where others may block it.
+    /// Whether a message must be available throughout the interval. Always false in a FIFO queue, where earlier
+    /// messages of its group may block it.
     pub(super) fn is_available(&self, message: &Message<'_>, from_us: u64, until_us: u64) -> bool {
         let is_clear = |began_us: u64, hides_until_us: u64| {
             until_us < began_us || self.is_surely_expired(from_us, hides_until_us)

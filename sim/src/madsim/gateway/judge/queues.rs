@@ -1,4 +1,5 @@
-//! Checks the existence of each queue and its attribute, modelled as registers that callers write and read.
+//! Checks whether each queue exists and the value of its `MaximumMessageSize`. Both are modelled as read/write
+//! registers.
 //!
 //! A read must return a value that some call can have written, and that was not surely replaced before the read.
 

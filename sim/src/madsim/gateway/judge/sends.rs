@@ -11,7 +11,8 @@ pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
     check_copies(model)
 }
 
-/// Checks that two sends get the same message id only if they can be one call, or share a FIFO deduplication id.
+/// Checks that two sends get the same message id only if one can be a retry of the other, or if they share a FIFO
+/// deduplication id.
 fn check_distinct_ids(model: &Model<'_>) -> Result<(), Violation> {
     let mut told: BTreeMap<&str, Vec<(&Call, Content)>> = BTreeMap::new();
     for call in model.effects.iter().map(|effect| effect.call()) {

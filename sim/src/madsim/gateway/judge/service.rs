@@ -1,7 +1,8 @@
 //! Checks availability: a graceful shutdown drops no request, a node that reports ready serves requests, and no caller
 //! blocks another.
 //!
-//! These are timing guarantees, so they are checked only under [`FaultSummary`] in which they can be met.
+//! These are timing guarantees, so they are checked only while the injected faults ([`FaultSummary`]) allow them to be
+//! met.
 
 use super::super::history::{
     Attempt, AttemptResult, Call, FaultSummary, History, NEVER, Probe, SECOND_US, GracefulShutdown,
@@ -10,9 +11,9 @@ use crate::oracle::{Rule, Violation};
 
 /// The time in which a healthy cluster answers, beyond the wait of a long poll.
 const RESPONSE_US_MAX: u64 = SECOND_US;
-/// Like [`RESPONSE_US_MAX`], but while another node stops, which may be the leader.
+/// Like [`RESPONSE_US_MAX`], but while another node, possibly the leader, shuts down.
 const SHUTDOWN_RESPONSE_US_MAX: u64 = 3 * SECOND_US;
-/// For this long a node that was asked to stop takes new requests, so that balancers can notice.
+/// How long a node keeps accepting requests after it is asked to shut down, so that load balancers can notice.
 const STOP_GRACE_US: u64 = 1_900_000;
 /// Longest delay from the request to stop until the node begins to stop.
 const SHUTDOWN_START_DELAY_US_MAX: u64 = 20_000;

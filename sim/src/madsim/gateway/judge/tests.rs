@@ -7,14 +7,14 @@ use crate::oracle::Rule;
 const ANSWERED: AttemptResult = AttemptResult::Answered { status: 200, closes: false };
 const NUMBERED: Option<Invocation> = Some(Invocation { id: 7, is_numbered: true });
 
-/// A run of three nodes that have reported ready, and in which nothing breaks.
+/// Builds a test history for a fault-free cluster of three nodes that have reported ready.
 struct Run {
     history: History,
     conditions: FaultSummary,
     queue: Queue,
 }
 
-/// An attempt at node 1 that takes 10 ms.
+/// An HTTP request to node 1 that takes 10 ms.
 fn attempt(at_ms: u64, end: AttemptResult) -> Attempt {
     let (began_us, ended_us) = (at_ms * 1_000, at_ms * 1_000 + 10_000);
     let written_us = Some(began_us);
@@ -85,7 +85,7 @@ impl Run {
         self.call(at_ms, action, Reply::Settled(vec![true]))
     }
 
-    /// Receives and deletes.
+    /// Adds calls that receive a message and then delete it.
     fn consume(&mut self, at_ms: u64, body: u64, count: u64) {
         self.deliver(at_ms, body, count);
         self.settle(at_ms + 20, body, Settlement::Delete);
