@@ -1,8 +1,8 @@
 //! A simulated operator: makes random membership changes and transfers of leadership.
 //!
-//! Owns the choice of the next request, from a seeded stream and the current membership. Used by both simulated worlds;
-//! knows nothing of nodes, retries or answers. Each spare's address is added once, in order, so that the node id that
-//! the log assigns matches the machine at that address.
+//! Owns the choice of the next request, from a seeded stream and the current membership. Used by the lockstep and
+//! madsim simulations; knows nothing of nodes, retries or answers. Each spare's address is added once, in order, so
+//! that the node id that the log assigns matches the machine at that address.
 //! Next: `scenario::Admin` for the settings.
 
 pub use crate::scenario::tape::Deed;
@@ -44,7 +44,7 @@ impl Operator {
         }
     }
 
-    /// Begins a request and returns the pause until the next one, in microseconds.
+    /// Switches to the next request's random stream, and draws a pause between requests, in microseconds.
     pub fn draw_pause_us(&mut self) -> u64 {
         self.deeds += 1;
         self.stream = Stream::decision(self.seed, "deed", [self.deeds]);
@@ -56,7 +56,7 @@ impl Operator {
         !self.stream.one_in(4)
     }
 
-    /// Draws the node to ask, from 1 to `machines`.
+    /// Picks the random node, from 1 to `machines`, that gets the operator's request.
     pub fn draw_target(&mut self, machines: u64) -> u64 {
         self.stream.between(1, machines)
     }

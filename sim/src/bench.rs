@@ -24,7 +24,7 @@ const COLD_QUEUE: &str = "cold";
 /// Simulated time between two rounds of sending and receiving.
 const ROUND: Micros = Micros::from_secs(1);
 
-/// The load of a run and its duration.
+/// The workload and the duration of a disk usage benchmark.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     /// Simulated hours.
@@ -35,9 +35,9 @@ pub struct Load {
     pub payload: usize,
     /// Size of the standing backlog, in messages.
     pub backlog: u64,
-    /// Messages that are sent before all others, and that nobody receives.
+    /// Number of messages that are sent before all others and never received.
     pub cold: u64,
-    /// One in this many received messages is delayed until the end.
+    /// One in this many received messages is not acknowledged, but delayed until the end of the run.
     pub keep_one_in: u64,
 }
 
@@ -48,7 +48,7 @@ pub struct Sample {
     pub minute: u64,
     /// Number of live messages.
     pub waiting: u64,
-    /// Encoded size of the live messages.
+    /// Encoded size of the live (sent but not yet acknowledged) messages.
     pub live_bytes: u64,
     /// Total size of the node's files.
     pub disk_bytes: u64,
@@ -57,7 +57,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// Disk bytes per live byte.
+    /// Space amplification: disk usage divided by the encoded size of the live messages.
     #[must_use]
     pub fn ratio(&self) -> f64 {
         self.disk_bytes as f64 / self.live_bytes.max(1) as f64

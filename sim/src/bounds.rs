@@ -1,6 +1,7 @@
 //! The limits of the simulated code: bounds on sizes, and on the work per event-loop turn or log entry.
 //!
-//! Next: `scenario::bounds` for how seeds lower them, `coverage` for which were reached.
+//! Next: `scenario::bounds`, which lowers these limits at random, and `coverage`, which records the limits that were
+//! hit.
 
 use engine::bound::BoundDeclaration;
 

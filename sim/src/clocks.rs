@@ -1,6 +1,6 @@
 //! Clock accuracy of simulated clusters, for the summary of a sweep.
 //!
-//! Owns two histograms. Next: `oracle::true_time`, which fills them and judges.
+//! Owns two histograms. Next: `oracle::true_time`, which fills the histograms and checks the clocks.
 
 /// Histogram buckets per power of two, so that a reported value is off by at most an eighth.
 const BUCKETS_PER_POWER: u64 = 8;
@@ -55,7 +55,7 @@ fn bucket_max(bucket: u64) -> u64 {
 /// Clock accuracy over one or more runs.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Clocks {
-    /// The error bounds on cluster time that members reported after each turn.
+    /// The error bounds that nodes reported for their estimate of the time, sampled after each event-loop turn.
     pub claims: Errors,
     /// The differences between the timestamps of messages and true time.
     pub stamps: Errors,

@@ -73,7 +73,7 @@ pub fn choose(reached: &[&Coverage], max: usize, gain_min: usize) -> Vec<usize> 
     let (mut chosen, mut all) = (Vec::new(), Coverage::default());
     while chosen.len() < max {
         let gains = reached.iter().map(|coverage| all.lacks(coverage));
-        // Ties go to the first run.
+        // If several runs add equally many states, choose the first.
         let best = gains.enumerate().max_by_key(|(ordinal, gain)| (*gain, usize::MAX - ordinal));
         let Some((ordinal, _)) = best.filter(|(_, gain)| *gain >= gain_min.max(1)) else { break };
         all.merge(reached[ordinal]);

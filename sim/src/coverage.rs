@@ -1,8 +1,8 @@
 //! Which protocol states the runs have reached.
 //!
-//! Owns the list of states: each combines a message with the condition of the member that receives it. A clean sweep
-//! means something only if it reached the states where bugs hide. Line coverage cannot show that, because one run
-//! covers all lines. Never influences a run.
+//! Owns the list of states: each combines a message with the condition of the member that receives it. A multi-seed run
+//! without failures is meaningful only if it reached the rare states in which bugs occur. Line coverage cannot show
+//! that, because one run covers all lines. Never influences a run.
 //! Next: `lockstep::queues::peers`, which observes;
 //!  [`corpus`](crate::corpus), which keeps scenarios with high coverage.
 
@@ -139,9 +139,9 @@ pub struct State {
     pub role: RoleName,
     /// The kind of the message.
     pub said: Said,
-    /// How the terms compare.
+    /// The message's term compared with the receiver's.
     pub term: TermIs,
-    /// How the logs compare.
+    /// The receiver's log compared with the sender's.
     pub log: LogIs,
     /// Whether a part of the member's log is not durable yet.
     pub has_tail: bool,
@@ -277,7 +277,7 @@ impl Coverage {
         self.words[at / 64] |= 1 << (at % 64);
     }
 
-    /// Adds the outcomes of operations that clients saw.
+    /// Records which kinds of operation outcome the clients received in `history`.
     pub(crate) fn add_outcomes(&mut self, history: &History) {
         self.outcomes |= outcomes::seen(history);
     }
@@ -293,7 +293,7 @@ impl Coverage {
         self
     }
 
-    /// The names of the bounds in `table` that no run has reached.
+    /// The names of the size and work limits in `table` that no run has hit.
     pub(crate) fn unreached_bounds(&self, table: &[BoundDeclaration]) -> Vec<&'static str> {
         table.iter().map(|bound| bound.name).filter(|name| !self.bounds.contains(name)).collect()
     }
@@ -311,7 +311,7 @@ impl Coverage {
         self
     }
 
-    /// Adds all states of another set.
+    /// Adds the coverage of other runs.
     pub fn merge(&mut self, other: &Self) {
         self.clocks.merge(&other.clocks);
         self.outcomes |= other.outcomes;
@@ -343,7 +343,7 @@ impl Coverage {
         self.len() == 0
     }
 
-    /// How many states are not known to be impossible.
+    /// The number of protocol states that may be reachable: all but those known to be impossible.
     #[must_use]
     pub fn possible() -> usize {
         State::all().filter(|state| state.is_impossible().is_none()).count()

@@ -1,4 +1,4 @@
-//! Damage to durable bytes: decay, misdirected writes, and files that vanish.
+//! Corruption of data on disk: bit rot, misdirected writes, and files that vanish.
 //!
 //! Owns choosing a place in a machine's files and damaging it. Never decides whether that is allowed;
 //! the [damage budget](crate::damage_budget) does. The kinds of damage are the ones observed in practice
@@ -106,7 +106,7 @@ impl Harm {
         }
     }
 
-    /// The name and maximum of the parameter that this damage needs besides an offset, if any.
+    /// The name and the maximum of this damage's extra parameter (a bit number or a sector count), if it has one.
     #[must_use]
     pub const fn detail(self) -> Option<(&'static str, u64)> {
         match self {
@@ -238,7 +238,7 @@ impl Spot {
         // The file grows as if the write had succeeded, but gets none of the data.
         let hole = vec![0; written.len()];
         let grown = DiskOp::Write { file: *file, offset: *offset, parts: vec![Bytes::from(hole)] };
-        // A full disk rejects the write, so it cannot be misdirected.
+        // If the disk is full the write fails, and no misdirected write is injected.
         disk.perform(&grown).ok()?;
         disk.miss_write(*file);
         let end = (at as usize + written.len()).min(victim_len as usize);

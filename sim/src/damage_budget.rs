@@ -1,4 +1,4 @@
-//! The damage budget: tracks which disks are intact, and decides which may be damaged now.
+//! The damage budget: limits injected disk damage to what a correct cluster can recover from.
 //!
 //! Owns the limit on disk damage: every committed entry, and every entry that the victim (the node to be damaged)
 //! acknowledged, must be durable and intact on a quorum of the other voters. If the victim will still know how far its
@@ -23,14 +23,14 @@ pub struct Copy {
 }
 
 impl Copy {
-    /// The state that is certain to survive a power failure now; `None` unless it is intact.
+    /// Opens a replica on the synced data, which survives a power failure; `None` if entries are missing or lost.
     #[must_use]
     pub fn durable(disk: &SimDisk, config: Config) -> Option<Self> {
         Self::open(disk, config, &Fate::Lost)
     }
 
-    /// The state that would survive a kill of the process now, which includes all that it may have acknowledged; `None`
-    /// unless it is intact.
+    /// Opens a replica on all written data, which survives a kill of the process and includes every entry that it may
+    /// have acknowledged; `None` if entries are missing or lost.
     #[must_use]
     pub fn claimed(disk: &SimDisk, config: Config) -> Option<Self> {
         Self::open(disk, config, &Fate::Kept)
@@ -108,7 +108,7 @@ fn start_after_crash(disk: &SimDisk, config: Config, fate: &Fate) -> Option<Repl
     disk.crash_with(|_, _| fate.clone());
     let (queues, now) = (Queues::new(&config.limits), Now::default());
     let mut replica = Replica::open(config, queues, now, &mut disk).ok()?;
-    // The first turn detects missing entries.
+    // Run one event-loop turn, in which the replica detects missing entries.
     replica.step(now, Input::Turn, &mut Vec::new());
     Some(replica)
 }
@@ -124,9 +124,9 @@ fn last_position(replica: &Replica<Queues>) -> LogPosition {
 pub struct Needs {
     /// The last entry that any node knows to be committed.
     pub committed: LogPosition,
-    /// The last entry that the node to be damaged may have acknowledged.
+    /// The last entry that may have been acknowledged by the node whose disk is to be damaged.
     pub claimed: LogPosition,
-    /// The term in which the node to be damaged may have voted.
+    /// The term in which a vote may have been cast by the node whose disk is to be damaged.
     pub term: Term,
 }
 
@@ -146,7 +146,7 @@ pub struct Place {
     pub node: NodeId,
     /// Whether its disk is intact: no entry is missing or lost.
     pub is_whole: bool,
-    /// Whether its durable state meets the [`Needs`].
+    /// Whether its synced data has the entries and the term that must survive the damage; see [`Needs`].
     pub has_all: bool,
     /// Whether it is a candidate in an undecided election.
     pub is_campaigning: bool,
@@ -157,7 +157,7 @@ pub struct Place {
 pub enum Refusal {
     /// The membership is joint, so the set of voters is still changing.
     Joint,
-    /// An election is in progress in a term in which the node to be damaged may have voted.
+    /// An election is in progress, and the damage might erase the node's vote in it.
     Campaign {
         /// The node that asks for votes.
         candidate: NodeId,

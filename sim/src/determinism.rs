@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 
-/// One run is at most this many events ahead of the other.
+/// How many events one of the two compared runs may get ahead of the other.
 const EVENTS_AHEAD_MAX: usize = 1_024;
 /// Lines shown from before the divergence.
 const LINES_BEFORE_MAX: usize = 8;
@@ -77,7 +77,8 @@ pub fn side_by_side<T: Send>(
     })
 }
 
-/// A trace and the receiver of its output. Once the receiver is dropped, the run continues without blocking.
+/// Creates a trace that sends its events to a channel, and that channel's receiver. Once the receiver is dropped, the
+/// run continues without blocking.
 fn trace_channel() -> (Trace, Receiver<TraceItem>) {
     let (events, told) = sync_channel(EVENTS_AHEAD_MAX);
     let steps = events.clone();

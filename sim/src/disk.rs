@@ -64,7 +64,7 @@ pub enum Pending {
     },
 }
 
-/// What a power failure does to one [`Pending`] operation.
+/// Whether an unsynced ([`Pending`]) operation is kept, lost or torn in a power failure.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Fate {
     /// The operation is undone.
@@ -84,7 +84,7 @@ pub enum Fate {
 pub enum CrashMode {
     /// Every unsynced operation is lost.
     LoseAll,
-    /// Each unsynced operation gets its own random [`Fate`].
+    /// Each unsynced operation is independently kept, lost or torn at random; see [`Fate`].
     Random,
 }
 
@@ -112,7 +112,7 @@ impl Undo {
         }
     }
 
-    /// Whether an earlier operation on the same file makes no difference once this one is durable.
+    /// Whether this operation, once durable, makes `earlier` (an operation on the same file) irrelevant.
     fn supersedes(&self, earlier: &Self) -> bool {
         match (self, earlier) {
             (Self::Write { offset, len, .. }, Self::Write { offset: at, len: earlier_len, .. }) => {
@@ -145,7 +145,7 @@ impl Entry {
         self.inode == inode || replaced == Some(inode)
     }
 
-    /// The damage that results if the operation is undone after it was reported durable.
+    /// The files that are damaged, and how, if a crash undoes this operation after a sync has reported it as durable.
     fn injuries(&self) -> Vec<(FileName, Injury)> {
         match self.undo {
             Undo::Write { .. } | Undo::Truncate { .. } => vec![(self.file, Injury::Bytes)],
@@ -174,7 +174,7 @@ struct Failure {
     is_full: bool,
 }
 
-/// A kind of damage to file state that the process had reason to believe durable.
+/// A kind of damage to a file whose state had been reported to the process as durable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Injury {
     /// Some of the file's bytes are corrupt or unreadable.
@@ -415,7 +415,7 @@ impl SimDisk {
         self.capacity_bytes.map_or(u64::MAX, |bytes| bytes.saturating_sub(self.used_bytes()))
     }
 
-    /// How many bytes of a write fit. Overwrites always fit.
+    /// How many bytes of a write fit into the free space. Overwriting existing bytes needs no space.
     fn fitting_bytes(&self, file: FileName, offset: u64, len: u64) -> u64 {
         if self.capacity_bytes.is_none() {
             return len;
@@ -460,7 +460,7 @@ impl SimDisk {
         self.crash_with(|_, _| fates.next().expect("one for each operation"));
     }
 
-    /// What a power failure would do to each pending operation, in order.
+    /// Chooses for each unsynced operation, in order, whether a power failure keeps, loses or tears it.
     #[must_use]
     pub fn draw_fates(&self, mode: CrashMode, rng: &mut impl Rng) -> Vec<Fate> {
         let draw = |operation: &Pending| {
@@ -480,8 +480,8 @@ impl SimDisk {
         }
     }
 
-    /// Simulates a power failure. `decide` gets each pending operation in order, with its sector count, and chooses its
-    /// fate.
+    /// Simulates a power failure. `decide` gets each pending operation in order, with its sector count, and chooses
+    /// whether it is kept, lost or torn.
     pub fn crash_with(&mut self, mut decide: impl FnMut(&Pending, usize) -> Fate) {
         self.failure = None;
         let entries = std::mem::take(&mut self.pending);
@@ -492,7 +492,7 @@ impl SimDisk {
                 decide(&operation, self.sectors(&operation))
             })
             .collect();
-        // Operations that a lying sync, or a sync after a failed one, reported as durable.
+        // An operation was falsely reported as durable if syncs are being ignored, or if a failed sync dropped it.
         let is_believed = |entry: &Entry| self.is_sync_lying || entry.is_dropped;
         let broken = entries.iter().zip(&fates);
         let broken = broken.filter(|(entry, fate)| is_believed(entry) && **fate != Fate::Kept);
@@ -578,7 +578,8 @@ impl SimDisk {
         match &entry.undo {
             Undo::Write { offset, len, old_len, overwritten } => {
                 let contents = self.contents_mut(entry.inode);
-                // If a failed sync dropped this write, a later truncation may already be durable.
+                // The file may now end before this write does: if a failed sync dropped the write, a later truncation
+                // may already be durable.
                 let written = contents.part(*offset..offset + len);
                 let restored = overwritten.part(0..written.len());
                 if restored.len() > 0 {

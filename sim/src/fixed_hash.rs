@@ -1,6 +1,6 @@
-//! Hashes that are the same in every run.
+//! A deterministic hasher for hash maps: it has no random seed.
 //!
-//! No result depends on the iteration order of a map that uses them.
+//! No result depends on the iteration order of a map that uses this hasher.
 
 use std::hash::{BuildHasherDefault, Hasher};
 

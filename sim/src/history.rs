@@ -2,7 +2,8 @@
 //!
 //! Every runner (lockstep, madsim, real processes) records a history. An [`Operation`] is one command or one read as
 //! its client sees it, retries included; an [`Answer`] is one reply to one block (a batch of commands), and is recorded
-//! only by runners that see individual requests. Never checks anything. Next: `oracle` for what is read out of it.
+//! only by runners that see individual requests. Never checks anything. Next: `oracle` for the rules that check a
+//! history.
 
 use bytes::Bytes;
 use engine::agreement::Agreement;
@@ -29,8 +30,8 @@ pub enum Action {
 /// How an operation ended, as far as its client knows.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Outcome {
-    /// The outcome is unknown: never answered, or leadership or the session was lost. It may have taken effect, and may
-    /// yet.
+    /// The request was never answered, or leadership or the session was lost. It may have taken effect, or may still
+    /// take effect later.
     Unknown,
     /// The client received a reply.
     Replied {
@@ -51,7 +52,7 @@ pub enum Outcome {
     },
 }
 
-/// One command or one read as its client sees it.
+/// One command or read from the client's point of view, including all its retries.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Operation {
     /// The client's number, from 0.
@@ -84,7 +85,7 @@ pub struct Answer {
     pub results: Vec<Result<Reply, CommandError>>,
 }
 
-/// A session whose opening was confirmed to its client.
+/// A session that a client opened, recorded when the client received the confirmation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OpenedSession {
     /// The client's number.
@@ -135,7 +136,7 @@ pub struct History {
 }
 
 impl History {
-    /// Notes the start of an operation.
+    /// Records that a client has invoked an operation, and returns the operation's id.
     pub fn invoke(
         &mut self,
         client: u64,
@@ -170,7 +171,7 @@ impl History {
         }
     }
 
-    /// Notes the end of an operation, unless it has ended before.
+    /// Records an operation's outcome and return time, unless it already has an outcome.
     pub fn conclude(&mut self, operation: OperationId, at_us: u64, outcome: Outcome) {
         let operation = &mut self.operations[operation];
         if operation.returned_us == u64::MAX {

@@ -15,13 +15,13 @@ pub struct Words<'t> {
 }
 
 impl<'t> Words<'t> {
-    /// All words of a line.
+    /// Starts parsing at the first word of `line`.
     #[must_use]
     pub fn of(line: &'t str) -> Self {
         Self { line, rest: line.split_whitespace().peekable() }
     }
 
-    /// An error about this line.
+    /// Builds an error message that quotes the line being parsed.
     #[must_use]
     pub fn wrong(&self, what: &str) -> String {
         format!("{:?}: {what}", self.line)

@@ -10,7 +10,7 @@ use sim::{check, mutants};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// The oracles check a sixth more operations per second with mimalloc than with the system allocator.
+/// With mimalloc, the history checkers (oracles) are a sixth faster than with the system allocator.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

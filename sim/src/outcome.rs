@@ -81,7 +81,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Counters that show how much a run exercised.
+/// Statistics of a run: its numbers of events, operations, leaders and so on.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Counts {
     /// Number of simulated events: messages, disk jobs, event-loop turns, wake-ups, faults.
@@ -130,7 +130,7 @@ impl Outcome {
         Self::of(seed, Verdict::Crash { message })
     }
 
-    /// An outcome of which only the verdict is known.
+    /// An outcome with the given verdict, and with empty statistics and coverage.
     pub(crate) fn of(seed: u64, verdict: Verdict) -> Self {
         let (counts, coverage) = (Counts::default(), Coverage::default());
         Self { seed, verdict, trace_hash: 0, counts, coverage }

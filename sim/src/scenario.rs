@@ -1,4 +1,4 @@
-//! A scenario: everything that decides a run, as a readable file.
+//! A scenario: the complete input of a simulation run, which can be stored as a readable file.
 //!
 //! Defines the description that every runner takes: topology, workload, network, disks, clocks, timed faults, and the
 //! seed of whatever is left to chance. Never runs anything. A run has two phases: faults and workload until
@@ -42,14 +42,13 @@ use serde::{Deserialize, Serialize};
 use std::ops::RangeBounds;
 use tape::Tape;
 
-/// Everything that decides a run.
+/// The complete input of a simulation run: cluster, workload, faults and random seed.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Scenario {
-    /// Decides everything that the other fields leave open. At most 2^63 - 1, which is what a file
-    /// can hold.
+    /// The seed of all random choices that the other fields do not fix. At most 2^63 - 1, the largest TOML integer.
     pub seed: u64,
-    /// Members of the cluster at its beginning, 1 to 7; their ids are 1 to this.
+    /// Number of initial cluster members, 1 to 7. Their node ids count from 1.
     pub nodes: u64,
     /// Machines that can be added as members later; their ids follow the initial members'. At most 14 machines in
     /// total.
@@ -57,7 +56,7 @@ pub struct Scenario {
     pub spares: u64,
     /// Length of the phase with faults and workload, simulated milliseconds.
     pub faults_ms: u64,
-    /// After everything is repaired the cluster must have converged within this, milliseconds.
+    /// Time allowed for the cluster to converge after all faults have ended, in milliseconds.
     pub healing_ms: u64,
     /// The engine settings, which all nodes share.
     #[serde(default)]
@@ -68,7 +67,7 @@ pub struct Scenario {
     /// How often the simulated operator changes the membership or transfers leadership.
     #[serde(default)]
     pub admin: Admin,
-    /// The network in the fault phase.
+    /// The network's latency and faults during the fault phase.
     #[serde(default)]
     pub network: Network,
     /// TCP faults in the fault phase; only the madsim runner simulates them.
@@ -157,7 +156,7 @@ impl Default for EngineSettings {
 pub struct Workload {
     /// Number of clients, 0 to 1,000.
     pub clients: u64,
-    /// Queues that they share, named `q0`, `q1`, ...
+    /// Number of queues that the clients share, named `q0`, `q1`, ...
     pub queues: u64,
     /// Probability that an operation targets `q0` instead of a random queue, in parts per million.
     pub hot_queue_ppm: u32,
@@ -168,13 +167,13 @@ pub struct Workload {
     pub rest_ppm: u32,
     /// Longest pause that `rest_ppm` causes, in milliseconds.
     pub rest_ms_max: u64,
-    /// Most unanswered commands of a client, 1 to 4,096.
+    /// Maximum number of commands that a client has in flight, 1 to 4,096.
     pub window: usize,
     /// Most commands that a client batches into one request, 1 to 4,096.
     pub block_commands_max: usize,
     /// Most messages in one send command.
     pub send_messages_max: u64,
-    /// Largest body, bytes; small ones are far more frequent.
+    /// Maximum size of a message body, in bytes; small bodies are far more frequent.
     pub body_bytes_max: u64,
     /// Most messages asked for in one receive or browse.
     pub receive_max: u64,
@@ -187,7 +186,7 @@ pub struct Workload {
     /// Probability that a session is closed and a new one opened, for each operation, in parts per million.
     pub session_churn_ppm: u32,
     /// Probability that a client's process dies and comes back in its old session, for each operation, in parts
-    /// per million. The real client library keeps no session on a disk, and comes back in a new one.
+    /// per million. The real client library does not persist its session, so it restarts with a new session.
     pub session_resume_ppm: u32,
     /// Probability that a read is a linearizable read on a random node, in parts per million.
     pub read_here_ppm: u32,
@@ -227,11 +226,11 @@ impl Default for Workload {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct DiskSettings {
-    /// Shortest time that a job takes, microseconds.
+    /// Minimum latency of a disk job, in microseconds.
     pub latency_us_min: u64,
-    /// Longest time of a job that does not stall, in microseconds.
+    /// Maximum latency of a disk job that does not stall, in microseconds.
     pub latency_us_max: u64,
-    /// Probability that a job takes longer, in parts per million.
+    /// Probability that a disk job stalls, in parts per million.
     pub stall_ppm: u32,
     /// Longest stall, in microseconds.
     pub stall_us_max: u64,
@@ -259,9 +258,10 @@ impl Default for DiskSettings {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Turns {
-    /// Longest wait of an input, in microseconds, before the node's next loop iteration handles all waiting inputs.
+    /// Maximum delay, in microseconds, between the arrival of an input and the event-loop iteration that handles it
+    /// together with all other pending inputs.
     pub delay_us_max: u64,
-    /// Injection points that make rare branches more likely.
+    /// The enabled fault-injection points, which make rare code paths more likely.
     pub points: Points,
 }
 
@@ -291,7 +291,7 @@ pub enum ScenarioError {
 
 /// The cluster that all simulated nodes belong to.
 pub const CLUSTER: ClusterId = ClusterId(*b"simulated ph 001");
-/// The group of all simulated nodes.
+/// The id of the Raft group that all simulated nodes belong to.
 pub const GROUP: GroupId = GroupId(0);
 
 impl Scenario {
@@ -314,7 +314,7 @@ impl Scenario {
         toml::to_string_pretty(self).expect("numbers, names and lists of tables fit the format")
     }
 
-    /// A copy that follows `tape`, with the random events that a tape replaces turned off.
+    /// A copy of the scenario that replays the event script `tape`, with the corresponding random events turned off.
     #[must_use]
     pub fn with_tape(&self, tape: Tape) -> Self {
         let mut scenario = Self { tape: Some(tape), admin: Admin::default(), ..self.clone() };
@@ -420,7 +420,7 @@ impl Scenario {
             waiting_requests_max: engine.waiting_requests_max,
             dedup_window_millis: engine.dedup_window_millis,
             segment_bytes_max: engine.segment_bytes_max,
-            // Small enough to trigger segment compaction in runs with frequent snapshots.
+            // Tolerate so little garbage that runs with frequent snapshots also trigger segment compaction.
             slack_bytes: engine.snapshot_log_bytes / 2,
             snapshot_log_bytes: engine.snapshot_log_bytes,
             snapshot_chunk_bytes_max: engine.snapshot_chunk_bytes_max,

@@ -1,12 +1,12 @@
 //! Shrinks a failing scenario to the parts that the failure needs.
 //!
 //! Owns the search. It removes lines (faults, requests of clients and the operator, message faults), machines, time and
-//! settings, and keeps each candidate that still breaks the same rule. The run is first put [on
-//! tape](crate::scenario::tape), so that each event is a removable line.
+//! settings, and keeps each candidate that still breaks the same rule. The run is first recorded as a
+//! [tape](crate::scenario::tape) (a replay script), so that each event is a removable line.
 //!
 //! Removing events changes the timing, so a seed that failed in the long run may pass in the short one. Each candidate
-//! therefore gets several seeds ("throws"), and more as it gets shorter: a short run takes less than a millisecond, so
-//! there is time for thousands.
+//! is therefore tried with several seeds, and with more as it gets shorter: a short run takes less than a millisecond,
+//! so there is time for thousands.
 //!
 //! Next: [`thin`] for removing lines, `steps` for the other simplifications, `text` for the printed script, [`apart`]
 //! for candidates that hang or abort.
@@ -43,7 +43,8 @@ pub struct Target {
 }
 
 impl Target {
-    /// Targets the rule that `verdict` broke, and with `is_any` every safety rule too. `None` if it did not fail.
+    /// A target that matches violations of the rule that `verdict` reports, and with `is_any` of any safety rule.
+    /// `None` if `verdict` is not a failure.
     #[must_use]
     pub fn of(verdict: &Verdict, is_any: bool) -> Option<Self> {
         Some(Self { oracle: without_digits(&verdict.oracle()?), is_any })
@@ -86,7 +87,7 @@ pub struct Search<'a> {
     /// The shortest failing scenario so far, and its outcome.
     best: (Scenario, Outcome),
     runs: u64,
-    /// The seeds to try on each candidate; 0 means the candidate's own.
+    /// The range of attempts to make with each candidate, each with another seed; attempt 0 uses the candidate's own.
     throws: Range<u64>,
     report: &'a mut dyn FnMut(Progress<'_>),
 }
@@ -118,8 +119,8 @@ pub fn on_tape(scenario: &Scenario, target: &Target) -> Option<Scenario> {
 }
 
 /// Records in the scenario where disks are damaged and which writes survive each power failure; `None` if it then no
-/// longer reproduces the `target` failure. The search leaves these choices to the seed, which picks other bytes as soon
-/// as the files change.
+/// longer reproduces the `target` failure. This is done only after shrinking: during the search the files keep
+/// changing, so these choices are left to the seed.
 #[must_use]
 pub fn with_disks(scenario: &Scenario, target: &Target) -> Option<Scenario> {
     let mut settled = scenario.clone();

@@ -2,8 +2,8 @@
 //!
 //! Owns this crate's source of random numbers. A stream is derived from the scenario's seed and a name, so drawing more
 //! from one (another fault, say) does not affect the others. Frequent decisions each have their own stream, so removing
-//! one message does not change the fates of the rest. Never touches the system's entropy. Next: `scenario` draws a
-//! whole run from one seed.
+//! one message does not change which other messages are lost or delayed. Never touches the system's entropy. Next:
+//! `scenario` draws a whole run from one seed.
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt, SeedableRng};
@@ -71,7 +71,7 @@ impl Stream {
 
     /// Returns true with a probability of `ppm` parts per million.
     pub fn chance(&mut self, ppm: u32) -> bool {
-        // Draw nothing for probability 0, which is common: scenarios turn many faults off.
+        // Consume no random number for probability 0, which is common because scenarios turn many faults off.
         ppm > 0 && self.rng.random_range(0..MILLION) < ppm
     }
 

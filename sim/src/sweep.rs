@@ -24,7 +24,7 @@ thread_local! {
     static PRINTS_TRACE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `run` and turns a panic in it into its message and place, without printing it.
+/// Calls `run` and catches any panic, which is returned as an error instead of being printed.
 ///
 /// # Errors
 /// The panic's message and location.
@@ -58,7 +58,7 @@ pub(crate) fn outcome_of(seed: u64, run: impl FnOnce() -> Outcome) -> Outcome {
     guarded(run).unwrap_or_else(|message| Outcome::crashed(seed, message))
 }
 
-/// One machine's share of a sweep: every n-th seed, which balances the load even if later seeds are slower.
+/// One machine's share of a multi-seed run: every n-th seed, which balances the load even if later seeds are slower.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Shard {
     /// The shard's number, from 1 to `of`.

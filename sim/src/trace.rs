@@ -41,10 +41,10 @@ impl fmt::Display for Mark {
     }
 }
 
-/// A callback for hashed events.
+/// A callback that receives each event as it is added to the trace hash.
 pub type MarkSink = Box<dyn FnMut(Mark) + Send>;
 
-/// A reader that passes on each step as a line, skipping steps that have no text.
+/// Returns a trace callback that formats each step as a line and passes it to `lines`. Steps without text are skipped.
 #[must_use]
 pub fn in_lines(mut lines: LineSink) -> Reader {
     Box::new(move |step: Step| {
@@ -81,7 +81,7 @@ impl Trace {
         Self { hash: Xxh3::new(), events: 0, reader: None, marks: None }
     }
 
-    /// A trace whose steps go to a reader.
+    /// A trace that passes each step to the callback `reader`.
     #[must_use]
     pub fn read_by(reader: Reader) -> Self {
         Self { reader: Some(reader), ..Self::hash_only() }
@@ -114,7 +114,7 @@ impl Trace {
         }
     }
 
-    /// Whether there is a reader; without one, callers can skip building steps.
+    /// Whether a callback consumes the trace's steps; without one, callers can skip building them.
     #[must_use]
     pub fn is_read(&self) -> bool {
         self.reader.is_some()

@@ -64,7 +64,7 @@ mod tests {
         let watchdog = Watchdog::new(Duration::from_millis(1), move |seed| {
             alarm.send(seed).expect("somebody waits");
         });
-        // Nothing but the alarm ends this run.
+        // This run blocks until the watchdog raises its alarm.
         let told = watchdog.watch(7, || alarms.recv_timeout(Duration::from_secs(60)));
         assert_eq!(told, Ok(7));
         assert!(lock(&watchdog.begun).is_empty(), "a run that has ended raises no alarm");

@@ -65,7 +65,7 @@ pub struct Generator {
     known: HashMap<String, tasks::QueueSeen, FixedHash>,
     /// The highest log index in the receipts of this client's operations.
     index_last: LogIndex,
-    /// Whether this seed orders queues by `sent_at`.
+    /// Whether this run configures some queues to deliver in the order of their messages' `sent_at`.
     orders: bool,
     sent_at: Hlc,
 }
@@ -88,7 +88,7 @@ fn pattern(id: MessageId) -> [u8; 16] {
 #[must_use]
 pub fn is_intact(id: MessageId, body: &[u8]) -> bool {
     let pattern = pattern(id);
-    // A periodic sequence equals itself shifted by one period.
+    // A body is a repetition of the pattern if it starts with the pattern, and the rest is a prefix of the body.
     match body.strip_prefix(&pattern) {
         Some(rest) => *rest == body[..rest.len()],
         None => body.len() < pattern.len() && pattern.starts_with(body),
@@ -126,7 +126,7 @@ impl Generator {
     }
 
     /// Sets the `sent_at` of the next messages, for clients that do not use the client library. Each client's clock is
-    /// up to 100 ms off. It stays zero in seeds that order no queue by it.
+    /// up to 100 ms off. `sent_at` stays zero in runs in which no queue is ordered by it.
     pub(crate) fn set_time(&mut self, utc_us: u64) {
         if self.orders {
             let skew_ms =
@@ -135,7 +135,7 @@ impl Generator {
         }
     }
 
-    /// Begins an operation, and returns the pause before the next one, in microseconds.
+    /// Switches to the next operation's random stream, and draws a pause between operations, in microseconds.
     pub fn draw_pause_us(&mut self) -> u64 {
         self.operations += 1;
         self.stream = Stream::decision(self.seed, "operation", [self.client, self.operations]);
@@ -157,7 +157,7 @@ impl Generator {
         self.held.clear();
     }
 
-    /// The maximum number of commands in the next block.
+    /// Draws the maximum number of commands in the client's next batch.
     pub fn draw_block_len(&mut self) -> usize {
         self.blocks += 1;
         let mut stream = Stream::decision(self.seed, "block", [self.client, self.blocks]);
@@ -345,7 +345,8 @@ impl Generator {
     fn draw_message_to(&mut self, queue: u64) -> Letter {
         let bytes = self.stream.skewed(0, self.workload.body_bytes_max);
         let id = if self.stream.chance(self.workload.duplicate_id_ppm) {
-            // Pick an id from any client's range, this one's included; its owner may not have used it yet.
+            // Pick a message id that belongs to a random client, possibly this one; that client may not have sent it
+            // yet.
             let client = self.stream.between(0, self.workload.clients.max(1) - 1);
             Id { client, ordinal: self.stream.between(0, self.minted) }
         } else {
@@ -415,7 +416,8 @@ impl Generator {
         self.sent[known]
     }
 
-    /// Settles some leases of one queue, or receives if none is held.
+    /// Generates a request that acknowledges, nacks or extends some leases in one queue, or a receive if the client
+    /// holds no lease.
     fn settle(&mut self, ask: impl FnOnce(u32, &mut Stream) -> Ask) -> Ask {
         if self.held.is_empty() {
             let queue = self.queue();

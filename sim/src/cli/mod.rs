@@ -38,8 +38,8 @@ pub enum World {
 }
 
 impl World {
-    /// The limits that a multi-seed run in this environment must hit: those declared in code that the simpler
-    /// environments do not run.
+    /// The size and work limits that a multi-seed run in this environment is expected to hit. They are the limits
+    /// declared in code that no simpler environment runs.
     const fn bounds(self) -> &'static [BoundDeclaration] {
         match self {
             Self::Lockstep => bounds::OF_ENGINE,

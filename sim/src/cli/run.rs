@@ -144,7 +144,7 @@ impl Totals {
         self.counts.excused += outcome.counts.excused;
     }
 
-    /// A readable summary of the verdicts.
+    /// A readable summary of how many runs passed and failed.
     fn verdict(&self) -> String {
         let runs = if self.seeds == 1 { "run" } else { "runs" };
         if self.failed.is_empty() {
@@ -177,7 +177,7 @@ impl Totals {
         }
     }
 
-    /// A readable summary of the work done.
+    /// A readable summary of how much was simulated in `wall_s` seconds of real time.
     fn work_summary(&self, wall_s: f64) -> String {
         let Counts { events, simulated_us, operations, answered, .. } = self.counts;
         format!(

@@ -1,9 +1,10 @@
 //! Wraps the engine's newer request types, `Operation` and `Inquiry`, in the older `Command` and `Query`, so that a
 //! [`History`](crate::history::History) can hold them.
 //!
-//! Users' programs match on the enums of a history, so these cannot gain variants. An *envelope* is a value that no
-//! node accepts: for an operation, a send to the queue without a name; for a description, a browse of no messages.
-//! Envelopes never reach a node, because the simulator's runners encode and decode requests here.
+//! Users' programs match on the enums of a history, so these cannot gain variants. The wrapper, called an *envelope*,
+//! is a value that no node accepts: an operation is wrapped in a send to the empty queue name, and a describe request
+//! in a browse of zero messages. Envelopes never reach a node, because the simulator's runners encode and decode
+//! requests here.
 
 use engine::hlc::Hlc;
 use engine::ids::{MessageId, Position};

@@ -1,5 +1,5 @@
-//! Coverage of slow links, long event-loop turns and restores of old backups. The checks on these pass vacuously in
-//! runs where they do not occur.
+//! Coverage of slow links, long event-loop turns and restores of old backups. The timing rules for these situations
+//! test nothing unless some run contains them.
 
 use super::Coverage;
 

@@ -146,14 +146,14 @@ fn build_target_for(finder: &Finder) -> Product<'_> {
     }
 }
 
-/// The unpatched control build for each detection method.
+/// For each method of detecting bugs, the path of a program built without any planted bug, as a control.
 type ControlBuilds = Vec<(Finder, PathBuf)>;
 
 fn build_controls(scratch: &Scratch, mutants: &[Mutant]) -> Result<ControlBuilds, Error> {
     let mut controls = ControlBuilds::new();
     for Mutant { finder, .. } in mutants {
-        // The model check needs no control build: the suite `model_check` already shows that no profile fails
-        // unpatched.
+        // The model checker needs no unpatched control build: the test suite `model_check` already shows that it passes
+        // without a planted bug.
         if matches!(finder, Finder::Check(_)) || controls.iter().any(|(known, _)| known == finder) {
             continue;
         }
@@ -238,8 +238,8 @@ fn record_seeds_needed(needed: &mut SeedsNeeded, finder: &Finder, trials: &[Tria
     }
 }
 
-/// Runs the seeds that found bugs, those before them, and all test suites on the unpatched programs, and returns the
-/// names of the failures.
+/// Repeats the searches without any planted bug: runs each seed range up to the seed that found a bug, and all test
+/// suites, on the unpatched programs. Returns the names of the seeds and suites that fail.
 fn run_controls(
     controls: &ControlBuilds,
     needed: &SeedsNeeded,

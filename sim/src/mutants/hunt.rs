@@ -14,7 +14,7 @@ use std::process::{Command, Stdio};
 const SEEDS_BETWEEN_STARTS: u64 = 100_000;
 /// CPU limit of a child, in seconds.
 const CPU_S_MAX: u64 = 300;
-/// A seed that runs for this many seconds counts as hanging, and so as finding the bug. Well below the CPU limit.
+/// Timeout for one seed, in seconds; well below the CPU limit. A timeout counts as detecting the planted bug.
 const HANGS_AFTER_S: &str = "60";
 /// CPU limit for shrinking a failure, in seconds.
 const SHRINK_CPU_S_MAX: u64 = 120;
@@ -25,7 +25,7 @@ const SIGKILL: i32 = 9;
 const SIGSEGV: i32 = 11;
 const SIGXCPU: i32 = 24;
 
-/// How much a search may cost.
+/// Limits on the searches for one planted bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Effort {
     /// Number of searches, each from its own starting seed.
@@ -58,7 +58,7 @@ impl Trial {
     }
 }
 
-/// The first seed of the search `ordinal`.
+/// The starting seed of the search with the zero-based index `ordinal`.
 #[must_use]
 pub const fn start(ordinal: u64) -> u64 {
     ordinal * SEEDS_BETWEEN_STARTS
@@ -133,7 +133,7 @@ pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Re
             let arguments = ["check", "--profile", profile, "--threads", "1"];
             let child = Child::run(program, &arguments, CPU_S_MAX)?;
             let property = child.lines.iter().find_map(|line| line.strip_prefix("VIOLATED: "));
-            // Keep the property's name and drop the reference after it.
+            // Keep only the name of the violated property, which precedes the colon.
             let mut oracle = property.map(|it| it.split(':').next().unwrap_or(it).to_owned());
             if oracle.is_none() && child.status != Some(0) {
                 oracle = child
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn a_program_that_aborts_has_shown_its_bug_and_shrinks_into_a_file_of_its_own() {
         let directory = std::env::temp_dir().join(format!("sim-hunt-{}", std::process::id()));
-        // A child writes the script: a file that this process has open for writing cannot be run.
+        // Write the script from a child process: executing a file fails while this process has it open for writing.
         let make =
             r#"mkdir -p "$0" && printf '#!/bin/sh\n%s\n' "$1" >"$0/bug" && chmod +x "$0/bug""#;
         let program = |script| {

@@ -64,7 +64,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// For `map_err`: the operation `verb` has failed on `path`.
+    /// Returns a closure for `map_err` that reports an I/O error as a failure to `verb` the file at `path`.
     fn cannot(verb: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Self + use<> {
         let what = format!("cannot {verb} {}", path.display());
         move |error| Self::File { what, error }

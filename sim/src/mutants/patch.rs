@@ -23,7 +23,7 @@ pub enum Finder {
     Madsim,
     /// Random seeds in the madsim simulation with HTTP gateways.
     Gateway,
-    /// A profile of the model check.
+    /// The model checker, run with the named profile.
     Check(String),
     /// A test suite of the package `tests`, or a module's unit tests in another package, as in `server/security`.
     Test(String),

@@ -1,6 +1,7 @@
 //! Aggregates and formats the results of the searches for a planted bug.
 //!
-//! A search that found nothing counts as infinitely long. A mutant is found if the median search found it.
+//! Searches are ranked by cost, with unsuccessful ones last. A bug counts as found if the search of median rank found
+//! it.
 
 use super::Error;
 use super::hunt::Trial;
@@ -16,7 +17,7 @@ pub struct Score {
     pub mutant: String,
     /// The name of the detection method.
     pub finder: String,
-    /// The rule that detected the bug most often; `None` if the median search found nothing.
+    /// The rule that detected the bug most often; `None` unless more than half of the searches detected it.
     pub oracle: Option<String>,
     /// Number of searches that found the bug.
     pub found: usize,
@@ -56,7 +57,7 @@ impl Score {
         }
     }
 
-    /// Whether the median search detected the bug.
+    /// Whether the bug counts as found, which requires that more than half of its searches detected it.
     #[must_use]
     pub const fn is_found(&self) -> bool {
         self.oracle.is_some()
@@ -90,7 +91,8 @@ pub fn not_tried(mutant: &Mutant, error: &Error) -> Value {
     })
 }
 
-/// The median trial by effort to detection, with unsuccessful trials last; the upper median for an even count.
+/// The median of the searches, ranked by what it cost to detect the bug, with unsuccessful searches last. For an even
+/// count, the upper median.
 ///
 /// # Panics
 /// If `trials` is empty.

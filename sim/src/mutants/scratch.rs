@@ -135,7 +135,7 @@ impl Scratch {
     /// [`Error::Apply`] if the patch does not apply.
     pub fn apply(&self, mutant: &Mutant) -> Result<(), Error> {
         let mut git = Command::new("git");
-        // Hide the enclosing repository, or git would resolve the paths against the workspace.
+        // Keep git from finding the enclosing repository, or it would resolve the patch's paths against the workspace.
         git.args(["apply", "--whitespace=nowarn"])
             .arg(format!("sim/mutants/{}.patch", mutant.name))
             .current_dir(self.tree())
@@ -187,7 +187,7 @@ impl Scratch {
             let what = format!("cargo named no program for {name}");
             return Err(Error::Program { what, output: output_tail(&output) });
         };
-        // The name of a unit-test suite contains a slash.
+        // Replace slashes, which occur in the names of unit-test suites, to get a file name.
         let kept = self.directory.join("bin").join(name.replace('/', "-"));
         // Unlink instead of overwriting: the old program may still be running.
         let _ = std::fs::remove_file(&kept);

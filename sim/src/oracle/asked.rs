@@ -79,7 +79,7 @@ impl SentCommands {
         };
         let operation = &history.operations[id];
         if let Action::Command(sent) = &operation.action {
-            // Equal bytes are equal commands, which saves decoding.
+            // Compare the encodings first: if they are equal, the logged command need not be decoded.
             if self.is_encoding(sent, bytes) || *sent == decode()? {
                 return Ok((id, sent));
             }

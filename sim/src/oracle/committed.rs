@@ -17,7 +17,7 @@ pub struct Applied {
     pub index: LogIndex,
     /// The term in which it was appended.
     pub term: Term,
-    /// The log time that its leader gave it.
+    /// The timestamp that the leader assigned to the entry.
     pub stamp: Hlc,
 }
 

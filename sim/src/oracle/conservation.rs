@@ -2,10 +2,10 @@
 //! removed by a command or by a limit that a user configured. Also, no limit drops a message before receivers could
 //! have received it.
 //!
-//! The reference model and the engine could both lose the same message. So this rule takes from the model only what has
-//! happened to each message, keeps its own ledger, and demands a reason for every removal. The other rules check the
-//! nodes against that model. Below [`LEVEL_IDEMPOTENT_CALLS`](engine::agreement::LEVEL_IDEMPOTENT_CALLS) any exceeded limit justifies a
-//! removal, so that old logs replay as they were applied. Next: `replay`, the caller.
+//! The reference model and the engine could both lose the same message. So this rule reads only the state changes of
+//! messages from the model, tracks the messages itself, and requires a valid reason for every removal. The other rules
+//! check the nodes against that model. Below [`LEVEL_IDEMPOTENT_CALLS`](engine::agreement::LEVEL_IDEMPOTENT_CALLS) any
+//! exceeded limit justifies a removal, so that old logs replay as they were applied. Next: `replay`, the caller.
 
 use super::queues::{Departure, MessageChange, QueueModel, REORDER_PREFIX};
 use super::{Rule, Violation};
@@ -15,7 +15,7 @@ use engine::ids::{LogIndex, Position};
 use engine::queue::{Action, Command, Outcome, ReceiveMode, Reply, Sent, Settled, Settlement};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A message's queue, its group, and a number that rises with every arrival.
+/// Sorts messages by queue, then by message group, then by order of arrival.
 type ArrivalKey = (usize, Option<String>, u64);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,7 +36,8 @@ struct LedgerEntry {
     offered: Option<Hlc>,
     /// When the message last became available.
     available_since: Hlc,
-    /// The ledger step in which the message's last lease or delay ended, and the state that it had until then.
+    /// When the message's last lease or delay ended, as a value of `Ledger::step`, and whether it was leased or delayed
+    /// until then.
     freed: Option<(u64, State)>,
 }
 
@@ -49,7 +50,7 @@ pub(super) struct Ledger {
     /// Available messages that have not been deliverable yet, because of a pause or an earlier message of their group.
     unoffered: BTreeSet<Position>,
     arrivals: u64,
-    /// The current step. Each command is one step, and so is each advance of time.
+    /// A counter that increases with each command and with each advance of time.
     step: u64,
     now: Hlc,
     index: LogIndex,
@@ -135,7 +136,7 @@ impl Ledger {
             is_withheld
         });
         if model.has_calls() && !core::mem::replace(&mut self.has_calls, true) {
-            // Before `LEVEL_IDEMPOTENT_CALLS`, every age counted from the message's arrival.
+            // Below the feature level `LEVEL_IDEMPOTENT_CALLS`, a message's age was always measured from its arrival.
             for account in self.accounts.values_mut().filter(|it| it.offered.is_some()) {
                 account.offered = Some(account.arrived.0);
             }

@@ -10,14 +10,15 @@ pub struct Digests {
     seen: BTreeMap<LogIndex, (u64, NodeId)>,
 }
 
-/// Digests are compared at one index in this many, and less often for large states: a digest reads the whole state, and
-/// this keeps the cost per entry to about this many messages.
+/// Minimum number of log entries between two comparisons of state digests. A digest reads every message, so the
+/// interval grows with the state, which limits the cost to about this many message reads per entry.
 const DIGEST_INTERVAL: u64 = 16;
 
 impl Digests {
     /// Whether to compare the digest of a node that is at `index` and holds this many messages. Intervals are powers of
-    /// two, so nodes whose message counts differ are still compared at multiples of the longer interval. A difference
-    /// persists until the messages are gone, and all nodes are compared again when the cluster has converged.
+    /// two, so nodes whose message counts differ are still compared at multiples of the longer interval. Skipping
+    /// indices misses little: diverged states differ until the affected messages are removed, and all nodes are
+    /// compared again when the cluster has converged.
     #[must_use]
     pub fn is_due(index: LogIndex, messages: u64) -> bool {
         index

@@ -1,4 +1,4 @@
-//! Which entries are durable on a member's disk, judged by its writes and not by its reports.
+//! Tracks which log entries are durable on a node's disk, by observing its disk writes instead of trusting the node.
 //!
 //! Owns the term of the last record written and synced at each index. If a member acknowledges more than it has
 //! flushed, data is lost only if others fail just then; this rule catches the false acknowledgement itself. It ignores
@@ -19,7 +19,7 @@ pub struct Durable {
 }
 
 impl Durable {
-    /// Starts over with the entries that recovery found.
+    /// Resets the tracked log to the entries that the node recovered from its disk at startup.
     pub fn recovered(&mut self, entries: impl Iterator<Item = (LogIndex, Term)>) {
         *self = Self::default();
         entries.for_each(|(index, term)| self.mark_durable(index, term));

@@ -20,7 +20,8 @@ pub fn check(history: &History, dedup_window_millis: u64) -> Result<(), Violatio
     check_removed_once(history, &mut by_position)
 }
 
-/// At most one send per position is reported as new, and each id has one receipt.
+/// Checks that for each log position at most one send was reported as not a duplicate, and that each message id has
+/// only one receipt.
 fn check_sends<'h>(
     history: &'h History,
     window_millis: u64,
@@ -54,7 +55,7 @@ fn check_repeated_ids(
 ) -> Result<(), Violation> {
     let mut sends: Vec<Send<'_>> =
         sends(history).filter(|(_, message, _)| repeated.contains(&message.id)).collect();
-    // Among sends with the same receipt, the original sorts last, if its reply arrived.
+    // Among sends with the same receipt, sort the duplicates first and the original send (if it was answered) last.
     sends.sort_by_key(|(_, message, Sent { receipt, duplicate })| {
         (message.id, &message.to, receipt.stamp, receipt.position, !duplicate)
     });
@@ -84,7 +85,7 @@ fn check_repeated_ids(
 
 type Table<K, V> = HashMap<K, V, FixedHash>;
 
-/// A table with capacity for one item per operation.
+/// An empty hash map with capacity for one item per operation of `history`.
 fn table<K, V>(history: &History) -> Table<K, V> {
     HashMap::with_capacity_and_hasher(history.operations.len(), FixedHash::default())
 }
@@ -130,7 +131,8 @@ fn check_removed_once<'h>(
         let Some((_, Reply::Received { deliveries, .. })) = operation.reply() else { continue };
         for delivered in deliveries {
             let Some(before) = left.get(&delivered.position) else { continue };
-            // Real-time order proves the violation: the removal had returned before this receive was invoked.
+            // This is a violation only if the request that removed the message returned before this receive was
+            // invoked.
             if operation.command != before.command && before.returned_us < operation.invoked_us {
                 let explanation = format!(
                     "the message at {} was delivered to {:?}, after {:?} had removed it by {:?}",

@@ -1,7 +1,7 @@
-//! Excuses (expected failures): a node may refuse to open its data directory only because of injected damage.
+//! Expected startup failures ("excuses"): a node may refuse to open its data directory only because of injected damage.
 //!
-//! Owns the list of excuses, and the damage that justifies each. An error is no excuse if it names an undamaged file,
-//! or if damage cannot cause it. Next: [`progress`](super::progress).
+//! Owns the list of expected failures, and the damage that explains each one. An error is unexpected if it names an
+//! undamaged file, or if damage cannot cause it. Next: [`progress`](super::progress).
 
 use super::{Rule, Violation};
 use crate::disk::{Injury, SimDisk};
@@ -30,7 +30,7 @@ pub enum Excuse {
 }
 
 impl Excuse {
-    /// The excuse for failing to open this disk with `error`, if injected damage explains it.
+    /// Classifies an error from opening this disk as an expected failure; `None` if no injected damage explains it.
     #[must_use]
     pub fn of(error: &OpenError, disk: &SimDisk) -> Option<Self> {
         let OpenError::Storage(error) = error else { return None };
@@ -43,7 +43,8 @@ impl Excuse {
             StorageError::Disk(error) => (is_injected(error, disk), Self::DiskFailed),
             StorageError::NoIdentity => (suffered(&FileName::Identity), Self::IdentityLost),
             StorageError::IdentityDamaged => (suffered(&FileName::Identity), Self::IdentityDamaged),
-            // The named segment may have been deleted legitimately, after a snapshot that is now gone.
+            // The segment in the error need not be the damaged file: the node may have deleted it after taking a
+            // snapshot that was then lost.
             StorageError::MissingSegment { .. } => {
                 (has_lost(is_segment) || has_lost(is_snapshot), Self::FilesLost)
             }
@@ -53,8 +54,8 @@ impl Excuse {
                 (suffered(file) || follows_damaged_segment(*file, *damage, disk), Self::LogDamaged)
             }
             StorageError::Unreadable { file, .. } => (suffered(file), Self::LogDamaged),
-            // Disk damage cannot cause these errors: checksums distinguish damage from data of other nodes and newer
-            // builds.
+            // Disk damage cannot cause these errors: checksums keep damaged data from being mistaken for the data of
+            // another node or of a newer build.
             StorageError::NotEmpty { .. }
             | StorageError::Foreign { .. }
             | StorageError::UnknownVersion { .. }

@@ -1,4 +1,5 @@
-//! Order within a group: first deliveries follow the order of sending, and wait while an earlier message is leased.
+//! Order within a message group: messages are first delivered in the order of sending, and none is delivered while an
+//! earlier message of its group is leased.
 //!
 //! Messages without group and delay keep their order too, so this rule takes over from `queue_order` where a queue has
 //! groups or delays. It checks only messages whose send was answered, and stops once a redrive may have moved old
@@ -9,7 +10,8 @@ use super::{Rule, Violation};
 use engine::queue::Action;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Checks all queues but those that are ordered `by_sent_at`. `redriven_us` has the result of [`redriven_us`].
+/// Checks all queues but those that are ordered `by_sent_at`. The earliest redrive into each queue comes from
+/// [`redriven_us`].
 pub(super) fn check(
     seen: &ClientObservations,
     by_sent_at: &BTreeSet<&str>,
@@ -28,7 +30,8 @@ pub(super) fn check(
         }
     }
     for ((queue, group), firsts) in groups {
-        // Among the later messages: the next one, and the one whose delivery was answered first.
+        // Compare each message with only two later ones: its direct successor, and the one whose delivery was answered
+        // first.
         let mut later: Option<[usize; 2]> = None;
         for (&position, &ordinal) in firsts.iter().rev() {
             for other in later.into_iter().flatten() {
@@ -50,8 +53,8 @@ pub(super) fn check(
     Ok(())
 }
 
-/// A request which proves that delivery `late` overtook `early`, the delivery of an earlier message; `None` if there is
-/// none.
+/// Finds a request whose timing proves that a later message (delivery `late`) overtook an earlier message (delivery
+/// `early`); `None` if there is no such proof.
 fn proof_of_overtaking(
     seen: &ClientObservations,
     early: usize,

@@ -1,7 +1,7 @@
 //! Fencing: once a message is leased again, the previous holder's token has no effect.
 //!
-//! Tokens rise with the log and are granted once. After a receive has returned a newer token for a message, any
-//! settlement invoked with an older token must fail.
+//! Lease tokens increase in log order, and each is granted only once. After a receive has returned a newer token for a
+//! message, any settlement (acknowledgement, nack or extension) invoked with an older token must fail.
 
 use super::{Rule, Violation};
 use crate::fixed_hash::FixedHash;
@@ -10,7 +10,7 @@ use engine::ids::{LeaseToken, Position};
 use engine::queue::{Command, LeaseRef, Reply};
 use std::collections::HashMap;
 
-/// Checks all leases and settlements.
+/// Checks that no lease token was used successfully after its message was leased again.
 ///
 /// # Errors
 /// [`Rule::LeaseFencing`] with both tokens.
@@ -58,7 +58,7 @@ pub fn check(history: &History) -> Result<(), Violation> {
     Ok(())
 }
 
-/// The leases that an operation settled successfully.
+/// The leases that an operation successfully settled (acknowledged, nacked or extended).
 fn settled_leases(operation: &Operation) -> impl Iterator<Item = &LeaseRef> {
     let held: &[LeaseRef] = match &operation.action {
         Action::Command(

@@ -1,5 +1,5 @@
-//! Log time advances at the rate of the leader's steady clock, whatever its wall clock does: leases, delays and dedup
-//! windows are measured in it.
+//! Log time (the timestamps of log entries) advances at the rate of the leader's steady (monotonic) clock, whatever its
+//! wall clock does: leases, delays and dedup windows are measured in it.
 //!
 //! Between two entries of one leader, log time advances as its steady clock does, give or take one eighth while an
 //! error is being corrected (`engine::hlc`). A new leader knows only the stamps on its disk and may step log time
@@ -21,29 +21,29 @@ const SLACK_US: u64 = 3_000;
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Pace {
     latest: Option<(Term, Micros, Hlc)>,
-    /// The last stamp before the measurement was restarted. Log time may have been stepped since, so no measurement
-    /// starts from it.
+    /// The last timestamp seen before the rate measurement was restarted. Log time may have jumped since then, so this
+    /// timestamp must not serve as the baseline.
     given_up: Option<(Term, Hlc)>,
-    /// The last entry that was scanned for a step of log time.
+    /// The index up to which the log has been searched for entries that make log time jump.
     searched: LogIndex,
     was_unsettled: bool,
 }
 
 impl Pace {
-    /// Restarts the measurement, because log time may still step forward.
+    /// Restarts the measurement of the rate of log time, for use while log time may legitimately jump forward.
     pub fn begin_anew(&mut self) {
         self.given_up = self.latest.take().map(|(term, _, stamp)| (term, stamp)).or(self.given_up);
     }
 
-    /// Keeps restarting the measurement up to and including the turn in which the leader initialises its log time,
-    /// because that turn may stamp an entry before it does so.
+    /// Restarts the rate measurement while the leader has not initialised its log time, and once more in the event-loop
+    /// turn in which it does: that turn may timestamp an entry before the initialisation.
     pub(crate) fn note_settled(&mut self, is_settled: bool) {
         if std::mem::replace(&mut self.was_unsettled, !is_settled) || !is_settled {
             self.begin_anew();
         }
     }
 
-    /// Restarts the measurement if the leader has just logged a step of its clock.
+    /// Restarts the rate measurement if the leader has just appended an entry that makes log time jump.
     pub(crate) fn note_steps(&mut self, raft: &Raft) {
         let new = (self.searched.0 + 1..=raft.last_index().0).rev();
         let new = new.map_while(|index| raft.cached(LogIndex(index)));

@@ -1,5 +1,5 @@
-//! Memberships: each committed one follows from its predecessor by a legal step (§6), ids are never reused, and answers
-//! to the operator match the log.
+//! Each committed cluster membership follows from its predecessor by a legal step (Raft §6), node ids are never reused,
+//! and the responses to membership changes match the log.
 //!
 //! Next: `quorums`, which counts majorities by these memberships.
 
@@ -86,8 +86,8 @@ impl Memberships {
         Ok(())
     }
 
-    /// Whether no membership change will proceed by itself: the newest membership is not joint, or waits for the
-    /// operator.
+    /// Whether the membership is stable until the operator's next request: it is either not a joint configuration, or
+    /// one that only the operator can end.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let (_, newest) = self.newest();

@@ -7,39 +7,39 @@
 //!
 //! | rule | file | reads |
 //! |---|---|---|
-//! | linearizability, by revealed order | `precedence`, `replay`, `model`, `queues` | history, committed log |
+//! | linearizability, by log order | `precedence`, `replay`, `model`, `queues` | history, committed log |
 //! | linearizability, by search | `search` | small histories |
 //! | exactly once | `exactly_once` | history |
 //! | order within a queue | `queue_order` | history |
 //! | fencing of leases | `lease_fencing` | history |
 //! | order within a group, reported as `queue-order` | `group_order` | history, through `seen` |
 //! | nothing before its delay or from a paused queue, as `queue-order` | `withheld` | history, through `seen` |
-//! | one holder at a time, as `lease-fencing` | `one_holder` | history, through `seen` |
+//! | one lease per message at a time, as `lease-fencing` | `one_holder` | history, through `seen` |
 //! | deduplication keys lose no message and admit no duplicate, as `nothing-lost` and `exactly-once` | `send_keys` | history, through `seen` |
-//! | stamps rise with the log | `stamps` | history, applied entries |
-//! | log time keeps its pace | `log_time` | what leaders append |
+//! | timestamps increase with the log index | `stamps` | history, applied entries |
+//! | log time advances at the rate of the leader's monotonic clock | `log_time` | what leaders append |
 //! | true time and stamps are within their bounds | `true_time` | clocks, what leaders append |
 //! | one leader a term, complete logs | `leaders` | roles, terms |
 //! | one vote a term, quorums of both voter sets | `quorums` | votes, durable entries |
 //! | nobody votes within a lease it has granted | `read_leases` | appends, answers, votes |
 //! | acknowledged entries are on disk | `durable` | records being written |
-//! | changes are legal and match their answers | `memberships` | membership entries, answers |
+//! | membership changes are legal and match their responses | `memberships` | membership entries, answers |
 //! | snapshots match the log | `snapshots` | snapshots being sent |
 //! | stale reads match their entry | `stale_reads` | history, committed log |
 //! | committed entries stay, logs match | `committed` | applied entries, records |
 //! | nothing is stored or applied above a node's level | `levels` | records, agreements |
 //! | equal state at equal index | `digests` | state digests |
 //! | nothing acknowledged is lost | `nothing_lost` | replayed model, final queues |
-//! | conservation: every departure has a reason, as `nothing-lost` | `conservation` | committed log, through `replay` |
+//! | no message is removed without a reason, as `nothing-lost` | `conservation` | committed log, through `replay` |
 //! | the state stays within its bound, no id, key or call is forgotten early | `pools` | answers, through `replay` |
 //! | no lost wake-ups | `wake_ups` | watches, queues |
-//! | nobody refuses its own disk without an excuse | `excuses` | refusals, damage |
-//! | no needless election, quick fail-over | `timeliness::elections` | terms, leaders, lives |
-//! | a transfer moves at most 1.5 times its size | `timeliness::transfers` | chunks that arrive |
+//! | a node fails to open its disk only after injected damage | `excuses` | refusals, damage |
+//! | no needless election, quick fail-over | `timeliness::elections` | terms, leaders, process restarts |
+//! | a snapshot transfer sends at most 1.5 times the snapshot's size | `timeliness::transfers` | chunks that arrive |
 //! | a member on a link with spare bandwidth catches up | `timeliness::catch_up` | committed log, applied indices |
-//! | no turn exceeds its ration | `timeliness::rations` | the work of turns |
+//! | no event-loop turn exceeds its work limit | `timeliness::rations` | the work of turns |
 //! | every call is served on slow links | `madsim::clients` | the client library's results |
-//! | progress after healing | `progress` | final states |
+//! | progress after all faults have ended | `progress` | final states |
 
 mod asked;
 pub mod committed;
@@ -84,10 +84,10 @@ use model::Model;
 use seen::ClientObservations;
 use serde::{Deserialize, Serialize};
 
-/// The rules, by name.
+/// The correctness properties that the oracles check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Rule {
-    /// Replies and reads agree with one order that respects real time.
+    /// All replies, to writes and reads, are consistent with a single order of operations that respects real time.
     Linearizability,
     /// No id is accepted twice within its window, no command takes effect twice.
     ExactlyOnce,
@@ -97,9 +97,9 @@ pub enum Rule {
     LeaseFencing,
     /// Timestamps increase with the log index.
     Stamps,
-    /// Log time advances at the right rate, and true time is within the intervals that members report.
+    /// Log timestamps advance at the right rate, and true time is within the error bounds that nodes report.
     LogTime,
-    /// A watch is woken when a message becomes available.
+    /// A watch (long poll) is woken when a message becomes available.
     WakeUps,
     /// At most one leader per term.
     OneLeader,
@@ -109,7 +109,7 @@ pub enum Rule {
     ReadLeases,
     /// No leader is elected and no entry is committed without a majority of each voter set.
     Quorum,
-    /// Memberships change by legal steps, and match the answers to the operator.
+    /// The membership changes only by legal steps, and the responses to membership changes match the log.
     Membership,
     /// Snapshots match the committed log.
     Snapshots,
@@ -127,7 +127,7 @@ pub enum Rule {
     NothingLost,
     /// Message bytes are delivered exactly as they were sent.
     Integrity,
-    /// Every request of a client is resolved exactly once.
+    /// Every client request gets exactly one response.
     ResolvedOnce,
     /// A data directory that the node itself wrote can be opened again.
     Recovery,
@@ -141,7 +141,7 @@ pub enum Rule {
     DistinctCalls,
     /// HTTP: a message is hidden for its delay and its visibility timeout, and available otherwise.
     Visibility,
-    /// HTTP: the counts of messages and of deliveries are right.
+    /// HTTP: the reported message counts and delivery counts are correct.
     Counts,
     /// HTTP: a node announces its graceful shutdown, and loses no response in it.
     OrderlyStop,
@@ -225,8 +225,8 @@ pub struct Violation {
     pub rule: Rule,
     /// The observed and the expected values.
     pub explanation: String,
-    /// When the violation was noticed, in simulated microseconds. For rules over a whole history, when the offending
-    /// operation returned.
+    /// When the violation was detected, in simulated microseconds. For rules that check a finished history, this is
+    /// when the offending operation returned.
     pub at_us: u64,
     /// The operations involved, if any.
     pub about: Vec<OperationId>,
@@ -274,7 +274,7 @@ pub fn check_history(
     Ok(Some(replay.into_model()))
 }
 
-/// Checks the rules that need nothing but what clients saw.
+/// Checks the rules that need only the clients' requests and replies, and no log or node state.
 ///
 /// # Errors
 /// The first rule that does not hold.

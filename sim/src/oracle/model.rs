@@ -1,8 +1,8 @@
 //! The reference model: client sessions and the queues that they use, both as simple as possible.
 //!
-//! Owns the outcome of a block: which of its commands take effect, and the expected reply to each. Written
-//! independently of `engine::session`. Each reply is stored once and referred to by number. Next: `queues` applies the
-//! commands, `replay` feeds in the log.
+//! Owns the outcome of a block (a client's batch of commands): which of its commands take effect, and the expected
+//! reply to each. Written independently of `engine::session`. Each reply is stored once and referred to by number.
+//! Next: `queues` applies the commands, `replay` feeds in the log.
 
 use super::queues::QueueModel;
 use crate::envelope;
@@ -30,7 +30,8 @@ struct SessionModel {
     /// Orders sessions by their last activity, using a counter that rises with every block.
     active_ordinal: u64,
     expected: Sequence,
-    /// Replies to the latest commands before `expected`, without gaps.
+    /// The stored replies to this session's latest commands: consecutive sequence numbers, up to but excluding
+    /// `expected`.
     replies: VecDeque<ReplyNumber>,
 }
 
@@ -42,7 +43,7 @@ impl SessionModel {
         {}
     }
 
-    /// The reply to a command before `expected`, if it is remembered.
+    /// The stored reply to an already applied command; `None` if it is no longer stored.
     fn reply(&self, sequence: Sequence) -> Option<ReplyNumber> {
         let from_the_end = usize::try_from(self.expected.0 - sequence.0).ok()?;
         self.replies.get(self.replies.len().checked_sub(from_the_end)?).copied()
@@ -98,11 +99,11 @@ pub struct Effective<'a> {
     pub context: CommandContext,
     /// The encoded command.
     pub bytes: &'a [u8],
-    /// The number that the reply to it will have.
+    /// The index under which the model will store this command's reply.
     pub reply: ReplyNumber,
 }
 
-/// The expected reply to a block.
+/// The expected reply to a block (a client's batch of commands).
 #[derive(Clone, PartialEq, Debug)]
 pub enum BlockReply {
     /// The session is open.
@@ -130,7 +131,7 @@ impl Model {
         }
     }
 
-    /// Begins an entry: advances time to its stamp, and applies its agreement if it has one.
+    /// Starts applying a log entry: advances time to its timestamp, and applies any feature level and settings in it.
     pub fn advance(&mut self, entry: &CommittedEntry) {
         self.queues.note_time(entry);
         self.queues.advance(entry.index, entry.stamp);

@@ -1,7 +1,7 @@
-//! One holder at a time: a message is leased again only after its lease has ended, and the old lease is then invalid.
+//! One lease at a time: a message is leased again only after its lease has ended, and the old lease is then invalid.
 //!
-//! Lease tokens increase, so they give the order of a message's leases. A settlement that took effect, however late,
-//! precedes the next lease.
+//! Lease tokens increase, so they give the order of a message's leases. If a lease was successfully settled
+//! (acknowledged, nacked or extended), that happened before the next lease was granted, however late the reply arrived.
 
 use super::seen::{ClientObservations, Delivery, Span, violation_between};
 use super::{Rule, Violation};
@@ -42,8 +42,8 @@ pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
     Ok(())
 }
 
-/// A lower bound on when a lease finally ended. That depends on its last settlement, and any of `settlements` may have
-/// been the last.
+/// The earliest time at which a lease can have ended. The last request that settled or extended the lease decides that,
+/// and any of `settlements` may have been applied last.
 fn earliest_end(lease: &Delivery, settlements: &[(Span, Settlement)]) -> Hlc {
     let ends = settlements.iter().map(|(span, how)| match how {
         Settlement::Extend { lease_millis } => span.floor.after_millis(*lease_millis),

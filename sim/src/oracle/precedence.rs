@@ -81,7 +81,7 @@ mod tests {
         let mut history = reads(Action::Query, &[(0, 10, 5)]);
         let purge = Command::Purge { queue: "q".to_owned() };
         let id = history.invoke(1, 11, None, Action::Command(purge));
-        // The answer comes from a later entry, and so hides the violation.
+        // The reply reports entry 7, so only the index at which the command really took effect can reveal a violation.
         history.conclude(id, 20, replied(7, Reply::Purged(0)));
         assert_eq!(check(&history, |_| None), Ok(()));
         let at = |index| move |asked| (asked == id).then_some(LogIndex(index));

@@ -1,6 +1,6 @@
 //! Progress: once all faults have ended, all nodes converge on the same state, and clients are served.
 //!
-//! A node may stay down only with one of the [`excuses`](super::excuses).
+//! A node may stay down only if injected disk damage explains it; see [`excuses`](super::excuses).
 
 use super::excuses::Excuse;
 use super::{Rule, Violation};

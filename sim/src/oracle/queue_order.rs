@@ -1,8 +1,8 @@
 //! Order within a queue: first deliveries follow the order of sending.
 //!
 //! A message's first delivery (attempt 1) must not come after the first delivery of a later message of the same queue:
-//! it was available all the time. Within one reply positions rise, except for dead letters, which join the end of a
-//! queue with their old position. Positions do not give the order of a queue that is ordered by `sent_at`: the
+//! it was available all the time. Within one reply, log positions increase, except for dead letters, which join the end
+//! of a queue with their old position. Positions do not give the order of a queue that is ordered by `sent_at`: the
 //! reference model checks each delivery from such a queue. Once a queue may have groups, delayed sends or redriven
 //! messages, `group_order` takes over.
 
@@ -24,7 +24,8 @@ pub fn check(history: &History) -> Result<(), Violation> {
     check_with(seen.as_ref().map_or(history, |seen| &seen.plain), seen.as_ref())
 }
 
-/// Checks a history of commands. `seen` has the details of the operations that `history` represents as commands.
+/// Checks the order of deliveries in a history of plain commands. If queue operations were converted to such commands,
+/// `seen` has the details that the conversion dropped.
 pub(super) fn check_with(
     history: &History,
     seen: Option<&ClientObservations>,
@@ -113,15 +114,16 @@ fn out_of_order(deliveries: &[Delivered], has_letters: bool) -> Option<(Position
     placed.clone().zip(placed.skip(1)).find(|(first, second)| first >= second)
 }
 
-/// A first delivery: the message, the entry that delivered it, and the receive.
+/// A message's first delivery: its log position, the log index in the reply, and the id of the receive operation.
 type Delivery = (Position, LogIndex, OperationId);
 
-/// The first deliveries from one queue.
+/// Tracks the first-time deliveries from one queue, to check their order.
 #[derive(Default)]
 struct FirstDeliveries {
     /// For each receive in flight, its first-time delivery with the highest position.
     returns: InFlightOperations<Delivery>,
-    /// The first-time delivery with the highest position, among receives that returned before the latest was invoked.
+    /// The first-time delivery with the highest log position, among the receives that returned before the most recent
+    /// receive was invoked.
     highest: Option<Delivery>,
 }
 

@@ -54,7 +54,7 @@ pub struct QueueModel {
     queues: Vec<Queue>,
     /// The index in `queues` of each existing queue, by name.
     numbers: BTreeMap<String, QueueNumber>,
-    /// The queues that may have a running redrive, or that expire when unused.
+    /// The queues that may need a timer: those with a running redrive, and those that expire when unused.
     timed: Vec<QueueNumber>,
     /// The last number assigned to a settings revision or a redrive; they share one counter.
     serial_last: u64,
@@ -62,9 +62,9 @@ pub struct QueueModel {
     now: Hlc,
     /// The queues that have retention limits.
     limited: Vec<QueueNumber>,
-    /// How many more messages the current entry may drop.
+    /// How many more messages retention limits may drop while the current log entry is applied.
     drops_left: u32,
-    /// The length of `window` before the commands of the last entry.
+    /// How many ids the deduplication window held before the last log entry's commands were applied.
     window_len_before: usize,
     /// Whether ids are scoped per queue, so that one id in two queues means two messages.
     are_ids_per_queue: bool,
@@ -77,9 +77,9 @@ pub struct QueueModel {
     /// Limit on remembered ids of messages that have left their queues.
     gone_max: u64,
     deadlines: BTreeSet<(Hlc, Position, QueueNumber)>,
-    /// For each dead letter, by its original log position: its sort key (place) in its current queue.
+    /// Maps each dead-lettered message's original log position to its sort key in its current queue.
     letters: BTreeMap<Position, Position>,
-    /// The sort key (place) to assign to the next dead letter.
+    /// The sort key to assign to the next dead-lettered message.
     place_next: Position,
     token_last: LeaseToken,
     window_millis: u64,
@@ -128,7 +128,7 @@ impl QueueModel {
     /// queues are deleted, and ids leave the deduplication window.
     pub fn advance(&mut self, index: LogIndex, now: Hlc) {
         (self.index, self.now) = (index, now);
-        // Dead letters are placed after all messages of the previous entry.
+        // Messages that are dead-lettered now sort after all messages that the previous log entry sent.
         self.place_next = Position { index: LogIndex(index.0 - 1), offset: 1 << 31 };
         for _ in 0..EXPIRIES_PER_ADVANCE_MAX.get() {
             let due = self.deadlines.first().copied().filter(|(until, ..)| *until <= now);
@@ -180,7 +180,8 @@ impl QueueModel {
         self.queues.iter().map(|queue| queue.messages.len() as u64).sum()
     }
 
-    /// Applies the feature level and the settings that the members have agreed on. They hold from the next command on.
+    /// Applies the feature level and the settings that the members have agreed on. They take effect with the next
+    /// command.
     pub fn agree(&mut self, agreement: &Agreement) {
         let ReplicatedSettings { dedup_window_millis, remembered_ids_max, .. } = agreement.settings;
         self.window_millis = dedup_window_millis;
@@ -243,7 +244,7 @@ impl QueueModel {
         self.level >= LEVEL_IDEMPOTENT_CALLS
     }
 
-    /// The sort key (place) in its queue of the message at `position`. They differ only if the message was moved.
+    /// The key by which a message is sorted in its queue: its log `position`, unless it was moved from another queue.
     fn place(&self, position: Position) -> Position {
         *self.letters.get(&position).unwrap_or(&position)
     }
@@ -319,8 +320,8 @@ impl QueueModel {
         self.note_arrival(to, position);
     }
 
-    /// Drops the oldest available messages of queues that exceed their limits, most overdue first, up to the budget of
-    /// one entry.
+    /// Drops the oldest available messages of queues that exceed their retention limits, most overdue first, until the
+    /// limit on drops per log entry is reached.
     fn drop_excess(&mut self, now: Hlc) {
         while self.drops_left > 0 {
             let limited = self.limited.iter();

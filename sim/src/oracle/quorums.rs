@@ -1,8 +1,8 @@
 //! Quorums: no node votes twice in a term (Raft §5.2), and every election and commit has a majority of each voter set
 //! (§6).
 //!
-//! These rules catch a wrong count directly. Its consequences, a second leader or a lost entry, appear only with
-//! additional bad luck.
+//! These rules detect a miscounted quorum directly. Its consequences, a second leader or a lost entry, would appear
+//! only if further faults happened to follow.
 
 use super::{Rule, Violation};
 use engine::ids::{LogIndex, NodeId, Term};
@@ -36,14 +36,14 @@ impl Votes {
         Err(Violation::new(Rule::OneVote, at_us, explanation))
     }
 
-    /// Forgets the votes of a node whose stored vote may be damaged. It may vote again in a term that can no longer be
-    /// won.
+    /// Forgets the votes of a node whose stored vote may be damaged. Such a node is allowed to vote a second time in a
+    /// term whose election no candidate can win any more.
     pub fn forgive(&mut self, voter: NodeId) {
         self.given.retain(|(_, of), _| *of != voter);
     }
 
-    /// Checks that a new leader has a quorum in one of `memberships`: its membership may have changed in the same
-    /// instant.
+    /// Checks that a new leader has a quorum of votes in at least one of `memberships`. There may be several, because
+    /// the membership may have changed at the instant of the election.
     ///
     /// # Errors
     /// [`Rule::Quorum`].

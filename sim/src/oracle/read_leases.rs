@@ -7,17 +7,18 @@ use super::{Rule, Violation};
 use engine::ids::{NodeId, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A read lease may end early by one part in this many, because clock rates differ.
+/// Tolerance for clock drift: a read lease may end early by its duration divided by this number.
 const SLACK_DIVISOR: u64 = 10;
 
 /// The followers' promises not to vote during a leader's read lease, and the candidates exempt from them.
 #[derive(Clone, Default, Debug)]
 pub struct ReadLeases {
-    /// When each round of appends began, by term and round number.
+    /// When the leader started each broadcast (round) of append messages, by term and round number.
     rounds: BTreeMap<(Term, u64), u64>,
     /// Until when each node has promised not to vote.
     bound_until_us: BTreeMap<NodeId, u64>,
-    /// Targets of leadership transfers. A leader gives up its lease when it transfers.
+    /// Targets of leadership transfers. Voting for them is allowed, because a leader gives up its read lease when it
+    /// transfers leadership.
     transferees: BTreeSet<(Term, NodeId)>,
 }
 

@@ -1,7 +1,7 @@
 //! Replays the committed log on the reference model, and checks the answers to clients against it.
 //!
-//! The other half of linearizability in linear time (see `precedence`): replies and reads must match the model at the
-//! log index that they report. Also finds commands that nobody sent, answers from entries that do not exist, and
+//! Together with `precedence`, this checks linearizability in linear time: replies and reads must match the model at
+//! the log index that they report. Also finds commands that nobody sent, answers from entries that do not exist, and
 //! sessions that were never opened. A [`Replay`] applies entries one by one during a run, or all afterwards
 //! ([`replay`]). It keeps the expected replies to commands, but no past states: a read can be checked only while its
 //! entry is the latest.
@@ -31,7 +31,7 @@ struct AppliedCommand {
     reply: ReplyNumber,
 }
 
-/// The blocks of an entry's payload with their offsets; `None` for a block that does not parse.
+/// The blocks (batches of commands) in an entry's payload, with their offsets; `None` for a block that does not parse.
 pub(crate) fn blocks(payload: &[u8]) -> impl Iterator<Item = Option<(usize, &[u8], Block<'_>)>> {
     let mut at = 0;
     core::iter::from_fn(move || {
@@ -49,20 +49,20 @@ pub(crate) fn blocks(payload: &[u8]) -> impl Iterator<Item = Option<(usize, &[u8
     })
 }
 
-/// The expected answer to a block.
+/// The expected reply to a block (a client's batch of commands).
 #[derive(Clone, Debug)]
 struct ExpectedAnswer {
     /// Where the block is in its entry's payload.
     block: Range<usize>,
     /// The block's range in `Model::results`.
     results: Range<usize>,
-    /// Whether all its commands took effect here, and so were already compared with the commands sent. Comparing block
-    /// headers is then enough.
+    /// Whether all commands of the block took effect in this entry. They were then already compared with the commands
+    /// that the client sent, so only the block's header remains to be compared.
     is_known: bool,
 }
 
-/// The model after a prefix of the log. A second `State` can trail a [`Replay`], which has already checked the entries,
-/// to check reads of earlier states.
+/// The reference model after applying a prefix of the log. To check reads of older states, a second `State` can lag
+/// behind a [`Replay`] that has already checked the entries.
 #[derive(Clone, Debug)]
 pub struct State {
     model: Model,
@@ -179,7 +179,7 @@ pub struct Replay {
     /// The operations that took effect, in log order and so indexed by reply number.
     took_effect: Vec<OperationId>,
     given: Vec<ExpectedAnswer>,
-    /// For each entry, the index in `given` of its first block.
+    /// For each log entry, the index in `given` of the expected reply to its first batch of commands.
     given_before: Vec<usize>,
     opened: BTreeSet<SessionId>,
 }
@@ -347,7 +347,8 @@ impl Replay {
         ledger.end_entry(&mut state.model.queues)
     }
 
-    /// Checks an answer to a block: its entry must hold the block, and give these results.
+    /// Checks the reply to a block (batch of commands): the log entry that it names must contain the block, and
+    /// applying that entry must give the same results.
     ///
     /// # Errors
     /// [`Rule::NothingLost`] or [`Rule::Linearizability`].
@@ -421,7 +422,7 @@ impl Replay {
             && answer.results.iter().zip(results).all(is_equal)
     }
 
-    /// The commands of the answered block.
+    /// The operations in the history whose commands were in the batch that this answer replies to.
     fn answered_operations<'h>(
         &self,
         history: &'h History,

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Longest history that is searched.
 pub const OPERATIONS_MAX: usize = 64;
 
-/// A request, without the details that depend on the log.
+/// A client request, reduced to the queue names, message ids and counts that the linearizability search needs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Question {
     /// Send messages with these ids to these queues.
@@ -85,8 +85,8 @@ struct IdQueues {
 }
 
 impl IdQueues {
-    /// Whether the message is a duplicate. An id that was sent before ids were scoped per queue counts as a different
-    /// message only if it waits in another queue.
+    /// Whether the message is a duplicate. An id that was sent while ids were still cluster-wide makes it one, unless
+    /// that earlier message is now in another queue.
     fn is_known(&self, queue: &String, id: MessageId) -> bool {
         let older = (id, None);
         let is_elsewhere =
@@ -227,7 +227,7 @@ pub fn is_linearizable(events: &[Event]) -> bool {
             open.push((placed, agreed));
         }
         let is_open = |ordinal: usize| placed >> ordinal & 1 == 0;
-        // The next event must have been invoked before any unplaced event returned.
+        // To respect real time, the next event in the order must have been invoked before any remaining event returned.
         let unplaced = events.iter().enumerate().filter(|(ordinal, _)| is_open(*ordinal));
         let horizon = unplaced.clone().map(|(_, event)| event.returned_us).min();
         for (ordinal, event) in unplaced {

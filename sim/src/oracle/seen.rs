@@ -1,7 +1,9 @@
-//! What clients saw of sends, deliveries and settlements, in one form for both plain commands and queue operations.
+//! The sends, deliveries and settlements (such as acknowledgements) that clients observed, in one form for both plain
+//! commands and queue operations.
 //!
 //! Owns no rule, and reads only a history. A request without a reply may take effect at any later time; one that was
-//! refused is left out. Next: `group_order`, `one_holder`, `send_keys` and `withheld`, the rules on these facts.
+//! refused is left out. Next: `group_order`, `one_holder`, `send_keys` and `withheld`, the rules that check these
+//! observations.
 
 use super::returns::InFlightOperations;
 use super::{Rule, Violation};
@@ -23,7 +25,8 @@ pub(super) struct Span {
     pub(super) invoked_us: u64,
     /// When the reply arrived; `u64::MAX` if none did.
     pub(super) replied_us: u64,
-    /// The latest log time that any reply had shown when the request was invoked. The request takes effect after it.
+    /// A lower bound on the log time at which the request takes effect: the latest timestamp in any reply that arrived
+    /// before the request was invoked.
     pub(super) floor: Hlc,
 }
 
@@ -46,13 +49,14 @@ pub(super) struct SentMessage {
     pub(super) accepted: Option<Accepted>,
 }
 
-/// One message of an answered receive.
+/// The delivery of one message, as reported in the reply to a receive.
 pub(super) struct Delivery {
     pub(super) span: Span,
     pub(super) queue: String,
     pub(super) held: LeaseRef,
     pub(super) attempt: u32,
-    /// For a lease, the log time of this delivery. For a take, the log time of this or an earlier delivery, if known.
+    /// The log time of this delivery. For a take (a receive that deletes) it may be that of an earlier delivery, or
+    /// unknown.
     pub(super) at: Option<Hlc>,
     pub(super) until: Hlc,
 }
@@ -68,15 +72,15 @@ pub(super) struct ClientObservations {
     stored: BTreeMap<Position, usize>,
     pub(super) deliveries: Vec<Delivery>,
     settlements: HashMap<(Position, LeaseToken), Vec<(Span, Settlement)>, FixedHash>,
-    /// Operations on whole queues, and purges by command.
+    /// The requests that affect a whole queue, such as changes of settings, deletions and purges.
     pub(super) changes: Vec<(Span, Operation)>,
-    /// The messages that several receivers may hold (see [`multi_holder_positions`]). Their deliveries and
-    /// settlements are left out.
+    /// The messages that may have been given to several receivers at once (see [`multi_holder_positions`]). Their
+    /// deliveries and settlements are left out.
     shared: BTreeSet<Position>,
 }
 
 impl ClientObservations {
-    /// Extracts the facts from a history; `None` if it has only plain commands and no queue operation.
+    /// Extracts the clients' observations from a history; `None` if it has only plain commands and no queue operation.
     pub(super) fn of(history: &History) -> Option<Self> {
         history.operations.iter().find_map(|it| envelope::contents(command(it)?))?;
         let (mut seen, mut returns, mut floor) =
@@ -142,7 +146,7 @@ impl ClientObservations {
         Some(&self.sendings[*self.stored.get(&position)?])
     }
 
-    /// The settlements of a lease that took effect, or may have.
+    /// The requests that settled a lease (such as acknowledgements) and that took effect or may have.
     pub(super) fn settlements(&self, held: LeaseRef) -> &[(Span, Settlement)] {
         self.settlements.get(&(held.position, held.token)).map_or(&[], Vec::as_slice)
     }
@@ -185,7 +189,7 @@ impl ClientObservations {
         }
     }
 
-    /// Records an operation. Returns the most similar command with its reply, if there is one.
+    /// Records a queue `Operation`. Returns the plain command and reply that approximate it, if there are any.
     fn note_operation(
         &mut self,
         span: Span,

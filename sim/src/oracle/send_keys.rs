@@ -7,7 +7,7 @@ use super::seen::{
 use super::{Rule, Violation};
 use engine::queue::{Accepted, Action, Receipt, Sent};
 
-/// The sends with one key to one queue, each with its window in milliseconds.
+/// The sends to one queue that share a deduplication key, each with its deduplication window in milliseconds.
 type Sends<'a> = [(&'a SentMessage, u64)];
 
 pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
@@ -55,8 +55,8 @@ fn check_false_duplicates(key: &str, sends: &Sends<'_>, purges: &[Span]) -> Resu
     Ok(())
 }
 
-/// Checks that no second message is stored under a deduplication key within its window. `timers` are the changes that
-/// let the queue expire when unused; after one, the queue and its keys may vanish at any time.
+/// Checks that no second message is stored under a deduplication key within its window. `timers` are the requests that
+/// set the queue to expire when unused; after such a request, the queue and its keys may be deleted at any time.
 fn check_stored_once_per_key(
     key: &str,
     sends: &Sends<'_>,

@@ -1,9 +1,9 @@
 //! Timing rules for simulated bandwidth and CPU cost: slow links and long turns may slow a cluster, but must not
 //! disrupt it.
 //!
-//! The limit on work per turn is always checked. The other rules apply only in gentle scenarios, whose only faults are
-//! process restarts. Each simulator reports turns and arriving messages here. Next: `elections`, `rations`, `transfers`
-//! and `catch_up`.
+//! The limit on work per turn is always checked. The other rules apply only in scenarios whose only faults are process
+//! restarts. Each simulator reports turns and arriving messages here. Next: `elections`, `rations`, `transfers` and
+//! `catch_up`.
 
 mod catch_up;
 mod elections;
@@ -23,10 +23,10 @@ use engine::replica::Replica;
 use transfers::{Chunk, Transfers};
 
 /// The time limit for an election or a catch-up, as a multiple of one election timeout plus one round trip. A healthy
-/// cluster needs only a few.
+/// cluster needs only a few such periods.
 const TIME_LIMIT_ROUNDS: u64 = 20;
 
-/// A completed turn of a node.
+/// A completed iteration (turn) of a node's event loop.
 pub(crate) struct Turn<'a> {
     pub(crate) at_us: u64,
     pub(crate) node: NodeId,
@@ -78,7 +78,8 @@ impl Timeliness {
         }
     }
 
-    /// Checks a turn. `life_of` gives the incarnation number of a node's process, unless that is down or stopping.
+    /// Checks the timing rules after a node's event-loop turn. `life_of` gives the incarnation number of a node's
+    /// process, unless that is down or stopping.
     pub(crate) fn turned(
         &mut self,
         turn: &Turn<'_>,

@@ -1,10 +1,10 @@
 //! No lease, delay, message or queue expires early, as measured in true time.
 //!
-//! | while | this holds |
-//! |---|---|
-//! | all clocks are right, or only a lone time server lies | commands are stamped near true time, so leases, delays and ages last their full duration |
-//! | any clocks are wrong | no large leap of log time counts towards an age, unless an operator has released it |
-//! | the cluster's time is right | an operator's step brings stamps to true time |
+//! - While all clocks are right, or only a single time server is wrong, commands are timestamped close to true time,
+//!   so leases, delays and age limits last their full duration.
+//! - However wrong the clocks are, a large jump of log time does not count towards an age, unless an operator decides
+//!   that it should.
+//! - While the cluster's time is right, an operator who sets log time to it brings timestamps back to true time.
 //!
 //! Next: `true_time`, the caller, for the time intervals that members report.
 
@@ -27,9 +27,10 @@ use std::collections::BTreeMap;
 const CLOCK_ERROR_US_MAX: u64 = 150_000;
 /// How far stamps may be from true time while no clock is wrong, in addition to the error of the cluster's time.
 const STAMP_ERROR_US_MAX: u64 = 600_000;
-/// The error that may remain after an operator steps log time: a step does not correct errors of up to a second.
+/// The error that may remain after an operator sets log time to the cluster's time, which leaves errors of up to a
+/// second uncorrected.
 const STEP_SLACK_US: u64 = 1_200_000;
-/// A leader waits at least this long for cluster time before it accepts commands without it.
+/// A leader waits at least this long for the members to agree on the time before it accepts commands anyway.
 const CLUSTER_TIME_WAIT_US: u64 = 1_500_000;
 
 /// Records the true time at which each entry was stamped, and the clock faults that would explain a wrong stamp.
@@ -47,7 +48,7 @@ pub(super) struct EarlyExpiryOracle {
 }
 
 impl EarlyExpiryOracle {
-    /// Notes what is wrong with the clocks of a node.
+    /// Records, after a node's event-loop turn, any clock fault that would explain inaccurate timestamps.
     pub(super) fn turned<S: StateMachine>(&mut self, moment: &Moment, replica: &Replica<S>) {
         let node = replica.raft().node();
         if replica.is_log_time_settled() {
@@ -97,8 +98,8 @@ impl EarlyExpiryOracle {
             return Ok(());
         }
         let off_us = off_us(replica.timeline().ahead_millis());
-        // Stamps are guesses below `LEVEL_TIME`, where an outdated stamp is taken as the current time, and when a
-        // leader has given up waiting for cluster time.
+        // Timestamps may be inaccurate in two cases: below `LEVEL_TIME`, where a leader takes an outdated timestamp as
+        // the current time, and after a leader has stopped waiting for the members to agree on the time.
         let since_us = self.unsettled_us.get(&replica.raft().node());
         let has_waited =
             since_us.is_some_and(|since_us| moment.at_us - since_us >= CLUSTER_TIME_WAIT_US);
@@ -143,7 +144,7 @@ impl EarlyExpiryOracle {
         Ok(())
     }
 
-    /// The large steps by which log time has outrun true time since the stamp `start`.
+    /// The large forward jumps of log time relative to true time since the timestamp `start`.
     fn find_leaps(&self, log: &CommittedLog, start: Hlc) -> Vec<LogTimeLeap> {
         let (mut gains, mut before) = (Vec::<LogTimeLeap>::new(), None);
         for entry in log.entries().iter().filter(|entry| entry.stamp >= start) {
@@ -169,7 +170,7 @@ impl EarlyExpiryOracle {
     }
 }
 
-/// A large step of log time in which no true time passed.
+/// A large forward jump of log time that does not correspond to elapsed true time.
 struct LogTimeLeap {
     at: Hlc,
     millis: u64,

@@ -1,9 +1,9 @@
-//! True time is within the time intervals that members report, and stamps are within the error bound recorded in the
-//! log.
+//! True time is within the uncertainty intervals that members report for their clocks, and timestamps are within the
+//! error bound recorded in the log.
 //!
-//! Both are promised as long as fewer than half of the voters are wrong about their own clocks. A simulation knows true
-//! time, so this is checked and not estimated. Next: `engine::timekeeping` for how it is done, `log_time` for the rate
-//! of log time.
+//! Both are guaranteed as long as fewer than half of the voters report an interval that excludes true time. A
+//! simulation knows true time, so this is checked and not estimated. Next: `engine::timekeeping` for how it is done,
+//! `log_time` for the rate of log time.
 
 use super::model::Model;
 use super::true_spans::EarlyExpiryOracle;
@@ -23,15 +23,15 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long a member's reported time interval can affect others: it is used for ten seconds, and is up to a second old
 /// on arrival.
 const TIME_REPORT_LIFETIME_US: u64 = 12_000_000;
-/// Tolerance for the duration of a turn, which is zero or nearly so.
+/// Tolerance for the time that passes during an event-loop turn, which is zero or nearly zero.
 const SLACK: Micros = Micros(100);
-/// How much log time's lead over true time may grow between entries: only by the drift of steady clocks, until the
-/// members agree on the time.
+/// How much further log time may get ahead of true time from one entry to the next. Allows for the drift of monotonic
+/// clocks until the members agree on the time.
 const AHEAD_SLACK_US: u64 = 50_000;
 /// Tolerance for rounding: stamps are whole milliseconds, and their logical counter can overflow into the next one.
 const STAMP_SLACK_US: u64 = 1_000;
 
-/// The clocks of a machine as one of its turns begins.
+/// A machine's clock readings and the true time at the start of an event-loop turn.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
     /// Simulated microseconds from the start.
@@ -52,7 +52,7 @@ struct LeaderProgress {
     term: Term,
     last: LogIndex,
     bound: Option<StampBound>,
-    /// Whether the agreed level was at least `LEVEL_TIME` in its last turn.
+    /// Whether the cluster's feature level was at least `LEVEL_TIME` in the leader's last event-loop turn.
     speaks_of_time: bool,
     /// Whether the leader's log time was initialised after its last turn.
     is_settled: bool,
@@ -71,12 +71,12 @@ pub struct TrueTime {
     /// How far the latest stamp of any leader was ahead of true time, microseconds.
     ahead_us: u64,
     spans: EarlyExpiryOracle,
-    /// Statistics on the width of claimed time intervals and the error of stamps.
+    /// Statistics on the clock error bounds that nodes report, and on the actual error of timestamps.
     pub clocks: Clocks,
 }
 
 impl TrueTime {
-    /// Checks a node after one of its turns.
+    /// Checks a node's time estimate and new timestamps against true time, after one of its event-loop turns.
     ///
     /// # Errors
     /// [`Rule::LogTime`], with the claimed and the true time.
@@ -112,7 +112,8 @@ impl TrueTime {
         };
         let wrong = voters.iter().filter(|voter| is_wrong(voter)).count();
         let is_excused = wrong > voters.len().saturating_sub(1) / 2 || is_wrong(&node);
-        // Cluster time was computed at the start of the turn, from the voters at that moment.
+        // Skip the check if the membership changed in this turn: the node's time estimate still comes from the voters
+        // that it had at the start of the turn.
         let membership = raft.membership_index();
         let is_new = self.memberships.insert(node, membership) != Some(membership);
         if let Some(time) = replica.cluster_time(now).filter(|_| !is_excused && !is_new) {
@@ -130,7 +131,7 @@ impl TrueTime {
         if raft.is_leader() { self.check_appended(moment, replica, is_excused) } else { Ok(()) }
     }
 
-    /// Checks, after a run, that nothing in `model` expired because of a leap of log time.
+    /// Checks, after a run, that nothing in `model` expired because of a large jump of log time.
     pub(crate) fn check_expiries(
         &self,
         at_us: u64,
@@ -165,7 +166,7 @@ impl TrueTime {
         for record in new.filter(|record| record.term() == appended.term) {
             self.spans.stamped(moment, replica, record, was_settled)?;
             self.ahead_us = (record.hlc().millis() * 1_000).saturating_sub(moment.truth.0);
-            // With a nonzero offset, log time is deliberately ahead of true time.
+            // Skip the check if `ahead_millis` is nonzero: log time is then deliberately ahead of true time.
             if spoke_of_time
                 && !is_excused
                 && ahead_millis == 0

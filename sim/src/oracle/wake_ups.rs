@@ -1,4 +1,5 @@
-//! No lost wake-ups: no watch times out while a message is available for which no watch was woken.
+//! No lost wake-ups: a watch (long poll) must not time out while its queue has an available message that has not woken
+//! any other watch.
 //!
 //! A watch is registered only while its queue has nothing available. Each message that then becomes available wakes the
 //! oldest watch. So when a watch times out, an older watch must have been woken since for every available message.
@@ -34,7 +35,8 @@ fn deliverable(machine: &Queues, queue: &str) -> u64 {
 /// A pending watch: a client's request to be woken when its queue has a message.
 #[derive(Clone, Debug)]
 struct Watch {
-    /// The order of arrival since the process started. Tokens cannot give it: the real node's are not ascending.
+    /// The watch's number in order of arrival since the process started. Request tokens cannot serve for this, because
+    /// the real node does not assign them in ascending order.
     number: u64,
     queue: String,
     query: Vec<u8>,
@@ -46,7 +48,7 @@ struct Watch {
     is_settled: bool,
     /// The first available message at the last check.
     first: Option<u64>,
-    /// The deadline for waking this watch if `first` does not change.
+    /// The deadline for waking this watch, as long as the queue's first available message stays the same.
     first_until_us: u64,
     /// Whether the client is gone, and the engine knows it.
     is_gone: bool,
@@ -60,8 +62,8 @@ pub struct WakeUps {
     watches: BTreeMap<Token, Watch>,
     /// The time of the last check for overdue watches.
     checked_us: u64,
-    /// The last log index at the previous check for overdue watches. If it is not applied by the next check, the log is
-    /// slow.
+    /// The last log index at the previous check for overdue watches. If that entry is still not applied at the next
+    /// check, the node is lagging and wake-up deadlines do not apply.
     log_end: LogIndex,
 }
 
@@ -123,7 +125,8 @@ impl WakeUps {
         Err(Violation::new(Rule::WakeUps, at_us, explanation))
     }
 
-    /// Ends a turn, after all its responses were passed to [`answered`](Self::answered).
+    /// Checks for overdue watches at the end of an event-loop turn, after all its responses were passed to
+    /// [`answered`](Self::answered).
     ///
     /// # Errors
     /// [`Rule::WakeUps`].
@@ -141,7 +144,7 @@ impl WakeUps {
         if self.watches.is_empty() || at_us < self.checked_us + WAKE_UP_PERIOD_US / 4 {
             return Ok(());
         }
-        // Deadlines do not apply to a node that was paused or whose log is slow.
+        // Wake-up deadlines do not apply to a node that was paused or that lags in applying its log.
         let is_slow =
             at_us > self.checked_us + WAKE_UP_PERIOD_US || replica.applied_index() < self.log_end;
         (self.checked_us, self.log_end) = (at_us, replica.raft().last_index());
@@ -166,7 +169,8 @@ impl WakeUps {
             let now_first = first(watch);
             if is_slow || watch.first != now_first {
                 watch.first = now_first;
-                // Each period wakes twice as many watches as the one before.
+                // The engine doubles the number of watches that it wakes in each period, so the deadline grows with the
+                // logarithm of the number of older watches.
                 let terms = 3 + u64::from(older.checked_ilog2().map_or(0, |log| log + 1));
                 watch.first_until_us = at_us + terms * WAKE_UP_PERIOD_US;
             }

@@ -22,7 +22,7 @@ pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
     pauses.try_for_each(|(pause, it)| check_pause(seen, *pause, &it.queue))
 }
 
-/// Whether an action that replaces the settings leaves its queue paused.
+/// The `paused` setting of an action that creates or updates a queue; `None` for any other action.
 fn paused_by(action: &Action) -> Option<bool> {
     let (Action::Create(settings) | Action::Update(settings)) = action else { return None };
     Some(settings.paused)

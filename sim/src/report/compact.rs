@@ -25,7 +25,7 @@ struct NodeColumn {
 }
 
 impl NodeColumn {
-    /// The character in the node's column while nothing happens to it.
+    /// The character shown in the node's column on lines that have no event of this node.
     const fn line(self) -> char {
         match (self.is_paused, self.state.role) {
             (_, Role::Down) => ' ',
@@ -48,7 +48,7 @@ struct RoutineEvent {
 /// Prints a compact log as the steps of a run come in.
 pub struct Compact {
     lanes: Vec<NodeColumn>,
-    /// Major events of the current instant, buffered until the node's new state is known.
+    /// Major events at the current simulated time, buffered until the trace reports the node's resulting state.
     turns: Vec<(u64, u64, Sign, String)>,
     routine: Vec<RoutineEvent>,
     lines: LineSink,

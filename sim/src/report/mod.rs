@@ -1,7 +1,7 @@
 //! Readable views of a run: the compact log and an HTML page.
 //!
-//! Owns neither the run nor its steps. [`compact`] is printed as the run goes on, [`recording`] keeps
-//! what a page needs of it, and [`page()`] writes that into one self-contained file.
+//! Only reads a run's trace. [`compact`] is printed as the run goes on, [`recording`] keeps the part of the trace that
+//! the page needs, and [`page()`] writes that into one self-contained file.
 
 pub mod compact;
 pub mod page;
@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex};
 /// A function that runs a scenario and writes to the given trace.
 pub type Traced = fn(&Scenario, Trace) -> Outcome;
 
-/// Without a violation, the page focuses on this many microseconds after the last election.
+/// If no rule was violated, the report focuses on the moment this many microseconds after the last election.
 const AFTER_ELECTION_US: u64 = 20_000;
 
 /// Runs a scenario and renders its page. It runs twice: to find the moment to focus on, and to record the steps around

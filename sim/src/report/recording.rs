@@ -45,7 +45,7 @@ pub struct Recording {
     pub turns: VecDeque<Step>,
     /// Operations of clients.
     pub operations: Vec<Operation>,
-    /// The state of each node before the first of `steps`.
+    /// The state of each node at the start of the recorded window, before the first event in `steps`.
     pub before: Vec<NodeState>,
     /// All steps in the window of time around `focus_us`.
     pub steps: VecDeque<Step>,

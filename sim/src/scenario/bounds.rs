@@ -13,7 +13,8 @@ use engine::bound::lowered::LoweredBoundsGuard;
 const LOWERED_FACTOR_MAX: u64 = 32;
 
 impl Scenario {
-    /// In a third of all scenarios, lowers each bound with probability 1/4; half of the time to its lowest value.
+    /// In a third of all scenarios, lowers each of the code's size and work limits with probability 1/4. Half of the
+    /// lowered limits get their lowest allowed value.
     pub(super) fn draw_bounds(&mut self) {
         // Scenarios that check latency keep the default limits, because a cluster with a minimal limit may be too slow.
         if !Stream::new(self.seed, "bounds").one_in(3) || self.has_only_restart_faults() {
@@ -28,7 +29,8 @@ impl Scenario {
                 self.lower(bound.name, value);
             }
         }
-        // Only a lost log segment can hit `SEGMENT_GAP_MAX`. That is rare, so always lower it if a file may be lost.
+        // The limit `SEGMENT_GAP_MAX` is hit only when a log segment is lost. That is rare, so lower the limit in every
+        // scenario that may lose a file.
         if self.faults.iter().any(|it| matches!(it.fault, Fault::DiskRot { how: Decay::File, .. }))
         {
             self.lower("SEGMENT_GAP_MAX", 1);
@@ -65,7 +67,8 @@ impl Scenario {
 
     /// Applies the scenario's lowered limits on this thread, until the returned guard is dropped.
     pub(crate) fn lower_bounds(&self) -> LoweredBoundsGuard {
-        // Raise each value to what the workload needs, so that a drawn scenario's workload can be changed freely.
+        // Never go below what the workload needs, so that callers can change a generated scenario's workload without
+        // adjusting its lowered limits.
         LoweredBoundsGuard::new(self.lowered_bounds().filter_map(|(name, value)| {
             bounds::named(name)
                 .map(|bound| (bound.name, value.max(self.lowest_usable_value(bound))))
@@ -86,7 +89,7 @@ impl Scenario {
             "VOTERS_MAX" | "MEMBERS_MAX" => self.nodes,
             // Each client has a connection to each node, as do the operator and the final probe client.
             "CLIENT_CONNECTIONS_MAX" => self.workload.clients + 2,
-            // A gateway run's overloading client gets responses that are megabytes long.
+            // In some gateway runs, one client deliberately requests responses that are megabytes long.
             "CONNECTION_OUTBOUND_BYTES_MAX" if Self::has_greedy_reader(self.seed) => bound.default,
             _ => 0,
         };

@@ -1,8 +1,8 @@
 //! Draws a scenario from a seed.
 //!
 //! Owns the distribution of configurations. Swarm testing (Groce et al., ISSTA 2012): each
-//! seed enables its own subset of fault classes, because a run with everything at once rarely gets
-//! anywhere. Never looks at the outcome of a run. Next: `plan` for the faults.
+//! seed enables its own subset of fault classes, because a cluster with all kinds of faults at once rarely makes
+//! progress. Never looks at the outcome of a run. Next: `plan` for the faults.
 
 use super::{
     Admin, DiskSettings, EngineSettings, Mix, Network, Point, Points, PoorLink, Scenario, Shape,
@@ -11,7 +11,7 @@ use super::{
 use crate::streams::Stream;
 
 impl Scenario {
-    /// The scenario of a seed.
+    /// Generates a random scenario, determined entirely by `seed`.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
         Self::without_physics(seed).with_physics()
@@ -66,8 +66,8 @@ impl Scenario {
         scenario.with_time_jump()
     }
 
-    /// Gives one scenario in fifteen very many clients. The total request rate hardly rises, so the run stays short,
-    /// but each client makes a few requests.
+    /// Greatly raises the number of clients in one scenario in fifteen. The total request rate hardly rises, so the run
+    /// stays short, but each client makes a few requests.
     fn draw_many_clients(&mut self, stream: &mut Stream) {
         if !stream.one_in(15) {
             return;
@@ -79,14 +79,15 @@ impl Scenario {
         workload.clients = clients;
     }
 
-    /// One scenario in fifteen gets bodies up to the default limit; four in fifteen get the lowest limit that the
-    /// workload allows.
+    /// Chooses the limit on message body size. One scenario in fifteen sends bodies as large as the default limit; four
+    /// in fifteen lower the limit as far as their workload allows.
     fn draw_body_limit(&mut self, stream: &mut Stream) {
         let workload = &mut self.workload;
         match stream.weighted(&[1, 4, 10]) {
             0 => {
                 workload.body_bytes_max = self.engine.body_bytes_max.into();
-                // Every sent message stays in memory until the run ends, and only a few such bodies fit in one batch.
+                // Send few of these large messages: each stays in memory until the run ends, and only a few fit in one
+                // batch.
                 workload.send_messages_max = workload.send_messages_max.min(2);
                 workload.block_commands_max = workload.block_commands_max.min(2);
                 let few_us =
@@ -115,8 +116,8 @@ impl Scenario {
         }
     }
 
-    /// A quiet run of minutes with long timeouts: leases, delays, dedup windows and sessions expire by time alone,
-    /// ticks advance log time, and a node may be down for a very long time.
+    /// Converts the scenario to a run of several minutes with little traffic and long timeouts. In it, leases, delays,
+    /// dedup windows and sessions expire, tick entries advance log time, and a node may be down for a very long time.
     fn into_long_quiet_run(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "vigil");
         self.faults_ms = stream.between(100_000, 600_000);
@@ -135,9 +136,9 @@ impl Scenario {
         self
     }
 
-    /// A storm of elections. Subtle consensus bugs show when logs diverge, and logs diverge when leaders fail with
-    /// entries in flight. So entries are sent one by one over a network that is slow compared with the election
-    /// timeout, and a fault hits each leader soon after its election.
+    /// Converts the scenario to one with elections in rapid succession. Subtle consensus bugs show when logs diverge,
+    /// and logs diverge when leaders fail with entries in flight. So entries are sent one by one over a network that is
+    /// slow compared with the election timeout, and a fault hits each leader soon after its election.
     fn into_election_storm(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "storm");
         self.nodes = stream.pick(&[3, 3, 5]);
@@ -173,7 +174,8 @@ impl Scenario {
         self
     }
 
-    /// Successive leaders are deposed without noticing, while clients read from all nodes.
+    /// Converts the scenario to one that provokes stale reads: successive leaders are replaced without noticing it,
+    /// while clients read from all nodes.
     fn into_stale_leaders(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "delusion");
         self.nodes = stream.pick(&[3, 3, 5]);
@@ -187,7 +189,7 @@ impl Scenario {
         self.workload.request_timeout_ms = stream.pick(&[50, 150, 300]);
         self.workload.mix = Mix { get: 10, browse: 20, list: 20, ..self.workload.mix };
         if stream.one_in(2) {
-            // A leader with a read lease that is cut off during a transfer is also deposed without noticing.
+            // Another way to get a stale leader: isolate a leader that has a read lease while it transfers leadership.
             self.engine.lease_drift_ppm = Some(LEASE_DRIFT_PPM);
             self.admin.pause_ms = 50;
             self.workload.read_here_ppm = 0;
@@ -230,13 +232,13 @@ impl Scenario {
     }
 }
 
-/// From this number of clients on, the limits on sessions and waiting requests are raised.
+/// With at least this many clients, the limits on sessions and waiting requests are raised.
 const MANY_CLIENTS_MIN: u64 = 50;
 /// The body size, in bytes, that only a few scenarios exceed.
 const LONG_BODY_BYTES: u32 = 100_000;
 /// Approximate total number of operations in a scenario with the longest bodies.
 const OPERATIONS_WITH_LARGE_BODIES: u64 = 200;
-/// Lowest body limit: the size of the final liveness probe's message, which must still fit.
+/// The lowest limit on message body size, in bytes: the liveness probe at the end of a run sends a body of this size.
 const BODY_LIMIT_MIN: u32 = 16;
 
 /// Time allowed for convergence after the fault phase, in milliseconds: enough for a slow node to catch up and for

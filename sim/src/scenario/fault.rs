@@ -23,7 +23,7 @@ pub struct TimedFault {
 #[serde(tag = "fault", rename_all = "snake_case", deny_unknown_fields)]
 #[non_exhaustive]
 pub enum Fault {
-    /// Nodes in the group and nodes outside it don't hear each other.
+    /// Cuts all links between the nodes in `group` and the other nodes.
     Partition {
         /// Nodes on one side.
         group: Vec<u64>,
@@ -32,10 +32,10 @@ pub enum Fault {
     OneWay {
         /// The sender whose messages do not arrive.
         from: u64,
-        /// The receiver that misses them.
+        /// The node that does not receive the sender's messages.
         to: u64,
     },
-    /// Two nodes don't hear each other.
+    /// Cuts the link between two nodes in both directions.
     CutPair {
         /// The node at one end of the link.
         one: u64,
@@ -90,12 +90,13 @@ pub enum Fault {
         /// The id of the affected node.
         node: u64,
     },
-    /// For each of `moments` in turn, waits until a leader reaches it, then isolates that leader and repairs all other
-    /// links. Elections in quick succession, with little replication, are Raft's hardest case (§5.4.2, Figure 8).
+    /// Event-triggered isolation of leaders: for each trigger in `moments` in turn, waits until it occurs at a leader,
+    /// then isolates that leader and repairs all other links. Elections in quick succession, with little replication,
+    /// are Raft's hardest case (§5.4.2, Figure 8).
     Ambush {
-        /// The moments to wait for, in order.
+        /// The events that trigger the isolation of a leader, in order.
         moments: Vec<Moment>,
-        /// Whether the followers also lose power at that instant and restart at once, while the network redelivers
+        /// Whether, at each trigger, the followers also lose power and restart at once, while the network redelivers
         /// recent messages.
         blink: bool,
     },
@@ -106,8 +107,8 @@ pub enum Fault {
         /// The id of the affected node.
         node: u64,
     },
-    /// A power failure during the node's next write job, after `operations` of its operations. If the job has no more
-    /// than that, it completes, but the node never learns of it.
+    /// A power failure during the node's next write job, after the job has performed `operations` disk operations. If
+    /// that is the whole job, the job completes, but the node crashes before it sees the completion.
     CrashAtWrite {
         /// The id of the affected node.
         node: u64,
@@ -153,16 +154,17 @@ pub enum Fault {
     },
     /// A time server reports a wrong time, and its clients adopt it.
     TimeServer {
-        /// The nodes that follow the server.
+        /// The nodes that synchronise their clocks with this time server.
         nodes: Vec<u64>,
         /// Offset from true time in milliseconds, negative if behind; 0 ends the fault.
         by_ms: i64,
-        /// The rate at which the clocks slew to that time, in parts per million; 0 makes them jump.
+        /// The rate at which the nodes' clocks slew to the server's time, in parts per million; 0 makes them jump.
         slew_ppm: u32,
     },
     /// All time servers report the same wrong time. Before this fault, the scenario's servers are all correct.
     WrongTime {
-        /// How many time servers the nodes have. The scenario's first such fault decides that.
+        /// The number of time servers that the nodes use. Only the value in the scenario's first `WrongTime` fault
+        /// counts.
         servers: u64,
         /// Whether all nodes' wall clocks show the wrong time too.
         walls: bool,
@@ -199,12 +201,12 @@ pub enum Fault {
         /// The id of the affected node.
         node: u64,
     },
-    /// The wall clock tells true time again.
+    /// Resets the node's wall clock to true time.
     ClockRepair {
         /// The id of the affected node.
         node: u64,
     },
-    /// Disk jobs take this much longer from now on.
+    /// Adds latency to all later disk jobs of a node.
     DiskSlow {
         /// The id of the affected node.
         node: u64,
@@ -220,7 +222,7 @@ pub enum Fault {
     DiskFull {
         /// The id of the affected node.
         node: u64,
-        /// This many bytes may still be written.
+        /// The remaining free space, in bytes.
         #[serde(default)]
         room_bytes: u64,
     },
@@ -236,7 +238,8 @@ pub enum Fault {
         /// The kind of damage.
         how: Decay,
     },
-    /// Puts at a wrong disk offset the next write for which the [damage budget](crate::damage_budget) allows it.
+    /// Misdirects one write to a wrong disk offset: the next write that the [damage budget](crate::damage_budget)
+    /// allows to be damaged.
     DiskMisdirect {
         /// The id of the affected node.
         node: u64,
@@ -255,14 +258,14 @@ pub enum Fault {
         /// The id of the affected node.
         node: u64,
     },
-    /// A [condition](Self::is_condition): lowers one of the code's size or work limits, on all nodes.
+    /// A [whole-run setting](Self::is_condition): lowers one of the code's size or work limits, on all nodes.
     LowerBound {
         /// The bound's name, as `sim run --coverage` lists it.
         name: String,
         /// The bound's lowered value.
         value: u64,
     },
-    /// A [condition](Self::is_condition): each connection between nodes has this round trip and rate.
+    /// A [whole-run setting](Self::is_condition): the round-trip time and bandwidth of each connection between nodes.
     PeerLinks {
         /// The round trip of an idle connection, in milliseconds.
         round_trip_ms: u64,
@@ -272,19 +275,20 @@ pub enum Fault {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         node: Option<u64>,
     },
-    /// A [condition](Self::is_condition): each connection of a client has this round trip and rate.
+    /// A [whole-run setting](Self::is_condition): the round-trip time and bandwidth of each client connection.
     ClientLinks {
         /// The round trip of an idle connection, in milliseconds.
         round_trip_ms: u64,
         /// The rate in each direction; 0 for no limit.
         bytes_per_second: u64,
     },
-    /// A [condition](Self::is_condition): each disk reads at this rate, on top of its latency.
+    /// A [whole-run setting](Self::is_condition): the read bandwidth of each disk. Transfer time adds to its latency.
     DiskReads {
         /// The rate, which all reads of a node share; 0 for no limit.
         bytes_per_second: u64,
     },
-    /// A [condition](Self::is_condition): each iteration of a node's event loop takes time in proportion to its work.
+    /// A [whole-run setting](Self::is_condition): each iteration of a node's event loop takes time in proportion to its
+    /// work.
     WorkPrice {
         /// The time that one unit of work takes, in nanoseconds. A unit is roughly the handling of one stored message.
         unit_ns: u64,
@@ -348,13 +352,14 @@ pub enum LeaderFault {
     Deafen,
     /// As [`Fault::Mute`].
     Mute,
-    /// Incoming messages lag more and more, and halfway through the fault the leader is muted. The others elect a new
-    /// leader, while delayed responses keep confirming the old one for the second half.
+    /// Creates a stale leader. Its incoming messages are increasingly delayed, and halfway through the fault its
+    /// outgoing links are cut. The other nodes then elect a new leader, while delayed responses make the old one
+    /// believe that it still leads.
     Delude,
 }
 
 impl LeaderFault {
-    /// The faults that apply this to `node` and later repair it, each with its delay in milliseconds.
+    /// Expands this into the faults that affect `node` and that later repair it, each with its delay in milliseconds.
     #[must_use]
     pub fn against(self, node: u64, for_ms: u64) -> Vec<(u64, Fault)> {
         let (strike, end) = match self {
@@ -386,7 +391,8 @@ impl LeaderFault {
     }
 }
 
-/// The clock faults by which nodes follow a time server, each with its delay in milliseconds.
+/// The clock jumps or rate changes that move the clocks of `nodes` to a time server's time, each with its delay in
+/// milliseconds.
 #[must_use]
 pub fn follow_time_server(nodes: &[u64], by_ms: i64, slew_ppm: u32) -> Vec<(u64, Fault)> {
     let mut steps = Vec::new();
@@ -413,7 +419,7 @@ impl Fault {
         self.is_physics() || matches!(self, Self::LowerBound { .. })
     }
 
-    /// Whether this is a condition that sets link speed, disk speed or processing time.
+    /// Whether this is a whole-run setting for link speed, disk speed or processing time.
     pub(crate) const fn is_physics(&self) -> bool {
         use Fault::{ClientLinks, DiskReads, PeerLinks, WorkPrice};
         matches!(self, PeerLinks { .. } | ClientLinks { .. } | DiskReads { .. } | WorkPrice { .. })

@@ -11,7 +11,8 @@ use crate::streams::Stream;
 const FAULTS_MS_MAX: u64 = 10_000;
 /// Time before the first fault.
 const QUIET_START_MS: u64 = 1_000;
-/// Time for the backoff of connections, for delays and visibility timeouts, and for the final drain.
+/// Time allowed after the fault phase, in milliseconds: enough for reconnect backoffs, message delays and visibility
+/// timeouts to end, and for the queues to be drained.
 const HEALING_MS: u64 = 90_000;
 /// Time between two graceful shutdowns; long enough for a node to stop and restart.
 const STOP_INTERVAL_MS: u64 = 4_000;
@@ -38,7 +39,8 @@ impl Scenario {
         scenario.faults.retain(|timed| timed.at_ms < scenario.faults_ms);
         scenario.faults.sort_by_key(|timed| timed.at_ms);
         scenario.draw_bounds();
-        // Gateways are clients too, with several connections each. A gateway whose connection is refused cannot serve.
+        // Keep the default limit on client connections: each gateway opens several, and cannot serve requests if one is
+        // refused.
         scenario.without_capacity_bounds().without_bounds(&["CLIENT_CONNECTIONS_MAX"])
     }
 
@@ -47,7 +49,7 @@ impl Scenario {
         Stream::new(seed, "greedy reader").one_in(30)
     }
 
-    /// A cluster in which nothing breaks.
+    /// A gateway scenario without any faults.
     fn without_faults(seed: u64, stream: &mut Stream, faults_ms: u64) -> Self {
         let election_timeout_ms = stream.pick(&[150, 400, 400, 400]);
         let mut engine = EngineSettings {
@@ -116,7 +118,7 @@ impl Scenario {
             cuts.into_iter()
                 .filter(|(is_cut, _)| *is_cut)
                 .for_each(|(_, cut)| self.add(at_ms, cut));
-            // Connections outlive a short cut, and then deliver what was written to them.
+            // TCP connections survive a short partition, and deliver their buffered data when it ends.
             let (ms_min, ms_max) = stream.pick(&[(400, 1_000), (1_000, 6_000)]);
             at_ms += stream.between(ms_min, ms_max);
             self.add(at_ms, Fault::Heal);

@@ -11,8 +11,8 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 const FAULTS_MS_MIN: u64 = 9_000;
 
 impl Scenario {
-    /// Adds to one scenario in twelve a large time jump, or an entry that reaches the next leader long after it got its
-    /// timestamp.
+    /// In one scenario in twelve, adds either a large time jump, or faults that make a log entry reach the next leader
+    /// long after it was timestamped.
     pub(super) fn with_time_jump(mut self) -> Self {
         let stream = &mut Stream::new(self.seed, "leap of time");
         if !stream.one_in(12) {

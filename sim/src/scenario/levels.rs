@@ -11,7 +11,7 @@ use engine::ids::NodeId;
 /// A node starts with the old build at most this many times before it is upgraded.
 const OLD_BUILD_STARTS_MAX: u64 = 2;
 
-/// How the builds of a cluster differ.
+/// Which nodes run the old software version and which the new one, and when.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Builds {
     New,
@@ -32,7 +32,8 @@ impl Scenario {
             0 => Builds::New,
             1 => Builds::Old,
             2 => Builds::Rising,
-            // The operator might remove the old node, which would let the level rise.
+            // With membership changes, no node can be relied on to keep the cluster at the old feature level: the
+            // operator might remove it.
             _ if self.admin.pause_ms > 0 => Builds::Rising,
             _ => Builds::HeldBack,
         }

@@ -24,7 +24,7 @@ pub struct Mix {
     pub browse: u32,
     pub list: u32,
     pub watch: u32,
-    /// The weight of changes to a queue's limits. The highest byte is not part of it, but holds
+    /// The low 24 bits are the weight of requests that change a queue's limits. The highest byte holds
     /// [`operations_percent`](Self::operations_percent).
     pub configure: u32,
 }

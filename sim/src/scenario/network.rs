@@ -6,7 +6,8 @@
 use crate::streams::Stream;
 use serde::{Deserialize, Serialize};
 
-/// The network in the fault phase. Messages between nodes, and between clients and nodes.
+/// The network's latency and faults during the fault phase. They apply to messages between nodes, and between clients
+/// and nodes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Network {
@@ -75,7 +76,7 @@ const fn is_zero(ppm: &u32) -> bool {
 }
 
 impl PoorLink {
-    /// A link that is no worse than the others.
+    /// A link without any extra latency, loss or duplication.
     #[must_use]
     pub const fn calm(from: u64, to: u64) -> Self {
         Self { from, to, slower: 1, loss_ppm: 0, duplicate_ppm: 0, straggler_ppm: 0, shape: None }
@@ -126,7 +127,8 @@ impl Network {
         }
     }
 
-    /// Whether one uniform latency range is not enough to describe this network.
+    /// Whether latency is not uniformly distributed, some messages get extra delays, or some links are worse than the
+    /// others.
     #[must_use]
     pub fn is_uneven(&self) -> bool {
         self.shape != Shape::Uniform || self.straggler_ppm > 0 || !self.poor_links.is_empty()

@@ -2,8 +2,8 @@
 //! processing time.
 //!
 //! These are not faults. They are described by the [conditions](Fault::is_condition) among a scenario's faults, and
-//! still apply after the fault phase. Next: `draw` for the seeds that have physics, `crate::wire` for bytes that queue,
-//! `oracle::timeliness` for the rules.
+//! still apply after the fault phase. Next: `draw` for the seeds that use a performance model, `crate::wire` for
+//! queueing on a link or disk, `oracle::timeliness` for the rules.
 
 mod draw;
 
@@ -19,7 +19,7 @@ const HEALTHY_LATENCY_US_MAX: u64 = 1_000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Link {
     pub(crate) round_trip_us: u64,
-    /// The rate; 0 for no limit.
+    /// Bandwidth in bytes per second; 0 for no limit.
     pub(crate) bytes_per_second: u64,
 }
 
@@ -28,7 +28,7 @@ impl Link {
         self.round_trip_us / 2
     }
 
-    /// How long the link is busy with this many bytes, in microseconds.
+    /// The time to transmit `bytes` over this link, in microseconds.
     pub(crate) fn busy_us(self, bytes: u64) -> u64 {
         crate::wire::busy_us(bytes, self.bytes_per_second)
     }
@@ -41,7 +41,7 @@ pub(crate) struct Physics {
     /// If set, `peers` applies only to this node's links; otherwise to the links of all nodes.
     remote: Option<u64>,
     pub(crate) clients: Option<Link>,
-    /// The rate; 0 for no limit.
+    /// Bandwidth in bytes per second; 0 for no limit.
     pub(crate) read_bytes_per_second: u64,
     work_unit_ns: u64,
 }
@@ -62,7 +62,7 @@ impl Physics {
         self.peers.filter(|_| is_remote && node != other)
     }
 
-    /// How long this much work takes, in microseconds.
+    /// The simulated processing time for `units` of work, in microseconds.
     pub(crate) const fn work_us(&self, units: u64) -> u64 {
         units.saturating_mul(self.work_unit_ns) / 1_000
     }
@@ -99,8 +99,8 @@ impl Scenario {
         self.physics().is_on() && !is_set
     }
 
-    /// Whether the scenario simulates link, disk or CPU speeds ([`Physics`]), and its only faults are process stops and
-    /// restarts. Latency limits are checked only in such scenarios.
+    /// Whether the scenario simulates link, disk or CPU speeds ([`Physics`]), and its only faults are process
+    /// stops and restarts. Latency limits are checked only in such scenarios.
     pub(crate) fn has_only_restart_faults(&self) -> bool {
         let is_restart = |fault: &Fault| {
             matches!(
@@ -144,8 +144,8 @@ impl Scenario {
             && self.tape.as_ref().is_none_or(|tape| tape.stalls.is_empty())
     }
 
-    /// Whether there are no leadership transfers, priorities or membership changes, and no replication windows too
-    /// small for a high-latency link.
+    /// Whether the scenario has no leadership transfers, election priorities or membership changes, and keeps at least
+    /// the default replication window, which high-latency links need.
     fn has_default_administration(&self) -> bool {
         let (engine, usual) = (&self.engine, EngineSettings::default());
         (self.spares, self.admin.pause_ms) == (0, 0)

@@ -12,10 +12,10 @@ const CLOCK_RATES_PPM: [i64; 6] = [-200_000, -20_000, -500, 500, 20_000, 200_000
 /// Clock drifts for runs with read leases: any two differ by less than the lease's drift bound.
 const LEASED_CLOCK_RATES_PPM: [i64; 4] = [-20_000, -500, 500, 20_000];
 
-/// Adds the faults of one episode to a plan.
+/// A function that schedules one occurrence of a class of faults, such as a crash and the restart after it.
 type FaultClass = fn(&mut FaultPlan, Episode);
 
-/// When a fault begins and ends, and the node that it affects unless its fault class picks another.
+/// One occurrence of a fault: its start time, its end time, and the node that it affects by default.
 #[derive(Clone, Copy)]
 struct Episode {
     node: u64,
@@ -239,7 +239,8 @@ impl FaultPlan {
     }
 
     fn draw_crash_in_write(&mut self, Episode { node, at_ms, until_ms }: Episode) {
-        // Only jobs that save a snapshot or delete segments have more than 8 operations.
+        // Crash within a write job's first 8 disk operations; only jobs that save a snapshot or delete segments have
+        // more.
         let operations = self.stream.skewed(0, 8);
         let for_ms = until_ms - at_ms;
         self.add(at_ms, Fault::CrashAtWrite { node, operations, for_ms });
@@ -308,7 +309,7 @@ impl FaultPlan {
         self.add(at_ms, Fault::StrikeLeader { blow, for_ms });
     }
 
-    /// One leader after the other is cut off as it is elected or as it commits.
+    /// Schedules the isolation of successive leaders, each just after it is elected or commits an entry.
     fn draw_elections(&mut self, Episode { at_ms, .. }: Episode) {
         let count = self.stream.between(4, 12);
         let of_changes = [Moment::JointEntered, Moment::SnapshotSent, Moment::TransferBegun];
@@ -339,7 +340,7 @@ impl FaultPlan {
         self.add(step_at_ms, Fault::Heal);
     }
 
-    /// Most nodes follow a time server that is wrong for a while.
+    /// Schedules a period in which most nodes synchronise with a time server that reports a wrong time.
     fn draw_time_server(&mut self, Episode { at_ms, until_ms, .. }: Episode) {
         let nodes: Vec<u64> = (1..=self.nodes).filter(|_| !self.stream.one_in(4)).collect();
         let by_ms = self.stream.skewed_signed(1, 86_400_000);
@@ -377,7 +378,7 @@ impl FaultPlan {
                 self.add(at_ms, Fault::Chain { nodes });
             }
         }
-        // Sometimes the partition is not healed, so that the next one adds to it.
+        // Sometimes leave the partition in place, so that the next partition cuts further links.
         if !self.stream.one_in(4) {
             self.add(until_ms, Fault::Heal);
         }

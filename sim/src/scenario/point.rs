@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// An injection point.
+/// A legal but rare behaviour of a node's event loop or disk, which a scenario can make frequent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Point {

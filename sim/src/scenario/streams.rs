@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Streams {
-    /// Probability that the bytes are split in two at a random offset. Also applies after the fault phase.
+    /// Probability that the bytes of a read are forwarded as two fragments, split at a random offset. Also applies
+    /// after the fault phase.
     pub cut_ppm: u32,
     /// Probability that the connection is reset.
     pub reset_ppm: u32,
@@ -38,7 +39,7 @@ impl Streams {
         if !stream.chance(self.flip_ppm) {
             return false;
         }
-        // An odd number of flips cannot cancel out.
+        // Flip an odd number of bits, so that the data changes even if the same bit is picked twice.
         for _ in 0..stream.pick(&[1, 1, 1, 3]) {
             bytes[stream.below(bytes.len())] ^= 1 << stream.below(8);
         }
@@ -51,7 +52,7 @@ impl Streams {
         let flip_ppm = if flips.one_in(6) { flips.pick(&[500, 5_000]) } else { 0 };
         let rough = Self::draw_tcp_faults(&mut Stream::new(seed, "streams settings"));
         let window = &mut Stream::new(seed, "windows");
-        // A window matters only if it can fill up.
+        // Limit the TCP window only if it can fill up, which takes a stalled or half-open connection.
         let can_fill = rough.stall_ppm > 0 || rough.half_open_ppm > 0;
         let window_bytes = if can_fill { window.pick(&[0, 1, 4, 64, 1_024]) * 1_024 } else { 0 };
         Self { flip_ppm, window_bytes, ..rough }

@@ -9,12 +9,12 @@
 //! | line | what it says |
 //! |---|---|
 //! | `0.012000 c0 send q1 m0.3` | what a client asks, and when in seconds: message 3 of client 0 goes to queue 1 |
-//! | `0.020000 c1 browse q1 5 stale n2` | a read that names who answers: `from`, `here` (linearizably) or `stale` |
+//! | `0.020000 c1 browse q1 5 stale n2` | a read at a given node: `from`, `here` (linearizably) or `stale` |
 //! | `0.100000 transfer n2` | what the operator asks |
 //! | `n1>n3 append 17 lost` | the 17th append from node 1 to node 3 is lost; or `late 300 us`, or comes `again` |
 //! | `n1 life 2 job 17 stalls 12000 us` | a disk job takes longer |
-//! | `n2 bit 1 strikes segment~1 byte 1200 bit 3` | where the first fault that flips a bit on node 2 strikes: in the newest segment but one |
-//! | `n2 crash 3 after 2 leaves kept first=312 lost` | what the third power failure of node 2 leaves of unsynced writes: the first, 312 bytes of the second, and no more |
+//! | `n2 bit 1 strikes segment~1 byte 1200 bit 3` | the first bit flip on node 2 hits the second-newest segment |
+//! | `n2 crash 3 after 2 leaves kept first=312 lost` | only unsynced write 1 and 312 bytes of write 2 survive the crash |
 //!
 //! A client's request is an [`Ask`](crate::workload::Ask). One that begins with `on q0` is an operation on that queue,
 //! optionally `if-exists`, or `if-unchanged` since the client's last `describe`. Then may follow `once 3` for the id of
@@ -65,10 +65,10 @@ pub struct Tape {
     /// The operator's requests, sorted by time.
     #[serde(with = "lines", skip_serializing_if = "Vec::is_empty")]
     pub deeds: Vec<TimedDeed>,
-    /// Messages that are lost, late or doubled.
+    /// Network messages that are lost, delayed or duplicated.
     #[serde(with = "lines", skip_serializing_if = "Vec::is_empty")]
     pub messages: Vec<MessageFate>,
-    /// Disk jobs that take longer.
+    /// Disk jobs that stall.
     #[serde(with = "lines", skip_serializing_if = "Vec::is_empty")]
     pub stalls: Vec<Stall>,
     /// The places on disks that faults damage.

@@ -1,7 +1,7 @@
 //! Runs scenarios in a child process, so that the search survives a run that hangs, aborts or exhausts memory.
 //!
-//! Owns the child and its protocol: one line with a scenario, one line back with the result, even after a panic. Never
-//! judges: a run without a result becomes a [`Verdict::Crash`] with the reason.
+//! Owns the child and its protocol: one line with a scenario, one line back with the result, even after a panic. Checks
+//! no rules: a run without a result becomes a [`Verdict::Crash`] with the reason.
 
 use super::Runner;
 use crate::outcome::{Counts, Outcome, Verdict};

@@ -3,7 +3,7 @@
 use crate::scenario::tape::Tape;
 use crate::scenario::{Fault, Scenario};
 
-/// An event, identified by its index in its list.
+/// A removable event of a scenario, identified by its kind and its index among the events of that kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Line {
     Crash(usize),
@@ -15,7 +15,7 @@ pub(super) enum Line {
     Fault(usize),
 }
 
-/// All removable lines of a scenario.
+/// All events of a scenario that the shrinker can remove.
 pub(super) fn lines(scenario: &Scenario) -> Vec<Line> {
     let mut lines = Vec::new();
     if let Some(tape) = &scenario.tape {
@@ -30,7 +30,7 @@ pub(super) fn lines(scenario: &Scenario) -> Vec<Line> {
     lines
 }
 
-/// The scenario with only these lines, which must be in the order of [`lines`].
+/// A copy of the scenario with only these events, which must be in the order of [`lines`].
 pub(super) fn with_only_lines(scenario: &Scenario, lines: &[Line]) -> Scenario {
     let mut faults = Vec::new();
     let (from, mut tape) = (scenario.tape.clone().unwrap_or_default(), Tape::default());

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 const PAIRED_LINES_MAX: usize = 24;
 /// Gaps between events of up to this many microseconds are not worth shortening.
 const GAP_US_MIN: u64 = 10_000;
-/// Sections of a scenario file whose defaults inject no faults.
+/// The sections of a scenario file that the shrinker tries to reset, because their defaults inject no faults.
 const SECTIONS: [&str; 6] = ["engine", "network", "streams", "disk", "turns", "workload"];
 
 impl Search<'_> {
@@ -37,8 +37,8 @@ impl Search<'_> {
         *self.best() != before
     }
 
-    /// Tries lower engine limits, with which the failure may need fewer events: a snapshot then follows one entry
-    /// instead of a thousand. A lower limit is kept only if it saves events, so that this pass and
+    /// Tries lower engine limits, with which the failure may need fewer events: for example, a snapshot is then taken
+    /// after one entry instead of a thousand. A lower limit is kept only if it saves events, so that this pass and
     /// [`reset_settings`](Self::reset_settings) do not undo each other forever.
     fn try_lower_limits(&mut self) {
         for tighter in LIMIT_TIGHTENERS {
@@ -223,7 +223,8 @@ impl Search<'_> {
     }
 }
 
-/// The tightest limits that a node supports: a snapshot after each entry, and the smallest segments.
+/// Functions that set engine limits to the lowest supported values: a snapshot after each entry, and the smallest
+/// segments.
 const LIMIT_TIGHTENERS: [fn(&mut EngineSettings); 3] = [
     |it| (it.snapshot_log_bytes, it.segment_bytes_max) = (1, 4_096),
     |it| it.snapshot_log_bytes = 1,

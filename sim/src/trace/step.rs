@@ -1,8 +1,7 @@
 //! The structured events of a trace: one [`Step`] for each event that can be displayed.
 //!
-//! Owns the texts and the symbols that all readers share: the trace that is read line by line, the compact log and the
-//! report are made of these. Never influences a run. Next: `lockstep::queues::tracing` for the producer, `report` for
-//! the consumers.
+//! Owns the texts and symbols that the line-by-line trace, the compact log and the HTML report share. Never influences
+//! a run. Next: `lockstep::queues::tracing` for the producer, `report` for the consumers.
 
 use crate::line_parser::Seconds;
 use core::fmt;
@@ -141,7 +140,7 @@ impl Sign {
     }
 }
 
-/// A node's Raft role, or why it has none.
+/// A node's Raft role, or that it is down or paused.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
@@ -222,7 +221,8 @@ impl NodeState {
         }
     }
 
-    /// Whether the change is worth tracing. Clock drift alone counts only once it has added up.
+    /// Whether the change is worth tracing. A change of only the clock's offset counts once it reaches
+    /// `CLOCK_MOVED_MS_MIN`.
     #[must_use]
     pub fn differs_from(&self, before: &Self) -> bool {
         let has_clock_moved = self.clock_ms.abs_diff(before.clock_ms) >= CLOCK_MOVED_MS_MIN;
@@ -260,7 +260,7 @@ pub enum What {
     Applies(u64),
     /// A node's state has changed.
     State(NodeState),
-    /// A message is sent. It is lost if `arrives_us` is empty.
+    /// A network message is sent. It is lost if `arrives_us` is empty.
     Sends {
         /// The receiver of the message.
         to: Party,

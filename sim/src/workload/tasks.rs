@@ -245,7 +245,8 @@ impl Generator {
         Box::new(it)
     }
 
-    /// The random stream for a queue's share (its quota of state bytes); `None` unless `STATE_BYTES_MAX` is lowered.
+    /// The random stream from which a queue's quota of state bytes is drawn; `None` unless `STATE_BYTES_MAX` is
+    /// lowered.
     fn quota_stream(&self) -> Option<Stream> {
         let is_low = STATE_BYTES_MAX.get() < u64::from(u32::MAX);
         is_low.then(|| Stream::decision(self.seed, "share", [self.client, self.operations]))

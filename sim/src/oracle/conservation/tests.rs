@@ -10,8 +10,9 @@ use engine::ids::{LogIndex, Term};
 use engine::limits::Limits;
 use engine::state_machine::CommandContext;
 
-/// Runs tasks on one queue of a model at `level`, 10 ms apart, and checks it against the guarantees of the newest
-/// level. For `asked => done` in the script, the queues do `done` instead of `asked`.
+/// Runs a script of queue operations, 10 ms apart, on a model at feature level `level`, and checks it against the
+/// guarantees of the newest level. A line `asked => done` simulates a bug: the client requests `asked`, but the model
+/// performs `done`.
 fn check_script(level: u16, script: &str) -> Result<(), String> {
     let (mut model, mut ledger) = (QueueModel::new(1_000), Ledger::default());
     let mut generator = Generator::new(1, 0, &Workload::default());

@@ -7,15 +7,15 @@ use engine::ids::Position;
 use engine::queue::Retention;
 
 impl QueueModel {
-    /// When the next message is dropped, if nothing else happens.
+    /// When a retention limit will next drop a message, if no further command arrives.
     #[must_use]
     pub fn next_drop(&self) -> Option<Hlc> {
         let all = self.limited.iter().filter_map(|queue| Some(self.next_drop_from(*queue)?.0.0));
         all.min().filter(|at| !self.leaps.postpones_expiry(*at))
     }
 
-    /// The next drop from a queue: when it is due, with a sort key as tie-breaker, and the sort key of the message to
-    /// drop.
+    /// Finds the message that a retention limit will drop next from a queue. Returns ((due time, tie-breaking sort
+    /// key), the message's sort key).
     pub(super) fn next_drop_from(&self, queue: QueueNumber) -> Option<((Hlc, Position), Position)> {
         let queue = &self.queues[queue];
         let Retention { max_age_millis, max_bytes, max_messages, .. } = queue.settings.retention;
@@ -52,7 +52,8 @@ impl QueueModel {
         is_aging.then_some(((since.after_millis(max_age_millis?), place), oldest.1))
     }
 
-    /// Call before a message's holder changes. May restart its age, and the age of the next message in its group.
+    /// Call before a message is leased, delayed or made available. May reset the age that retention limits use, both
+    /// for this message and for the next message in its group.
     pub(super) fn update_ages_for_holder(
         &mut self,
         queue: QueueNumber,

@@ -1,4 +1,5 @@
-//! The reference model of idempotent calls (with a call id), and of calls limited to the state `as_of` a log index.
+//! The reference model of idempotent calls, which have a call id, and of calls that may affect only what existed at a
+//! given log index (`as_of`).
 
 use super::QueueModel;
 use super::queue::{Holder, QueueNumber, QueuedMessage};
@@ -18,14 +19,14 @@ type Name = (String, CallId);
 /// Recent call ids and queue deletions, kept to recognise retried and outdated calls.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Calls {
-    /// The entry that raised the level to `LEVEL_IDEMPOTENT_CALLS`. Changes up to it were not tracked, so any queue may have
-    /// changed in it.
+    /// The entry that raised the level to `LEVEL_IDEMPOTENT_CALLS`. Earlier changes were not tracked, so every queue is
+    /// treated as changed by this entry.
     pub(super) since: LogIndex,
     /// Completed calls, each with the time until which it is remembered, and its result.
     done: BTreeMap<Name, (Hlc, u64)>,
     /// Receives with a call id, each with the time until which it is remembered, its lease token and its messages.
     receives: BTreeMap<Name, (Hlc, LeaseToken, Vec<Position>)>,
-    /// The entry of the last queue deletion in each hash bucket of queue names.
+    /// For each hash bucket of queue names, the log index of the latest deletion of a queue in that bucket.
     deletions: BTreeMap<u8, LogIndex>,
 }
 
@@ -122,7 +123,8 @@ impl QueueModel {
         if call.is_some() && repeated.is_none() && mode != ReceiveMode::Take {
             self.admit_receive()?;
         }
-        // Look up the source queues first, because a take removes the messages.
+        // Look up where each message was dead-lettered from before receiving, because a receive without a lease deletes
+        // the messages.
         let sources: BTreeMap<Position, String> = queue.map_or_else(BTreeMap::new, |queue| {
             let letters = self.letters.keys().filter_map(|it| self.message(queue, *it));
             letters
@@ -168,7 +170,7 @@ impl QueueModel {
         let (end, token, positions) = self.calls.receives.get(call)?.clone();
         let is_held = |position: &Position| {
             let holder = self.message(queue, *position).map(|message| message.holder);
-            // An expired lease may still be recorded, because one entry releases only a limited number.
+            // Check the expiry time too: each log entry releases only a limited number of expired leases.
             matches!(holder, Some(Holder::Receiver { token: current, until }) if current == token && until > self.now)
         };
         if end <= self.now || self.queues[queue].settings.paused || !positions.iter().all(is_held) {

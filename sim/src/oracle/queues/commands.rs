@@ -1,4 +1,5 @@
-//! What each command does to the reference model. Next: `operations`, which shares sends, receives and purges.
+//! What each command does to the reference model. Next: `operations`, which reuses the code for sends, receives and
+//! purges.
 
 use super::queue::{Holder, QueueNumber, QueuedMessage};
 use super::{KnownId, QueueModel};
@@ -184,7 +185,7 @@ impl QueueModel {
         Sent { receipt, duplicate: false }
     }
 
-    /// Delays a message for the ordering window, in which messages that were sent earlier may still arrive.
+    /// Delays a message in its queue's reorder buffer, so that messages with an earlier `sent_at` can still arrive.
     fn hold_for_reordering(&mut self, room: QueueNumber, receipt: &Receipt, sent_at: Hlc) {
         let window =
             self.queues[room].settings.retention.max_age_millis.expect("rooms have a window");
@@ -195,9 +196,8 @@ impl QueueModel {
         self.set_holder(room, receipt.position, Holder::Delay { until });
     }
 
-    /// The message that `message` duplicates, among those sent before ids were scoped per queue. Once ids are per
-    /// queue, `message` is not a duplicate if the earlier message was clearly sent to another queue, where it still
-    /// waits.
+    /// Looks for an earlier message with the same id among those sent while ids were cluster-wide. Once ids are scoped
+    /// per queue, such a message does not count if it is known to have been sent to another queue and is still there.
     pub(super) fn find_duplicate_by_global_id(&self, message: &Message) -> Option<&KnownId> {
         let known = self.ids.get(&(message.id, None))?;
         let is_elsewhere = known.is_waiting
@@ -217,8 +217,8 @@ impl QueueModel {
         here.min_by_key(|known| self.place(known.receipt.position)).copied()
     }
 
-    /// Performs a receive. Returns the lease token, the leases' expiry time and the messages. `notes_time` records the
-    /// time of a first delivery, which only operations do.
+    /// Performs a receive. Returns the lease token, the leases' expiry time and the messages. With `notes_time` the
+    /// time of each first delivery is recorded, as `Operation`s do and plain commands do not.
     pub(super) fn receive(
         &mut self,
         name: &str,

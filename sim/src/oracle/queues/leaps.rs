@@ -10,10 +10,10 @@ use engine::timekeeping::TimeChange;
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct Leaps {
-    /// The stamps before and after the latest large leap.
+    /// The timestamps before and after the latest large forward jump of log time.
     latest: Option<(Hlc, Hlc)>,
     is_held: bool,
-    /// Ages are counted from this stamp at the earliest.
+    /// The earliest timestamp from which ages are measured, so that a jump of log time does not count towards them.
     pub(super) ages_from: Hlc,
     /// How far log time is ahead of UTC.
     pub(super) ahead_millis: u64,
@@ -33,13 +33,13 @@ pub(crate) struct Expiry {
 
 impl Leaps {
     /// Whether an expiry of a message or queue that is due at `deadline` is postponed, because expiry is suspended
-    /// after a leap of log time.
+    /// after a large jump of log time.
     pub(super) fn postpones_expiry(&self, deadline: Hlc) -> bool {
         self.is_held && self.latest.is_some_and(|(from, _)| deadline > from)
     }
 
-    /// Whether a lease that expired at `until` did so by the end of the latest leap of log time, and so before its
-    /// receiver could reach the cluster again.
+    /// Whether a lease's expiry time `until` is no later than the end of the latest jump of log time. Its receiver then
+    /// had no chance to reach the cluster before the lease expired.
     pub(super) fn is_lease_ended_by_leap(&self, until: Hlc) -> bool {
         self.latest.is_some_and(|(_, to)| until <= to)
     }
@@ -52,8 +52,8 @@ impl Leaps {
 }
 
 impl QueueModel {
-    /// Tracks leaps of log time, and the operator's decisions on them, from an entry. Call this before
-    /// [`advance`](Self::advance).
+    /// Records any large jump of log time in this entry, or an operator's decision on how to resume expiry after a
+    /// jump. Call this before [`advance`](Self::advance).
     pub(crate) fn note_time(&mut self, entry: &CommittedEntry) {
         let leaps = &mut self.leaps;
         let is_large = entry.stamp.millis() > self.now.millis() + LEAP_MILLIS_MAX.get();
@@ -78,8 +78,8 @@ impl QueueModel {
         }
     }
 
-    /// The time used to expire sessions and ids. For one dedup window after a leap it stays at the time before the
-    /// leap.
+    /// The time used to expire sessions and ids. After a large jump of log time it stays at the time before the jump
+    /// for one deduplication window, so that retries are still recognised.
     pub(crate) fn retry_time(&self) -> Hlc {
         match self.leaps.latest {
             Some((from, to)) if self.now < to.after_millis(self.window_millis) => from,

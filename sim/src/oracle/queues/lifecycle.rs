@@ -66,7 +66,7 @@ impl QueueModel {
         both.all(|queue| self.queues[*queue].messages.is_empty())
     }
 
-    /// Whether a queue is paused, or is where dead letters or redriven messages may go.
+    /// Whether a queue must be kept even if unused: it is paused, or is a target for dead letters or redriven messages.
     fn is_exempt_from_expiry(&self, queue: QueueNumber) -> bool {
         let (name, queue) = (Some(&self.queues[queue].name), Some(queue));
         let needs_it = |other: &Queue| {
@@ -79,7 +79,7 @@ impl QueueModel {
         self.queues.iter().any(needs_it)
     }
 
-    /// Notes that a receiver has settled a message of this queue.
+    /// Counts the settling of a lease (such as an acknowledgement) as a use of this queue, which postpones its expiry.
     pub(super) fn touch_by_settling(&mut self, queue: QueueNumber) {
         if self.has_calls() {
             self.queues[queue].touch(self.now);
@@ -172,7 +172,7 @@ impl QueueModel {
         self.numbers.get(to).copied().filter(|to| *to != from && !self.queues[*to].is_room)
     }
 
-    /// Continues the redrive that has been due longest.
+    /// Moves the next messages of the most overdue redrive.
     pub(super) fn continue_redrive(&mut self) {
         let due = self.timed.iter().filter_map(|from| {
             let queue = &self.queues[*from];

@@ -14,7 +14,7 @@ use engine::usage::Full;
 /// The size of an encoded send operation's header, which precedes its message count.
 const SEND_HEADER_BYTES: usize = 3;
 
-/// The size of encoded options; each optional value begins with a byte.
+/// The encoded size of a send's options; each optional value has a one-byte presence flag.
 fn options_len(options: &SendOptions) -> u32 {
     let group = options.group.as_ref().map_or(0, |group| length_prefixed_len(group.len()));
     let key = options
@@ -126,7 +126,7 @@ impl QueueModel {
                 self.admit_update(queue?, settings)?;
                 let mut settings = settings.clone();
                 let old = &self.queues[queue?].settings;
-                // A tagged setting that the update neither sets nor resets keeps its value.
+                // Keep the old value of each optional (tagged) setting that the update neither sets nor resets.
                 let named = settings.set_tags() | options.resets;
                 let tags = (0..u32::BITS).filter(|tag| old.set_tags() >> tag & 1 == 1);
                 let kept = tags.zip(old.tagged()).filter(|(tag, _)| named >> tag & 1 == 0);

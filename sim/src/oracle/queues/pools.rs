@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 /// The minimum number of calls that can be remembered, however low the limit on the state's size is.
 const CALLS_MIN: u64 = 1_024;
 
-/// Records ordered by expiry time, each with its name and its weight.
+/// Deduplication records ordered by expiry time, each with its key and the amount that it counts towards a limit.
 #[derive(Clone, Debug)]
 pub(super) struct Table<N>(BTreeMap<(Hlc, Position), (N, u64)>);
 
@@ -51,8 +51,8 @@ impl<N: PartialEq> Table<N> {
 /// The capacity limits, and the deduplication records that count against them.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Pools {
-    /// The deduplication keys, by scope and key. A queue gets a new scope with its first key, and loses it when purged
-    /// or deleted.
+    /// The deduplication keys, each with its queue's scope (a generation number). A queue gets a new scope when it
+    /// stores its first key, and loses the scope when it is purged or deleted.
     keys: Table<(u64, String)>,
     scope_last: u64,
     pub(super) calls: Table<(String, CallId)>,
@@ -86,7 +86,7 @@ impl QueueModel {
             sessions as u64 * weight::SESSION + replies as u64 * weight::REPLY;
     }
 
-    /// The scope number of a queue's deduplication keys, assigned on first use.
+    /// The scope (generation number) of a queue's deduplication keys, assigned on first use.
     pub(super) fn key_scope(&mut self, queue: QueueNumber) -> u64 {
         if self.queues[queue].key_scope == 0 {
             self.pools.scope_last += 1;
@@ -100,15 +100,15 @@ impl QueueModel {
         self.pools.keys.add(end, name, 1, self.now);
     }
 
-    /// The keys that count against their queues' limits, with their scopes: those stored since the cluster reached
-    /// `LEVEL_IDEMPOTENT_CALLS`.
+    /// The deduplication keys that count against their queues' limits, each with its queue's generation number. Only
+    /// keys stored since the cluster reached `LEVEL_IDEMPOTENT_CALLS` count.
     fn scoped_keys(&self) -> impl Iterator<Item = (u64, Position, Hlc)> {
         let all =
             self.pools.keys.0.iter().map(|((until, at), ((scope, _), _))| (*scope, *at, *until));
         all.filter(|(_, position, _)| self.has_calls() && position.index > self.calls.since)
     }
 
-    /// Frees expired and purged records of each kind, up to the limit for one entry.
+    /// Frees the deduplication records that have expired or were purged, up to the limit per log entry for each kind.
     pub(super) fn free_records(&mut self) {
         self.pools.keys.free_expired(self.now);
         self.pools.calls.free_expired(self.retry_time());
@@ -124,7 +124,8 @@ impl QueueModel {
         }
     }
 
-    /// After a command or an advance of time, caps each queue's `returned` count at its number of available messages.
+    /// Caps each queue's `returned` count (available messages that are still charged as leased or delayed) at its
+    /// number of available messages. Runs after each command and each advance of time.
     pub(super) fn cap_returned_counts(&mut self) {
         self.queues.iter_mut().for_each(|it| it.returned = it.returned.min(it.counts.available));
     }
@@ -184,7 +185,7 @@ impl QueueModel {
         self.check(self.state_usage(), || self.largest_queue())
     }
 
-    /// Refuses a message that would be stored, if one of its pools is full.
+    /// Admission check for a new message: refuses it if a capacity limit that it counts against has been reached.
     pub(super) fn admit_message(
         &self,
         message: &Message,

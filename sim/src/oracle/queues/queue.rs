@@ -1,4 +1,4 @@
-//! One queue of the reference model: its messages in order, who holds them, and which a receive gets.
+//! One queue of the reference model: its messages in order, their leases and delays, and which of them a receive gets.
 
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
@@ -36,7 +36,7 @@ pub(super) struct QueuedMessage {
     pub(super) receipt: Receipt,
     pub(super) len: u32,
     pub(super) attempts: u32,
-    /// How many of `attempts` were made in earlier queues.
+    /// How many of the delivery `attempts` were made before the message was moved to this queue.
     pub(super) attempts_before: u32,
     /// When the message arrived in this queue.
     pub(super) arrival: Hlc,
@@ -44,11 +44,12 @@ pub(super) struct QueuedMessage {
     pub(super) holder: Holder,
     pub(super) group: Option<String>,
     pub(super) first_delivered: Option<Hlc>,
-    /// The token of its last lease in this queue, if that lease ended at a level that supports operations.
+    /// The token of the message's last lease in this queue, once that lease has ended. Recorded only at feature levels
+    /// that support `Operation`s.
     pub(super) lapsed: Option<LeaseToken>,
     /// The token of the message's second-to-last lease.
     pub(super) previous: Option<LeaseToken>,
-    /// Whether a `Settlement::Return` of its last delivery is refused, because a receiver may have seen that delivery.
+    /// Whether a receiver may have seen the message's last delivery, so that `Settlement::Return` must not undo it.
     pub(super) is_seen: bool,
     /// The queue that last dead-lettered the message.
     pub(super) source: Option<QueueNumber>,
@@ -86,7 +87,7 @@ pub(super) struct Queue {
     /// The log entries that created the queue and that started its last redrive.
     pub(super) created_in: LogIndex,
     pub(super) redriven_in: LogIndex,
-    /// When and where in the log its last pause ended.
+    /// The log time and the log position at which the queue was last resumed after a pause.
     pub(super) resumed: (Hlc, Position),
     /// When the queue expires unless it is used before then.
     pub(super) ends_at: Option<Hlc>,
@@ -94,7 +95,7 @@ pub(super) struct Queue {
     pub(super) ready: Vec<(Option<String>, Position)>,
     /// Each deduplication key, with its expiry time and the id and receipt of the message that was stored under it.
     pub(super) keys: Vec<(String, Hlc, MessageId, Receipt)>,
-    /// The scope number shared by its keys since the last purge; 0 if it has none.
+    /// The generation number of the deduplication keys stored since the queue's last purge; 0 if there are none.
     pub(super) key_scope: u64,
     /// Deduplication keys stored up to this log index have been purged.
     pub(super) keys_purged: LogIndex,
@@ -103,7 +104,8 @@ pub(super) struct Queue {
     pub(super) returned: u64,
     /// The queue's redrives, newest first.
     pub(super) redrives: Vec<Redrive>,
-    /// The messages that redrives skipped. `skipped_last` is the place of the last one that the newest redrive skipped.
+    /// The messages that redrives skipped. `skipped_last` is the sort key of the last one that the newest redrive
+    /// skipped.
     pub(super) skipped: Vec<Skipped>,
     pub(super) skipped_last: Option<Position>,
     /// When the running redrive moves its next messages.
@@ -152,7 +154,7 @@ impl Queue {
         self.ends_at = self.settings.unused_millis_max.map(|millis| now.after_millis(millis));
     }
 
-    /// Adds a message with this `holder` to the counts (`change` is 1), or subtracts it (-1).
+    /// Adds `change` (1 or -1) to the count of available, leased or delayed messages, as selected by `holder`.
     fn count(&mut self, holder: Holder, len: u32, change: i64) {
         let Counts { available, bytes, leased, delayed } = &mut self.counts;
         let count = match holder {
@@ -180,7 +182,7 @@ impl Queue {
         message
     }
 
-    /// Returns the previous holder.
+    /// Makes a message leased, delayed or available, and returns its previous state.
     pub(super) fn set_holder(&mut self, place: Position, holder: Holder) -> Holder {
         let message = self.messages.get_mut(&place).expect("the caller found the message");
         let (before, len) = (core::mem::replace(&mut message.holder, holder), message.len);

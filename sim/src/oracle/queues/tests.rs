@@ -50,7 +50,7 @@ fn any_command(stream: &mut Stream, held: &mut Vec<LeaseRef>) -> Command {
     }
 }
 
-/// The real queues and the model, after the same entries.
+/// The engine's queues and the reference model, which are fed the same log entries.
 struct QueuesAndModel {
     queues: Queues,
     model: QueueModel,
@@ -129,7 +129,7 @@ fn ids_count_as_in_the_real_queues_before_and_after_an_agreement() {
     }
 }
 
-/// Sets limits on two queues that already hold more messages than one entry may drop.
+/// Sets retention limits on two queues, whose excess messages are too many to drop within one log entry.
 #[test]
 fn an_entry_drops_as_many_messages_as_the_real_queues_do_and_the_same() {
     let limits = Limits::default();

@@ -12,7 +12,8 @@ use engine::ids::{LogIndex, Sequence, SessionId, Term};
 use engine::limits::Limits;
 use engine::state_machine::CommandContext;
 
-/// Runs tasks on one queue, 10 ms apart. For `asked => done`, faulty queues do `done`; otherwise they do what is asked.
+/// Runs a script of operations on one queue, 10 ms apart. For a line `asked => done` the client requests `asked`; if
+/// `is_faulty`, the queue performs `done` instead.
 fn check_script(script: &str, is_faulty: bool) -> Result<(), String> {
     let (mut history, mut model) = (History::default(), QueueModel::new(1_000));
     let mut generator = Generator::new(1, 0, &Workload::default());

@@ -1,8 +1,8 @@
 //! A lagging member catches up if its link's bandwidth exceeds the write rate.
 //!
-//! Each member is compared with an ideal one, which gets every entry once over a link of two thirds the rate. After a
-//! start or an election the ideal one first gets the whole log. If the writes outrun that link, the ideal member falls
-//! behind as well, and the rule asks nothing impossible.
+//! Each member must keep up with a hypothetical ideal member, which receives every entry exactly once over a link with
+//! two thirds of the real bandwidth. After a restart or an election, the ideal member first receives the whole log. If
+//! the write rate exceeds that bandwidth, the ideal member falls behind too, so the deadline is always achievable.
 
 use super::slot;
 use crate::oracle::{Rule, Violation};
@@ -26,7 +26,7 @@ struct IdealMember {
 pub(super) struct CatchUp {
     physics: Physics,
     patience_us: u64,
-    /// When each entry was committed, and its bytes on a link.
+    /// For each log entry: when it was committed, and how many bytes it takes to replicate it.
     entries: Vec<(u64, u64)>,
     applied: Vec<LogIndex>,
     twins: Vec<Option<IdealMember>>,
@@ -76,8 +76,8 @@ impl CatchUp {
         }
     }
 
-    /// Records that a member has applied up to `index`, in a turn that took `work_us`. Its ideal member is charged the
-    /// same time.
+    /// Records that a member has applied up to `index`, in a turn that took `work_us`. Its catch-up deadline is
+    /// extended by that processing time.
     pub(super) fn applied(&mut self, node: NodeId, index: LogIndex, work_us: u64) {
         self.applied[slot(node)] = index;
         if let Some(twin) = &mut self.twins[slot(node)] {
@@ -114,7 +114,7 @@ impl CatchUp {
     }
 }
 
-/// How long the ideal member takes to get `bytes` that are read from a disk and sent.
+/// The time allowed for reading `bytes` from disk and sending them to a lagging member, in microseconds.
 fn cost_us(physics: &Physics, bytes: u64) -> u64 {
     let link_us = physics.peers.map_or(0, |link| link.busy_us(bytes));
     (link_us + busy_us(bytes, physics.read_bytes_per_second)) * 3 / 2
@@ -127,8 +127,8 @@ mod tests {
 
     const SECOND_US: u64 = 1_000_000;
 
-    /// The first second at which a member that applies an entry every `every_s` is too late. An entry is committed each
-    /// second, and occupies the link for `takes_ms`.
+    /// The first second at which a member that applies one entry every `every_s` seconds misses its catch-up deadline.
+    /// An entry is committed each second, and occupies the link for `takes_ms`.
     fn late_at_s(takes_ms: u64, every_s: u64) -> Option<u64> {
         let mut physics = Physics::default();
         physics.peers = Some(Link { round_trip_us: 0, bytes_per_second: 1_000_000 });

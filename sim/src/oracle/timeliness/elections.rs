@@ -15,7 +15,7 @@ pub(super) struct View {
 #[derive(Clone, Copy, Debug)]
 struct Member {
     is_up: bool,
-    /// The member's last view. The term survives a restart, and the leader does not.
+    /// The term and the leader that the member last knew. A restart keeps the term and clears the leader.
     view: View,
 }
 
@@ -23,9 +23,10 @@ struct Member {
 pub(super) struct Elections {
     members: Vec<Member>,
     patience_us: u64,
-    /// The view on which all running members have agreed, if there is one.
+    /// The term and the leader on which all running members agree, if they do.
     settled: Option<View>,
-    /// When the members agreed on `settled`; if they have not, when the time limit for an election started.
+    /// When the members agreed on the current leader; without such a leader, when the time limit for an election
+    /// started.
     since_us: u64,
     /// How many times the members have agreed on a leader.
     count: u64,
@@ -74,7 +75,8 @@ impl Elections {
         }
     }
 
-    /// Records a running member's view after a turn. Returns whether all running members have just agreed on a leader.
+    /// Records and checks the term and the leader that a running member knows after an event-loop turn. Returns whether
+    /// all running members have just agreed on a leader.
     pub(super) fn check_view(
         &mut self,
         at_us: u64,

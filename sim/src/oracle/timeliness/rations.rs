@@ -1,5 +1,5 @@
-//! No turn exceeds its work limit: besides work that has its own bound, it does at most [`engine::work::turn_work_budget`]
-//! units.
+//! No event-loop turn exceeds its work limit: apart from work that is limited separately, a turn does at most
+//! [`engine::work::turn_work_budget`] units.
 
 use crate::oracle::{Rule, Violation};
 use engine::ids::NodeId;

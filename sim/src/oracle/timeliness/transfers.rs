@@ -1,7 +1,8 @@
 //! A snapshot transfer sends at most 1.5 times the size of the snapshot.
 //!
 //! Counts the chunks that arrive, from the first byte on, within one term and one incarnation of the receiver, which
-//! excludes bytes that were sent on a broken connection. Snapshots that are given up for a newer one count too.
+//! excludes bytes that were sent on a broken connection. Chunks of a snapshot that is abandoned for a newer one count
+//! too.
 
 use crate::oracle::{Rule, Violation};
 use engine::ids::{LogIndex, NodeId, Term};
@@ -38,7 +39,7 @@ struct Transfer {
 pub(super) struct Transfers(BTreeMap<NodeId, Transfer>);
 
 impl Transfers {
-    /// Returns whether the chunk begins a transfer.
+    /// Counts a received chunk against its transfer's size limit. Returns whether the chunk begins a new transfer.
     pub(super) fn received(
         &mut self,
         at_us: u64,

@@ -1,7 +1,8 @@
-//! Draws the scenarios that have physics: simulated link speeds, disk read rates and processing time.
+//! Generates the scenarios that have a performance model ("physics"): simulated link speeds, disk read rates and
+//! processing time.
 //!
 //! Bandwidth and message sizes are scaled down together, so that runs stay short: 100 kB at 64 kB/s take as long as 1
-//! MiB at 5 Mbit/s. Clients offer less than the links can carry, so that overload cannot explain a failure.
+//! MiB at 5 Mbit/s. The clients' load stays below the links' bandwidth, so that overload cannot explain a failure.
 
 use crate::bounds;
 use crate::scenario::{
@@ -54,7 +55,8 @@ fn draw_round_trip_ms(stream: &mut Stream) -> u64 {
 }
 
 impl Scenario {
-    /// Adds link speeds, disk read rates or processing time to a drawn scenario, if [`has_physics`] selects its seed.
+    /// Adds link speeds, disk read rates or processing time to a drawn scenario, if [`has_physics`] selects
+    /// its seed.
     pub(in crate::scenario) fn with_physics(mut self) -> Self {
         if !has_physics(self.seed) {
             return self;
@@ -99,7 +101,7 @@ impl Scenario {
         workload.pause_us = workload.pause_us_at(bytes_per_second / 3).max(50_000);
     }
 
-    /// Leaders die, and their successors are elected over high-latency links.
+    /// Generates a fail-over scenario: leaders fail, and their successors are elected over high-latency links.
     fn draw_fail_overs(&mut self, stream: &mut Stream) {
         self.remove_faults(stream);
         let bytes_per_second = stream.pick(&[64, 1_000, 0]) * 1_000;
@@ -115,7 +117,8 @@ impl Scenario {
         self.faults_ms = at_ms;
     }
 
-    /// A member restarts behind a low-bandwidth link and needs a snapshot, while a backlog goes on growing.
+    /// Generates a scenario in which a member with a low-bandwidth link restarts and needs a snapshot, while the
+    /// message backlog keeps growing.
     fn draw_late_member(&mut self, stream: &mut Stream) {
         self.remove_faults(stream);
         let (node, back_ms) = (stream.between(1, self.nodes), stream.between(4_000, 8_000));
@@ -132,8 +135,8 @@ impl Scenario {
         workload.pause_us = workload.clients * stream.pick(&[35_000, 60_000]);
     }
 
-    /// Slows processing so much that a backlog of hundreds behaves like one of a million. Clients lease and purge it,
-    /// and a restarted node may have to catch up.
+    /// Slows processing so much that a backlog of hundreds of messages takes as long to process as a million normally
+    /// do. Clients lease and purge it, and a restarted node may have to catch up.
     fn draw_backlogs(&mut self, stream: &mut Stream) {
         self.remove_faults(stream);
         self.slow_down_processing(stream.pick(&[300, 1_000, 1_000]));
@@ -156,7 +159,7 @@ impl Scenario {
     /// Keeps the seed's faults, and adds rate-limited links that are fast enough for its workload.
     fn draw_links_keeping_faults(&mut self, stream: &mut Stream) {
         let (engine, usual) = (&mut self.engine, EngineSettings::default());
-        // With a small replication window, each entry would cost a round trip.
+        // Use the default replication window: with a small one, each entry would cost a round trip.
         engine.inflight_entries_max = usual.inflight_entries_max;
         engine.inflight_bytes_max = usual.inflight_bytes_max;
         let is_timeout_set = engine.election_timeout_ms != usual.election_timeout_ms;

@@ -1,8 +1,8 @@
 //! Client operations, with a text form for scripts.
 //!
-//! Operations do not refer to the results of a particular run: `acknowledge 2` applies to the leases that the client
-//! holds by then. So a shortened script is still valid. Next: [`Generator`](crate::workload::Generator) draws
-//! operations and converts them to requests.
+//! Operations do not refer to the results of a particular run: `acknowledge 2` applies to whichever leases the client
+//! holds when it is executed. So a shortened script is still valid. Next: [`Generator`](crate::workload::Generator)
+//! draws operations and converts them to requests.
 
 use super::task::Task;
 use crate::line_parser::Words;
@@ -20,25 +20,25 @@ pub enum Ask {
     /// `send q0 m1.7 120 bytes and q1 m1.8`: messages, with their ids. Messages to queue `u64::MAX` encode the text of
     /// a line that begins with `on`; see [`tape`](crate::scenario::tape).
     Send(Vec<Letter>),
-    /// `lease q0 3 for 200 ms` or `take q0 3`.
+    /// `lease q0 3 for 200 ms` receives messages with a lease; `take q0 3` receives and deletes them.
     Receive(Receive),
     /// `acknowledge 2`: acknowledges messages that the client holds from one queue.
     Acknowledge {
         /// The maximum number of messages.
         max: u32,
     },
-    /// `nack 2 after 100 ms`.
+    /// `nack 2 after 100 ms`: releases leased messages for redelivery after a delay.
     Nack {
         /// The maximum number of messages.
         max: u32,
-        /// Milliseconds until they are available again.
+        /// Milliseconds until the messages are available again.
         delay_ms: u64,
     },
-    /// `extend 2 by 300 ms`.
+    /// `extend 2 by 300 ms`: extends leases that the client holds.
     Extend {
         /// The maximum number of leases.
         max: u32,
-        /// Their new duration, in milliseconds.
+        /// The new duration of the leases, in milliseconds.
         lease_ms: u64,
     },
     /// `delete q0 m1.7`.
@@ -76,7 +76,7 @@ pub enum Ask {
         /// Whether to start after the client's latest leased message.
         is_further: bool,
     },
-    /// `list`: the queues, page by page.
+    /// `list`: lists all queues, page by page.
     List,
     /// `watch 200 ms then take q0 3`: waits until there is something to receive.
     Watch {
@@ -171,11 +171,11 @@ impl Receive {
 pub enum Limit {
     /// `2 deliveries then q1`: the delivery limit and the dead-letter queue. Without `then`, messages are dropped.
     Deliveries(u32, Option<u64>),
-    /// `20 messages`.
+    /// `20 messages`: the maximum number of messages.
     Messages(u64),
-    /// `5000 bytes`: the total size of its messages.
+    /// `5000 bytes`: the maximum total size of the queue's messages.
     Bytes(u64),
-    /// `500 ms`: the age of its messages.
+    /// `500 ms`: the maximum age of a message.
     Millis(u64),
 }
 
@@ -303,8 +303,8 @@ pub(super) fn millis(words: &mut Words<'_>, preposition: &str) -> Result<u64, St
 }
 
 impl Ask {
-    /// `order q0 within 200 ms`: the queue delivers in the order of `sent_at`, or with 0 ms in log order again. As in
-    /// the engine, the reordering window is stored as the age limit of the queue's reorder buffer.
+    /// `order q0 within 200 ms`: the queue delivers in the order of `sent_at`, or in log order if the window is 0 ms.
+    /// As in the engine, the reordering window is stored as the age limit of the queue's reorder buffer.
     #[must_use]
     pub fn order(queue: u64, window_ms: u64) -> Self {
         Self::Limit { queue: FIRST_REORDER_BUFFER | queue, limit: Limit::Millis(window_ms) }

@@ -50,7 +50,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// The kind of a message. The numbers seed random streams: never change or reuse one.
+/// The kind of a message. The discriminants seed random streams, so never change or reuse one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
     /// From a client or the operator to a node.
@@ -140,7 +140,7 @@ impl Kind {
         }
     }
 
-    /// The kind's name on a tape.
+    /// The name of this kind of message in a tape (replay script).
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -193,7 +193,8 @@ impl MessageName {
         Ok(Self { from, to, kind, ordinal: words.number("")? })
     }
 
-    /// The name as numbers, to seed [`Stream::decision`](crate::streams::Stream::decision).
+    /// The sender, receiver, kind and sequence number as integers, to seed
+    /// [`Stream::decision`](crate::streams::Stream::decision).
     #[must_use]
     pub const fn numbers(&self) -> [u64; 4] {
         [self.from.number(), self.to.number(), self.kind as u64, self.ordinal]
@@ -234,7 +235,7 @@ impl fmt::Display for MessageFate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, fate: Fate { first, copy } } = self;
         write!(f, "{name}")?;
-        // A duplicate that arrives alone is indistinguishable from the original.
+        // If only the duplicate arrives, print it as the original: the receiver cannot tell them apart.
         let (first, copy) = if first.is_none() { (copy, &None) } else { (first, copy) };
         match first {
             None => f.write_str(" lost")?,

@@ -27,11 +27,11 @@ pub enum Place {
     /// The node that the client believes to be the leader.
     #[default]
     Leader,
-    /// `from n2`: this node, if it is the leader.
+    /// `from n2`: the read is sent to the given node, which answers it only if it is the leader.
     From(u64),
-    /// `here n2`: this node, linearizably.
+    /// `here n2`: the given node answers the read linearizably, even if it is a follower.
     Here(u64),
-    /// `stale n2`: this node, from its local state.
+    /// `stale n2`: the given node answers the read from its local state, which may be stale.
     Stale(u64),
 }
 

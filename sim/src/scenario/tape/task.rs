@@ -1,7 +1,7 @@
 //! Tape (replay script) lines for queue operations and describe-queue requests; [`tape`](super) has the syntax.
 //!
-//! A task does not refer to the results of a particular run. Next: `workload::tasks` draws tasks and converts them to
-//! requests.
+//! Such a line, called a task, does not refer to the results of a particular run. Next: `workload::tasks` draws tasks
+//! and converts them to requests.
 
 use super::ask::{Id, Limit, millis};
 use crate::line_parser::Words;
@@ -20,9 +20,11 @@ pub(crate) struct Task {
 /// The options of a task's operation.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Call {
-    /// Selects the call's deduplication id. Equal numbers give equal ids, even at different clients.
+    /// A number from which the call's idempotency id is derived. Equal numbers give equal ids, even at different
+    /// clients.
     pub(crate) once: Option<u8>,
-    /// The operation's `as_of` index, as a number of entries before the client's newest receipt.
+    /// Limits the operation to what existed at an earlier log index, given as a number of entries before the index in
+    /// the client's newest send receipt.
     pub(crate) as_of: Option<u64>,
     pub(crate) is_detailed: bool,
 }
@@ -44,7 +46,8 @@ pub(crate) enum Verb {
         lease_ms: Option<u64>,
         watch_ms: Option<u64>,
     },
-    /// Settles the client's leases of the queue, one settlement each, the newest lease first.
+    /// Applies these settlements (acknowledge, release and so on) to the client's leases in the queue, one per lease,
+    /// starting with the newest lease.
     Settle(Vec<Settlement>),
     Purge,
     Create(Settings),
@@ -184,7 +187,7 @@ impl SendSpec {
     }
 }
 
-/// The options that are set, each after a space.
+/// Formats the send options that are set, each preceded by a space.
 pub(crate) fn options_text(SendOptions { delay_millis, group, key, .. }: &SendOptions) -> String {
     let mut text = text_if(*delay_millis > 0, format_args!(" after {delay_millis} ms"));
     text.extend(group.as_ref().map(|group| format!(" group {group}")));
