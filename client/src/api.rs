@@ -7,7 +7,8 @@ use crate::connection::TIMEOUT_EXTRA_ROUND_TRIPS;
 use crate::driver::{Driver, DriverChannels, DriverStatus};
 use crate::entropy::Entropy;
 use crate::error::{
-    CallError, ConnectError, Rejected, closed, full_or_unexpected_error, invalid, no_entropy,
+    CallError, ConnectError, Rejected, closed, entropy_unavailable_error, full_or_unexpected_error,
+    invalid,
 };
 use crate::handover::{
     Caller, CommandCall, IdempotentRequest, Payload, ReplySize, ReplyWithBodies,
@@ -71,7 +72,7 @@ impl Client {
     /// more, as the resolver may ask several name servers. A [denial](ConnectError::denied) is returned at once.
     pub async fn connect(addresses: &[String], options: Options) -> Result<Self, ConnectError> {
         let patience = options.connect_timeout;
-        Self::connect_within(addresses, options, None, patience).await
+        Self::connect_with_min_retry_time(addresses, options, None, patience).await
     }
 
     /// As [`connect`](Self::connect), to a cluster that should be running: fails as soon as every address has refused
@@ -83,7 +84,7 @@ impl Client {
         addresses: &[String],
         options: Options,
     ) -> Result<Self, ConnectError> {
-        Self::connect_within(addresses, options, None, Duration::ZERO).await
+        Self::connect_with_min_retry_time(addresses, options, None, Duration::ZERO).await
     }
 
     /// As [`connect`](Self::connect), to a secured cluster, with the credentials in `pass`.
@@ -92,7 +93,7 @@ impl Client {
     /// As [`connect`](Self::connect).
     pub async fn connect_as(pass: Pass, options: Options) -> Result<Self, ConnectError> {
         let patience = options.connect_timeout;
-        Self::connect_within(&pass.nodes.clone(), options, Some(pass), patience).await
+        Self::connect_with_min_retry_time(&pass.nodes.clone(), options, Some(pass), patience).await
     }
 
     /// As [`connect_to_running`](Self::connect_to_running), to a secured cluster, with the credentials in `pass`.
@@ -100,17 +101,18 @@ impl Client {
     /// # Errors
     /// As [`connect`](Self::connect).
     pub async fn connect_to_running_as(pass: Pass, options: Options) -> Result<Self, ConnectError> {
-        Self::connect_within(&pass.nodes.clone(), options, Some(pass), Duration::ZERO).await
+        Self::connect_with_min_retry_time(&pass.nodes.clone(), options, Some(pass), Duration::ZERO)
+            .await
     }
 
     /// Connects, retrying for at least the duration `patience` even if every address refuses the connection.
-    async fn connect_within(
+    async fn connect_with_min_retry_time(
         addresses: &[String],
         options: Options,
         pass: Option<Pass>,
         patience: Duration,
     ) -> Result<Self, ConnectError> {
-        let entropy = Entropy::new(options.seed).map_err(no_entropy)?;
+        let entropy = Entropy::new(options.seed).map_err(entropy_unavailable_error)?;
         let (entropy, pass) = (Arc::new(entropy), pass.map(Arc::new));
         let (timeout, connect_timeout, start) =
             (options.timeout, options.connect_timeout, Instant::now());
@@ -127,7 +129,7 @@ impl Client {
         if !is_up {
             let DriverStatus { troubles: mut attempts, denial, .. } = published.borrow().clone();
             if let Some(denial) = denial {
-                crate::error::mark_denial(&mut attempts, &denial);
+                crate::error::mark_access_denied_attempts(&mut attempts, &denial);
             }
             if attempts.is_empty() {
                 let untold = |address: &String| (address.clone(), "no answer".to_owned());
@@ -148,7 +150,7 @@ impl Client {
     /// Extends `timeout`, which suits a low-latency link, by a few round trips to the farthest connected node.
     #[doc(hidden)]
     #[must_use]
-    pub fn allow_for_distance(&self, timeout: Duration) -> Duration {
+    pub fn extend_timeout_for_latency(&self, timeout: Duration) -> Duration {
         timeout + self.ports.published.borrow().round_trip * TIMEOUT_EXTRA_ROUND_TRIPS
     }
 
@@ -163,7 +165,7 @@ impl Client {
     /// From now on stays connected only to the leader, and pings it rarely while idle. Meant for a process with
     /// thousands of clients; the client then takes longer to notice a frozen leader.
     #[doc(hidden)]
-    pub fn keep_to_leader(&self) {
+    pub fn connect_only_to_leader(&self) {
         self.ports.keeps_to_leader.store(true, Ordering::Relaxed);
     }
 

@@ -145,13 +145,13 @@ impl BackupDownload<'_> {
         let header = Header { cluster, group, node: self.node, meta };
         let (mut encoder, bytes) = Encoder::new(&header);
         write(&bytes)?;
-        let state = self.pull_state(&header.meta, &mut encoder, write, tell).await?;
+        let state = self.download_snapshot(&header.meta, &mut encoder, write, tell).await?;
         let state = state.finish().map_err(|error| self.invalid_response(error.to_string()))?;
         let live = state.live_entries();
         // Free the snapshot's memory early: downloading the log records, which may take long, needs only the list of
         // them.
         drop(state);
-        self.pull_records(header.record_seed(), &live, &mut encoder, write, tell).await?;
+        self.download_log_records(header.record_seed(), &live, &mut encoder, write, tell).await?;
         write(&encoder.finish())?;
         Ok(header)
     }
@@ -174,7 +174,7 @@ impl BackupDownload<'_> {
                     return Ok((group, *meta));
                 }
                 (BackupAnswer::Preparing { applied }, _) => applied,
-                (other, _) => return Err(self.unexpected(other)),
+                (other, _) => return Err(self.unexpected_response_error(other)),
             };
             let now = Instant::now();
             if applied > seen {
@@ -190,7 +190,7 @@ impl BackupDownload<'_> {
         }
     }
 
-    async fn pull_state(
+    async fn download_snapshot(
         &self,
         meta: &SnapshotMeta,
         encoder: &mut Encoder,
@@ -203,7 +203,7 @@ impl BackupDownload<'_> {
             let len = u32::try_from(limits::SNAPSHOT_CHUNK_BYTES_MAX).expect("1 MiB fits a u32");
             let (answer, bodies) = self.ask(BackupRequest::State { backup, offset, len }).await?;
             let (BackupAnswer::State, [piece]) = (&answer, &bodies[..]) else {
-                return Err(self.unexpected(answer));
+                return Err(self.unexpected_response_error(answer));
             };
             if piece.is_empty() {
                 return Err(BackupError::Gone { node: self.node });
@@ -216,7 +216,7 @@ impl BackupDownload<'_> {
         Ok(state)
     }
 
-    async fn pull_records(
+    async fn download_log_records(
         &self,
         seed: ChecksumSeed,
         live: &[LogIndex],
@@ -231,7 +231,7 @@ impl BackupDownload<'_> {
             let (backup, indices) = (self.backup, asked.to_vec());
             let (answer, bodies) = self.ask(BackupRequest::Records { backup, indices }).await?;
             if answer != BackupAnswer::Records || bodies.is_empty() || bodies.len() > asked.len() {
-                return Err(self.unexpected(answer));
+                return Err(self.unexpected_response_error(answer));
             }
             for (body, index) in bodies.iter().zip(asked) {
                 let mut rest = body.clone();
@@ -263,7 +263,7 @@ impl BackupDownload<'_> {
         BackupError::Wrong { node: self.node, what }
     }
 
-    fn unexpected(&self, answer: BackupAnswer) -> BackupError {
+    fn unexpected_response_error(&self, answer: BackupAnswer) -> BackupError {
         let node = self.node;
         match answer {
             BackupAnswer::Gone => BackupError::Gone { node },

@@ -5,7 +5,7 @@
 //! ends the connection. Next: `peers` for who dials again and when.
 
 use crate::pass::Pass;
-use crate::tls::{LIVENESS_PROOF_BYTES, Watched, Wire};
+use crate::tls::{MIN_BYTES_PROVING_LIVENESS, Watched, Wire};
 use bytes::{Buf, Bytes, BytesMut};
 use engine::ids::ClusterId;
 use engine::limits::bounds::network as bounds;
@@ -41,7 +41,7 @@ pub(crate) struct Connection<S = Watched> {
     is_flushed: bool,
     /// The round-trip time measured while connecting.
     round_trip: Duration,
-    /// Whether data has arrived since the last call of [`take_received_flag`](Self::take_received_flag).
+    /// Whether data has arrived since the last call of [`take_liveness_flag`](Self::take_received_flag).
     has_heard: bool,
 }
 
@@ -220,7 +220,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     /// Whether data from the node has shown it to be alive since the last call.
-    pub(crate) fn take_received_flag(&mut self) -> bool {
+    pub(crate) fn take_liveness_flag(&mut self) -> bool {
         std::mem::take(&mut self.has_heard)
     }
 
@@ -312,7 +312,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
 /// Whether a read that has grown `inbound` from `before` bytes shows that the node is alive.
 fn read_proves_liveness(before: usize, inbound: &[u8]) -> bool {
-    let has_stepped = inbound.len() / LIVENESS_PROOF_BYTES > before / LIVENESS_PROOF_BYTES;
+    let has_stepped =
+        inbound.len() / MIN_BYTES_PROVING_LIVENESS > before / MIN_BYTES_PROVING_LIVENESS;
     has_stepped || inbound.len() > before && wire::has_head(inbound)
 }
 
@@ -331,7 +332,7 @@ mod tests {
             far.write(&ClientFrame::Ping(number), &[]);
             far.outbound[2] ^= u8::from(number == 1);
             assert_eq!((far.poll_write(cx), near.poll_frames(cx, &mut frames)), (Ok(()), Ok(())));
-            assert_eq!(near.take_received_flag(), number == 0);
+            assert_eq!(near.take_liveness_flag(), number == 0);
         }
     }
 

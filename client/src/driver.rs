@@ -34,7 +34,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Sleep};
-use unsequenced::{Outgoing, UnsequencedRequests};
+use unsequenced::{OutgoingFrame, UnsequencedRequests};
 
 /// After this long without a known leader, requests are sent to the nodes round-robin.
 const LEADER_GUESS_DELAY: Duration = Duration::from_millis(60);
@@ -122,8 +122,8 @@ impl Driver {
         pass: Option<Arc<Pass>>,
         entropy: Arc<Entropy>,
     ) -> (Self, DriverChannels) {
-        let (commands_in, commands) = mpsc::channel(options.window_clamped());
-        let (asks_in, asks_intake) = mpsc::channel(options.window_clamped());
+        let (commands_in, commands) = mpsc::channel(options.max_commands_in_flight());
+        let (asks_in, asks_intake) = mpsc::channel(options.max_commands_in_flight());
         let (published, published_out) = watch::channel(DriverStatus::default());
         let (withdrawals_in, withdrawals) = mpsc::channel(1);
         let ports = DriverChannels {
@@ -165,7 +165,7 @@ impl Driver {
         (driver, ports)
     }
 
-    fn turn(&mut self, cx: &mut Context<'_>, now: Instant) {
+    fn run_event_loop_turn(&mut self, cx: &mut Context<'_>, now: Instant) {
         self.peers.poll(cx, now);
         while let Some(event) = self.peers.events().pop_front() {
             self.on_event(now, event);
@@ -176,7 +176,7 @@ impl Driver {
             let leader = self.leadership.leader().and_then(|leader| self.peers.link_to(leader));
             self.peers.keep_only_leader_connection(leader, self.is_work_left(), now);
         }
-        self.follow_leader(now);
+        self.switch_to_leader_connection(now);
         if self.paused_until.is_none_or(|until| until <= now) {
             self.paused_until = None;
             self.send_session_requests(now);
@@ -187,7 +187,7 @@ impl Driver {
         if !self.peers.events().is_empty() {
             cx.waker().wake_by_ref();
         }
-        self.publish();
+        self.publish_status();
     }
 
     fn on_event(&mut self, now: Instant, event: PeerEvent) {
@@ -196,7 +196,7 @@ impl Driver {
                 self.has_answer = true;
                 self.on_view(now, welcome.view);
             }
-            PeerEvent::Down { link } => self.on_down(now, link),
+            PeerEvent::Down { link } => self.on_connection_closed(now, link),
             PeerEvent::Frame { node, frame, .. } if operator::is_told(&frame) => {
                 // An unreadable answer is ignored; its request stays pending.
                 if let Ok((request, told)) = operator::read_told(&frame) {
@@ -220,18 +220,18 @@ impl Driver {
                     taken.and_then(|(frame, bodies)| self.on_frame(now, link, node, frame, bodies));
                 if let Err(trouble) = taken {
                     self.peers.disconnect(link, trouble, now);
-                    self.on_down(now, link);
+                    self.on_connection_closed(now, link);
                 }
             }
         }
     }
 
-    fn on_down(&mut self, now: Instant, link: LinkId) {
+    fn on_connection_closed(&mut self, now: Instant, link: LinkId) {
         self.needs_publish = true;
         self.body_trouble = None;
         self.asks.on_connection_lost(link);
         if self.target == Some(link) {
-            self.forget_target();
+            self.clear_leader_connection();
         }
         self.peers.sync_member_addresses(now);
     }
@@ -312,8 +312,8 @@ impl Driver {
             self.next_overdue = Some(now);
         }
         let mut commands_gone = false;
-        while !commands_gone && self.waiting.len() < self.options.window_clamped() {
-            let room = self.options.window_clamped() - self.waiting.len();
+        while !commands_gone && self.waiting.len() < self.options.max_commands_in_flight() {
+            let room = self.options.max_commands_in_flight() - self.waiting.len();
             match self.commands.poll_recv_many(cx, &mut self.intake, room) {
                 Poll::Pending => break,
                 Poll::Ready(taken) => commands_gone = taken == 0,
@@ -325,7 +325,7 @@ impl Driver {
             }
         }
         let mut asks_gone = false;
-        while self.asks.waiting() < self.options.window_clamped() {
+        while self.asks.waiting() < self.options.max_commands_in_flight() {
             match self.asks_intake.poll_recv(cx) {
                 Poll::Pending => break,
                 Poll::Ready(None) => {
@@ -333,7 +333,8 @@ impl Driver {
                     break;
                 }
                 Poll::Ready(Some(call)) => {
-                    let end = if call.is_expired_or_withdrawn(now) { now } else { call.deadline() };
+                    let end =
+                        if call.is_timed_out_or_cancelled(now) { now } else { call.deadline() };
                     self.next_overdue = Some(earlier_deadline(self.next_overdue, end));
                     self.asks.push(call);
                 }
@@ -365,7 +366,7 @@ impl Driver {
             let is_over = |caller: &Caller| {
                 caller.deadline <= now || caller.is_withdrawn() && !caller.is_receiver
             };
-            window.remove_callers(is_over, |caller| caller.fail_as_unknown(&trouble));
+            window.remove_callers(is_over, |caller| caller.fail_with_unknown_outcome(&trouble));
             window.withdraw(Caller::is_withdrawn);
             next = window.callers().map(|caller| caller.deadline).chain(next).min();
         }
@@ -384,7 +385,7 @@ impl Driver {
         trouble + &self.peers.describe_dial_errors()
     }
 
-    fn forget_target(&mut self) {
+    fn clear_leader_connection(&mut self) {
         self.target = None;
         match &mut self.session {
             Session::Open(window) => window.rewind(),
@@ -398,7 +399,7 @@ impl Driver {
     }
 
     /// Switches to the leader's connection. If no leader is known for a while, tries the nodes round-robin.
-    fn follow_leader(&mut self, now: Instant) {
+    fn switch_to_leader_connection(&mut self, now: Instant) {
         let is_lost = self.leadership.leader().is_none() && self.leader_link().is_none();
         if is_lost && self.is_work_left() {
             let guess_at = *self
@@ -417,7 +418,7 @@ impl Driver {
         if let Some(link) = self.leader_link()
             && self.target != Some(link)
         {
-            self.forget_target();
+            self.clear_leader_connection();
             self.asks.on_leader_change(link);
             self.target = Some(link);
         }
@@ -443,12 +444,12 @@ impl Driver {
         });
         for (link, outgoing) in self.asks.take_outbound() {
             match outgoing {
-                Outgoing::Frame(frame, tail) => peers.write(link, &frame, &[tail]),
+                OutgoingFrame::Frame(frame, tail) => peers.write(link, &frame, &[tail]),
                 // A node too old to support cancellation keeps the watch (long poll) open until it times out.
-                Outgoing::Unwatch(request) => {
+                OutgoingFrame::Unwatch(request) => {
                     peers.write_admin_request(link, request, &AdminRequest::Unwatch { request });
                 }
-                Outgoing::Question(node, request, question) => {
+                OutgoingFrame::Question(node, request, question) => {
                     if !peers.write_admin_request(link, request, &question) {
                         self.asks.on_unsupported_by_node(node, request);
                     }
@@ -491,7 +492,7 @@ impl Driver {
         }
     }
 
-    fn publish(&mut self) {
+    fn publish_status(&mut self) {
         let is_connecting = self.published.borrow().cluster.cluster.is_none();
         if !std::mem::take(&mut self.needs_publish) && !is_connecting {
             return;
@@ -559,7 +560,7 @@ impl Future for Driver {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let now = Instant::now();
-        self.turn(cx, now);
+        self.run_event_loop_turn(cx, now);
         if self.is_finished(now) {
             return Poll::Ready(());
         }

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
+const SPLITMIX64_INCREMENT: u64 = 0x9e37_79b9_7f4a_7c15;
 /// How long the generator uses its random keys before it fetches new ones from the operating system. A fetch takes up
 /// to a microsecond, which would be half of a busy client's CPU time per message. A mostly idle client fetches keys for
 /// every id.
@@ -65,7 +65,9 @@ impl Entropy {
     /// The operating system has no entropy to give.
     pub(crate) fn new(seed: Option<u64>) -> Result<Self, getrandom::Error> {
         let source = match seed {
-            Some(seed) => Source::Seeded([mix(seed), mix(seed ^ GOLDEN_GAMMA)]),
+            Some(seed) => {
+                Source::Seeded([splitmix64_mix(seed), splitmix64_mix(seed ^ SPLITMIX64_INCREMENT)])
+            }
             None => Source::System(Mutex::new(OsKeys::now()?)),
         };
         Ok(Self { source, counter: AtomicU64::new(0) })
@@ -86,8 +88,8 @@ impl Entropy {
     pub(crate) fn message_id(&self) -> MessageId {
         let count = self.counter.fetch_add(1, Ordering::Relaxed);
         let (keys, moment) = self.keys();
-        let high = mix(keys[0].wrapping_add(count.wrapping_mul(GOLDEN_GAMMA)));
-        let low = mix(keys[1] ^ mix(count.wrapping_add(keys[0])) ^ moment);
+        let high = splitmix64_mix(keys[0].wrapping_add(count.wrapping_mul(SPLITMIX64_INCREMENT)));
+        let low = splitmix64_mix(keys[1] ^ splitmix64_mix(count.wrapping_add(keys[0])) ^ moment);
         let mut bytes = [0; 16];
         bytes[..8].copy_from_slice(&high.to_be_bytes());
         bytes[8..].copy_from_slice(&low.to_be_bytes());
@@ -99,13 +101,13 @@ impl Entropy {
     pub(crate) fn jittered(&self, span: Duration) -> Duration {
         let count = self.counter.fetch_add(1, Ordering::Relaxed);
         let ([_, key], _) = self.keys();
-        let share = (mix(key.wrapping_add(count)) >> 40) as u32;
+        let share = (splitmix64_mix(key.wrapping_add(count)) >> 40) as u32;
         span / 2 + (span / 2).mul_f64(f64::from(share) / f64::from(1 << 24))
     }
 }
 
-fn mix(value: u64) -> u64 {
-    let mut z = value.wrapping_add(GOLDEN_GAMMA);
+fn splitmix64_mix(value: u64) -> u64 {
+    let mut z = value.wrapping_add(SPLITMIX64_INCREMENT);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     z ^ (z >> 31)

@@ -5,7 +5,7 @@
 
 pub(crate) mod compat;
 
-pub(crate) use compat::{denied, mark_denial};
+pub(crate) use compat::{denied, mark_access_denied_attempts};
 use compat::{malformed_error_text, rejected_as_full};
 use engine::api::{Shortage, TransferError};
 use engine::ids::LogIndex;
@@ -107,7 +107,7 @@ impl Rejected {
             Self::NoSpace(_) => {
                 "receive or delete messages, or give the nodes disk space, then call again"
             }
-            Self::Malformed { reason } => compat::remedy_of_malformed(reason),
+            Self::Malformed { reason } => compat::remedy_for_malformed_error(reason),
             Self::Deadline { .. } => {
                 "check with `posthaste nodes` that a majority of the nodes runs, then call again"
             }
@@ -187,7 +187,7 @@ impl fmt::Display for ConnectError {
 
 impl std::error::Error for ConnectError {}
 
-pub(crate) fn no_entropy(error: getrandom::Error) -> ConnectError {
+pub(crate) fn entropy_unavailable_error(error: getrandom::Error) -> ConnectError {
     let attempts = vec![("entropy".to_owned(), error.to_string())];
     ConnectError { waited: Duration::ZERO, attempts }
 }

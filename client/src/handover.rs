@@ -47,7 +47,7 @@ impl<R> Caller<R> {
     }
 
     /// How long the caller has waited, capped at its timeout.
-    fn elapsed_wait(&self) -> Duration {
+    fn elapsed_capped_at_timeout(&self) -> Duration {
         self.timeout.saturating_sub(self.deadline.saturating_duration_since(Instant::now()))
     }
 
@@ -58,7 +58,7 @@ impl<R> Caller<R> {
 
     /// Rejects a timed-out call that had no effect: it never reached a leader, or it is read-only.
     pub(crate) fn reject_as_timed_out(self, trouble: &str) {
-        let timeout = self.elapsed_wait();
+        let timeout = self.elapsed_capped_at_timeout();
         self.end(Err(Rejected::Deadline { timeout, trouble: trouble.to_owned() }.into()));
     }
 
@@ -78,8 +78,8 @@ impl<R> Caller<R> {
     }
 
     /// Reports an unknown outcome: the call timed out, but a leader may have applied it.
-    pub(crate) fn fail_as_unknown(self, trouble: &str) {
-        let timeout = self.elapsed_wait();
+    pub(crate) fn fail_with_unknown_outcome(self, trouble: &str) {
+        let timeout = self.elapsed_capped_at_timeout();
         self.end(Err(Unknown::Deadline { timeout, trouble: trouble.to_owned() }.into()));
     }
 }
@@ -165,7 +165,7 @@ impl IdempotentRequest {
     }
 
     /// Whether the request has timed out or was cancelled.
-    pub(crate) fn is_expired_or_withdrawn(&self, now: Instant) -> bool {
+    pub(crate) fn is_timed_out_or_cancelled(&self, now: Instant) -> bool {
         with_caller!(self, |caller| caller.is_withdrawn() || caller.deadline <= now)
     }
 
@@ -188,9 +188,15 @@ impl IdempotentRequest {
     /// Fails the request because its deadline has passed.
     pub(crate) fn fail_timed_out(self, trouble: &str) {
         match self {
-            Self::Change { caller, unanswered: 1.., .. } => caller.fail_as_unknown(trouble),
-            Self::Operate { caller, unanswered: 1.., .. } => caller.fail_as_unknown(trouble),
-            Self::Transfer { caller, unanswered: 1.., .. } => caller.fail_as_unknown(trouble),
+            Self::Change { caller, unanswered: 1.., .. } => {
+                caller.fail_with_unknown_outcome(trouble)
+            }
+            Self::Operate { caller, unanswered: 1.., .. } => {
+                caller.fail_with_unknown_outcome(trouble)
+            }
+            Self::Transfer { caller, unanswered: 1.., .. } => {
+                caller.fail_with_unknown_outcome(trouble)
+            }
             ask => with_caller!(ask, |caller| caller.reject_as_timed_out(trouble)),
         }
     }

@@ -131,7 +131,7 @@ impl<R: fmt::Debug> MachineError<R> {
 }
 
 type Outcome<M, T> = Result<T, MachineError<<M as StateMachine>::Reply>>;
-type AnswerOf<M> = MachineAnswer<<M as StateMachine>::Reply>;
+type MachineAnswerOf<M> = MachineAnswer<<M as StateMachine>::Reply>;
 
 #[derive(Clone, Copy, Debug)]
 enum Session {
@@ -184,7 +184,7 @@ impl<M: StateMachine> MachineClient<M> {
     ///
     /// # Errors
     /// See [`MachineError`]: [`has_no_effect`](MachineError::has_no_effect) tells whether it can be repeated.
-    pub async fn command(&mut self, command: &[u8]) -> Outcome<M, AnswerOf<M>> {
+    pub async fn command(&mut self, command: &[u8]) -> Outcome<M, MachineAnswerOf<M>> {
         let answers = self.commands(&[command]).await?;
         Ok(answers.into_iter().next().expect("there is one answer per command"))
     }
@@ -197,7 +197,7 @@ impl<M: StateMachine> MachineClient<M> {
     pub async fn commands(
         &mut self,
         commands: &[impl AsRef<[u8]>],
-    ) -> Outcome<M, Vec<AnswerOf<M>>> {
+    ) -> Outcome<M, Vec<MachineAnswerOf<M>>> {
         if commands.is_empty() {
             return Ok(Vec::new());
         }
@@ -233,12 +233,12 @@ impl<M: StateMachine> MachineClient<M> {
     ///
     /// # Errors
     /// See [`MachineError`]; a query never has an effect.
-    pub async fn query(&mut self, query: &[u8]) -> Outcome<M, AnswerOf<M>> {
+    pub async fn query(&mut self, query: &[u8]) -> Outcome<M, MachineAnswerOf<M>> {
         let until = Instant::now() + self.timeout;
         let query = Bytes::copy_from_slice(query);
         match self.conversation.ask(&Call::Query, &query, until).await.answer {
             Some((Answer::Answer { reply, .. }, bodies)) => {
-                read::<M>(&reply, &mut bodies.into_iter())
+                decode_answer::<M>(&reply, &mut bodies.into_iter())
             }
             answer => Err(self.to_machine_error(answer, false)),
         }
@@ -293,7 +293,7 @@ impl<M: StateMachine> MachineClient<M> {
         first: Sequence,
         commands: &[impl AsRef<[u8]>],
         until: Instant,
-    ) -> Outcome<M, Option<Vec<AnswerOf<M>>>> {
+    ) -> Outcome<M, Option<Vec<MachineAnswerOf<M>>>> {
         let mut answers = Vec::with_capacity(commands.len());
         let (mut at_a_time, mut is_doubtful) = (commands.len(), false);
         while answers.len() < commands.len() {
@@ -315,11 +315,12 @@ impl<M: StateMachine> MachineClient<M> {
                         let trouble = |error: CommandError| error.to_string();
                         let reply = result.map_err(trouble);
                         let reply = reply.map_err(|trouble| MachineError::Unknown { trouble })?;
-                        answers.push(read::<M>(&reply, &mut bodies)?);
+                        answers.push(decode_answer::<M>(&reply, &mut bodies)?);
                     }
                 }
                 Some((Answer::Invalid { command, reply }, bodies)) if !is_doubtful => {
-                    let MachineAnswer { reply, .. } = read::<M>(&reply, &mut bodies.into_iter())?;
+                    let MachineAnswer { reply, .. } =
+                        decode_answer::<M>(&reply, &mut bodies.into_iter())?;
                     return Err(MachineError::Refused { command: command as usize, reply });
                 }
                 // The commands are applied; resending them in smaller batches only fetches their replies.
@@ -360,10 +361,10 @@ impl<M: StateMachine> MachineClient<M> {
     }
 }
 
-fn read<M: StateMachine>(
+fn decode_answer<M: StateMachine>(
     placeholder: &Reply,
     bodies: &mut impl ExactSizeIterator<Item = Bytes>,
-) -> Outcome<M, AnswerOf<M>> {
+) -> Outcome<M, MachineAnswerOf<M>> {
     let (reply, bodies) = read_reply::<M>(placeholder, bodies).map_err(MachineError::Unreadable)?;
     Ok(MachineAnswer { reply, bodies })
 }

@@ -9,7 +9,7 @@ use engine::wire::client::NodeStatus;
 use std::time::Duration;
 
 /// A member counts as reachable if it has answered its leader within this time.
-const REACHABLE_SILENCE_MAX: Duration = Duration::from_secs(1);
+const REACHABILITY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of a completed membership change.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -168,7 +168,7 @@ impl Members {
         } else {
             format!(
                 "entry {index} waits for a majority to store it, and {} silent",
-                nodes_with_verb(&silent)
+                format_nodes_with_is_or_are(&silent)
             )
         };
         Some(format!("{what}; {why}"))
@@ -240,7 +240,7 @@ impl MemberStatus {
     /// Whether the leader has heard from the member within the last second.
     #[must_use]
     pub fn is_in_touch(&self) -> bool {
-        self.silent_for <= REACHABLE_SILENCE_MAX
+        self.silent_for <= REACHABILITY_TIMEOUT
     }
 }
 
@@ -249,7 +249,7 @@ fn format_node_list(nodes: &[NodeId]) -> String {
     names.join(", ")
 }
 
-fn nodes_with_verb(nodes: &[NodeId]) -> String {
+fn format_nodes_with_is_or_are(nodes: &[NodeId]) -> String {
     match nodes {
         [node] => format!("node {node} is"),
         nodes => format!("nodes {} are", format_node_list(nodes)),

@@ -42,7 +42,7 @@ impl Default for Options {
 
 impl Options {
     /// The `window` option, clamped to its valid range.
-    pub(crate) fn window_clamped(&self) -> usize {
+    pub(crate) fn max_commands_in_flight(&self) -> usize {
         self.window.clamp(1, limits::bounds::SESSION_WINDOW.get())
     }
 }

@@ -33,13 +33,13 @@ pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// TCP would back off for more than a second between attempts, and a healed partition would be noticed late.
 const REDIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection is pinged after this much silence.
-const PING_AFTER: Duration = Duration::from_millis(250);
+const PING_INTERVAL_ACTIVE: Duration = Duration::from_millis(250);
 /// Idle time before a ping on a connection that has carried no call, such as one to a follower. A node at its
 /// connection limit evicts clients that are idle for twice as long.
-const PING_AFTER_UNUSED: Duration = Duration::from_secs(1);
+const PING_INTERVAL_UNUSED_CONNECTION: Duration = Duration::from_secs(1);
 /// Idle time before a ping, for an idle client that connects only to the leader. A node drops a client that is silent
 /// for three times as long.
-const PING_AFTER_IDLE: Duration = Duration::from_secs(10);
+const PING_INTERVAL_IDLE_CLIENT: Duration = Duration::from_secs(10);
 /// A connection is dead if it stays silent this long after a ping, plus some round trips.
 const PING_TIMEOUT: Duration = Duration::from_millis(750);
 
@@ -115,7 +115,7 @@ struct Peer {
 }
 
 /// The cluster's refusal to admit this client.
-pub(crate) struct Denial<'a> {
+pub(crate) struct AccessDenial<'a> {
     pub(crate) words: &'a str,
     /// When the denied connection attempts began. The denial applies only to calls made up to this time.
     pub(crate) since: Instant,
@@ -208,7 +208,7 @@ impl Peers {
     pub(crate) fn write(&mut self, link: LinkId, frame: &ClientFrame, tail: &[bytes::Bytes]) {
         let found = self.list.iter_mut().find(|peer| peer.link() == Some(link));
         if let Some(Peer { state: State::Up(link), .. }) = found {
-            link.quiet = PING_AFTER;
+            link.quiet = PING_INTERVAL_ACTIVE;
             link.connection.write(frame, tail);
         }
     }
@@ -225,7 +225,7 @@ impl Peers {
         if link.protocol < question.protocol() {
             return false;
         }
-        link.quiet = PING_AFTER;
+        link.quiet = PING_INTERVAL_ACTIVE;
         link.connection.write_admin_request(request, question);
         true
     }
@@ -287,17 +287,17 @@ impl Peers {
 
     /// The access denial, if every address has failed and at least half of them denied access. A single denial is not
     /// enough: that address may belong to another cluster.
-    pub(crate) fn denial(&self) -> Option<Denial<'_>> {
+    pub(crate) fn denial(&self) -> Option<AccessDenial<'_>> {
         let words = self.list.iter().find_map(Peer::denial)?.words;
         let since = self.list.iter().map(|peer| peer.troubled_since).min()?;
         let denials = self.list.iter().filter_map(Peer::denial).count();
         let is_final =
             2 * denials >= self.list.len() && self.list.iter().all(|peer| peer.trouble.is_some());
-        is_final.then_some(Denial { words, since })
+        is_final.then_some(AccessDenial { words, since })
     }
 
     /// The access denial from `node`, if it refused this client.
-    pub(crate) fn denial_by(&self, node: NodeId) -> Option<Denial<'_>> {
+    pub(crate) fn access_denial_from_node(&self, node: NodeId) -> Option<AccessDenial<'_>> {
         let mut its = self.list.iter().filter(|peer| peer.node == Some(node));
         its.find_map(Peer::denial).filter(|_| self.link_to(node).is_none())
     }
@@ -345,7 +345,8 @@ impl Peers {
         for peer in &mut self.list {
             match &mut peer.state {
                 State::Up(link) if Some(link.id) == leader => {
-                    link.quiet = if has_work { PING_AFTER } else { PING_AFTER_IDLE };
+                    link.quiet =
+                        if has_work { PING_INTERVAL_ACTIVE } else { PING_INTERVAL_IDLE_CLIENT };
                 }
                 State::Parked if leader.is_none() && has_work => {
                     peer.state = State::Down { retry_at: now };
@@ -417,7 +418,8 @@ impl Peers {
         self.links_opened += 1;
         let id = LinkId(self.links_opened);
         let protocol = welcome.protocol;
-        let (quiet, keepalive_at) = (PING_AFTER_UNUSED, now + PING_AFTER_UNUSED);
+        let (quiet, keepalive_at) =
+            (PING_INTERVAL_UNUSED_CONNECTION, now + PING_INTERVAL_UNUSED_CONNECTION);
         let link =
             Link { id, connection, protocol, heard_at: now, quiet, pinged_at: None, keepalive_at };
         self.list[at].state = State::Up(Box::new(link));
@@ -428,7 +430,7 @@ impl Peers {
         let peer = &mut self.list[at];
         let (State::Up(link), Some(node)) = (&mut peer.state, peer.node) else { return };
         let read = link.connection.poll_frames(cx, &mut self.frames);
-        if link.connection.take_received_flag() {
+        if link.connection.take_liveness_flag() {
             link.on_data_received(now);
         }
         let id = link.id;
@@ -437,12 +439,12 @@ impl Peers {
         if let Err(trouble) = read.and_then(|()| link.check_health(now)) {
             peer.fail(trouble.into(), now, &self.entropy);
             self.events.push_back(PeerEvent::Down { link: id });
-            self.redial_aliases_sooner(node, now);
+            self.redial_other_addresses_sooner(node, now);
         }
     }
 
     /// Redials a node's other addresses sooner, after its connection broke.
-    fn redial_aliases_sooner(&mut self, node: NodeId, now: Instant) {
+    fn redial_other_addresses_sooner(&mut self, node: NodeId, now: Instant) {
         for peer in self.list.iter_mut().filter(|peer| peer.node == Some(node)) {
             if let State::Down { retry_at } = &mut peer.state {
                 *retry_at = (*retry_at).min(now + BACKOFF_MAX);
@@ -458,7 +460,7 @@ impl Link {
         // Also ping while a large response is arriving: the idle timer does not fire then, but a node drops a client
         // that sends nothing.
         if self.connection.has_partial_frame() && now >= self.keepalive_at {
-            self.keepalive_at = now + PING_AFTER_UNUSED;
+            self.keepalive_at = now + PING_INTERVAL_UNUSED_CONNECTION;
             self.connection.write(&ClientFrame::Ping(self.id.0), &[]);
         }
     }
@@ -499,9 +501,9 @@ impl Peer {
         }
     }
 
-    fn denial(&self) -> Option<Denial<'_>> {
+    fn denial(&self) -> Option<AccessDenial<'_>> {
         let trouble = self.trouble.as_ref().filter(|trouble| trouble.is_denial)?;
-        Some(Denial { words: &trouble.words, since: self.troubled_since })
+        Some(AccessDenial { words: &trouble.words, since: self.troubled_since })
     }
 
     /// Begins to dial once the addresses are known.
@@ -676,6 +678,9 @@ mod tests {
         // A connection is pinged less often until the first call is sent on it.
         let unused = peers.next_deadline().unwrap();
         peers.write(LinkId(1), &ClientFrame::Ping(0), &[]);
-        assert_eq!(unused - peers.next_deadline().unwrap(), PING_AFTER_UNUSED - PING_AFTER);
+        assert_eq!(
+            unused - peers.next_deadline().unwrap(),
+            PING_INTERVAL_UNUSED_CONNECTION - PING_INTERVAL_ACTIVE
+        );
     }
 }

@@ -14,14 +14,14 @@ use tokio::time::Instant;
 /// How long to wait for a lookup before falling back to the cached addresses.
 const CACHE_FALLBACK_DELAY: Duration = Duration::from_millis(500);
 
-type Lookup = Pin<Box<dyn Future<Output = io::Result<Vec<String>>> + Send>>;
+type DnsLookupFuture = Pin<Box<dyn Future<Output = io::Result<Vec<String>>> + Send>>;
 
 /// Resolves one name and caches its addresses.
 pub(crate) struct Resolver {
-    look_up: fn(String) -> Lookup,
+    look_up: fn(String) -> DnsLookupFuture,
     name: String,
     /// The DNS lookup in progress. It keeps running after a fallback to the cache; the next attempt uses its result.
-    under_way: Option<Lookup>,
+    under_way: Option<DnsLookupFuture>,
     /// The cached addresses; the one that worked last comes first.
     known: Vec<String>,
 }
@@ -29,10 +29,10 @@ pub(crate) struct Resolver {
 impl Resolver {
     /// Resolves `name`, a `host:port`, with the system's resolver.
     pub(crate) fn new(name: String) -> Self {
-        Self::with(name, system)
+        Self::with_lookup_function(name, lookup_with_system_resolver)
     }
 
-    fn with(name: String, look_up: fn(String) -> Lookup) -> Self {
+    fn with_lookup_function(name: String, look_up: fn(String) -> DnsLookupFuture) -> Self {
         Self { look_up, name, under_way: None, known: Vec::new() }
     }
 
@@ -66,8 +66,8 @@ impl Resolver {
     /// A resolver with cached addresses whose lookups never complete.
     #[cfg(all(test, not(feature = "sim")))]
     pub(crate) fn with_cached_addresses(known: Vec<String>) -> Self {
-        let silent = |_| -> Lookup { Box::pin(std::future::pending()) };
-        Self { known, ..Self::with(String::new(), silent) }
+        let silent = |_| -> DnsLookupFuture { Box::pin(std::future::pending()) };
+        Self { known, ..Self::with_lookup_function(String::new(), silent) }
     }
 
     fn cache_addresses(&mut self, addresses: Vec<String>) {
@@ -93,7 +93,7 @@ impl Resolver {
 
 /// Asks the system's resolver, in a thread of its own, unless the name is an address.
 #[cfg(not(feature = "sim"))]
-fn system(name: String) -> Lookup {
+fn lookup_with_system_resolver(name: String) -> DnsLookupFuture {
     Box::pin(async move {
         if name.parse::<std::net::SocketAddr>().is_ok() {
             return Ok(vec![name]);
@@ -114,7 +114,7 @@ fn system(name: String) -> Lookup {
 
 /// The simulated network has no DNS: every name is an address.
 #[cfg(feature = "sim")]
-fn system(name: String) -> Lookup {
+fn lookup_with_system_resolver(name: String) -> DnsLookupFuture {
     Box::pin(std::future::ready(Ok(vec![name])))
 }
 
@@ -124,15 +124,15 @@ mod tests {
     use super::*;
     use std::task::Waker;
 
-    fn both(_: String) -> Lookup {
+    fn both(_: String) -> DnsLookupFuture {
         Box::pin(std::future::ready(Ok(vec!["[::1]:1".to_owned(), "127.0.0.1:1".to_owned()])))
     }
 
-    fn silent(_: String) -> Lookup {
+    fn silent(_: String) -> DnsLookupFuture {
         Box::pin(std::future::pending())
     }
 
-    fn broken(_: String) -> Lookup {
+    fn broken(_: String) -> DnsLookupFuture {
         Box::pin(std::future::ready(Err(io::Error::other("no name server"))))
     }
 
@@ -143,14 +143,14 @@ mod tests {
 
     #[test]
     fn the_resolver_has_all_the_time_it_takes_for_its_first_answer() {
-        let mut resolver = Resolver::with("node-1:1".to_owned(), silent);
+        let mut resolver = Resolver::with_lookup_function("node-1:1".to_owned(), silent);
         assert!(poll(&mut resolver, Duration::from_secs(3_600)).is_pending());
         assert_eq!(resolver.next_deadline(Instant::now()), None);
     }
 
     #[test]
     fn the_last_answer_does_while_the_resolver_is_silent_or_broken() {
-        let mut resolver = Resolver::with("node-1:1".to_owned(), both);
+        let mut resolver = Resolver::with_lookup_function("node-1:1".to_owned(), both);
         let Poll::Ready(Ok(first)) = poll(&mut resolver, Duration::ZERO) else {
             panic!("no answer")
         };
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn the_address_that_worked_last_is_tried_first() {
-        let mut resolver = Resolver::with("node-1:1".to_owned(), both);
+        let mut resolver = Resolver::with_lookup_function("node-1:1".to_owned(), both);
         assert!(poll(&mut resolver, Duration::ZERO).is_ready());
         resolver.prefer("127.0.0.1:1");
         let Poll::Ready(Ok(next)) = poll(&mut resolver, Duration::ZERO) else {

@@ -129,12 +129,12 @@ impl<T> Window<T> {
     }
 
     /// The number of unanswered blocks (command batches), sent or not.
-    pub(crate) fn unanswered_blocks(&self) -> usize {
+    pub(crate) fn unanswered_block_count(&self) -> usize {
         self.blocks.iter().filter(|block| !block.is_answered()).count()
     }
 
     /// The number of blocks (command batches) in flight: sent, with an answer still expected.
-    pub(crate) fn awaited_blocks(&self) -> usize {
+    pub(crate) fn in_flight_block_count(&self) -> usize {
         self.blocks.iter().filter(|block| block.request.is_some()).count()
     }
 
@@ -184,7 +184,7 @@ impl<T> Window<T> {
         }
         let block = self.blocks.get_mut(self.sent)?;
         if block.transmissions > 0 {
-            block.replace_abandoned(&self.placeholder);
+            block.replace_abandoned_commands(&self.placeholder);
         }
         block.request = Some(request);
         block.transmissions += 1;
@@ -193,7 +193,7 @@ impl<T> Window<T> {
     }
 
     /// Whether `request` is the latest transmission of an unanswered block.
-    pub(crate) fn awaits(&self, request: u64) -> bool {
+    pub(crate) fn is_awaiting_response_to(&self, request: u64) -> bool {
         self.block_index_of_request(request).is_some()
     }
 
@@ -215,7 +215,7 @@ impl<T> Window<T> {
         }
         for result in &results {
             if let Err(CommandError::SequenceGap { expected }) = result {
-                return self.on_gap(at, *expected);
+                return self.on_sequence_gap(at, *expected);
             }
         }
         let mut bodies = bodies.into_iter();
@@ -233,12 +233,12 @@ impl<T> Window<T> {
             };
             slot.end(how, &mut ended);
         }
-        self.end_block(at)
+        self.mark_block_answered(at)
     }
 
     /// The block of `request` was applied, but its answer is too large: splits the block into about `parts` parts, to
     /// fetch the replies separately.
-    pub(crate) fn on_too_large(&mut self, request: u64, parts: usize) -> ResponseEffect {
+    pub(crate) fn on_response_too_large(&mut self, request: u64, parts: usize) -> ResponseEffect {
         let Some(at) = self.block_index_of_request(request) else { return ResponseEffect::Stale };
         // The reply to a single command always fits in one response frame.
         if self.blocks[at].count == 1 {
@@ -258,7 +258,7 @@ impl<T> Window<T> {
     /// they are.
     fn split(&mut self, at: usize, parts: usize) -> ResponseEffect {
         if self.blocks[at].slots.iter().all(|slot| slot.caller.is_none()) {
-            return self.end_block(at);
+            return self.mark_block_answered(at);
         }
         let acked_below = self.acked_below();
         let whole = self.blocks.remove(at).expect("the caller has found it");
@@ -278,7 +278,7 @@ impl<T> Window<T> {
     }
 
     /// Marks a block as answered, and drops the answered blocks at the front of the window.
-    fn end_block(&mut self, at: usize) -> ResponseEffect {
+    fn mark_block_answered(&mut self, at: usize) -> ResponseEffect {
         let block = &mut self.blocks[at];
         (block.slots, block.bytes, block.request) = (Vec::new(), Bytes::new(), None);
         while self.blocks.front().is_some_and(InFlightBlock::is_answered) {
@@ -290,7 +290,7 @@ impl<T> Window<T> {
         ResponseEffect::Answered
     }
 
-    fn on_gap(&mut self, at: usize, expected: Sequence) -> ResponseEffect {
+    fn on_sequence_gap(&mut self, at: usize, expected: Sequence) -> ResponseEffect {
         // The sequence number that the leader expects must lie between the start of the window and the failed block.
         // Any other value contradicts this session's history.
         if expected < self.acked_below() || expected >= self.blocks[at].first {
@@ -315,7 +315,7 @@ impl<T> Window<T> {
     /// Handles the leader's refusal of the block sent as `request`, whose command at index `command` is invalid. A
     /// no-op placeholder replaces that command. The caller is answered once the placeholder is applied, which proves
     /// that no earlier leader applied the command.
-    pub(crate) fn on_invalid(
+    pub(crate) fn on_invalid_command(
         &mut self,
         request: u64,
         command: usize,
@@ -324,7 +324,7 @@ impl<T> Window<T> {
         self.on_refused(request, command, CommandOutcome::Refused(refusal))
     }
 
-    /// Like `on_invalid`, for a command that was refused for lack of rights. An earlier transmission may have been
+    /// Like `on_invalid_command`, for a command that was refused for lack of rights. An earlier transmission may have been
     /// permitted and applied; then the caller gets that reply.
     pub(crate) fn on_denied(&mut self, request: u64, denied: Denied) -> ResponseEffect {
         let command = denied.command.map_or(usize::MAX, |command| command as usize);
@@ -351,9 +351,9 @@ impl<T> Window<T> {
     }
 
     /// Handles the leader's refusal of the block sent as `request` for lack of disk space. From that block on, no-op
-    /// placeholders replace the commands that match `refused`, as in [`on_invalid`](Self::on_invalid), so that later
+    /// placeholders replace the commands that match `refused`, as in [`on_invalid_command`](Self::on_invalid), so that later
     /// commands, which may free space, can proceed.
-    pub(crate) fn on_no_space(
+    pub(crate) fn on_disk_space_refusal(
         &mut self,
         request: u64,
         shortage: &Shortage,
@@ -443,7 +443,7 @@ impl<T> InFlightBlock<T> {
         self.slots.is_empty()
     }
 
-    fn replace_abandoned(&mut self, placeholder: &[u8]) {
+    fn replace_abandoned_commands(&mut self, placeholder: &[u8]) {
         let mut changed = false;
         for slot in self.slots.iter_mut().filter(|slot| !slot.placeholder) {
             if slot.caller.is_none() || slot.is_withdrawn {

@@ -49,7 +49,7 @@ impl Log {
                         Reply::Deleted(vec![false])
                     } else {
                         self.applied.push(command.to_vec());
-                        Reply::Purged(number_of(command))
+                        Reply::Purged(command_number(command))
                     };
                     self.sessions.record(block.session, sequence, reply.clone());
                     Ok(reply)
@@ -61,7 +61,7 @@ impl Log {
     }
 }
 
-fn number_of(command: &[u8]) -> u64 {
+fn command_number(command: &[u8]) -> u64 {
     u64::from_le_bytes(command[..8].try_into().unwrap())
 }
 
@@ -84,7 +84,7 @@ fn answer(
             })
         }
         Answer::Invalid(command) => {
-            window.on_invalid(request, command, Reply::Invalid(Invalid::Undecodable))
+            window.on_invalid_command(request, command, Reply::Invalid(Invalid::Undecodable))
         }
     }
 }
@@ -173,15 +173,15 @@ impl SimulatedSession {
                 self.pushed += count;
             }
             Step::Send => self.send(),
-            Step::Serve => self.serve(),
+            Step::Serve => self.apply_next_block(),
             Step::Refuse => {
                 if let Some((request, _)) = self.queue.pop_front() {
                     self.answers.push((request, None));
                 }
             }
-            Step::Arrive(which) => self.arrive(which),
+            Step::Arrive(which) => self.deliver_response(which),
             Step::LoseLeader { served_first } => {
-                (0..served_first).for_each(|_| self.serve());
+                (0..served_first).for_each(|_| self.apply_next_block());
                 self.queue.clear();
                 self.answers.clear();
                 self.window.rewind();
@@ -201,13 +201,13 @@ impl SimulatedSession {
         }
     }
 
-    fn serve(&mut self) {
+    fn apply_next_block(&mut self) {
         if let Some((request, bytes)) = self.queue.pop_front() {
             self.answers.push((request, Some(self.log.propose(&bytes))));
         }
     }
 
-    fn arrive(&mut self, which: usize) {
+    fn deliver_response(&mut self, which: usize) {
         if self.answers.is_empty() {
             return;
         }
@@ -223,19 +223,20 @@ impl SimulatedSession {
     }
 
     /// Runs without faults until every command is answered.
-    fn settle(&mut self) {
+    fn run_until_all_answered(&mut self) {
         let mut turns = 0;
         while self.window.span() > 0 {
             turns += 1;
             assert!(turns < 100_000, "the window never empties");
             self.send();
-            self.serve();
-            self.arrive(0);
+            self.apply_next_block();
+            self.deliver_response(0);
         }
     }
 
     fn check(&self) {
-        let applied: Vec<u64> = self.log.applied.iter().map(|command| number_of(command)).collect();
+        let applied: Vec<u64> =
+            self.log.applied.iter().map(|command| command_number(command)).collect();
         assert!(applied.is_sorted_by(|a, b| a < b), "each at most once, in order: {applied:?}");
         let mut callers: Vec<u64> = self.ended.iter().map(|(caller, _)| *caller).collect();
         callers.extend(&self.abandoned);
@@ -258,18 +259,18 @@ impl SimulatedSession {
 
 proptest! {
     #[test]
-    fn whatever_happens_each_command_takes_effect_once_and_in_order(steps in steps()) {
+    fn each_command_is_applied_once_and_in_order_under_any_schedule(steps in steps()) {
         let mut world = SimulatedSession::new(|_| false);
         steps.into_iter().for_each(|step| world.step(step));
-        world.settle();
+        world.run_until_all_answered();
         world.check();
     }
 
     #[test]
-    fn refused_commands_have_no_effect_and_hold_nothing_up(steps in steps()) {
-        let mut world = SimulatedSession::new(|command| command != PLACEHOLDER && number_of(command) % 5 == 3);
+    fn refused_commands_have_no_effect_and_do_not_block_later_ones(steps in steps()) {
+        let mut world = SimulatedSession::new(|command| command != PLACEHOLDER && command_number(command) % 5 == 3);
         steps.into_iter().for_each(|step| world.step(step));
-        world.settle();
+        world.run_until_all_answered();
         world.check();
     }
 }
@@ -288,7 +289,7 @@ fn blocks_are_sent_again_in_order_with_the_same_bytes_after_the_leader_is_lost()
 }
 
 #[test]
-fn a_gap_is_filled_from_the_block_that_the_leader_misses() {
+fn a_sequence_gap_triggers_a_resend_from_the_missing_block() {
     let (mut log, mut window) = Log::new(|_| false);
     (0..3).for_each(|at| push(&mut window, at..at + 1));
     let blocks: Vec<Bytes> = (1..=3).filter_map(|n| window.transmit(n)).collect();
@@ -320,7 +321,7 @@ fn a_block_that_was_answered_before_the_leader_was_lost_is_not_sent_again() {
 }
 
 #[test]
-fn acknowledged_below_follows_the_lowest_unanswered_command() {
+fn the_ack_watermark_tracks_the_lowest_unanswered_command() {
     let (mut log, mut window) = Log::new(|_| false);
     push(&mut window, 0..2);
     push(&mut window, 2..5);
@@ -382,9 +383,13 @@ fn an_answer_that_is_too_large_is_fetched_in_parts_and_later_blocks_are_not_sent
     push(&mut window, 5..6);
     let [_, later] = [1, 2].map(|request| log.propose(&window.transmit(request).unwrap()));
     window.withdraw(|caller| *caller == 1);
-    assert_eq!(window.on_too_large(1, 3), ResponseEffect::Rewound);
+    assert_eq!(window.on_response_too_large(1, 3), ResponseEffect::Rewound);
     assert_eq!(answer_all(&mut log, &mut window, 3), [vec![0, 1], vec![2, 3], vec![4]]);
-    assert_eq!(window.on_too_large(2, 3), ResponseEffect::Contradiction, "it has only one command");
+    assert_eq!(
+        window.on_response_too_large(2, 3),
+        ResponseEffect::Contradiction,
+        "it has only one command"
+    );
     assert_eq!(answer(&mut window, 2, later, &mut Vec::new()), ResponseEffect::Answered);
     assert_eq!((log.applied.len(), window.span()), (6, 0));
 }
@@ -404,12 +409,12 @@ fn a_missing_body_holds_up_only_its_own_command_and_only_while_its_caller_waits(
 }
 
 #[test]
-fn what_was_sent_before_a_part_that_met_an_expired_session_may_have_been_applied() {
+fn session_expiry_while_refetching_a_split_block_leaves_earlier_sends_unknown() {
     let (_, mut window) = Log::new(|_| false);
     push(&mut window, 0..2);
     push(&mut window, 2..3);
     assert!(window.transmit(1).is_some() && window.transmit(2).is_some());
-    window.on_too_large(1, 2);
+    window.on_response_too_large(1, 2);
     window.transmit(3);
     let mut fates = Vec::new();
     window.expire(Some(3), |_, fate| fates.push(fate));
@@ -420,7 +425,7 @@ fn what_was_sent_before_a_part_that_met_an_expired_session_may_have_been_applied
 }
 
 #[test]
-fn a_reply_without_its_bodies_is_not_passed_off_as_whole() {
+fn a_reply_with_missing_bodies_is_not_reported_as_complete() {
     let (_, mut window) = Log::new(|_| false);
     push(&mut window, 0..1);
     window.transmit(1);

@@ -8,7 +8,7 @@
 mod simulated;
 mod watched;
 
-pub(crate) use watched::LIVENESS_PROOF_BYTES;
+pub(crate) use watched::MIN_BYTES_PROVING_LIVENESS;
 pub use watched::Watched;
 
 use rustls::client::Resumption;

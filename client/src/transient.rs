@@ -15,18 +15,18 @@ use tokio::sync::{mpsc, oneshot};
 
 /// The client requests the cluster's feature level once per this many generated ids, so a client that sends few
 /// messages never does.
-const IDS_PER_LEVEL_REQUEST: usize = 1_024;
+const IDS_BETWEEN_FEATURE_LEVEL_CHECKS: usize = 1_024;
 
 /// Whether the cluster is known to accept transient message ids, which it need not remember for deduplication; shared
 /// by a client and its clones.
 #[derive(Default, Debug)]
 pub(crate) struct TransientIdSupport {
     is_taken: AtomicBool,
-    asking: Mutex<LevelProbe>,
+    asking: Mutex<FeatureLevelProbe>,
 }
 
 #[derive(Default, Debug)]
-struct LevelProbe {
+struct FeatureLevelProbe {
     /// The number of message ids generated since the cluster's feature level was last requested.
     minted: usize,
     answer: Option<oneshot::Receiver<Result<AdminOutcome, CallError>>>,
@@ -55,7 +55,7 @@ impl TransientIdSupport {
                 Ok(_) | Err(oneshot::error::TryRecvError::Closed) => {}
             }
             asking.answer = None;
-        } else if asking.minted >= IDS_PER_LEVEL_REQUEST {
+        } else if asking.minted >= IDS_BETWEEN_FEATURE_LEVEL_CHECKS {
             let (caller, answer) = Caller::new(timeout, None);
             let ask = IdempotentRequest::Operate {
                 question: AdminRequest::Agreement,
@@ -63,8 +63,10 @@ impl TransientIdSupport {
                 unanswered: 0,
                 caller,
             };
-            *asking =
-                LevelProbe { minted: 0, answer: asks.try_send(ask).is_ok().then_some(answer) };
+            *asking = FeatureLevelProbe {
+                minted: 0,
+                answer: asks.try_send(ask).is_ok().then_some(answer),
+            };
         }
         self.is_taken.load(Relaxed)
     }

@@ -46,7 +46,7 @@ impl Client {
         let (token, hash) = self.generate_token()?;
         let change = AccessChange::Add { name: name.to_owned(), rights, token: hash };
         self.change_access(change).await?;
-        self.pass_for(name, token)
+        self.credentials_for_user(name, token)
     }
 
     /// Issues new credentials for a user. The previous ones stay valid until the next renewal, unless `is_at_once`
@@ -58,7 +58,7 @@ impl Client {
         let (token, hash) = self.generate_token()?;
         let change = AccessChange::Renew { name: name.to_owned(), token: hash, is_at_once };
         self.change_access(change).await?;
-        self.pass_for(name, token)
+        self.credentials_for_user(name, token)
     }
 
     /// Replaces all rights of a user.
@@ -202,7 +202,11 @@ impl Client {
         Ok((token, TokenHash(hash)))
     }
 
-    fn pass_for(&self, name: &str, token: Zeroizing<[u8; 32]>) -> Result<Pass, OperateError> {
+    fn credentials_for_user(
+        &self,
+        name: &str,
+        token: Zeroizing<[u8; 32]>,
+    ) -> Result<Pass, OperateError> {
         let own = self.pass().expect("`generate_token` checked that there is a pass");
         let nodes = self.addresses();
         let nodes = if nodes.is_empty() { own.nodes.clone() } else { nodes };

@@ -116,7 +116,7 @@ impl Group {
 }
 
 /// Pre-encodes all command batches (blocks) for a client that keeps `in_flight` commands in flight.
-fn blocks(session: SessionId, in_flight: usize) -> Vec<Vec<u8>> {
+fn encode_blocks(session: SessionId, in_flight: usize) -> Vec<Vec<u8>> {
     let mut sent = 0_u64;
     let mut blocks = Vec::new();
     while (sent as usize) < MESSAGES {
@@ -142,7 +142,7 @@ fn replicate_and_apply(bencher: divan::Bencher<'_, '_>, in_flight: usize) {
             let mut group = Group::new();
             let opened = group.call(BlockBuilder::open_session());
             let Response::SessionOpened(session) = opened else { panic!("{opened:?}") };
-            (group, blocks(session, in_flight))
+            (group, encode_blocks(session, in_flight))
         })
         .bench_local_values(|(mut group, blocks)| {
             for block in blocks {

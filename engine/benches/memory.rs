@@ -29,7 +29,7 @@ const HOUR_MILLIS: u64 = 60 * 60 * 1_000;
 /// How many log entries the benchmark applies per simulated millisecond.
 const ENTRIES_PER_MILLI: u64 = 8;
 /// Snapshot bytes written per turn of the event loop, as in the engine.
-const SLICE_BYTES: usize = 128 * 1024;
+const SNAPSHOT_BYTES_PER_TURN: usize = 128 * 1024;
 
 /// Feeds commands to a queue state machine, one log entry per command.
 struct LoadDriver {
@@ -69,7 +69,7 @@ impl LoadDriver {
     }
 }
 
-fn allocated() -> usize {
+fn allocated_bytes() -> usize {
     let stats = ALLOCATOR.stats();
     stats.bytes_allocated - stats.bytes_deallocated
 }
@@ -94,42 +94,42 @@ fn measure_options(messages: usize, what: &str, with: fn(SendOptions, usize) -> 
     let mut settings = QueueSettings::default();
     settings.grouped = with(SendOptions::default(), 0).group.is_some();
     load.perform(&queue, Action::Create(settings.into()));
-    let before = allocated();
+    let before = allocated_bytes();
     for at in 0..messages {
         load.perform(&queue, Action::Send(vec![(message(at), with(SendOptions::default(), at))]));
     }
     assert_eq!(load.feeder.machine.message_count(), messages as u64);
-    println!("with {what}: {} bytes a message that waits", (allocated() - before) / messages);
+    println!("with {what}: {} bytes a message that waits", (allocated_bytes() - before) / messages);
 }
 
 /// Asserts that deleted queues give their memory back.
 fn measure_queues(count: usize) {
     let mut load = LoadDriver::new();
-    let before = allocated();
+    let before = allocated_bytes();
     let [created, deleted] = [Action::Create(Box::default()), Action::Delete].map(|action| {
         (0..count).for_each(|at| load.perform(&format!("queue-{at}"), action.clone()));
         // Free the deleted queues now, as a node would in its next event loop iterations.
         while !load.feeder.machine.is_tidy() {
             load.feeder.machine.tidy();
         }
-        allocated().saturating_sub(before)
+        allocated_bytes().saturating_sub(before)
     });
     println!("{count} queues: {} bytes each; {deleted} bytes in all once deleted", created / count);
     assert!(deleted < created / 100);
 }
 
 fn measure_memory(messages: usize, each: usize) {
-    let before = allocated();
+    let before = allocated_bytes();
     let mut load = LoadDriver::new();
     (0..messages / each).for_each(|_| load.send(each));
     let count = (messages / each * each) as f64;
-    let waiting = (allocated() - before) as f64 / count;
+    let waiting = (allocated_bytes() - before) as f64 / count;
     let with_store = waiting + STORE_BYTES_PER_ENTRY / each as f64;
     let take = receive(4_096, ReceiveMode::Take);
     while load.feeder.machine.message_count() > 0 {
         drop(load.apply(&take));
     }
-    let gone = (allocated() - before) as f64 / count;
+    let gone = (allocated_bytes() - before) as f64 / count;
     println!(
         "{each:>4} an entry: {waiting:.1} bytes a message that waits, {with_store:.1} with the store's; \
          {gone:.1} an id that is remembered"
@@ -164,7 +164,7 @@ fn measure_snapshot(messages: usize) {
     let mut is_whole = false;
     while !is_whole {
         let start = Instant::now();
-        is_whole = load.feeder.machine.snapshot_piece(SLICE_BYTES, &mut written);
+        is_whole = load.feeder.machine.snapshot_piece(SNAPSHOT_BYTES_PER_TURN, &mut written);
         slices.push(start.elapsed());
         beside.push(turn(&mut load));
     }

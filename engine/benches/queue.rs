@@ -65,7 +65,7 @@ impl Commands {
 }
 
 /// Encodes the send commands for all benchmark messages, with `each` messages per command.
-fn sends(each: usize) -> Commands {
+fn encode_sends(each: usize) -> Commands {
     let mut commands = Commands { bytes: Vec::new(), ends: Vec::new() };
     for first in (0..MESSAGES).step_by(each) {
         let messages = (first..MESSAGES.min(first + each)).map(message).collect();
@@ -75,7 +75,7 @@ fn sends(each: usize) -> Commands {
     commands
 }
 
-fn load_after_commands<'a>(commands: impl Iterator<Item = &'a [u8]>) -> LoadDriver {
+fn driver_after_applying<'a>(commands: impl Iterator<Item = &'a [u8]>) -> LoadDriver {
     let mut load = LoadDriver::new();
     commands.for_each(|command| drop(load.apply(command)));
     load
@@ -84,7 +84,7 @@ fn load_after_commands<'a>(commands: impl Iterator<Item = &'a [u8]>) -> LoadDriv
 /// Measures the validation of send commands, which the leader runs before it proposes them.
 #[divan::bench(sample_count = 10, args = [1, 64])]
 fn validate_send(bencher: Bencher<'_, '_>, each: usize) {
-    let commands = sends(each);
+    let commands = encode_sends(each);
     let machine = Queues::new(&Limits::default());
     bencher
         .counter(ItemsCount::new(MESSAGES))
@@ -93,7 +93,7 @@ fn validate_send(bencher: Bencher<'_, '_>, each: usize) {
 
 #[divan::bench(sample_count = 10, args = [1, 64])]
 fn apply_send(bencher: Bencher<'_, '_>, each: usize) {
-    let commands = sends(each);
+    let commands = encode_sends(each);
     bencher
         .counter(ItemsCount::new(MESSAGES))
         .with_inputs(LoadDriver::new)
@@ -102,20 +102,20 @@ fn apply_send(bencher: Bencher<'_, '_>, each: usize) {
 
 #[divan::bench(sample_count = 10, args = [1, 64])]
 fn apply_duplicate_send(bencher: Bencher<'_, '_>, each: usize) {
-    let commands = sends(each);
+    let commands = encode_sends(each);
     bencher
         .counter(ItemsCount::new(MESSAGES))
-        .with_inputs(|| load_after_commands(commands.iter()))
+        .with_inputs(|| driver_after_applying(commands.iter()))
         .bench_refs(|load| commands.iter().for_each(|command| drop(load.apply(command))));
 }
 
 #[divan::bench(sample_count = 10, args = [1, 256])]
 fn apply_take(bencher: Bencher<'_, '_>, max: u32) {
-    let commands = sends(64);
+    let commands = encode_sends(64);
     let take = receive(max, ReceiveMode::Take);
     bencher
         .counter(ItemsCount::new(MESSAGES))
-        .with_inputs(|| load_after_commands(commands.iter()))
+        .with_inputs(|| driver_after_applying(commands.iter()))
         .bench_refs(|load| {
             while load.feeder.machine.message_count() > 0 {
                 load.apply(&take);
@@ -126,11 +126,11 @@ fn apply_take(bencher: Bencher<'_, '_>, max: u32) {
 /// Measures leasing and acknowledging messages, including the time to encode the acknowledgement.
 #[divan::bench(sample_count = 10, args = [1, 256])]
 fn apply_lease_and_acknowledge(bencher: Bencher<'_, '_>, max: u32) {
-    let commands = sends(64);
+    let commands = encode_sends(64);
     let lease = receive(max, ReceiveMode::Lease { millis: 30_000 });
     bencher
         .counter(ItemsCount::new(MESSAGES))
-        .with_inputs(|| load_after_commands(commands.iter()))
+        .with_inputs(|| driver_after_applying(commands.iter()))
         .bench_refs(|load| {
             let mut bytes = Vec::new();
             while let Reply::Received { token, deliveries, .. } = load.apply(&lease)
@@ -148,11 +148,11 @@ fn apply_lease_and_acknowledge(bencher: Bencher<'_, '_>, max: u32) {
 /// Leases all 200,000 messages without acknowledging any, so that many leases are outstanding.
 #[divan::bench(sample_count = 10, args = [256])]
 fn apply_lease_with_many_outstanding(bencher: Bencher<'_, '_>, max: u32) {
-    let commands = sends(64);
+    let commands = encode_sends(64);
     let lease = receive(max, ReceiveMode::Lease { millis: 30_000 });
     bencher
         .counter(ItemsCount::new(MESSAGES))
-        .with_inputs(|| load_after_commands(commands.iter()))
+        .with_inputs(|| driver_after_applying(commands.iter()))
         .bench_refs(|load| {
             while let Reply::Received { deliveries, .. } = load.apply(&lease)
                 && !deliveries.is_empty()
@@ -173,7 +173,8 @@ const SNAPSHOT_CASES: [SnapshotContents; 2] = [
 ];
 
 fn machine_and_snapshot(SnapshotContents { waiting, gone }: SnapshotContents) -> (Queues, Vec<u8>) {
-    let mut load = load_after_commands(sends(64).iter().take((waiting + gone).div_ceil(64)));
+    let mut load =
+        driver_after_applying(encode_sends(64).iter().take((waiting + gone).div_ceil(64)));
     let take = receive(256, ReceiveMode::Take);
     while load.feeder.machine.message_count() > waiting.next_multiple_of(64) as u64 {
         load.apply(&take);

@@ -50,7 +50,7 @@ fn open(disk: &mut MemoryDisk) -> Store {
     store
 }
 
-fn empty() -> MemoryDisk {
+fn formatted_disk() -> MemoryDisk {
     formatted(MemoryDisk::default(), &founder(NODE.0, 1))
 }
 
@@ -72,7 +72,7 @@ fn flush(store: &mut Store, disk: &mut impl Disk, io: u64, records: Vec<Record>)
 
 /// A log of a million messages, `batch` per entry and one entry per flush: the worst case for header overhead.
 fn disk_with_a_million_messages(batch: usize) -> MemoryDisk {
-    let mut disk = empty();
+    let mut disk = formatted_disk();
     let mut store = open(&mut disk);
     for index in 1..=MESSAGES / batch as u64 {
         flush(&mut store, &mut disk, index, vec![record(index, batch)]);
@@ -92,7 +92,7 @@ fn open_a_million_messages(bencher: divan::Bencher<'_, '_>, batch: usize) {
 /// and the engine's threads.
 #[divan::bench(args = [1, 100, 4_000])]
 fn flush_a_batch(bencher: divan::Bencher<'_, '_>, messages: usize) {
-    let mut disk = empty();
+    let mut disk = formatted_disk();
     let mut store = open(&mut disk);
     let mut cache = PageCache::default();
     let mut index = 0;

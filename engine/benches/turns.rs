@@ -29,7 +29,7 @@ const PHASE_CATEGORIES: [(&str, &[&str]); 3] = [
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Returns free memory to the system from a background thread, as the server does; see `node::cli::allocator`.
-fn collect_in_background() {
+fn release_memory_in_background() {
     mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, c_long::MAX);
     mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_immediate_size, c_long::MAX);
     std::thread::spawn(|| {
@@ -41,7 +41,7 @@ fn collect_in_background() {
 }
 
 fn main() -> ExitCode {
-    collect_in_background();
+    release_memory_in_background();
     let arguments: Vec<String> = std::env::args().skip(1).filter(|it| it != "--bench").collect();
     let size = arguments.first().and_then(|size| size.parse().ok());
     let names = &arguments[usize::from(size.is_some())..];
@@ -59,8 +59,8 @@ fn main() -> ExitCode {
         let (smalls, larges) = (measure(scenario, size / 10), measure(scenario, size));
         for ((small, _), (large, worst)) in smalls.iter().zip(larges) {
             let units = large.turns.iter().map(|it| it.1.units).max().unwrap_or_default();
-            let times = [longest(small), longest(&large), worst];
-            println!("{} {units:>8}", row(&large.name, times));
+            let times = [longest_turn(small), longest_turn(&large), worst];
+            println!("{} {units:>8}", format_row(&large.name, times));
             for ((_, words), all) in PHASE_CATEGORIES.iter().zip(&mut longest_of_kind) {
                 if words.iter().any(|word| large.name.contains(word)) {
                     *all = std::array::from_fn(|column| all[column].max(times[column]));
@@ -73,7 +73,7 @@ fn main() -> ExitCode {
     for ((kind, _), times @ [small, large, worst]) in PHASE_CATEGORIES.iter().zip(longest_of_kind) {
         let is_long = worst > TURN_DURATION_MAX || large > 2 * small;
         if !large.is_zero() {
-            println!("{}{}", row(kind, times), if is_long { "  too long" } else { "" });
+            println!("{}{}", format_row(kind, times), if is_long { "  too long" } else { "" });
         }
         if is_long {
             code = ExitCode::FAILURE;
@@ -82,12 +82,12 @@ fn main() -> ExitCode {
     code
 }
 
-fn row(name: &str, [small, large, worst]: [Duration; 3]) -> String {
+fn format_row(name: &str, [small, large, worst]: [Duration; 3]) -> String {
     let ratio = large.div_duration_f64(small);
     format!("{name:<42} {small:>12.2?} {large:>12.2?} {ratio:>6.2} {worst:>10.2?}")
 }
 
-fn longest(phase: &Phase) -> Duration {
+fn longest_turn(phase: &Phase) -> Duration {
     phase.turns.iter().map(|it| it.0).max().unwrap_or_default()
 }
 
@@ -101,14 +101,14 @@ fn measure((_, run): &Scenario, size: u64) -> Vec<(Phase, Duration)> {
     };
     let repeats = std::env::var("TURNS_REPEATS").ok().and_then(|it| it.parse().ok());
     let with_worst = |phase| {
-        let worst = longest(&phase);
+        let worst = longest_turn(&phase);
         (phase, worst)
     };
     let mut phases: Vec<_> = once().into_iter().map(with_worst).collect();
     // Runs are deterministic, so the n-th event loop turn does the same work in every run.
     for _ in 1..repeats.unwrap_or(2) {
         for ((least, worst), again) in phases.iter_mut().zip(once()) {
-            *worst = longest(&again).max(*worst);
+            *worst = longest_turn(&again).max(*worst);
             for (turn, again) in least.turns.iter_mut().zip(again.turns) {
                 turn.0 = turn.0.min(again.0);
             }

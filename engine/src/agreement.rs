@@ -148,14 +148,14 @@ pub struct OutOfRange {
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
-pub struct StateBound {
+pub struct StateSizeLimit {
     /// Once the state has this many bytes, commands that would add to it are refused.
     pub bytes_max: u64,
     /// Whether an operator has set this limit. Otherwise it is derived from the members' memory.
     pub is_set: bool,
 }
 
-impl StateBound {
+impl StateSizeLimit {
     /// No limit on the state's size, as on cluster levels below [`LEVEL_IDEMPOTENT_CALLS`].
     const NONE: Self = Self { bytes_max: u64::MAX, is_set: false };
 }
@@ -176,7 +176,7 @@ pub struct Agreement {
     /// The limit on the size of the state. It is not sent in an [`AgreementStatus`]; clients read it from the
     /// [`Usage`](crate::usage::Usage) report.
     #[doc(hidden)]
-    pub state: StateBound,
+    pub state: StateSizeLimit,
 }
 
 /// The fields of an [`Agreement`] that are encoded at every cluster level. Clients receive only these.
@@ -188,7 +188,7 @@ impl Agreement {
     }
 
     fn from_base_fields((level, since, settings, id_secret): BaseFields) -> Self {
-        Self { level, since, settings, id_secret, state: StateBound::NONE }
+        Self { level, since, settings, id_secret, state: StateSizeLimit::NONE }
     }
 }
 
@@ -220,7 +220,8 @@ impl Agreement {
     #[must_use]
     pub fn newest(limits: &Limits) -> Self {
         let settings = ReplicatedSettings::of(limits);
-        let state = StateBound { bytes_max: limits::bounds::STATE_BYTES_MAX.get(), is_set: false };
+        let state =
+            StateSizeLimit { bytes_max: limits::bounds::STATE_BYTES_MAX.get(), is_set: false };
         Self { level: LEVEL_MAX, since: LogIndex(1), settings, id_secret: 200, state }
     }
 

@@ -40,7 +40,7 @@ impl<T: Copy + Ord + TryFrom<u64>> Bound<T> {
     pub fn get(self) -> T {
         #[cfg(feature = "lowered-bounds")]
         if lowered::is_simulator()
-            && let Some(Ok(value)) = lowered::value_of(self.name).map(T::try_from)
+            && let Some(Ok(value)) = lowered::lowered_value(self.name).map(T::try_from)
         {
             return value;
         }

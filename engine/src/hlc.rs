@@ -90,11 +90,11 @@ impl fmt::Display for Hlc {
 
 /// The end of the month in which an instant lies, both in microseconds since 1970-01-01 UTC.
 pub(crate) fn month_end(time: Micros) -> Micros {
-    const DAY: u64 = 24 * 60 * 60 * 1_000_000;
-    let today = time.0 / DAY;
+    const DAY_MICROS: u64 = 24 * 60 * 60 * 1_000_000;
+    let today = time.0 / DAY_MICROS;
     let month = |day| civil_from_days(day).1;
     let next = (today + 1..today + 32).find(|day| month(*day) != month(today));
-    Micros(next.unwrap_or(today + 31) * DAY)
+    Micros(next.unwrap_or(today + 31) * DAY_MICROS)
 }
 
 /// The rate at which log time is corrected while it is outside the time source's error interval: by one eighth of the

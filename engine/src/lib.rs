@@ -47,4 +47,4 @@ pub mod work;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/guide/embedding.md")]
 #[doc(test(attr(allow(dead_code))))]
-struct Embedding;
+struct EmbeddingGuideDoctests;

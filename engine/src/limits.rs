@@ -33,12 +33,12 @@ pub const KEYS_MAX: usize = 10_000_000;
 /// are refused. A low limit on the state's size lowers this limit.
 pub const CALLS_MAX: usize = 1_000_000;
 /// The lowest limit on the size of the replicated state that an operator can set, in bytes.
-pub(crate) const STATE_BYTES_SET_MIN: u64 = 64 * 1024;
+pub(crate) const STATE_LIMIT_BYTES_MIN: u64 = 64 * 1024;
 /// The highest limit on the size of the replicated state, and the default if memory allows. It is chosen so that the
 /// state can never contain 2^32 message ids.
-pub(crate) const STATE_BYTES_SET_MAX: u64 = 128 << 30;
+pub(crate) const STATE_LIMIT_BYTES_MAX: u64 = 128 << 30;
 /// For how long, in log time, a receive that is retried with the same call id returns the same messages.
-pub const RECEIVE_REPEAT_MILLIS: u64 = 5 * 60 * 1_000;
+pub const RECEIVE_RETRY_WINDOW_MILLIS: u64 = 5 * 60 * 1_000;
 /// Most bytes in the names and values of a queue's attributes and tags.
 pub const QUEUE_LABELS_BYTES_MAX: usize = 64 * 1024;
 /// Most messages in one send command.

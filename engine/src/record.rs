@@ -169,7 +169,11 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 
 /// The size in bytes of the record's table of page checksums, according to its header; 0 if it has none.
 fn table_bytes(header: &[u8]) -> usize {
-    if header[12] == pages::VERSION { u32_at(header, pages::TABLE_BYTES_AT) as usize } else { 0 }
+    if header[12] == pages::VERSION {
+        u32_at(header, pages::TABLE_LENGTH_OFFSET) as usize
+    } else {
+        0
+    }
 }
 
 impl Record {
@@ -369,7 +373,8 @@ impl RecordBuilder {
         bytes[40..44].copy_from_slice(&group.0.to_le_bytes());
         if table_len > 0 {
             bytes[12] = pages::VERSION;
-            bytes[pages::TABLE_BYTES_AT..RECORD_HEADER_BYTES].copy_from_slice(&field(table_len));
+            bytes[pages::TABLE_LENGTH_OFFSET..RECORD_HEADER_BYTES]
+                .copy_from_slice(&field(table_len));
             pages::append_table(seed, &mut bytes);
         }
         let checksum = seed.checksum(&bytes[8..]);

@@ -146,7 +146,7 @@ const SCRUB_START_DELAY: Micros = Micros::from_millis(10);
 /// 3. **What the driver knows**: [`note_steady`](Self::note_steady) at the start of a turn,
 ///    [`note_level`](Self::note_level) at the start and on every connection, [`note_places`](Self::note_places) while
 ///    addresses differ, [`note_disconnected`](Self::note_disconnected) when a connection ends,
-///    [`note_round_trip`](Self::note_round_trip) when one is made, [`note_bytes_moving`](Self::note_bytes_moving)
+///    [`note_round_trip`](Self::note_round_trip) when one is made, [`note_long_message_progress`](Self::note_bytes_moving)
 ///    while a long message is on its way.
 /// 4. **Ending a turn**: `step` with [`Input::Turn`], then [`take_time_effects`](Self::take_time_effects) and
 ///    [`next_deadline`](Self::next_deadline).
@@ -246,7 +246,7 @@ impl<S: StateMachine> Replica<S> {
         if self.engine.failure().is_some() {
             return;
         }
-        self.charge_input(input.bytes());
+        self.meter_input_work(input.bytes());
         match input {
             Input::Peer { from, message } => {
                 self.step_engine(now, engine::Input::Peer { from, message }, effects);
@@ -270,7 +270,7 @@ impl<S: StateMachine> Replica<S> {
                 // Start the disk write only at the end of the turn, so that all of the turn's inputs share it (group
                 // commit).
                 self.begin_write(effects);
-                self.begin_cleaning(effects);
+                self.begin_compaction_read(effects);
                 self.poll_free_space(now, effects);
                 (self.is_turn_over, self.turn_work) = (true, self.engine.turn_work());
             }
@@ -278,11 +278,11 @@ impl<S: StateMachine> Replica<S> {
     }
 
     #[inline]
-    fn charge_input(&mut self, bytes: usize) {
+    fn meter_input_work(&mut self, bytes: usize) {
         if core::mem::take(&mut self.is_turn_over) {
             self.engine.discard_work();
         }
-        self.engine.charge_bounded(1 + (bytes / BYTES_PER_UNIT) as u64);
+        self.engine.charge_bounded_work(1 + (bytes / BYTES_PER_UNIT) as u64);
     }
 
     /// The work done in the last turn, including the inputs that preceded its [`Input::Turn`].
@@ -357,15 +357,15 @@ impl<S: StateMachine> Replica<S> {
     /// substitutes for the heartbeats that are queued behind the message. A driver calls this about once per heartbeat
     /// interval while the transfer progresses, and never otherwise. Without it, a message whose transfer takes an
     /// election timeout deposes the leader.
-    pub fn note_bytes_moving(&mut self, now: Now, node: NodeId) {
-        self.engine.note_bytes_moving(now, node);
+    pub fn note_long_message_progress(&mut self, now: Now, node: NodeId) {
+        self.engine.note_long_message_progress(now, node);
     }
 
-    /// When [`note_bytes_moving`](Self::note_bytes_moving) was last called for a member.
+    /// When [`note_long_message_progress`](Self::note_bytes_moving) was last called for a member.
     #[doc(hidden)]
     #[must_use]
-    pub fn bytes_moved_at(&self) -> Option<Micros> {
-        self.engine.bytes_moved_at()
+    pub fn long_message_progress_at(&self) -> Option<Micros> {
+        self.engine.long_message_progress_at()
     }
 
     /// The cluster level and the replicated settings, as of the last applied entry.
@@ -404,7 +404,7 @@ impl<S: StateMachine> Replica<S> {
         if self.engine.failure().is_some() {
             return;
         }
-        self.charge_input(request_bytes(&asked.1));
+        self.meter_input_work(request_bytes(&asked.1));
         self.engine.request_of(now, who, asked, &mut self.scratch);
         self.route_effects(effects);
         self.drain_engine_inputs(now, effects);

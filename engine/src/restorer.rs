@@ -11,7 +11,7 @@ use crate::limits::Limits;
 use crate::raft::SnapshotMeta;
 use crate::session::{RestoringSessions, Sessions};
 use crate::snapshot_state::{
-    Agreed, LENGTH_BYTES, LENGTH_FIELD_DESCRIPTION, read_agreed, read_shortage,
+    AgreementSection, LENGTH_BYTES, LENGTH_FIELD_DESCRIPTION, read_agreed, read_shortage,
 };
 use crate::state_machine::{RestoreError, RestoreProgress, SnapshotReader, StateMachine};
 use alloc::boxed::Box;
@@ -36,7 +36,7 @@ pub(crate) struct Restorer<R> {
     is_starved: bool,
     stage: Stage,
     shortage: Option<Shortage>,
-    agreed: Agreed,
+    agreed: AgreementSection,
     sessions: Option<RestoringSessions<R>>,
     replied: BTreeSet<LogIndex>,
 }
@@ -46,7 +46,7 @@ pub(crate) struct Restorer<R> {
 enum Stage {
     Shortage,
     Machine,
-    Agreed,
+    AgreementSection,
     Sessions,
     Length,
     /// Reading the rest of the file to verify its checksum, which shows whether a decoding error is due to disk damage.
@@ -58,7 +58,7 @@ enum Stage {
 #[derive(Debug)]
 pub(crate) struct RestoredSections<R> {
     pub(crate) shortage: Option<Shortage>,
-    pub(crate) agreed: Agreed,
+    pub(crate) agreed: AgreementSection,
     pub(crate) sessions: Sessions<R>,
     /// The log entries that contain message bodies to which the sessions' cached replies refer.
     pub(crate) replied: BTreeSet<LogIndex>,
@@ -93,7 +93,7 @@ impl<R: Clone> Restorer<R> {
             is_starved: true,
             stage: Stage::Shortage,
             shortage: None,
-            agreed: Agreed::default(),
+            agreed: AgreementSection::default(),
             sessions: None,
             replied: BTreeSet::new(),
         }
@@ -107,7 +107,7 @@ impl<R: Clone> Restorer<R> {
         if self.stage == Stage::Damaged {
             return None;
         }
-        if self.needs_tail_length() {
+        if self.needs_trailing_length_field() {
             return Some((self.bytes - LENGTH_BYTES as u64, LENGTH_BYTES));
         }
         let len = (self.bytes - self.fed).min(piece_bytes as u64) as usize;
@@ -116,7 +116,7 @@ impl<R: Clone> Restorer<R> {
 
     /// Whether the trailing length field must be read first. A machine that is restored in one call needs it to find
     /// the end of its bytes.
-    fn needs_tail_length(&self) -> bool {
+    fn needs_trailing_length_field(&self) -> bool {
         !self.is_in_pieces && self.tail_bytes.is_none() && self.bytes >= LENGTH_BYTES as u64
     }
 
@@ -126,7 +126,7 @@ impl<R: Clone> Restorer<R> {
         self.is_starved = false;
         if piece.len() != len || len as u64 > self.bytes - self.fed {
             self.stage = Stage::Damaged;
-        } else if self.needs_tail_length() {
+        } else if self.needs_trailing_length_field() {
             self.tail_bytes = piece.first_chunk().copied().map(u64::from_le_bytes);
         } else {
             self.buffer.drain(..core::mem::take(&mut self.start));
@@ -164,8 +164,8 @@ impl<R: Clone> Restorer<R> {
                 Stage::Damaged => return Err(RestoreFailure::Damaged),
                 Stage::Verifying(error) => return self.verify(error),
                 Stage::Shortage => Stage::Machine,
-                Stage::Machine => Stage::Agreed,
-                Stage::Agreed => Stage::Sessions,
+                Stage::Machine => Stage::AgreementSection,
+                Stage::AgreementSection => Stage::Sessions,
                 Stage::Sessions => Stage::Length,
                 Stage::Length => Stage::Verifying(None),
             };
@@ -190,13 +190,13 @@ impl<R: Clone> Restorer<R> {
         let damaged =
             RestoreError::Damaged { what: LENGTH_FIELD_DESCRIPTION, at: sessions_end as usize };
         let end = match self.stage {
-            Stage::Shortage | Stage::Machine if self.needs_tail_length() => {
+            Stage::Shortage | Stage::Machine if self.needs_trailing_length_field() => {
                 return Ok(RestoreProgress::NeedsBytes);
             }
             Stage::Shortage | Stage::Machine => {
                 sessions_end.checked_sub(self.tail_bytes.unwrap_or(0)).ok_or(damaged)?
             }
-            Stage::Agreed | Stage::Sessions => sessions_end,
+            Stage::AgreementSection | Stage::Sessions => sessions_end,
             Stage::Length | Stage::Verifying(_) | Stage::Damaged => self.bytes,
         };
         let len = (end.min(self.fed) - self.position()) as usize;
@@ -212,7 +212,9 @@ impl<R: Clone> Restorer<R> {
                 machine.restore_telling(core::mem::take(&mut bytes), tell)?;
                 RestoreProgress::Done
             }
-            Stage::Agreed => read_small_section(&mut bytes, is_end, read_agreed, &mut self.agreed)?,
+            Stage::AgreementSection => {
+                read_small_section(&mut bytes, is_end, read_agreed, &mut self.agreed)?
+            }
             Stage::Sessions => {
                 let limits = || self.agreed.limits(&self.limits);
                 let sessions =
@@ -271,7 +273,7 @@ fn read_small_section<T>(
     read: fn(&mut &[u8]) -> Result<T, RestoreError>,
     value: &mut T,
 ) -> Result<RestoreProgress, RestoreError> {
-    let mut reader = SnapshotReader::resumed(bytes, 0);
+    let mut reader = SnapshotReader::at_offset(bytes, 0);
     let Some(read) = reader.try_read(is_end, |reader| reader.with(read))? else {
         return Ok(RestoreProgress::NeedsBytes);
     };

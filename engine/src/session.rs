@@ -147,7 +147,7 @@ impl<R: Clone> Session<R> {
 const SNAPSHOT_VERSION: u8 = 1;
 /// The snapshot format version that adds each session's owner. Written only if some session has an owner, because
 /// builds without user accounts can read only version 1.
-const SNAPSHOT_VERSION_OWNED: u8 = 2;
+const SNAPSHOT_VERSION_WITH_OWNERS: u8 = 2;
 
 /// No counter reaches this in a cluster's lifetime; a greater value means a damaged snapshot.
 const COUNTER_MAX: u64 = 1 << 62;
@@ -234,7 +234,7 @@ impl EncodedSession {
         let since = self.active_at.0 - active_at.0;
         *active_at = self.active_at;
         encoding::encode_into(&(self.id, since, self.expected, self.replies_len), out);
-        if version == SNAPSHOT_VERSION_OWNED {
+        if version == SNAPSHOT_VERSION_WITH_OWNERS {
             encoding::encode_into(&self.owner, out);
         }
         out.extend_from_slice(&self.replies);
@@ -438,7 +438,7 @@ impl<R: Clone> Sessions<R> {
     }
 
     fn snapshot_version(&self) -> u8 {
-        if self.owned > 0 { SNAPSHOT_VERSION_OWNED } else { SNAPSHOT_VERSION }
+        if self.owned > 0 { SNAPSHOT_VERSION_WITH_OWNERS } else { SNAPSHOT_VERSION }
     }
 
     /// Begins a [`snapshot`](Self::snapshot) of the current sessions, to be written in pieces, and abandons any

@@ -31,15 +31,15 @@ pub(crate) const LENGTH_BYTES: usize = 8;
 pub(crate) const LENGTH_FIELD_DESCRIPTION: &str = "the length of its sessions";
 /// The snapshot format version that adds the cluster level and replicated settings. Level 1 builds read this byte as an
 /// unknown version of the sessions section, and so reject the snapshot.
-const AGREEMENT_VERSION: u8 = 2;
+const VERSION_WITH_AGREEMENT: u8 = 2;
 /// The snapshot format version that adds the error bounds of timestamps.
-const TIME_VERSION: u8 = 3;
+const VERSION_WITH_TIME_BOUNDS: u8 = 3;
 /// The snapshot format version that adds the users.
-const ACCESS_VERSION: u8 = 4;
+const VERSION_WITH_USERS: u8 = 4;
 /// The snapshot format version that adds the index from which senders are verified.
-const SENDERS_VERSION: u8 = 5;
+const VERSION_WITH_VERIFIED_SENDERS: u8 = 5;
 /// The snapshot format version that adds the record of log time jumps.
-const TIMELINE_VERSION: u8 = 6;
+const VERSION_WITH_TIMELINE: u8 = 6;
 
 /// The sections of a snapshot.
 pub(crate) struct SnapshotSections<'a> {
@@ -47,14 +47,14 @@ pub(crate) struct SnapshotSections<'a> {
     pub(crate) shortage: Option<Shortage>,
     /// The serialised state machine.
     pub(crate) machine: &'a [u8],
-    pub(crate) agreed: Agreed,
+    pub(crate) agreed: AgreementSection,
     /// The serialised sessions.
     pub(crate) sessions: &'a [u8],
 }
 
 /// The section of a snapshot between the state machine and the sessions.
 #[derive(Default, Debug)]
-pub(crate) struct Agreed {
+pub(crate) struct AgreementSection {
     /// The cluster level and the replicated settings; `None` at level 1.
     pub(crate) agreement: Option<Agreement>,
     /// The logged error bounds of entry timestamps.
@@ -67,17 +67,17 @@ pub(crate) struct Agreed {
     pub(crate) verified_since: Option<LogIndex>,
 }
 
-impl Agreed {
+impl AgreementSection {
     /// The cluster level and settings in the snapshot. A level 1 snapshot stores none, so they are then derived from
     /// this node's configured limits, `own`.
-    pub(crate) fn agreement_or_own(&self, own: &Limits) -> Agreement {
+    pub(crate) fn agreement_or_initial(&self, own: &Limits) -> Agreement {
         self.agreement.unwrap_or_else(|| Agreement::of_release(own))
     }
 
     /// A node's configured limits, overridden by the snapshot's replicated settings.
     pub(crate) fn limits(&self, own: &Limits) -> Limits {
         let mut limits = own.clone();
-        self.agreement_or_own(own).settings.apply(&mut limits);
+        self.agreement_or_initial(own).settings.apply(&mut limits);
         limits
     }
 }
@@ -100,10 +100,10 @@ pub(crate) fn read_shortage(bytes: &mut &[u8]) -> Result<Option<Shortage>, Resto
 }
 
 /// Decodes the section with the cluster-wide state (level, settings, users and time), and advances `bytes` past it.
-pub(crate) fn read_agreed(bytes: &mut &[u8]) -> Result<Agreed, RestoreError> {
-    let mut agreed = Agreed::default();
+pub(crate) fn read_agreed(bytes: &mut &[u8]) -> Result<AgreementSection, RestoreError> {
+    let mut agreed = AgreementSection::default();
     let empty = RestoreError::Damaged { what: "its version", at: 0 };
-    if let (&version @ AGREEMENT_VERSION..=TIMELINE_VERSION, rest) =
+    if let (&version @ VERSION_WITH_AGREEMENT..=VERSION_WITH_TIMELINE, rest) =
         bytes.split_first().ok_or(empty)?
     {
         *bytes = rest;
@@ -113,16 +113,16 @@ pub(crate) fn read_agreed(bytes: &mut &[u8]) -> Result<Agreed, RestoreError> {
             return Err(RestoreError::Version { version });
         }
         agreed.agreement = Some(agreement);
-        if version >= TIME_VERSION {
+        if version >= VERSION_WITH_TIME_BOUNDS {
             agreed.stamp_bounds = read_value(bytes, "how near to true time stamps are")?;
         }
-        if version >= ACCESS_VERSION {
+        if version >= VERSION_WITH_USERS {
             agreed.access = read_value(bytes, "users")?;
         }
-        if version >= SENDERS_VERSION {
+        if version >= VERSION_WITH_VERIFIED_SENDERS {
             agreed.verified_since = read_value(bytes, "since when senders are known")?;
         }
-        if version >= TIMELINE_VERSION {
+        if version >= VERSION_WITH_TIMELINE {
             agreed.timeline = read_value(bytes, "leaps of log time")?;
         }
     }
@@ -130,7 +130,7 @@ pub(crate) fn read_agreed(bytes: &mut &[u8]) -> Result<Agreed, RestoreError> {
 }
 
 /// Encodes the section between the state machine and the sessions, in the format of the current cluster level.
-pub(crate) fn encode_agreed(
+pub(crate) fn encode_agreement_section(
     agreement: &Agreement,
     (bounds, timeline): (&StampBounds, &Timeline),
     access: &Access,
@@ -138,12 +138,12 @@ pub(crate) fn encode_agreed(
 ) -> Vec<u8> {
     match agreement.level {
         LEVEL_MIN => Vec::new(),
-        ..LEVEL_TIME => encode(&(AGREEMENT_VERSION, agreement)),
-        LEVEL_TIME..LEVEL_ACCESS => encode(&(TIME_VERSION, agreement, bounds)),
-        LEVEL_ACCESS..LEVEL_SENDERS => encode(&(ACCESS_VERSION, agreement, bounds, access)),
+        ..LEVEL_TIME => encode(&(VERSION_WITH_AGREEMENT, agreement)),
+        LEVEL_TIME..LEVEL_ACCESS => encode(&(VERSION_WITH_TIME_BOUNDS, agreement, bounds)),
+        LEVEL_ACCESS..LEVEL_SENDERS => encode(&(VERSION_WITH_USERS, agreement, bounds, access)),
         LEVEL_SENDERS..LEVEL_TIMELINE => {
-            encode(&(SENDERS_VERSION, agreement, bounds, access, verified_since))
+            encode(&(VERSION_WITH_VERIFIED_SENDERS, agreement, bounds, access, verified_since))
         }
-        _ => encode(&(TIMELINE_VERSION, agreement, bounds, access, verified_since, timeline)),
+        _ => encode(&(VERSION_WITH_TIMELINE, agreement, bounds, access, verified_since, timeline)),
     }
 }

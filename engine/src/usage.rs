@@ -18,7 +18,7 @@ pub mod weight {
     /// The accounted size of a queued message, including its id.
     pub const MESSAGE: u64 = 96;
     /// The additional accounted size, in bytes, of a message that is, or has been, leased or delayed.
-    pub const HOLD: u64 = 160;
+    pub const LEASED_OR_DELAYED: u64 = 160;
     /// The additional accounted size, in bytes, of a message in a queue with message groups.
     pub const GROUPED: u64 = 160;
     /// The accounted size of an id that is kept for deduplication after its message has left the queue.

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Far above the work budget of one event loop turn, so that the test fails if all messages are handled in one turn.
 const MESSAGES: u64 = 120_000;
 
-fn keeps_its_rations(scenario: &str, messages: u64) {
+fn assert_turns_within_budget(scenario: &str, messages: u64) {
     let (_, run) = SCENARIOS.iter().find(|it| it.0 == scenario).expect("there is such a scenario");
     let mut recorder = Recorder::new(|| Duration::ZERO);
     run(&mut recorder, messages);
@@ -26,40 +26,40 @@ fn keeps_its_rations(scenario: &str, messages: u64) {
 
 #[test]
 fn plain_messages_are_purged_and_deleted_in_short_turns() {
-    keeps_its_rations("plain", MESSAGES);
+    assert_turns_within_budget("plain", MESSAGES);
 }
 
 #[test]
 fn delayed_messages_are_purged_and_deleted_in_short_turns() {
-    keeps_its_rations("delayed", MESSAGES);
+    assert_turns_within_budget("delayed", MESSAGES);
 }
 
 #[test]
 fn grouped_messages_are_purged_and_deleted_in_short_turns() {
-    keeps_its_rations("grouped", MESSAGES);
+    assert_turns_within_budget("grouped", MESSAGES);
 }
 
 #[test]
-fn a_log_of_many_entries_is_cut_in_short_turns() {
-    keeps_its_rations("entries", 10 * MESSAGES);
+fn a_log_of_many_entries_is_truncated_in_short_turns() {
+    assert_turns_within_budget("entries", 10 * MESSAGES);
 }
 
 #[test]
-fn many_queues_come_and_go_in_short_turns() {
-    keeps_its_rations("queues", 5 * MESSAGES);
+fn many_queues_are_created_and_deleted_in_short_turns() {
+    assert_turns_within_budget("queues", 5 * MESSAGES);
 }
 
 #[test]
 fn many_sessions_are_searched_and_expire_in_short_turns() {
-    keeps_its_rations("sessions", 5 * MESSAGES);
+    assert_turns_within_budget("sessions", 5 * MESSAGES);
 }
 
 #[test]
 fn a_receive_jumps_over_delayed_messages() {
-    keeps_its_rations("gap", MESSAGES);
+    assert_turns_within_budget("gap", MESSAGES);
 }
 
 #[test]
 fn a_follower_applies_expensive_blocks_and_ticks_in_short_turns() {
-    keeps_its_rations("log", MESSAGES);
+    assert_turns_within_budget("log", MESSAGES);
 }

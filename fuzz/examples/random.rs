@@ -15,7 +15,7 @@ fn next(state: &mut u64) -> u64 {
 }
 
 /// Generates a fuzz input: a mix of small numbers, which select enum variants, and runs of arbitrary bytes.
-fn input(state: &mut u64) -> Vec<u8> {
+fn random_input(state: &mut u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     let len = 20 + next(state) as usize % 900;
     while bytes.len() < len {
@@ -39,7 +39,7 @@ fn main() {
     };
     let mut state = seed.max(1);
     for run in 0..runs {
-        let bytes = input(&mut state);
+        let bytes = random_input(&mut state);
         if std::panic::catch_unwind(|| fuzz::recovery::run(&bytes)).is_err() {
             let folder = Path::new("fuzz/artifacts/recovery");
             let file = folder.join(format!("random-{seed}-{run}"));

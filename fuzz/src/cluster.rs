@@ -130,7 +130,7 @@ pub fn run(bytes: &[u8]) {
         let Ok(action) = Action::arbitrary(&mut choices) else { break };
         cluster.act(action);
     }
-    cluster.heal();
+    cluster.end_faults_and_check_convergence();
 }
 
 struct Cluster {
@@ -190,7 +190,7 @@ impl Cluster {
             Action::Pass { millis } => self.nodes.advance(Micros::from_millis(millis.into())),
             Action::Crash { node, fates } => self.crash(node, fates),
             Action::Propose { node, call } => {
-                let block = self.block(&call);
+                let block = self.encode_block(&call);
                 self.request(node, Request::Propose(block.into()));
             }
             Action::Query { node } => {
@@ -244,8 +244,8 @@ impl Cluster {
 
     /// Runs `act` on a host, then collects and checks its output.
     fn with_host(&mut self, node: u8, act: impl FnOnce(&mut Host)) {
-        self.nodes.with(member(node), act);
-        self.check(member(node));
+        self.nodes.with(node_id_from_byte(node), act);
+        self.check(node_id_from_byte(node));
     }
 
     /// Checks the responses and events of the member that has just acted.
@@ -281,9 +281,11 @@ impl Cluster {
     fn run_round(&mut self, trouble: LastingFault) {
         let (cut_off, slow) = match trouble {
             LastingFault::None => (None, None),
-            LastingFault::CutOff { node } => (Some(member(node)), None),
-            LastingFault::SlowDisk { node } => (None, Some(member(node))),
-            LastingFault::Both { cut_off, slow } => (Some(member(cut_off)), Some(member(slow))),
+            LastingFault::CutOff { node } => (Some(node_id_from_byte(node)), None),
+            LastingFault::SlowDisk { node } => (None, Some(node_id_from_byte(node))),
+            LastingFault::Both { cut_off, slow } => {
+                (Some(node_id_from_byte(cut_off)), Some(node_id_from_byte(slow)))
+            }
         };
         self.nodes.advance(ROUND_DURATION);
         self.nodes.cut_off.extend(cut_off);
@@ -292,7 +294,7 @@ impl Cluster {
         }
         self.nodes.cut_off.clear();
         for node in 0..MEMBERS as u8 {
-            if Some(member(node)) != slow {
+            if Some(node_id_from_byte(node)) != slow {
                 self.with_host(node, |host| {
                     while complete(host, Lane::Write, 0) || complete(host, Lane::Read, 0) {}
                 });
@@ -302,7 +304,7 @@ impl Cluster {
     }
 
     /// Ends the faults. A leader must answer, and all members must converge on the same state.
-    fn heal(&mut self) {
+    fn end_faults_and_check_convergence(&mut self) {
         let answered = (0..ROUNDS_TO_HEAL).any(|round| {
             if round % 64 == 0 {
                 for node in 0..MEMBERS as u8 {
@@ -326,7 +328,7 @@ impl Cluster {
         assert_eq!(digests.len(), 1, "equal_logs_give_equal_queues");
     }
 
-    fn block(&self, call: &Call) -> Vec<u8> {
+    fn encode_block(&self, call: &Call) -> Vec<u8> {
         match call {
             Call::OpenSession => BlockBuilder::open_session(),
             Call::CloseSession { session } => BlockBuilder::close_session(self.session(*session)),
@@ -352,7 +354,7 @@ impl Cluster {
 }
 
 /// The member that a byte of the input selects.
-fn member(which: u8) -> NodeId {
+fn node_id_from_byte(which: u8) -> NodeId {
     NodeId(u64::from(which) % MEMBERS + 1)
 }
 

@@ -6,7 +6,7 @@
 
 use crate::http::{damage, ok_or_short_error, request, text};
 use arbitrary::{Result, Unstructured};
-use gateway::fuzzing::{self, open_receipt, seal_receipt};
+use gateway::fuzzing::{self, decode_receipt, encode_receipt_handle};
 use serde_json::json;
 
 /// Runs this fuzz target on one input.
@@ -14,7 +14,7 @@ use serde_json::json;
 /// # Panics
 /// If a checked property is violated.
 pub fn run(bytes: &[u8]) {
-    assert_eq!(ok_or_short_error(open_receipt("orders", &String::from_utf8_lossy(bytes))), None);
+    assert_eq!(ok_or_short_error(decode_receipt("orders", &String::from_utf8_lossy(bytes))), None);
     parse_arbitrary_input(b"", bytes);
     let _exhausted = check_handle_parsing(&mut Unstructured::new(bytes));
 }
@@ -43,12 +43,12 @@ fn check_handle_parsing(input: &mut Unstructured<'_>) -> Result<()> {
     parse_arbitrary_input(query.as_bytes(), &damage(input, &body)?);
 
     let (queue, received_millis) = (text(input)?, input.arbitrary()?);
-    let sealed = seal_receipt(&queue, handles[0], received_millis);
-    assert_eq!(open_receipt(&queue, &sealed), Ok((handles[0], received_millis)));
-    assert_eq!(ok_or_short_error(open_receipt(&format!("{queue}x"), &sealed)), None);
+    let sealed = encode_receipt_handle(&queue, handles[0], received_millis);
+    assert_eq!(decode_receipt(&queue, &sealed), Ok((handles[0], received_millis)));
+    assert_eq!(ok_or_short_error(decode_receipt(&format!("{queue}x"), &sealed)), None);
     let changed = String::from_utf8_lossy(&damage(input, &sealed)?).into_owned();
     assert_eq!(
-        ok_or_short_error(open_receipt(&queue, &changed)).is_some(),
+        ok_or_short_error(decode_receipt(&queue, &changed)).is_some(),
         changed == sealed,
         "{changed}"
     );

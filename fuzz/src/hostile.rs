@@ -109,7 +109,7 @@ pub fn run(bytes: &[u8]) {
         let token = Token(tokens);
         match action {
             Action::Peer { from, term, spec } => {
-                let message = Message { term: Term(term.value()), body: body(spec) };
+                let message = Message { term: Term(term.value()), body: build_message_body(spec) };
                 host.step(Input::Peer { from: NodeId(u64::from(from % 5)), message });
             }
             Action::Propose(block) => {
@@ -134,7 +134,7 @@ pub fn run(bytes: &[u8]) {
     }
 }
 
-fn body(spec: PeerBody) -> Body {
+fn build_message_body(spec: PeerBody) -> Body {
     match spec {
         PeerBody::PreVoteRequest(last) => Body::PreVoteRequest { last: build_position(&last) },
         PeerBody::PreVoteResponse(granted) => Body::PreVoteResponse { granted },
@@ -174,7 +174,7 @@ fn build_records(mut index: u64, records: &[RecordSpec]) -> Vec<Record> {
         index = spec.index.map_or(index.wrapping_add(1), MostlySmallNumber::value);
         let mut builder = RecordBuilder::default();
         if spec.is_commands {
-            for block in spec.blocks.iter().take(4).map(block) {
+            for block in spec.blocks.iter().take(4).map(encode_block) {
                 builder.payload_mut().extend_from_slice(&(block.len() as u32).to_le_bytes());
                 builder.payload_mut().extend_from_slice(&block);
             }
@@ -186,13 +186,13 @@ fn build_records(mut index: u64, records: &[RecordSpec]) -> Vec<Record> {
     records.iter().take(8).map(seal).collect()
 }
 
-fn block(spec: &BlockSpec) -> Vec<u8> {
+fn encode_block(spec: &BlockSpec) -> Vec<u8> {
     match spec {
         BlockSpec::Open => BlockBuilder::open_session(),
-        BlockSpec::Close { session } => BlockBuilder::close_session(session_of(*session)),
+        BlockSpec::Close { session } => BlockBuilder::close_session(session_id_from_byte(*session)),
         BlockSpec::Commands { session, first_sequence, acked_below, commands } => {
             let mut block = BlockBuilder::commands(
-                session_of(*session),
+                session_id_from_byte(*session),
                 Sequence(u64::from(*first_sequence).max(1)),
                 Sequence(acked_below.value()),
             );
@@ -206,6 +206,6 @@ fn block(spec: &BlockSpec) -> Vec<u8> {
 }
 
 /// Maps an input byte to a session id. Ids start at 1, so a small id is likely to name an open session.
-fn session_of(which: u8) -> SessionId {
+fn session_id_from_byte(which: u8) -> SessionId {
     SessionId(u64::from(which % 8) + 1)
 }

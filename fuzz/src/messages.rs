@@ -29,7 +29,7 @@ const GROUP: GroupId = GroupId(0);
 const TAG_OPERATION: u8 = 9;
 /// The first byte of a send with transient ids: ids that are never reused, and so are forgotten once the message
 /// leaves.
-const TAG_TRANSIENT: u8 = 10;
+const TAG_SEND_TRANSIENT_IDS: u8 = 10;
 
 #[derive(Arbitrary, Debug)]
 enum Case {
@@ -78,7 +78,7 @@ fn seed() -> ChecksumSeed {
 }
 
 /// Decodes the single frame in `wire`.
-fn only_frame(mut wire: BytesMut) -> Frame {
+fn decode_single_frame(mut wire: BytesMut) -> Frame {
     let frame = take_frame(&mut wire).expect("we wrote it").expect("it is whole");
     assert!(wire.is_empty(), "{} bytes follow the only frame", wire.len());
     frame
@@ -110,7 +110,7 @@ fn check_client_frame(head: Vec<u8>, tail: Vec<u8>) {
     let Ok(call) = read_client_frame(&frame) else { return };
     let mut wire = BytesMut::new();
     write_client_frame(&mut wire, &call, std::slice::from_ref(&frame.tail));
-    let again = only_frame(wire);
+    let again = decode_single_frame(wire);
     assert_eq!(again.tail, frame.tail);
     assert_eq!(read_client_frame(&again).expect("we wrote it"), call);
 }
@@ -120,7 +120,7 @@ fn check_server_frame(head: Vec<u8>, tail: Vec<u8>) {
     let Ok((answer, bodies)) = read_server_frame(&frame) else { return };
     let mut wire = BytesMut::new();
     write_frame(&mut wire, &answer, &bodies, TailCheck::Frame);
-    let again = read_server_frame(&only_frame(wire)).expect("we wrote it");
+    let again = read_server_frame(&decode_single_frame(wire)).expect("we wrote it");
     assert_eq!(again, (answer, bodies));
 }
 
@@ -134,7 +134,7 @@ fn check_peer_message(head: Vec<u8>, records: &[RecordSpec], garbage: &[u8]) {
     let Ok(message) = read_message(seed(), GROUP, &frame) else { return };
     let mut wire = BytesMut::new();
     write_message(&mut wire, GROUP, &message);
-    let again = read_message(seed(), GROUP, &only_frame(wire)).expect("we wrote it");
+    let again = read_message(seed(), GROUP, &decode_single_frame(wire)).expect("we wrote it");
     assert_eq!(again, message);
 }
 
@@ -208,7 +208,7 @@ fn check_queue_commands(commands: &[Vec<u8>], level: u16) {
         let context = CommandContext { term: Term(1), index, log_time, offset: 0 };
         let is_too_early = match command.first() {
             Some(&TAG_OPERATION) => level < LEVEL_OPERATIONS,
-            Some(&TAG_TRANSIENT) => level < LEVEL_IDEMPOTENT_CALLS,
+            Some(&TAG_SEND_TRANSIENT_IDS) => level < LEVEL_IDEMPOTENT_CALLS,
             _ => false,
         };
         let too_early = is_too_early.then_some(Reply::Invalid(Invalid::Undecodable));

@@ -44,12 +44,12 @@ struct PersistSpec {
     payloads: Vec<u8>,
     is_new_term: bool,
     is_flushed: bool,
-    then: AfterPersist,
+    then: ActionAfterWrite,
 }
 
 /// An extra action after a write to the log.
 #[derive(Arbitrary, Debug)]
-enum AfterPersist {
+enum ActionAfterWrite {
     Nothing,
     /// Saves a snapshot that ends `back` entries before the log's end and keeps the last `kept` entries that it covers
     /// in the log.
@@ -232,11 +232,11 @@ impl Log {
         self.waiting.push_back((io, self.present.clone()));
     }
 
-    fn run_after_persist(&mut self, then: &AfterPersist) {
+    fn run_after_persist(&mut self, then: &ActionAfterWrite) {
         let last = self.present.last_index();
         match then {
-            AfterPersist::Nothing => {}
-            AfterPersist::Save { back, kept } => {
+            ActionAfterWrite::Nothing => {}
+            ActionAfterWrite::Save { back, kept } => {
                 let index = last.saturating_sub(u64::from(back % 8));
                 let unsettled = self.last_snapshotted_index() + 1..=index;
                 if !unsettled.is_empty() {
@@ -247,11 +247,12 @@ impl Log {
                     self.save(snapshot);
                 }
             }
-            AfterPersist::Install { ahead, kept, sent } => {
+            ActionAfterWrite::Install { ahead, kept, sent } => {
                 self.term = self.term.next();
                 let end = last.max(self.last_snapshotted_index()) + 1 + u64::from(ahead % 8);
                 let unsettled = self.last_snapshotted_index() + 1..=end;
-                let records: Vec<Record> = unsettled.map(|index| self.build_record(index, 3)).collect();
+                let records: Vec<Record> =
+                    unsettled.map(|index| self.build_record(index, 3)).collect();
                 self.settled.extend(records);
                 let leader = State { records: self.settled.clone(), ..State::default() };
                 let snapshot = snapshot(&leader, end, (*kept % 8).into());
@@ -264,7 +265,7 @@ impl Log {
                 let reset = Reset { snapshot: LogIndex(end), base };
                 self.persist(Some(reset), base.index.0, sent);
             }
-            AfterPersist::Purge { back } => {
+            ActionAfterWrite::Purge { back } => {
                 let first = self.last_snapshotted_index().saturating_sub((*back).into()) + 1;
                 self.store.purge(LogIndex(first), &[], &[]);
                 self.store.check_invariants();
@@ -446,7 +447,7 @@ fn check_recovered_state(
     };
     let found = (0..allowed.len()).any(|at| {
         let state = &allowed[at];
-        is_hard_state_of(&allowed[at..], recovered)
+        hard_state_matches(&allowed[at..], recovered)
             && (is_it(state) || matches_except_missing_entries(state, recovered, &records))
     });
     assert!(found, "recovered a state that the log never had: {recovered:?}");
@@ -484,7 +485,7 @@ fn check_recovered_state(
 /// flush, only the snapshot provides it.
 ///
 /// A node that has forgotten its vote in its snapshot's term acts as if it had voted for itself.
-fn is_hard_state_of(states: &[State], recovered: &Recovered) -> bool {
+fn hard_state_matches(states: &[State], recovered: &Recovered) -> bool {
     let HardState { term, voted_for, commit } = recovered.hard_state;
     let is_vote =
         |state: &State| (state.hard_state.term, state.hard_state.voted_for) == (term, voted_for);

@@ -63,7 +63,7 @@ enum Step {
     },
 }
 
-fn one_of_two_names(which: bool) -> String {
+fn pick_queue_name(which: bool) -> String {
     if which { "a" } else { "b" }.into()
 }
 
@@ -146,18 +146,17 @@ fn perform(queues: &mut Queues, context: CommandContext, step: &Step) -> Option<
         Step::Purge { queue } => Command::Purge { queue: queue.clone() },
         Step::Wait { .. } => return None,
         Step::Operation { queue, action } => {
-            Operation::new(one_of_two_names(*queue), Action::Purge).encode_into(&mut bytes);
+            Operation::new(pick_queue_name(*queue), Action::Purge).encode_into(&mut bytes);
             // Replace the encoded action, which follows the tag byte and the version byte.
             bytes.splice(2..3, action.iter().copied());
             return Some(queues.apply(context, &bytes));
         }
         Step::Send { queue, id, delay_millis, group, key } => {
             let mut options = SendOptions::default().delayed((*delay_millis).into());
-            options.group = group.map(one_of_two_names);
-            options.key = key.map(|(key, millis)| (one_of_two_names(key), millis.into()));
-            let message =
-                engine::host::message(&one_of_two_names(*queue), (*id).into(), Vec::new());
-            Operation::new(one_of_two_names(*queue), Action::Send(vec![(message, options)]))
+            options.group = group.map(pick_queue_name);
+            options.key = key.map(|(key, millis)| (pick_queue_name(key), millis.into()));
+            let message = engine::host::message(&pick_queue_name(*queue), (*id).into(), Vec::new());
+            Operation::new(pick_queue_name(*queue), Action::Send(vec![(message, options)]))
                 .encode_into(&mut bytes);
             return Some(queues.apply(context, &bytes));
         }

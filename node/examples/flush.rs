@@ -25,23 +25,28 @@ const ROUNDS_DEFAULT: usize = 200;
 
 /// A strategy for writing a log segment file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum WriteStrategy {
     /// Each flush makes the file longer.
     Append,
     /// Space for the whole file is reserved, and never written (`posix_fallocate`).
     Reserved,
     /// The whole file was written with zeros, and synced.
     Zeroed,
-    /// As [`Way::Append`], but with direct I/O, which bypasses the page cache.
+    /// As [`WriteStrategy::Append`], but with direct I/O, which bypasses the page cache.
     DirectAppend,
-    /// As [`Way::Zeroed`], but with direct I/O, which bypasses the page cache.
+    /// As [`WriteStrategy::Zeroed`], but with direct I/O, which bypasses the page cache.
     DirectZeroed,
 }
 
-const WAYS: [Way; 5] =
-    [Way::Append, Way::Reserved, Way::Zeroed, Way::DirectAppend, Way::DirectZeroed];
+const WRITE_STRATEGIES: [WriteStrategy; 5] = [
+    WriteStrategy::Append,
+    WriteStrategy::Reserved,
+    WriteStrategy::Zeroed,
+    WriteStrategy::DirectAppend,
+    WriteStrategy::DirectZeroed,
+];
 
-impl Way {
+impl WriteStrategy {
     fn name(self) -> &'static str {
         match self {
             Self::Append => "append",
@@ -58,8 +63,8 @@ impl Way {
 }
 
 /// A benchmark file, written with one of the write strategies.
-struct Lane {
-    way: Way,
+struct BenchmarkFile {
+    way: WriteStrategy,
     path: PathBuf,
     file: OwnedFd,
     offset: usize,
@@ -67,8 +72,8 @@ struct Lane {
     flushes: Vec<Duration>,
 }
 
-impl Lane {
-    fn new(directory: &Path, way: Way) -> Result<Self, Box<dyn Error>> {
+impl BenchmarkFile {
+    fn new(directory: &Path, way: WriteStrategy) -> Result<Self, Box<dyn Error>> {
         let path = directory.join(format!("flush-{}.tmp", way.name().replace(' ', "-")));
         let (file, spent) = prepare(&path, way)?;
         Ok(Self { way, path, file, offset: 0, preparations: vec![spent], flushes: Vec::new() })
@@ -89,19 +94,19 @@ impl Lane {
     }
 }
 
-fn prepare(path: &Path, way: Way) -> Result<(OwnedFd, Duration), Box<dyn Error>> {
+fn prepare(path: &Path, way: WriteStrategy) -> Result<(OwnedFd, Duration), Box<dyn Error>> {
     let _ = std::fs::remove_file(path);
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
     let file = rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR)?;
     rustix::fs::fsync(&file)?;
     let began = Instant::now();
     match way {
-        Way::Append | Way::DirectAppend => {}
-        Way::Reserved => {
+        WriteStrategy::Append | WriteStrategy::DirectAppend => {}
+        WriteStrategy::Reserved => {
             rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, SEGMENT_BYTES as u64)?;
             rustix::fs::fsync(&file)?;
         }
-        Way::Zeroed | Way::DirectZeroed => {
+        WriteStrategy::Zeroed | WriteStrategy::DirectZeroed => {
             let zeros = vec![0; 1024 * 1024];
             for at in (0..SEGMENT_BYTES).step_by(zeros.len()) {
                 write_all(&file, &zeros, at)?;
@@ -141,8 +146,8 @@ fn measure(directory: &Path, len: usize, rounds: usize) -> Result<(), Box<dyn Er
     let buffer = vec![0xA5; len + BLOCK_BYTES];
     let start = buffer.as_ptr().align_offset(BLOCK_BYTES);
     let bytes = &buffer[start..start + len];
-    let lanes = WAYS.iter().map(|way| Lane::new(directory, *way));
-    let mut lanes: Vec<Lane> = lanes.collect::<Result<_, _>>()?;
+    let lanes = WRITE_STRATEGIES.iter().map(|way| BenchmarkFile::new(directory, *way));
+    let mut lanes: Vec<BenchmarkFile> = lanes.collect::<Result<_, _>>()?;
     for round in 0..rounds {
         for turn in 0..lanes.len() {
             let count = lanes.len();

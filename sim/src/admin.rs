@@ -79,7 +79,7 @@ impl Operator {
             4 => self.remove(membership),
             5 => self.replace(membership),
             6 => self.add_promote_and_demote(membership),
-            _ => return Some(Deed::Transfer(self.draw_successor(membership))),
+            _ => return Some(Deed::Transfer(self.draw_transfer_target(membership))),
         };
         let leave = if self.stream.one_in(3) { Leave::Explicit } else { Leave::Automatic };
         (!steps.is_empty()).then_some(Deed::Change(ChangeRequest::Change(Change { steps, leave })))
@@ -89,7 +89,7 @@ impl Operator {
         if self.stream.one_in(3) { ChangeRequest::Cancel } else { ChangeRequest::Leave }
     }
 
-    fn draw_successor(&mut self, membership: &Membership) -> Option<NodeId> {
+    fn draw_transfer_target(&mut self, membership: &Membership) -> Option<NodeId> {
         let voters: Vec<NodeId> = membership.voters().collect();
         (!self.stream.one_in(3)).then(|| self.stream.pick(&voters))
     }

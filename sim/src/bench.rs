@@ -22,7 +22,7 @@ pub const BEYOND_TWICE_BYTES_MAX: u64 = SLACK_BYTES + 4 * SNAPSHOT_LOG_BYTES;
 const QUEUE: &str = "bench";
 const COLD_QUEUE: &str = "cold";
 /// Simulated time between two rounds of sending and receiving.
-const ROUND: Micros = Micros::from_secs(1);
+const ROUND_INTERVAL: Micros = Micros::from_secs(1);
 
 /// The workload and the duration of a disk usage benchmark.
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +77,7 @@ impl Sample {
 pub fn space(load: Load, mut tell: impl FnMut(Sample)) {
     let mut node = BenchNode::new();
     while node.cold < load.cold {
-        node.host.advance(ROUND);
+        node.host.advance(ROUND_INTERVAL);
         node.send(COLD_QUEUE, &load);
         node.cold += u64::from(load.messages_per_s);
     }
@@ -123,13 +123,13 @@ impl BenchNode {
             message_bytes: 0,
         };
         node.host.checks_invariants = false;
-        node.host.wait(ROUND);
+        node.host.wait(ROUND_INTERVAL);
         node.session = Session::from_response(&node.serve_request(Session::open_request()));
         node
     }
 
     fn round(&mut self, load: &Load) {
-        self.host.advance(ROUND);
+        self.host.advance(ROUND_INTERVAL);
         self.send(QUEUE, load);
         self.waiting += u64::from(load.messages_per_s);
         if self.waiting > load.backlog + self.kept {

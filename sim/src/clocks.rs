@@ -3,7 +3,7 @@
 //! Owns two histograms. Next: `oracle::true_time`, which fills the histograms and checks the clocks.
 
 /// Histogram buckets per power of two, so that a reported value is off by at most an eighth.
-const BUCKETS_PER_POWER: u64 = 8;
+const BUCKETS_PER_POWER_OF_TWO: u64 = 8;
 
 /// A histogram of clock errors.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -40,15 +40,15 @@ impl Errors {
 }
 
 fn bucket(micros: u64) -> usize {
-    let power = micros.max(BUCKETS_PER_POWER).ilog2() - BUCKETS_PER_POWER.ilog2();
-    let at = u64::from(power) * BUCKETS_PER_POWER + (micros >> power);
+    let power = micros.max(BUCKETS_PER_POWER_OF_TWO).ilog2() - BUCKETS_PER_POWER_OF_TWO.ilog2();
+    let at = u64::from(power) * BUCKETS_PER_POWER_OF_TWO + (micros >> power);
     usize::try_from(at).expect("there are a few hundred buckets")
 }
 
 /// The largest value in a bucket.
 fn bucket_max(bucket: u64) -> u64 {
-    let power = (bucket / BUCKETS_PER_POWER).saturating_sub(1);
-    let first = bucket - power * BUCKETS_PER_POWER;
+    let power = (bucket / BUCKETS_PER_POWER_OF_TWO).saturating_sub(1);
+    let first = bucket - power * BUCKETS_PER_POWER_OF_TWO;
     ((first + 1) << power) - 1
 }
 

@@ -12,7 +12,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// One seed in this many generates a fresh scenario instead of mutating one from the corpus.
-const FRESH_ONE_IN: u32 = 4;
+const FRESH_SCENARIO_ONE_IN: u32 = 4;
 
 /// Scenarios with high coverage, used as the base for mutation.
 #[derive(Clone, Debug)]
@@ -50,7 +50,7 @@ impl Corpus {
     #[must_use]
     pub fn vary(&self, seed: u64) -> Scenario {
         let mut stream = Stream::new(seed, "corpus");
-        if stream.one_in(FRESH_ONE_IN) {
+        if stream.one_in(FRESH_SCENARIO_ONE_IN) {
             return Scenario::from_seed(seed);
         }
         self.scenarios[stream.below(self.scenarios.len())].vary(seed)

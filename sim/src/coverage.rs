@@ -151,10 +151,11 @@ pub struct State {
 
 const ROLES: [RoleName; 4] =
     [RoleName::Follower, RoleName::PreCandidate, RoleName::Candidate, RoleName::Leader];
-const TERMS: [TermIs; 3] = [TermIs::Earlier, TermIs::Same, TermIs::Later];
-const LOGS: [LogIs; 4] = [LogIs::Equal, LogIs::Shorter, LogIs::Longer, LogIs::Forked];
+const TERM_RELATIONS: [TermIs; 3] = [TermIs::Earlier, TermIs::Same, TermIs::Later];
+const LOG_RELATIONS: [LogIs; 4] = [LogIs::Equal, LogIs::Shorter, LogIs::Longer, LogIs::Forked];
 /// The number of protocol states, including impossible ones.
-const STATES: usize = Said::ALL.len() * ROLES.len() * TERMS.len() * LOGS.len() * 4;
+const STATE_COUNT: usize =
+    Said::ALL.len() * ROLES.len() * TERM_RELATIONS.len() * LOG_RELATIONS.len() * 4;
 
 impl State {
     /// The state of `receiver` when this message from `sender` arrives.
@@ -188,22 +189,23 @@ impl State {
         // A mixed-radix number with one digit per field; enum values count in the order of the lists above.
         let mut ordinal = self.said as usize;
         ordinal = ordinal * ROLES.len() + role;
-        ordinal = ordinal * TERMS.len() + self.term as usize;
-        ordinal = ordinal * LOGS.len() + self.log as usize;
+        ordinal = ordinal * TERM_RELATIONS.len() + self.term as usize;
+        ordinal = ordinal * LOG_RELATIONS.len() + self.log as usize;
         ordinal * 4 + 2 * usize::from(self.has_tail) + usize::from(self.is_joint)
     }
 
     fn from_ordinal(ordinal: usize) -> Self {
         let (rest, flags) = (ordinal / 4, ordinal % 4);
-        let (rest, log) = (rest / LOGS.len(), LOGS[rest % LOGS.len()]);
-        let (rest, term) = (rest / TERMS.len(), TERMS[rest % TERMS.len()]);
+        let (rest, log) = (rest / LOG_RELATIONS.len(), LOG_RELATIONS[rest % LOG_RELATIONS.len()]);
+        let (rest, term) =
+            (rest / TERM_RELATIONS.len(), TERM_RELATIONS[rest % TERM_RELATIONS.len()]);
         let (said, role) = (Said::ALL[rest / ROLES.len()], ROLES[rest % ROLES.len()]);
         Self { role, said, term, log, has_tail: flags & 2 != 0, is_joint: flags & 1 != 0 }
     }
 
     /// Iterates over all protocol states, including those that [`Self::is_impossible`] rules out.
     pub fn all() -> impl Iterator<Item = Self> {
-        (0..STATES).map(Self::from_ordinal)
+        (0..STATE_COUNT).map(Self::from_ordinal)
     }
 
     /// The reason why this state is impossible, if it is. A member whose disk dropped acknowledged writes may still
@@ -272,14 +274,14 @@ impl Coverage {
     pub fn add(&mut self, state: State) {
         let at = state.ordinal();
         if self.words.is_empty() {
-            self.words = vec![0; STATES.div_ceil(64)];
+            self.words = vec![0; STATE_COUNT.div_ceil(64)];
         }
         self.words[at / 64] |= 1 << (at % 64);
     }
 
     /// Records which kinds of operation outcome the clients received in `history`.
     pub(crate) fn add_outcomes(&mut self, history: &History) {
-        self.outcomes |= outcomes::seen(history);
+        self.outcomes |= outcomes::seen_outcomes_mask(history);
     }
 
     /// The name of each kind of operation outcome, and whether any client received it.
@@ -363,7 +365,7 @@ impl Coverage {
             };
             report.push_str(&line);
         }
-        for (name, is_seen) in self.outcomes().chain(self.strains()) {
+        for (name, is_seen) in self.outcomes().chain(self.slow_events()) {
             report.push_str(&format!("{:<10} {name}\n", if is_seen { "seen" } else { "unseen" }));
         }
         for name in bounds::all().map(|bound| bound.name) {

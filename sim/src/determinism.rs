@@ -13,9 +13,9 @@ use std::thread;
 /// How many events one of the two compared runs may get ahead of the other.
 const EVENTS_AHEAD_MAX: usize = 1_024;
 /// Lines shown from before the divergence.
-const LINES_BEFORE_MAX: usize = 8;
+const LINES_BEFORE_DIVERGENCE_MAX: usize = 8;
 /// Lines shown of each run after the divergence.
-const LINES_AFTER_MAX: usize = 4;
+const LINES_AFTER_DIVERGENCE_MAX: usize = 4;
 
 /// The point where two runs diverge.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -101,7 +101,7 @@ fn compare(told: [Receiver<TraceItem>; 2], read: &mut dyn FnMut(Step)) -> Option
                 let rest = run.next().into_iter().flatten();
                 next.into_iter()
                     .chain(rest)
-                    .take(LINES_AFTER_MAX)
+                    .take(LINES_AFTER_DIVERGENCE_MAX)
                     .map(|told| told.to_string())
                     .collect()
             });
@@ -112,7 +112,7 @@ fn compare(told: [Receiver<TraceItem>; 2], read: &mut dyn FnMut(Step)) -> Option
             TraceItem::Event(_) => events += 1,
             TraceItem::Step(step) => {
                 before.extend(step.words().map(|_| step.to_string()));
-                if before.len() > LINES_BEFORE_MAX {
+                if before.len() > LINES_BEFORE_DIVERGENCE_MAX {
                     before.pop_front();
                 }
                 read(step);
@@ -153,7 +153,7 @@ mod tests {
         assert_ne!(one, other);
         let parting = parting.expect("one event is not the same");
         assert_eq!(parting.events, 7_000);
-        assert_eq!(parting.before.len(), LINES_BEFORE_MAX);
+        assert_eq!(parting.before.len(), LINES_BEFORE_DIVERGENCE_MAX);
         assert!(parting.before.last().is_some_and(|line| line.ends_with("event 6999")));
         assert_ne!(parting.after[0][0], parting.after[1][0]);
         assert_eq!(parting.after[0][1], parting.after[1][1]);

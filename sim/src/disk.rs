@@ -106,7 +106,7 @@ impl Undo {
     }
 
     /// If this is a write and `later` is a durable truncation, shortens the write to the new end of the file.
-    fn shorten_by(&mut self, later: &Self) {
+    fn clip_to_truncation(&mut self, later: &Self) {
         if let (Self::Write { offset, len, .. }, Self::Truncate { len: end, .. }) = (self, later) {
             *len = end.saturating_sub(*offset).min(*len);
         }
@@ -126,7 +126,7 @@ impl Undo {
 
 /// An unsynced operation: its file, and how to undo it.
 #[derive(Clone, Debug)]
-struct Entry {
+struct UnsyncedOperation {
     inode: u64,
     file: FileName,
     undo: Undo,
@@ -135,7 +135,7 @@ struct Entry {
     is_dropped: bool,
 }
 
-impl Entry {
+impl UnsyncedOperation {
     /// Whether undoing the operation may need this file.
     fn refers_to_inode(&self, inode: u64) -> bool {
         let replaced = match self.undo {
@@ -169,7 +169,7 @@ impl Entry {
 }
 
 #[derive(Clone, Debug)]
-struct Failure {
+struct InjectedFailure {
     operations_before: u64,
     is_full: bool,
 }
@@ -190,9 +190,9 @@ pub struct SimDisk {
     /// File contents by inode; shared with clones of the disk and copied on write.
     files: BTreeMap<u64, Arc<Contents>>,
     next_inode: u64,
-    pending: Vec<Entry>,
+    pending: Vec<UnsyncedOperation>,
     sector_bytes: u64,
-    failure: Option<Failure>,
+    failure: Option<InjectedFailure>,
     is_sync_lying: bool,
     /// Limit on the total size of all files; `None` for unlimited.
     capacity_bytes: Option<u64>,
@@ -393,7 +393,7 @@ impl SimDisk {
     /// Makes one operation fail, without effect, after `operations_before` more have succeeded. A failed sync leaves
     /// its bytes readable, but no later sync makes them durable. A power failure cancels the pending error.
     pub fn fail_after(&mut self, operations_before: u64, is_full: bool) {
-        self.failure = Some(Failure { operations_before, is_full });
+        self.failure = Some(InjectedFailure { operations_before, is_full });
     }
 
     /// Sets whether syncs report success without making anything durable.
@@ -416,7 +416,7 @@ impl SimDisk {
     }
 
     /// How many bytes of a write fit into the free space. Overwriting existing bytes needs no space.
-    fn fitting_bytes(&self, file: FileName, offset: u64, len: u64) -> u64 {
+    fn bytes_that_fit(&self, file: FileName, offset: u64, len: u64) -> u64 {
         if self.capacity_bytes.is_none() {
             return len;
         }
@@ -428,7 +428,7 @@ impl SimDisk {
     /// The operations that a power failure may undo, oldest first.
     #[must_use]
     pub fn pending(&self) -> Vec<Pending> {
-        self.pending.iter().map(Entry::describe).collect()
+        self.pending.iter().map(UnsyncedOperation::describe).collect()
     }
 
     /// Whether a power failure would leave everything as it is.
@@ -493,7 +493,7 @@ impl SimDisk {
             })
             .collect();
         // An operation was falsely reported as durable if syncs are being ignored, or if a failed sync dropped it.
-        let is_believed = |entry: &Entry| self.is_sync_lying || entry.is_dropped;
+        let is_believed = |entry: &UnsyncedOperation| self.is_sync_lying || entry.is_dropped;
         let broken = entries.iter().zip(&fates);
         let broken = broken.filter(|(entry, fate)| is_believed(entry) && **fate != Fate::Kept);
         self.injuries.extend(broken.flat_map(|(entry, _)| entry.injuries()));
@@ -574,7 +574,7 @@ impl SimDisk {
     }
 
     /// Undoes an operation, after all later ones were undone. For a write, returns the written bytes.
-    fn undo(&mut self, entry: &Entry) -> Contents {
+    fn undo(&mut self, entry: &UnsyncedOperation) -> Contents {
         match &entry.undo {
             Undo::Write { offset, len, old_len, overwritten } => {
                 let contents = self.contents_mut(entry.inode);
@@ -609,7 +609,7 @@ impl SimDisk {
     }
 
     /// Reapplies the part of an undone operation that survives according to `fate`.
-    fn redo(&mut self, entry: &Entry, fate: &Fate, written: &Contents) {
+    fn redo(&mut self, entry: &UnsyncedOperation, fate: &Fate, written: &Contents) {
         match (&entry.undo, fate) {
             (_, Fate::Lost) => {}
             (Undo::Write { offset, .. }, Fate::Sectors(set)) => {
@@ -682,7 +682,7 @@ impl SimDisk {
     }
 
     fn push_pending(&mut self, inode: u64, file: FileName, undo: Undo) {
-        self.pending.push(Entry { inode, file, undo, is_dropped: false });
+        self.pending.push(UnsyncedOperation { inode, file, undo, is_dropped: false });
     }
 
     fn write(&mut self, file: FileName, offset: u64, parts: &[Bytes]) {
@@ -731,18 +731,18 @@ impl SimDisk {
         if self.is_sync_lying {
             return Ok(());
         }
-        let is_synced = |entry: &Entry| {
+        let is_synced = |entry: &UnsyncedOperation| {
             entry.inode == inode && !entry.undo.is_directory_operation() && !entry.is_dropped
         };
         if self.pending.iter().all(is_synced) {
             self.pending.clear();
             return Ok(());
         }
-        let mut kept: Vec<Entry> = Vec::new();
+        let mut kept: Vec<UnsyncedOperation> = Vec::new();
         for entry in std::mem::take(&mut self.pending) {
             if is_synced(&entry) {
                 for earlier in kept.iter_mut().filter(|earlier| earlier.inode == inode) {
-                    earlier.undo.shorten_by(&entry.undo);
+                    earlier.undo.clip_to_truncation(&entry.undo);
                 }
                 kept.retain(|earlier| {
                     earlier.inode != inode || !entry.undo.supersedes(&earlier.undo)
@@ -872,7 +872,7 @@ impl Disk for SimDisk {
             }
             DiskOp::Write { file, offset, parts } => {
                 let len = parts.iter().map(|part| part.len() as u64).sum();
-                let fitting = self.fitting_bytes(*file, *offset, len);
+                let fitting = self.bytes_that_fit(*file, *offset, len);
                 if fitting < len {
                     self.write(*file, *offset, &prefix_of_parts(parts, fitting));
                     return Err(disk_error(op, true));

@@ -5,13 +5,13 @@
 use std::hash::{BuildHasherDefault, Hasher};
 
 /// A fast, unseeded `BuildHasher`, so that hash maps behave the same in every run.
-pub(crate) type FixedHash = BuildHasherDefault<Mixer>;
+pub(crate) type DeterministicHash = BuildHasherDefault<UnseededHasher>;
 
 /// A fast hasher, good enough for ids that no attacker chooses.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Mixer(u64);
+pub(crate) struct UnseededHasher(u64);
 
-impl Hasher for Mixer {
+impl Hasher for UnseededHasher {
     fn write(&mut self, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks();
         words.iter().for_each(|word| self.write_u64(u64::from_le_bytes(*word)));

@@ -28,8 +28,8 @@ pub use mix::Mix;
 pub use network::{Network, PoorLink, Shape};
 #[cfg(any(test, feature = "sim"))]
 pub(crate) use physics::Link;
-pub use physics::PHYSICS_SEEDS;
-pub(crate) use physics::Physics;
+pub use physics::PERFORMANCE_MODEL_SEEDS;
+pub(crate) use physics::PerformanceModel;
 pub use point::{Point, Points};
 pub use streams::Streams;
 

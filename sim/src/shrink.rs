@@ -25,7 +25,7 @@ use crate::lockstep;
 use crate::outcome::{Outcome, Verdict};
 use crate::scenario::Scenario;
 use crate::scenario::tape::Tape;
-use crate::sweep::{outcome_of, run_guarded};
+use crate::sweep::{outcome_catching_panic, run_guarded};
 use std::ops::Range;
 use std::time::Instant;
 
@@ -150,7 +150,7 @@ impl<'a> Search<'a> {
     pub fn run(mut self) -> (Scenario, Outcome, u64) {
         self.shorten_fault_phase();
         while !self.is_past_deadline() {
-            if self.round() {
+            if self.run_all_passes() {
                 self.throws = 0..1;
             } else if self.throws.end >= SEEDS_PER_CANDIDATE_MAX {
                 break;
@@ -183,7 +183,7 @@ impl<'a> Search<'a> {
         if self.is_past_deadline() {
             return false;
         }
-        let outcome = outcome_of(seed, || (self.runner)(&candidate));
+        let outcome = outcome_catching_panic(seed, || (self.runner)(&candidate));
         self.runs += 1;
         let is_hit = self.target.is_hit(&outcome.verdict);
         if is_hit {

@@ -50,11 +50,11 @@ pub fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
 /// Runs a scenario with the runner `world`; a panic becomes [`Verdict::Crash`].
 #[must_use]
 pub fn run_guarded(scenario: &Scenario, world: fn(&Scenario) -> Outcome) -> Outcome {
-    outcome_of(scenario.seed, || world(scenario))
+    outcome_catching_panic(scenario.seed, || world(scenario))
 }
 
 /// Like [`run_guarded`], but takes a closure; `seed` labels the outcome if it panics.
-pub(crate) fn outcome_of(seed: u64, run: impl FnOnce() -> Outcome) -> Outcome {
+pub(crate) fn outcome_catching_panic(seed: u64, run: impl FnOnce() -> Outcome) -> Outcome {
     guarded(run).unwrap_or_else(|message| Outcome::crashed(seed, message))
 }
 

@@ -20,7 +20,7 @@ pub(crate) struct Wire {
 
 impl Wire {
     /// Queues a transfer that takes `busy_us`, and returns the interval in which it runs.
-    pub(crate) fn carry(&mut self, now_us: u64, busy_us: u64) -> Range<u64> {
+    pub(crate) fn enqueue_transfer(&mut self, now_us: u64, busy_us: u64) -> Range<u64> {
         let begins_us = self.free_us.max(now_us);
         self.free_us = begins_us + busy_us;
         begins_us..self.free_us
@@ -34,8 +34,8 @@ mod tests {
     #[test]
     fn a_small_frame_waits_behind_a_large_one_and_idle_time_is_not_saved_up() {
         let mut wire = Wire::default();
-        assert_eq!(wire.carry(0, busy_us(1_000, 1_000)), 0..1_000_000);
-        assert_eq!(wire.carry(10, busy_us(1, 1_000)), 1_000_000..1_001_000);
-        assert_eq!(wire.carry(5_000_000, busy_us(1, 1_000)), 5_000_000..5_001_000);
+        assert_eq!(wire.enqueue_transfer(0, busy_us(1_000, 1_000)), 0..1_000_000);
+        assert_eq!(wire.enqueue_transfer(10, busy_us(1, 1_000)), 1_000_000..1_001_000);
+        assert_eq!(wire.enqueue_transfer(5_000_000, busy_us(1, 1_000)), 5_000_000..5_001_000);
     }
 }

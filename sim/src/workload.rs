@@ -10,7 +10,7 @@ mod tasks;
 pub use crate::scenario::tape::ask::{Ask, Id, Letter, Limit, Receive, mint, queue_name};
 
 use crate::envelope;
-use crate::fixed_hash::FixedHash;
+use crate::fixed_hash::DeterministicHash;
 use crate::scenario::Workload;
 use crate::scenario::tape::Place;
 use crate::scenario::tape::ask::FIRST_REORDER_BUFFER;
@@ -47,7 +47,7 @@ const QUEUES_PER_PAGE: u32 = 100;
 /// The longest wait for a message, in milliseconds.
 const WATCH_MS_MAX: u64 = 3_000;
 /// Ids that a client remembers in order to send, get and delete them again.
-const IDS_MAX: usize = 64;
+const REMEMBERED_IDS_MAX: usize = 64;
 
 /// Draws one client's operations.
 #[derive(Clone, Debug)]
@@ -62,7 +62,7 @@ pub struct Generator {
     minted: u64,
     sent: VecDeque<(u64, Id)>,
     held: VecDeque<(String, LeaseRef)>,
-    known: HashMap<String, tasks::QueueSeen, FixedHash>,
+    known: HashMap<String, tasks::LastSeenQueueState, DeterministicHash>,
     /// The highest log index in the receipts of this client's operations.
     index_last: LogIndex,
     /// Whether this run configures some queues to deliver in the order of their messages' `sent_at`.
@@ -73,13 +73,13 @@ pub struct Generator {
 /// A body of `len` bytes derived from `id`.
 #[must_use]
 pub fn body_of(id: MessageId, len: usize) -> Vec<u8> {
-    let mut body = pattern(id).repeat(len.div_ceil(16));
+    let mut body = body_pattern(id).repeat(len.div_ceil(16));
     body.truncate(len);
     body
 }
 
 /// The bytes that a message's body repeats.
-fn pattern(id: MessageId) -> [u8; 16] {
+fn body_pattern(id: MessageId) -> [u8; 16] {
     let mixed = id.0[15].wrapping_mul(31) ^ id.0[7];
     id.0.map(|byte| byte ^ mixed)
 }
@@ -87,7 +87,7 @@ fn pattern(id: MessageId) -> [u8; 16] {
 /// Whether a message has the body that it was sent with.
 #[must_use]
 pub fn is_intact(id: MessageId, body: &[u8]) -> bool {
-    let pattern = pattern(id);
+    let pattern = body_pattern(id);
     // A body is a repetition of the pattern if it starts with the pattern, and the rest is a prefix of the body.
     match body.strip_prefix(&pattern) {
         Some(rest) => *rest == body[..rest.len()],
@@ -177,25 +177,29 @@ impl Generator {
             }),
             5 => self.settle(|max, stream| Ask::Extend { max, lease_ms: stream.skewed(1, 2_000) }),
             6 => {
-                let (queue, id) = self.known_id(queue);
+                let (queue, id) = self.draw_known_id(queue);
                 Ask::Delete { queue, id }
             }
             7 => Ask::Purge { queue },
             8 => {
-                let (queue, id) = self.known_id(queue);
+                let (queue, id) = self.draw_known_id(queue);
                 Ask::Get { queue, id }
             }
-            9 => Ask::Browse { queue, max: self.count(), is_further: self.stream.one_in(3) },
+            9 => Ask::Browse {
+                queue,
+                max: self.draw_message_count(),
+                is_further: self.stream.one_in(3),
+            },
             10 => Ask::List,
             11 => {
-                let timeout_ms = self.watch_ms();
+                let timeout_ms = self.draw_watch_timeout_ms();
                 let is_take = self.stream.one_in(3);
                 Ask::Watch { timeout_ms, then: self.receive(queue, is_take) }
             }
             12 if self.orders && self.stream.one_in(2) => {
                 Ask::order(queue, self.stream.pick(&[0, 1, 30, 300, 2_000]))
             }
-            12 => self.limit(queue),
+            12 => self.draw_retention_limit(queue),
             _ => self.send(),
         }
     }
@@ -228,7 +232,7 @@ impl Generator {
     #[must_use]
     pub fn intent(&self, ask: &Ask) -> Option<Intent> {
         if let Some(task) = Task::of(ask) {
-            return self.task_intent(&task);
+            return self.request_for_task(&task);
         }
         let command = match *ask {
             Ask::Send(ref letters) => {
@@ -293,7 +297,7 @@ impl Generator {
     /// Updates the held leases from a reply.
     pub fn learn(&mut self, command: &Command, reply: &Reply) {
         if let Some(operation) = envelope::open(command) {
-            return self.learn_outcome(operation, reply);
+            return self.update_from_outcome(operation, reply);
         }
         match (command, reply) {
             (Command::Receive { queue, .. }, Reply::Received { token, deliveries, .. }) => {
@@ -354,7 +358,7 @@ impl Generator {
             Id { client: self.client, ordinal: self.minted }
         };
         self.sent.push_back((queue, id));
-        if self.sent.len() > IDS_MAX {
+        if self.sent.len() > REMEMBERED_IDS_MAX {
             self.sent.pop_front();
         }
         Letter { queue, id, bytes }
@@ -378,7 +382,7 @@ impl Generator {
     }
 
     fn receive(&mut self, queue: u64, is_take: bool) -> Receive {
-        let max = self.count();
+        let max = self.draw_message_count();
         let lease_ms_max = self.workload.lease_ms_max.max(1);
         let lease_ms = (!is_take).then(|| self.stream.skewed(1, lease_ms_max));
         Receive { queue, max, lease_ms }
@@ -386,7 +390,7 @@ impl Generator {
 
     /// Draws a retention limit for a queue: usually a maximum number of deliveries, with or without a dead-letter
     /// queue.
-    fn limit(&mut self, queue: u64) -> Ask {
+    fn draw_retention_limit(&mut self, queue: u64) -> Ask {
         let limit = match self.stream.between(0, 7) {
             0 if self.stream.one_in(2) => Limit::Bytes(self.stream.skewed(1, 100_000)),
             0 => Limit::Messages(self.stream.skewed(1, 200)),
@@ -399,16 +403,16 @@ impl Generator {
         Ask::Limit { queue, limit }
     }
 
-    fn watch_ms(&mut self) -> u64 {
+    fn draw_watch_timeout_ms(&mut self) -> u64 {
         self.stream.between(1, self.workload.request_timeout_ms.min(WATCH_MS_MAX))
     }
 
-    fn count(&mut self) -> u32 {
+    fn draw_message_count(&mut self) -> u32 {
         let count = self.stream.skewed(1, self.workload.receive_max.max(1));
         u32::try_from(count).expect("receives are bounded")
     }
 
-    fn known_id(&mut self, queue: u64) -> (u64, Id) {
+    fn draw_known_id(&mut self, queue: u64) -> (u64, Id) {
         if self.sent.is_empty() || self.stream.one_in(10) {
             return (queue, Id { client: self.client, ordinal: self.minted + 1 });
         }
@@ -423,7 +427,7 @@ impl Generator {
             let queue = self.queue();
             return Ask::Receive(self.receive(queue, false));
         }
-        let max = self.count();
+        let max = self.draw_message_count();
         ask(max, &mut self.stream)
     }
 }

@@ -71,12 +71,12 @@ pub struct Cluster {
 
 /// The body of message `number`, which contains the number as a marker that can be found on disk.
 fn body(number: u64) -> Vec<u8> {
-    let mut body = mark(number);
+    let mut body = body_marker(number);
     body.resize(150, b'.');
     body
 }
 
-fn mark(number: u64) -> Vec<u8> {
+fn body_marker(number: u64) -> Vec<u8> {
     format!("<{number:05}>").into_bytes()
 }
 
@@ -394,8 +394,8 @@ impl Cluster {
     }
 
     /// File and offset of every copy of a message's body on a member's disk.
-    fn places(&mut self, node: u64, number: u64) -> Vec<(FileName, u64)> {
-        let (disk, mark) = (&self.member(node).disk, mark(number));
+    fn body_locations(&mut self, node: u64, number: u64) -> Vec<(FileName, u64)> {
+        let (disk, mark) = (&self.member(node).disk, body_marker(number));
         let mut places = Vec::new();
         for file in (0..400).map(FileName::Segment) {
             let bytes = disk.contents(file).unwrap_or_default();
@@ -407,7 +407,7 @@ impl Cluster {
 
     /// Damages every copy of a message's body on a member's disk; returns the number of copies.
     pub fn rot(&mut self, node: u64, number: u64) -> usize {
-        let places = self.places(node, number);
+        let places = self.body_locations(node, number);
         for (file, at) in &places {
             self.member(node).disk.overwrite_at_rest(*file, *at, b"#");
         }
@@ -416,7 +416,7 @@ impl Cluster {
 
     /// Like [`Self::rot`], but reads of the copies fail with a disk error.
     pub fn make_unreadable(&mut self, node: u64, number: u64) -> usize {
-        let places = self.places(node, number);
+        let places = self.body_locations(node, number);
         for (file, at) in &places {
             assert!(self.member(node).disk.make_unreadable(*file, *at, 1));
         }
@@ -430,7 +430,7 @@ impl Cluster {
     /// If a copy is damaged.
     pub fn lose_overwrite(&mut self, node: u64, number: u64) -> usize {
         let seed = ChecksumSeed::of(CLUSTER, GROUP);
-        let places = self.places(node, number);
+        let places = self.body_locations(node, number);
         for (file, at) in &places {
             let disk = &mut self.member(node).disk;
             let mut bytes = Bytes::from(disk.contents(*file).expect("it has a mark"));

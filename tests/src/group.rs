@@ -220,7 +220,7 @@ impl Group {
     fn take(&mut self, node: u64, output: Output) {
         match output {
             Output::Send { to, message } => {
-                self.check_promise(node, to, &message);
+                self.check_sent_state_is_durable(node, to, &message);
                 self.network.push(Packet { from: NodeId(node), to, message });
             }
             Output::Persist(persist) => {
@@ -231,11 +231,13 @@ impl Group {
             Output::Fetch { follower, first } => {
                 let count = self.read_back_records;
                 let records = self.member(node).shadow.read(first, count);
-                self.feed(node, |raft, _, out| raft.on_fetched(follower, records, out));
+                self.act_without_ending_turn(node, |raft, _, out| {
+                    raft.on_fetched(follower, records, out)
+                });
             }
             Output::ReadSnapshot { follower, index, offset, len } => {
                 let chunk = self.member(node).snapshot_chunk(index, offset, len);
-                self.feed(node, |raft, now, out| {
+                self.act_without_ending_turn(node, |raft, now, out| {
                     raft.on_snapshot_read(follower, index, offset, chunk, now, out);
                 });
             }
@@ -265,7 +267,11 @@ impl Group {
     }
 
     /// Runs `act` on the member's Raft core and handles its outputs, without the end-of-turn processing.
-    fn feed(&mut self, node: u64, act: impl FnOnce(&mut Raft, Micros, &mut Vec<Output>)) {
+    fn act_without_ending_turn(
+        &mut self,
+        node: u64,
+        act: impl FnOnce(&mut Raft, Micros, &mut Vec<Output>),
+    ) {
         let (mut out, now) = (Vec::new(), self.now);
         act(&mut self.member(node).raft, now, &mut out);
         for output in out {
@@ -276,7 +282,7 @@ impl Group {
     /// Checks that a vote, vote request or acknowledgement sent in the member's current term reports only state that is
     /// durable (Figure 2: "updated on stable storage before responding"). Messages from earlier terms are not checked,
     /// since their state may have been overwritten.
-    fn check_promise(&mut self, node: u64, to: NodeId, message: &Message) {
+    fn check_sent_state_is_durable(&mut self, node: u64, to: NodeId, message: &Message) {
         let member = self.member(node);
         if message.term != member.raft.term() {
             return;
@@ -353,7 +359,9 @@ impl Group {
     /// If the leader rejects the transfer.
     pub fn transfer(&mut self, node: u64, to: Option<u64>) -> Result<Option<u64>, TransferError> {
         let mut begun = Ok(None);
-        self.feed(node, |raft, now, out| begun = raft.transfer(to.map(NodeId), now, out));
+        self.act_without_ending_turn(node, |raft, now, out| {
+            begun = raft.transfer(to.map(NodeId), now, out)
+        });
         self.turn(node);
         begun.map(|to| to.map(|node| node.0))
     }

@@ -54,7 +54,7 @@ pub fn with_operations(seed: u64) -> Scenario {
 
 /// Scenarios from [`with_operations`]. Those at the newest feature level are repeated once per resource pool, with that
 /// pool's limit lowered.
-pub fn with_all_outcomes() -> impl Iterator<Item = Scenario> {
+pub fn scenarios_for_all_outcomes() -> impl Iterator<Item = Scenario> {
     let pools = [
         ("STATE_BYTES_MAX", 24 * 1024),
         ("REMEMBERED_IDS_MAX", 8),
@@ -110,19 +110,23 @@ pub fn run_well<R>(
         Err(message) => Some(message.clone()),
     };
     if let Some(failure) = failure {
-        panic!("{failure}\n{}\n{}", scenario.to_text(), commands(&subject(scenario, world), world));
+        panic!(
+            "{failure}\n{}\n{}",
+            scenario.to_text(),
+            reproduction_commands(&seed_or_file_argument(scenario, world), world)
+        );
     }
     run.expect("it did not panic")
 }
 
 /// The commands that replay and shrink a failing seed or file.
-fn commands(subject: &str, world: World) -> String {
+fn reproduction_commands(subject: &str, world: World) -> String {
     let (replay, shrink) = (world.replay_command(subject), world.shrink_command(subject));
     format!("replay: {replay}\nmake it short: {shrink}")
 }
 
 /// The command-line argument for a scenario: its seed if that generates it, otherwise a temporary file.
-fn subject(scenario: &Scenario, world: World) -> String {
+fn seed_or_file_argument(scenario: &Scenario, world: World) -> String {
     if *scenario == world.draw(scenario.seed) {
         return scenario.seed.to_string();
     }
@@ -147,7 +151,7 @@ pub fn run_regressions(directory: &str, world: World, run: fn(&Scenario) -> Outc
         let scenario = Scenario::parse(&text).expect("a scenario");
         let verdict = run_guarded(&scenario, run).verdict;
         let file = file.display().to_string();
-        assert!(verdict.is_ok(), "{file}: {verdict}\n{}", commands(&file, world));
+        assert!(verdict.is_ok(), "{file}: {verdict}\n{}", reproduction_commands(&file, world));
     }
     files.len()
 }

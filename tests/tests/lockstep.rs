@@ -13,7 +13,9 @@ use sim::shrink::{self, Progress, Search, Target};
 use sim::sweep::run_guarded;
 use sim::trace::Trace;
 use std::time::{Duration, Instant};
-use tests::scenarios::{NOTHING, calm, run_lockstep, run_regressions, unseen, with_all_outcomes};
+use tests::scenarios::{
+    NOTHING, calm, run_lockstep, run_regressions, scenarios_for_all_outcomes, unseen,
+};
 
 #[test]
 fn drawn_clusters_keep_every_rule_and_recover() {
@@ -24,7 +26,7 @@ fn drawn_clusters_keep_every_rule_and_recover() {
 
 #[test]
 fn operations_keep_every_rule_and_have_every_outcome() {
-    let runs = with_all_outcomes().map(|scenario| run_lockstep(&scenario).outcome);
+    let runs = scenarios_for_all_outcomes().map(|scenario| run_lockstep(&scenario).outcome);
     assert_eq!(unseen(runs), [""; 0]);
 }
 

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tests::scenarios::{
-    NOTHING, calm, run_regressions, run_well, unseen, with_all_outcomes, with_operations,
+    NOTHING, calm, run_regressions, run_well, scenarios_for_all_outcomes, unseen, with_operations,
 };
 
 /// Three nodes under a busy workload of `mix`; each fault comes with its start time in milliseconds.
@@ -353,7 +353,7 @@ fn disks_that_lie_about_syncs_are_found_out() {
 
 #[test]
 fn operations_through_the_library_have_every_outcome_and_replay_to_the_bit() {
-    let mut runs = with_all_outcomes().map(|scenario| run(&scenario).outcome).peekable();
+    let mut runs = scenarios_for_all_outcomes().map(|scenario| run(&scenario).outcome).peekable();
     assert_eq!(Some(&run_scenario(&with_operations(0))), runs.peek());
     assert_eq!(unseen(runs), [""; 0]);
 }

@@ -4,7 +4,7 @@
 use sim::cli::World;
 use sim::coverage::Coverage;
 use sim::lockstep::{record, run_scenario};
-use sim::scenario::{Fault, LeaderFault, Mix, PHYSICS_SEEDS, Scenario, TimedFault};
+use sim::scenario::{Fault, LeaderFault, Mix, PERFORMANCE_MODEL_SEEDS, Scenario, TimedFault};
 use tests::scenarios::{NOTHING, calm, run_lockstep};
 
 /// Three nodes with default settings and a few calls, under these conditions.
@@ -35,11 +35,11 @@ fn send_us_min(mut scenario: Scenario) -> u64 {
 #[test]
 fn drawn_clusters_keep_every_rule_under_every_strain() {
     let mut coverage = Coverage::default();
-    let is_complete = PHYSICS_SEEDS.take(60).any(|seed| {
+    let is_complete = PERFORMANCE_MODEL_SEEDS.take(60).any(|seed| {
         coverage.merge(&run_lockstep(&Scenario::from_seed(seed)).outcome.coverage);
-        coverage.strains().all(|(_, is_met)| is_met)
+        coverage.slow_events().all(|(_, is_met)| is_met)
     });
-    assert!(is_complete, "{:?}", Vec::from_iter(coverage.strains()));
+    assert!(is_complete, "{:?}", Vec::from_iter(coverage.slow_events()));
 }
 
 #[test]

@@ -7,7 +7,7 @@
 mod service;
 
 use client::{NewMessage, ReceiveOptions};
-use service::{DedupStrategy, Payments, bill, story};
+use service::{DedupStrategy, Payments, run_billing_service, run_order_test};
 use sim::app::{Cluster, Simulation, each_seed, find_failure};
 use sim::outcome::{Outcome, Verdict};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,8 +17,8 @@ fn order_service(seed: u64, care: DedupStrategy) -> Outcome {
     let payments = Payments::default();
     let ledger = payments.clone();
     Simulation::from_seed(seed)
-        .program("billing", move |cluster| bill(cluster, payments.clone(), care))
-        .run(move |cluster| story(cluster, ledger))
+        .program("billing", move |cluster| run_billing_service(cluster, payments.clone(), care))
+        .run(move |cluster| run_order_test(cluster, ledger))
 }
 
 #[test]

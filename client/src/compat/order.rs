@@ -10,8 +10,8 @@ use crate::operate::OperateError;
 use engine::agreement::LEVEL_TIME;
 use engine::api::AskError;
 use engine::queue::{
-    Command, Invalid, ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, before_reorder_buffers,
-    order_by_sent_at, ordered_queue,
+    Command, Invalid, ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, order_by_sent_at,
+    ordered_queue, reorder_buffer_list_cursor,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,7 +51,7 @@ impl Client {
         // Each such queue has an internal queue as its reorder buffer, whose name sorts before all ordinary queue
         // names.
         let queues =
-            self.reader(ReadFrom::Leader).list_after(Some(before_reorder_buffers())).await?;
+            self.reader(ReadFrom::Leader).list_after(Some(reorder_buffer_list_cursor())).await?;
         let ordered = queues.value.iter().filter_map(ordered_queue);
         let window =
             |(queue, millis): (&str, u64)| (queue.to_owned(), Duration::from_millis(millis));

@@ -32,7 +32,7 @@ impl Client {
         let message = message.into();
         let is_minted = message.id.is_none();
         let answer = self.submit_send(vec![self.message(message)?], is_minted).await?;
-        Ok(Pending { answer, read: read_sent })
+        Ok(Pending { answer, read: decode_send_reply })
     }
 
     pub(crate) async fn receive_v1(
@@ -70,7 +70,7 @@ impl Client {
         };
         if let Some(asked) = receives.take(now, fits) {
             let has_ended = asked.deadline <= now;
-            match receives.answer(asked).await.and_then(read_received) {
+            match receives.answer(asked).await.and_then(decode_receive_reply) {
                 Ok(deliveries) if !deliveries.is_empty() => return Ok(deliveries),
                 Err(error) if !has_ended => return Err(error),
                 // The request taken over from a dropped receive found nothing, or has an outdated error: send a new
@@ -90,7 +90,7 @@ impl Client {
             ReceiveMode::Take => None,
         };
         let (queue, what, deadline) = (queue.to_owned(), Some((mode, max)), now + self.timeout());
-        read_received(
+        decode_receive_reply(
             receives.answer(InFlightRequest { queue, what, until, deadline, answer }).await?,
         )
     }
@@ -203,14 +203,14 @@ fn reply_size(command: &Command) -> ReplySize {
     }
 }
 
-fn read_sent(reply: Reply) -> Result<Sent, CallError> {
+fn decode_send_reply(reply: Reply) -> Result<Sent, CallError> {
     match reply {
         Reply::SentOne(sent) => Ok(sent),
         other => Err(full_or_unexpected_error(&other)),
     }
 }
 
-fn read_received(answered: ReplyWithBodies) -> Result<Vec<Delivery>, CallError> {
+fn decode_receive_reply(answered: ReplyWithBodies) -> Result<Vec<Delivery>, CallError> {
     let (reply, bodies) = answered;
     let Reply::Received { token, until, deliveries } = reply else {
         return Err(unexpected(&reply));

@@ -12,8 +12,10 @@ impl Driver {
     pub(super) fn fail_as_denied(&mut self, now: Instant) {
         // Fail as soon as the leader denies access, without waiting for all nodes: a lagging follower may not have
         // disconnected this client yet.
-        let by_leader =
-            self.leadership.presumed_leader().and_then(|node| self.peers.denial_by(node));
+        let by_leader = self
+            .leadership
+            .presumed_leader()
+            .and_then(|node| self.peers.access_denial_from_node(node));
         let by_all = self.peers.denial();
         let Some(denial) = by_leader.as_ref().or(by_all.as_ref()) else { return };
         let is_denied = |caller: &Caller| caller.started_at() <= denial.since;

@@ -31,7 +31,7 @@ impl Driver {
     pub(super) fn send_session_requests(&mut self, now: Instant) {
         let Some(link) = self.leader_link() else { return };
         if !self.waiting.is_empty() {
-            self.ask_for_time(link);
+            self.request_cluster_time_if_due(link);
         }
         match &mut self.session {
             Session::Closed { opening: None } if !self.waiting.is_empty() => {
@@ -53,15 +53,15 @@ impl Driver {
         loop {
             // Limit the blocks (command batches) in flight, because a node disconnects a client that has too many
             // pending responses. Each part of a split block counts separately.
-            while window.awaited_blocks() < BLOCKS_IN_FLIGHT_MAX.get()
+            while window.in_flight_block_count() < BLOCKS_IN_FLIGHT_MAX.get()
                 && let Some(block) = window.transmit(self.requests + 1)
             {
                 self.propose(link, block);
             }
-            let room = self.options.window_clamped().saturating_sub(window.span());
+            let room = self.options.max_commands_in_flight().saturating_sub(window.span());
             if room == 0
                 || self.waiting.is_empty()
-                || BLOCKS_IN_FLIGHT_MAX.is_reached_by(window.unanswered_blocks())
+                || BLOCKS_IN_FLIGHT_MAX.is_reached_by(window.unanswered_block_count())
             {
                 break;
             }
@@ -105,7 +105,8 @@ impl Driver {
                 }
                 Payload::Transient(mut messages) => {
                     messages.iter_mut().for_each(|m| m.sent_at = self.clock.stamp(now));
-                    builder.push_with(|out| Command::encode_transient(&messages, out));
+                    builder
+                        .push_with(|out| Command::encode_send_with_transient_ids(&messages, out));
                 }
                 Payload::Fresh(mut command) => {
                     if let Command::Send { messages } = &mut command {
@@ -120,7 +121,7 @@ impl Driver {
     }
 
     /// Piggybacks a request for the cluster time on a call, if a refresh is due and the node's build supports it.
-    fn ask_for_time(&mut self, link: LinkId) {
+    fn request_cluster_time_if_due(&mut self, link: LinkId) {
         let now = self.now();
         if self.clock.is_refresh_due(now) {
             self.requests += 1;
@@ -142,11 +143,11 @@ impl Driver {
         response: Response<Reply>,
     ) -> Result<(), String> {
         if matches!(&self.session, Session::Closed { opening: Some(own) } if *own == request) {
-            return self.on_opened(response);
+            return self.on_session_opened(response);
         }
         let Session::Open(window) = &mut self.session else { return Ok(()) };
         // Ignore late responses: to a read that has already ended, or to a batch that has been resent since.
-        if !window.awaits(request) {
+        if !window.is_awaiting_response_to(request) {
             return Ok(());
         }
         let progress = match response {
@@ -168,20 +169,20 @@ impl Driver {
                 progress
             }
             Response::Invalid { command, reply } => {
-                window.on_invalid(request, command as usize, reply)
+                window.on_invalid_command(request, command as usize, reply)
             }
             Response::Rejected(ref rejection @ Rejection::Malformed { ref reason }) => {
                 match rejection.denied().filter(|denied| denied.command.is_some()) {
                     Some(denied) => window.on_denied(request, denied),
-                    None => return self.on_malformed(request, reason),
+                    None => return self.on_malformed_batch_error(request, reason),
                 }
             }
             Response::Rejected(Rejection::NoSpace(shortage)) => {
-                window.on_no_space(request, &shortage, Command::is_send)
+                window.on_disk_space_refusal(request, &shortage, Command::is_send)
             }
             Response::TooLarge { bytes, .. } => {
                 let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-                window.on_too_large(request, bytes.div_ceil(ANSWER_BYTES_TARGET.get()))
+                window.on_response_too_large(request, bytes.div_ceil(ANSWER_BYTES_TARGET.get()))
             }
             Response::BodyMissing { .. } => window.on_body_missing(request),
             Response::Rejected(_) | Response::Unknown { .. } => window.rewind_to_request(request),
@@ -208,7 +209,7 @@ impl Driver {
         }
     }
 
-    fn on_opened(&mut self, response: Response<Reply>) -> Result<(), String> {
+    fn on_session_opened(&mut self, response: Response<Reply>) -> Result<(), String> {
         self.session = Session::Closed { opening: None };
         match response {
             Response::SessionOpened(session) if session != SessionId::ZERO => {
@@ -224,7 +225,7 @@ impl Driver {
 
     /// Handles a node's report that it cannot parse a block; that transmission had no effect. The faulty command is
     /// unknown, so the whole session is dropped.
-    fn on_malformed(&mut self, request: u64, reason: &str) -> Result<(), String> {
+    fn on_malformed_batch_error(&mut self, request: u64, reason: &str) -> Result<(), String> {
         let Session::Open(window) = self.take_session() else { return Ok(()) };
         window.expire(Some(request), |caller, fate| match fate {
             OutcomeAtExpiry::NeverApplied(_) => {

@@ -32,12 +32,12 @@ pub(super) struct UnsequencedRequests {
     held: Vec<(Instant, IdempotentRequest)>,
     /// Requests in flight with their connections, keyed by request number.
     sent: BTreeMap<u64, (LinkId, IdempotentRequest)>,
-    outbound: Vec<(LinkId, Outgoing)>,
+    outbound: Vec<(LinkId, OutgoingFrame)>,
 }
 
 /// A frame to write.
 #[derive(Debug)]
-pub(super) enum Outgoing {
+pub(super) enum OutgoingFrame {
     Frame(ClientFrame, Bytes),
     /// An operator request, with its destination and request number.
     Question(NodeId, u64, AdminRequest),
@@ -74,7 +74,7 @@ impl UnsequencedRequests {
         self.waiting.extend(due.map(|(_, ask)| ask));
         for _ in 0..self.waiting.len() {
             let Some(ask) = self.waiting.pop_front() else { return };
-            let Some(mut ask) = complete_if_transferred(ask, leader) else { continue };
+            let Some(mut ask) = complete_if_leadership_transferred(ask, leader) else { continue };
             let Some((node, link)) = connection(ask.route()) else {
                 self.waiting.push_back(ask);
                 continue;
@@ -86,7 +86,7 @@ impl UnsequencedRequests {
     }
 
     /// Takes the frames to write.
-    pub(super) fn take_outbound(&mut self) -> Vec<(LinkId, Outgoing)> {
+    pub(super) fn take_outbound(&mut self) -> Vec<(LinkId, OutgoingFrame)> {
         std::mem::take(&mut self.outbound)
     }
 
@@ -250,10 +250,10 @@ impl UnsequencedRequests {
             let trouble = trouble(ask.route());
             ask.fail_timed_out(&trouble);
         };
-        let held = self.held.extract_if(.., |(_, ask)| ask.is_expired_or_withdrawn(now));
+        let held = self.held.extract_if(.., |(_, ask)| ask.is_timed_out_or_cancelled(now));
         held.for_each(|(_, ask)| end(ask));
         for ask in std::mem::take(&mut self.waiting) {
-            if ask.is_expired_or_withdrawn(now) {
+            if ask.is_timed_out_or_cancelled(now) {
                 end(ask);
             } else {
                 self.waiting.push_back(ask);
@@ -262,10 +262,10 @@ impl UnsequencedRequests {
         // Tell the leader about cancelled watches (long polls), or they would consume wake-ups meant for active ones.
         for (request, (link, ask)) in &self.sent {
             if matches!(ask, IdempotentRequest::Watch { caller, .. } if caller.is_withdrawn()) {
-                self.outbound.push((*link, Outgoing::Unwatch(*request)));
+                self.outbound.push((*link, OutgoingFrame::Unwatch(*request)));
             }
         }
-        self.take_sent(|_, ask| ask.is_expired_or_withdrawn(now)).into_iter().for_each(end);
+        self.take_sent(|_, ask| ask.is_timed_out_or_cancelled(now)).into_iter().for_each(end);
     }
 
     pub(super) fn deadlines(&self) -> impl Iterator<Item = Instant> {
@@ -282,7 +282,7 @@ impl UnsequencedRequests {
 
 /// Completes an already sent leadership transfer request if leadership has moved as requested, without waiting for the
 /// old leader's answer. Otherwise returns `ask`, which must still be sent.
-fn complete_if_transferred(
+fn complete_if_leadership_transferred(
     ask: IdempotentRequest,
     leader: Option<NodeId>,
 ) -> Option<IdempotentRequest> {
@@ -297,7 +297,7 @@ fn complete_if_transferred(
     }
 }
 
-fn encode(ask: &mut IdempotentRequest, node: NodeId, request: u64, now: Instant) -> Outgoing {
+fn encode(ask: &mut IdempotentRequest, node: NodeId, request: u64, now: Instant) -> OutgoingFrame {
     let (call, tail) = match ask {
         IdempotentRequest::Query { query, from, .. } => {
             let call = match from {
@@ -324,10 +324,10 @@ fn encode(ask: &mut IdempotentRequest, node: NodeId, request: u64, now: Instant)
         }
         IdempotentRequest::Operate { question, unanswered, .. } => {
             *unanswered += 1;
-            return Outgoing::Question(node, request, question.clone());
+            return OutgoingFrame::Question(node, request, question.clone());
         }
     };
-    Outgoing::Frame(ClientFrame::Call { request, call }, tail)
+    OutgoingFrame::Frame(ClientFrame::Call { request, call }, tail)
 }
 
 /// Whether another node, or this one later, may accept the request.

@@ -50,7 +50,7 @@ pub(super) fn malformed_error_text(reason: &str) -> String {
     }
 }
 
-pub(super) fn remedy_of_malformed(reason: &str) -> &'static str {
+pub(super) fn remedy_for_malformed_error(reason: &str) -> &'static str {
     match (Denied::of_text(reason), parse_full_error(reason)) {
         (Some(_), _) => "`posthaste whoami` shows what this user may do",
         (None, Some(full)) => full.usage.pool.remedy(),
@@ -63,13 +63,13 @@ pub(crate) fn denied(why: &str) -> Rejected {
 }
 
 /// Marks the connection attempts whose error text is `denial`, so that [`ConnectError::denied`] recognises them.
-pub(crate) fn mark_denial(attempts: &mut [(String, String)], denial: &str) {
+pub(crate) fn mark_access_denied_attempts(attempts: &mut [(String, String)], denial: &str) {
     for (_, trouble) in attempts.iter_mut().filter(|(_, trouble)| trouble == denial) {
         *trouble = Denied::new(denial.to_owned()).to_text();
     }
 }
 
-pub(crate) fn is_too_old(error: &CallError) -> bool {
+pub(crate) fn is_unsupported_by_cluster(error: &CallError) -> bool {
     matches!(error, CallError::Rejected(Rejected::Invalid(Invalid::Undecodable)))
 }
 

@@ -4,7 +4,7 @@
 //! Next: `peers` for the connections, `leadership` for whom to ask.
 
 use crate::entropy::Entropy;
-use crate::error::{ConnectError, no_entropy};
+use crate::error::{ConnectError, entropy_unavailable_error};
 use crate::leadership::{Leadership, REDIRECT_RETRY_DELAY};
 use crate::options::Options;
 use crate::peers::{LinkId, PeerEvent, Peers};
@@ -48,7 +48,7 @@ impl LeaderRequester {
         options: &Options,
     ) -> Result<Self, ConnectError> {
         let begun = Instant::now();
-        let entropy = Arc::new(Entropy::new(options.seed).map_err(no_entropy)?);
+        let entropy = Arc::new(Entropy::new(options.seed).map_err(entropy_unavailable_error)?);
         let peers = Peers::new(addresses, options, None, Arc::clone(&entropy));
         let mut conversation =
             Self { peers, entropy, leadership: Leadership::default(), requests: 0 };
@@ -164,7 +164,7 @@ impl LeaderRequester {
         while let Some(event) = self.peers.events().pop_front() {
             match event {
                 PeerEvent::Up { welcome } => self.on_view(welcome.view),
-                PeerEvent::Down { link } => self.on_down(link, sent),
+                PeerEvent::Down { link } => self.on_connection_closed(link, sent),
                 PeerEvent::Frame { link, node, frame } => match read_server_frame(&frame) {
                     Ok((ServerFrame::View(view), _)) => self.on_view(view),
                     Ok((ServerFrame::Response { request, answer, .. }, bodies)) => {
@@ -175,7 +175,7 @@ impl LeaderRequester {
                     Ok((ServerFrame::Status { .. } | ServerFrame::Pong(_), _)) => {}
                     Err(error) => {
                         self.peers.disconnect(link, error.to_string(), Instant::now());
-                        self.on_down(link, sent);
+                        self.on_connection_closed(link, sent);
                     }
                 },
             }
@@ -183,7 +183,7 @@ impl LeaderRequester {
         found
     }
 
-    fn on_down(&mut self, link: LinkId, sent: &mut Option<InFlightCall>) {
+    fn on_connection_closed(&mut self, link: LinkId, sent: &mut Option<InFlightCall>) {
         sent.take_if(|sent| sent.link == link);
         self.peers.sync_member_addresses(Instant::now());
     }

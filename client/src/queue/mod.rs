@@ -80,7 +80,7 @@ pub enum QueueError {
 
 impl From<CallError> for QueueError {
     fn from(error: CallError) -> Self {
-        if compat::is_too_old(&error) { Self::TooOld } else { Self::Call(error) }
+        if compat::is_unsupported_by_cluster(&error) { Self::TooOld } else { Self::Call(error) }
     }
 }
 
@@ -177,16 +177,16 @@ impl Queue {
 
     /// Creates the queue; refused if it exists.
     pub async fn create(&self, settings: QueueSettings) -> Result<(), QueueError> {
-        check_labels(&settings)?;
+        check_attributes_and_tags_size(&settings)?;
         self.perform(Action::Create(Box::new(settings))).await.map(drop)
     }
 
     /// Reads the queue's counters and settings, linearizably; refused if it does not exist.
     pub async fn describe(&self) -> Result<Description, QueueError> {
-        match self.describe_by(Inquiry::DescribeInDetail { queue: self.name.clone() }).await {
+        match self.fetch_description(Inquiry::DescribeInDetail { queue: self.name.clone() }).await {
             // A cluster below feature level 8 supports only the basic description.
             Err(QueueError::TooOld) => {
-                self.describe_by(Inquiry::Describe { queue: self.name.clone() }).await
+                self.fetch_description(Inquiry::Describe { queue: self.name.clone() }).await
             }
             detailed => detailed,
         }
@@ -205,8 +205,8 @@ impl Queue {
         Ok(read.await?.at)
     }
 
-    async fn describe_by(&self, inquiry: Inquiry) -> Result<Description, QueueError> {
-        let (outcome, details) = self.run_inquiry(inquiry).await?;
+    async fn fetch_description(&self, inquiry: Inquiry) -> Result<Description, QueueError> {
+        let (outcome, details) = self.run_query(inquiry).await?;
         let Outcome::Described(mut description) = outcome else {
             return Err(unexpected(&outcome).into());
         };
@@ -225,7 +225,7 @@ impl Queue {
     pub async fn leases(&self, positions: &[Position]) -> Result<Vec<Option<Lease>>, QueueError> {
         check_bounds("positions", positions.len().max(1), limits::MESSAGES_PER_RECEIVE_MAX)?;
         let (queue, positions) = (self.name.clone(), positions.to_vec());
-        match self.run_inquiry(Inquiry::Leases { queue, positions }).await?.0 {
+        match self.run_query(Inquiry::Leases { queue, positions }).await?.0 {
             Outcome::Leases(leases) => Ok(leases),
             other => Err(unexpected(&other).into()),
         }
@@ -235,7 +235,7 @@ impl Queue {
     /// such as the queue's memory quota, is left unchanged if `settings` has its default value: only
     /// [`update`](Self::update) resets it.
     pub async fn set(&self, settings: QueueSettings) -> Result<(), QueueError> {
-        check_labels(&settings)?;
+        check_attributes_and_tags_size(&settings)?;
         self.perform(Action::Update(Box::new(settings))).await.map(drop)
     }
 
@@ -251,10 +251,10 @@ impl Queue {
             if matches!(self.precondition, Precondition::Revision(own) if own != revision) {
                 return Err(self.refused(Refusal::Changed));
             }
-            let set_before = settings.set_tags();
+            let set_before = settings.non_default_settings_mask();
             change(&mut settings);
             let unchanged = self.clone().provided(Precondition::Revision(revision));
-            let unchanged = unchanged.resetting(set_before & !settings.set_tags());
+            let unchanged = unchanged.resetting(set_before & !settings.non_default_settings_mask());
             match unchanged.set(settings.clone()).await {
                 Err(QueueError::Refused { refusal: Refusal::Changed, .. })
                     // Retry after a conflict. With `as_of` set, a retry can succeed only if the queue's revision has
@@ -328,7 +328,7 @@ impl Queue {
             // Delay the first keepalive: on a busy queue a message usually arrives before then, so the queue's settings
             // need not be read.
             tokio::time::sleep(KEEPALIVE_INTERVAL_MIN).await;
-            while let Some(pause) = Box::pin(self.touch_if_auto_deleted()).await {
+            while let Some(pause) = Box::pin(self.send_keepalive_if_auto_delete()).await {
                 tokio::time::sleep(pause).await;
             }
             std::future::pending().await
@@ -342,10 +342,11 @@ impl Queue {
 
     /// Marks the queue as in use if it is set to be deleted when unused. Returns the delay until this is next due;
     /// `None` if it is unnecessary or has failed permanently.
-    async fn touch_if_auto_deleted(&self) -> Option<Duration> {
+    async fn send_keepalive_if_auto_delete(&self) -> Option<Duration> {
         let touched = async {
             let inquiry = Inquiry::Describe { queue: self.name.clone() };
-            let unused_millis_max = self.describe_by(inquiry).await?.settings.unused_millis_max;
+            let unused_millis_max =
+                self.fetch_description(inquiry).await?.settings.unused_millis_max;
             if unused_millis_max.is_some() {
                 self.client.queue(&self.name).perform(Action::Touch).await?;
             }
@@ -468,7 +469,7 @@ impl Queue {
         Ok(message)
     }
 
-    async fn run_inquiry(&self, inquiry: Inquiry) -> Result<(Outcome, Vec<Detail>), QueueError> {
+    async fn run_query(&self, inquiry: Inquiry) -> Result<(Outcome, Vec<Detail>), QueueError> {
         check_queue(&self.name).map_err(invalid)?;
         let query = inquiry.encode().into();
         let read = self.client.ask(|caller| IdempotentRequest::Query {
@@ -508,7 +509,7 @@ impl Queue {
     }
 
     fn decode_outcome(&self, reply: Reply) -> Result<(Outcome, Vec<Detail>), QueueError> {
-        match (Outcome::with_details_of(&reply), reply) {
+        match (Outcome::from_reply_with_details(&reply), reply) {
             (Some((Outcome::Refused(refusal), _)), _) => Err(self.refused(refusal)),
             (Some((Outcome::Full(full), _)), _) => Err(QueueError::Full(full)),
             (Some(outcome), _) => Ok(outcome),
@@ -528,7 +529,7 @@ fn encoded_send_bytes_max((message, options): &(Message, SendOptions)) -> usize 
     encoded_bytes_max(message) + OPTIONS_FIXED_BYTES + group + key
 }
 
-fn check_labels(settings: &QueueSettings) -> Result<(), QueueError> {
+fn check_attributes_and_tags_size(settings: &QueueSettings) -> Result<(), QueueError> {
     let pairs = settings.attributes.iter().chain(&settings.tags);
     let bytes: usize = pairs.map(|(name, value)| name.len() + value.len()).sum();
     check_bounds(

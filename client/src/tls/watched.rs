@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 /// How many bytes of an incomplete message must arrive to count as a sign that the peer is alive, while the message's
 /// length is not yet verified by a checksum. If that length is corrupt, later heartbeats and pongs look like parts of
 /// one long message; they are too small to reach this threshold in time, so the connection times out.
-pub(crate) const LIVENESS_PROOF_BYTES: usize = 512;
+pub(crate) const MIN_BYTES_PROVING_LIVENESS: usize = 512;
 
 /// A connection whose read ends with [`ErrorKind::Interrupted`] when part of a long TLS record has arrived but no
 /// plaintext is available yet. The caller just reads again.
@@ -43,7 +43,7 @@ impl AsyncRead for Watched {
         }
         let read = Pin::new(&mut self.wire).poll_read(cx, into);
         self.hidden_bytes = if read.is_ready() { 0 } else { self.hidden_bytes + arrived };
-        if self.hidden_bytes >= LIVENESS_PROOF_BYTES {
+        if self.hidden_bytes >= MIN_BYTES_PROVING_LIVENESS {
             self.hidden_bytes = 0;
             return Poll::Ready(Err(ErrorKind::Interrupted.into()));
         }

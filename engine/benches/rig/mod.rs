@@ -33,7 +33,7 @@ impl Recorder {
     }
 }
 
-struct Rig<'a> {
+struct ScenarioCluster<'a> {
     cluster: Cluster<Queues>,
     leader: NodeId,
     session: Session,
@@ -41,7 +41,7 @@ struct Rig<'a> {
     is_recording: bool,
 }
 
-impl<'a> Rig<'a> {
+impl<'a> ScenarioCluster<'a> {
     /// A cluster at the newest feature level, with an open session.
     fn new(recorder: &'a mut Recorder, members: u64, limits: &Limits) -> Self {
         let mut cluster = Cluster::in_memory(members, limits, || Queues::new(limits));
@@ -56,7 +56,7 @@ impl<'a> Rig<'a> {
     }
 
     /// Starts a named phase, in which the following event loop turns are recorded.
-    fn begin(&mut self, name: String) {
+    fn begin_phase(&mut self, name: String) {
         self.recorder.phases.push(Phase { name, turns: Vec::new() });
         self.is_recording = true;
     }

@@ -1,6 +1,6 @@
 //! Workloads that have caused long turns of the event loop, each at a size that the caller chooses.
 
-use super::{Recorder, Rig};
+use super::{Recorder, ScenarioCluster};
 use engine::host::{self, Session};
 use engine::ids::{MessageId, NodeId};
 use engine::limits::Limits;
@@ -15,13 +15,13 @@ use std::ops::Range;
 pub(crate) type Scenario = (&'static str, fn(&mut Recorder, u64));
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
-    ("plain", |recorder, size| backlog(recorder, size, MessageKind::Plain)),
-    ("delayed", |recorder, size| backlog(recorder, size, MessageKind::Delayed)),
-    ("grouped", |recorder, size| backlog(recorder, size, MessageKind::Grouped)),
-    ("keyed", |recorder, size| backlog(recorder, size / 2, MessageKind::Keyed)),
+    ("plain", |recorder, size| backlog_scenario(recorder, size, MessageKind::Plain)),
+    ("delayed", |recorder, size| backlog_scenario(recorder, size, MessageKind::Delayed)),
+    ("grouped", |recorder, size| backlog_scenario(recorder, size, MessageKind::Grouped)),
+    ("keyed", |recorder, size| backlog_scenario(recorder, size / 2, MessageKind::Keyed)),
     ("entries", |recorder, size| one_message_per_entry(recorder, size / 10)),
-    ("queues", |recorder, size| queues(recorder, size / 10)),
-    ("sessions", |recorder, size| sessions(recorder, (size / 50).min(99_000))),
+    ("queues", |recorder, size| many_queues_scenario(recorder, size / 10)),
+    ("sessions", |recorder, size| many_sessions_scenario(recorder, (size / 50).min(99_000))),
     ("gap", receive_across_delayed),
     ("log", catch_up_by_log),
     ("install", catch_up_by_snapshot),
@@ -45,7 +45,7 @@ fn frequent_snapshot_limits() -> Limits {
     Limits { snapshot_log_bytes: 64 * 1024, ..Limits::default() }
 }
 
-fn encoded(operation: &Operation) -> Vec<u8> {
+fn encode_operation(operation: &Operation) -> Vec<u8> {
     let mut bytes = Vec::new();
     operation.encode_into(&mut bytes);
     bytes
@@ -64,9 +64,10 @@ fn receive(max: u32, mode: ReceiveMode) -> Vec<u8> {
     host::encode(&Command::Receive { queue: QUEUE.into(), max, mode })
 }
 
-impl Rig<'_> {
+impl ScenarioCluster<'_> {
     fn perform(&mut self, operation: &Operation) -> Outcome {
-        Outcome::of(&self.apply([encoded(operation)])[0]).expect("an operation has an outcome")
+        Outcome::of(&self.apply([encode_operation(operation)])[0])
+            .expect("an operation has an outcome")
     }
 
     fn send(&mut self, numbers: Range<u64>, kind: MessageKind) {
@@ -117,48 +118,48 @@ impl Rig<'_> {
     }
 }
 
-fn backlog(recorder: &mut Recorder, size: u64, kind: MessageKind) {
+fn backlog_scenario(recorder: &mut Recorder, size: u64, kind: MessageKind) {
     let name = |phase| format!("{kind:?} messages: {phase}").to_lowercase();
-    let mut rig = Rig::new(recorder, 1, &frequent_snapshot_limits());
-    rig.begin(name("sends"));
+    let mut rig = ScenarioCluster::new(recorder, 1, &frequent_snapshot_limits());
+    rig.begin_phase(name("sends"));
     rig.send(0..size, kind);
-    rig.begin(name("snapshots"));
+    rig.begin_phase(name("snapshots"));
     rig.take_snapshots();
     // Like a real client, limit the purge to messages up to the current log entry; more messages arrive meanwhile.
     let mut options = CallOptions::default();
     options.as_of = Some(rig.replica().applied_index());
-    rig.begin(name("later sends"));
+    rig.begin_phase(name("later sends"));
     rig.send(size..size + BATCH, kind);
-    rig.begin(name("purge"));
+    rig.begin_phase(name("purge"));
     rig.remove(&Operation::new(QUEUE, Action::Purge).with(options), size);
     drop(rig);
 
-    let mut rig = Rig::new(recorder, 1, &Limits::default());
+    let mut rig = ScenarioCluster::new(recorder, 1, &Limits::default());
     rig.send(0..size, kind);
-    rig.begin(name("deletion"));
+    rig.begin_phase(name("deletion"));
     rig.remove(&Operation::new(QUEUE, Action::Delete), size);
 }
 
 /// Scenario with one message per log entry, so that the store must retain, and later release, many entries.
 fn one_message_per_entry(recorder: &mut Recorder, count: u64) {
-    let mut rig = Rig::new(recorder, 1, &frequent_snapshot_limits());
+    let mut rig = ScenarioCluster::new(recorder, 1, &frequent_snapshot_limits());
     for number in 0..count {
         rig.apply([host::encode(&Command::Send { messages: vec![message(QUEUE, number)] })]);
     }
-    rig.begin("an entry a message: snapshots, purge".into());
+    rig.begin_phase("an entry a message: snapshots, purge".into());
     rig.take_snapshots();
     rig.remove(&Operation::new(QUEUE, Action::Purge), count);
     rig.take_snapshots();
 }
 
-fn queues(recorder: &mut Recorder, count: u64) {
-    let mut rig = Rig::new(recorder, 1, &frequent_snapshot_limits());
+fn many_queues_scenario(recorder: &mut Recorder, count: u64) {
+    let mut rig = ScenarioCluster::new(recorder, 1, &frequent_snapshot_limits());
     let mut for_all = |name: &str, command: &dyn Fn(String, u64) -> Vec<u8>| {
-        rig.begin(format!("queues: {name}"));
+        rig.begin_phase(format!("queues: {name}"));
         for batch in batches(0..count) {
             rig.apply(batch.map(|number| command(number.to_string(), number)));
         }
-        rig.begin("queues: snapshots".into());
+        rig.begin_phase("queues: snapshots".into());
         rig.take_snapshots();
     };
     let retention = Retention { max_age_millis: Some(HOUR_MILLIS / 10), ..Retention::default() };
@@ -170,18 +171,22 @@ fn queues(recorder: &mut Recorder, count: u64) {
     });
     // After the purge, each queue still has a stale timer for when the purged message would have expired.
     for_all("purges", &|queue, _| host::encode(&Command::Purge { queue }));
-    rig.begin("queues: age limits, deletion".into());
+    rig.begin_phase("queues: age limits, deletion".into());
     rig.cluster.advance(Micros::from_millis(HOUR_MILLIS / 9));
     for batch in batches(0..count) {
-        rig.apply(batch.map(|number| encoded(&Operation::new(number.to_string(), Action::Delete))));
+        rig.apply(
+            batch.map(|number| {
+                encode_operation(&Operation::new(number.to_string(), Action::Delete))
+            }),
+        );
     }
     rig.wait(SECOND);
     assert_eq!(rig.replica().machine().queue_count(), 1, "only the filler's is left");
 }
 
 /// Scenario in which one log entry expires many sessions, each with a cached reply to a receive.
-fn sessions(recorder: &mut Recorder, count: u64) {
-    let mut rig = Rig::new(recorder, 1, &frequent_snapshot_limits());
+fn many_sessions_scenario(recorder: &mut Recorder, count: u64) {
+    let mut rig = ScenarioCluster::new(recorder, 1, &frequent_snapshot_limits());
     rig.send(0..count * 10, MessageKind::Plain);
     for batch in batches(0..count) {
         let mut session =
@@ -192,7 +197,7 @@ fn sessions(recorder: &mut Recorder, count: u64) {
             session.clone().request(&receive(10, ReceiveMode::Take))
         }));
     }
-    rig.begin("sessions: snapshots, expiry".into());
+    rig.begin_phase("sessions: snapshots, expiry".into());
     rig.take_snapshots();
     rig.cluster.advance(Micros::from_millis(HOUR_MILLIS));
     rig.ask([Session::open_request()]);
@@ -201,12 +206,12 @@ fn sessions(recorder: &mut Recorder, count: u64) {
 
 /// Scenario in which a receive must skip many delayed messages that lie between two available messages.
 fn receive_across_delayed(recorder: &mut Recorder, size: u64) {
-    let mut rig = Rig::new(recorder, 1, &Limits::default());
+    let mut rig = ScenarioCluster::new(recorder, 1, &Limits::default());
     rig.send(0..1, MessageKind::Plain);
     rig.send(1..size, MessageKind::Delayed);
     rig.send(size..size + 1, MessageKind::Plain);
     rig.wait(SECOND);
-    rig.begin("a receive across delayed messages".into());
+    rig.begin_phase("a receive across delayed messages".into());
     rig.apply([receive(2, ReceiveMode::Take)]);
     assert_eq!(rig.replica().machine().message_count(), size - 1);
 }
@@ -215,7 +220,7 @@ fn receive_across_delayed(recorder: &mut Recorder, size: u64) {
 /// receives, and the tick entries that expire their leases.
 fn catch_up_by_log(recorder: &mut Recorder, size: u64) {
     let limits = Limits { snapshot_log_bytes: u64::MAX / 4, ..Limits::default() };
-    let mut rig = Rig::new(recorder, 3, &limits);
+    let mut rig = ScenarioCluster::new(recorder, 3, &limits);
     let follower = rig.cut_off_a_follower();
     rig.send(0..size, MessageKind::Plain);
     for _ in 0..size.div_ceil(32 * 4_096) {
@@ -223,18 +228,18 @@ fn catch_up_by_log(recorder: &mut Recorder, size: u64) {
     }
     assert_eq!(rig.replica().machine().available(QUEUE), 0);
     rig.run_until(|rig| rig.replica().machine().available(QUEUE) == size);
-    rig.begin("a follower catches up by the log".into());
+    rig.begin_phase("a follower catches up by the log".into());
     rig.catch_up(follower);
 }
 
 fn catch_up_by_snapshot(recorder: &mut Recorder, size: u64) {
     for kind in [MessageKind::Plain, MessageKind::Grouped] {
-        let mut rig = Rig::new(recorder, 3, &frequent_snapshot_limits());
+        let mut rig = ScenarioCluster::new(recorder, 3, &frequent_snapshot_limits());
         rig.send(0..size / 2, kind);
         let follower = rig.cut_off_a_follower();
         rig.send(size / 2..size, kind);
         rig.take_snapshots();
-        rig.begin(format!("a follower installs {kind:?} messages").to_lowercase());
+        rig.begin_phase(format!("a follower installs {kind:?} messages").to_lowercase());
         rig.catch_up(follower);
     }
 }

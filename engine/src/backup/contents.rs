@@ -50,7 +50,7 @@ impl State {
     /// The number of queues in which something can expire: messages under an age limit, or the queue itself if unused.
     #[must_use]
     pub fn expiring_queues(&self) -> usize {
-        self.queues.expiring_count()
+        self.queues.expiring_queue_count()
     }
 
     /// Whether the cluster had users or an access policy configured.

@@ -308,7 +308,7 @@ impl<E: core::error::Error + 'static, F: FnMut(usize) -> Result<Bytes, E>> Reade
                     records.map_err(|_| damaged("a record does not have its checksum"))?,
                 )))
             }
-            Some(SectionKind::Trailer) => self.end(&bytes, start).map(|()| None),
+            Some(SectionKind::Trailer) => self.verify_trailer(&bytes, start).map(|()| None),
             None => Err(damaged("a section of a kind that this build does not know").into()),
         }
     }
@@ -332,7 +332,7 @@ impl<E: core::error::Error + 'static, F: FnMut(usize) -> Result<Bytes, E>> Reade
         Ok(records)
     }
 
-    fn end(&mut self, trailer: &[u8], start: u64) -> Result<(), ReadError<E>> {
+    fn verify_trailer(&mut self, trailer: &[u8], start: u64) -> Result<(), ReadError<E>> {
         let damaged = |at, what| Err(FormatError::Damaged { at, what }.into());
         let counts: Result<TrailerTotals, _> = wire::decode("a backup's trailer", trailer);
         if counts.ok() != Some(self.counts) {

@@ -8,7 +8,7 @@ use core::cell::RefCell;
 use core::sync::atomic::{AtomicBool, Ordering};
 
 #[derive(Default)]
-struct Run {
+struct SimulationBounds {
     values: BTreeMap<&'static str, u64>,
     reached: BTreeSet<&'static str>,
 }
@@ -18,20 +18,23 @@ struct Run {
 static IS_SIMULATOR: AtomicBool = AtomicBool::new(false);
 
 std::thread_local! {
-    static RUN: RefCell<Option<Run>> = const { RefCell::new(None) };
+    static RUN: RefCell<Option<SimulationBounds>> = const { RefCell::new(None) };
 }
 
 /// Keeps bounds lowered on this thread until it is dropped.
 #[must_use]
 pub struct LoweredBoundsGuard {
-    outer: Option<Run>,
+    outer: Option<SimulationBounds>,
 }
 
 impl LoweredBoundsGuard {
     /// Overrides the named limits with these values on this thread. All other limits keep their defaults.
     pub fn new(values: impl IntoIterator<Item = (&'static str, u64)>) -> Self {
         IS_SIMULATOR.store(true, Ordering::Relaxed);
-        let run = Run { values: values.into_iter().collect(), ..Run::default() };
+        let run = SimulationBounds {
+            values: values.into_iter().collect(),
+            ..SimulationBounds::default()
+        };
         Self { outer: RUN.replace(Some(run)) }
     }
 }
@@ -54,7 +57,7 @@ pub(super) fn is_simulator() -> bool {
 }
 
 #[cold]
-pub(super) fn value_of(name: &str) -> Option<u64> {
+pub(super) fn lowered_value(name: &str) -> Option<u64> {
     RUN.with_borrow(|run| run.as_ref()?.values.get(name).copied())
 }
 

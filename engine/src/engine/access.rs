@@ -78,9 +78,9 @@ impl<S: StateMachine> Engine<S> {
             }
             AccessDecision::NotYet => self.busy_rejection(),
             // Do not deny until leadership is confirmed: a newer leader may have granted the right.
-            AccessDecision::Refused(_) => match self.check_capacity() {
+            AccessDecision::Refused(_) => match self.check_request_limits() {
                 Ok(()) => {
-                    self.await_read_round(who, token, request);
+                    self.queue_until_leadership_confirmed(who, token, request);
                     return self.process_raft_outputs(now, effects);
                 }
                 Err(rejection) => rejection,

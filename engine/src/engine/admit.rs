@@ -25,14 +25,20 @@ impl<S: StateMachine> Engine<S> {
             Ok(()) => match request {
                 Request::Propose(block) => self.propose(now, token, &block),
                 Request::Query(query) | Request::QueryHere(query) => {
-                    self.await_read_round(who, token, Request::Query(query));
+                    self.queue_until_leadership_confirmed(who, token, Request::Query(query));
                     Ok(())
                 }
                 Request::QueryStale(query) => self.query_stale(token, &query, effects),
-                Request::Change(request) => self.handle_membership_change(now, token, &request, effects),
-                Request::Transfer { to } => self.handle_leadership_transfer(now, token, to, effects),
+                Request::Change(request) => {
+                    self.handle_membership_change(now, token, &request, effects)
+                }
+                Request::Transfer { to } => {
+                    self.handle_leadership_transfer(now, token, to, effects)
+                }
                 Request::Watch { query, until } => self.register_watch(token, &query, until),
-                Request::Backup(request) => self.handle_backup_request(now, token, request, effects),
+                Request::Backup(request) => {
+                    self.handle_backup_request(now, token, request, effects)
+                }
             },
         };
         if let Err(response) = outcome {
@@ -50,11 +56,11 @@ impl<S: StateMachine> Engine<S> {
     /// The reason why the request is refused.
     pub fn ask(&mut self, now: Now, token: Token, ask: &Ask) -> Result<(), AskError> {
         self.check_may_append()?;
-        self.check_capacity()?;
+        self.check_request_limits()?;
         match ask {
             Ask::Settings(change) => self.change_settings(now, token, change),
             Ask::Move { node, address } => self.change_member_address(now, token, *node, address),
-            Ask::StateBytesMax(bytes) => self.set_state_bound(now, token, *bytes),
+            Ask::StateBytesMax(bytes) => self.set_state_size_limit(now, token, *bytes),
             Ask::Access(change) => self.change_access(now, token, change),
             Ask::Time(request) => self.change_time(now, token, *request),
         }
@@ -71,11 +77,11 @@ impl<S: StateMachine> Engine<S> {
             Request::Propose(_) | Request::Change(_) => self.check_may_append()?,
             Request::Query(_) | Request::Transfer { .. } => self.check_is_leader()?,
             Request::Watch { .. } => {
-                return self.check_is_leader().and_then(|()| self.check_watches());
+                return self.check_is_leader().and_then(|()| self.check_watch_limits());
             }
             Request::QueryHere(_) | Request::QueryStale(_) | Request::Backup(_) => {}
         }
-        self.check_capacity()
+        self.check_request_limits()
     }
 
     fn check_is_leader(&self) -> Result<(), Rejection> {
@@ -90,20 +96,22 @@ impl<S: StateMachine> Engine<S> {
         self.raft.transferring_to().map_or(Ok(()), |to| Err(Rejection::Transferring { to }))
     }
 
-    pub(super) fn check_capacity(&self) -> Result<(), Rejection> {
+    pub(super) fn check_request_limits(&self) -> Result<(), Rejection> {
         if REQUESTS_MAX.note_if(self.request_pool_usage().is_full()) {
             return Err(self.busy_rejection());
         }
         // The byte limit covers both pending queries and responses that wait for disk reads.
-        self.check_bytes(self.reads.waiting_bytes() as u64 + self.bodies.waiting_bytes())
+        self.check_waiting_bytes_limit(
+            self.reads.waiting_bytes() as u64 + self.bodies.waiting_bytes(),
+        )
     }
 
-    fn check_watches(&self) -> Result<(), Rejection> {
+    fn check_watch_limits(&self) -> Result<(), Rejection> {
         let watches = self.watch_pool_usage();
         if WATCHES_MAX.note_if(watches.is_full()) {
             return Err(too_many_requests(watches));
         }
-        self.check_bytes(self.reads.watches_bytes() as u64)
+        self.check_waiting_bytes_limit(self.reads.watches_bytes() as u64)
     }
 
     pub(super) fn watch_pool_usage(&self) -> PoolUse {
@@ -117,7 +125,7 @@ impl<S: StateMachine> Engine<S> {
         PoolUse::new(Pool::Requests, used as u64, max)
     }
 
-    fn check_bytes(&self, used: u64) -> Result<(), Rejection> {
+    fn check_waiting_bytes_limit(&self, used: u64) -> Result<(), Rejection> {
         let max = self.limits.waiting_bytes_max as u64;
         if WAITING_BYTES_MAX.note_if(used >= max) {
             return Err(Rejection::Full { what: Bounded::WaitingBytes, used, max });

@@ -100,7 +100,7 @@ impl<S: StateMachine> Engine<S> {
         if self.agreeing.own_level > Some(self.agreeing.agreed.level) {
             self.raise_level(now);
         }
-        self.append_state_bound(now);
+        self.append_state_size_limit_if_changed(now);
     }
 
     #[cold]
@@ -119,7 +119,7 @@ impl<S: StateMachine> Engine<S> {
         }
         let since = self.raft.next_index();
         let mut next =
-            Agreement { level, since, state: self.state_bound(level), ..self.agreeing.agreed };
+            Agreement { level, since, state: self.state_size_limit(level), ..self.agreeing.agreed };
         if next.id_secret == 0 {
             next.id_secret = self.raft.mint().max(1);
         }
@@ -146,7 +146,8 @@ impl<S: StateMachine> Engine<S> {
         token: Option<Token>,
         write: impl FnOnce(&mut Vec<u8>),
     ) {
-        self.agreeing.appended = Some(self.append_with(now, CONTROL_ENTRY_KIND, write));
+        self.agreeing.appended =
+            Some(self.append_entry_with_payload(now, CONTROL_ENTRY_KIND, write));
         self.agreeing.waiting = token.or(self.agreeing.waiting);
     }
 
@@ -200,7 +201,11 @@ impl<S: StateMachine> Engine<S> {
     /// Answers the request that waits for this entry, if any.
     pub(super) fn answer_control_request(&mut self, index: LogIndex, effects: &mut Effects<S>) {
         let is_awaited = self.agreeing.appended == Some(index);
-        respond_all(self.agreeing.waiting.take_if(|_| is_awaited), &self.membership_changed_response(index), effects);
+        respond_all(
+            self.agreeing.waiting.take_if(|_| is_awaited),
+            &self.membership_changed_response(index),
+            effects,
+        );
     }
 
     /// Puts the cluster level and the settings in `agreed` into effect from entry `index` on.

@@ -49,10 +49,10 @@ struct EntryProgress<R> {
     commands: usize,
     /// For a partly applied block whose session is already marked active: the number of applied commands, and their
     /// results.
-    begun: Option<(usize, Results<R>)>,
+    begun: Option<(usize, CommandResults<R>)>,
 }
 
-type Results<R> = Vec<Result<R, CommandError>>;
+type CommandResults<R> = Vec<Result<R, CommandError>>;
 
 impl<R> Default for ApplyState<R> {
     fn default() -> Self {
@@ -87,7 +87,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     fn apply_and_answer(&mut self, effects: &mut Effects<S>) {
-        self.collect_work();
+        self.collect_state_machine_work();
         if self.is_entry_partly_applied() && !self.turn.applying.is_double_budget_spent() {
             let (record, progress) = self.applying.paused.take().expect("an entry is paused");
             self.apply_record(record, progress, effects);
@@ -105,7 +105,7 @@ impl<S: StateMachine> Engine<S> {
                 break;
             };
             self.turn.applied_bytes += record.bytes().len();
-            self.charge_bounded((record.bytes().len() / BYTES_PER_UNIT) as u64);
+            self.charge_bounded_work((record.bytes().len() / BYTES_PER_UNIT) as u64);
             self.apply_to_timeline(&record);
             let progress =
                 EntryProgress { is_advanced: false, blocks: 0, commands: 0, begun: None };
@@ -173,7 +173,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Expires the sessions, and the items of the state machine, that are due at this entry's stamp. Returns false if
     /// the turn's work budget ran out.
-    fn advance_to(&mut self, record: &Record) -> bool {
+    fn advance_time_to_entry(&mut self, record: &Record) -> bool {
         let (index, hlc) = (record.index(), record.hlc());
         let window_millis = self.agreement().settings.dedup_window_millis;
         let retry_time = self.timeline().retry_time(hlc, window_millis);
@@ -205,7 +205,7 @@ impl<S: StateMachine> Engine<S> {
         assert_eq!(record.index(), self.applied_index.next());
         let (index, term, hlc) = (record.index(), record.term(), record.hlc());
         self.has_applied = true;
-        progress.is_advanced = progress.is_advanced || self.advance_to(&record);
+        progress.is_advanced = progress.is_advanced || self.advance_time_to_entry(&record);
         let is_done = match record.kind() {
             _ if !progress.is_advanced => Ok(false),
             EntryKind::Noop | EntryKind::Tick | EntryKind::Membership => Ok(true),
@@ -313,7 +313,7 @@ impl<S: StateMachine> Engine<S> {
         block: &Block<'_>,
         progress: &mut EntryProgress<S::Reply>,
         lookahead: &mut Lookahead<impl Iterator<Item = &'a [u8]>>,
-    ) -> Option<Results<S::Reply>> {
+    ) -> Option<CommandResults<S::Reply>> {
         let is_wanted = self.proposals.is_awaited(start.index);
         let wanted = if is_wanted { block.len() } else { 0 };
         let session = match progress.begun {

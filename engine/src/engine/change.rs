@@ -82,7 +82,9 @@ impl<S: StateMachine> Engine<S> {
     }
 
     pub(super) fn append_membership(&mut self, now: Now, membership: &Membership) -> LogIndex {
-        self.append_with(now, EntryKind::Membership, |payload| payload.extend(membership.encode()))
+        self.append_entry_with_payload(now, EntryKind::Membership, |payload| {
+            payload.extend(membership.encode())
+        })
     }
 
     /// Appends the membership that Raft wants next: the end of a joint phase, or the promotion of a learner that has
@@ -167,7 +169,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Answers the pending membership change once its final entry is committed under the new membership.
-    pub(super) fn answer_change(&mut self, effects: &mut Effects<S>) {
+    pub(super) fn answer_membership_change(&mut self, effects: &mut Effects<S>) {
         self.answer_address_changes(effects);
         if self.changes.waiting.is_none() {
             return;
@@ -176,7 +178,11 @@ impl<S: StateMachine> Engine<S> {
         let membership = self.raft.membership();
         let is_over = !membership.is_joint() || membership.leave() == Leave::Explicit;
         if is_over && index <= self.raft.commit_index() {
-            respond_all(self.changes.waiting.take(), &self.membership_changed_response(index), effects);
+            respond_all(
+                self.changes.waiting.take(),
+                &self.membership_changed_response(index),
+                effects,
+            );
         }
     }
 
@@ -211,7 +217,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// On loss of leadership: tells the clients of pending membership changes that the outcome is unknown.
-    pub(super) fn abandon_changes(
+    pub(super) fn abandon_membership_requests(
         &mut self,
         now: Now,
         leader: Option<NodeId>,

@@ -175,7 +175,7 @@ impl<R> PendingBodyReads<R> {
 
     /// Fills pending responses from an entry that arrived from the disk or from another member, and caches the entry.
     pub(super) fn fill_responses_from(&mut self, record: &Record, effects: &mut Vec<Effect<R>>) {
-        self.fill_waiting_answers(record.index(), |body| Some(body_of(record, body)), effects);
+        self.fill_pending_responses(record.index(), |body| Some(body_of(record, body)), effects);
         self.recent.insert(record.clone());
     }
 
@@ -208,7 +208,7 @@ impl<R> PendingBodyReads<R> {
 
     /// Uses `find` to fill in the bodies that pending responses need from entry `index`, and sends the responses that
     /// are now complete.
-    fn fill_waiting_answers(
+    fn fill_pending_responses(
         &mut self,
         index: LogIndex,
         find: impl Fn(BodyRef) -> Option<Bytes>,
@@ -362,7 +362,8 @@ impl<S: StateMachine> Engine<S> {
                 break;
             }
             self.bodies.stuck.pop_front();
-            let Some(PendingResponse { token, wanted, .. }) = self.bodies.remove_response(answer) else {
+            let Some(PendingResponse { token, wanted, .. }) = self.bodies.remove_response(answer)
+            else {
                 continue;
             };
             let mut entries = wanted.iter().map(|body| body.position.index);
@@ -382,7 +383,9 @@ impl<S: StateMachine> Engine<S> {
     ) {
         for (answer, _) in self.bodies.asked.get(&entry).cloned().unwrap_or_default() {
             // A response is listed twice if it needs two bodies of the entry, so it may be removed already.
-            let Some(PendingResponse { token, .. }) = self.bodies.remove_response(answer) else { continue };
+            let Some(PendingResponse { token, .. }) = self.bodies.remove_response(answer) else {
+                continue;
+            };
             let response = Response::BodyMissing { entry, is_lost };
             effects.push(Effect::Respond { token, response });
         }
@@ -498,7 +501,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Completes a body fetch that read only some pages. `excerpts` is not empty, and covers the fetch's first entries
     /// in order.
-    pub(crate) fn on_excerpts(
+    pub(crate) fn on_partial_reads(
         &mut self,
         now: Now,
         id: FetchId,
@@ -510,7 +513,7 @@ impl<S: StateMachine> Engine<S> {
         };
         for of_entry in excerpts.chunk_by(|one, next| one.index == next.index) {
             let index = of_entry[0].index;
-            self.bodies.fill_waiting_answers(
+            self.bodies.fill_pending_responses(
                 index,
                 |body| body_from_excerpts(of_entry, body),
                 effects,

@@ -175,7 +175,9 @@ mod tests {
                 let middle = Micros::from_millis(1_000 * second + 100 + ahead_millis(second));
                 let claim = Claim::around(middle, Micros::from_millis(5));
                 let now = at(1_000 * second, 7);
-                fitness.check_health(now, LogIndex(1), LogIndex(1), STALL, false, Some(claim)).is_clock_bad
+                fitness
+                    .check_health(now, LogIndex(1), LogIndex(1), STALL, false, Some(claim))
+                    .is_clock_bad
             })
         };
         assert!(!ever_bad(|second| second / 3 % 2 * 80));

@@ -16,7 +16,7 @@ use crate::limits::bounds::RESTORE_STEPS_PER_TURN;
 use crate::raft::{Snapshot, SnapshotMeta};
 use crate::restorer::{RestoreFailure, RestoredSections, Restorer};
 use crate::session::Sessions;
-use crate::snapshot_state::{Agreed, SnapshotSections, split_sections};
+use crate::snapshot_state::{AgreementSection, SnapshotSections, split_sections};
 use crate::state_machine::{RestoreError, StateMachine};
 use alloc::boxed::Box;
 use alloc::format;
@@ -123,7 +123,7 @@ impl<S: StateMachine> Engine<S> {
         self.live.abandon_purge();
         self.abandon_pending_responses(effects);
         self.abandon_backup(effects);
-        self.repair.restart_search();
+        self.repair.restart_missing_entry_search();
     }
 
     /// Advances a snapshot install by one turn's worth of work.
@@ -135,7 +135,7 @@ impl<S: StateMachine> Engine<S> {
                 install.discarded.pop_if(|sessions| sessions.free_incrementally(steps));
             }
             Stage::Saving(_) | Stage::Failed => {}
-            Stage::Restoring(..) => self.restore_slice(&mut install, effects),
+            Stage::Restoring(..) => self.run_restore_step(&mut install, effects),
             Stage::Listing(at, live) => {
                 if self.collect_live_entries(at, live) {
                     install.stage = Stage::Settling(LogIndex::ZERO, core::mem::take(live));
@@ -151,7 +151,7 @@ impl<S: StateMachine> Engine<S> {
         self.install = Some(install);
     }
 
-    fn restore_slice(&mut self, install: &mut Install<S::Reply>, effects: &mut Effects<S>) {
+    fn run_restore_step(&mut self, install: &mut Install<S::Reply>, effects: &mut Effects<S>) {
         let Stage::Restoring(restorer, read) = &mut install.stage else { return };
         let index = install.meta.last.index;
         match restorer.advance(&mut self.machine, RESTORE_STEPS_PER_TURN.get(), &mut |_| ()) {
@@ -166,7 +166,7 @@ impl<S: StateMachine> Engine<S> {
             Ok(Some(restored)) => {
                 let RestoredSections { shortage, agreed, sessions, replied } = *restored;
                 self.adopt_state(index, shortage, agreed, sessions);
-                self.collect_body_changes();
+                self.update_referenced_entries();
                 self.live = ReferencedEntries::with_pinned(self.raft.base().index, replied);
                 install.stage = Stage::Listing(0, IndexSet::default());
             }
@@ -191,7 +191,7 @@ impl<S: StateMachine> Engine<S> {
             self.machine.live_entries(&mut entries);
         }
         *at += 1;
-        self.charge_bounded(weighed.len() as u64);
+        self.charge_bounded_work(weighed.len() as u64);
         for index in entries.into_iter().chain(weighed.into_iter().map(|(index, _)| index)) {
             self.live.mark_referenced(index);
             if index <= self.live.base() {
@@ -202,7 +202,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// During an install: the next index from which to check the store for needed entries; `None` in other stages.
-    pub(crate) fn next_index_to_check(&self) -> Option<LogIndex> {
+    pub(crate) fn next_install_index_to_check(&self) -> Option<LogIndex> {
         let Stage::Settling(from, _) = self.install.as_ref()?.stage else { return None };
         (from != ALL_INDICES_CHECKED).then_some(from)
     }
@@ -256,11 +256,11 @@ impl<S: StateMachine> Engine<S> {
         &mut self,
         index: LogIndex,
         shortage: Option<Shortage>,
-        agreed: Agreed,
+        agreed: AgreementSection,
         sessions: Sessions<S::Reply>,
     ) {
         self.sessions = sessions;
-        self.adopt_agreement(index, agreed.agreement_or_own(&self.limits));
+        self.adopt_agreement(index, agreed.agreement_or_initial(&self.limits));
         self.adopt_timeline(agreed.timeline);
         self.space.shortage = shortage;
         self.stamping.bounds = agreed.stamp_bounds;

@@ -41,7 +41,7 @@ impl LogSizes {
 
 impl<S: StateMachine> Engine<S> {
     /// The followers for which the log or a snapshot file is retained.
-    fn followers_holding_log(&self) -> impl Iterator<Item = Joiner> {
+    fn followers_needing_retained_log(&self) -> impl Iterator<Item = Joiner> {
         self.raft.joiners(self.turned_at).filter(|joiner| {
             let usual = self
                 .snapshots
@@ -57,12 +57,12 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// The index after which the log must be retained for followers that are catching up; `None` if there are none.
-    pub(super) fn log_kept_after(&self) -> Option<LogIndex> {
-        self.followers_holding_log().map(|joiner| joiner.needs_after).min()
+    pub(super) fn log_retention_index(&self) -> Option<LogIndex> {
+        self.followers_needing_retained_log().map(|joiner| joiner.needs_after).min()
     }
 
     /// The snapshots whose files must not be deleted, because they are being sent to followers.
     pub(crate) fn snapshots_in_transfer(&self) -> impl Iterator<Item = LogIndex> {
-        self.followers_holding_log().filter_map(|joiner| joiner.snapshot)
+        self.followers_needing_retained_log().filter_map(|joiner| joiner.snapshot)
     }
 }

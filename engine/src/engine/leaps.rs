@@ -26,11 +26,11 @@ const CLUSTER_TIME_WAIT_TIMEOUT: Micros = Micros::from_secs(2);
 const EXPIRY_PAUSE_RECHECK_INTERVAL: Micros = Micros::from_secs(1);
 /// How many empty (tick) entries an idle leader appends per `LEAP_MILLIS_MAX`, so that the gap between two timestamps
 /// is not mistaken for an outage.
-const IDLE_TICKS_PER_LEAP_THRESHOLD: u64 = 3;
+const IDLE_TICKS_PER_TIME_JUMP_THRESHOLD: u64 = 3;
 
 /// A member's state for making log time (the clock behind entry timestamps) jump forward, as after a restart.
 #[derive(Debug, Default)]
-pub(super) struct TimeLeapState {
+pub(super) struct LogTimeJumpState {
     pub(super) timeline: Timeline,
     /// Whether this process has initialised its log time since it started.
     is_settled: bool,
@@ -80,7 +80,7 @@ impl<S: StateMachine> Engine<S> {
         Some(if error.unsigned_abs() > (claim.error() + TOLERANCE).0 { error } else { 0 })
     }
 
-    fn has_timeline(&self) -> bool {
+    fn cluster_supports_timeline(&self) -> bool {
         self.agreement().level >= LEVEL_TIMELINE
     }
 
@@ -88,7 +88,7 @@ impl<S: StateMachine> Engine<S> {
     /// `LEVEL_TIME`.
     #[inline]
     pub(super) fn is_log_time_initialised(&self) -> bool {
-        self.leaps.is_settled && !(self.leaps.is_provisional && self.has_timekeeping_level())
+        self.leaps.is_settled && !(self.leaps.is_provisional && self.cluster_supports_timekeeping())
     }
 
     /// Whether log time is initialised, and will not jump again without an operator's request.
@@ -99,13 +99,13 @@ impl<S: StateMachine> Engine<S> {
     /// Records that log time is about to follow a stamp of another member, which may have arrived late.
     pub(super) fn note_peer_stamp(&mut self) {
         self.leaps.has_observed = true;
-        self.leaps.is_provisional |= !self.has_timekeeping_level() && !self.leaps.has_served;
+        self.leaps.is_provisional |= !self.cluster_supports_timekeeping() && !self.leaps.has_served;
     }
 
     /// Records that this leader is about to timestamp an entry with client commands.
-    pub(super) fn note_stamping_commands(&mut self) {
+    pub(super) fn record_commands_timestamped(&mut self) {
         self.leaps.has_served = true;
-        self.leaps.is_provisional &= self.has_timekeeping_level();
+        self.leaps.is_provisional &= self.cluster_supports_timekeeping();
     }
 
     /// Whether log time is not yet synchronised since startup, so that a leader should not timestamp commands with it.
@@ -127,20 +127,20 @@ impl<S: StateMachine> Engine<S> {
         Some(log.max(self.time.leap_target(now, log - offset)? + offset))
     }
 
-    fn is_large_leap(&self, now: Now, target: Micros) -> bool {
+    fn is_large_time_jump(&self, now: Now, target: Micros) -> bool {
         target.since(self.log_time(now)).as_millis() > LEAP_MILLIS_MAX.get()
     }
 
     fn set_log_time(&mut self, now: Now, log: Micros) {
         self.clock.set(self.time.steady(now), log);
         self.leaps.is_settled = true;
-        self.leaps.is_provisional = !self.has_timekeeping_level() && !self.leaps.has_served;
+        self.leaps.is_provisional = !self.cluster_supports_timekeeping() && !self.leaps.has_served;
         self.leaps.waits_until = None;
     }
 
     /// Synchronises log time before this member becomes leader, if the jump is small, so that a failover need not wait
     /// for it.
-    pub(super) fn set_log_time_early(&mut self, now: Now) {
+    pub(super) fn sync_log_time_before_leading(&mut self, now: Now) {
         if !self.is_log_time_unsynchronised() {
             // A new cluster's first timestamp comes from the wall clock, so its log time needs no correction.
             self.leaps.is_settled |= self.time.is_kept() && self.raft.is_leader();
@@ -157,7 +157,7 @@ impl<S: StateMachine> Engine<S> {
         if is_informed
             && !has_begun
             && let Some(target) = self.log_time_jump_target(now)
-            && !self.is_large_leap(now, target)
+            && !self.is_large_time_jump(now, target)
         {
             self.set_log_time(now, target);
         }
@@ -184,15 +184,15 @@ impl<S: StateMachine> Engine<S> {
             return;
         }
         let log = self.log_time(now);
-        let target = match self.has_timekeeping_level() {
+        let target = match self.cluster_supports_timekeeping() {
             true => self.log_time_jump_target(now),
             false => Some(if self.leaps.has_observed { log } else { log.max(now.wall) }),
         };
         let Some(target) = target else { return };
         // If commands were already timestamped, correct a small error gradually: a jump would cut their leases short.
-        let is_late = self.leaps.has_served && !self.is_large_leap(now, target);
+        let is_late = self.leaps.has_served && !self.is_large_time_jump(now, target);
         self.set_log_time(now, if is_late { log } else { target });
-        if self.has_timeline() {
+        if self.cluster_supports_timeline() {
             let step = TimeChange::Step { ahead_millis: self.leaps.timeline.ahead_millis() };
             let change = if self.leaps.is_restored { TimeChange::Restored } else { step };
             self.append_control_entry(now, None, |payload| change.write(payload));
@@ -214,8 +214,8 @@ impl<S: StateMachine> Engine<S> {
 
     /// The log time at which an idle leader must append a tick entry, to record that the cluster was up.
     pub(super) fn idle_tick_due(&self) -> Option<Hlc> {
-        let every = LEAP_MILLIS_MAX.get() / IDLE_TICKS_PER_LEAP_THRESHOLD;
-        self.has_timeline().then(|| self.applied_stamp.after_millis(every))
+        let every = LEAP_MILLIS_MAX.get() / IDLE_TICKS_PER_TIME_JUMP_THRESHOLD;
+        self.cluster_supports_timeline().then(|| self.applied_stamp.after_millis(every))
     }
 
     /// Proposes an operator's request to correct log time or to resume paused expiry. Answered when it is applied.
@@ -263,7 +263,7 @@ impl<S: StateMachine> Engine<S> {
             }
             // An earlier leader's `TimeChange` entry may have been truncated although later timestamps include its
             // jump, so detect the jump here.
-            EntryKind::Noop if self.has_timeline() => {
+            EntryKind::Noop if self.cluster_supports_timeline() => {
                 timeline.note_step(from, to);
                 self.adopt_timeline(timeline);
             }

@@ -18,8 +18,8 @@ impl<S: StateMachine> Engine<S> {
         self.raft.on_round_trip(node, round_trip, now.monotonic);
     }
 
-    /// See [`Replica::note_bytes_moving`](crate::replica::Replica::note_bytes_moving).
-    pub fn note_bytes_moving(&mut self, now: Now, node: NodeId) {
+    /// See [`Replica::note_long_message_progress`](crate::replica::Replica::note_bytes_moving).
+    pub fn note_long_message_progress(&mut self, now: Now, node: NodeId) {
         let membership = self.raft.membership();
         self.moved_at.insert(node, now.monotonic);
         self.moved_at.retain(|node, _| membership.contains(*node));
@@ -28,7 +28,7 @@ impl<S: StateMachine> Engine<S> {
         self.raft.on_bytes_moving(node, now.monotonic, &mut self.outputs);
     }
 
-    pub(crate) fn bytes_moved_at(&self) -> Option<Micros> {
+    pub(crate) fn long_message_progress_at(&self) -> Option<Micros> {
         self.moved_at.values().copied().max()
     }
 

@@ -4,11 +4,11 @@
 //! entry on all members. Next: `crate::usage` for the values, `queue::verbs::admit` for what happens at the bound.
 
 use super::Engine;
-use crate::agreement::{Agreement, LEVEL_IDEMPOTENT_CALLS, OutOfRange, StateBound};
+use crate::agreement::{Agreement, LEVEL_IDEMPOTENT_CALLS, OutOfRange, StateSizeLimit};
 use crate::api::{AskError, Token};
 use crate::ids::NodeId;
 use crate::limits::bounds::STATE_BYTES_MAX;
-use crate::limits::{STATE_BYTES_SET_MAX, STATE_BYTES_SET_MIN};
+use crate::limits::{STATE_LIMIT_BYTES_MAX, STATE_LIMIT_BYTES_MIN};
 use crate::state_machine::StateMachine;
 use crate::time::Now;
 use crate::usage::{MEMORY_PER_STATE_BYTE, Pool, PoolUse, Usage};
@@ -37,29 +37,29 @@ impl<S: StateMachine> Engine<S> {
 
     /// The limit on the state's size that is derived from the members' memory. It rises only once all members have
     /// reported their memory: a new leader may not have heard yet from the member with the least memory.
-    fn default_state_bound(&self) -> StateBound {
+    fn default_state_size_limit(&self) -> StateSizeLimit {
         let members = self.raft.membership().members().iter();
         let before = self.agreement().state.bytes_max;
         let each = members.map(|member| {
             self.memory.get(&member.node).map_or(before, |bytes| bytes / MEMORY_PER_STATE_BYTE)
         });
-        StateBound { bytes_max: each.fold(STATE_BYTES_MAX.get(), u64::min), is_set: false }
+        StateSizeLimit { bytes_max: each.fold(STATE_BYTES_MAX.get(), u64::min), is_set: false }
     }
 
     /// The limit on the state's size to put into an agreement entry of cluster level `level`.
-    pub(super) fn state_bound(&self, level: u16) -> StateBound {
+    pub(super) fn state_size_limit(&self, level: u16) -> StateSizeLimit {
         let agreed = self.agreement().state;
         if level < LEVEL_IDEMPOTENT_CALLS || agreed.is_set {
             agreed
         } else {
-            self.default_state_bound()
+            self.default_state_size_limit()
         }
     }
 
     /// On a leader: logs a new limit on the state's size if the members or their memory have changed.
-    pub(super) fn append_state_bound(&mut self, now: Now) {
+    pub(super) fn append_state_size_limit_if_changed(&mut self, now: Now) {
         let agreed = *self.agreement();
-        let state = self.state_bound(agreed.level);
+        let state = self.state_size_limit(agreed.level);
         if state != agreed.state && self.may_append_control_entry() {
             self.append_control_entry(now, None, |payload| {
                 Agreement { state, ..agreed }.write(payload)
@@ -68,18 +68,18 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Proposes an operator's limit on the state's size; `None` restores the default. Answered when it is applied.
-    pub(super) fn set_state_bound(
+    pub(super) fn set_state_size_limit(
         &mut self,
         now: Now,
         token: Token,
         bytes_max: Option<u64>,
     ) -> Result<(), AskError> {
         self.check_level(now, LEVEL_IDEMPOTENT_CALLS)?;
-        let (min, max) = (STATE_BYTES_SET_MIN, STATE_BYTES_SET_MAX);
+        let (min, max) = (STATE_LIMIT_BYTES_MIN, STATE_LIMIT_BYTES_MAX);
         let state = match bytes_max {
-            None => self.default_state_bound(),
+            None => self.default_state_size_limit(),
             Some(value) if (min..=max).contains(&value) => {
-                StateBound { bytes_max: value, is_set: true }
+                StateSizeLimit { bytes_max: value, is_set: true }
             }
             Some(value) => {
                 return Err(

@@ -80,7 +80,7 @@ use fetches::{FetchPurpose, Fetches, PendingBodyReads};
 use fitness::HealthMonitor;
 use install::Install;
 use io::{Effects, ServeResult, not_leader, respond_all};
-use leaps::TimeLeapState;
+use leaps::LogTimeJumpState;
 use propose::Proposals;
 use read::ReadQueue;
 use reclaim::ReclaimSchedule;
@@ -90,7 +90,7 @@ use repair::Repair;
 use repair_server::RepairServer;
 use snapshots::Snapshots;
 use space::DiskSpaceState;
-use stamping::StampBoundTracker;
+use stamping::TimestampErrorTracker;
 use turn::Turn;
 
 /// The sans-IO core of a node: combines Raft, client sessions and a state machine.
@@ -99,8 +99,8 @@ pub struct Engine<S: StateMachine> {
     raft: Raft,
     clock: Clock,
     time: Timekeeper,
-    stamping: StampBoundTracker,
-    leaps: TimeLeapState,
+    stamping: TimestampErrorTracker,
+    leaps: LogTimeJumpState,
     machine: S,
     sessions: Sessions<S::Reply>,
     applied_index: LogIndex,
@@ -210,8 +210,8 @@ impl<S: StateMachine> Engine<S> {
             raft,
             clock: Clock::recovered(recovered.last_stamp.max(applied_stamp)),
             time: Timekeeper::new(config.node, config.seed),
-            stamping: StampBoundTracker::default(),
-            leaps: TimeLeapState::default(),
+            stamping: TimestampErrorTracker::default(),
+            leaps: LogTimeJumpState::default(),
             machine,
             sessions: Sessions::new(&config.limits),
             applied_index: meta.map_or(LogIndex::ZERO, |meta| meta.last.index),
@@ -317,7 +317,7 @@ impl<S: StateMachine> Engine<S> {
         if self.failure.is_some() {
             return None;
         }
-        if self.can_apply_more() || self.can_answer_more() || !self.machine.is_tidy() {
+        if self.can_apply_more() || self.can_answer_more_queries() || !self.machine.is_tidy() {
             return Some(Micros::ZERO);
         }
         if self.live.is_purging() || self.snapshots.is_writing() || self.snapshots.is_preparing {
@@ -352,13 +352,13 @@ impl<S: StateMachine> Engine<S> {
         self.check_health(now);
         self.check_disk_space(now);
         if self.raft.is_leader() {
-            self.append_first_entry(now);
+            self.append_noop_for_new_term(now);
             self.append_wanted_membership(now);
             self.append_address_corrections(now);
-            self.append_shortage_change(now);
+            self.append_disk_shortage_change(now);
             self.append_agreement_if_changed(now);
             self.append_time_change(now);
-            self.seal_batch(now);
+            self.append_batch_unless_disk_busy(now);
             self.append_tick(now);
             self.append_reclaim_tick(now);
         }
@@ -369,10 +369,10 @@ impl<S: StateMachine> Engine<S> {
         self.process_raft_outputs(now, effects);
         self.check_wake_ups(now.monotonic, effects);
         self.machine.tidy();
-        self.collect_work();
+        self.collect_state_machine_work();
         if !self.is_installing() {
             self.maintain_snapshots(effects);
-            self.collect_body_changes_if_many();
+            self.update_referenced_entries_if_due();
             self.report_repaired(effects);
             self.reconcile_archive_with_state(effects);
             self.request_missing_entries(now.monotonic, effects);
@@ -407,7 +407,7 @@ impl<S: StateMachine> Engine<S> {
     /// Handles Raft's outputs, reports a role change, and applies committed entries.
     fn process_raft_outputs(&mut self, now: Now, effects: &mut Effects<S>) {
         if !self.outputs.is_empty() {
-            self.take_outputs(effects);
+            self.dispatch_raft_outputs(effects);
         }
         if self.failure.is_some() {
             return;
@@ -415,7 +415,7 @@ impl<S: StateMachine> Engine<S> {
         self.observe_peer_stamps(now);
         let role = (self.raft.role(), self.raft.term(), self.raft.leader());
         if self.told != role || !self.changes.has_nothing_to_report(&self.raft) {
-            self.report_changes(now, effects);
+            self.report_role_and_membership_changes(now, effects);
         }
         self.apply_committed(effects);
     }
@@ -423,15 +423,15 @@ impl<S: StateMachine> Engine<S> {
     /// Reports role and membership changes. Must run before entries are applied: a deposed leader's proposals may just
     /// have been overwritten, and their clients must not get the results of another leader's entry.
     #[cold]
-    fn report_changes(&mut self, now: Now, effects: &mut Effects<S>) {
-        self.answer_change(effects);
+    fn report_role_and_membership_changes(&mut self, now: Now, effects: &mut Effects<S>) {
+        self.answer_membership_change(effects);
         self.report_role(now, effects);
         self.report_membership(effects);
         self.answer_transfers(now, effects);
     }
 
     #[inline(never)]
-    fn take_outputs(&mut self, effects: &mut Effects<S>) {
+    fn dispatch_raft_outputs(&mut self, effects: &mut Effects<S>) {
         let mut outputs = core::mem::take(&mut self.outputs);
         for output in outputs.drain(..) {
             self.on_output(output, effects);
@@ -458,7 +458,7 @@ impl<S: StateMachine> Engine<S> {
                 let purpose = FetchPurpose::Snapshot(follower, index, offset);
                 effects.push(self.fetches.chunk(purpose, index, offset, len));
             }
-            Output::WantSnapshot { at_least } => self.snapshots.request_covering(at_least),
+            Output::WantSnapshot { at_least } => self.snapshots.request_snapshot_covering(at_least),
             Output::Install(snapshot) => self.install_in_memory_snapshot(*snapshot, effects),
             Output::SnapshotTooLarge { index, bytes } => {
                 effects.push(Effect::Event(Event::SnapshotTooLarge { index, bytes }));
@@ -482,9 +482,9 @@ impl<S: StateMachine> Engine<S> {
         if self.told.0 == RoleName::Leader && (role != RoleName::Leader || term != self.told.1) {
             self.abandon_proposals(leader, effects);
             self.reads.abandon_watches(leader, effects);
-            self.abandon_changes(now, leader, effects);
+            self.abandon_membership_requests(now, leader, effects);
             self.abandon_control_request(leader, effects);
-            self.forget_stamp_bound();
+            self.forget_timestamp_error_bound();
         }
         if leader.is_none() {
             self.abandon_reads(effects);
@@ -498,7 +498,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Appends the no-op with which a leader begins its term, to commit the entries of earlier terms (Raft §5.4.2 and
     /// §8).
-    fn append_first_entry(&mut self, now: Now) {
+    fn append_noop_for_new_term(&mut self, now: Now) {
         if self.raft.wants_first_entry() {
             self.append(now, RecordBuilder::default(), EntryKind::Noop);
         }
@@ -539,7 +539,7 @@ impl<S: StateMachine> Engine<S> {
         index
     }
 
-    fn append_with(
+    fn append_entry_with_payload(
         &mut self,
         now: Now,
         kind: EntryKind,

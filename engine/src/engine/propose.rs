@@ -125,7 +125,7 @@ impl<S: StateMachine> Engine<S> {
     /// At the end of a turn, appends the open batch as an entry, unless the disk is busy: the batch then keeps growing,
     /// and the next flush carries more. Entries that the followers have committed count as flushed, so a stalled disk
     /// on the leader does not delay batches.
-    pub(super) fn seal_batch(&mut self, now: Now) {
+    pub(super) fn append_batch_unless_disk_busy(&mut self, now: Now) {
         let settled_index = self.raft.durable_index().max(self.raft.commit_index());
         // Saturate: just after a snapshot is installed, the log's last index can be below the commit index.
         let unsettled = self.raft.last_index().0.saturating_sub(settled_index.0);
@@ -144,8 +144,8 @@ impl<S: StateMachine> Engine<S> {
 
     fn append_batch_entry(&mut self, now: Now) {
         // The term's no-op must come first, and a batch may fill up in the same turn in which this member was elected.
-        self.append_first_entry(now);
-        self.append_stamp_bound(now);
+        self.append_noop_for_new_term(now);
+        self.append_timestamp_error_bound(now);
         let expected_bytes = self.proposals.batch.payload_len();
         // Allocate with headroom, because a reallocation would copy the batch.
         let capacity = (expected_bytes + expected_bytes / 8).min(self.limits.batch_bytes_target);

@@ -27,7 +27,7 @@ struct Watch {
 
 /// A record that a watcher was woken, kept so that other watchers can be woken if it does not take the item.
 #[derive(Clone, Copy, Debug)]
-struct WakeUp {
+struct WakeUpCheck {
     /// When to check whether the item was taken.
     look_at: Micros,
     /// The first available item, if the state machine identifies it.
@@ -57,7 +57,7 @@ pub(super) struct ReadQueue {
     deadlines: BTreeSet<(Micros, Token)>,
     watches: BTreeMap<Token, Watch>,
     /// For each key that still has watchers: its last wake-up, to check later whether the item was taken.
-    announced: BTreeMap<u64, WakeUp>,
+    announced: BTreeMap<u64, WakeUpCheck>,
     /// The keys in `announced`, ordered by when to check whether their woken watcher took its item.
     looks: BTreeSet<(Micros, u64)>,
     /// Keys for which a watcher was woken since the last turn.
@@ -148,7 +148,7 @@ impl ReadQueue {
     }
 
     /// Schedules a check of whether the woken watcher of `key` took its item, if other watchers are still waiting.
-    fn schedule_wake_up_check(&mut self, key: u64, announced: WakeUp) {
+    fn schedule_wake_up_check(&mut self, key: u64, announced: WakeUpCheck) {
         if !self.watchers.contains_key(&key) {
             return;
         }
@@ -157,14 +157,14 @@ impl ReadQueue {
         self.announced.insert(key, announced);
     }
 
-    fn cancel_wake_up_check(&mut self, key: u64) -> Option<WakeUp> {
+    fn cancel_wake_up_check(&mut self, key: u64) -> Option<WakeUpCheck> {
         let announced = self.announced.remove(&key)?;
         self.looks.remove(&(announced.look_at, key));
         Some(announced)
     }
 
     /// Removes and returns a wake-up whose check is due.
-    fn take_due_wake_up(&mut self, now: Micros) -> Option<(u64, WakeUp)> {
+    fn take_due_wake_up(&mut self, now: Micros) -> Option<(u64, WakeUpCheck)> {
         let (_, key) = *self.looks.first().filter(|(look_at, _)| *look_at <= now)?;
         Some((key, self.cancel_wake_up_check(key)?))
     }
@@ -199,8 +199,8 @@ impl ReadQueue {
 impl<S: StateMachine> Engine<S> {
     /// Answers the queries that are confirmed and whose entries are applied.
     pub(super) fn answer_ready_queries(&mut self, effects: &mut Effects<S>) {
-        self.collect_work();
-        while self.can_answer_more() && !self.turn.querying.is_spent() {
+        self.collect_state_machine_work();
+        while self.can_answer_more_queries() && !self.turn.querying.is_budget_spent() {
             if !self.is_confirmed_query_ready() {
                 let (token, query) = self.reads.deferred.pop_front().expect("a query is due");
                 self.reads.bytes -= query.len();
@@ -225,7 +225,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Whether another turn could answer a query at once.
-    pub(super) fn can_answer_more(&self) -> bool {
+    pub(super) fn can_answer_more_queries(&self) -> bool {
         self.is_between_entries()
             && (self.is_confirmed_query_ready() || !self.reads.deferred.is_empty())
     }
@@ -253,7 +253,12 @@ impl<S: StateMachine> Engine<S> {
 
     /// Queues a linearizable query, or a request that failed authorisation, until a quorum confirms that this member's
     /// state is current.
-    pub(super) fn await_read_round(&mut self, who: Who, token: Token, request: Request) {
+    pub(super) fn queue_until_leadership_confirmed(
+        &mut self,
+        who: Who,
+        token: Token,
+        request: Request,
+    ) {
         self.raft.read_here(token, &mut self.outputs);
         self.reads.bytes += request_bytes(&request);
         self.reads.queries.insert(token, (who, request));
@@ -268,7 +273,9 @@ impl<S: StateMachine> Engine<S> {
     ) -> ServeResult<S> {
         // During a snapshot install, which may take long, `answer_stale` redirects the caller instead of deferring the
         // query.
-        if self.is_installing() || self.is_between_entries() && !self.turn.querying.is_spent() {
+        if self.is_installing()
+            || self.is_between_entries() && !self.turn.querying.is_budget_spent()
+        {
             return self.answer_stale(token, query, effects);
         }
         self.reads.bytes += query.len();
@@ -307,7 +314,12 @@ impl<S: StateMachine> Engine<S> {
         self.respond_with_bodies(token, response(reply), wanted, effects);
     }
 
-    pub(super) fn register_watch(&mut self, token: Token, query: &[u8], until: Micros) -> ServeResult<S> {
+    pub(super) fn register_watch(
+        &mut self,
+        token: Token,
+        query: &[u8],
+        until: Micros,
+    ) -> ServeResult<S> {
         match self.machine.watch(query) {
             Watched::Ready | Watched::Invalid => Err(Response::Ready),
             Watched::Wait(key) => {
@@ -338,17 +350,17 @@ impl<S: StateMachine> Engine<S> {
             let is_fetched = first.is_some() && first != announced.first;
             let look_at = now + WAKE_UP_TERM;
             let next = if is_fetched {
-                WakeUp { look_at, first, log_end: self.raft.last_index(), wake: 1 }
+                WakeUpCheck { look_at, first, log_end: self.raft.last_index(), wake: 1 }
             } else if self.applied_index < announced.log_end {
                 // The woken watcher's command may still be queued in the log. Waking more watchers would only add to
                 // that backlog.
-                WakeUp { look_at, ..announced }
+                WakeUpCheck { look_at, ..announced }
             } else {
                 (0..announced.wake).for_each(|_| self.reads.wake(key, effects));
                 // If the state machine cannot identify the first item, items may be taken without this check noticing,
                 // so do not double the number of watchers to wake.
                 let wake = if first.is_some() { 2 * announced.wake } else { 1 };
-                WakeUp { look_at, first, log_end: self.raft.last_index(), wake }
+                WakeUpCheck { look_at, first, log_end: self.raft.last_index(), wake }
             };
             self.reads.schedule_wake_up_check(key, next);
         }
@@ -358,7 +370,8 @@ impl<S: StateMachine> Engine<S> {
                 && let Some(first) = self.ready_item_for_watcher(key)
             {
                 let (look_at, log_end) = (now + WAKE_UP_TERM, self.raft.last_index());
-                self.reads.schedule_wake_up_check(key, WakeUp { look_at, first, log_end, wake: 1 });
+                self.reads
+                    .schedule_wake_up_check(key, WakeUpCheck { look_at, first, log_end, wake: 1 });
             }
         }
         self.reads.woken = woken;

@@ -157,7 +157,10 @@ fn those_who_are_gone_are_not_woken_and_their_bytes_are_free() {
     alone.step(Input::Forget { token: Token(2) });
     alone.wait(WAKE_UP_TERM);
     assert_eq!(alone.woken, [1, 3]);
-    assert_eq!((alone.engine.reads.pending_request_count(), alone.engine.reads.waiting_bytes()), (0, 0));
+    assert_eq!(
+        (alone.engine.reads.pending_request_count(), alone.engine.reads.waiting_bytes()),
+        (0, 0)
+    );
 }
 
 #[test]

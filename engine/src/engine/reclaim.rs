@@ -39,13 +39,13 @@ impl<S: StateMachine> Engine<S> {
         if !is_possible || self.applied_index <= self.snapshot_index() {
             return;
         }
-        self.collect_body_changes();
+        self.update_referenced_entries();
         // Take a snapshot once it would free as many archived bytes as are normally logged between two snapshots. A
         // logged byte can be freed only once, so these extra snapshots are at most as frequent as the regular ones.
-        let is_worth_it =
-            self.live.unreferenced_archived_bytes(archived_bytes) >= self.snapshots.interval_bytes(&self.limits);
+        let is_worth_it = self.live.unreferenced_archived_bytes(archived_bytes)
+            >= self.snapshots.interval_bytes(&self.limits);
         if is_worth_it || self.is_reclaim_urgent(now) {
-            self.snapshots.request_covering(self.applied_index);
+            self.snapshots.request_snapshot_covering(self.applied_index);
             self.reclaim.next_at = now
                 + LOW_SPACE_SNAPSHOT_INTERVAL
                 + Micros(snapshot_bytes / SNAPSHOT_WRITE_BYTES_PER_US);

@@ -18,7 +18,7 @@ const WORD_BITS: u64 = u64::BITS as u64;
 
 /// Changes to the set of referenced entries are collected from the state machine after this many applied entries, or
 /// this many units of work in a turn.
-const BODY_CHANGES_INTERVAL: u64 = 64;
+const REFERENCE_UPDATE_INTERVAL: u64 = 64;
 
 /// The set of log entries whose message bodies are still needed.
 #[derive(Debug, Default)]
@@ -70,7 +70,11 @@ pub(super) struct ArchiveChanges {
 impl ReferencedEntries {
     /// Builds the set for a log that begins after `base`, a state that refers to `entries` (ascending), and replies
     /// that refer to `pinned`.
-    fn from_restored_state(base: LogIndex, entries: &[LogIndex], pinned: &BTreeSet<LogIndex>) -> Self {
+    fn from_restored_state(
+        base: LogIndex,
+        entries: &[LogIndex],
+        pinned: &BTreeSet<LogIndex>,
+    ) -> Self {
         let mut live = Self { base, first_word: base.next().0 / WORD_BITS, ..Self::default() };
         entries.iter().filter(|index| **index > base).for_each(|index| live.set(*index, true));
         let is_only_pinned = |index: &&LogIndex| entries.binary_search(index).is_err();
@@ -180,7 +184,7 @@ impl ReferencedEntries {
 
     /// Does one turn's worth of the purge, once the entries that replies refer to are known. The last call ends the
     /// purge.
-    fn purge_slice(&mut self, work: &Meter) -> ArchiveChanges {
+    fn run_purge_step(&mut self, work: &Meter) -> ArchiveChanges {
         let mut changes = ArchiveChanges::default();
         let Some(mut pass) = self.pass.take() else { return changes };
         let ration = PASSED_PER_TURN_MAX.get();
@@ -217,16 +221,16 @@ impl ReferencedEntries {
 
 impl<S: StateMachine> Engine<S> {
     /// Collects the state machine's changes to the set of referenced entries, if many may have accumulated.
-    pub(super) fn collect_body_changes_if_many(&mut self) {
+    pub(super) fn update_referenced_entries_if_due(&mut self) {
         let is_busy =
-            !self.machine.is_tidy() || self.turn.applying.units() >= BODY_CHANGES_INTERVAL;
-        if is_busy || self.applied_index.0 - self.live.noted_index.0 >= BODY_CHANGES_INTERVAL {
-            self.collect_body_changes();
+            !self.machine.is_tidy() || self.turn.applying.units() >= REFERENCE_UPDATE_INTERVAL;
+        if is_busy || self.applied_index.0 - self.live.noted_index.0 >= REFERENCE_UPDATE_INTERVAL {
+            self.update_referenced_entries();
         }
     }
 
     /// Updates the set of referenced entries with the state machine's changes since the last call.
-    pub(super) fn collect_body_changes(&mut self) {
+    pub(super) fn update_referenced_entries(&mut self) {
         self.live.noted_index = self.applied_index;
         self.machine.take_body_changes(&mut self.live.changes);
         let mut changes = core::mem::take(&mut self.live.changes);
@@ -238,7 +242,7 @@ impl<S: StateMachine> Engine<S> {
     /// ascending.
     pub(super) fn rebuild_referenced(&mut self, base: LogIndex) -> Vec<LogIndex> {
         // Drain pending changes, so that only later ones reach the rebuilt set.
-        self.collect_body_changes();
+        self.update_referenced_entries();
         let mut entries = Vec::new();
         self.machine.live_entries(&mut entries);
         let pinned = self.pinned_entries_up_to(LogIndex(u64::MAX));
@@ -254,7 +258,7 @@ impl<S: StateMachine> Engine<S> {
     /// Does one turn's worth of purging the log before `first`. Returns `None` while it is still scanning the cached
     /// replies.
     pub(super) fn continue_purge(&mut self, first: LogIndex) -> Option<ArchiveChanges> {
-        self.collect_body_changes();
+        self.update_referenced_entries();
         let pass = self.live.begin_or_resume_purge(first);
         let (mut searched, mut bodies) = (0, Vec::new());
         while let Some(slot) = pass.slot {
@@ -277,18 +281,18 @@ impl<S: StateMachine> Engine<S> {
         }
         let awaited = self.bodies.awaited_entries().take_while(|index| *index < first);
         awaited.for_each(|index| pass.pinned.insert(index));
-        Some(self.live.purge_slice(&self.work))
+        Some(self.live.run_purge_step(&self.work))
     }
 
     /// The entries up to `last` that cached replies or pending responses refer to.
     pub(super) fn pinned_entries_up_to(&self, last: LogIndex) -> BTreeSet<LogIndex> {
-        let mut pinned = self.reply_entries_until(last);
+        let mut pinned = self.cached_reply_entries_up_to(last);
         pinned.extend(self.bodies.awaited_entries().take_while(|index| *index <= last));
         pinned
     }
 
     /// The entries up to `last` that cached replies (kept for retries) refer to.
-    pub(super) fn reply_entries_until(&self, last: LogIndex) -> BTreeSet<LogIndex> {
+    pub(super) fn cached_reply_entries_up_to(&self, last: LogIndex) -> BTreeSet<LogIndex> {
         let mut pinned = BTreeSet::new();
         let mut bodies = Vec::new();
         let mut before = None;
@@ -329,7 +333,7 @@ mod tests {
     ) -> ArchiveChanges {
         pinned.iter().for_each(|index| live.begin_or_resume_purge(first).pinned.insert(*index));
         live.begin_or_resume_purge(first);
-        live.purge_slice(&Meter::default())
+        live.run_purge_step(&Meter::default())
     }
 
     #[test]
@@ -356,8 +360,11 @@ mod tests {
 
     #[test]
     fn what_ends_before_the_log_is_released_once_nothing_pins_it() {
-        let mut live =
-            ReferencedEntries::from_restored_state(LogIndex(100), &indices(&[5, 70, 101]), &set(&[7]));
+        let mut live = ReferencedEntries::from_restored_state(
+            LogIndex(100),
+            &indices(&[5, 70, 101]),
+            &set(&[7]),
+        );
         live.apply_body_changes(&mut changes(&[], &[70]));
         assert!(live.is_referenced(LogIndex(5)) && live.is_referenced(LogIndex(101)));
         assert!(!live.is_referenced(LogIndex(70)) && !live.is_referenced(LogIndex(7)));

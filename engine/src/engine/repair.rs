@@ -71,12 +71,12 @@ struct AbsenceReports {
 impl Repair {
     /// Initialises the repair state from what recovery found.
     pub(super) fn init_from_recovery(&mut self, recovered: &Recovered) {
-        self.restart_search();
+        self.restart_missing_entry_search();
         self.count = RepairCount::from_recovered(recovered);
     }
 
     /// Starts the search for missing entries over, after a recovery or when a snapshot is installed.
-    pub(super) fn restart_search(&mut self) {
+    pub(super) fn restart_missing_entry_search(&mut self) {
         let count = core::mem::take(&mut self.count);
         *self = Self { wants_settling: true, count, ..Self::default() };
     }
@@ -284,13 +284,13 @@ impl<S: StateMachine> Engine<S> {
                 return effects.push(Effect::Send { to, message });
             }
         }
-        self.end_search_round(now, &sources, effects);
+        self.end_repair_round(now, &sources, effects);
     }
 
     /// Forgets missing entries that the state no longer refers to; other members may have released them too. A read
     /// that still waits for such an entry ran on an earlier state, and must be retried.
     fn forget_unreferenced(&mut self, effects: &mut Effects<S>) {
-        self.collect_body_changes();
+        self.update_referenced_entries();
         let base = self.live.base();
         let before_log = self.repair.missing.iter_from(LogIndex::ZERO);
         let before_log = before_log.take_while(|index| *index <= base);
@@ -299,7 +299,7 @@ impl<S: StateMachine> Engine<S> {
         if ended.is_empty() {
             return;
         }
-        let replied = self.reply_entries_until(base);
+        let replied = self.cached_reply_entries_up_to(base);
         ended.retain(|index| !replied.contains(index));
         for index in ended {
             self.repair.forget(index);
@@ -309,7 +309,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Ends a round of requests in which no member had the remaining entries. Those that the state still refers to are
     /// reported as lost.
-    fn end_search_round(&mut self, now: Micros, sources: &[NodeId], effects: &mut Effects<S>) {
+    fn end_repair_round(&mut self, now: Micros, sources: &[NodeId], effects: &mut Effects<S>) {
         self.forget_unreferenced(effects);
         let is_everybodys =
             |absence: &AbsenceReports| sources.iter().all(|n| absence.nodes.contains(n));
@@ -328,8 +328,11 @@ impl<S: StateMachine> Engine<S> {
                 gone.push(index);
             }
         }
-        let replied =
-            if gone.is_empty() { BTreeSet::new() } else { self.reply_entries_until(commit_index) };
+        let replied = if gone.is_empty() {
+            BTreeSet::new()
+        } else {
+            self.cached_reply_entries_up_to(commit_index)
+        };
         for index in gone {
             let is_unapplied = index > self.applied_index;
             if is_unapplied && !self.raft.is_leader() {
@@ -339,7 +342,7 @@ impl<S: StateMachine> Engine<S> {
             }
             if index > self.raft.base().index && !is_unapplied {
                 // Replication cannot get a follower past this entry. A new snapshot moves the log's start beyond it.
-                self.snapshots.request_covering(self.applied_index);
+                self.snapshots.request_snapshot_covering(self.applied_index);
             }
             let is_needed =
                 is_unapplied || self.live.is_referenced(index) || replied.contains(&index);

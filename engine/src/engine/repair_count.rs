@@ -38,7 +38,8 @@ impl RepairCount {
         Self {
             is_awaited: has_vouched || !recovered.damaged.is_empty(),
             shortened: has_vouched.then_some((recovered.last_index, recovered.vouched.index)),
-            was_cut: recovered.torn_bytes > 0 || recovered.damaged.iter().any(is_log_segment_damage),
+            was_cut: recovered.torn_bytes > 0
+                || recovered.damaged.iter().any(is_log_segment_damage),
             ..Self::default()
         }
     }
@@ -61,7 +62,7 @@ impl RepairCount {
 impl<S: StateMachine> Engine<S> {
     /// Handles a damaged snapshot file by requesting a new snapshot at once.
     pub(super) fn on_snapshot_damaged(&mut self, index: LogIndex) {
-        self.snapshots.request_covering(index);
+        self.snapshots.request_snapshot_covering(index);
         self.repair.count.outdated = self.raft.snapshot().map(|meta| meta.last.index);
         self.repair.count.mark_pending();
     }

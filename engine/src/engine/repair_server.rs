@@ -53,7 +53,7 @@ impl<S: StateMachine> Engine<S> {
         if self.serving.under_way.contains_key(&from) {
             return;
         }
-        self.continue_serving(
+        self.continue_repair_response(
             from,
             RepairResponseBuilder { indices, ..RepairResponseBuilder::default() },
             effects,
@@ -61,7 +61,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Collects cached records, then starts the next disk read or sends the answer.
-    fn continue_serving(
+    fn continue_repair_response(
         &mut self,
         to: NodeId,
         mut serving: RepairResponseBuilder,
@@ -116,7 +116,7 @@ impl<S: StateMachine> Engine<S> {
         if serving.done == done {
             return self.send_repair_response(to, serving, effects);
         }
-        self.continue_serving(to, serving, effects);
+        self.continue_repair_response(to, serving, effects);
     }
 
     fn send_repair_response(

@@ -18,7 +18,7 @@ use crate::limits::Limits;
 use crate::limits::bounds::{SNAPSHOT_BYTES_PER_TURN, SNAPSHOT_UNWRITTEN_BYTES_MAX};
 use crate::raft::{Snapshot, SnapshotMeta, SnapshotWrite};
 use crate::session::Sessions;
-use crate::snapshot_state::encode_agreed;
+use crate::snapshot_state::encode_agreement_section;
 use crate::state_machine::StateMachine;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -134,12 +134,12 @@ impl Snapshots {
 
     /// Abandons the snapshot that this member is writing, because a snapshot from the leader needs the single temporary
     /// file. The local snapshot is retaken if the leader's is not installed.
-    fn yield_temp_file(&mut self) {
+    fn abandon_local_snapshot(&mut self) {
         if let Some(writing) = self.writing.as_mut().filter(|writing| !writing.is_abandoned) {
             writing.is_abandoned = true;
             let last = writing.meta.last.index;
             self.sink.push(SnapshotWrite::Abandon);
-            self.request_covering(last);
+            self.request_snapshot_covering(last);
         }
     }
 
@@ -168,7 +168,7 @@ impl Snapshots {
         self.newest_bytes
     }
 
-    pub(super) fn request_covering(&mut self, at_least: LogIndex) {
+    pub(super) fn request_snapshot_covering(&mut self, at_least: LogIndex) {
         self.wanted = Some(self.wanted.map_or(at_least, |wanted| wanted.max(at_least)));
     }
 
@@ -209,7 +209,7 @@ impl<S: StateMachine> Engine<S> {
         }
         self.write_snapshot(effects);
         if let Some(base) = self.raft.deferred_base()
-            && self.log_kept_after().is_none_or(|kept| kept >= base)
+            && self.log_retention_index().is_none_or(|kept| kept >= base)
         {
             self.snapshots.purge = Some(self.raft.purge(None));
         }
@@ -266,7 +266,8 @@ impl<S: StateMachine> Engine<S> {
         self.snapshots.wanted = None;
         let verified_since = self.verified_senders().since;
         let time = (&self.stamping.bounds, self.timeline());
-        let agreed = encode_agreed(self.agreement(), time, self.access(), verified_since);
+        let agreed =
+            encode_agreement_section(self.agreement(), time, self.access(), verified_since);
         let meta = self.raft.describe_snapshot(last, self.applied_stamp);
         self.snapshots.sink.push(SnapshotWrite::Begin(Box::new(meta.clone())));
         self.snapshots.writing = Some(SnapshotInProgress {
@@ -313,7 +314,7 @@ impl<S: StateMachine> Engine<S> {
     pub(super) fn on_snapshot_saved(&mut self, index: LogIndex) {
         if let Some(meta) = self.snapshots.saving.take_if(|meta| meta.last.index == index) {
             self.raft.adopt_snapshot(meta);
-            self.snapshots.purge = Some(self.raft.purge(self.log_kept_after()));
+            self.snapshots.purge = Some(self.raft.purge(self.log_retention_index()));
         } else if let Some(install) = &mut self.install {
             install.on_saved(index);
         }
@@ -323,7 +324,7 @@ impl<S: StateMachine> Engine<S> {
     #[inline]
     pub(super) fn forward_received_snapshot_chunks(&mut self, effects: &mut Effects<S>) {
         for write in self.raft.take_received().into_iter().flatten() {
-            self.snapshots.yield_temp_file();
+            self.snapshots.abandon_local_snapshot();
             let is_last = matches!(write, SnapshotWrite::Finish { .. });
             self.snapshots.sink.push(write);
             if is_last {

@@ -57,7 +57,7 @@ impl DiskSpaceState {
     }
 
     /// Updates whether this node is low on disk space. With hysteresis: the flag is cleared only at twice the reserve.
-    fn update_is_short(&mut self, reserve_bytes: u64) {
+    fn update_low_space_flag(&mut self, reserve_bytes: u64) {
         let Some(Space { free_bytes, is_refusing }) = self.own else { return };
         let enough = if self.is_short { reserve_bytes.saturating_mul(2) } else { reserve_bytes };
         self.is_short = is_refusing || free_bytes < enough;
@@ -73,7 +73,7 @@ impl DiskSpaceState {
 
     /// Whether every quorum includes a node that is low on disk space; `None` until that value has been stable for the
     /// given time. The delay is needed because a new leader gets its followers' reports one by one.
-    fn stable_quorum_shortage(&self, patience: Micros, now: Micros) -> Option<bool> {
+    fn stable_quorum_low_on_space(&self, patience: Micros, now: Micros) -> Option<bool> {
         let (is_short, since) = self.opinion?;
         (now.since(since) >= patience).then_some(is_short)
     }
@@ -102,7 +102,7 @@ impl<S: StateMachine> Engine<S> {
     /// Checks this node's free disk space and, on a leader, whether a quorum has enough.
     pub(super) fn check_disk_space(&mut self, now: Now) {
         let reserve_bytes = self.reserve_bytes();
-        self.space.update_is_short(reserve_bytes);
+        self.space.update_low_space_flag(reserve_bytes);
         self.raft.set_short(self.space.is_short);
         if !self.raft.is_leader() {
             (self.space.opinion, self.space.appended) = (None, None);
@@ -118,9 +118,9 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// On a leader: logs the start or the end of a cluster-wide shortage of disk space.
-    pub(super) fn append_shortage_change(&mut self, now: Now) {
+    pub(super) fn append_disk_shortage_change(&mut self, now: Now) {
         let Some(is_short) =
-            self.space.stable_quorum_shortage(self.double_election_timeout(), now.monotonic)
+            self.space.stable_quorum_low_on_space(self.double_election_timeout(), now.monotonic)
         else {
             return;
         };
@@ -131,7 +131,7 @@ impl<S: StateMachine> Engine<S> {
         }
         let shortage = is_short.then(|| self.raft.shortage(now.monotonic));
         let write = |out: &mut _| encoding::encode_into(&(Control::Shortage.tag(), shortage), out);
-        self.space.appended = Some(self.append_with(now, CONTROL_ENTRY_KIND, write));
+        self.space.appended = Some(self.append_entry_with_payload(now, CONTROL_ENTRY_KIND, write));
     }
 
     /// Applies a committed entry that starts or ends a shortage of disk space.
@@ -150,7 +150,7 @@ impl<S: StateMachine> Engine<S> {
     /// they add nothing, and the client needs their outcome.
     pub(super) fn check_space(&self, now: Now, block: &Block<'_>) -> Result<(), Rejection> {
         let opinion =
-            self.space.stable_quorum_shortage(self.double_election_timeout(), now.monotonic);
+            self.space.stable_quorum_low_on_space(self.double_election_timeout(), now.monotonic);
         // Full disks may be unable to commit the entry that declares the shortage, so also refuse on the leader's own
         // assessment.
         if self.space.shortage.is_none() && opinion != Some(true) {
@@ -196,21 +196,21 @@ mod tests {
             [(1_000, false), (999, true), (1_500, true), (1_999, true), (2_000, false)]
         {
             watch.own = Some(Space { free_bytes, is_refusing: false });
-            watch.update_is_short(1_000);
+            watch.update_low_space_flag(1_000);
             assert_eq!(watch.is_short, is_short, "{free_bytes}");
         }
         watch.own = Some(Space { free_bytes: 5_000, is_refusing: true });
-        watch.update_is_short(1_000);
+        watch.update_low_space_flag(1_000);
         assert!(watch.is_short, "a refused write overrides the reported free space");
     }
 
     #[test]
     fn without_a_reserve_only_a_disk_that_refuses_is_short() {
         let mut watch = watch(0);
-        watch.update_is_short(0);
+        watch.update_low_space_flag(0);
         assert!(!watch.is_short);
         watch.own = Some(Space { free_bytes: 0, is_refusing: true });
-        watch.update_is_short(0);
+        watch.update_low_space_flag(0);
         assert!(watch.is_short);
     }
 
@@ -219,10 +219,10 @@ mod tests {
         let (mut watch, patience) = (watch(0), Micros(300));
         watch.record_quorum_shortage(Some(true), Micros(0));
         watch.record_quorum_shortage(None, Micros(100));
-        assert_eq!(watch.stable_quorum_shortage(patience, Micros(299)), None);
-        assert_eq!(watch.stable_quorum_shortage(patience, Micros(300)), Some(true));
+        assert_eq!(watch.stable_quorum_low_on_space(patience, Micros(299)), None);
+        assert_eq!(watch.stable_quorum_low_on_space(patience, Micros(300)), Some(true));
         watch.record_quorum_shortage(Some(false), Micros(400));
-        assert_eq!(watch.stable_quorum_shortage(patience, Micros(600)), None);
-        assert_eq!(watch.stable_quorum_shortage(patience, Micros(700)), Some(false));
+        assert_eq!(watch.stable_quorum_low_on_space(patience, Micros(600)), None);
+        assert_eq!(watch.stable_quorum_low_on_space(patience, Micros(700)), Some(false));
     }
 }

@@ -20,7 +20,7 @@ const BOUND_TIGHTENING_DELAY: Micros = Micros::from_secs(60);
 
 /// Tracks the logged error bounds of entry timestamps, and decides when a leader logs a new one.
 #[derive(Debug, Default)]
-pub(super) struct StampBoundTracker {
+pub(super) struct TimestampErrorTracker {
     /// The logged bounds, as of the last applied entry.
     pub(super) bounds: StampBounds,
     /// On a leader: the last error bound for timestamps that it logged in this term.
@@ -33,10 +33,10 @@ pub(super) struct StampBoundTracker {
     best_source: (bool, bool),
 }
 
-impl StampBoundTracker {
+impl TimestampErrorTracker {
     /// Decides whether a new error bound must be logged before an entry whose timestamp has the error `needed`, and
     /// returns it.
-    fn bound_to_log(&mut self, needed: StampBound, now: Micros) -> Option<StampBound> {
+    fn error_bound_to_log(&mut self, needed: StampBound, now: Micros) -> Option<StampBound> {
         // A new cluster or leader may issue timestamps before it knows the time. So the first bound from a better time
         // source is logged at once, without the `BOUND_TIGHTENING_DELAY` delay.
         let source = (needed.within_millis.is_some(), needed.is_known);
@@ -115,22 +115,25 @@ impl<S: StateMachine> Engine<S> {
 }
 
 impl<S: StateMachine> Engine<S> {
-    pub(super) fn has_timekeeping_level(&self) -> bool {
+    pub(super) fn cluster_supports_timekeeping(&self) -> bool {
         self.agreement().level >= LEVEL_TIME
     }
 
     pub(super) fn run_timekeeping(&mut self, now: Now) {
-        let voters =
-            if self.has_timekeeping_level() { self.raft.membership().incoming() } else { &[] };
+        let voters = if self.cluster_supports_timekeeping() {
+            self.raft.membership().incoming()
+        } else {
+            &[]
+        };
         self.time.on_turn(now, voters);
-        self.set_log_time_early(now);
+        self.sync_log_time_before_leading(now);
     }
 
     /// The time source that log time follows. Without clock synchronisation it is the leader's wall clock.
     fn time_source(&self, now: Now) -> Guide {
         match (self.time.is_kept(), self.is_log_time_initialised()) {
             (true, false) => Guide::Pace(now.wall),
-            (true, true) if self.has_timekeeping_level() => {
+            (true, true) if self.cluster_supports_timekeeping() => {
                 self.expected_log_time(now).map_or(Guide::Pace(now.wall), Guide::Time)
             }
             (true, true) | (false, _) => Guide::Wall(now.wall),
@@ -172,22 +175,22 @@ impl<S: StateMachine> Engine<S> {
 
     /// Called before appending client commands: logs a new error bound for timestamps if the current error exceeds the
     /// last logged bound, or has long been below it.
-    pub(super) fn append_stamp_bound(&mut self, now: Now) {
-        self.note_stamping_commands();
-        if !self.has_timekeeping_level() {
+    pub(super) fn append_timestamp_error_bound(&mut self, now: Now) {
+        self.record_commands_timestamped();
+        if !self.cluster_supports_timekeeping() {
             return;
         }
         let utc = self.log_time(now) - self.utc_offset();
         let needed = StampBound::needed(utc, self.time.cluster_time(now));
-        if let Some(bound) = self.stamping.bound_to_log(needed, now.monotonic) {
-            self.append_with(now, CONTROL_ENTRY_KIND, |payload| bound.write(payload));
+        if let Some(bound) = self.stamping.error_bound_to_log(needed, now.monotonic) {
+            self.append_entry_with_payload(now, CONTROL_ENTRY_KIND, |payload| bound.write(payload));
             (self.stamping.said, self.stamping.narrower) = (Some(bound), None);
         }
     }
 
     /// On loss of leadership: forgets the last logged error bound. Other leaders may log different ones meanwhile, so
     /// this member must log it again in its next term.
-    pub(super) fn forget_stamp_bound(&mut self) {
+    pub(super) fn forget_timestamp_error_bound(&mut self) {
         (self.stamping.said, self.stamping.narrower) = (None, None);
         self.stamping.best_source = (false, false);
     }
@@ -202,9 +205,9 @@ mod tests {
         let unknown = StampBound::default();
         let near = StampBound { within_millis: Some(8), ..unknown };
         let known = StampBound { is_known: true, ..near };
-        let mut stamping = StampBoundTracker::default();
+        let mut stamping = TimestampErrorTracker::default();
         let said = [unknown, near, known, unknown, known].map(|needed| {
-            let word = stamping.bound_to_log(needed, Micros::ZERO);
+            let word = stamping.error_bound_to_log(needed, Micros::ZERO);
             stamping.said = word.or(stamping.said);
             word
         });
@@ -218,9 +221,9 @@ mod tests {
             let time = ClusterTime { claim, is_known: true, claims: 3, voters: 3 };
             StampBound::needed(Micros::from_secs(9), Some(time))
         };
-        let mut stamping = StampBoundTracker::default();
+        let mut stamping = TimestampErrorTracker::default();
         let mut say = |second, error_ms| {
-            let word = stamping.bound_to_log(needed(error_ms), Micros::from_secs(second));
+            let word = stamping.error_bound_to_log(needed(error_ms), Micros::from_secs(second));
             stamping.said = word.or(stamping.said);
             word.and_then(|word| word.within_millis)
         };

@@ -31,7 +31,7 @@ impl TurnStepCounter {
     }
 
     #[inline]
-    pub(super) fn is_spent(&self) -> bool {
+    pub(super) fn is_budget_spent(&self) -> bool {
         APPLY_WORK_PER_TURN.is_reached_by(self.units)
     }
 
@@ -58,20 +58,20 @@ pub(super) struct Turn {
 impl Turn {
     pub(super) fn may_begin_entry(&self) -> bool {
         !self.has_resumed
-            && !self.applying.is_spent()
+            && !self.applying.is_budget_spent()
             && !APPLY_BYTES_PER_TURN.is_reached_by(self.applied_bytes)
     }
 }
 
 impl<S: StateMachine> Engine<S> {
     /// Adds to this turn's total the work that the state machine did outside of commands and queries.
-    pub(super) fn collect_work(&mut self) {
+    pub(super) fn collect_state_machine_work(&mut self) {
         self.turn.other += self.machine.take_work();
     }
 
     /// Adds work to this turn's total that is limited by other means, such as by the size of an input.
     #[inline]
-    pub(crate) fn charge_bounded(&mut self, units: u64) {
+    pub(crate) fn charge_bounded_work(&mut self, units: u64) {
         self.turn.other += Work::bounded(units);
     }
 
@@ -84,7 +84,7 @@ impl<S: StateMachine> Engine<S> {
     /// Totals this turn's work and resets the work budgets. Inputs before the next `Input::Turn` count towards that
     /// next turn.
     pub(super) fn end_turn(&mut self) {
-        self.collect_work();
+        self.collect_state_machine_work();
         let Turn { applying, querying, mut other, .. } = core::mem::take(&mut self.turn);
         for TurnStepCounter { units, allowed_max } in [applying, querying] {
             other += Work { units, allowed: allowed_max };

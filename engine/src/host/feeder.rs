@@ -5,7 +5,7 @@ use crate::ids::{LogIndex, Term};
 use crate::state_machine::{CommandContext, StateMachine};
 
 /// The payload offset given to the first command of each entry. The value is arbitrary.
-const FIRST_OFFSET: u32 = 40;
+const FIRST_COMMAND_OFFSET: u32 = 40;
 /// The size of the length that precedes each command of a block.
 const LENGTH_BYTES: u32 = 4;
 
@@ -23,13 +23,17 @@ impl<S: StateMachine> Feeder<S> {
     /// Wraps `machine`. The simulated log starts empty, in term 1, at a log time of one millisecond.
     pub fn new(machine: S) -> Self {
         let (term, index, log_time) = (Term(1), LogIndex::ZERO, Hlc::from_millis(1));
-        Self { machine, context: CommandContext { term, index, log_time, offset: FIRST_OFFSET } }
+        Self {
+            machine,
+            context: CommandContext { term, index, log_time, offset: FIRST_COMMAND_OFFSET },
+        }
     }
 
     /// Begins the next simulated log entry. `log_time` must be later than the previous entry's.
     pub fn begin_entry(&mut self, log_time: Hlc) {
         let index = self.context.index.next();
-        self.context = CommandContext { index, log_time, offset: FIRST_OFFSET, ..self.context };
+        self.context =
+            CommandContext { index, log_time, offset: FIRST_COMMAND_OFFSET, ..self.context };
         self.machine.advance(index, log_time);
     }
 

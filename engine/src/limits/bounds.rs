@@ -104,7 +104,7 @@ crate::bounds! {
     MEMBERS_MAX: usize = super::MEMBERS_MAX, lowest 1;
     /// The size limit of the replicated state, unless an operator sets another or the members' memory requires a lower
     /// one. At the limit, commands that add to the state are refused.
-    STATE_BYTES_MAX: u64 = super::STATE_BYTES_SET_MAX, lowest 24 * 1024;
+    STATE_BYTES_MAX: u64 = super::STATE_LIMIT_BYTES_MAX, lowest 24 * 1024;
     /// A hard limit, regardless of the settings, on the ids kept for deduplication after their messages have left their
     /// queues. At the limit sends are refused.
     REMEMBERED_IDS_MAX: u64 = u32::MAX as u64, lowest 8;

@@ -5,12 +5,12 @@ use super::compat::{self, carrier, reorder, v1_codec};
 use super::protocol::invalid::Invalid;
 use super::protocol::operation::Inquiry;
 use super::protocol::outcome::{Outcome, Refusal};
-use super::protocol::request::{Request, Verb};
+use super::protocol::request::{Request, RequestKind};
 use super::protocol::response::Page;
 use super::snapshot::{self, Snapshots};
 use super::state::dedup::Dedup;
 use super::state::queue::watch_key;
-use super::state::{Pausing, State};
+use super::state::{CommandPauseState, State};
 use super::store::key::IdScope;
 use super::verbs::read::Summary;
 use super::verbs::rights::{check_command, check_query};
@@ -67,7 +67,7 @@ impl Queues {
     /// Queues that exist.
     #[must_use]
     pub fn queue_count(&self) -> u64 {
-        self.state.queues.listed_count()
+        self.state.queues.visible_queue_count()
     }
 
     /// The queues whose names are greater than `after`, in the order of their names.
@@ -106,9 +106,9 @@ impl Queues {
         self.state.check_invariants();
     }
 
-    /// See [`State::expiring_count`].
-    pub(crate) fn expiring_count(&self) -> usize {
-        self.state.expiring_count()
+    /// See [`State::expiring_queue_count`].
+    pub(crate) fn expiring_queue_count(&self) -> usize {
+        self.state.expiring_queue_count()
     }
 
     // Not inlined, so that the reply is built in place. Copying the reply within `apply` would stall the CPU until all
@@ -132,19 +132,19 @@ impl Queues {
         }
     }
 
-    fn inquire(&self, inquiry: &Inquiry) -> Reply {
+    fn answer_inquiry(&self, inquiry: &Inquiry) -> Reply {
         let (queue, is_detailed) = match inquiry {
             Inquiry::Leases { queue, positions } => {
-                return Outcome::Leases(self.state.find_leases(queue, positions)).wrapped();
+                return Outcome::Leases(self.state.find_leases(queue, positions)).wrap_in_reply();
             }
             Inquiry::Describe { queue } => (queue, false),
             Inquiry::DescribeInDetail { queue } if self.state.features.calls => (queue, true),
             Inquiry::DescribeInDetail { .. } => return Reply::Invalid(Invalid::Undecodable),
         };
         let Some((description, details)) = self.state.describe(queue) else {
-            return Outcome::Refused(Refusal::NoQueue).wrapped();
+            return Outcome::Refused(Refusal::NoQueue).wrap_in_reply();
         };
-        Outcome::Described(Box::new(description)).wrapped_with(if is_detailed {
+        Outcome::Described(Box::new(description)).wrap_in_reply_with_details(if is_detailed {
             &details
         } else {
             &[]
@@ -185,10 +185,10 @@ impl StateMachine for Queues {
 
     #[inline]
     fn apply_part(&mut self, context: CommandContext, command: &[u8]) -> Option<Reply> {
-        self.state.pausing = Pausing::Allowed;
+        self.state.pausing = CommandPauseState::Allowed;
         let reply = self.apply(context, command);
-        let pausing = core::mem::replace(&mut self.state.pausing, Pausing::Forbidden);
-        (pausing != Pausing::Paused).then_some(reply)
+        let pausing = core::mem::replace(&mut self.state.pausing, CommandPauseState::Forbidden);
+        (pausing != CommandPauseState::Paused).then_some(reply)
     }
 
     #[inline]
@@ -245,21 +245,21 @@ impl StateMachine for Queues {
 
     fn query(&self, query: &[u8]) -> Reply {
         if let Some(inquiry) = Inquiry::decode(query).filter(|_| self.state.features.operations) {
-            return self.inquire(&inquiry);
+            return self.answer_inquiry(&inquiry);
         }
         match Query::decode(query) {
             Err(invalid) => Reply::Invalid(invalid),
             Ok(Query::Get { queue, id }) => {
                 let Page { mut messages, relocated } = self.state.get(&queue, id);
-                Reply::Got(messages.pop().map(Box::new)).with_relocated(&relocated)
+                Reply::Got(messages.pop().map(Box::new)).with_relocated_bodies(&relocated)
             }
             Ok(Query::Browse { queue, after, max }) => {
                 let Page { messages, relocated } = self.state.browse(&queue, after, max);
-                Reply::Browsed(messages).with_relocated(&relocated)
+                Reply::Browsed(messages).with_relocated_bodies(&relocated)
             }
             Ok(Query::List { after, max }) => {
                 let after = after.as_deref();
-                Reply::Queues(self.state.list(after, reorder::lists_buffers(after), max))
+                Reply::Queues(self.state.list(after, reorder::listing_includes_buffers(after), max))
             }
             Ok(Query::Available { queue }) => {
                 Reply::Available(self.state.find_ready(&queue).is_some())
@@ -343,7 +343,7 @@ impl StateMachine for Queues {
     }
 
     fn bodies_of(command: &[u8], bodies: &mut Vec<Range<usize>>) {
-        if let Some(Request { verb: Verb::Send { messages, .. }, .. }) =
+        if let Some(Request { verb: RequestKind::Send { messages, .. }, .. }) =
             compat::decode(command, limits::BODY_BYTES_MAX)
         {
             bodies.extend(messages.iter().map(|(sent, _)| sent.span()));
@@ -388,7 +388,7 @@ impl StateMachine for Queues {
         while self.restore_piece(&mut rest, true, steps)? != RestoreProgress::Done {
             on_progress(bytes.len() - rest.len());
         }
-        SnapshotReader::resumed(rest, bytes.len() - rest.len()).finish()
+        SnapshotReader::at_offset(rest, bytes.len() - rest.len()).finish()
     }
 
     fn begin_restore(&mut self) -> bool {

@@ -36,8 +36,8 @@ mod verbs;
 pub use crate::limits::DROPS_PER_ENTRY_MAX;
 pub use compat::group_header::GROUP_HEADER;
 pub use compat::reorder::{
-    ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, before_reorder_buffers, order_by_sent_at,
-    ordered_queue,
+    ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, order_by_sent_at, ordered_queue,
+    reorder_buffer_list_cursor,
 };
 pub use compat::v1::{Command, Query, Reply};
 pub use machine::Queues;
@@ -59,5 +59,5 @@ pub use verbs::read::Summary;
 // Aliases for the names that earlier releases exported.
 #[doc(hidden)]
 pub use {
-    DeliveryInfo as Handout, LeaseRef as Held, before_reorder_buffers as before_waiting_rooms,
+    DeliveryInfo as Handout, LeaseRef as Held, reorder_buffer_list_cursor as before_waiting_rooms,
 };

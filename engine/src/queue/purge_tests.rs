@@ -95,7 +95,7 @@ impl MachinePair {
         assert!(prompt == late, "the states differ");
     }
 
-    fn check_while_detached(&self) {
+    fn check_before_purged_are_freed(&self) {
         assert!(!self.late.machine.state.detached.is_empty());
         self.check();
     }
@@ -109,7 +109,7 @@ fn the_id_of_a_purged_message_is_known_for_its_window_and_no_longer() {
         (0..3).for_each(|_| twins.wait(WINDOW_MILLIS));
         twins.send("q", large_message_count()..large_message_count() + 1);
         assert_eq!(twins.purge("q"), Reply::Purged(large_message_count() + 1));
-        twins.check_while_detached();
+        twins.check_before_purged_are_freed();
         let Reply::SentMany(sent) = twins.apply(&host::encode(&host::send(
             "q",
             large_message_count() - 1..large_message_count() + 1,
@@ -119,7 +119,7 @@ fn the_id_of_a_purged_message_is_known_for_its_window_and_no_longer() {
         };
         assert_eq!([sent[0].duplicate, sent[1].duplicate], [false, true]);
         twins.wait(2 * WINDOW_MILLIS);
-        twins.check_while_detached();
+        twins.check_before_purged_are_freed();
     }
 }
 
@@ -141,14 +141,14 @@ fn a_purged_lease_cannot_be_settled_and_does_not_come_back() {
     let get = Query::Get { queue: "q".into(), id: host::message_id(large_message_count() - 1) };
     assert_eq!(twins.late.machine.query(&get.encode()), Reply::Got(None));
     assert_eq!(twins.late.machine.stamp_of_held(held.position), None);
-    twins.check_while_detached();
+    twins.check_before_purged_are_freed();
     twins.wait(1_000);
     assert_eq!(["q", "other"].map(|queue| twins.late.machine.available(queue)), [0, 1]);
     twins.check();
 }
 
 #[test]
-fn purged_dead_letters_keep_no_queue_and_no_tombstone() {
+fn purged_dead_letters_do_not_keep_queues_or_tombstones_alive() {
     for is_deleted in [false, true] {
         let mut twins = MachinePair::new(LEVEL_MAX);
         let dead_letter = Some("dead".into());
@@ -165,7 +165,7 @@ fn purged_dead_letters_keep_no_queue_and_no_tombstone() {
         }
         let removed = twins.perform(&Operation::new("dead", Action::Delete));
         assert_eq!(removed, Outcome::Removed(large_message_count()));
-        twins.check_while_detached();
+        twins.check_before_purged_are_freed();
         twins.wait(5_000);
         assert_eq!(twins.late.machine.queue_count(), 0);
         twins.check();

@@ -114,7 +114,7 @@ pub(super) fn encoded(command: &Command) -> Vec<u8> {
     bytes
 }
 
-fn queue(bytes: usize) -> String {
+fn queue_name_of_length(bytes: usize) -> String {
     "q".repeat(bytes)
 }
 
@@ -162,7 +162,7 @@ fn a_lease_ends_exactly_at_its_deadline() {
 }
 
 #[test]
-fn a_message_that_comes_back_is_delivered_before_younger_ones() {
+fn a_returned_message_is_delivered_before_newer_ones() {
     let mut fed = TestMachine::new();
     let sent = fed.send(0..4);
     let held = fed.lease(2);
@@ -186,7 +186,7 @@ fn an_id_is_known_for_the_window_after_its_message_was_taken() {
 }
 
 #[test]
-fn an_id_is_known_for_as_long_as_its_message_waits() {
+fn an_id_is_deduplicated_while_its_message_is_queued() {
     let mut fed = TestMachine::new();
     let receipt = fed.send(0..1)[0].receipt;
     fed.wait(10 * WINDOW_MILLIS);
@@ -197,7 +197,7 @@ fn an_id_is_known_for_as_long_as_its_message_waits() {
 }
 
 #[test]
-fn a_busy_past_is_forgotten_in_steps_and_its_slots_are_used_again() {
+fn many_expired_ids_are_freed_incrementally_and_their_slots_reused() {
     let mut fed = TestMachine::new();
     for batch in 0..3 {
         fed.send(batch * 4_096..(batch + 1) * 4_096);
@@ -220,7 +220,7 @@ fn a_busy_past_is_forgotten_in_steps_and_its_slots_are_used_again() {
 }
 
 #[test]
-fn an_entry_whose_messages_are_forgotten_lends_its_stamp_to_no_other() {
+fn a_freed_entrys_timestamp_is_not_reused_for_later_messages() {
     let mut fed = TestMachine::new();
     fed.send(0..1);
     fed.receive(1, ReceiveMode::Take);
@@ -234,7 +234,7 @@ fn an_entry_whose_messages_are_forgotten_lends_its_stamp_to_no_other() {
 }
 
 #[test]
-fn forgetting_keeps_up_with_any_rate_of_sending() {
+fn id_expiry_keeps_up_with_any_send_rate() {
     let mut fed = TestMachine::new();
     let mut number = 0;
     for _ in 0..30 {
@@ -254,7 +254,7 @@ fn forgetting_keeps_up_with_any_rate_of_sending() {
 }
 
 #[test]
-fn leases_that_end_in_masses_come_back_in_steps_and_cannot_be_settled_meanwhile() {
+fn mass_lease_expiry_is_incremental_and_expired_leases_cannot_be_settled() {
     let mut fed = TestMachine::new();
     let (batch, batches) = (4_096, 5);
     let mut held = Vec::new();
@@ -283,7 +283,7 @@ fn leases_that_end_in_masses_come_back_in_steps_and_cannot_be_settled_meanwhile(
 }
 
 #[test]
-fn a_delivery_stops_at_its_bytes_but_has_at_least_one_message() {
+fn a_receive_stops_at_its_byte_limit_but_returns_at_least_one_message() {
     let mut fed = TestMachine::new();
     let sizes = [3, 2, 1, 9, 1].map(|mib: usize| mib << 20);
     for (number, size) in (0..).zip(sizes) {
@@ -296,7 +296,7 @@ fn a_delivery_stops_at_its_bytes_but_has_at_least_one_message() {
 }
 
 #[test]
-fn one_key_is_woken_for_each_message_that_becomes_available() {
+fn one_watcher_is_woken_for_each_message_that_becomes_available() {
     let mut fed = TestMachine::new();
     fed.send(0..3);
     assert_eq!(fed.take_wakeup_count(), 3);
@@ -336,7 +336,7 @@ fn a_browse_finds_its_place_in_a_long_queue_whatever_was_removed() {
 }
 
 #[test]
-fn a_milestone_at_the_end_of_a_queue_may_go_before_its_successor_comes() {
+fn an_indexed_last_message_can_be_removed_before_the_next_is_sent() {
     let mut fed = TestMachine::new();
     // The 257th message is the second in the browse index; the 256 before it stay.
     fed.send(0..257);
@@ -362,32 +362,40 @@ fn each_reason_for_refusal_is_named_and_has_no_effect() {
     };
     let receive = |name: String, max, mode| Command::Receive { queue: name, max, mode };
     let lease = |millis| ReceiveMode::Lease { millis };
-    let nack = |delay_millis| Command::Nack { queue: queue(1), held: held(1), delay_millis };
-    let extend = |lease_millis| Command::Extend { queue: queue(1), held: held(1), lease_millis };
+    let nack = |delay_millis| Command::Nack {
+        queue: queue_name_of_length(1),
+        held: held(1),
+        delay_millis,
+    };
+    let extend = |lease_millis| Command::Extend {
+        queue: queue_name_of_length(1),
+        held: held(1),
+        lease_millis,
+    };
     let headers = |count, key| {
-        let headers = vec![(queue(key), String::new()); count];
+        let headers = vec![(queue_name_of_length(key), String::new()); count];
         Command::Send { messages: vec![Message { headers, ..message(1) }] }
     };
     let cases = [
         (Command::Send { messages: vec![] }, count(0)),
         (Command::Send { messages: (0..4_097).map(message).collect() }, count(4_097)),
         (one(|m| m.to = String::new()), Invalid::QueueName { bytes: 0 }),
-        (one(|m| m.to = queue(256)), Invalid::QueueName { bytes: 256 }),
-        (one(|m| m.from = queue(256)), Invalid::SenderName { bytes: 256 }),
+        (one(|m| m.to = queue_name_of_length(256)), Invalid::QueueName { bytes: 256 }),
+        (one(|m| m.from = queue_name_of_length(256)), Invalid::SenderName { bytes: 256 }),
         (headers(33, 1), Invalid::Headers { id: id(1) }),
         (headers(1, 1_025), Invalid::Headers { id: id(1) }),
-        (receive(queue(0), 1, ReceiveMode::Take), Invalid::QueueName { bytes: 0 }),
-        (receive(queue(1), 0, ReceiveMode::Take), count(0)),
-        (receive(queue(1), 4_097, ReceiveMode::Take), count(4_097)),
-        (receive(queue(1), 1, lease(0)), span(0)),
-        (receive(queue(1), 1, lease(span_max + 1)), span(span_max + 1)),
-        (Command::Acknowledge { queue: queue(1), held: vec![] }, count(0)),
-        (Command::Acknowledge { queue: queue(1), held: held(4_097) }, count(4_097)),
+        (receive(queue_name_of_length(0), 1, ReceiveMode::Take), Invalid::QueueName { bytes: 0 }),
+        (receive(queue_name_of_length(1), 0, ReceiveMode::Take), count(0)),
+        (receive(queue_name_of_length(1), 4_097, ReceiveMode::Take), count(4_097)),
+        (receive(queue_name_of_length(1), 1, lease(0)), span(0)),
+        (receive(queue_name_of_length(1), 1, lease(span_max + 1)), span(span_max + 1)),
+        (Command::Acknowledge { queue: queue_name_of_length(1), held: vec![] }, count(0)),
+        (Command::Acknowledge { queue: queue_name_of_length(1), held: held(4_097) }, count(4_097)),
         (nack(span_max + 1), span(span_max + 1)),
         (extend(0), span(0)),
         (extend(u64::MAX), span(u64::MAX)),
-        (Command::Delete { queue: queue(1), ids: vec![] }, count(0)),
-        (Command::Purge { queue: queue(300) }, Invalid::QueueName { bytes: 300 }),
+        (Command::Delete { queue: queue_name_of_length(1), ids: vec![] }, count(0)),
+        (Command::Purge { queue: queue_name_of_length(300) }, Invalid::QueueName { bytes: 300 }),
     ];
     let mut fed = TestMachine::new();
     let digest = fed.machine.digest();
@@ -398,7 +406,7 @@ fn each_reason_for_refusal_is_named_and_has_no_effect() {
         assert_eq!(fed.apply(&command), refusal);
     }
     assert_eq!(fed.machine.digest(), digest);
-    for valid in [nack(0), nack(span_max), extend(1), one(|m| m.to = queue(255))] {
+    for valid in [nack(0), nack(span_max), extend(1), one(|m| m.to = queue_name_of_length(255))] {
         assert_eq!(fed.machine.validate(&encoded(&valid)), Ok(()));
     }
 }
@@ -421,7 +429,7 @@ fn an_unknown_tag_or_version_is_undecodable() {
 }
 
 #[test]
-fn a_body_is_bounded_by_configuration_before_the_log_and_by_the_maximum_after_it() {
+fn validate_uses_the_configured_body_limit_and_apply_the_hard_limit() {
     let limits = Limits { body_bytes_max: 10, ..Limits::default() };
     let mut machine = Queues::new(&limits);
     let context = TestMachine::new().context;
@@ -438,7 +446,7 @@ fn a_body_is_bounded_by_configuration_before_the_log_and_by_the_maximum_after_it
 }
 
 #[test]
-fn one_invalid_message_keeps_the_whole_send_out() {
+fn one_invalid_message_rejects_the_whole_send() {
     let mut fed = TestMachine::new();
     let bad = Message { to: String::new(), ..message(2) };
     let reply = fed.apply(&Command::Send { messages: vec![message(1), bad] });
@@ -523,7 +531,7 @@ impl TestMachine {
 }
 
 #[test]
-fn more_messages_than_a_queue_may_have_go_oldest_first() {
+fn messages_over_the_count_limit_are_dropped_oldest_first() {
     let mut fed = TestMachine::new();
     fed.configure([None, None, Some(3)]);
     let sent = fed.send(0..5);
@@ -536,7 +544,7 @@ fn more_messages_than_a_queue_may_have_go_oldest_first() {
 }
 
 #[test]
-fn more_bytes_than_a_queue_may_have_go_oldest_first() {
+fn messages_over_the_byte_limit_are_dropped_oldest_first() {
     let mut fed = TestMachine::new();
     let each = message(0).encode().len() as u64;
     fed.configure([None, Some(2 * each + 1), None]);
@@ -547,7 +555,7 @@ fn more_bytes_than_a_queue_may_have_go_oldest_first() {
 }
 
 #[test]
-fn a_message_goes_when_it_reaches_its_age_in_log_time() {
+fn a_message_is_dropped_at_the_age_limit_in_log_time() {
     let mut fed = TestMachine::new();
     fed.configure([Some(50), None, None]);
     let receipt = fed.send(0..2)[0].receipt;
@@ -560,7 +568,7 @@ fn a_message_goes_when_it_reaches_its_age_in_log_time() {
 }
 
 #[test]
-fn what_is_held_neither_counts_nor_goes_until_it_comes_back() {
+fn leased_messages_are_exempt_from_limits_until_available_again() {
     let mut fed = TestMachine::new();
     fed.configure([Some(60), None, Some(2)]);
     fed.send(0..2);
@@ -578,7 +586,7 @@ fn what_is_held_neither_counts_nor_goes_until_it_comes_back() {
 }
 
 #[test]
-fn limits_that_come_late_take_effect_over_several_entries() {
+fn limits_set_on_a_backlog_drop_messages_over_several_entries() {
     let mut fed = TestMachine::new();
     let count = u64::from(DROPS_PER_ENTRY_MAX) * 2 + 10;
     (0..count).step_by(4_000).for_each(|from| _ = fed.send(from..count.min(from + 4_000)));
@@ -636,7 +644,7 @@ fn the_oldest_ids_are_forgotten_early_when_too_many_are_remembered() {
 }
 
 #[test]
-fn what_is_remembered_takes_a_part_of_what_waits() {
+fn removing_messages_frees_their_queue_records_but_keeps_their_ids() {
     let mut fed = TestMachine::new();
     for from in (0..40_000).step_by(1_000) {
         fed.send(from..from + 1_000);

@@ -25,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The format version of a record that has a table of page checksums.
 pub(super) const VERSION: u8 = 2;
 /// The offset, in the record's header, of the field that gives the size of the page checksum table.
-pub(super) const TABLE_BYTES_AT: usize = 44;
+pub(super) const TABLE_LENGTH_OFFSET: usize = 44;
 const PAGE_CHECKSUM_BYTES: usize = 8;
 /// A payload of at most this many pages gets no page checksums: one read of all of it is cheaper than separate reads of
 /// header, pages and checksums.
@@ -145,7 +145,7 @@ impl PageLayout {
         let table_bytes = table_bytes(self.payload_bytes);
         let has_this_layout = header[12] == VERSION
             && u32_at(header, 8) as usize == self.payload_bytes + table_bytes
-            && u32_at(header, TABLE_BYTES_AT) as usize == table_bytes;
+            && u32_at(header, TABLE_LENGTH_OFFSET) as usize == table_bytes;
         let is_complete = self.places(run).map(|it| it.len()) == [pages.len(), table.len()];
         let is_intact =
             page_checksums(seed, header, run.start, pages).flatten().eq(table.iter().copied());

@@ -95,7 +95,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    pub(super) fn begin_cleaning(&mut self, effects: &mut Effects<S>) {
+    pub(super) fn begin_compaction_read(&mut self, effects: &mut Effects<S>) {
         if self.engine.failure().is_some() {
             return;
         }
@@ -154,7 +154,7 @@ impl<S: StateMachine> Replica<S> {
                 self.on_entries(fetch, &plan, &reads, effects)
             }
             (Read::Excerpts(fetch, plan), Some(reads)) => {
-                self.on_excerpts(now, fetch, &plan, &reads, effects)
+                self.on_partial_reads(now, fetch, &plan, &reads, effects)
             }
             // The file's live records have moved; retry at their new location.
             (Read::Entries(fetch, _) | Read::Excerpts(fetch, _), None) => {
@@ -229,7 +229,7 @@ impl<S: StateMachine> Replica<S> {
     /// Passes the verified pages of a partial read to the engine, up to the first entry that fails verification. If the
     /// very first entry fails, it is reread whole: it may lack page checksums, and any damage is then handled as in
     /// other reads.
-    fn on_excerpts(
+    fn on_partial_reads(
         &mut self,
         now: Now,
         fetch: Fetch,
@@ -242,7 +242,7 @@ impl<S: StateMachine> Replica<S> {
         if excerpts.is_empty() {
             return self.begin_read_until(fetch, fetch.first.next(), effects);
         }
-        self.engine.on_excerpts(now, fetch.id, &excerpts, &mut self.scratch);
+        self.engine.on_partial_reads(now, fetch.id, &excerpts, &mut self.scratch);
         self.route_effects(effects);
     }
 

@@ -44,7 +44,7 @@ impl<S: StateMachine> Replica<S> {
     /// to find those missing from the store.
     #[inline]
     pub(super) fn continue_missing_entry_check(&mut self) {
-        if let Some(from) = self.engine.next_index_to_check() {
+        if let Some(from) = self.engine.next_install_index_to_check() {
             let end = self.store.nth_archived(from, RESTORE_STEPS_PER_TURN.get());
             self.engine.settle_range(end, |range, live| self.store.settle_range(range, live));
         }

@@ -1,6 +1,6 @@
 //! Restores the sessions from a snapshot, a session or a reply at a time. Never panics on bad input.
 
-use super::{COUNTER_MAX, SNAPSHOT_VERSION, SNAPSHOT_VERSION_OWNED, Session, Sessions};
+use super::{COUNTER_MAX, SNAPSHOT_VERSION, SNAPSHOT_VERSION_WITH_OWNERS, Session, Sessions};
 use crate::hlc::Hlc;
 use crate::ids::{Sequence, SessionId, UserId};
 use crate::limits::{self, Limits};
@@ -46,7 +46,7 @@ impl<R: Clone> RestoringSessions<R> {
         read_reply: impl Fn(&mut &[u8]) -> Result<R, RestoreError>,
         mut note: impl FnMut(&R),
     ) -> Result<RestoreProgress, RestoreError> {
-        let mut reader = SnapshotReader::resumed(bytes, self.position);
+        let mut reader = SnapshotReader::at_offset(bytes, self.position);
         let mut steps = 0;
         while steps < steps_max {
             let step = |reader: &mut SnapshotReader<'_>| match self.position {
@@ -77,7 +77,7 @@ impl<R: Clone> RestoringSessions<R> {
     fn read_header(&mut self, reader: &mut SnapshotReader<'_>) -> Result<(), RestoreError> {
         self.is_owned = match reader.array("its version")? {
             [SNAPSHOT_VERSION] => false,
-            [SNAPSHOT_VERSION_OWNED] => true,
+            [SNAPSHOT_VERSION_WITH_OWNERS] => true,
             [version] => return Err(RestoreError::Version { version }),
         };
         self.sessions.id_last = SessionId(reader.number(COUNTER_MAX, "the last session's id")?);

@@ -162,7 +162,7 @@ impl<'a> SnapshotReader<'a> {
 /// Methods for reading a snapshot that arrives in chunks.
 impl<'a> SnapshotReader<'a> {
     /// Creates a reader for the chunk `bytes`, which begins at offset `position` of the snapshot.
-    pub(crate) fn resumed(bytes: &'a [u8], position: usize) -> Self {
+    pub(crate) fn at_offset(bytes: &'a [u8], position: usize) -> Self {
         Self { rest: Reader(bytes), len: position + bytes.len() }
     }
 

@@ -3,4 +3,4 @@
 
 use crate::queue::Reply;
 
-pub(super) const MACHINE_REPLY: Reply = Reply::Configured;
+pub(super) const PLACEHOLDER_REPLY: Reply = Reply::Configured;

@@ -15,7 +15,7 @@
 
 use super::WireError;
 use super::client::{Answer, response_head, write_answer};
-use super::compat::MACHINE_REPLY;
+use super::compat::PLACEHOLDER_REPLY;
 use crate::api::{Rejection, Response};
 use crate::limits::ANSWER_BODIES_BYTES_MAX;
 use crate::queue::Reply;
@@ -26,7 +26,7 @@ use alloc::vec::{self, Vec};
 use bytes::{Bytes, BytesMut};
 
 /// Bytes of the body count that precedes a reply.
-const COUNT_BYTES: usize = 4;
+const BODY_COUNT_BYTES: usize = 4;
 
 /// Appends a node's response to a call, or an error if the response exceeds the frame limit.
 pub fn write_response<M: StateMachine>(
@@ -35,7 +35,7 @@ pub fn write_response<M: StateMachine>(
     mut response: Response<M::Reply>,
 ) {
     let given = response.bodies_mut().map(core::mem::take).unwrap_or_default().into_iter();
-    let mut tail = Tail { given, packed: Vec::new() };
+    let mut tail = TailBuilder { given, packed: Vec::new() };
     let mut answer = response_head(
         response,
         |reply| tail.pack::<M>(&reply),
@@ -68,12 +68,12 @@ pub fn read_reply<M: StateMachine>(
     bodies: &mut impl ExactSizeIterator<Item = Bytes>,
 ) -> Result<(M::Reply, Vec<Bytes>), WireError> {
     let damaged = |reason: &str| WireError::Decode { what: "a reply", reason: reason.into() };
-    if *placeholder != MACHINE_REPLY {
+    if *placeholder != PLACEHOLDER_REPLY {
         return Err(damaged("the nodes serve queues, and not this state machine"));
     }
     let packed = bodies.next().ok_or_else(|| damaged("it is missing"))?;
     let (count, mut rest) =
-        packed.split_first_chunk::<COUNT_BYTES>().ok_or_else(|| damaged("it is cut short"))?;
+        packed.split_first_chunk::<BODY_COUNT_BYTES>().ok_or_else(|| damaged("it is cut short"))?;
     let reply = M::read_reply(&mut rest).map_err(|error| damaged(&error.to_string()))?;
     if !rest.is_empty() {
         return Err(WireError::Trailing { what: "a reply", extra: rest.len() });
@@ -86,14 +86,14 @@ pub fn read_reply<M: StateMachine>(
 }
 
 /// Builds a response frame's tail by interleaving encoded replies with their message bodies.
-struct Tail {
+struct TailBuilder {
     /// The bodies that the replies refer to, in the order of the replies.
     given: vec::IntoIter<Bytes>,
     /// The output: each encoded reply, followed by its bodies.
     packed: Vec<Bytes>,
 }
 
-impl Tail {
+impl TailBuilder {
     /// Appends an encoded reply and its bodies to the frame's tail, and returns the placeholder that stands for it in
     /// the frame's head.
     fn pack<M: StateMachine>(&mut self, reply: &M::Reply) -> Reply {
@@ -105,7 +105,7 @@ impl Tail {
         M::write_reply(reply, &mut packed);
         self.packed.push(packed.into());
         self.packed.extend(own);
-        MACHINE_REPLY
+        PLACEHOLDER_REPLY
     }
 
     fn bytes(&self) -> u64 {
@@ -194,7 +194,7 @@ mod tests {
     fn a_refusal_arrives_with_its_reply_and_keeps_its_bytes() {
         let refusal = Response::Invalid { command: 4, reply: (0, b"why".to_vec()) };
         let (response, bodies) = round_trip(refusal);
-        assert_eq!(response, Response::Invalid { command: 4, reply: MACHINE_REPLY });
+        assert_eq!(response, Response::Invalid { command: 4, reply: PLACEHOLDER_REPLY });
         assert_eq!(bodies, [&b"\0\0\0\0\0\x03why"[..]]);
     }
 
@@ -215,12 +215,12 @@ mod tests {
             read_reply::<BodyCountMachine>(placeholder, &mut bodies.iter().cloned())
         };
         let whole = [packed.clone(), Bytes::from_static(b"a")];
-        read(&MACHINE_REPLY, &whole).expect("as it was written");
+        read(&PLACEHOLDER_REPLY, &whole).expect("as it was written");
         read(&Reply::Purged(1), &whole).expect_err("of queues");
-        read(&MACHINE_REPLY, &whole[..1]).expect_err("without its body");
+        read(&PLACEHOLDER_REPLY, &whole[..1]).expect_err("without its body");
         for len in 0..packed.len() {
             let cut = [packed.slice(..len), whole[1].clone()];
-            read(&MACHINE_REPLY, &cut).expect_err("cut short");
+            read(&PLACEHOLDER_REPLY, &cut).expect_err("cut short");
         }
     }
 }

@@ -44,7 +44,7 @@ pub const PROTOCOL_MIN: u16 = LEVEL_MIN;
 pub const PROTOCOL_MAX: u16 = LEVEL_MAX;
 /// The first protocol version in which a node sends keepalives to the sender of a long frame while it receives that
 /// frame.
-pub const PROTOCOL_RECEIVING: u16 = 8;
+pub const PROTOCOL_LONG_FRAME_KEEPALIVE: u16 = 8;
 
 /// A whole frame, its checksums verified.
 #[derive(Clone, PartialEq, Eq, Debug)]

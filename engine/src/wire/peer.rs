@@ -23,9 +23,9 @@ use bytes::{Bytes, BytesMut};
 /// whatever TCP reports.
 pub const HEARD: u8 = 0;
 /// An acknowledgement byte like [`HEARD`], which also says that a long message is still arriving. Sent once a heartbeat
-/// interval, from protocol [`PROTOCOL_RECEIVING`](super::PROTOCOL_RECEIVING) on. It is sent in the opposite direction
+/// interval, from protocol [`PROTOCOL_LONG_FRAME_KEEPALIVE`](super::PROTOCOL_RECEIVING) on. It is sent in the opposite direction
 /// to the messages, so it is never queued behind one.
-pub const RECEIVING: u8 = 1;
+pub const ACK_STILL_RECEIVING: u8 = 1;
 
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 struct PeerHead {
@@ -76,7 +76,7 @@ pub enum PeerMessage {
 }
 
 /// Appends a frame that reports how many bytes of memory this member may use.
-pub fn write_memory(out: &mut BytesMut, group: GroupId, bytes: u64) {
+pub fn write_memory_report(out: &mut BytesMut, group: GroupId, bytes: u64) {
     let head = PeerHead { group, term: Term::ZERO, body: PeerBody::Memory { bytes } };
     write_frame(out, &head, &[], TailCheck::Records);
 }

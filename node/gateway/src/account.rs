@@ -81,7 +81,7 @@ impl Account {
     ) -> Result<Self, ConnectError> {
         let client = dial.connect().await?;
         if !dial.is_full {
-            client.keep_to_leader();
+            client.connect_only_to_leader();
         }
         let further = || OnceCell::new_with((!dial.is_full).then(|| client.clone()));
         Ok(Self {
@@ -125,7 +125,7 @@ impl Account {
         further.get_or_try_init(|| Box::pin(self.dial.connect())).await.unwrap_or(&self.client)
     }
 
-    pub(crate) fn cached(&self, queue: &str) -> Option<Rc<CachedQueue>> {
+    pub(crate) fn cached_description(&self, queue: &str) -> Option<Rc<CachedQueue>> {
         self.cache.borrow().get(queue).cloned()
     }
 

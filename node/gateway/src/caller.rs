@@ -100,8 +100,8 @@ impl Caller {
         let fetched = call.await?;
         let (bytes, written) = raw_and_encoded_bytes(&messages(&fetched));
         if written > 0 {
-            traffic.note_fetched(bytes);
-            self.reserve_answer(written).await?;
+            traffic.record_fetch_size(bytes);
+            self.reserve_response_memory(written).await?;
         }
         Ok(fetched)
     }
@@ -128,9 +128,9 @@ impl Caller {
         if written == 0 {
             return Ok(Some(fetched));
         }
-        traffic.note_fetched(bytes);
+        traffic.record_fetch_size(bytes);
         if bytes <= guess {
-            self.reserve_answer(written).await?;
+            self.reserve_response_memory(written).await?;
         } else if let Some(room) = budget.answers.of(written).try_reserve(written) {
             self.room.set(Some(room));
         } else {
@@ -139,7 +139,7 @@ impl Caller {
         Ok(Some(fetched))
     }
 
-    async fn reserve_answer(&self, bytes: usize) -> Result<(), CallError> {
+    async fn reserve_response_memory(&self, bytes: usize) -> Result<(), CallError> {
         let room = self.resources.budget.answers.of(bytes).reserve(bytes);
         self.room.set(Some(
             timeout(CAPACITY_WAIT_TIMEOUT, room).await.map_err(|_| out_of_memory_error())?,

@@ -66,13 +66,13 @@ impl Connection {
             biased;
             // Errors are ignored: the HTTP client reports them.
             _ = self.serve(stream) => {}
-            () = self.timed_out() => {}
+            () = self.wait_for_timeout() => {}
             () = self.place.evicted() => {}
             () = self.wait_until_closing_and_idle() => {}
         }
     }
 
-    async fn timed_out(&self) {
+    async fn wait_for_timeout(&self) {
         // The connection's deadline may move earlier, but is always set at least `step` into the future, so checking it
         // once per `step` is enough.
         let step = self.idle_timeout.min(REQUEST_TIMEOUT);
@@ -139,7 +139,7 @@ impl Connection {
             response.body_mut().shrink_to_fit();
         }
         let bytes = response.body().capacity();
-        let charge = resources.budget.answers.of(bytes).charge(bytes);
+        let charge = resources.budget.answers.of(bytes).force_reserve(bytes);
         self.unwritten.borrow_mut().push((charge, Leases::detach(&mut response)));
         self.deadline.set(Instant::now() + REQUEST_TIMEOUT);
         Ok(response)

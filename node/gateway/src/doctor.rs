@@ -14,7 +14,7 @@ use engine::wire::client::NodeStatus;
 use serde::{Deserialize, Serialize};
 use server::quantities::Span;
 use server::shell::quoted;
-use server::time_findings::{self, Trouble};
+use server::time_findings::{self, TimeWarning};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::Duration;
@@ -93,7 +93,7 @@ pub struct Examination {
 impl Examination {
     /// Sends all diagnostic queries concurrently, so it takes at most the timeout [`PATIENCE`] plus a few round trips.
     pub async fn of(client: &Client) -> Self {
-        let client = client.with_timeout(client.allow_for_distance(PATIENCE));
+        let client = client.with_timeout(client.extend_timeout_for_latency(PATIENCE));
         let mut asked = Vec::new();
         for Node { node, address, .. } in client.nodes().nodes {
             let client = client.clone();
@@ -306,8 +306,11 @@ fn clock_findings(time: &TimeStatus) -> Vec<Finding> {
 }
 
 fn log_time_findings(nodes: &[(NodeId, &TimelineStatus)]) -> Vec<Finding> {
-    let rules: [fn(&TimelineStatus) -> Option<Trouble>; 3] =
-        [time_findings::hold, time_findings::wrong_log_time, time_findings::dispute];
+    let rules: [fn(&TimelineStatus) -> Option<TimeWarning>; 3] = [
+        time_findings::expiry_suspended_warning,
+        time_findings::log_timestamp_warning,
+        time_findings::time_server_mismatch_warning,
+    ];
     let of_all = rules.into_iter().filter_map(|rule| nodes.iter().find_map(|(_, it)| rule(it)));
     let mut found = Vec::from_iter(of_all.map(|it| Soon.new_finding(it.what, it.remedy)));
     for (node, status) in nodes {

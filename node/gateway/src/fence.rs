@@ -11,7 +11,7 @@ use client::{Queue, QueueError, Refusal};
 use tokio::time::Instant;
 
 /// A queue handle fenced at the current log index: its changes affect nothing that is committed later.
-pub(crate) async fn as_of_now(caller: &Caller, queue: &str) -> Result<Queue, QueueError> {
+pub(crate) async fn fenced_queue(caller: &Caller, queue: &str) -> Result<Queue, QueueError> {
     // Read the commit index even if the cluster's protocol level does not support fencing: the read waits for a leader,
     // so a caller who disconnects during an outage leaves no command in flight.
     let queue = caller.client.queue(queue);
@@ -19,7 +19,7 @@ pub(crate) async fn as_of_now(caller: &Caller, queue: &str) -> Result<Queue, Que
     Ok(if caller.supports_call_ids() { queue.as_of(index) } else { queue })
 }
 
-/// Runs a change on a handle from [`as_of_now`], and retries if the queue was created or deleted in between.
+/// Runs a change on a handle from [`fenced_queue`], and retries if the queue was created or deleted in between.
 pub(crate) async fn change<T>(
     caller: &Caller,
     queue: &str,
@@ -27,7 +27,7 @@ pub(crate) async fn change<T>(
 ) -> Result<T, QueueError> {
     let deadline = Instant::now() + CALL_TIMEOUT;
     loop {
-        match change(as_of_now(caller, queue).await?).await {
+        match change(fenced_queue(caller, queue).await?).await {
             Err(QueueError::Refused { refusal: Refusal::Changed, .. })
                 if Instant::now() < deadline => {}
             done => return done,

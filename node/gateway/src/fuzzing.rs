@@ -2,7 +2,7 @@
 //! messages that HTTP callers would get.
 
 pub use crate::rest::fuzzing::{batch, handles, parameters, settings};
-pub use crate::sqs::fuzzing::{form, is_signed_by, json, open_receipt, seal_receipt};
+pub use crate::sqs::fuzzing::{decode_receipt, encode_receipt_handle, form, is_signed_by, json};
 
 use crate::proxy::Network;
 use crate::proxy::forwarded::Forwarded;

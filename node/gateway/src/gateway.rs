@@ -35,8 +35,8 @@ const DESCRIPTORS_PER_ACCOUNT: usize = 7 * CLIENTS_MAX;
 /// The maximum number of accounts that connect to every member. Each further account uses a single connection.
 const FULLY_CONNECTED_ACCOUNTS_MAX: usize = 16;
 /// How long a request waits for the members of a new cluster to agree on a protocol level.
-const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(10);
-const AGREEMENT_PAUSE: Duration = Duration::from_millis(20);
+const LEVEL_AGREEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+const LEVEL_AGREEMENT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const BEARER_TOKEN_HINT: &str = "show the token of a current pass as `Authorization: Bearer TOKEN`; `posthaste pass token` prints it";
 const ANY_CREDENTIALS_HINT: &str = "show the token that `posthaste pass token` prints, or sign with the keys of `posthaste pass aws`";
 
@@ -99,11 +99,11 @@ impl Gateway {
             started: Instant::now(),
             log_limit: RefCell::default(),
         });
-        tokio::task::spawn_local(gateway.clone().forget_changed_users());
+        tokio::task::spawn_local(gateway.clone().evict_accounts_of_changed_users());
         gateway
     }
 
-    async fn forget_changed_users(self: Rc<Self>) {
+    async fn evict_accounts_of_changed_users(self: Rc<Self>) {
         let mut changes = self.node.access.clone();
         while changes.changed().await.is_ok() {
             let access = changes.borrow();
@@ -133,19 +133,19 @@ impl Gateway {
         if *self.node.level.borrow() < LEVEL_OPERATIONS {
             // Poll instead of awaiting the `watch` channel, whose random wake-up order would make simulations
             // nondeterministic.
-            let agreed = timeout(AGREEMENT_TIMEOUT, async {
+            let agreed = timeout(LEVEL_AGREEMENT_TIMEOUT, async {
                 while *self.node.level.borrow() < LEVEL_OPERATIONS {
-                    tokio::time::sleep(AGREEMENT_PAUSE).await;
+                    tokio::time::sleep(LEVEL_AGREEMENT_POLL_INTERVAL).await;
                 }
             });
             // A timeout is ignored here: the operation itself then fails, and says why.
-            self.resources.lifecycle.unless_cut_off(agreed).await;
+            self.resources.lifecycle.unless_leader_unreachable(agreed).await;
         }
     }
 
     /// Checks credentials from the headers alone, before the body is read. `signer` is the user that the AWS access key
     /// names; the signature cannot be verified yet, because it covers the body.
-    pub(crate) async fn check_head(
+    pub(crate) async fn check_header_credentials(
         &self,
         head: &Request,
         signer: Option<&str>,
@@ -156,7 +156,7 @@ impl Gateway {
                 let find = |_: &Security, access: &Access| {
                     (name == ADMINISTRATOR || access.named(name).is_some()).then_some(())
                 };
-                self.identify(security, head, &find, ANY_CREDENTIALS_HINT).await
+                self.look_up_credentials(security, head, &find, ANY_CREDENTIALS_HINT).await
             }
             None if bearer_token(head.headers()).is_some() || certificate_of(head).is_some() => {
                 self.caller(head).await.map(drop)
@@ -193,7 +193,7 @@ impl Gateway {
         certificate: &HttpCertificate,
     ) -> Result<Rc<Caller>, Rejection> {
         let find = |security: &Security, access: &Access| {
-            let (user, token) = security.certified(certificate, access)?;
+            let (user, token) = security.authenticate_certificate(certificate, access)?;
             Some(Login { user: Some(user.clone()), token })
         };
         // While unauthenticated callers are admitted, a certificate that names no user counts as unauthenticated.
@@ -210,7 +210,7 @@ impl Gateway {
     pub(crate) async fn node_account(&self) -> Result<Rc<Account>, Rejection> {
         let token = self.security.as_ref().map(Security::administrator_token);
         let login = token.map(|token| Login { user: None, token });
-        let key = self.key_of(login.as_ref());
+        let key = self.account_key(login.as_ref());
         if self.own.borrow().0 != key {
             self.own.replace((key, LazyAccount::default()));
         }
@@ -238,10 +238,11 @@ impl Gateway {
         way: &str,
     ) -> Result<Rc<Caller>, Rejection> {
         let Some(security) = &self.security else { return self.connect(request, None).await };
-        self.connect(request, Some(self.identify(security, request, find, way).await?)).await
+        self.connect(request, Some(self.look_up_credentials(security, request, find, way).await?))
+            .await
     }
 
-    async fn identify<T>(
+    async fn look_up_credentials<T>(
         &self,
         security: &Security,
         request: &Request,
@@ -254,7 +255,7 @@ impl Gateway {
         let mut found = find(security, &self.node.access.borrow());
         if found.is_none() {
             let caught_up = timeout(CALL_TIMEOUT, Box::pin(self.catch_up()));
-            let caught_up = self.resources.lifecycle.unless_cut_off(caught_up).await;
+            let caught_up = self.resources.lifecycle.unless_leader_unreachable(caught_up).await;
             caught_up
                 .and_then(Result::ok)
                 .ok_or_else(|| unavailable("this node lags behind; try another"))??;
@@ -301,7 +302,7 @@ impl Gateway {
         request: &Request,
         login: Option<Login>,
     ) -> Result<Rc<Caller>, Rejection> {
-        let slot = self.slot(self.key_of(login.as_ref()));
+        let slot = self.account_for_key(self.account_key(login.as_ref()));
         let dial =
             || {
                 let accounts = self.accounts.borrow();
@@ -317,13 +318,13 @@ impl Gateway {
         Ok(Rc::new(Caller::new(account, self.resources.clone(), request).await))
     }
 
-    fn key_of(&self, login: Option<&Login>) -> AccountKey {
+    fn account_key(&self, login: Option<&Login>) -> AccountKey {
         login
             .zip(self.security.as_ref())
             .map(|(login, it)| (hash(&login.token).0, it.fingerprint()))
     }
 
-    fn slot(&self, key: AccountKey) -> LazyAccount {
+    fn account_for_key(&self, key: AccountKey) -> LazyAccount {
         let (mut accounts, now) = (self.accounts.borrow_mut(), Instant::now());
         if accounts.len() >= self.accounts_max && !accounts.contains_key(&key) {
             let oldest = accounts.values().map(|(used, _)| *used).min();

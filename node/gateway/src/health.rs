@@ -22,7 +22,9 @@ pub(crate) async fn liveness(node: &NodeView) -> Response {
     if !node.is_open() {
         return text_response(StatusCode::OK, "alive: the node is starting");
     }
-    node.inspect(|_, _| ()).await.map_or_else(stopping, |()| text_response(StatusCode::OK, "alive"))
+    node.inspect(|_, _| ())
+        .await
+        .map_or_else(stopping_response, |()| text_response(StatusCode::OK, "alive"))
 }
 
 /// The readiness probe: whether clients should be routed to this node.
@@ -37,10 +39,11 @@ pub(crate) async fn readiness(node: &NodeView, gateway: &Lifecycle) -> Response 
     match timeout(NODE_LOOP_TIMEOUT, judged).await {
         _ if gateway.phase() > Phase::Serving => not_ready("the node is stopping"),
         Err(_) => not_ready(&format!("the node's loop has not turned for {NODE_LOOP_TIMEOUT:?}")),
-        Ok(None) => stopping(),
+        Ok(None) => stopping_response(),
         Ok(Some(Err(why))) => not_ready(&why),
         Ok(Some(Ok(_)))
-            if node.is_leader_link_down() || gateway.leader_reachability() != LeaderReachability::Reached =>
+            if node.is_leader_link_down()
+                || gateway.leader_reachability() != LeaderReachability::Reached =>
         {
             not_ready(
                 "the node gets no answer from the leader; can it connect to the other members?",
@@ -73,7 +76,7 @@ fn check_readiness(status: &Status, leader_commit: LogIndex) -> Result<&'static 
     })
 }
 
-pub(crate) fn stopping() -> Response {
+pub(crate) fn stopping_response() -> Response {
     text_response(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping")
 }
 

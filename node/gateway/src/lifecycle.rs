@@ -92,21 +92,24 @@ impl Lifecycle {
         *self.0.reach.lock()
     }
 
-    pub(crate) fn set_reach(&self, reach: LeaderReachability) {
+    pub(crate) fn set_leader_reachability(&self, reach: LeaderReachability) {
         self.0.reach.update(|_| reach);
     }
 
     /// Waits until no leader has answered for so long that requests must be refused.
-    pub(crate) async fn wait_until_cut_off(&self) {
+    pub(crate) async fn wait_until_leader_unreachable(&self) {
         self.0.reach.wait_for(|reach| reach == LeaderReachability::CutOff).await;
     }
 
     /// Runs `work`; `None` if the gateway is cut off from the leader first.
-    pub(crate) async fn unless_cut_off<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn unless_leader_unreachable<T>(
+        &self,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
         tokio::select! {
             biased;
             done = work => Some(done),
-            () = self.wait_until_cut_off() => None,
+            () = self.wait_until_leader_unreachable() => None,
         }
     }
 }

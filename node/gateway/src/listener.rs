@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 const SPARE_SLOTS: usize = 8;
 /// A connection that has been idle for less than this may have a request in transit, so it is not evicted.
-const EVICTABLE_AFTER_IDLE: Duration = Duration::from_millis(100);
+const IDLE_TIME_BEFORE_EVICTION: Duration = Duration::from_millis(100);
 /// Pause while no slot is free, or after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 /// At shutdown, the listener closes once no connection has come for this long, or after [`BACKLOG_DRAIN_ACCEPTS_MAX`] more.
@@ -91,8 +91,9 @@ impl ConnectionSlots {
 
     fn evict(&self) {
         let mut idle = self.idle.borrow_mut();
-        let oldest =
-            idle.first_entry().filter(|oldest| oldest.get().0.elapsed() >= EVICTABLE_AFTER_IDLE);
+        let oldest = idle
+            .first_entry()
+            .filter(|oldest| oldest.get().0.elapsed() >= IDLE_TIME_BEFORE_EVICTION);
         oldest.into_iter().for_each(|oldest| oldest.remove().1.notify_one());
     }
 
@@ -158,7 +159,7 @@ impl ConnectionSlot {
             if places.open.get() - places.spare.get() < places.max {
                 self.is_spare.set(false);
                 places.spare.update(|spare| spare - 1);
-            } else if timeout(EVICTABLE_AFTER_IDLE, places.left.notified()).await.is_err() {
+            } else if timeout(IDLE_TIME_BEFORE_EVICTION, places.left.notified()).await.is_err() {
                 places.evict();
             }
         }

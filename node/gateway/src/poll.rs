@@ -20,7 +20,7 @@ const BUSY_QUEUE_WINDOW: Duration = Duration::from_secs(1);
 /// the previous watcher got messages, it also wakes the queue's sleeping polls.
 const BURST_WINDOW: Duration = Duration::from_millis(20);
 /// The grace period after a long poll's deadline, in which the poll still waits for the leader to answer its watch.
-const WATCH_SLACK: Duration = Duration::from_millis(500);
+const WATCH_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// A guard that counts a poll in its queue's [`QueueTraffic`] until it is dropped.
 struct PollCountGuard<'a>(&'a QueueTraffic);
@@ -42,8 +42,9 @@ pub(crate) async fn receive(
     let _counted = PollCountGuard(&traffic);
     let mut is_due = is_worth_receiving(caller, receive).await?;
     // A queue that expires when unused is kept alive by receives, so a poll repeats its receive before the expiry.
-    let unused =
-        caller.cached(receive.queue).and_then(|it| it.description.settings.unused_millis_max);
+    let unused = caller
+        .cached_description(receive.queue)
+        .and_then(|it| it.description.settings.unused_millis_max);
     let sleep_max = unused.map_or(wait, |millis| Duration::from_millis(millis.div_ceil(2)));
     let mut watcher = None;
     loop {
@@ -52,9 +53,9 @@ pub(crate) async fn receive(
                 Some(_) => wake_sleeping_polls(caller, receive, &traffic).await,
                 None => 0,
             };
-            let (messages, leases) = receive::without_waiting(caller, receive).await?;
+            let (messages, leases) = receive::receive_immediately(caller, receive).await?;
             let got_at = (!messages.is_empty()).then(Instant::now);
-            if let Some(known) = caller.cached(receive.queue) {
+            if let Some(known) = caller.cached_description(receive.queue) {
                 known.filled_at.set(got_at.filter(|_| messages.len() == receive.max as usize));
             }
             if watcher.is_some() {
@@ -73,7 +74,7 @@ pub(crate) async fn receive(
             () = caller.resources.lifecycle.wait_for_phase(Phase::Stopping) => break,
             woken = sleep(caller, receive.queue, &traffic, &mut watcher, until, sleep_max) => woken?,
             () = caller.wait_until_memory_contended() => break,
-            () = sleep_until(until + WATCH_SLACK) => break,
+            () = sleep_until(until + WATCH_GRACE_PERIOD) => break,
         };
     }
     // Cancels the poll's watch at the leader.
@@ -121,7 +122,7 @@ async fn wake_sleeping_polls(
 
 async fn is_worth_receiving(caller: &Caller, receive: Receive<'_>) -> Result<bool, QueueError> {
     let Receive { queue, precondition, .. } = receive;
-    let filled_at = caller.cached(queue).and_then(|known| known.filled_at.get());
+    let filled_at = caller.cached_description(queue).and_then(|known| known.filled_at.get());
     // A caller without the receive right must get an access-denied error from the leader, even if the queue is empty.
     let is_denied = caller.user.iter().any(|user| user.check(Right::Receive, queue).is_err());
     // A retried receive must run even if no message is available: it returns the messages of its earlier attempt.

@@ -51,17 +51,17 @@ impl Pool {
             Poll::Pending
         })
         .await;
-        self.charge(bytes)
+        self.force_reserve(bytes)
     }
 
     /// Reserves without waiting, if enough bytes are free and no other reservation is waiting.
     pub(crate) fn try_reserve(&self, bytes: usize) -> Option<MemoryReservation> {
         let has_room = self.0.used.get() + bytes <= self.0.bytes_max && !self.is_contended();
-        has_room.then(|| self.charge(bytes))
+        has_room.then(|| self.force_reserve(bytes))
     }
 
     /// Reserves bytes that are already allocated, without waiting, even if that exceeds the pool's limit.
-    pub(crate) fn charge(&self, bytes: usize) -> MemoryReservation {
+    pub(crate) fn force_reserve(&self, bytes: usize) -> MemoryReservation {
         self.0.used.update(|used| used + bytes);
         MemoryReservation { pool: self.clone(), bytes }
     }
@@ -71,7 +71,7 @@ impl Pool {
         self.0.used.get() > self.0.bytes_max || !self.0.waiters.borrow().is_empty()
     }
 
-    fn wake_first(&self) {
+    fn wake_first_waiter(&self) {
         self.0.waiters.borrow().values().take(1).for_each(Waker::wake_by_ref);
     }
 }
@@ -85,14 +85,14 @@ impl MemoryReservation {
 impl Drop for MemoryReservation {
     fn drop(&mut self) {
         self.pool.0.used.update(|used| used - self.bytes);
-        self.pool.wake_first();
+        self.pool.wake_first_waiter();
     }
 }
 
 impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         if self.0.0.waiters.borrow_mut().remove(&self.1).is_some() {
-            self.0.wake_first();
+            self.0.wake_first_waiter();
         }
     }
 }
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn the_smallest_waiter_is_served_first_and_holders_learn_that_somebody_waits() {
         let pool = Pool::new(10);
-        let all = pool.charge(10);
+        let all = pool.force_reserve(10);
         assert!(!all.is_contended());
         let (mut large, mut small) = (pin!(pool.reserve(9)), pin!(pool.reserve(2)));
         assert!(granted(large.as_mut()).is_none() && granted(small.as_mut()).is_none());

@@ -26,7 +26,7 @@ pub fn spawn(address: &str, mut config: Config) -> Result<Attachment, Failure> {
 
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
     config.host_names.extend([address.to_owned(), machine]);
-    config.descriptors_max = descriptors::set_aside(config.descriptors_max);
+    config.descriptors_max = descriptors::reserve_for_listener(config.descriptors_max);
     let (service, attachment) = prepare(config);
     let serve = move || LocalSet::new().block_on(&runtime, service.run(ports));
     std::thread::Builder::new().name("http".to_owned()).spawn(serve).map_err(refused)?;

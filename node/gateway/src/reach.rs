@@ -31,32 +31,32 @@ pub(crate) async fn probe(gateway: Rc<Gateway>, hold: Duration) {
         let allowance = gateway.node.distance_allowance();
         // A fail-over may take two election rounds, each of up to twice the election timeout.
         let (patience, hold) = (PROBE_TIMEOUT + 2 * allowance, hold + 4 * allowance);
-        if !is_answered(answered.as_mut(), patience, &gateway.node).await {
-            lifecycle.set_reach(LeaderReachability::Lost);
+        if !is_answered_in_time(answered.as_mut(), patience, &gateway.node).await {
+            lifecycle.set_leader_reachability(LeaderReachability::Lost);
             if timeout(hold.saturating_sub(patience), &mut answered).await.is_err() {
-                lifecycle.set_reach(LeaderReachability::CutOff);
+                lifecycle.set_leader_reachability(LeaderReachability::CutOff);
                 answered.await;
             }
         }
-        lifecycle.set_reach(LeaderReachability::Reached);
+        lifecycle.set_leader_reachability(LeaderReachability::Reached);
         sleep(PROBE_PAUSE).await;
     }
 }
 
 /// Whether `answered` completes within the timeout `patience`. The timeout is extended, up to [`CALL_TIMEOUT`], while a
 /// large message between members is still being transferred, since the majority's answer may be queued behind it.
-async fn is_answered(
+async fn is_answered_in_time(
     mut answered: Pin<&mut impl Future>,
     patience: Duration,
     node: &NodeView,
 ) -> bool {
     let until = Instant::now() + CALL_TIMEOUT;
     loop {
-        let moved_at = node.bytes_moved_at();
+        let moved_at = node.long_message_progress_at();
         if timeout(patience, &mut answered).await.is_ok() {
             return true;
         }
-        if node.bytes_moved_at() == moved_at
+        if node.long_message_progress_at() == moved_at
             || node.is_leader_link_down()
             || Instant::now() >= until
         {

@@ -58,7 +58,7 @@ impl Leases {
 }
 
 /// Receives the messages that are available now, without long polling.
-pub(crate) async fn without_waiting(
+pub(crate) async fn receive_immediately(
     caller: &Caller,
     receive: Receive<'_>,
 ) -> Result<(Vec<Received>, Leases), QueueError> {
@@ -97,7 +97,7 @@ async fn lease_within_budget(
     }
     let traffic = caller.traffic(receive.queue);
     let described = || {
-        let Some(known) = caller.cached(receive.queue) else { return 0 };
+        let Some(known) = caller.cached_description(receive.queue) else { return 0 };
         let info = &known.description.info;
         (info.bytes / info.available.max(1) * info.available.min(receive.max.into())) as usize
     };
@@ -145,7 +145,9 @@ async fn lease_in_task(
     });
     let began = Instant::now();
     let answered = timeout(CALL_TIMEOUT, answered);
-    if let Some(Ok(Ok(received))) = caller.resources.lifecycle.unless_cut_off(answered).await {
+    if let Some(Ok(Ok(received))) =
+        caller.resources.lifecycle.unless_leader_unreachable(answered).await
+    {
         return received;
     }
     caller.withdrawal.withdraw();

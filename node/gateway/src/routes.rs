@@ -35,9 +35,9 @@ pub(crate) struct Routes {
 }
 
 /// Cancels a request's calls if its future is dropped before it has an answer.
-struct WithdrawOnDrop(Option<Withdrawal>);
+struct CancelCallsOnDrop(Option<Withdrawal>);
 
-impl Drop for WithdrawOnDrop {
+impl Drop for CancelCallsOnDrop {
     fn drop(&mut self) {
         self.0.iter().for_each(Withdrawal::withdraw);
     }
@@ -111,7 +111,8 @@ impl Routes {
             false => rest::body_bytes_max(head.method(), head.uri().path()),
         };
         if body.size_hint().upper().is_none_or(|bytes| bytes > SMALL_BODY_BYTES as u64) {
-            Box::pin(self.gateway.check_head(head, sqs::signer(head).as_deref())).await?;
+            Box::pin(self.gateway.check_header_credentials(head, sqs::signer(head).as_deref()))
+                .await?;
         }
         self.gateway.resources.budget.read(body, bytes_max).await
     }
@@ -121,10 +122,10 @@ impl Routes {
     async fn serve(&self, request: &mut Request) -> Response {
         let withdrawal = Withdrawal::default();
         request.extensions_mut().insert(withdrawal.clone());
-        let mut unanswered = WithdrawOnDrop(Some(withdrawal.clone()));
+        let mut unanswered = CancelCallsOnDrop(Some(withdrawal.clone()));
         let lifecycle = &self.gateway.resources.lifecycle;
         let mut routed = pin!(self.route(request, Ok(())));
-        let response = match lifecycle.unless_cut_off(&mut routed).await {
+        let response = match lifecycle.unless_leader_unreachable(&mut routed).await {
             Some(response) => response,
             None => {
                 withdrawal.withdraw();

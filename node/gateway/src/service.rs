@@ -50,7 +50,7 @@ pub fn prepare(config: Config) -> (Service, Attachment) {
     let (node, publisher) = view::open();
     let (recorder, start_console) = console::prepare();
     let (lifecycle, (running, stopped)) = (config.lifecycle.clone(), oneshot::channel());
-    lifecycle.set_reach(LeaderReachability::Lost);
+    lifecycle.set_leader_reachability(LeaderReachability::Lost);
     let service = Service { config, node, start_console: Box::new(start_console), running };
     (service, Attachment { observers: vec![recorder, publisher], lifecycle, stopped })
 }
@@ -85,7 +85,7 @@ impl Service {
             places.wait_until_empty().await;
             // Without a leader, undelivered messages cannot be returned to their queues, so there is nothing to wait
             // for.
-            lifecycle.unless_cut_off(resources.background.closed()).await;
+            lifecycle.unless_leader_unreachable(resources.background.closed()).await;
         };
         if timeout(DRAIN_TIMEOUT, drained).await.is_err() {
             tracing::warn!(target: "node::http", "HTTP requests still run after {DRAIN_TIMEOUT:?}; stopping without their answers");

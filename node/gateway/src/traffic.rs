@@ -59,7 +59,7 @@ impl QueueTraffic {
 
     /// Records the size of a fetch. The estimate rises at once and falls by at most half, so that one small fetch among
     /// large ones does not let many more fetches run concurrently.
-    pub(crate) fn note_fetched(&self, bytes: usize) {
+    pub(crate) fn record_fetch_size(&self, bytes: usize) {
         self.fetched_bytes.update(|before| Some(bytes.max(before.unwrap_or(0) / 2)));
     }
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-const CLOCK_INTERVAL: Micros = Micros::from_millis(250);
+const CLOCK_UPDATE_INTERVAL: Micros = Micros::from_millis(250);
 
 type Inspection = Box<dyn FnOnce(Now, &Replica<Queues>) + Send>;
 
@@ -111,7 +111,7 @@ impl NodeView {
 
     /// When the transfer of a large message between the node and another member last made progress, on the node's
     /// clock.
-    pub(crate) fn bytes_moved_at(&self) -> Micros {
+    pub(crate) fn long_message_progress_at(&self) -> Micros {
         Micros(self.facts.bytes_moved_at_us.load(Ordering::Relaxed))
     }
 
@@ -168,8 +168,8 @@ impl Observer for Publisher {
             self.timeline.send_replace(*replica.timeline());
         }
         if now.monotonic >= self.clock_due {
-            self.clock_due = now.monotonic + CLOCK_INTERVAL;
-            let moved_at = replica.bytes_moved_at().unwrap_or_default();
+            self.clock_due = now.monotonic + CLOCK_UPDATE_INTERVAL;
+            let moved_at = replica.long_message_progress_at().unwrap_or_default();
             self.facts.bytes_moved_at_us.store(moved_at.0, Ordering::Relaxed);
             let allowance = replica.raft().distance_allowance();
             self.facts.distance_allowance_us.store(allowance.0, Ordering::Relaxed);

@@ -30,7 +30,7 @@ fn candidate_addresses(address_book: &AddressBook, node: u64) -> Vec<String> {
 }
 
 #[test]
-fn a_member_is_looked_for_where_it_answered_then_where_it_says_then_where_others_say() {
+fn addresses_are_tried_in_order_last_reached_then_advertised_then_registered() {
     let others = BTreeMap::from([(NodeId(2), address("told"))]);
     let mut address_book = new_address_book("a", GivenAddresses { is_own: false, others });
     assert_eq!(candidate_addresses(&address_book, 2), ["told", "b"]);
@@ -42,7 +42,7 @@ fn a_member_is_looked_for_where_it_answered_then_where_it_says_then_where_others
 }
 
 #[test]
-fn only_who_says_itself_that_it_is_where_it_answers_belongs_into_the_membership() {
+fn a_new_address_is_registered_only_if_the_member_advertises_it_and_answers_there() {
     let found = |own: Option<&str>| {
         let mut address_book = new_address_book("a", GivenAddresses::default());
         address_book.on_reached(START, NodeId(2), &reached("b2", own, "a"));
@@ -67,7 +67,7 @@ fn only_who_says_itself_that_it_is_where_it_answers_belongs_into_the_membership(
 }
 
 #[test]
-fn a_node_takes_up_what_the_cluster_says_of_it_unless_it_was_started_with_an_address() {
+fn a_node_adopts_its_address_from_the_membership_unless_started_with_one() {
     let moved = membership(["a2", "b", "c"]);
     let mut address_book = new_address_book("a", GivenAddresses::default());
     assert!(address_book.on_membership(START, &moved));
@@ -83,7 +83,7 @@ fn a_node_takes_up_what_the_cluster_says_of_it_unless_it_was_started_with_an_add
 }
 
 #[test]
-fn a_leader_puts_itself_elsewhere_only_once_another_member_reaches_it_there() {
+fn a_leader_registers_its_new_address_only_once_another_member_reaches_it_there() {
     let mut address_book =
         new_address_book("a2", GivenAddresses { is_own: true, ..GivenAddresses::default() });
     assert!(address_book.has_own_address_changed() && address_book.is_own_address_unconfirmed());

@@ -30,7 +30,9 @@ use engine::raft::{Claim, LogPosition};
 use engine::storage::Identity;
 use engine::wire::client::DirectoryIds;
 use engine::wire::encode;
-use files::{ADDRESS, CLAIM, MEMBER_LOG_POSITIONS, NodeDirectory, PEER_CLAIMS, SETTINGS};
+use files::{
+    ADDRESS, MEMBER_LOG_POSITIONS, NodeDirectory, OWN_DIRECTORY_ID, PEER_DIRECTORY_IDS, SETTINGS,
+};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -56,11 +58,11 @@ pub fn read_or_make_claim(data: &Path, address: &str) -> Result<Claim, ClaimErro
 pub fn inspect(data: &Path, identity: &Identity) -> Vec<ClaimError> {
     let home = NodeDirectory::of(data, identity);
     // If the node has not run since it joined, its claim file is not yet bound to its node id.
-    let claim = home.read_claim(&identity.address).or_else(|error| {
-        NodeDirectory::without_node_id(data).read_claim(&identity.address).map_err(|_| error)
+    let claim = home.read_directory_id(&identity.address).or_else(|error| {
+        NodeDirectory::without_node_id(data).read_directory_id(&identity.address).map_err(|_| error)
     });
     let others = [
-        home.read_peer_claims().err(),
+        home.read_peer_directory_ids().err(),
         home.read_member_log_positions().err(),
         home.read_settings().err(),
         home.read_address().err(),
@@ -105,14 +107,14 @@ impl Claims {
     /// See [`read_or_make_claim`].
     pub fn open(data: &Path, identity: &Identity) -> Result<Self, ClaimError> {
         let (home, address) = (NodeDirectory::of(data, identity), &identity.address);
-        if let Ok(Some(claim)) = NodeDirectory::without_node_id(data).read_claim(address) {
+        if let Ok(Some(claim)) = NodeDirectory::without_node_id(data).read_directory_id(address) {
             // The node has just joined with this directory id (claim). Rewrite the file to bind it to the new node id.
-            home.write_claim(claim, address)?;
+            home.write_directory_id(claim, address)?;
         }
         let claim = home.read_or_make_claim(address)?;
         // The file of the peers' directory ids may be lost without harm: other nodes store them too, and each peer is
         // recorded again when it connects.
-        let known = Mutex::new(or_default_with_warning(home.read_peer_claims()));
+        let known = Mutex::new(or_default_with_warning(home.read_peer_directory_ids()));
         Ok(Self { own: Some((claim, home)), known, given: GivenAddresses::default() })
     }
 
@@ -190,7 +192,8 @@ impl Claims {
     /// # Errors
     /// A file cannot be deleted, or the directory cannot be synced.
     pub fn clear(data: &Path) -> io::Result<()> {
-        for kind in [CLAIM, PEER_CLAIMS, MEMBER_LOG_POSITIONS, SETTINGS, ADDRESS] {
+        for kind in [OWN_DIRECTORY_ID, PEER_DIRECTORY_IDS, MEMBER_LOG_POSITIONS, SETTINGS, ADDRESS]
+        {
             match fs::remove_file(data.join(kind.name)) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 Ok(()) | Err(_) => {}
@@ -226,7 +229,7 @@ impl Claims {
             known.pop_first();
         }
         known.insert(caller, said.caller);
-        let written = home.write(PEER_CLAIMS, &encode(&*known));
+        let written = home.write(PEER_DIRECTORY_IDS, &encode(&*known));
         if written.is_err() {
             // A full disk must not partition the cluster. The write is retried at the peer's next connection.
             known.remove(&caller);

@@ -8,7 +8,7 @@ use crate::escape::Escaped;
 use crate::log;
 use crate::log_limit::LogLimit;
 use crate::outbound::Outbound;
-use crate::proposal_room::ProposalShare;
+use crate::proposal_room::ProposalReservation;
 use bytes::BytesMut;
 use engine::access::{Denied, TokenHash, Who};
 use engine::api::{AskError, Bounded, Rejection, Token};
@@ -18,7 +18,7 @@ use engine::time::Micros;
 use engine::wire::access::{Denial, write_denial};
 use engine::wire::client::{Greeting, Refusal, ServerFrame, Welcome};
 use engine::wire::operator::{AdminResponse, write_told};
-use engine::wire::{self, PROTOCOL_RECEIVING, TailCheck};
+use engine::wire::{self, PROTOCOL_LONG_FRAME_KEEPALIVE, TailCheck};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -26,9 +26,9 @@ use std::sync::Arc;
 
 /// A client that is silent for this long is disconnected; live clients ping at least once a second. The OS never
 /// detects by itself that a remote machine was switched off.
-const SILENCE_MAX: Micros = Micros::from_secs(30);
+const CLIENT_IDLE_TIMEOUT: Micros = Micros::from_secs(30);
 /// At the connection limit, a client without pending calls is evicted after this much silence.
-const SILENCE_MAX_WHEN_FULL: Micros = Micros::from_secs(2);
+const IDLE_TIMEOUT_AT_CONNECTION_LIMIT: Micros = Micros::from_secs(2);
 
 /// Connected clients and their unanswered calls.
 #[derive(Debug)]
@@ -37,9 +37,9 @@ pub(crate) struct Clients {
     connections_max: usize,
     /// How many clients are unauthenticated.
     strangers: u64,
-    /// The earliest time at which a client can reach [`SILENCE_MAX`].
+    /// The earliest time at which a client can reach [`CLIENT_IDLE_TIMEOUT`].
     silent_at: Micros,
-    /// The earliest time at which a client can reach [`SILENCE_MAX_WHEN_FULL`].
+    /// The earliest time at which a client can reach [`IDLE_TIMEOUT_AT_CONNECTION_LIMIT`].
     silent_when_full_at: Micros,
     log_limit: LogLimit,
     /// A separate rate limit for audit lines, so that they cannot crowd out the log lines about refusals.
@@ -107,7 +107,7 @@ struct Slot {
     generation: u32,
     call: Option<Call>,
     /// The call's reservation from the proposal budget, if the call carries commands.
-    share: ProposalShare,
+    share: ProposalReservation,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -117,11 +117,11 @@ struct Call {
     request: u64,
 }
 
-fn split(token: Token) -> (u32, usize) {
+fn split_token(token: Token) -> (u32, usize) {
     ((token.0 >> 32) as u32, (token.0 & u64::from(u32::MAX)) as usize)
 }
 
-fn join(generation: u32, slot: usize) -> Token {
+fn make_token(generation: u32, slot: usize) -> Token {
     Token(u64::from(generation) << 32 | slot as u64)
 }
 
@@ -196,7 +196,7 @@ impl Clients {
     }
 
     fn client_of(&self, token: Token) -> Option<&Client> {
-        let (generation, slot) = split(token);
+        let (generation, slot) = split_token(token);
         let call = self.calls.get(slot).filter(|place| place.generation == generation)?.call?;
         self.connections.get(&call.connection)
     }
@@ -252,7 +252,7 @@ impl Clients {
         let gone = self.connections.values().filter(|client| !may_stay(client.standing));
         gone.for_each(|client| {
             tracing::info!(target: "audit", "sent the client at {} away: it is not known any more", client.address);
-            client.outbound.cut();
+            client.outbound.abort();
         });
     }
 
@@ -264,10 +264,10 @@ impl Clients {
     }
 
     /// Sends an unsolicited pong to a client whose long frame is still arriving, since its pings wait behind the frame.
-    pub(crate) fn on_uploading(&mut self, now: Micros, connection: ConnectionId) {
+    pub(crate) fn on_upload_progress(&mut self, now: Micros, connection: ConnectionId) {
         let Some(client) = self.connections.get_mut(&connection) else { return };
         client.heard_at = now;
-        if client.protocol >= PROTOCOL_RECEIVING {
+        if client.protocol >= PROTOCOL_LONG_FRAME_KEEPALIVE {
             client.append(|out| write(out, &ServerFrame::Pong(0)));
         }
     }
@@ -280,16 +280,16 @@ impl Clients {
         let mut ended = 0;
         let mut oldest = now;
         for client in self.connections.values_mut() {
-            if now.since(client.heard_at) >= SILENCE_MAX {
-                client.outbound.cut();
+            if now.since(client.heard_at) >= CLIENT_IDLE_TIMEOUT {
+                client.outbound.abort();
                 client.heard_at = now;
                 ended += 1;
             }
             oldest = oldest.min(client.heard_at);
         }
-        self.silent_at = oldest + SILENCE_MAX;
+        self.silent_at = oldest + CLIENT_IDLE_TIMEOUT;
         if ended > 0 {
-            let seconds = SILENCE_MAX.as_millis() / 1_000;
+            let seconds = CLIENT_IDLE_TIMEOUT.as_millis() / 1_000;
             log::info!("ended the connections of {ended} clients, silent for {seconds} s");
         }
     }
@@ -303,12 +303,12 @@ impl Clients {
         let oldest = idle.min_by_key(|(_, client)| client.heard_at);
         let (connection, heard_at) =
             oldest.map_or((None, now), |(it, client)| (Some(*it), client.heard_at));
-        if now.since(heard_at) < SILENCE_MAX_WHEN_FULL {
-            self.silent_when_full_at = heard_at + SILENCE_MAX_WHEN_FULL;
+        if now.since(heard_at) < IDLE_TIMEOUT_AT_CONNECTION_LIMIT {
+            self.silent_when_full_at = heard_at + IDLE_TIMEOUT_AT_CONNECTION_LIMIT;
             return false;
         }
         let client = connection.and_then(|connection| self.remove(connection));
-        client.expect("a silent client was found above").outbound.cut();
+        client.expect("a silent client was found above").outbound.abort();
         true
     }
 
@@ -326,7 +326,7 @@ impl Clients {
         }
         for slot in 0..self.calls.len() {
             if self.calls[slot].call.is_some_and(|call| call.connection == connection) {
-                let token = join(self.calls[slot].generation, slot);
+                let token = make_token(self.calls[slot].generation, slot);
                 self.free_slot(slot);
                 forgotten.push(token);
             }
@@ -338,7 +338,7 @@ impl Clients {
     pub(crate) fn forget(&mut self, connection: ConnectionId, request: u64) -> Option<Token> {
         let is_meant = |call: Call| (call.connection, call.request) == (connection, request);
         let slot = self.calls.iter().position(|place| place.call.is_some_and(is_meant))?;
-        let token = join(self.calls[slot].generation, slot);
+        let token = make_token(self.calls[slot].generation, slot);
         self.end_call(token).map(|_| token)
     }
 
@@ -347,17 +347,21 @@ impl Clients {
         self.connections.get_mut(&connection)?.unanswered += 1;
         let slot = self.vacant.pop().map_or(self.calls.len(), |slot| slot as usize);
         if slot == self.calls.len() {
-            self.calls.push(Slot { generation: 0, call: None, share: ProposalShare::default() });
+            self.calls.push(Slot {
+                generation: 0,
+                call: None,
+                share: ProposalReservation::default(),
+            });
         }
         let place = &mut self.calls[slot];
         assert!(place.call.is_none());
         place.call = Some(Call { connection, request });
-        Some(join(place.generation, slot))
+        Some(make_token(place.generation, slot))
     }
 
     /// Keeps the reservation `share` of the proposal budget until the call with this new `token` ends.
-    pub(crate) fn hold_reservation(&mut self, token: Token, share: ProposalShare) {
-        self.calls[split(token).1].share = share;
+    pub(crate) fn hold_reservation(&mut self, token: Token, share: ProposalReservation) {
+        self.calls[split_token(token).1].share = share;
     }
 
     /// Answers the call of `token`; `write` gets the client's request number. Does nothing if the call was cancelled.
@@ -369,7 +373,7 @@ impl Clients {
 
     /// Frees the slot of `token`, and returns its request number and client; `None` if the call was cancelled.
     fn end_call(&mut self, token: Token) -> Option<(u64, &Client)> {
-        let (generation, slot) = split(token);
+        let (generation, slot) = split_token(token);
         let place = self.calls.get(slot)?;
         let call = place.call.filter(|_| place.generation == generation)?;
         self.free_slot(slot);
@@ -432,7 +436,7 @@ impl Client {
             log::warn!(
                 "cut off the client at {address}: it does not read, and {waiting} bytes wait for it"
             );
-            self.outbound.cut();
+            self.outbound.abort();
         }
     }
 }
@@ -506,20 +510,22 @@ mod tests {
     }
 
     #[test]
-    fn a_client_whose_long_frame_is_arriving_stays_and_is_told_so_if_it_expects_that() {
-        for (protocol, is_told) in [(PROTOCOL_RECEIVING - 1, false), (PROTOCOL_RECEIVING, true)] {
+    fn an_uploading_client_stays_connected_and_gets_pongs_if_it_expects_them() {
+        for (protocol, is_told) in
+            [(PROTOCOL_LONG_FRAME_KEEPALIVE - 1, false), (PROTOCOL_LONG_FRAME_KEEPALIVE, true)]
+        {
             let mut clients = Clients::new(1);
             let outbound = connect(&mut clients, 1);
             clients.connections.get_mut(&ConnectionId(1)).unwrap().protocol = protocol;
-            outbound.take_appended();
-            clients.on_uploading(at(29), ConnectionId(1));
+            outbound.take_has_appended_flag();
+            clients.on_upload_progress(at(29), ConnectionId(1));
             clients.expire(at(30));
-            assert_eq!((outbound.is_open(), outbound.take_appended()), (true, is_told));
+            assert_eq!((outbound.is_open(), outbound.take_has_appended_flag()), (true, is_told));
         }
     }
 
     #[test]
-    fn where_all_places_are_taken_a_silent_client_gives_up_its_own_unless_it_waits() {
+    fn at_the_connection_limit_an_idle_client_without_pending_calls_is_evicted() {
         let mut clients = Clients::new(2);
         let (silent, waiting) = (connect(&mut clients, 1), connect(&mut clients, 2));
         clients.on_call(ConnectionId(2), 1).unwrap();
@@ -531,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_too_many_is_refused_and_its_connection_finished() {
+    fn a_client_over_the_connection_limit_is_refused_and_disconnected() {
         let mut clients = Clients::new(1);
         assert!(connect(&mut clients, 1).is_open());
         assert!(!connect(&mut clients, 2).is_open());
@@ -541,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gone_client_leaves_exactly_its_unanswered_calls_to_forget() {
+    fn closing_a_client_returns_exactly_its_pending_calls() {
         let mut clients = Clients::new(10);
         connect(&mut clients, 1);
         connect(&mut clients, 2);
@@ -563,7 +569,7 @@ mod tests {
         let late = clients.on_call(ConnectionId(1), 1).unwrap();
         clients.on_closed(ConnectionId(1), &mut Vec::new());
         let next = clients.on_call(ConnectionId(2), 1).unwrap();
-        assert_eq!(split(late).1, split(next).1, "the slot is used again");
+        assert_eq!(split_token(late).1, split_token(next).1, "the slot is used again");
         clients.respond(late, say_ready);
         assert_eq!(clients.connections[&ConnectionId(2)].unanswered, 1);
         clients.respond(next, say_ready);
@@ -571,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_never_reads_is_cut() {
+    fn a_client_that_never_reads_is_disconnected() {
         let mut clients = Clients::new(10);
         let outbound = connect(&mut clients, 1);
         for request in 0..1_000 {

@@ -8,7 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The assumed maximum error of the wall clock, if no measurement is available. A clock synchronised by NTP easily
 /// stays within it; an unsynchronised one does not. The setting `clock_error` overrides it.
-const ASSUMED_ERROR: Micros = Micros::from_millis(250);
+const ASSUMED_WALL_CLOCK_ERROR: Micros = Micros::from_millis(250);
 
 /// Reads the clocks of the operating system and never sets them.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,7 +20,7 @@ impl ClockPort for SystemClock {
         // clock.
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let micros = u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX);
-        Wall { time: Micros(micros), error: ASSUMED_ERROR }
+        Wall { time: Micros(micros), error: ASSUMED_WALL_CLOCK_ERROR }
     }
 
     /// Reads `CLOCK_BOOTTIME`, which unlike `Instant` on Linux keeps running while the machine is suspended.

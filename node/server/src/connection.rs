@@ -7,7 +7,7 @@
 use crate::address_book::DialledAddresses;
 use crate::outbound::Outbound;
 use crate::peers::DialerId;
-use crate::proposal_room::ProposalShare;
+use crate::proposal_room::ProposalReservation;
 use crate::security::PresentedIdentity;
 use bytes::{Bytes, BytesMut};
 use engine::ids::NodeId;
@@ -46,13 +46,13 @@ pub(crate) struct ConnectionId(pub(crate) u64);
 #[derive(Debug)]
 pub(crate) enum Inbound {
     /// A client or peer has sent a valid hello. The driver completes the handshake by sending the greeting.
-    Opened { connection: ConnectionId, caller: Admitted, outbound: Arc<Outbound> },
+    Opened { connection: ConnectionId, caller: AdmittedCaller, outbound: Arc<Outbound> },
     /// Frames from a client, with the proposal budget that their commands reserve until they are answered.
     Calls {
         connection: ConnectionId,
         calls: Vec<DecodedFrame>,
         room: InboxPermit,
-        share: ProposalShare,
+        share: ProposalReservation,
     },
     /// A long frame of a client is still arriving.
     Uploading { connection: ConnectionId },
@@ -130,7 +130,7 @@ impl InboxBudget {
 
 /// A client or peer whose handshake was accepted.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Admitted {
+pub(crate) enum AdmittedCaller {
     /// A client, with its address, protocol version and the identity that it presents.
     Client { address: SocketAddr, protocol: u16, claimed: PresentedIdentity },
     /// A peer, with its advertised address.
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn each_part_of_a_tail_is_reported_and_no_part_of_a_head() {
+    fn a_partial_frame_payload_is_reported_as_progress_and_a_partial_head_is_not() {
         for (tail, reports) in [(0, 0), (1_000, 100)] {
             let mut bytes = BytesMut::new();
             write_client_frame(&mut bytes, &ClientFrame::Ping(1), &[vec![7; tail].into()]);
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_is_recognised_by_its_first_bytes() {
+    fn a_foreign_protocol_is_recognised_by_its_first_bytes() {
         let bytes = Bytes::from_static(b"GET / HTTP/1.1\r\nHost: example.org\r\n\r\n");
         let mut reader = FrameReader::new(Pieces { bytes, piece: 1_000 });
         assert!(block_on(reader.first_frame(4_096)).is_err());

@@ -14,7 +14,7 @@ const RESERVED_DESCRIPTORS: usize = 128;
 const HANDSHAKES_MAX: usize = 256;
 
 /// The descriptors reserved for other listeners of this process.
-static SET_ASIDE: AtomicUsize = AtomicUsize::new(0);
+static RESERVED_FOR_LISTENERS: AtomicUsize = AtomicUsize::new(0);
 
 /// How many connections may be open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,18 +50,18 @@ pub(crate) fn raise_limit() {
 
 /// Reserves up to `wanted` descriptors, and at most a third of the free ones, for another listener of this process.
 #[cfg(not(feature = "sim"))]
-pub fn set_aside(wanted: usize) -> usize {
+pub fn reserve_for_listener(wanted: usize) -> usize {
     let (limit, in_use) = limit_and_open_count();
     let granted = (limit.saturating_sub(in_use + RESERVED_DESCRIPTORS) / 3).clamp(1, wanted);
-    SET_ASIDE.fetch_add(granted, Ordering::Relaxed);
+    RESERVED_FOR_LISTENERS.fetch_add(granted, Ordering::Relaxed);
     granted
 }
 
 /// Divides the free descriptors; clients get at most `clients_max`.
 pub(crate) fn connection_limits(clients_max: usize) -> ConnectionLimits {
     let (limit, in_use) = limit_and_open_count();
-    let free = limit.saturating_sub(in_use + SET_ASIDE.load(Ordering::Relaxed));
-    let shares = divide(free, clients_max);
+    let free = limit.saturating_sub(in_use + RESERVED_FOR_LISTENERS.load(Ordering::Relaxed));
+    let shares = split_free_descriptors(free, clients_max);
     if shares.clients < clients_max {
         log::warn!(
             "this process may have {limit} open files, so it serves {} clients at a time and not \
@@ -72,7 +72,7 @@ pub(crate) fn connection_limits(clients_max: usize) -> ConnectionLimits {
     shares
 }
 
-fn divide(free: usize, clients_max: usize) -> ConnectionLimits {
+fn split_free_descriptors(free: usize, clients_max: usize) -> ConnectionLimits {
     let left = free.saturating_sub(RESERVED_DESCRIPTORS);
     let handshakes = HANDSHAKES_MAX.min(left / 4).max(1);
     let clients = left.saturating_sub(handshakes).max(1);
@@ -84,9 +84,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_get_what_is_configured_or_what_is_left() {
+    fn the_client_limit_is_the_configured_one_or_the_remaining_descriptors() {
         let shares = |free| {
-            let ConnectionLimits { clients, handshakes } = divide(free, 10_000);
+            let ConnectionLimits { clients, handshakes } = split_free_descriptors(free, 10_000);
             (clients, handshakes)
         };
         assert_eq!(shares(usize::MAX), (10_000, 256));

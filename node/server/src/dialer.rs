@@ -24,7 +24,7 @@ use engine::ids::{GroupId, NodeId};
 use engine::storage::Identity;
 use engine::wire::access::{Denial, read_denial};
 use engine::wire::client::{Caller, DirectoryIds, Greeting, Hello, Refusal, Welcome};
-use engine::wire::peer::RECEIVING;
+use engine::wire::peer::ACK_STILL_RECEIVING;
 use engine::wire::{self, TailCheck};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
@@ -44,9 +44,9 @@ const ADDRESS_TIMEOUTS: [Duration; 2] = [Duration::from_millis(250), Duration::f
 /// The connect timeout per socket address. A name may resolve to several, and the first may never answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a peer to acknowledge sent data, not counting the round trips that are added for network latency.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
+const PEER_ACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Round trips added to the silence timeout, so that TCP can resend a lost segment on a high-latency link.
-const SILENT_ROUND_TRIPS: u32 = 4;
+const ACK_TIMEOUT_ROUND_TRIPS: u32 = 4;
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
@@ -128,7 +128,8 @@ impl Dialer {
     /// Connects and reconnects until the node stops.
     async fn run(self) {
         let to = self.callee.node;
-        let mut pause = Backoff::new(seed_for(self.shared.seed, self.shared.identity.group, to));
+        let mut pause =
+            Backoff::new(backoff_seed_for(self.shared.seed, self.shared.identity.group, to));
         let mut places: Vec<_> = self.callee.places.iter().cloned().map(Resolver::new).collect();
         let [mut patience, patience_max] = ADDRESS_TIMEOUTS;
         // Log only when the reason for failing changes, not for every attempt.
@@ -243,7 +244,7 @@ impl Dialer {
         let _ = self.shared.inbox.send(Inbound::RoundTrip { node, round_trip }).await;
         // This timeout is fixed for the life of the connection, so use the shorter of the two round trips: a slow
         // handshake may mean a busy peer rather than a distant one.
-        let silence_max = SILENCE_MAX + round_trip.min(connected_in) * SILENT_ROUND_TRIPS;
+        let silence_max = PEER_ACK_TIMEOUT + round_trip.min(connected_in) * ACK_TIMEOUT_ROUND_TRIPS;
         let place_of = |node| {
             let found = view.nodes.iter().find(|member| member.node == node);
             found
@@ -267,7 +268,7 @@ impl Dialer {
     async fn shake_hands(&self, stream: &mut Wire) -> Result<Welcome, DialError> {
         let DialerContext { identity, claims, levels, .. } = &self.shared;
         let (cluster, to) = (identity.cluster, self.callee.node);
-        let hello = Hello { protocol_max: levels.max, ..hello_to(to, identity) };
+        let hello = Hello { protocol_max: levels.max, ..hello_for_peer(to, identity) };
         match say_hello(stream, &hello, claims.directory_ids_for(to)).await? {
             Greeting::Refused(refusal) => Err(DialError::Refused(refusal)),
             Greeting::Welcome(welcome) => {
@@ -296,7 +297,7 @@ impl Dialer {
         let (mut reader, writer) = tokio::io::split(stream);
         tokio::select! {
             biased;
-            () = outbound.wait_until_cut() => {}
+            () = outbound.wait_until_aborted() => {}
             () = self.shared.inbox.closed() => {}
             () = self.wait_for_end(&mut reader, silence_max) => {}
             _ = outbound.write_to(writer, &window) => {}
@@ -316,21 +317,21 @@ impl Dialer {
             match tokio::time::timeout(silence_max, reader.read(&mut signs)).await {
                 Ok(Ok(0) | Err(_)) => return,
                 Ok(Ok(count)) => {
-                    outbound.take_appended();
+                    outbound.take_has_appended_flag();
                     is_owed = false;
-                    if signs[..count].contains(&RECEIVING) {
+                    if signs[..count].contains(&ACK_STILL_RECEIVING) {
                         let _ = self.shared.inbox.send(Inbound::BytesMoving { node }).await;
                     }
                 }
                 Err(_) if is_owed => return,
-                Err(_) => is_owed = outbound.take_appended(),
+                Err(_) => is_owed = outbound.take_has_appended_flag(),
             }
         }
     }
 }
 
 /// The first handshake message (hello) that the node of `identity` sends when it dials peer `to`.
-pub(crate) fn hello_to(to: NodeId, identity: &Identity) -> Hello {
+pub(crate) fn hello_for_peer(to: NodeId, identity: &Identity) -> Hello {
     let Identity { cluster, group, node: from, .. } = *identity;
     Hello::new(Caller::Peer { cluster, group, from, to, address: identity.address.clone() })
 }
@@ -379,7 +380,7 @@ impl Backoff {
 }
 
 /// The random seed for the dialer that connects to `to`, so that each dialer has different jitter.
-fn seed_for(seed: u64, group: GroupId, to: NodeId) -> u64 {
+fn backoff_seed_for(seed: u64, group: GroupId, to: NodeId) -> u64 {
     seed ^ (to.0.wrapping_add(1)).wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ u64::from(group.0)
 }
 
@@ -403,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_draws_the_same_pauses() {
+    fn the_same_seed_gives_the_same_backoff_delays() {
         let draw = |seed| {
             let mut pause = Backoff::new(seed);
             [pause.next(), pause.next(), pause.next()]

@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn founders_that_make_no_sense_are_refused_and_nothing_is_made() {
+    fn invalid_founders_are_refused_and_no_directory_is_created() {
         let home = tempfile::tempdir().unwrap();
         let data = home.path().join("data");
         let refusal = |node, list: &[(u64, &str)]| {

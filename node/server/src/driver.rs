@@ -26,7 +26,7 @@ mod time;
 use crate::clients::{Clients, PendingClient, greet};
 use crate::clock::SystemClock;
 use crate::config::NodeConfig;
-use crate::connection::{Admitted, ConnectionId, DecodedFrame, Inbound};
+use crate::connection::{AdmittedCaller, ConnectionId, DecodedFrame, Inbound};
 use crate::descriptors::{self, ConnectionLimits};
 use crate::dialer::DialerContext;
 use crate::disk::FileDisk;
@@ -34,7 +34,7 @@ use crate::error::NodeError;
 use crate::levels::Levels;
 use crate::listener;
 use crate::log;
-use crate::opening::{self, Stage};
+use crate::opening::{self, RecoveryProgress};
 use crate::options::RunOptions;
 use crate::outbound::Outbound;
 use crate::peers::Peers;
@@ -44,7 +44,7 @@ use crate::service::{MachineService, MachineWithService, QueueService, ReplyOf, 
 use crate::task::AbortOnDrop;
 use crate::time_servers::TimeServers;
 use admission::Admission;
-use agreement::LoggedAgreement;
+use agreement::LoggedClusterSettings;
 use clock::Clock;
 use engine::agreement::ReplicatedSettings;
 use engine::api::{Response, Token};
@@ -63,8 +63,8 @@ use engine::time::{Micros, Now};
 use engine::wire::client::{ClusterView, Greeting, ServerFrame, Welcome};
 use engine::wire::peer::PeerMessage;
 use holders::Holders;
-use links::LoggedTimeout;
-use memory::MemoryWatch;
+use links::LoggedElectionTimeout;
+use memory::MemoryReportState;
 use opener::{Cancellation, open_unless_stopped};
 use std::pin::pin;
 use std::sync::Arc;
@@ -169,7 +169,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let (done, mut disk_done) = mpsc::unbounded_channel();
     let mut shutdown = ports.shutdown;
     let claims = Arc::new(ports.claims);
-    let levels = Arc::new(Levels::up_to(options.level_max));
+    let levels = Arc::new(Levels::with_max_level(options.level_max));
     let own_settings = claims.restore_initial_settings(&mut config.limits);
     let clock = Clock::new(ports.clock, options.clock_error);
     let (identity, window, seed) = (config.identity.clone(), ports.window, ports.seed);
@@ -181,7 +181,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     };
     let Some(driver) = open_unless_stopped(&mut shutdown, open).await else { return Ok(()) };
     let mut driver = driver?;
-    driver.logged_agreement = LoggedAgreement::new(own_settings);
+    driver.logged_agreement = LoggedClusterSettings::new(own_settings);
     driver.http_url = options.http_url;
     if let Some(is_adaptive) = options.is_timeout_adaptive {
         driver.replica.set_adaptive_timeout(is_adaptive);
@@ -273,13 +273,13 @@ struct Driver<D, C, S: Service> {
     disowned_by: Option<NodeId>,
     /// Set once the node was asked to stop.
     stopping: Option<Stopping>,
-    logged_agreement: LoggedAgreement,
+    logged_agreement: LoggedClusterSettings,
     admission: Admission,
     time_servers: TimeServers,
-    logged_timeout: LoggedTimeout,
+    logged_timeout: LoggedElectionTimeout,
     logged_time: LoggedTimeProblems,
     holders: Holders,
-    memory: MemoryWatch,
+    memory: MemoryReportState,
     http_url: Option<String>,
 }
 
@@ -298,8 +298,14 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let begun_at = Instant::now();
         let elapsed = || begun_at.elapsed();
         let mut recovery = cancellation.wrap_disk(disk.recovery());
-        let mut replica =
-            opening::open(engine, machine, now, &mut recovery, elapsed, Stage::log_progress)?;
+        let mut replica = opening::open(
+            engine,
+            machine,
+            now,
+            &mut recovery,
+            elapsed,
+            RecoveryProgress::log_progress,
+        )?;
         replica.remember_vouched(dialling.claims.saved_log_positions());
         replica.note_level(config.identity.node, dialling.levels.max);
         replica.note_steady(now, clock.steady());
@@ -315,7 +321,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             listen = config.listen,
             "log recovered"
         );
-        damage::log_recovered(replica.damaged_at_start(), &replica.wear());
+        damage::log_damage_found_in_recovery(replica.damaged_at_start(), &replica.wear());
         service.on_open(&status);
         let mut peers = Peers::new(config, dialling.claims.given_addresses(), now.monotonic);
         peers.on_membership(now.monotonic, &status.membership);
@@ -350,13 +356,13 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             is_removed: status.is_removed,
             disowned_by: None,
             stopping: None,
-            logged_agreement: LoggedAgreement::new(ReplicatedSettings::of(&config.limits)),
+            logged_agreement: LoggedClusterSettings::new(ReplicatedSettings::of(&config.limits)),
             admission: Admission::default(),
             time_servers: TimeServers::default(),
-            logged_timeout: LoggedTimeout::new(config.election_timeout),
+            logged_timeout: LoggedElectionTimeout::new(config.election_timeout),
             logged_time: LoggedTimeProblems::default(),
             holders: Holders::default(),
-            memory: MemoryWatch::default(),
+            memory: MemoryReportState::default(),
             http_url: None,
         })
     }
@@ -404,13 +410,13 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.effects = effects;
         performed?;
         self.perform_time_effects();
-        self.watch_agreement();
+        self.sync_agreed_level_and_settings();
         self.enforce_access_changes();
         self.peers.expire(self.now.monotonic);
         self.clients.expire(self.now.monotonic);
         self.peers.start_dialers(|callee| self.dialling.start(callee));
         if self.now.monotonic >= self.view_check_at {
-            self.check_view();
+            self.broadcast_view_if_changed();
         }
         self.service.on_turn(self.now, &self.replica);
         Ok(())
@@ -533,7 +539,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 }
             }
             Inbound::Uploading { connection } => {
-                self.clients.on_uploading(self.now.monotonic, connection)
+                self.clients.on_upload_progress(self.now.monotonic, connection)
             }
             Inbound::HeldBack { connection } => {
                 // While a client is under back-pressure its pings are not read, so it gets an unsolicited pong. Clients
@@ -567,13 +573,18 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         }
     }
 
-    fn on_opened(&mut self, connection: ConnectionId, caller: Admitted, outbound: Arc<Outbound>) {
+    fn on_opened(
+        &mut self,
+        connection: ConnectionId,
+        caller: AdmittedCaller,
+        outbound: Arc<Outbound>,
+    ) {
         match caller {
-            Admitted::Client { address, protocol, claimed } => {
+            AdmittedCaller::Client { address, protocol, claimed } => {
                 let newcomer = PendingClient { connection, address, protocol, outbound };
                 self.on_client_identity(newcomer, claimed);
             }
-            Admitted::Peer { from, address, protocol } => {
+            AdmittedCaller::Peer { from, address, protocol } => {
                 greet(&outbound, &Greeting::Welcome(self.welcome(protocol)));
                 self.peers.on_peer_connected(self.now.monotonic, from, address);
                 self.replica.note_level(from, protocol);
@@ -587,13 +598,13 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 
     /// Notifies all clients if the leader, the term or a member's health has changed.
-    fn check_view(&mut self) {
+    fn broadcast_view_if_changed(&mut self) {
         self.view_check_at = self.now.monotonic + self.view_check_interval;
         let is_leader = self.replica.raft().is_leader();
         let misplaced = self.peers.check_addresses(self.now.monotonic, is_leader);
         self.replica.note_places(misplaced);
         self.log_election_timeout_changes();
-        self.watch_memory();
+        self.report_memory_and_log_full_pools();
         self.log_time_problems();
         let view = self.peers.view(self.now.monotonic, &self.replica.status());
         self.service.on_view(&view);

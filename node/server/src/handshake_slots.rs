@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn where_all_places_are_taken_whoever_has_waited_longest_goes() {
+    fn the_oldest_handshake_is_evicted_when_all_slots_are_taken() {
         let handshake_slots = HandshakeSlots::new(2);
         let (first, second) = (handshake_slots.acquire(), handshake_slots.acquire());
         assert!(!wait_until_evicted(&first) && !wait_until_evicted(&second));

@@ -17,12 +17,12 @@ pub(crate) struct Levels {
 
 impl Default for Levels {
     fn default() -> Self {
-        Self::up_to(LEVEL_MAX)
+        Self::with_max_level(LEVEL_MAX)
     }
 }
 
 impl Levels {
-    pub(crate) fn up_to(max: u16) -> Self {
+    pub(crate) fn with_max_level(max: u16) -> Self {
         Self { max, agreed: AtomicU16::new(LEVEL_MIN) }
     }
 
@@ -36,16 +36,16 @@ impl Levels {
 
     /// The protocol level to use with a client.
     pub(crate) fn negotiate_with_client(&self, hello: &Hello) -> Result<u16, Refusal> {
-        self.common(hello, LEVEL_MIN)
+        self.highest_common_level(hello, LEVEL_MIN)
     }
 
     /// The highest protocol level common to this node and the caller. It must be at least the cluster's agreed level:
     /// an older node cannot decode what the members send and store.
     pub(crate) fn negotiate_with_peer(&self, hello: &Hello) -> Result<u16, Refusal> {
-        self.common(hello, self.agreed())
+        self.highest_common_level(hello, self.agreed())
     }
 
-    fn common(&self, hello: &Hello, min: u16) -> Result<u16, Refusal> {
+    fn highest_common_level(&self, hello: &Hello, min: u16) -> Result<u16, Refusal> {
         let common = hello.common_protocol().map(|common| common.min(self.max));
         let is_enough = |level: &u16| *level >= min.max(hello.protocol_min);
         common.filter(is_enough).ok_or(Refusal::Protocol { min, max: self.max })
@@ -63,8 +63,8 @@ mod tests {
     }
 
     #[test]
-    fn a_node_must_speak_what_the_cluster_does_and_a_client_need_not() {
-        let levels = Levels::up_to(2);
+    fn a_peer_must_support_the_agreed_protocol_level_and_a_client_need_not() {
+        let levels = Levels::with_max_level(2);
         assert_eq!(levels.negotiate_with_peer(&hello(1, 1)), Ok(1));
         assert_eq!(levels.negotiate_with_peer(&hello(1, 9)), Ok(2));
         levels.set_agreed(2);

@@ -8,7 +8,7 @@
 use crate::claims::{Claims, DirectoryMismatch};
 use crate::config::NodeConfig;
 use crate::connection::{
-    Admitted, ConnectionError, ConnectionId, DecodedFrame, FrameReader, HANDSHAKE_BYTES_MAX,
+    AdmittedCaller, ConnectionError, ConnectionId, DecodedFrame, FrameReader, HANDSHAKE_BYTES_MAX,
     HANDSHAKE_TIMEOUT, HANDSHAKE_TIMEOUT_ERROR, Inbound, InboxBudget,
 };
 use crate::dialer::DialerContext;
@@ -18,7 +18,7 @@ use crate::levels::Levels;
 use crate::log;
 use crate::log_limit::LogLimit;
 use crate::outbound::Outbound;
-use crate::proposal_room::{ProposalBudget, ProposalShare};
+use crate::proposal_room::{ProposalBudget, ProposalReservation};
 use crate::security::{PresentedIdentity, Shown};
 use crate::window::Window;
 use bytes::{BufMut, BytesMut};
@@ -32,8 +32,8 @@ use engine::wire::access::{Credentials, Denial, write_denial};
 use engine::wire::client::{
     Caller, DirectoryIds, Greeting, Hello, PEER_ADDRESS_BYTES_MAX, Refusal,
 };
-use engine::wire::peer::{HEARD, RECEIVING, read_said};
-use engine::wire::{self, PROTOCOL_RECEIVING, TailCheck};
+use engine::wire::peer::{ACK_STILL_RECEIVING, HEARD, read_said};
+use engine::wire::{self, PROTOCOL_LONG_FRAME_KEEPALIVE, TailCheck};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -202,9 +202,9 @@ impl Shared {
         };
         drop(slot);
         let (caller, peer) = match admission {
-            CallerKind::Client => (Admitted::Client { address, protocol, claimed }, None),
+            CallerKind::Client => (AdmittedCaller::Client { address, protocol, claimed }, None),
             CallerKind::Peer { from, address } => {
-                (Admitted::Peer { from, address, protocol }, Some(from))
+                (AdmittedCaller::Peer { from, address, protocol }, Some(from))
             }
         };
         let outbound = Arc::new(Outbound::open(self.outbound_bytes_max));
@@ -222,7 +222,7 @@ impl Shared {
         let window = Window::new(self.node.window.clone(), address);
         let ended = tokio::select! {
             biased;
-            () = outbound.wait_until_cut() => Ok(()),
+            () = outbound.wait_until_aborted() => Ok(()),
             () = self.node.inbox.closed() => Ok(()),
             ended = read => ended,
             ended = outbound.write_to(&mut writer, &window) => ended.map_err(ConnectionError::from),
@@ -305,7 +305,7 @@ impl Shared {
         connection: ConnectionId,
         bytes: usize,
         told_at: &mut Instant,
-    ) -> ProposalShare {
+    ) -> ProposalReservation {
         let mut share = pin!(self.proposal_room.take(bytes));
         loop {
             tokio::select! {
@@ -345,8 +345,8 @@ impl Shared {
             }
             is_owed = true;
             if reader.is_within_long_frame() && receiving.admit() {
-                if protocol >= PROTOCOL_RECEIVING {
-                    let _ = outbound.append(|bytes| bytes.put_u8(RECEIVING));
+                if protocol >= PROTOCOL_LONG_FRAME_KEEPALIVE {
+                    let _ = outbound.append(|bytes| bytes.put_u8(ACK_STILL_RECEIVING));
                 }
                 let _ = self.node.inbox.send(Inbound::BytesMoving { node: from }).await;
             }
@@ -517,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_must_be_another_node_of_this_cluster_and_mean_this_one() {
+    fn a_peer_must_be_another_node_of_this_cluster_and_address_this_node() {
         assert_eq!(refusal_of(peer(CLUSTER, 1, 2)), None);
         assert_eq!(refusal_of(peer(CLUSTER, 4, 2)), None, "this log may lag behind");
         assert_eq!(

@@ -2,7 +2,7 @@
 
 macro_rules! event {
     ($level:ident, $($fields:tt)*) => {{
-        const BYTES: [u8; $crate::compat::target_len(module_path!())] = $crate::compat::target_of(module_path!());
+        const BYTES: [u8; $crate::compat::log_target_len(module_path!())] = $crate::compat::log_target_for(module_path!());
         const TARGET: &str = match str::from_utf8(&BYTES) {
             Ok(target) => target,
             Err(_) => panic!("the path of a module is UTF-8"),

@@ -47,7 +47,7 @@ pub fn limit(port: &impl MemoryPort) -> Option<(u64, &'static str)> {
 }
 
 /// The resident memory of this process, in bytes.
-pub fn resident(port: &impl MemoryPort) -> Option<u64> {
+pub fn resident_memory_bytes(port: &impl MemoryPort) -> Option<u64> {
     read_proc_field_bytes(port, "/proc/self/status", "VmRSS:")
 }
 
@@ -78,7 +78,7 @@ fn cgroup_memory_limit(port: &impl MemoryPort) -> Option<u64> {
 }
 
 /// Shrinks a node's caches and buffers to fit `memory_bytes`. With 2 GiB or more they keep their default sizes.
-pub fn fit(config: &mut NodeConfig, memory_bytes: u64) {
+pub fn shrink_buffers_to_fit(config: &mut NodeConfig, memory_bytes: u64) {
     let part = usize::try_from(memory_bytes / 32).unwrap_or(usize::MAX).max(2 << 20);
     let limits = &mut config.limits;
     let buffers = [
@@ -148,7 +148,7 @@ mod tests {
         let identity = Identity::founder(ClusterId([1; 16]), GroupId(0), NodeId(1), members);
         let fitted = |bytes| {
             let mut config = NodeConfig::new(identity.clone());
-            fit(&mut config, bytes);
+            shrink_buffers_to_fit(&mut config, bytes);
             config
         };
         assert_eq!(fitted(2_048 * MIB), NodeConfig::new(identity.clone()));

@@ -22,12 +22,12 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The current phase of opening the log, with its finished and total bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Stage {
+pub(crate) enum RecoveryProgress {
     Reading(u64, u64),
     Restoring(u64, u64),
 }
 
-impl Stage {
+impl RecoveryProgress {
     /// Logs a progress line.
     pub(crate) fn log_progress(self, elapsed: Duration) {
         let seconds = elapsed.as_secs();
@@ -48,7 +48,7 @@ pub(crate) fn open<M: StateMachine>(
     now: Now,
     disk: &mut impl Disk,
     clock: impl Fn() -> Duration,
-    tell: impl FnMut(Stage, Duration),
+    tell: impl FnMut(RecoveryProgress, Duration),
 ) -> Result<Replica<M>, OpenError> {
     let pace = RefCell::new(ProgressThrottle { clock, tell, told_at: Duration::ZERO });
     let is_restoring = Cell::new(false);
@@ -64,7 +64,7 @@ pub(crate) fn open<M: StateMachine>(
     };
     let mut restored = |done: usize, total: usize| {
         is_restoring.set(true);
-        pace.borrow_mut().report_if_due(|| Stage::Restoring(done as u64, total as u64));
+        pace.borrow_mut().report_if_due(|| RecoveryProgress::Restoring(done as u64, total as u64));
     };
     Replica::open_telling(config, machine, now, &mut reading, &mut restored)
 }
@@ -76,8 +76,8 @@ struct ProgressThrottle<C, T> {
     told_at: Duration,
 }
 
-impl<C: Fn() -> Duration, T: FnMut(Stage, Duration)> ProgressThrottle<C, T> {
-    fn report_if_due(&mut self, stage: impl FnOnce() -> Stage) {
+impl<C: Fn() -> Duration, T: FnMut(RecoveryProgress, Duration)> ProgressThrottle<C, T> {
+    fn report_if_due(&mut self, stage: impl FnOnce() -> RecoveryProgress) {
         let elapsed = (self.clock)();
         if elapsed >= self.told_at + PROGRESS_INTERVAL {
             self.told_at = elapsed;
@@ -158,7 +158,9 @@ impl<D: Disk, C, T> CountingDisk<'_, D, C, T> {
     }
 }
 
-impl<D: Disk, C: Fn() -> Duration, T: FnMut(Stage, Duration)> Disk for CountingDisk<'_, D, C, T> {
+impl<D: Disk, C: Fn() -> Duration, T: FnMut(RecoveryProgress, Duration)> Disk
+    for CountingDisk<'_, D, C, T>
+{
     fn list(&mut self) -> Result<Vec<(FileName, u64)>, DiskError> {
         let files = self.disk.list()?;
         let mut indices = BTreeMap::new();
@@ -199,7 +201,8 @@ impl<D: Disk, C: Fn() -> Duration, T: FnMut(Stage, Duration)> Disk for CountingD
         }
         let (read, pace) = (self.read_bytes, self.pace);
         if !self.is_restoring.get() {
-            pace.borrow_mut().report_if_due(|| Stage::Reading(read, read + self.unread_bytes()));
+            pace.borrow_mut()
+                .report_if_due(|| RecoveryProgress::Reading(read, read + self.unread_bytes()));
         }
         Ok(done)
     }

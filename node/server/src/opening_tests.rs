@@ -1,7 +1,7 @@
 //! Compares the reported progress with the bytes actually read.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use super::{Stage, open};
+use super::{RecoveryProgress, open};
 use engine::api::{Response, Token};
 use engine::engine::Config;
 use engine::host::{self, Host, Session};
@@ -36,7 +36,7 @@ fn disk() -> SimDisk {
 }
 
 /// Opens the log and returns its progress reports, with a clock that advances by `step` at every reading.
-fn progress_reports(disk: &mut SimDisk, step: Duration) -> Vec<Stage> {
+fn progress_reports(disk: &mut SimDisk, step: Duration) -> Vec<RecoveryProgress> {
     let (elapsed, mut stages) = (Cell::new(Duration::ZERO), Vec::new());
     let clock = || {
         elapsed.set(elapsed.get() + step);
@@ -49,14 +49,14 @@ fn progress_reports(disk: &mut SimDisk, step: Duration) -> Vec<Stage> {
 }
 
 #[test]
-fn an_opening_tells_every_second_how_much_is_done_of_what_it_does() {
+fn opening_the_log_reports_progress_every_second() {
     let disk = disk();
     let stages = progress_reports(&mut disk.clone(), Duration::from_secs(1));
     let (mut read, mut restored) = (Vec::new(), Vec::new());
     for stage in stages {
         match stage {
-            Stage::Reading(done, total) => read.push((done, total)),
-            Stage::Restoring(done, total) => restored.push((done, total)),
+            RecoveryProgress::Reading(done, total) => read.push((done, total)),
+            RecoveryProgress::Restoring(done, total) => restored.push((done, total)),
         }
     }
     let files = disk.clone().list().unwrap();
@@ -75,7 +75,7 @@ fn an_opening_tells_every_second_how_much_is_done_of_what_it_does() {
 }
 
 #[test]
-fn an_opening_of_less_than_a_second_tells_nothing() {
+fn opening_the_log_within_a_second_reports_no_progress() {
     let mut disk = disk();
     let looks = progress_reports(&mut disk.clone(), Duration::from_secs(1)).len() as u32;
     assert_eq!(progress_reports(&mut disk, Duration::from_millis(990) / looks), []);

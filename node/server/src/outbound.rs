@@ -30,7 +30,7 @@ struct Pending {
     /// The bytes of the write in progress, which the socket has not accepted yet.
     writing: usize,
     state: State,
-    /// Whether anything was appended since [`Outbound::take_appended`] was last called.
+    /// Whether anything was appended since [`Outbound::take_has_appended_flag`] was last called.
     has_appended: bool,
 }
 
@@ -115,7 +115,7 @@ impl Outbound {
     }
 
     /// Whether anything was appended since the last call.
-    pub(crate) fn take_appended(&self) -> bool {
+    pub(crate) fn take_has_appended_flag(&self) -> bool {
         core::mem::take(&mut self.lock().has_appended)
     }
 
@@ -135,14 +135,14 @@ impl Outbound {
         self.ready.notify_one();
     }
 
-    /// Ends the connection now; see [`wait_until_cut`](Self::wait_until_cut).
-    pub(crate) fn cut(&self) {
+    /// Ends the connection now; see [`wait_until_aborted`](Self::wait_until_cut).
+    pub(crate) fn abort(&self) {
         self.close();
         self.cut.notify_one();
     }
 
     /// Completes when the connection is to be dropped.
-    pub(crate) async fn wait_until_cut(&self) {
+    pub(crate) async fn wait_until_aborted(&self) {
         self.cut.notified().await;
         // A wake-up may be left over from an earlier connection.
         while self.lock().state != State::Closed {
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_waits_while_there_is_no_connection_or_after_a_cut() {
+    fn nothing_is_queued_without_a_connection_or_after_an_abort() {
         let outbound = Outbound::closed(1_000);
         outbound.append(|bytes| bytes.extend_from_slice(b"lost")).unwrap();
         outbound.reopen();
@@ -227,7 +227,7 @@ mod tests {
         let bytes = runtime().block_on(outbound.take(BytesMut::new()));
         assert_eq!(bytes.as_deref(), Some(b"kept".as_slice()));
         outbound.append(|bytes| bytes.extend_from_slice(b"late")).unwrap();
-        outbound.cut();
+        outbound.abort();
         assert_eq!(runtime().block_on(outbound.take(BytesMut::new())), None);
     }
 
@@ -248,14 +248,14 @@ mod tests {
     }
 
     #[test]
-    fn a_late_cut_does_not_end_the_next_connection() {
+    fn a_stale_abort_does_not_end_the_next_connection() {
         let outbound = Outbound::closed(1_000);
         let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
-        outbound.cut();
+        outbound.abort();
         outbound.reopen();
-        let mut wait_until_cut = std::pin::pin!(outbound.wait_until_cut());
-        assert!(wait_until_cut.as_mut().poll(&mut cx).is_pending());
-        outbound.cut();
-        assert!(wait_until_cut.poll(&mut cx).is_ready());
+        let mut wait_until_aborted = std::pin::pin!(outbound.wait_until_aborted());
+        assert!(wait_until_aborted.as_mut().poll(&mut cx).is_pending());
+        outbound.abort();
+        assert!(wait_until_aborted.poll(&mut cx).is_ready());
     }
 }

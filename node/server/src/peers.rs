@@ -17,13 +17,13 @@ use engine::raft::{Membership, Message};
 use engine::time::Micros;
 use engine::timekeeping::TimeMessage;
 use engine::wire::client::{ClusterView, Health, NodeView};
-use engine::wire::peer::{write_memory, write_message, write_time};
+use engine::wire::peer::{write_memory_report, write_message, write_time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Reconnect after sending for this long, plus the allowance for network latency, without receiving anything: after a
 /// long partition TCP itself would wait for many seconds before it tries again.
-const SILENCE_MAX: Micros = Micros::from_secs(2);
+const PEER_RESPONSE_TIMEOUT: Micros = Micros::from_secs(2);
 /// A non-member is dialled for this long after the last message to it.
 const NON_MEMBER_GRACE: Micros = Micros::from_secs(5);
 /// How long a moved node waits for a member to connect before it logs a warning.
@@ -236,7 +236,7 @@ impl Peers {
     /// Queues a message, or drops it if the node is disconnected, too far behind, or unknown. Starts dialling a known
     /// node that has no dialer. Responses also go out on the connection that this node dialled.
     pub(crate) fn send(&mut self, now: Micros, to: NodeId, message: &Message) {
-        let (group, silence_max) = (self.group, SILENCE_MAX + self.allowance);
+        let (group, silence_max) = (self.group, PEER_RESPONSE_TIMEOUT + self.allowance);
         let Some(peer) = self.peers.get_mut(&to) else { return self.dial_non_member(now, to) };
         if peer.until.is_some() {
             peer.until = Some(now + NON_MEMBER_GRACE);
@@ -248,7 +248,7 @@ impl Peers {
         if peer.until.is_none() && now.since(silent_since) > silence_max {
             log::warn!("node {to} does not answer for {silence_max}; connecting anew");
             peer.is_connected = false;
-            peer.outbound.cut();
+            peer.outbound.abort();
             return;
         }
         let queued = peer.outbound.append(|out| write_message(out, group, message));
@@ -274,7 +274,7 @@ impl Peers {
     /// Tells a connected member how much memory this node may use.
     pub(crate) fn send_memory(&self, to: NodeId, bytes: u64) {
         if let Some(peer) = self.peers.get(&to).filter(|peer| peer.is_connected) {
-            let _ = peer.outbound.append(|out| write_memory(out, self.group, bytes));
+            let _ = peer.outbound.append(|out| write_memory_report(out, self.group, bytes));
         }
     }
 

@@ -128,7 +128,7 @@ fn a_connection_without_any_answer_is_cut_and_one_with_answers_is_kept() {
 }
 
 #[test]
-fn a_new_member_is_called_and_a_departed_one_for_a_while_longer() {
+fn a_new_member_is_dialled_and_a_removed_one_until_its_grace_period_ends() {
     let mut peers = peers();
     connect(&mut peers, 3);
     let add = Step::Add { address: address(4), claim: None, is_joining: true };
@@ -155,7 +155,7 @@ fn a_new_member_is_called_and_a_departed_one_for_a_while_longer() {
 }
 
 #[test]
-fn a_member_whose_address_changes_is_called_there_and_its_old_dialer_counts_no_more() {
+fn a_moved_member_is_dialled_at_its_new_address_and_its_old_dialer_is_ignored() {
     let mut peers = peers();
     let old = connect(&mut peers, 3);
     let mut moved = founders();
@@ -170,7 +170,7 @@ fn a_member_whose_address_changes_is_called_there_and_its_old_dialer_counts_no_m
 }
 
 #[test]
-fn a_stranger_is_called_back_only_when_there_is_something_to_tell_it() {
+fn a_non_member_is_dialled_only_when_there_is_a_message_for_it() {
     let mut peers = peers();
     peers.send(START, NodeId(8), &vote());
     peers.on_peer_connected(START, NodeId(4), address(4));
@@ -190,7 +190,7 @@ fn a_stranger_is_called_back_only_when_there_is_something_to_tell_it() {
 }
 
 #[test]
-fn strangers_are_bounded_and_members_are_none() {
+fn the_non_member_table_is_bounded_and_excludes_members() {
     let mut peers = peers();
     peers.on_peer_connected(START, NodeId(2), "10.9.9.9:1".to_owned());
     peers.on_peer_connected(START, NodeId(1), "10.9.9.9:1".to_owned());

@@ -27,7 +27,7 @@ pub(crate) struct ProposalBudget {
 
 /// A reservation from the budget, returned on drop.
 #[derive(Debug, Default)]
-pub(crate) struct ProposalShare(Option<OwnedSemaphorePermit>);
+pub(crate) struct ProposalReservation(Option<OwnedSemaphorePermit>);
 
 impl ProposalBudget {
     /// Small and large blocks each get a quarter of the engine's limit on uncommitted bytes. By default this equals the
@@ -39,15 +39,15 @@ impl ProposalBudget {
     }
 
     /// Reserves `bytes` if they fit and no block of the same size class waits.
-    pub(crate) fn try_take(&self, bytes: usize) -> Option<ProposalShare> {
+    pub(crate) fn try_take(&self, bytes: usize) -> Option<ProposalReservation> {
         let (room, permits) = self.semaphore_and_permits(bytes);
-        room.try_acquire_many_owned(permits).ok().map(|permit| ProposalShare(Some(permit)))
+        room.try_acquire_many_owned(permits).ok().map(|permit| ProposalReservation(Some(permit)))
     }
 
     /// Waits until `bytes` can be reserved from the budget.
-    pub(crate) async fn take(&self, bytes: usize) -> ProposalShare {
+    pub(crate) async fn take(&self, bytes: usize) -> ProposalReservation {
         let (room, permits) = self.semaphore_and_permits(bytes);
-        ProposalShare(room.acquire_many_owned(permits).await.ok())
+        ProposalReservation(room.acquire_many_owned(permits).await.ok())
     }
 
     /// Selects the semaphore for a command block of `bytes`, and the number of permits to take. That is at most half of
@@ -59,7 +59,7 @@ impl ProposalBudget {
     }
 }
 
-impl ProposalShare {
+impl ProposalReservation {
     /// Splits off the part of this reservation that covers one block of `bytes`.
     pub(crate) fn split(&mut self, bytes: usize) -> Self {
         Self(self.0.as_mut().and_then(|all| all.split(bytes.min(all.num_permits()))))

@@ -30,7 +30,7 @@ const MINUTE: u64 = 60_000_000;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 /// The longest duration that is formatted in hours instead of days: 24h, 48h and 72h, but 7d.
-const HOURS_MAX: u64 = 72 * HOUR;
+const FORMAT_AS_HOURS_MICROS_MAX: u64 = 72 * HOUR;
 
 /// A human-readable byte size: `65536`, `500k`, `4M`, `4MiB`, `2GB`. As in GNU tools, `k`, `M`, `G` and `T` are powers
 /// of 1,024, with or without `iB`, and `kB`, `MB`, `GB` and `TB` are powers of 1,000. Units are case-insensitive.
@@ -127,7 +127,7 @@ impl fmt::Display for Span {
         if micros == 0 {
             return f.write_str("0s");
         }
-        let longest = if micros <= HOURS_MAX { HOUR } else { DAY };
+        let longest = if micros <= FORMAT_AS_HOURS_MICROS_MAX { HOUR } else { DAY };
         let units: Vec<_> =
             SPAN_UNITS.into_iter().filter(|(_, factor)| *factor <= longest).collect();
         write_quantity(f, micros, &units)
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn quantities_come_back_as_people_write_them() {
+    fn quantities_round_trip_through_parsing_and_formatting() {
         for text in ["0s", "500us", "150ms", "90s", "10m", "12h", "36h", "48h", "72h", "7d", "30d"]
         {
             assert_eq!(text.parse::<Span>().unwrap().to_string(), text);
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_quantity_is_refused_with_examples() {
+    fn an_invalid_quantity_is_refused_with_examples() {
         for text in ["", "ms", "150", "1.5s", "-1s", "99999999999999999999s", "1M", "1 fortnight"] {
             let error = text.parse::<Span>().unwrap_err();
             assert!(error.contains("like 150ms, 2s, 10m, 36h or 7d"), "{error}");

@@ -33,12 +33,12 @@ pub(crate) struct Resolver {
 
 impl Resolver {
     pub(crate) fn new(address: String) -> Self {
-        Self::with(address, LOOKUP_WAIT_MAX, |address| {
+        Self::with_lookup(address, LOOKUP_WAIT_MAX, |address| {
             Box::pin(async move { Ok(tokio::net::lookup_host(address).await?.collect()) })
         })
     }
 
-    fn with(address: String, patience: Duration, look_up: fn(String) -> Lookup) -> Self {
+    fn with_lookup(address: String, patience: Duration, look_up: fn(String) -> Lookup) -> Self {
         Self { address, look_up, patience, underway: None, last: Vec::new(), reached: None }
     }
 
@@ -99,9 +99,9 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_lookup_is_waited_for_and_then_the_last_answer_does() {
+    fn a_slow_first_lookup_is_awaited_and_later_ones_fall_back_to_the_cache() {
         block_on(async {
-            let mut resolver = Resolver::with("a:1".into(), Duration::ZERO, |_| {
+            let mut resolver = Resolver::with_lookup("a:1".into(), Duration::ZERO, |_| {
                 Box::pin(async {
                     tokio::task::yield_now().await;
                     Ok(addresses(&["1.1.1.1:1", "2.2.2.2:1"]))
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn an_address_that_answered_is_tried_first_and_one_that_is_gone_is_not() {
         block_on(async {
-            let mut resolver = Resolver::with("a:1".into(), LOOKUP_WAIT_MAX, |_| {
+            let mut resolver = Resolver::with_lookup("a:1".into(), LOOKUP_WAIT_MAX, |_| {
                 Box::pin(async { Ok(addresses(&["1.1.1.1:1", "2.2.2.2:1"])) })
             });
             resolver.on_reached("2.2.2.2:1".parse().unwrap());
@@ -140,7 +140,7 @@ mod tests {
                 |_| -> Lookup { Box::pin(async { Err(io::Error::other("unknown")) }) },
                 |_| -> Lookup { Box::pin(async { Ok(Vec::new()) }) },
             ] {
-                Resolver::with("a:1".into(), LOOKUP_WAIT_MAX, look_up)
+                Resolver::with_lookup("a:1".into(), LOOKUP_WAIT_MAX, look_up)
                     .addresses()
                     .await
                     .unwrap_err();

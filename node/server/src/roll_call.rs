@@ -7,7 +7,7 @@
 
 use crate::Failure;
 use crate::connection::{FrameReader, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT};
-use crate::dialer::{DialError, hello_to, say_hello};
+use crate::dialer::{DialError, hello_for_peer, say_hello};
 use crate::listener;
 use crate::security::{Security, Shown};
 use bytes::BytesMut;
@@ -32,7 +32,7 @@ const LOG_TARGET: &str = "node::cli::roll_call";
 /// connection, so it never sends a limit of 0. Clients and running members that get it retry later.
 const STILL_WAITING_REPLY: Refusal = Refusal::Full { max: 0 };
 /// How often the other founding nodes are dialled.
-const CALL_INTERVAL: Duration = Duration::from_millis(200);
+const DIAL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often to log the founding nodes that have not yet accepted this node's handshake.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -69,7 +69,7 @@ struct OtherFounder {
 }
 
 /// The outcome of one handshake with another founder.
-enum Answer {
+enum HandshakeOutcome {
     Agrees,
     Objects,
     /// No usable answer, for this reason.
@@ -109,24 +109,24 @@ impl RollCall {
     pub async fn wait_for_all(self) -> Result<Vec<(NodeId, Claim)>, Objection> {
         tokio::select! {
             biased;
-            objection = self.answer_all() => Err(objection),
-            heard = self.call_all() => heard,
+            objection = self.accept_handshakes() => Err(objection),
+            heard = self.dial_all_founders() => heard,
         }
     }
 
-    async fn call_all(&self) -> Result<Vec<(NodeId, Claim)>, Objection> {
+    async fn dial_all_founders(&self) -> Result<Vec<(NodeId, Claim)>, Objection> {
         let mut tell_at = Instant::now() + LOG_INTERVAL;
         loop {
             let mut calls = JoinSet::new();
             for (node, other) in &*self.others.borrow() {
                 let (node, address) = (*node, other.address.clone());
                 let security = self.security.clone();
-                let call = call(self.identity.clone(), self.claim, node, address, security);
+                let call = dial_founder(self.identity.clone(), self.claim, node, address, security);
                 calls.spawn(async move { (node, call.await) });
             }
             while let Some(called) = calls.join_next().await {
                 let (node, answer) = called.expect("calls do not panic");
-                self.record_answer(node, answer)?;
+                self.record_handshake_outcome(node, answer)?;
             }
             if let Some(heard) = self.directory_ids_if_all_agreed() {
                 return Ok(heard);
@@ -135,7 +135,7 @@ impl RollCall {
                 self.log_missing_founders();
                 tell_at = Instant::now() + LOG_INTERVAL;
             }
-            sleep(CALL_INTERVAL).await;
+            sleep(DIAL_INTERVAL).await;
         }
     }
 
@@ -149,13 +149,19 @@ impl RollCall {
         (heard.len() == others.len() || self.is_recognised.get()).then_some(heard)
     }
 
-    fn record_answer(&self, node: NodeId, answer: Answer) -> Result<(), Objection> {
+    fn record_handshake_outcome(
+        &self,
+        node: NodeId,
+        answer: HandshakeOutcome,
+    ) -> Result<(), Objection> {
         let mut others = self.others.borrow_mut();
         let other = others.get_mut(&node).expect("only founders are called");
         let missing = match answer {
-            Answer::Agrees => None,
-            Answer::Objects => return Err(Objection { by: node, address: other.address.clone() }),
-            Answer::Nothing(reason) => Some(reason),
+            HandshakeOutcome::Agrees => None,
+            HandshakeOutcome::Objects => {
+                return Err(Objection { by: node, address: other.address.clone() });
+            }
+            HandshakeOutcome::Nothing(reason) => Some(reason),
         };
         // Log only when the reason changes, not for every attempt.
         if missing != other.missing {
@@ -188,21 +194,21 @@ impl RollCall {
     }
 
     /// Answers incoming handshakes until one shows that the caller has recorded a different directory id for this node.
-    async fn answer_all(&self) -> Objection {
+    async fn accept_handshakes(&self) -> Objection {
         loop {
             let Ok((stream, _)) = self.listener.accept().await else {
-                sleep(CALL_INTERVAL).await;
+                sleep(DIAL_INTERVAL).await;
                 continue;
             };
             // One at a time is enough: callers are few, and their hellos are short.
-            let answered = timeout(HANDSHAKE_TIMEOUT, self.answer(stream)).await;
+            let answered = timeout(HANDSHAKE_TIMEOUT, self.answer_handshake(stream)).await;
             if let Ok(Some(objection)) = answered {
                 return objection;
             }
         }
     }
 
-    async fn answer(&self, stream: TcpStream) -> Option<Objection> {
+    async fn answer_handshake(&self, stream: TcpStream) -> Option<Objection> {
         let (mut stream, shown) = match &self.security {
             Some(security) => security.accept(stream).await.ok()?,
             None => (Wire::Plain(stream), Shown::Nobody),
@@ -267,13 +273,13 @@ impl RollCall {
 }
 
 /// Dials another founding node, with the same handshake that a running node uses.
-async fn call(
+async fn dial_founder(
     identity: Identity,
     claim: Claim,
     to: NodeId,
     address: String,
     security: Option<Security>,
-) -> Answer {
+) -> HandshakeOutcome {
     let greeted = async {
         let stream = TcpStream::connect(address).await?;
         let mut stream = match security {
@@ -281,31 +287,35 @@ async fn call(
             None => Wire::Plain(stream),
         };
         let said = DirectoryIds { caller: claim, callee: None };
-        say_hello(&mut stream, &hello_to(to, &identity), Some(said)).await
+        say_hello(&mut stream, &hello_for_peer(to, &identity), Some(said)).await
     };
     let greeting = match timeout(HANDSHAKE_TIMEOUT, greeted).await {
         Ok(Ok(greeting)) => greeting,
-        Ok(Err(DialError::Denied(denial))) => return Answer::Nothing(denial.to_string()),
-        Ok(Err(error)) => return Answer::Nothing(error.to_string()),
+        Ok(Err(DialError::Denied(denial))) => return HandshakeOutcome::Nothing(denial.to_string()),
+        Ok(Err(error)) => return HandshakeOutcome::Nothing(error.to_string()),
         Err(_) => {
             let millis = HANDSHAKE_TIMEOUT.as_millis();
-            return Answer::Nothing(format!("no answer within {millis} ms"));
+            return HandshakeOutcome::Nothing(format!("no answer within {millis} ms"));
         }
     };
     match greeting {
-        Greeting::Refused(Refusal::Forgetful { node }) if node == identity.node => Answer::Objects,
-        Greeting::Refused(STILL_WAITING_REPLY) => Answer::Agrees,
+        Greeting::Refused(Refusal::Forgetful { node }) if node == identity.node => {
+            HandshakeOutcome::Objects
+        }
+        Greeting::Refused(STILL_WAITING_REPLY) => HandshakeOutcome::Agrees,
         Greeting::Welcome(Welcome { cluster, node, .. })
             if (cluster, node) == (identity.cluster, to) =>
         {
-            Answer::Agrees
+            HandshakeOutcome::Agrees
         }
-        Greeting::Refused(Refusal::WrongCluster { here, wanted }) => Answer::Nothing(format!(
-            "it belongs to cluster {here}, and not to {wanted}. Give the same --cluster and --member on all nodes; \
+        Greeting::Refused(Refusal::WrongCluster { here, wanted }) => {
+            HandshakeOutcome::Nothing(format!(
+                "it belongs to cluster {here}, and not to {wanted}. Give the same --cluster and --member on all nodes; \
              to add this node to a cluster that runs, use `join`"
-        )),
-        Greeting::Refused(refusal) => Answer::Nothing(refusal.to_string()),
-        Greeting::Welcome(Welcome { cluster, node, .. }) => Answer::Nothing(format!(
+            ))
+        }
+        Greeting::Refused(refusal) => HandshakeOutcome::Nothing(refusal.to_string()),
+        Greeting::Welcome(Welcome { cluster, node, .. }) => HandshakeOutcome::Nothing(format!(
             "node {node} of cluster {cluster} answers there; check the members' addresses"
         )),
     }

@@ -41,7 +41,7 @@ mod tests {
     use std::sync::mpsc::channel;
 
     #[test]
-    fn the_end_waits_for_no_blocking_call() {
+    fn dropping_the_runtime_does_not_wait_for_blocking_tasks() {
         let runtime = runtime().unwrap();
         let (end, wait) = channel::<()>();
         let (begun, begins) = channel();

@@ -17,10 +17,10 @@ mod resumption;
 mod secret;
 
 use crate::log;
-use authority::{Authority, Holder};
+use authority::{Authority, CertificateSubject};
 #[doc(hidden)]
 pub use certificate::HttpCertificate;
-pub(crate) use certificate::{Certificate, certified_name};
+pub(crate) use certificate::{Certificate, issued_certificate_name};
 use client::Pass;
 use client::tls::{TlsError, Wire, buffered};
 #[doc(hidden)]
@@ -30,7 +30,7 @@ use engine::ids::{ClusterId, NodeId};
 use engine::storage::Identity;
 use engine::wire::access::{Credentials, Denial};
 use engine::wire::client::Caller;
-use keys::{ADMINISTRATOR_TOKEN, Keys};
+use keys::{ADMINISTRATOR_TOKEN_LABEL, Keys};
 pub use own::{Own, OwnError, OwnFiles};
 use rate_limit::RateLimit;
 use ring::digest::{SHA256, digest};
@@ -59,11 +59,11 @@ const TLS_PREFIX: [u8; 2] = [22, 3];
 const PEER_SERVER_NAME_PREFIX: &str = "node-";
 /// The limit on client TLS handshakes per second; each takes up to a millisecond of the node's thread. Peers have their
 /// own limit, so ten thousand clients connecting at once neither lock out a peer nor delay messages.
-const CLIENTS_PER_SECOND: u32 = 500;
-const NODES_PER_SECOND: u32 = 50;
+const CLIENT_HANDSHAKES_PER_SECOND: u32 = 500;
+const PEER_HANDSHAKES_PER_SECOND: u32 = 50;
 /// The limit on full TLS handshakes of HTTP clients. Resumed handshakes need no certificate and no signature, and have
 /// a separate limit.
-const HTTP_CALLERS_PER_SECOND: u32 = 500;
+const HTTP_HANDSHAKES_PER_SECOND: u32 = 500;
 const RESUMPTIONS_PER_SECOND: u32 = 5_000;
 const LOCK_NOT_POISONED: &str = "nothing panics while it holds this lock";
 
@@ -163,9 +163,9 @@ impl Security {
             is_gradual: AtomicBool::new(is_gradual),
             data: OnceLock::new(),
             handshakes: HandshakeLimits {
-                nodes: RateLimit::new(NODES_PER_SECOND),
-                clients: RateLimit::new(CLIENTS_PER_SECOND),
-                http_callers: RateLimit::new(HTTP_CALLERS_PER_SECOND),
+                nodes: RateLimit::new(PEER_HANDSHAKES_PER_SECOND),
+                clients: RateLimit::new(CLIENT_HANDSHAKES_PER_SECOND),
+                http_callers: RateLimit::new(HTTP_HANDSHAKES_PER_SECOND),
                 resumptions: RateLimit::new(RESUMPTIONS_PER_SECOND),
             },
             counts: Counts::default(),
@@ -275,7 +275,7 @@ impl Security {
         }
         let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let (keys, limits) = (self.keys(), &self.0.handshakes);
-        let config = keys.for_caller(begun.client_hello().server_name());
+        let config = keys.select_server_config(begun.client_hello().server_name());
         let is_node = Arc::ptr_eq(config, &keys.for_nodes);
         finish_handshake(begun, config, if is_node { &limits.nodes } else { &limits.clients }).await
     }
@@ -292,7 +292,7 @@ impl Security {
         let is_resumed = keys.https.sessions.is_resumed_by(first);
         let limit = if is_resumed { &limits.resumptions } else { &limits.http_callers };
         let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
-        let config = keys.https.for_caller(&begun.client_hello());
+        let config = keys.https.select_server_config(&begun.client_hello());
         finish_handshake(begun, config, limit).await
     }
 
@@ -338,7 +338,7 @@ impl Security {
     /// The administrator's token of the active secret.
     #[doc(hidden)]
     pub fn administrator_token(&self) -> Zeroizing<[u8; 32]> {
-        self.keys().secrets[0].derive(ADMINISTRATOR_TOKEN)
+        self.keys().secrets[0].derive(ADMINISTRATOR_TOKEN_LABEL)
     }
 
     /// Encrypts a connection that this node has made to another one.
@@ -399,7 +399,7 @@ impl Secret {
     /// Key generation fails.
     pub fn administrator(&self, nodes: Vec<String>) -> Result<Pass, SecretError> {
         let (token, authority) =
-            (self.derive(ADMINISTRATOR_TOKEN), Authority::new(self).map_err(tls_error)?);
+            (self.derive(ADMINISTRATOR_TOKEN_LABEL), Authority::new(self).map_err(tls_error)?);
         Pass::new(nodes, ADMINISTRATOR.to_owned(), token, authority.to_pem()).map_err(tls_error)
     }
 
@@ -409,9 +409,12 @@ impl Secret {
     /// # Errors
     /// Key generation fails.
     pub fn certify(&self, user: &User, nodes: Vec<String>) -> Result<Pass, SecretError> {
-        let (authority, name) = (Authority::new(self).map_err(tls_error)?, certified_name(user));
-        let key = authority::fresh_key(Holder::User, self, &name).map_err(tls_error)?;
-        let certificate = authority.issue(Holder::User, [name], &key).map_err(tls_error)?.pem();
+        let (authority, name) =
+            (Authority::new(self).map_err(tls_error)?, issued_certificate_name(user));
+        let key = authority::generate_key_pair(CertificateSubject::User, self, &name)
+            .map_err(tls_error)?;
+        let certificate =
+            authority.issue(CertificateSubject::User, [name], &key).map_err(tls_error)?.pem();
         let pass = Pass::new(nodes, user.name.clone(), Zeroizing::default(), authority.to_pem());
         let key = Zeroizing::new(key.serialize_pem());
         pass.and_then(|pass| pass.with_certificate(certificate, key)).map_err(tls_error)
@@ -474,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn every_node_comes_to_the_same_authority_and_pass() {
+    fn every_node_derives_the_same_authority_and_credentials() {
         let secret = Secret::mint().unwrap();
         let copied: Secret = secret.line().parse().unwrap();
         let text = |secret: &Secret| secret.administrator(vec!["a:1".into()]).unwrap().to_text();
@@ -485,13 +488,13 @@ mod tests {
     }
 
     #[test]
-    fn the_certificate_of_one_node_does_for_no_other() {
+    fn the_certificate_of_one_node_is_not_valid_for_another() {
         let secret = Secret::mint().unwrap();
         let security = security_of(&secret, 1);
         let names = vec![name_of(NodeId(2), CLUSTER)];
-        let key = authority::fresh_key(Holder::Node, &secret, "node").unwrap();
+        let key = authority::generate_key_pair(CertificateSubject::Node, &secret, "node").unwrap();
         let certificate =
-            Authority::new(&secret).unwrap().issue(Holder::Node, names, &key).unwrap();
+            Authority::new(&secret).unwrap().issue(CertificateSubject::Node, names, &key).unwrap();
         let shown = Shown::Certificate(certificate.der().clone());
         assert_eq!(security.check(&peer(2), &shown, None), Ok(PresentedIdentity::Nobody));
         assert_eq!(security.check(&peer(3), &shown, None), Err(Denial::WrongCertificate));

@@ -7,19 +7,19 @@ use std::fmt;
 const LOG_TIME_ERROR_MICROS_MAX: u64 = 60_000_000;
 
 /// Advice on how to resume message expiry, which is suspended after a jump in time.
-pub const END_OF_HOLD: &str = "`posthaste time release` drops what is too old, if the time is right; \
+pub const RESUME_EXPIRY_ADVICE: &str = "`posthaste time release` drops what is too old, if the time is right; \
                                `posthaste time keep` lets all ages begin anew";
 
 /// A warning about clocks or time servers, with advice for the operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Trouble {
+pub struct TimeWarning {
     /// What is wrong.
     pub what: String,
     /// How to fix it.
     pub remedy: &'static str,
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for TimeWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}; {}", self.what, self.remedy)
     }
@@ -27,24 +27,24 @@ impl fmt::Display for Trouble {
 
 /// A warning if message expiry is suspended after a jump in time.
 #[must_use]
-pub fn hold(status: &TimelineStatus) -> Option<Trouble> {
+pub fn expiry_suspended_warning(status: &TimelineStatus) -> Option<TimeWarning> {
     let (timeline, leap) = (&status.timeline, status.timeline.hold()?);
     let [from, to] = [leap.from, leap.to].map(|stamp| timeline.utc(stamp).to_rfc3339());
     let what = format!(
         "log time has leapt by {}, from {from} to {to}, so drops for age and the end of unused queues are held back",
         format_rounded_duration(leap.millis())
     );
-    Some(Trouble { what, remedy: END_OF_HOLD })
+    Some(TimeWarning { what, remedy: RESUME_EXPIRY_ADVICE })
 }
 
 /// A warning if only one time server is in use and all members' wall clocks disagree with it.
 #[must_use]
-pub fn dispute(status: &TimelineStatus) -> Option<Trouble> {
+pub fn time_server_mismatch_warning(status: &TimelineStatus) -> Option<TimeWarning> {
     let what = format!(
         "the only time server is {} the clocks of all nodes, and log time does not leap on its word",
         describe_offset(status.lone_server_ahead_micros?)
     );
-    Some(Trouble {
+    Some(TimeWarning {
         what,
         remedy: "set right whichever is wrong, and name several servers in time_servers",
     })
@@ -52,14 +52,14 @@ pub fn dispute(status: &TimelineStatus) -> Option<Trouble> {
 
 /// A warning if the log's timestamps are far from the cluster's time.
 #[must_use]
-pub fn wrong_log_time(status: &TimelineStatus) -> Option<Trouble> {
+pub fn log_timestamp_warning(status: &TimelineStatus) -> Option<TimeWarning> {
     let ahead =
         status.log_ahead_micros.filter(|it| it.unsigned_abs() > LOG_TIME_ERROR_MICROS_MAX)?;
     let what = format!(
         "stamps are {} the cluster's time, and leases and delays are an eighth off until they meet",
         describe_offset(ahead)
     );
-    Some(Trouble {
+    Some(TimeWarning {
         what,
         remedy: "if `posthaste time` shows the right time: `posthaste time step`",
     })
@@ -67,9 +67,9 @@ pub fn wrong_log_time(status: &TimelineStatus) -> Option<Trouble> {
 
 /// The warning for an unusable time server.
 #[must_use]
-pub fn server(name: &str, fault: ServerFault) -> Trouble {
+pub fn server(name: &str, fault: ServerFault) -> TimeWarning {
     let what = format!("the time server {name} {fault}");
-    Trouble { what, remedy: "mend that server, or name another one in time_servers" }
+    TimeWarning { what, remedy: "mend that server, or name another one in time_servers" }
 }
 
 fn describe_offset(ahead_micros: i64) -> String {

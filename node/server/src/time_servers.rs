@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_has_a_port_whether_it_is_said_or_not() {
+    fn a_time_server_without_a_port_gets_the_default_port() {
         for (name, expected) in [
             ("time.example", "time.example:123"),
             ("time.example:1123", "time.example:1123"),
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_asked_more_often_than_he_would_like() {
+    fn poll_intervals_respect_the_limits_of_each_kind_of_server() {
         let seconds = |name| interval(name).0 / 1_000_000;
         let names = ["127.0.0.1:11123", "localhost", "time.example", "2.de.POOL.ntp.org"];
         assert_eq!(names.map(seconds), [17, 17, 64, 1_800]);

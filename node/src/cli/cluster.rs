@@ -2,7 +2,7 @@
 
 use super::children::{CHECK_INTERVAL, DataRoot, Nodes};
 use super::signals::stop_signal;
-use super::{Failure, STRONG, describe_time, runtime};
+use super::{BOLD_STYLE, Failure, describe_time, runtime};
 use client::Client;
 use server::program::program;
 use server::shell::quoted;
@@ -89,7 +89,7 @@ async fn describe_cluster_time(client: &Client) -> Option<String> {
 }
 
 fn print_instructions(nodes: &Nodes, leader: u64, time: Option<String>, is_for_sqs: bool) {
-    say!("{STRONG}Cluster {} is up.{STRONG:#}\n", nodes.cluster);
+    say!("{BOLD_STYLE}Cluster {} is up.{BOLD_STYLE:#}\n", nodes.cluster);
     for member in &nodes.members {
         let role = if member.node.0 == leader { "leads  " } else { "follows" };
         let (node, address, data) = (member.node, &member.address, member.data.display());
@@ -145,7 +145,7 @@ fn print_http_instructions(nodes: &Nodes, leader: u64, is_for_sqs: bool, is_secu
     // Print a follower's console URL: it stays up if the user kills the leader.
     let follower = nodes.members.iter().find(|member| member.node.0 != leader);
     let url = url.replace(address, follower.and_then(|it| it.http.as_ref()).unwrap_or(address));
-    say!("\nConsole: {STRONG}{url}/{STRONG:#}\n");
+    say!("\nConsole: {BOLD_STYLE}{url}/{BOLD_STYLE:#}\n");
 }
 
 /// Reports every node that exits; completes when none is left.

@@ -7,7 +7,7 @@
 
 use super::addresses::{check_reach, has_host_name, is_local_host, parse_address};
 use super::init::{Member, check_members};
-use super::secure::GivenSecret;
+use super::secure::SecretArgs;
 use super::{Failure, data};
 use crate::claims::{ClaimError, Claims, read_or_make_claim};
 use crate::disk::{DirectoryError, FileDisk};
@@ -37,7 +37,7 @@ pub(super) const VARIABLES: [&str; 4] =
 /// members' current addresses.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(next_help_heading = "Members")]
-pub(super) struct Founding {
+pub(super) struct BootstrapArgs {
     /// The cluster's name, the same on every node; its id is derived from name and members. Or the id itself, as `init`
     /// prints it.
     #[arg(long, value_name = "NAME")]
@@ -128,7 +128,7 @@ pub(super) struct MemberAddresses {
     pub(super) others: Vec<(NodeId, String)>,
 }
 
-impl Founding {
+impl BootstrapArgs {
     /// Merges flags and environment, where flags win; `None` if neither sets anything. Reports all errors.
     pub(super) fn read(
         mut self,
@@ -220,17 +220,17 @@ impl Founders {
     }
 
     /// Creates the node's directory with the consent of all founders. `None` if `stop` completes first.
-    pub(super) async fn found_cluster(
+    pub(super) async fn bootstrap_cluster(
         &self,
         data: &Path,
-        secret: &GivenSecret,
+        secret: &SecretArgs,
         listen: Option<&str>,
         stop: impl Future,
     ) -> Result<Option<(FileDisk, Identity)>, Failure> {
         let identity = self.identity(data)?;
         let mut disk = FileDisk::create(data)?;
         secret.keep(data)?;
-        let claim = own_claim(data, &identity)?;
+        let claim = own_directory_id(data, &identity)?;
         let listen = listen.unwrap_or(&identity.address);
         let secret = Secret::of(data)?;
         let security = secret.map(|secret| Security::new(&secret, &identity, false)).transpose()?;
@@ -247,7 +247,7 @@ impl Founders {
             }
             Err(Objection { by, address }) => {
                 // A node that later joins with this directory must not be mistaken for the founder.
-                clear_claims(data)?;
+                clear_directory_ids(data)?;
                 Err(lost_directory_message(data, &identity, by, &address).into())
             }
         }
@@ -309,7 +309,7 @@ impl Founders {
         let cluster = self.cluster(data)?;
         let node = match self.node {
             Some(node) => node,
-            None => self.find_own_number()?,
+            None => self.find_own_node_id()?,
         };
         if let Some(address) = &self.address {
             self.check_own_address(node, address)?;
@@ -317,7 +317,7 @@ impl Founders {
         Ok(Identity::founder(cluster, GROUP, node, self.members.clone()))
     }
 
-    fn find_own_number(&self) -> Result<NodeId, Failure> {
+    fn find_own_node_id(&self) -> Result<NodeId, Failure> {
         if let Some(address) = &self.address
             && let Some((node, _)) = self.members.iter().find(|(_, member)| member == address)
         {
@@ -350,11 +350,11 @@ impl Founders {
 
 /// The random id (claim) of a directory that has no node identity yet. It is kept across restarts, since the other
 /// founders may know it already.
-fn own_claim(data: &Path, identity: &Identity) -> Result<Claim, Failure> {
+fn own_directory_id(data: &Path, identity: &Identity) -> Result<Claim, Failure> {
     let claim = match read_or_make_claim(data, &identity.address) {
         // An earlier, unfinished first start used a different address.
         Err(ClaimError::OtherAddress { .. }) => {
-            clear_claims(data)?;
+            clear_directory_ids(data)?;
             read_or_make_claim(data, &identity.address)
         }
         claim => claim,
@@ -371,7 +371,7 @@ fn own_claim(data: &Path, identity: &Identity) -> Result<Claim, Failure> {
     })
 }
 
-fn clear_claims(data: &Path) -> Result<(), Failure> {
+fn clear_directory_ids(data: &Path) -> Result<(), Failure> {
     Claims::clear(data).map_err(|error| format!("cannot clear {}: {error}", data.display()).into())
 }
 
@@ -448,7 +448,7 @@ mod tests {
             let found = variables.iter().find(|(known, _)| *known == name);
             found.map(|(_, value)| (*value).to_owned())
         };
-        Founding::default().read(find)
+        BootstrapArgs::default().read(find)
     }
 
     #[test]
@@ -480,7 +480,7 @@ mod tests {
             let members = (1..).map(NodeId).zip(hosts.map(|host| format!("{host}:7400")));
             let name = Some(ClusterName::Name("orders".to_owned()));
             let founders = Founders { name, members: members.collect(), node: None, address: None };
-            founders.find_own_number().map_err(|error| error.to_string())
+            founders.find_own_node_id().map_err(|error| error.to_string())
         };
         assert_eq!(find(["198.51.100.1", "127.0.0.1", "198.51.100.3"]), Ok(NodeId(2)));
         let nowhere = find(["198.51.100.1", "198.51.100.2", "198.51.100.3"]).unwrap_err();

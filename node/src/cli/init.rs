@@ -1,8 +1,8 @@
 //! `node init`: the data directory of a new node.
 
 use super::addresses::{check_reach, parse_address};
-use super::secure::{GivenSecret, VARIABLE, print_pass_hint, secure};
-use super::{Failure, STRONG, data};
+use super::secure::{SecretArgs, VARIABLE, print_credentials_file_hint, secure};
+use super::{BOLD_STYLE, Failure, data};
 use crate::claims::Claims;
 use crate::security::Secret;
 use engine::ids::{ClusterId, NodeId};
@@ -39,7 +39,7 @@ pub(super) struct Init {
     #[arg(long, conflicts_with = "secret_file")]
     secure: bool,
     #[command(flatten)]
-    secret: GivenSecret,
+    secret: SecretArgs,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -123,12 +123,12 @@ impl Init {
             .map_err(|error| format!("cannot clear the claims in {data}: {error}"))?;
 
         let (node, count) = (identity.node, identity.members.len());
-        say!("{STRONG}cluster {cluster}{STRONG:#}");
+        say!("{BOLD_STYLE}cluster {cluster}{BOLD_STYLE:#}");
         say!("Initialised node {node} of {count} in {data}.\n");
         print_init_commands_for_other_founders(&identity, secret.as_ref());
         if secret.is_some() {
             secure(&self.data, &identity)?;
-            print_pass_hint(&self.data);
+            print_credentials_file_hint(&self.data);
         }
         say!("Start this node:\n\n  {} start --data {}", program(), quoted(&self.data));
         Ok(ExitCode::SUCCESS)

@@ -2,7 +2,7 @@
 //!
 //! Owns the text and JSON output. Never writes to the directory. Next: `engine::storage::Inspection`, which reads it.
 
-use super::{Failure, STRONG};
+use super::{BOLD_STYLE, Failure};
 use crate::claims::{self, ClaimError};
 use crate::disk::Directory;
 use engine::agreement::Agreement;
@@ -80,7 +80,7 @@ impl Inspect {
     fn list(&self, disk: &mut Directory) -> Result<(), Failure> {
         let mut out = BufWriter::new(io::stdout().lock());
         if !self.json {
-            writeln!(out, "{}", format_row(&TITLES))?;
+            writeln!(out, "{}", format_row(&COLUMN_TITLES))?;
         }
         list_records::<Failure>(disk, self.segment, |record| {
             let line =
@@ -91,7 +91,7 @@ impl Inspect {
     }
 
     fn report(&self, inspection: &Inspection, agreement: Option<Agreement>, claims: &[ClaimError]) {
-        say!("{STRONG}{}{STRONG:#}", self.data().display());
+        say!("{BOLD_STYLE}{}{BOLD_STYLE:#}", self.data().display());
         match &inspection.identity {
             Ok(identity) => {
                 say!("  cluster       {}", identity.cluster);
@@ -99,7 +99,7 @@ impl Inspect {
             }
             Err(error) => say!("  identity      {error}"),
         }
-        report_start(&inspection.start);
+        print_startup_state(&inspection.start);
         if let Some(agreement) = agreement {
             say!("  level         {}, on which the members had agreed", agreement.level);
         }
@@ -132,13 +132,13 @@ impl Inspect {
             say!("  snapshot      up to {}: {} bytes, {state}", snapshot.index, snapshot.bytes);
         }
         for damaged in &inspection.damaged {
-            say!("  {STRONG}damaged{STRONG:#}       {damaged}");
+            say!("  {BOLD_STYLE}damaged{BOLD_STYLE:#}       {damaged}");
         }
         for error in &inspection.unreadable {
-            say!("  {STRONG}unreadable{STRONG:#}    {error}");
+            say!("  {BOLD_STYLE}unreadable{BOLD_STYLE:#}    {error}");
         }
         for error in claims {
-            say!("  {STRONG}unreadable{STRONG:#}    {error}");
+            say!("  {BOLD_STYLE}unreadable{BOLD_STYLE:#}    {error}");
         }
         if !inspection.is_damaged() && claims.is_empty() {
             say!("  Nothing is damaged.");
@@ -156,7 +156,7 @@ fn is_broken_pipe(error: &Failure) -> bool {
     error.is_some_and(|error| error.kind() == ErrorKind::BrokenPipe)
 }
 
-const TITLES: [&str; 7] = ["segment", "offset", "bytes", "index", "term", "kind", "state"];
+const COLUMN_TITLES: [&str; 7] = ["segment", "offset", "bytes", "index", "term", "kind", "state"];
 
 fn format_row([segment, offset, bytes, index, term, kind, state]: &[&str; 7]) -> String {
     format!("{segment:16} {offset:>10} {bytes:>9} {index:>12} {term:>6} {kind:10} {state}")
@@ -213,10 +213,10 @@ fn name_of_kind(kind: EntryKind) -> &'static str {
     }
 }
 
-fn report_start(start: &Result<Start, engine::storage::StorageError>) {
+fn print_startup_state(start: &Result<Start, engine::storage::StorageError>) {
     let start = match start {
         Ok(start) => start,
-        Err(error) => return say!("  {STRONG}will not start{STRONG:#} {error}"),
+        Err(error) => return say!("  {BOLD_STYLE}will not start{BOLD_STYLE:#} {error}"),
     };
     let vote = match start.hard_state.voted_for {
         Some(node) => format!("voted for node {node}"),
@@ -232,7 +232,7 @@ fn report_start(start: &Result<Start, engine::storage::StorageError>) {
     if start.vouched > LogPosition::default() {
         let LogPosition { term, index } = start.vouched;
         say!(
-            "  {STRONG}vouched{STRONG:#}       up to entry {index} of term {term}: entries are missing; \
+            "  {BOLD_STYLE}vouched{BOLD_STYLE:#}       up to entry {index} of term {term}: entries are missing; \
              start the node, and the others send them"
         );
     }

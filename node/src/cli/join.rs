@@ -62,7 +62,7 @@ impl Join {
         check_reach(addresses.map(String::as_str))?;
         let setup = run_args.setup("any empty directory will do")?;
         let mut disk = FileDisk::create(&setup.data)?;
-        let known = known_identity(&mut disk, &setup.data, &address)?;
+        let known = existing_identity(&mut disk, &setup.data, &address)?;
         runtime()?.block_on(async {
             let mut stop = Box::pin(stop_signal()?);
             let identity = match known {
@@ -94,7 +94,7 @@ impl Join {
 }
 
 /// The identity that the directory has from an earlier run, if any.
-fn known_identity(
+fn existing_identity(
     disk: &mut FileDisk,
     data: &Path,
     address: &str,

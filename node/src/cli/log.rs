@@ -37,20 +37,26 @@ pub(super) fn start_log(format: LogFormat) {
     match format {
         LogFormat::Human => {
             let is_coloured = std::io::stderr().is_terminal();
-            log.with(lines.with_target(false).with_ansi(is_coloured).fmt_fields(OneLine)).init();
+            log.with(
+                lines
+                    .with_target(false)
+                    .with_ansi(is_coloured)
+                    .fmt_fields(SingleLineFieldFormatter),
+            )
+            .init();
         }
         LogFormat::Json => log.with(lines.json().flatten_event(true)).init(),
     }
     if let Some(trouble) = trouble {
         tracing::warn!("{trouble}; logging at level info");
     }
-    end_on_panic();
+    exit_process_on_panic();
 }
 
 /// Keeps each event on one line, by escaping control characters in its fields.
-struct OneLine;
+struct SingleLineFieldFormatter;
 
-impl<'writer> FormatFields<'writer> for OneLine {
+impl<'writer> FormatFields<'writer> for SingleLineFieldFormatter {
     fn format_fields<R: RecordFields>(&self, mut out: Writer<'writer>, fields: R) -> fmt::Result {
         let mut text = String::new();
         DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
@@ -84,7 +90,7 @@ fn parse_filter(text: &str) -> Result<Targets, String> {
 }
 
 /// Makes a panic in any task or thread end the process, after printing it.
-fn end_on_panic() {
+fn exit_process_on_panic() {
     let tell = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         tell(panic);
@@ -135,7 +141,7 @@ mod tests {
     fn a_panic_in_a_thread_ends_the_process() {
         const IS_CHILD: &str = "POSTHASTE_TEST_PANICS";
         if std::env::var_os(IS_CHILD).is_some() {
-            end_on_panic();
+            exit_process_on_panic();
             let _ = std::thread::spawn(|| panic!("on purpose")).join();
             return;
         }

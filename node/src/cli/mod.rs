@@ -70,7 +70,7 @@ enum Command {
     Restore(restore::Restore),
     Secret(secret::NewSecret),
     Secure(secure::Secure),
-    Pass(pass::CertifiedPass),
+    Pass(pass::IssueCertificateCredentials),
     Cluster(cluster::Cluster),
     /// Measure a node's use of memory, disk and time.
     #[command(subcommand)]
@@ -117,4 +117,4 @@ pub fn main() -> ExitCode {
 }
 
 /// The style of emphasised output.
-pub(crate) const STRONG: Style = Style::new().bold();
+pub(crate) const BOLD_STYLE: Style = Style::new().bold();

@@ -18,7 +18,7 @@ use std::process::ExitCode;
 /// For programs and proxies that identify users by certificate. Run it on a node's machine while the cluster is up. The
 /// certificate is valid while the user exists and the cluster has this secret.
 #[derive(Debug, clap::Args)]
-pub(super) struct CertifiedPass {
+pub(super) struct IssueCertificateCredentials {
     /// The node's data directory.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
@@ -30,7 +30,7 @@ pub(super) struct CertifiedPass {
     out: Option<PathBuf>,
 }
 
-impl CertifiedPass {
+impl IssueCertificateCredentials {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
         let (data, name) = (self.data.display(), &self.user);
         let secret = Secret::of(&self.data)?.ok_or_else(|| {

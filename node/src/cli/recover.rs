@@ -5,7 +5,7 @@
 
 use super::addresses::parse_address;
 use super::init::generate_cluster_id;
-use super::{Failure, STRONG, data};
+use super::{BOLD_STYLE, Failure, data};
 use crate::DiskPort;
 use crate::disk::Directory;
 use crate::security::Secret;
@@ -58,7 +58,7 @@ impl Recover {
         let here = rescue.findings().identity.cluster;
         match self.confirm_cluster {
             None => {
-                self.explain(here);
+                self.print_risks_and_next_steps(here);
                 Ok(ExitCode::SUCCESS)
             }
             Some(wanted) if wanted == here => self.copy(&mut rescue),
@@ -76,12 +76,12 @@ impl Recover {
             Some(node) => format!("voted for node {node}"),
             None => "has not voted".to_owned(),
         };
-        say!("{STRONG}{}{STRONG:#}", self.from.display());
+        say!("{BOLD_STYLE}{}{BOLD_STYLE:#}", self.from.display());
         say!("  cluster       {}", identity.cluster);
         say!("  node          {}", identity.node);
         say!("  term          {}, {vote}", hard_state.term);
         say!(
-            "  last entry    {STRONG}term {}, index {}{STRONG:#}, of {}",
+            "  last entry    {BOLD_STYLE}term {}, index {}{BOLD_STYLE:#}, of {}",
             last.term,
             last.index,
             last_stamp.to_rfc3339()
@@ -107,7 +107,7 @@ impl Recover {
         let missing = rescue.keep_only(&state.live_entries());
         let Some(first) = missing.first() else { return };
         say!(
-            "{STRONG}Bodies are missing here{STRONG:#}: {} of the entries that the snapshot refers to, \
+            "{BOLD_STYLE}Bodies are missing here{BOLD_STYLE:#}: {} of the entries that the snapshot refers to, \
              first entry {first}.\n\
              Unless their messages were consumed since, the new cluster cannot deliver them. If this \
              command finds damage,\n\
@@ -119,14 +119,14 @@ impl Recover {
     }
 
     /// Prints the risks and the next steps.
-    fn explain(&self, cluster: ClusterId) {
+    fn print_risks_and_next_steps(&self, cluster: ClusterId) {
         let address = self.address.as_ref();
         let address =
             address.map_or_else(String::new, |address| format!(" --address {}", quoted(address)));
         say!(
-            "Nothing was done. This command makes a {STRONG}new{STRONG:#} cluster of one node, with \
+            "Nothing was done. This command makes a {BOLD_STYLE}new{BOLD_STYLE:#} cluster of one node, with \
              all that this directory holds.\n\n\
-             {STRONG}Messages may be lost.{STRONG:#} Entries that a majority of the others had \
+             {BOLD_STYLE}Messages may be lost.{BOLD_STYLE:#} Entries that a majority of the others had \
              acknowledged, and that this node\n\
              had not received yet, are not in it: sends and acknowledgements in them are gone. Entries \
              that were\n\
@@ -166,7 +166,7 @@ impl Recover {
             },
         )?;
         bar.finish_and_clear();
-        say!("{STRONG}cluster {}{STRONG:#}", identity.cluster);
+        say!("{BOLD_STYLE}cluster {}{BOLD_STYLE:#}", identity.cluster);
         say!("Copied all entries up to {last} to {data}, for node {node} at {address}.\n");
         say!(
             "Never start a node of the old cluster again. Start this one:\n\n  \

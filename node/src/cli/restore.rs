@@ -5,8 +5,8 @@
 use super::addresses::parse_address;
 use super::init::generate_cluster_id;
 use super::recover::check_is_empty;
-use super::secure::{GivenSecret, print_pass_hint, secure};
-use super::{Failure, STRONG, data};
+use super::secure::{SecretArgs, print_credentials_file_hint, secure};
+use super::{BOLD_STYLE, Failure, data};
 use crate::DiskPort;
 use crate::security::Secret;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use engine::storage::{Identity, restore, restored_node};
 use indicatif::{ProgressBar, ProgressStyle};
 use server::program::program;
 use server::shell::quoted;
-use server::time_findings::END_OF_HOLD;
+use server::time_findings::RESUME_EXPIRY_ADVICE;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -38,7 +38,7 @@ pub(super) struct Restore {
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     address: String,
     #[command(flatten)]
-    secret: GivenSecret,
+    secret: SecretArgs,
 }
 
 impl Restore {
@@ -56,7 +56,7 @@ impl Restore {
         let is_new = given.is_none() && state.has_users();
         let secret = if is_new { Some(Secret::mint()?) } else { given };
         let mut target = data::create(&self.data, secret.as_ref())?;
-        let bar = bar("writing", contents.file_bytes)?;
+        let bar = progress_bar("writing", contents.file_bytes)?;
         let tell = |at| bar.set_position(at);
         restore(target.recovery(), &identity, self.reader()?, tell).map_err(|error| {
             format!("what is in {data} is not complete, and of no use: {error}; delete it")
@@ -68,7 +68,7 @@ impl Restore {
             header.cluster,
             state.timeline().utc(header.meta.stamp).to_rfc3339(),
         );
-        say!("{STRONG}cluster {}{STRONG:#}", identity.cluster);
+        say!("{BOLD_STYLE}cluster {}{BOLD_STYLE:#}", identity.cluster);
         say!(
             "Restored {messages} messages in {} queues from {file}, cluster {of} up to entry {last} of \
              {at}, to {data}, for node {node} at {}.\n",
@@ -80,7 +80,7 @@ impl Restore {
             say!(
                 "{expiring} of the queues limit the age of their messages, or how long they may be unused. The time since \
                  the backup destroys nothing: drops for age and the end of unused queues are held back until you \
-                 decide. {END_OF_HOLD}.\n"
+                 decide. {RESUME_EXPIRY_ADVICE}.\n"
             );
         }
         say!(
@@ -96,7 +96,7 @@ impl Restore {
             say!(
                 "\nThey need the cluster's secret, which is in {file}: give each --secret-file FILE.\n"
             );
-            print_pass_hint(&self.data);
+            print_credentials_file_hint(&self.data);
         }
         if is_new {
             say!(
@@ -110,7 +110,7 @@ impl Restore {
     fn check(&self) -> Result<(Contents, State), Failure> {
         let file = self.file.display();
         let len = File::open(&self.file).and_then(|file| file.metadata()).map(|meta| meta.len());
-        let bar = bar("checking", len.unwrap_or_default())?;
+        let bar = progress_bar("checking", len.unwrap_or_default())?;
         let contents = check_with_state(self.reader()?, |at| bar.set_position(at));
         bar.finish_and_clear();
         contents.map_err(|error| format!("{file}: {error}; nothing was written").into())
@@ -128,7 +128,7 @@ impl Restore {
 }
 
 /// A progress bar over the bytes of the file.
-fn bar(what: &'static str, bytes: u64) -> Result<ProgressBar, Failure> {
+fn progress_bar(what: &'static str, bytes: u64) -> Result<ProgressBar, Failure> {
     let style = ProgressStyle::with_template("{msg} {bar:40} {bytes}/{total_bytes}, {eta} left")?;
     Ok(ProgressBar::new(bytes).with_style(style).with_message(what))
 }

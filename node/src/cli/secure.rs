@@ -7,7 +7,7 @@ mod confirm;
 mod replace;
 mod watch;
 
-use super::{Failure, STRONG, data};
+use super::{BOLD_STYLE, Failure, data};
 use crate::security::{Secret, Security};
 pub(super) use check::{check, open_with_a_secret, open_with_certificates};
 use engine::storage::Identity;
@@ -24,13 +24,13 @@ pub(super) const VARIABLE: &str = "POSTHASTE_SECRET";
 
 /// An existing secret, from a file or the environment.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(super) struct GivenSecret {
+pub(super) struct SecretArgs {
     /// File with the secret of a secured cluster; or set POSTHASTE_SECRET.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
 }
 
-impl GivenSecret {
+impl SecretArgs {
     pub(super) fn read(&self) -> Result<Option<Secret>, Failure> {
         Ok(self.read_all()?.into_iter().next())
     }
@@ -75,7 +75,7 @@ pub(super) struct Secure {
     #[arg(long, value_name = "STEP", conflicts_with = "gradually")]
     replace: Option<Step>,
     #[command(flatten)]
-    given: GivenSecret,
+    given: SecretArgs,
 }
 
 impl Secure {
@@ -96,7 +96,7 @@ impl Secure {
         say!("Then the others, each on its machine:\n");
         let gradually = if self.gradually { " --gradually" } else { "" };
         say!("  {VARIABLE}={} {} secure --data DIR{gradually}\n", *secret.line(), program());
-        print_pass_hint(&self.data);
+        print_credentials_file_hint(&self.data);
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -117,9 +117,9 @@ fn nodes(identity: &Identity) -> Vec<String> {
 }
 
 /// Prints how to use the administrator's credentials file.
-pub(super) fn print_pass_hint(data: &Path) {
+pub(super) fn print_credentials_file_hint(data: &Path) {
     let pass = quoted(data.join("admin.pass"));
     say!(
-        "{STRONG}Whoever has the secret or this pass may do everything:{STRONG:#}\n\n  export POSTHASTE_PASS={pass}\n"
+        "{BOLD_STYLE}Whoever has the secret or this pass may do everything:{BOLD_STYLE:#}\n\n  export POSTHASTE_PASS={pass}\n"
     );
 }

@@ -2,9 +2,9 @@
 //!
 //! Collects the node's settings from their sources. Next: `founding` for the first start, `server` for what runs.
 
-use super::founding::{self, Founders, Founding, MemberAddresses};
+use super::founding::{self, BootstrapArgs, Founders, MemberAddresses};
 use super::log::start_log;
-use super::secure::{self, GivenSecret, secure, watch};
+use super::secure::{self, SecretArgs, secure, watch};
 use super::signals::stop_signal;
 use super::{Failure, data, runtime};
 use crate::claims::Claims;
@@ -50,7 +50,7 @@ pub(super) struct Start {
     #[arg(long)]
     check: bool,
     #[command(flatten)]
-    founding: Founding,
+    founding: BootstrapArgs,
 }
 
 /// The flags that `start` and `join` share.
@@ -70,7 +70,7 @@ pub(super) struct RunArgs {
     #[command(flatten)]
     security: SecuritySettings,
     #[command(flatten)]
-    pub(super) secret: GivenSecret,
+    pub(super) secret: SecretArgs,
     /// Stop when standard input closes, for nodes that run as child processes.
     #[arg(long, hide = true)]
     stop_with_parent: bool,
@@ -84,7 +84,7 @@ pub(super) struct Setup {
     http: HttpSettings,
     time: TimeSettings,
     security: SecuritySettings,
-    pub(super) secret: GivenSecret,
+    pub(super) secret: SecretArgs,
     stop_with_parent: bool,
     /// Supplies data to the metrics and health endpoint, which is already up while the cluster is being bootstrapped.
     observer: Option<Box<dyn Observer>>,
@@ -97,7 +97,7 @@ pub(super) struct Setup {
 
 impl From<RunArgs> for Start {
     fn from(run_args: RunArgs) -> Self {
-        Self { run_args, check: false, founding: Founding::default() }
+        Self { run_args, check: false, founding: BootstrapArgs::default() }
     }
 }
 
@@ -115,7 +115,7 @@ impl Start {
             let mut stop = Box::pin(stop_signal()?);
             let opened = match founders {
                 None => Some(data::open(&setup.data)?),
-                Some(founders) => setup.open_or_found(&founders, &mut stop).await?,
+                Some(founders) => setup.open_or_bootstrap(&founders, &mut stop).await?,
             };
             let Some((disk, identity)) = opened else { return Ok(ExitCode::SUCCESS) };
             setup.serve(disk, identity, stop).await
@@ -243,7 +243,7 @@ fn combine_errors(errors: Vec<String>) -> Failure {
 
 impl Setup {
     /// Opens the node's directory, or creates it with the consent of all founders. `None` if `stop` completes first.
-    async fn open_or_found(
+    async fn open_or_bootstrap(
         &mut self,
         founders: &Founders,
         stop: impl Future,
@@ -254,7 +254,7 @@ impl Setup {
             return Ok(Some((disk, identity)));
         }
         founders
-            .found_cluster(&self.data, &self.secret, self.settings.listen.as_deref(), stop)
+            .bootstrap_cluster(&self.data, &self.secret, self.settings.listen.as_deref(), stop)
             .await
     }
 
@@ -270,8 +270,11 @@ impl Setup {
                 }
                 if !self.security.insecure.unwrap_or_default() {
                     let listen = self.settings.listen.as_deref().unwrap_or(&identity.address);
-                    warn_if_open(listen, &self.data);
-                    self.http.sqs.iter().for_each(|listen| warn_if_open(listen, &self.data));
+                    warn_if_unsecured_and_exposed(listen, &self.data);
+                    self.http
+                        .sqs
+                        .iter()
+                        .for_each(|listen| warn_if_unsecured_and_exposed(listen, &self.data));
                 }
                 return Ok(None);
             }
@@ -318,11 +321,13 @@ impl Setup {
         let security = self.security(&identity)?;
         let mut config = NodeConfig::new(identity);
         let memory_bytes = self.memory.bytes();
-        memory_bytes.into_iter().for_each(|bytes| server::memory::fit(&mut config, bytes));
+        memory_bytes
+            .into_iter()
+            .for_each(|bytes| server::memory::shrink_buffers_to_fit(&mut config, bytes));
         self.settings.apply(&mut config)?;
         let seed = getrandom::u64()
             .map_err(|error| format!("the system gives no entropy for a seed: {error}"))?;
-        let input = self.stop_with_parent.then(end_of_input);
+        let input = self.stop_with_parent.then(stdin_closed);
         let parent_is_gone = async { Some(input?.await) };
         let _collecting =
             AbortOnDrop(tokio::spawn(super::allocator::release_free_memory_periodically()));
@@ -367,7 +372,7 @@ impl Setup {
 }
 
 /// Warns if other machines can reach a node of an unsecured cluster.
-fn warn_if_open(listen: &str, data: &Path) {
+fn warn_if_unsecured_and_exposed(listen: &str, data: &Path) {
     let Ok(mut addresses) = listen.to_socket_addrs() else { return };
     if addresses.any(|address| !address.ip().is_loopback()) {
         tracing::warn!(
@@ -381,7 +386,7 @@ fn warn_if_open(listen: &str, data: &Path) {
 }
 
 /// Resolves when standard input ends: a parent that dies in any way closes it.
-fn end_of_input() -> oneshot::Receiver<()> {
+fn stdin_closed() -> oneshot::Receiver<()> {
     let (ended, end) = oneshot::channel();
     std::thread::spawn(move || {
         let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());

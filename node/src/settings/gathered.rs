@@ -41,18 +41,18 @@ impl Gathered {
     #[must_use]
     pub fn from_flags(settings: Settings) -> Self {
         let mut gathered = Self::default();
-        gathered.note_flags(settings.keys_set());
+        gathered.record_flags_as_source(settings.keys_set());
         Self { settings, ..gathered }
     }
 
-    fn note_flags(&mut self, keys: impl Iterator<Item = &'static str>) {
+    fn record_flags_as_source(&mut self, keys: impl Iterator<Item = &'static str>) {
         self.places.extend(keys.map(|key| (key, format!("--{}", key.replace('_', "-")))));
     }
 
     /// Adds the command line's time settings.
     #[must_use]
     pub fn with_time_flags(mut self, time: TimeSettings) -> Self {
-        self.note_flags(time.keys_set());
+        self.record_flags_as_source(time.keys_set());
         self.time = time;
         self
     }
@@ -60,7 +60,7 @@ impl Gathered {
     /// Adds the command line's security settings.
     #[must_use]
     pub fn with_security_flags(mut self, security: SecuritySettings) -> Self {
-        self.note_flags(security.keys_set());
+        self.record_flags_as_source(security.keys_set());
         self.security = security;
         self
     }
@@ -68,7 +68,7 @@ impl Gathered {
     /// Adds the command line's settings of the HTTP listener.
     #[must_use]
     pub fn with_http_flags(mut self, http: HttpSettings) -> Self {
-        self.note_flags(http.keys_set());
+        self.record_flags_as_source(http.keys_set());
         self.http = http;
         self
     }
@@ -76,7 +76,7 @@ impl Gathered {
     /// Adds the command line's settings of memory.
     #[must_use]
     pub fn with_memory_flags(mut self, memory: MemorySettings) -> Self {
-        self.note_flags(memory.keys_set());
+        self.record_flags_as_source(memory.keys_set());
         self.memory = memory;
         self
     }

@@ -11,7 +11,7 @@
 mod service;
 
 use clap::Parser;
-use service::{DedupStrategy, Payments, bill, story};
+use service::{DedupStrategy, Payments, run_billing_service, run_order_test};
 use sim::app::{Simulation, find_failure};
 use sim::outcome::Outcome;
 use sim::trace::Trace;
@@ -34,8 +34,8 @@ fn run(seed: u64, care: DedupStrategy, trace: Trace) -> Outcome {
     let payments = Payments::default();
     let ledger = payments.clone();
     Simulation::from_seed(seed)
-        .program("billing", move |cluster| bill(cluster, payments.clone(), care))
-        .run_traced(trace, move |cluster| story(cluster, ledger))
+        .program("billing", move |cluster| run_billing_service(cluster, payments.clone(), care))
+        .run_traced(trace, move |cluster| run_order_test(cluster, ledger))
 }
 
 fn main() -> ExitCode {

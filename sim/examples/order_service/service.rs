@@ -57,7 +57,7 @@ impl Payments {
 }
 
 /// The billing service: an endless loop that receives an order, charges the customer and acknowledges the order.
-pub(crate) async fn bill(cluster: Cluster, payments: Payments, care: DedupStrategy) {
+pub(crate) async fn run_billing_service(cluster: Cluster, payments: Payments, care: DedupStrategy) {
     let client = cluster.connect().await;
     let mut charged = BTreeSet::new();
     loop {
@@ -89,7 +89,7 @@ pub(crate) async fn bill(cluster: Cluster, payments: Payments, care: DedupStrate
 
 /// The shop: sends an order for each customer, and sends it again until it is known to be stored. The
 /// id stays the same, so that it is stored once.
-async fn shop(client: &Client, customer: u64) {
+async fn place_order(client: &Client, customer: u64) {
     let order = NewMessage::to(ORDERS).id(client.mint_id()).body(customer.to_le_bytes());
     while client.queue(&order.to).push(order.clone()).await.is_err() {}
 }
@@ -98,11 +98,11 @@ async fn shop(client: &Client, customer: u64) {
 ///
 /// # Errors
 /// A customer was charged more than once.
-pub(crate) async fn story(cluster: Cluster, payments: Payments) -> Result<(), String> {
+pub(crate) async fn run_order_test(cluster: Cluster, payments: Payments) -> Result<(), String> {
     let client = cluster.connect().await;
     let mut pauses = cluster.stream("pauses of the shop");
     for customer in 0..ORDERS_COUNT {
-        shop(&client, customer).await;
+        place_order(&client, customer).await;
         madsim_tokio::time::sleep(Duration::from_millis(pauses.between(0, 400))).await;
     }
     cluster.repaired().await;

@@ -5,8 +5,8 @@
 //! Next: `model` for the states that are made of these numbers.
 
 use super::form::{DigestContext, Digests, IdPermutations};
-use super::member::{Input, Member, Sent, Setup, Summary};
-use crate::fixed_hash::FixedHash;
+use super::member::{Input, Member, MemberConfig, MemberSummary, SentMessage};
+use crate::fixed_hash::DeterministicHash;
 use crate::sweep::guarded;
 use engine::ids::NodeId;
 use engine::raft::{ChangeRequest, Message};
@@ -15,19 +15,19 @@ use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
 
-type NumberMap<K, V> = HashMap<K, V, FixedHash>;
+type NumberMap<K, V> = HashMap<K, V, DeterministicHash>;
 
 /// The number of lazily allocated rows in an `AppendOnlyTable`; each row is twice as long as the one before.
-const ROWS: usize = 32;
+const TABLE_ROWS: usize = 32;
 
 /// An append-only table of values, indexed by number. Any thread may add to it, and reads take no lock.
 struct AppendOnlyTable<T> {
-    rows: [OnceLock<Box<[OnceLock<T>]>>; ROWS],
+    rows: [OnceLock<Box<[OnceLock<T>]>>; TABLE_ROWS],
 }
 
 impl<T> AppendOnlyTable<T> {
     fn new() -> Self {
-        Self { rows: [const { OnceLock::new() }; ROWS] }
+        Self { rows: [const { OnceLock::new() }; TABLE_ROWS] }
     }
 
     /// The row that contains the element with index `number`, the length of that row, and the offset within it.
@@ -86,7 +86,7 @@ impl<T> Interner<T> {
 /// An interned member state.
 pub(super) struct MemberEntry {
     pub(super) member: Member,
-    pub(super) summary: Summary,
+    pub(super) summary: MemberSummary,
     pub(super) digests: Digests,
     /// Digests of the member that omit its durable and unsynced Raft hard state (term and vote), which matter only
     /// after a crash.
@@ -136,7 +136,7 @@ const SHARDS: usize = 64;
 /// Interning tables for all member states, messages and state transitions (steps) that the search has seen.
 pub(super) struct Catalog {
     pub(super) renamings: IdPermutations,
-    pub(super) setup: Setup,
+    pub(super) setup: MemberConfig,
     /// The possible membership requests; empty if the membership is fixed.
     pub(super) menu: Vec<ChangeRequest>,
     members: Interner<MemberEntry>,
@@ -150,7 +150,7 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
-    pub(super) fn new(setup: Setup, menu: Vec<ChangeRequest>, keeps_aliases: bool) -> Self {
+    pub(super) fn new(setup: MemberConfig, menu: Vec<ChangeRequest>, keeps_aliases: bool) -> Self {
         Self {
             renamings: IdPermutations::of(setup.members),
             setup,
@@ -178,15 +178,15 @@ impl Catalog {
     }
 
     fn canonical_digests(&self, member: &Member) -> Digests {
-        self.frame(member).digest(&(&member.raft, &member.image, &member.unsynced))
+        self.digest_context(member).digest(&(&member.raft, &member.image, &member.unsynced))
     }
 
     fn canonical_digests_without_disk(&self, member: &Member) -> Digests {
         let under_way: Vec<_> = member.unsynced.iter().map(|p| (p.io, &p.records)).collect();
-        self.frame(member).digest(&(&member.raft, &member.image.log, under_way))
+        self.digest_context(member).digest(&(&member.raft, &member.image.log, under_way))
     }
 
-    fn frame(&self, member: &Member) -> DigestContext<'_> {
+    fn digest_context(&self, member: &Member) -> DigestContext<'_> {
         let Member { now, durable_io, .. } = *member;
         DigestContext { renamings: &self.renamings, now, durable_io }
     }
@@ -198,7 +198,7 @@ impl Catalog {
             return number;
         }
         let digests_without_disk = self.canonical_digests_without_disk(&member);
-        let summary = Summary::of(&member);
+        let summary = MemberSummary::of(&member);
         let entry = || MemberEntry { member, summary, digests, digests_without_disk };
         self.members.intern(digests.unpermuted(), entry)
     }
@@ -214,8 +214,8 @@ impl Catalog {
         }
     }
 
-    fn add_message(&self, from: NodeId, sent: Sent) -> u32 {
-        let Sent { to, message } = sent;
+    fn add_message(&self, from: NodeId, sent: SentMessage) -> u32 {
+        let SentMessage { to, message } = sent;
         let digests = DigestContext::at_start(&self.renamings).digest(&(from, to, &message));
         let entry = || MessageEntry { from, to, message, digests };
         self.messages.intern(digests.unpermuted(), entry)
@@ -236,7 +236,7 @@ impl Catalog {
     }
 
     fn shard(&self, member: u32, event: Event) -> &RwLock<NumberMap<(u32, Event), u32>> {
-        let hash = FixedHash::default().hash_one((member, event));
+        let hash = DeterministicHash::default().hash_one((member, event));
         &self.step_numbers[(hash >> 32) as usize % SHARDS]
     }
 
@@ -246,12 +246,12 @@ impl Catalog {
     }
 
     /// The id of the memoised result of applying `event` to `member`; the result is computed on first use.
-    pub(super) fn step_number(&self, member: u32, event: Event) -> u32 {
+    pub(super) fn step_id(&self, member: u32, event: Event) -> u32 {
         if let Some(number) = self.cached_step(member, event) {
             return number;
         }
         // Another thread may compute the same step; the first to finish assigns its id.
-        let step = self.compute(member, event);
+        let step = self.compute_step(member, event);
         let mut known = self.shard(member, event).write().unwrap_or_else(PoisonError::into_inner);
         *known.entry((member, event)).or_insert_with(|| {
             let number = self.steps_count.fetch_add(1, Ordering::Relaxed);
@@ -264,10 +264,10 @@ impl Catalog {
         self.steps.get(number)
     }
 
-    fn compute(&self, number: u32, event: Event) -> Step {
+    fn compute_step(&self, number: u32, event: Event) -> Step {
         let before = &self.member(number).member;
         let input = self.input(event);
-        match guarded(|| before.after(&input, self.setup)) {
+        match guarded(|| before.after_input(&input, self.setup)) {
             Ok(outcome) => {
                 let from = before.raft.node();
                 Step {
@@ -370,7 +370,7 @@ impl Catalog {
         }
         for input in inputs {
             let future = |member: &Member| {
-                let outcome = guarded(|| member.after(&input, self.setup)).ok()?;
+                let outcome = guarded(|| member.after_input(&input, self.setup)).ok()?;
                 // Sort before comparing: messages in flight are unordered.
                 let mut sent: Vec<_> = outcome.sent.iter().map(|s| format!("{s:?}")).collect();
                 sent.sort();

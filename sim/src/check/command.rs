@@ -97,7 +97,7 @@ pub fn check(arguments: &Arguments) -> bool {
     for profile in profiles {
         let bounds = arguments.bounds(*profile);
         print_line(&format!("{}: {}", profile.name(), bounds.to_json()));
-        let report = run(bounds, arguments.limits(), progress());
+        let report = run(bounds, arguments.limits(), progress_reporter());
         print_report(profile.name(), &report);
         let is_clean = report.violations.is_empty();
         reports.push((*profile, report));
@@ -153,7 +153,7 @@ fn print_report(name: &str, report: &Report) {
 }
 
 /// Returns a progress reporter. On a terminal it rewrites one line; otherwise it prints a line every ten seconds.
-fn progress() -> impl FnMut(Progress) {
+fn progress_reporter() -> impl FnMut(Progress) {
     let bar = std::io::stderr().is_terminal().then(|| spinner("{spinner} {msg}"));
     let mut due = Duration::from_secs(10);
     move |Progress { states, depth, wall }| {

@@ -5,7 +5,7 @@
 use super::Violation;
 use super::catalog::Event;
 use super::member::Voters;
-use super::model::{Action, Group};
+use super::model::{Action, RaftGroupModel};
 use super::state::State;
 use engine::raft::Message;
 use engine::storage::Persist;
@@ -13,7 +13,7 @@ use stateright::Checker;
 use std::fmt::Debug;
 
 /// The violated properties, each with a counterexample.
-pub(super) fn violations(checker: &impl Checker<Group>) -> Vec<Violation> {
+pub(super) fn violations(checker: &impl Checker<RaftGroupModel>) -> Vec<Violation> {
     let group = checker.model();
     let mut found: Vec<Violation> = checker
         .discoveries()
@@ -24,7 +24,7 @@ pub(super) fn violations(checker: &impl Checker<Group>) -> Vec<Violation> {
             let lines =
                 steps.iter().zip(afters).enumerate().map(|(at, ((before, action), after))| {
                     let action = action.as_ref().expect("every state but the last has one");
-                    format!("{:3}  {}", at + 1, line(group, before, action, after))
+                    format!("{:3}  {}", at + 1, describe_step(group, before, action, after))
                 });
             Violation { property, path: lines.collect() }
         })
@@ -33,14 +33,14 @@ pub(super) fn violations(checker: &impl Checker<Group>) -> Vec<Violation> {
     found
 }
 
-fn line(group: &Group, before: &State, action: &Action, after: &State) -> String {
+fn describe_step(group: &RaftGroupModel, before: &State, action: &Action, after: &State) -> String {
     let at = usize::from(action.at);
     let step = group.step(action.step);
     let mut line = format!("n{} {}", action.at + 1, describe_event(group, action));
     if let Some(panic) = &step.panic {
         return format!("{line}; {panic}");
     }
-    let unsynced = |state: &State| &group.entry(state.members[at]).member.unsynced;
+    let unsynced = |state: &State| &group.member_entry(state.members[at]).member.unsynced;
     if let Some(persist) = unsynced(after).last().filter(|p| unsynced(before).last() != Some(p)) {
         line += &format!("; writes {}", describe_write(persist));
     }
@@ -49,12 +49,12 @@ fn line(group: &Group, before: &State, action: &Action, after: &State) -> String
         let fate = if action.kept >> bit & 1 == 1 { "sends" } else { "loses" };
         line += &format!("; {fate} to n{}: {}", message.to, describe_message(&message.message));
     }
-    let summary = &group.entry(after.members[at]).summary;
-    let role = group.entry(after.members[at]).member.raft.role();
+    let summary = &group.member_entry(after.members[at]).summary;
+    let role = group.member_entry(after.members[at]).member.raft.role();
     line += &format!(
         "; now {role:?} of term {}, voters {}, log {:?}, disk {:?}, committed to {}",
         summary.term,
-        voters(summary.voters),
+        describe_voters(summary.voters),
         summary.log.as_slice(),
         summary.disk.as_slice(),
         summary.commit
@@ -62,7 +62,7 @@ fn line(group: &Group, before: &State, action: &Action, after: &State) -> String
     line
 }
 
-fn voters(Voters { incoming, outgoing }: Voters) -> String {
+fn describe_voters(Voters { incoming, outgoing }: Voters) -> String {
     let list = |set: u8| (1..8).filter(|node| set >> node & 1 == 1).collect::<Vec<u8>>();
     match outgoing {
         0 => format!("{:?}", list(incoming)),
@@ -70,7 +70,7 @@ fn voters(Voters { incoming, outgoing }: Voters) -> String {
     }
 }
 
-fn describe_event(group: &Group, action: &Action) -> String {
+fn describe_event(group: &RaftGroupModel, action: &Action) -> String {
     match action.event {
         Event::Deliver(number) => {
             let message = group.shared.catalog.message(number);

@@ -94,7 +94,7 @@ impl Digests {
         self.0[renaming]
     }
 
-    fn then(&mut self, next: &Self, renamings: usize) {
+    fn mix_ordered(&mut self, next: &Self, renamings: usize) {
         for (digest, next) in self.0.iter_mut().zip(&next.0).take(renamings) {
             *digest = mix(*digest, *next);
         }
@@ -207,19 +207,19 @@ impl<'a> DebugParser<'a> {
 
     fn parse_value(&mut self) -> ParsedValue {
         match self.peek() {
-            b'[' => self.list(b']'),
-            b'{' => self.list(b'}'),
-            b'(' => self.tuple(digest_bytes(b"()"), b')'),
-            b'"' => self.string(),
+            b'[' => self.parse_list(b']'),
+            b'{' => self.parse_list(b'}'),
+            b'(' => self.parse_tuple(digest_bytes(b"()"), b')'),
+            b'"' => self.parse_string(),
             b'b' if self.text[self.at..].starts_with(b"b\"") => {
                 self.at += 1;
-                self.string()
+                self.parse_string()
             }
             _ => self.parse_named_value(),
         }
     }
 
-    fn string(&mut self) -> ParsedValue {
+    fn parse_string(&mut self) -> ParsedValue {
         let start = self.at;
         self.at += 1;
         while self.peek() != b'"' {
@@ -230,7 +230,7 @@ impl<'a> DebugParser<'a> {
         ParsedValue::leaf(digest_bytes(&self.text[start..self.at]))
     }
 
-    fn word(&mut self) -> &'a [u8] {
+    fn parse_word(&mut self) -> &'a [u8] {
         let rest = &self.text[self.at..];
         // `matches!` is for speed: searching a slice of delimiters takes a third of a model check's time in a test
         // build.
@@ -245,13 +245,13 @@ impl<'a> DebugParser<'a> {
 
     /// Parses a number, a unit variant, or a name followed by fields.
     fn parse_named_value(&mut self) -> ParsedValue {
-        let name = self.word();
+        let name = self.parse_word();
         let is_structure = self.text[self.at..].starts_with(b" {");
         if self.peek() != b'(' && !is_structure {
             return ParsedValue::leaf(digest_bytes(name));
         }
         match name {
-            b"NodeId" => self.node_id(),
+            b"NodeId" => self.parse_node_id(),
             b"Micros" => {
                 let micros = self.parse_newtype_number();
                 ParsedValue::leaf(self.digest_time(micros))
@@ -260,19 +260,19 @@ impl<'a> DebugParser<'a> {
                 let io = self.parse_newtype_number();
                 ParsedValue::leaf(mix(2, io.saturating_sub(self.frame.durable_io.0)))
             }
-            _ if is_structure => self.structure(name),
-            _ => self.tuple(digest_bytes(name), b')'),
+            _ if is_structure => self.parse_struct(name),
+            _ => self.parse_tuple(digest_bytes(name), b')'),
         }
     }
 
     fn parse_newtype_number(&mut self) -> u64 {
         assert!(self.consume("("));
-        let word = std::str::from_utf8(self.word()).expect("Debug text is UTF-8");
+        let word = std::str::from_utf8(self.parse_word()).expect("Debug text is UTF-8");
         assert!(self.consume(")"));
         word.parse().expect("a newtype around a number")
     }
 
-    fn node_id(&mut self) -> ParsedValue {
+    fn parse_node_id(&mut self) -> ParsedValue {
         let node = self.parse_newtype_number();
         let mut item = ParsedValue { is_by_member: true, ..ParsedValue::leaf(0) };
         for (digest, name) in item.digests.0.iter_mut().zip(self.frame.renamings.permuted_ids(node))
@@ -295,7 +295,7 @@ impl<'a> DebugParser<'a> {
         }
     }
 
-    fn structure(&mut self, name: &[u8]) -> ParsedValue {
+    fn parse_struct(&mut self, name: &[u8]) -> ParsedValue {
         assert!(self.consume(" {"));
         let mut item = ParsedValue::leaf(digest_bytes(name));
         item.is_withheld = name == b"Withheld";
@@ -306,7 +306,7 @@ impl<'a> DebugParser<'a> {
         while !self.consume(" }") {
             assert!(is_first || self.consume(","));
             assert!(self.consume(" "));
-            let field = self.word();
+            let field = self.parse_word();
             assert!(self.consume(": "));
             let at = self.at;
             let mut value = self.parse_value();
@@ -315,7 +315,7 @@ impl<'a> DebugParser<'a> {
                 if fields.ends_with(b"kind: Membership, bytes: ") {
                     let membership = decode_membership(&self.text[at..self.at]);
                     let digests = self.frame.digest(&membership);
-                    item.digests.then(&digests, self.frame.renamings.len());
+                    item.digests.mix_ordered(&digests, self.frame.renamings.len());
                 }
             }
             // `node_last` counts the node ids assigned so far, so it is not permuted like a node id.
@@ -333,24 +333,24 @@ impl<'a> DebugParser<'a> {
             };
             if !is_left_out {
                 item.is_by_member |= is_first && value.is_by_member;
-                item.digests.then(&value.digests, self.frame.renamings.len());
+                item.digests.mix_ordered(&value.digests, self.frame.renamings.len());
             }
             is_first = false;
         }
         item
     }
 
-    fn tuple(&mut self, name: u64, end: u8) -> ParsedValue {
+    fn parse_tuple(&mut self, name: u64, end: u8) -> ParsedValue {
         let mut item = ParsedValue::leaf(name);
-        for (at, value) in self.items(end).into_iter().enumerate() {
+        for (at, value) in self.parse_items(end).into_iter().enumerate() {
             item.is_by_member |= at == 0 && value.is_by_member;
-            item.digests.then(&value.digests, self.frame.renamings.len());
+            item.digests.mix_ordered(&value.digests, self.frame.renamings.len());
         }
         item
     }
 
-    fn list(&mut self, end: u8) -> ParsedValue {
-        let items = self.items(end);
+    fn parse_list(&mut self, end: u8) -> ParsedValue {
+        let items = self.parse_items(end);
         let is_set =
             items.iter().all(|item| item.is_by_member) || items.iter().all(|item| item.is_withheld);
         let mut list = ParsedValue::leaf(mix(3, items.len() as u64));
@@ -358,21 +358,21 @@ impl<'a> DebugParser<'a> {
             if is_set {
                 list.digests.mix_unordered(&item.digests, self.frame.renamings.len());
             } else {
-                list.digests.then(&item.digests, self.frame.renamings.len());
+                list.digests.mix_ordered(&item.digests, self.frame.renamings.len());
             }
         }
         list
     }
 
     /// Parses comma-separated items up to `end`. A map's key and value form one item.
-    fn items(&mut self, end: u8) -> Vec<ParsedValue> {
+    fn parse_items(&mut self, end: u8) -> Vec<ParsedValue> {
         self.at += 1;
         let mut items = Vec::new();
         while self.peek() != end {
             let mut item = self.parse_value();
             if self.consume(": ") {
                 let value = self.parse_value();
-                item.digests.then(&value.digests, self.frame.renamings.len());
+                item.digests.mix_ordered(&value.digests, self.frame.renamings.len());
             }
             items.push(item);
             if !self.consume(", ") {

@@ -81,14 +81,14 @@ pub(super) enum Input {
 
 /// An outgoing message.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Sent {
+pub(super) struct SentMessage {
     pub(super) to: NodeId,
     pub(super) message: Message,
 }
 
 /// The configuration shared by all members of a group.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Setup {
+pub(super) struct MemberConfig {
     pub(super) members: usize,
     /// Whether every write becomes durable immediately.
     pub(super) is_flushed_at_once: bool,
@@ -112,7 +112,7 @@ pub(super) struct Member {
 /// The result of applying one input to a member: its new state and what happened in the step.
 pub(super) struct Outcome {
     pub(super) member: Member,
-    pub(super) sent: Vec<Sent>,
+    pub(super) sent: Vec<SentMessage>,
     /// Whether the input truncated the log.
     pub(super) is_truncated: bool,
     /// Whether entries were read from disk to be sent to a follower.
@@ -129,7 +129,7 @@ fn record(index: LogIndex, term: Term, kind: EntryKind, payload: &[u8]) -> Recor
     builder.seal(seed, GroupId(0), index, term, stamp, kind)
 }
 
-fn settings(node: u64, setup: Setup) -> Settings {
+fn settings(node: u64, setup: MemberConfig) -> Settings {
     Settings {
         node: NodeId(node),
         founding: Membership::new((1..=setup.members as u64).map(NodeId).collect()),
@@ -146,11 +146,11 @@ fn settings(node: u64, setup: Setup) -> Settings {
 
 impl Member {
     /// A member in its initial state.
-    pub(super) fn new(node: u64, setup: Setup) -> Self {
+    pub(super) fn new(node: u64, setup: MemberConfig) -> Self {
         Self::start(node, setup, DiskImage::default())
     }
 
-    fn start(node: u64, setup: Setup, image: DiskImage) -> Self {
+    fn start(node: u64, setup: MemberConfig, image: DiskImage) -> Self {
         Self {
             raft: Raft::new(settings(node, setup), &image.recovered(), CLOCK_START),
             image,
@@ -162,7 +162,7 @@ impl Member {
     }
 
     /// Applies `input` to a copy of this member. Panics if the engine does.
-    pub(super) fn after(&self, input: &Input, setup: Setup) -> Outcome {
+    pub(super) fn after_input(&self, input: &Input, setup: MemberConfig) -> Outcome {
         let mut outcome = Outcome {
             member: self.clone(),
             sent: Vec::new(),
@@ -242,7 +242,7 @@ impl Outcome {
         let voters = self.member.raft.membership().incoming();
         assert!(voters.contains(&picked), "only a voter can succeed");
         let others = voters.iter().filter(|node| **node != self.member.raft.node());
-        self.sent.extend(others.map(|to| Sent { to: *to, message: message.clone() }));
+        self.sent.extend(others.map(|to| SentMessage { to: *to, message: message.clone() }));
     }
 
     fn handle_output(&mut self, output: Output) {
@@ -250,7 +250,7 @@ impl Outcome {
             Output::Send { to, message } if matches!(message.body, Body::TimeoutNow) => {
                 self.send_timeout_now_to_all_voters(to, &message);
             }
-            Output::Send { to, message } => self.sent.push(Sent { to, message }),
+            Output::Send { to, message } => self.sent.push(SentMessage { to, message }),
             Output::Persist(persist) => {
                 self.member.unsynced.push(persist);
                 self.member.issued_at.push(self.member.now);
@@ -282,7 +282,7 @@ pub(super) struct Terms {
     terms: [u8; ENTRIES_MAX],
 }
 
-/// Narrows a number, such as a term, to a byte for a `Summary`; the bounds keep it small enough.
+/// Narrows a number, such as a term, to a byte for a `MemberSummary`; the bounds keep it small enough.
 pub(super) fn narrow_to_u8(number: u64) -> u8 {
     u8::try_from(number).expect("bounded by the model")
 }
@@ -328,7 +328,7 @@ impl Voters {
 
 /// The parts of a member's state that the properties inspect.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Summary {
+pub(super) struct MemberSummary {
     pub(super) term: u8,
     pub(super) is_leader: bool,
     pub(super) commit: u8,
@@ -349,7 +349,7 @@ pub(super) struct Summary {
     pub(super) is_disk_late: bool,
 }
 
-impl Summary {
+impl MemberSummary {
     pub(super) fn of(member: &Member) -> Self {
         let raft = &member.raft;
         let term_at = |index| raft.term_at(LogIndex(index)).expect("within the log");

@@ -33,8 +33,8 @@ pub use profile::{Bounds, Profile};
 pub use properties::Witness;
 
 use crate::terminal::{round_to_hundredths, threads};
-use model::{Group, Shared};
-use properties::Witnesses;
+use model::{RaftGroupModel, SharedSearchState};
+use properties::CoverageFlags;
 use serde_json::{Value, json};
 use stateright::{Checker, HasDiscoveries, Model};
 use std::sync::Arc;
@@ -159,8 +159,8 @@ pub fn audit_names(bounds: Bounds) -> usize {
     explore_all_states(bounds, false).catalog.audit_names()
 }
 
-fn explore_all_states(bounds: Bounds, keeps_aliases: bool) -> Arc<Shared> {
-    let group = Group::new(bounds, keeps_aliases);
+fn explore_all_states(bounds: Bounds, keeps_aliases: bool) -> Arc<SharedSearchState> {
+    let group = RaftGroupModel::new(bounds, keeps_aliases);
     let shared = Arc::clone(&group.shared);
     let checker = group.checker().spawn_bfs().join();
     assert!(checker.discoveries().is_empty(), "only sound groups are worth an audit");
@@ -174,7 +174,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 #[must_use]
 pub fn run(bounds: Bounds, limits: Limits, mut on_progress: impl FnMut(Progress)) -> Report {
     let began = Instant::now();
-    let group = Group::new(bounds, false);
+    let group = RaftGroupModel::new(bounds, false);
     let shared = Arc::clone(&group.shared);
     let mut builder = group.checker().threads(limits.threads.max(1));
     builder = builder.finish_when(HasDiscoveries::AnyFailures);
@@ -210,7 +210,7 @@ pub fn run(bounds: Bounds, limits: Limits, mut on_progress: impl FnMut(Progress)
         depth: limits.depth.map_or(depth, |limit| limit.min(depth)),
         members: shared.catalog.members_count(),
         end,
-        witnesses: Witnesses::seen(&shared.witnesses),
+        witnesses: CoverageFlags::seen(&shared.witnesses),
         violations,
         wall: began.elapsed(),
     }

@@ -9,8 +9,8 @@
 use super::Bounds;
 use super::catalog::{Catalog, Event, MemberEntry, MessageEntry, Step};
 use super::form::MEMBERS_MAX;
-use super::member::{Member, Setup, Summary};
-use super::properties::{self, Witness, Witnesses};
+use super::member::{Member, MemberConfig, MemberSummary};
+use super::properties::{self, CoverageFlags, Witness};
 use super::state::{History, IN_FLIGHT_MAX, Network, State, TERMS_MAX, ViolatedProperty};
 use engine::ids::NodeId;
 use engine::raft::{Body, Change, ChangeRequest, Leave, Step as ChangeStep};
@@ -20,9 +20,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// State shared between the search threads and their caller.
-pub(super) struct Shared {
+pub(super) struct SharedSearchState {
     pub(super) catalog: Catalog,
-    pub(super) witnesses: Witnesses,
+    pub(super) witnesses: CoverageFlags,
     /// The number of states visited so far.
     pub(super) visited: AtomicUsize,
     /// Set to stop the search early.
@@ -30,9 +30,9 @@ pub(super) struct Shared {
 }
 
 /// The model of one Raft group, limited by `bounds`.
-pub(super) struct Group {
+pub(super) struct RaftGroupModel {
     pub(super) bounds: Bounds,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<SharedSearchState>,
 }
 
 /// One transition of the model: an event at one member, and which of the resulting messages are lost.
@@ -73,21 +73,21 @@ fn possible_change_requests(bounds: &Bounds) -> Vec<ChangeRequest> {
     menu
 }
 
-impl Group {
+impl RaftGroupModel {
     /// # Panics
     /// If the bounds exceed the fixed capacities of a `State`.
     pub(super) fn new(bounds: Bounds, keeps_aliases: bool) -> Self {
         assert!((1..=MEMBERS_MAX).contains(&usize::from(bounds.members)));
         assert!((1..=TERMS_MAX).contains(&usize::from(bounds.terms)));
         assert!(usize::from(bounds.in_flight) <= IN_FLIGHT_MAX);
-        let setup = Setup {
+        let setup = MemberConfig {
             members: usize::from(bounds.members),
             is_flushed_at_once: bounds.unsynced == 0,
             window: u64::from(bounds.window),
         };
-        let shared = Shared {
+        let shared = SharedSearchState {
             catalog: Catalog::new(setup, possible_change_requests(&bounds), keeps_aliases),
-            witnesses: Witnesses::default(),
+            witnesses: CoverageFlags::default(),
             visited: AtomicUsize::new(0),
             is_stopped: AtomicBool::new(false),
         };
@@ -163,23 +163,23 @@ impl Group {
     /// Applies `event` to `node`, and returns the messages that it sends.
     fn apply_event(&self, state: &mut State, node: u64, event: Event) -> Vec<u32> {
         let member = &mut state.members[node as usize - 1];
-        let step = self.step(self.shared.catalog.step_number(*member, event));
-        let before = &self.entry(*member).summary;
+        let step = self.step(self.shared.catalog.step_id(*member, event));
+        let before = &self.member_entry(*member).summary;
         *member = step.member;
-        let observed = state.history.observe(before, &self.entry(step.member).summary);
+        let observed = state.history.observe(before, &self.member_entry(step.member).summary);
         observed.expect("one campaign at a time breaks nothing");
         step.sent.clone()
     }
 
-    fn summary(&self, state: &State, node: u64) -> &Summary {
-        &self.entry(state.members[node as usize - 1]).summary
+    fn summary(&self, state: &State, node: u64) -> &MemberSummary {
+        &self.member_entry(state.members[node as usize - 1]).summary
     }
 
     fn members_count(&self) -> usize {
         usize::from(self.bounds.members)
     }
 
-    pub(super) fn entry(&self, number: u32) -> &MemberEntry {
+    pub(super) fn member_entry(&self, number: u32) -> &MemberEntry {
         self.shared.catalog.member(number)
     }
 
@@ -188,13 +188,17 @@ impl Group {
     }
 
     /// The summary of each member, which the properties inspect.
-    pub(super) fn summaries(&self, state: &State) -> Vec<&Summary> {
+    pub(super) fn summaries(&self, state: &State) -> Vec<&MemberSummary> {
         let members = &state.members[..self.members_count()];
-        members.iter().map(|number| &self.entry(*number).summary).collect()
+        members.iter().map(|number| &self.member_entry(*number).summary).collect()
     }
 
     /// The events other than deliveries that are possible at a member.
-    fn events(&self, state: &State, summary: &Summary) -> impl Iterator<Item = Event> + use<> {
+    fn possible_local_events(
+        &self,
+        state: &State,
+        summary: &MemberSummary,
+    ) -> impl Iterator<Item = Event> + use<> {
         // No timeout may start an election beyond the term bound, or make a disk count as stalled (the simulations
         // cover that).
         let is_in_bounds = summary.is_leader || summary.term < self.bounds.terms;
@@ -224,10 +228,10 @@ impl Group {
         actions: &mut Vec<Action>,
     ) {
         let member = state.members[usize::from(at)];
-        let number = self.shared.catalog.step_number(member, event);
+        let number = self.shared.catalog.step_id(member, event);
         let step = self.step(number);
         if step.panic.is_none() {
-            let summary = &self.entry(step.member).summary;
+            let summary = &self.member_entry(step.member).summary;
             // The target of a leadership transfer campaigns without a timeout, and so may exceed the bounds.
             if summary.unsynced > self.bounds.unsynced || summary.term > self.bounds.terms {
                 return;
@@ -250,31 +254,31 @@ impl Group {
     }
 
     fn observe(&self, state: &State, action: &Action, step: &Step, next: &State) {
-        let before = &self.entry(state.members[usize::from(action.at)]).summary;
-        let after = &self.entry(step.member).summary;
+        let before = &self.member_entry(state.members[usize::from(action.at)]).summary;
+        let after = &self.member_entry(step.member).summary;
         let witnesses = &self.shared.witnesses;
         witnesses.observe(before, after);
-        witnesses.note_if(step.is_truncated, Witness::Overwritten);
-        witnesses.note_if(step.is_fetched, Witness::Fetched);
-        witnesses.note_if(action.is_duplicated, Witness::Duplicated);
+        witnesses.mark_reached_if(step.is_truncated, Witness::Overwritten);
+        witnesses.mark_reached_if(step.is_fetched, Witness::Fetched);
+        witnesses.mark_reached_if(action.is_duplicated, Witness::Duplicated);
         match action.event {
             Event::Crash(kept) => {
-                witnesses.note_if(after.last_index < before.last_index, Witness::TailLost);
-                witnesses.note_if(kept > 0 && kept < before.unsynced, Witness::TornApart);
+                witnesses.mark_reached_if(after.last_index < before.last_index, Witness::TailLost);
+                witnesses.mark_reached_if(kept > 0 && kept < before.unsynced, Witness::TornApart);
             }
             Event::Flush(_) => {
                 // The log in memory is shorter than the durable log, or diverges from it.
                 let is_late = !after.log.as_slice().starts_with(after.disk.as_slice());
-                witnesses.note_if(is_late, Witness::LateCompletion);
+                witnesses.mark_reached_if(is_late, Witness::LateCompletion);
             }
             Event::Deliver(_) | Event::TimeOut | Event::Propose | Event::Change(_) => {}
         }
         let leaders = || self.summaries(next).iter().filter(|s| s.is_leader).count();
-        witnesses.note_if(after.is_leader && leaders() > 1, Witness::TwoLeaders);
+        witnesses.mark_reached_if(after.is_leader && leaders() > 1, Witness::TwoLeaders);
     }
 }
 
-impl Model for Group {
+impl Model for RaftGroupModel {
     type State = State;
     type Action = Action;
 
@@ -303,8 +307,8 @@ impl Model for Group {
             return;
         }
         for at in 0..self.bounds.members {
-            let summary = &self.entry(state.members[usize::from(at)]).summary;
-            for event in self.events(state, summary) {
+            let summary = &self.member_entry(state.members[usize::from(at)]).summary;
+            for event in self.possible_local_events(state, summary) {
                 self.add_actions(state, at, event, false, actions);
             }
         }
@@ -326,7 +330,7 @@ impl Model for Group {
         let step = self.step(action.step);
         let mut next = state.clone();
         let member = &mut next.members[usize::from(action.at)];
-        let before = &self.entry(*member).summary;
+        let before = &self.member_entry(*member).summary;
         *member = step.member;
         match action.event {
             Event::Deliver(_) if action.is_duplicated => next.duplicates_left -= 1,
@@ -343,7 +347,7 @@ impl Model for Group {
         }
         next.broken = match &step.panic {
             Some(_) => Some(ViolatedProperty::Invariant),
-            None => next.history.observe(before, &self.entry(step.member).summary).err(),
+            None => next.history.observe(before, &self.member_entry(step.member).summary).err(),
         };
         next.update_fingerprint(&self.shared.catalog, self.members_count());
         self.observe(state, &action, step, &next);

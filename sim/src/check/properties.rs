@@ -4,14 +4,14 @@
 //!
 //! Next: `model`, whose states these are about.
 
-use super::member::{Summary, Terms};
-use super::model::Group;
+use super::member::{MemberSummary, Terms};
+use super::model::RaftGroupModel;
 use super::state::{State, ViolatedProperty};
 use stateright::Property;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The properties that must hold in every state.
-pub(super) fn all() -> Vec<Property<Group>> {
+pub(super) fn all() -> Vec<Property<RaftGroupModel>> {
     vec![
         Property::always("election safety: one leader a term (§5.2)", |_, state: &State| {
             state.broken != Some(ViolatedProperty::ElectionSafety)
@@ -36,7 +36,7 @@ pub(super) fn all() -> Vec<Property<Group>> {
 }
 
 /// Raft's Log Matching property: two logs with the same term at an index are identical up to that index.
-fn log_matching(group: &Group, state: &State) -> bool {
+fn log_matching(group: &RaftGroupModel, state: &State) -> bool {
     let summaries = group.summaries(state);
     summaries.iter().enumerate().all(|(at, one)| {
         summaries[at + 1..].iter().all(|other| {
@@ -47,7 +47,7 @@ fn log_matching(group: &Group, state: &State) -> bool {
     })
 }
 
-fn leader_completeness(group: &Group, state: &State) -> bool {
+fn leader_completeness(group: &RaftGroupModel, state: &State) -> bool {
     let (committed, committed_in) = (&state.history.committed, &state.history.committed_in);
     group.summaries(state).iter().filter(|summary| summary.is_leader).all(|leader| {
         let log = leader.log.as_slice();
@@ -58,7 +58,7 @@ fn leader_completeness(group: &Group, state: &State) -> bool {
 }
 
 /// Every committed entry is durable on a quorum of the voters that made the latest commit.
-fn nothing_lost(group: &Group, state: &State) -> bool {
+fn nothing_lost(group: &RaftGroupModel, state: &State) -> bool {
     let summaries = group.summaries(state);
     state.history.committed.as_slice().iter().enumerate().all(|(at, term)| {
         let has_it = |disk: &Terms| disk.as_slice().get(at) == Some(term);
@@ -147,10 +147,10 @@ impl Witness {
 
 /// One flag for each coverage target ([`Witness`]), set once the search has reached it.
 #[derive(Debug, Default)]
-pub(super) struct Witnesses([AtomicBool; Witness::ALL.len()]);
+pub(super) struct CoverageFlags([AtomicBool; Witness::ALL.len()]);
 
-impl Witnesses {
-    pub(super) fn note_if(&self, is_met: bool, witness: Witness) {
+impl CoverageFlags {
+    pub(super) fn mark_reached_if(&self, is_met: bool, witness: Witness) {
         let seen = &self.0[witness as usize];
         // Load before storing: every thread gets here at every step, and the flag changes only once.
         if is_met && !seen.load(Ordering::Relaxed) {
@@ -164,21 +164,24 @@ impl Witnesses {
     }
 
     /// Records the coverage targets that a member reaches in the step from `before` to `after`.
-    pub(super) fn observe(&self, before: &Summary, after: &Summary) {
-        self.note_if(after.is_leader && after.term >= 2, Witness::LaterLeader);
-        self.note_if(before.is_leader && !after.is_leader, Witness::Deposed);
+    pub(super) fn observe(&self, before: &MemberSummary, after: &MemberSummary) {
+        self.mark_reached_if(after.is_leader && after.term >= 2, Witness::LaterLeader);
+        self.mark_reached_if(before.is_leader && !after.is_leader, Witness::Deposed);
         let was_joint = before.voters.outgoing != 0;
         let (is_joint, leads) = (after.voters.outgoing != 0, before.is_leader && after.is_leader);
-        self.note_if(leads && !was_joint && is_joint, Witness::Joint);
-        self.note_if(leads && was_joint && !is_joint, Witness::JointLeft);
+        self.mark_reached_if(leads && !was_joint && is_joint, Witness::Joint);
+        self.mark_reached_if(leads && was_joint && !is_joint, Witness::JointLeft);
         let is_shorter = after.log.as_slice().len() < before.log.as_slice().len();
-        self.note_if(was_joint && is_shorter, Witness::JointUndone);
-        self.note_if(after.is_removed, Witness::Removed);
-        self.note_if(after.commit > before.commit, Witness::Committed);
+        self.mark_reached_if(was_joint && is_shorter, Witness::JointUndone);
+        self.mark_reached_if(after.is_removed, Witness::Removed);
+        self.mark_reached_if(after.commit > before.commit, Witness::Committed);
         if after.commit > before.commit {
             let newly =
                 &after.log.as_slice()[usize::from(before.commit)..usize::from(after.commit)];
-            self.note_if(newly.iter().any(|term| *term < after.term), Witness::CommittedLater);
+            self.mark_reached_if(
+                newly.iter().any(|term| *term < after.term),
+                Witness::CommittedLater,
+            );
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use super::catalog::Catalog;
 use super::form::{IdPermutations, MEMBERS_MAX, mix};
-use super::member::{Summary, Terms, Voters};
+use super::member::{MemberSummary, Terms, Voters};
 use std::hash::{Hash, Hasher};
 
 /// The highest term bound that a check supports.
@@ -69,8 +69,8 @@ impl History {
     /// Records one step of a member, and returns the property that it violates, if any.
     pub(super) fn observe(
         &mut self,
-        before: &Summary,
-        after: &Summary,
+        before: &MemberSummary,
+        after: &MemberSummary,
     ) -> Result<(), ViolatedProperty> {
         if after.is_leader && !(before.is_leader && before.term == after.term) {
             if self.terms_led >> after.term & 1 == 1 {

@@ -1,18 +1,18 @@
 //! Tests that the states which the model checker deduplicates are equivalent, and that it reports why it ended.
 
 use super::form::{DigestContext, Digests, IdPermutations};
-use super::model::Group;
+use super::model::RaftGroupModel;
 use super::state::State;
 use super::*;
 use engine::ids::NodeId;
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::ops::Range;
 
-const SMALL: Bounds =
+const SMALL_BOUNDS: Bounds =
     Bounds { terms: 1, proposals: 1, unsynced: 1, ..Profile::Replication.bounds() };
 
 #[test]
-fn a_form_renamed_is_the_form_of_what_was_renamed() {
+fn permuted_digest_equals_digest_of_permuted_value() {
     let renamings = IdPermutations::of(3);
     let frame = DigestContext::at_start(&renamings);
     let followers = |names: [u64; 3]| {
@@ -34,36 +34,36 @@ fn a_form_renamed_is_the_form_of_what_was_renamed() {
 }
 
 #[test]
-fn members_that_have_seen_nothing_are_alike() {
-    let group = Group::new(SMALL, false);
+fn initial_members_are_equal_up_to_node_ids() {
+    let group = RaftGroupModel::new(SMALL_BOUNDS, false);
     let state = &group.init_states()[0];
-    let [one, other] = [0, 1].map(|at| group.entry(state.members[at]).digests);
+    let [one, other] = [0, 1].map(|at| group.member_entry(state.members[at]).digests);
     let forms =
         |digests: Digests| (0..6).map(|at| digests.under_permutation(at)).collect::<BTreeSet<_>>();
     assert_eq!(forms(one), forms(other));
 }
 
 /// The ranges of `text` from each occurrence of `open` to the next `close`.
-fn spans(text: &str, open: &str, close: &str) -> Vec<Range<usize>> {
+fn ranges_between(text: &str, open: &str, close: &str) -> Vec<Range<usize>> {
     let starts = text.match_indices(open).map(|(at, _)| at);
     starts.map(|at| at..at + text[at..].find(close).expect("closed")).collect()
 }
 
 #[test]
-fn no_number_in_a_member_is_left_out_of_its_form() {
-    let group = Group::new(Bounds { feuds: 1, ..SMALL }, false);
+fn every_number_in_a_member_affects_its_digest() {
+    let group = RaftGroupModel::new(Bounds { feuds: 1, ..SMALL_BOUNDS }, false);
     let state = group.init_states().remove(0);
-    let raft = &group.entry(state.members[0]).member.raft;
+    let raft = &group.member_entry(state.members[0]).member.raft;
     assert!(raft.is_leader());
     let text = format!("{raft:?}");
     let renamings = IdPermutations::of(3);
     let plain = |text: &str| DigestContext::at_start(&renamings).digest_text(text).unpermuted();
     // The random state affects no behaviour, and a record's bytes only repeat its fields.
-    let mut left_out = spans(&text, "Xoshiro256PlusPlus", "}");
-    left_out.extend(spans(&text, "bytes: b", "\" }"));
+    let mut left_out = ranges_between(&text, "Xoshiro256PlusPlus", "}");
+    left_out.extend(ranges_between(&text, "bytes: b", "\" }"));
     // These fields matter only if the membership changes.
-    left_out.extend(spans(&text, "version: ", ","));
-    left_out.extend(spans(&text, "catch_up: ", "}"));
+    left_out.extend(ranges_between(&text, "version: ", ","));
+    left_out.extend(ranges_between(&text, "catch_up: ", "}"));
     let (mut at, mut changed) = (0, 0);
     while let Some(start) = text[at..].find(|c: char| c.is_ascii_digit()).map(|start| start + at) {
         let digits = text[start..].find(|c: char| !c.is_ascii_digit()).expect("text goes on");
@@ -81,21 +81,22 @@ fn no_number_in_a_member_is_left_out_of_its_form() {
 }
 
 #[test]
-fn members_of_one_form_have_one_future() {
-    let aliases = audit_members(SMALL);
+fn members_with_equal_canonical_forms_behave_alike() {
+    let aliases = audit_members(SMALL_BOUNDS);
     assert!(aliases > 100, "only {aliases} members were taken for others");
 }
 
 #[test]
-fn members_of_one_form_have_one_future_whatever_becomes_of_the_membership() {
-    let bounds = Bounds { members: 2, changes: 2, proposals: 0, unsynced: 0, ..SMALL };
+fn members_with_equal_canonical_forms_behave_alike_under_membership_changes() {
+    let bounds = Bounds { members: 2, changes: 2, proposals: 0, unsynced: 0, ..SMALL_BOUNDS };
     let aliases = audit_members(bounds);
     assert!(aliases > 100, "only {aliases} members were taken for others");
 }
 
 #[test]
-fn names_decide_nothing_when_a_leader_leaves() {
-    let pairs = audit_names(Bounds { changes: 1, proposals: 0, crashes: 0, unsynced: 0, ..SMALL });
+fn node_ids_do_not_affect_behaviour_when_a_leader_is_removed() {
+    let pairs =
+        audit_names(Bounds { changes: 1, proposals: 0, crashes: 0, unsynced: 0, ..SMALL_BOUNDS });
     assert!(pairs > 1000, "only {pairs} steps were compared");
 }
 
@@ -108,7 +109,7 @@ fn text_without_fingerprint(state: &State) -> String {
 
 #[test]
 fn a_check_says_why_it_ended() {
-    let small = Bounds { members: 2, proposals: 0, ..SMALL };
+    let small = Bounds { members: 2, proposals: 0, ..SMALL_BOUNDS };
     let limits = Limits { threads: 1, ..Limits::default() };
     let ends = |limits| {
         let Report { end, depth, states, .. } = run(small, limits, |_| {});
@@ -125,8 +126,8 @@ fn a_check_says_why_it_ended() {
 }
 
 #[test]
-fn groups_of_one_fingerprint_have_one_future() {
-    let group = Group::new(Bounds { proposals: 0, ..SMALL }, false);
+fn states_with_equal_fingerprints_have_equal_successors() {
+    let group = RaftGroupModel::new(Bounds { proposals: 0, ..SMALL_BOUNDS }, false);
     let mut waiting = VecDeque::from(group.init_states());
     let mut seen = HashSet::new();
     let mut futures: HashMap<u64, BTreeSet<u64>> = HashMap::new();

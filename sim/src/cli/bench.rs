@@ -79,7 +79,7 @@ fn bench_oracles(Oracles { runs, json }: Oracles) -> bool {
     for seed in 0..runs {
         let scenario = Scenario::from_seed(seed);
         let Run { mut history, log, .. } = lockstep::run_traced(&scenario, Trace::hash_only());
-        let (engine, _lowered) = (&scenario.engine, scenario.lower_bounds());
+        let (engine, _lowered) = (&scenario.engine, scenario.apply_lowered_bounds());
         let began = Instant::now();
         let (window, sessions) = (engine.dedup_window_millis, engine.sessions_max);
         let checked = oracle::check_history(&history, Some(&log), window, sessions);

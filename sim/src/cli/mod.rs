@@ -92,7 +92,7 @@ impl World {
         match self {
             Self::Gateway => Scenario::for_gateway(seed),
             Self::Lockstep | Self::Madsim => Scenario::from_seed(seed),
-            Self::Processes => Scenario::without_physics(seed),
+            Self::Processes => Scenario::without_performance_model(seed),
         }
     }
 

@@ -29,7 +29,7 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let Arguments { one: OneRun { subject, world }, quiet, compact } = arguments;
     let (traced, scenario) = (world.traced()?, subject.scenario(*world)?);
-    let run = |trace| sweep::outcome_of(scenario.seed, || traced(&scenario, trace));
+    let run = |trace| sweep::outcome_catching_panic(scenario.seed, || traced(&scenario, trace));
     let mut reader = (!quiet).then(|| printer(&scenario, *compact));
     let ([first, second], parting) = side_by_side(run, |step| {
         if let Some(reader) = &mut reader {

@@ -85,7 +85,7 @@ pub fn run(arguments: Arguments) -> Result<bool, String> {
     };
     let wall_s = began.elapsed().as_secs_f64();
     if arguments.json {
-        print_line(&totals.summary(arguments.world, wall_s));
+        print_line(&totals.summary_json(arguments.world, wall_s));
     } else {
         // `run_one` has already printed the verdict of a single run.
         if arguments.subject.is_none() {
@@ -187,7 +187,7 @@ impl Totals {
     }
 
     /// All totals as one line of JSON.
-    fn summary(&self, world: World, wall_s: f64) -> String {
+    fn summary_json(&self, world: World, wall_s: f64) -> String {
         let Counts { events, simulated_us, operations, answered, .. } = self.counts;
         let Counts { entries, leaders, changes, installs, .. } = self.counts;
         let Counts { lives, damaged, excused, .. } = self.counts;
@@ -261,7 +261,7 @@ fn watchdog(arguments: &Arguments, bar: &ProgressBar) -> Watchdog {
     let (patience_s, bar) = (*patience_s, bar.clone());
     Watchdog::new(Duration::from_secs(patience_s), move |seed| {
         let what = format!("has run for more than {patience_s} s and seems to hang");
-        let replay = replay(seed, world, corpus.as_deref());
+        let replay = replay_commands(seed, world, corpus.as_deref());
         bar.suspend(|| {
             if is_json {
                 let line =
@@ -277,12 +277,12 @@ fn watchdog(arguments: &Arguments, bar: &ProgressBar) -> Watchdog {
 fn failure_text(outcome: &Outcome, world: World, corpus: Option<&Path>) -> String {
     let (seed, verdict) = (outcome.seed, &outcome.verdict);
     let shrink = world.shrink_command(&scenario_argument(seed, corpus));
-    let replay = replay(seed, world, corpus);
+    let replay = replay_commands(seed, world, corpus);
     format!("seed {seed}: {verdict}\n{replay}\n  make it short: {shrink}")
 }
 
 /// The commands that replay a seed. A seed that mutated a corpus scenario must first be written to a file.
-fn replay(seed: u64, world: World, corpus: Option<&Path>) -> String {
+fn replay_commands(seed: u64, world: World, corpus: Option<&Path>) -> String {
     let subject = scenario_argument(seed, corpus);
     let replay = format!("  replay: {}", world.replay_command(&subject));
     let Some(corpus) = corpus else { return replay };

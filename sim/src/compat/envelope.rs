@@ -22,11 +22,11 @@ pub fn wrap(operation: &Operation) -> Command {
 /// Extracts the operation that [`wrap`] put into a command; `None` for an ordinary command.
 #[must_use]
 pub fn open(command: &Command) -> Option<Operation> {
-    Operation::decode(contents(command)?).ok()
+    Operation::decode(wrapped_operation_bytes(command)?).ok()
 }
 
 /// The encoded operation that [`wrap`] put into a command; `None` for an ordinary command.
-pub(crate) fn contents(command: &Command) -> Option<&[u8]> {
+pub(crate) fn wrapped_operation_bytes(command: &Command) -> Option<&[u8]> {
     let Command::Send { messages } = command else { return None };
     messages.first().filter(|first| first.to.is_empty()).map(|first| &*first.body)
 }
@@ -52,7 +52,7 @@ pub fn change_messages(command: &mut Command, change: impl Fn(&mut Message)) {
 
 /// Appends the wire encoding of a command, or of the operation that it wraps, to `out`.
 pub fn encode_into(command: &Command, out: &mut Vec<u8>) {
-    match contents(command) {
+    match wrapped_operation_bytes(command) {
         Some(operation) => out.extend_from_slice(operation),
         None => command.encode_into(out),
     }
@@ -87,7 +87,7 @@ pub fn describe_in_detail(queue: &str) -> Query {
     Query::Browse { queue: queue.to_owned(), after: Some(Position::default()), max: 0 }
 }
 
-pub(crate) fn is_detailed(query: &Query) -> bool {
+pub(crate) fn is_detailed_describe(query: &Query) -> bool {
     matches!(query, Query::Browse { after: Some(_), max: 0, .. })
 }
 
@@ -102,7 +102,7 @@ pub fn described(query: &Query) -> Option<&str> {
 #[must_use]
 pub fn encode_query(query: &Query) -> Vec<u8> {
     match described(query) {
-        Some(queue) if is_detailed(query) => {
+        Some(queue) if is_detailed_describe(query) => {
             Inquiry::DescribeInDetail { queue: queue.to_owned() }.encode()
         }
         Some(queue) => Inquiry::Describe { queue: queue.to_owned() }.encode(),
@@ -123,8 +123,8 @@ pub fn decode_query(bytes: &[u8]) -> Result<Query, Invalid> {
 }
 
 /// Formats a reply in full for a failure message, decoding the operation outcome in it if there is one.
-pub(crate) fn readable(reply: &Reply) -> String {
-    match Outcome::with_details_of(reply) {
+pub(crate) fn format_reply(reply: &Reply) -> String {
+    match Outcome::from_reply_with_details(reply) {
         Some((outcome, details)) if details.is_empty() => format!("{outcome:?}"),
         Some((outcome, details)) => format!("{outcome:?} with {details:?}"),
         None => format!("{reply:?}"),

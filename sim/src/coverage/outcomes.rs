@@ -17,8 +17,8 @@ const OUTCOME_MATCHERS: [OutcomeMatcher; 31] = [
     ("settlement expired", |it| has_settled(it, Settled::Expired)),
     ("settlement of what is gone", |it| has_settled(it, Settled::Gone)),
     ("messages removed", |it| matches!(it, Outcome::Removed(1..))),
-    ("messages wait for their group", |it| withholds_messages(it, false)),
-    ("messages wait in a paused queue", |it| withholds_messages(it, true)),
+    ("messages wait for their group", |it| has_undeliverable_messages(it, false)),
+    ("messages wait in a paused queue", |it| has_undeliverable_messages(it, true)),
     ("redrive running", |it| has_redrive(it, RedriveState::Running)),
     ("redrive completed", |it| has_redrive(it, RedriveState::Completed)),
     ("redrive cancelled", |it| has_redrive(it, RedriveState::Cancelled)),
@@ -41,13 +41,13 @@ const OUTCOME_MATCHERS: [OutcomeMatcher; 31] = [
     ("full: receives", |it| is_full(it, Pool::Receives)),
 ];
 
-/// The outcome name for each bit of the mask that [`seen`] returns, lowest bit first.
+/// The outcome name for each bit of the mask that [`seen_outcomes_mask`] returns, lowest bit first.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     OUTCOME_MATCHERS.iter().map(|(name, _)| *name).chain(["refused: level too low"])
 }
 
 /// A bitmask of the kinds of operation outcome that occur in a history.
-pub(super) fn seen(history: &History) -> u64 {
+pub(super) fn seen_outcomes_mask(history: &History) -> u64 {
     let mut bits = 0;
     for (_, reply) in history.operations.iter().filter_map(|operation| operation.reply()) {
         bits |= u64::from(matches!(reply, Reply::Invalid(Invalid::Undecodable)))
@@ -77,7 +77,7 @@ fn has_settled(outcome: &Outcome, settled: Settled) -> bool {
     matches!(outcome, Outcome::Settled(all) if all.contains(&settled))
 }
 
-fn withholds_messages(outcome: &Outcome, paused: bool) -> bool {
+fn has_undeliverable_messages(outcome: &Outcome, paused: bool) -> bool {
     let Outcome::Described(it) = outcome else { return false };
     it.info.available > 0 && !it.is_ready && it.settings.paused == paused
 }

@@ -15,7 +15,7 @@ pub(crate) enum SlowEvent {
 }
 
 /// A description of each [`SlowEvent`], in the order of the variants.
-const NAMES: [&str; 6] = [
+const SLOW_EVENT_DESCRIPTIONS: [&str; 6] = [
     "a frame between nodes outlasts the election timeout",
     "a frame from or to a client outlasts the election timeout",
     "a snapshot outlasts the election timeout",
@@ -30,7 +30,10 @@ impl Coverage {
     }
 
     /// The description of each situation with an unusually long delay, and whether it occurred in a run.
-    pub fn strains(&self) -> impl Iterator<Item = (&'static str, bool)> {
-        NAMES.into_iter().enumerate().map(|(at, name)| (name, self.strains >> at & 1 == 1))
+    pub fn slow_events(&self) -> impl Iterator<Item = (&'static str, bool)> {
+        SLOW_EVENT_DESCRIPTIONS
+            .into_iter()
+            .enumerate()
+            .map(|(at, name)| (name, self.strains >> at & 1 == 1))
     }
 }

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 /// One contiguous chunk of a file; it starts where the previous chunk ends.
 #[derive(Clone, Debug)]
-struct Piece {
+struct Chunk {
     /// The file offset at which this chunk ends.
     end: usize,
     /// The chunk's data; never empty.
@@ -18,7 +18,7 @@ struct Piece {
 /// The bytes of a file, or of a part of one.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Contents {
-    pieces: Vec<Piece>,
+    pieces: Vec<Chunk>,
 }
 
 impl Contents {
@@ -29,7 +29,7 @@ impl Contents {
     /// Adds bytes at the end.
     pub(super) fn push(&mut self, bytes: Bytes) {
         if !bytes.is_empty() {
-            self.pieces.push(Piece { end: self.len() + bytes.len(), bytes });
+            self.pieces.push(Chunk { end: self.len() + bytes.len(), bytes });
         }
     }
 
@@ -50,7 +50,7 @@ impl Contents {
     ) -> impl Iterator<Item = (&Bytes, Range<usize>)> {
         let first = self.pieces.partition_point(|piece| piece.end <= range.start);
         let pieces = self.pieces[first..].iter();
-        pieces.map_while(move |Piece { end, bytes }| {
+        pieces.map_while(move |Chunk { end, bytes }| {
             let start = end - bytes.len();
             let part = range.start.max(start)..range.end.min(*end);
             (part.start < part.end).then(|| (bytes, part.start - start..part.end - start))

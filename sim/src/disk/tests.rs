@@ -6,7 +6,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use std::collections::BTreeSet;
 
 const FILE: FileName = FileName::Segment(1);
-const OTHER: FileName = FileName::Segment(2);
+const OTHER_FILE: FileName = FileName::Segment(2);
 
 fn write(file: FileName, offset: u64, bytes: &'static [u8]) -> DiskOp {
     // Split the data into two buffers, because most real writes have several.
@@ -34,20 +34,20 @@ fn contents_after_every_crash(disk: &SimDisk, file: FileName) -> BTreeSet<Option
     disk.crash_states().iter().map(|left| left.contents(file)).collect()
 }
 
-fn set(contents: &[&[u8]]) -> BTreeSet<Option<Vec<u8>>> {
+fn contents_set(contents: &[&[u8]]) -> BTreeSet<Option<Vec<u8>>> {
     contents.iter().map(|bytes| Some(bytes.to_vec())).collect()
 }
 
 #[test]
-fn a_dropped_write_is_durable_once_its_end_is_cut_off_and_the_rest_is_written_again() {
+fn a_dropped_write_becomes_durable_after_truncation_and_rewrite() {
     let (mut disk, sync) = (disk_with(b"aa"), DiskOp::Sync { file: FILE });
     perform(&mut disk, &[write(FILE, 2, b"bbcc")]);
     disk.fail_after(0, false);
     disk.perform(&sync).unwrap_err();
     perform(&mut disk, &[DiskOp::Truncate { file: FILE, len: 4 }, sync.clone()]);
-    assert!(contents_after_every_crash(&disk, FILE).is_superset(&set(&[b"aa", b"aabb"])));
+    assert!(contents_after_every_crash(&disk, FILE).is_superset(&contents_set(&[b"aa", b"aabb"])));
     perform(&mut disk, &[write(FILE, 2, b"bb"), sync]);
-    assert_eq!(contents_after_every_crash(&disk, FILE), set(&[b"aabb"]));
+    assert_eq!(contents_after_every_crash(&disk, FILE), contents_set(&[b"aabb"]));
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn a_power_failure_loses_keeps_or_tears_an_append_at_sectors() {
     let mut disk = disk_with(b"aaaaaa");
     perform(&mut disk, &[write(FILE, 6, b"bbbb")]);
     assert_eq!(disk.contents(FILE).unwrap(), b"aaaaaabbbb");
-    let expected = set(&[
+    let expected = contents_set(&[
         b"aaaaaa",
         b"aaaaaabbbb",
         b"aaaaaabb",
@@ -67,12 +67,12 @@ fn a_power_failure_loses_keeps_or_tears_an_append_at_sectors() {
 }
 
 #[test]
-fn overlapping_writes_and_cuts_meet_their_fates_one_by_one() {
+fn overlapping_writes_and_truncations_survive_a_crash_independently() {
     let mut disk = disk_with(b"aaaa");
     let cut = DiskOp::Truncate { file: FILE, len: 2 };
     perform(&mut disk, &[write(FILE, 0, b"bb"), cut, write(FILE, 1, b"cc")]);
     assert_eq!(disk.contents(FILE).unwrap(), b"bcc");
-    let expected = set(&[
+    let expected = contents_set(&[
         b"aaaa", b"bbaa", b"aa", b"bb", b"acca", b"bcca", b"acc", b"bcc", // Whole operations.
         b"aa\0", b"bb\0", // The last write's length without its bytes.
     ]);
@@ -82,24 +82,24 @@ fn overlapping_writes_and_cuts_meet_their_fates_one_by_one() {
 #[test]
 fn what_a_sync_covered_survives_and_other_files_are_not_covered() {
     let mut disk = disk_with(b"aaaa");
-    let ops = [write(OTHER, 0, b"oo"), DiskOp::SyncDirectory, write(FILE, 4, b"bb")];
+    let ops = [write(OTHER_FILE, 0, b"oo"), DiskOp::SyncDirectory, write(FILE, 4, b"bb")];
     perform(&mut disk, &ops);
     perform(&mut disk, &[DiskOp::Sync { file: FILE }]);
     disk.crash_with(|_, _| Fate::Lost);
     assert_eq!(disk.contents(FILE).unwrap(), b"aaaabb");
-    assert_eq!(disk.contents(OTHER).unwrap(), b"", "its name is durable, its bytes are not");
+    assert_eq!(disk.contents(OTHER_FILE).unwrap(), b"", "its name is durable, its bytes are not");
 }
 
 #[test]
 fn creations_renames_and_deletions_may_be_lost_until_the_directory_is_synced() {
     let mut disk = disk_with(b"old");
-    let rename = DiskOp::Rename { from: OTHER, to: FILE };
-    perform(&mut disk, &[write(OTHER, 0, b"new"), DiskOp::Sync { file: OTHER }, rename]);
-    assert_eq!(contents_after_every_crash(&disk, FILE), set(&[b"old", b"new"]));
-    let others = contents_after_every_crash(&disk, OTHER);
+    let rename = DiskOp::Rename { from: OTHER_FILE, to: FILE };
+    perform(&mut disk, &[write(OTHER_FILE, 0, b"new"), DiskOp::Sync { file: OTHER_FILE }, rename]);
+    assert_eq!(contents_after_every_crash(&disk, FILE), contents_set(&[b"old", b"new"]));
+    let others = contents_after_every_crash(&disk, OTHER_FILE);
     assert_eq!(others, [None, Some(b"new".to_vec())].into());
     perform(&mut disk, &[DiskOp::SyncDirectory]);
-    assert_eq!(contents_after_every_crash(&disk, FILE), set(&[b"new"]));
+    assert_eq!(contents_after_every_crash(&disk, FILE), contents_set(&[b"new"]));
     perform(&mut disk, &[DiskOp::Delete { file: FILE }]);
     let left = contents_after_every_crash(&disk, FILE);
     assert_eq!(left, [None, Some(b"new".to_vec())].into());
@@ -134,7 +134,7 @@ fn a_lying_sync_makes_nothing_durable() {
 }
 
 #[test]
-fn an_armed_failure_strikes_once_and_changes_nothing() {
+fn an_injected_failure_fires_once_and_leaves_the_disk_unchanged() {
     let mut disk = disk_with(b"aaaa");
     disk.fail_after(1, true);
     perform(&mut disk, &[write(FILE, 0, b"b")]);
@@ -146,31 +146,34 @@ fn an_armed_failure_strikes_once_and_changes_nothing() {
 }
 
 #[test]
-fn a_full_disk_takes_what_fits_and_takes_the_rest_once_there_is_room() {
+fn a_full_disk_writes_what_fits_and_accepts_the_rest_once_space_is_free() {
     let mut disk = disk_with(b"aaaa");
     disk.set_room(Some(3));
     let error = disk.perform(&write(FILE, 2, b"bbbbbb")).unwrap_err();
     assert!(error.may_be_repeated(), "{error}");
     assert_eq!(disk.contents(FILE).unwrap(), b"aabbbbb", "two in place, three more");
     perform(&mut disk, &[write(FILE, 0, b"ccccccc"), DiskOp::Sync { file: FILE }]);
-    disk.perform(&write(OTHER, 0, b"d")).unwrap_err();
-    assert_eq!(disk.contents(OTHER).unwrap(), b"", "created, and empty");
+    disk.perform(&write(OTHER_FILE, 0, b"d")).unwrap_err();
+    assert_eq!(disk.contents(OTHER_FILE).unwrap(), b"", "created, and empty");
     assert_eq!(disk.perform(&DiskOp::Space).unwrap(), free_bytes_answer(0));
     perform(&mut disk, &[DiskOp::Delete { file: FILE }]);
     assert_eq!(disk.perform(&DiskOp::Space).unwrap(), free_bytes_answer(7));
-    perform(&mut disk, &[write(OTHER, 0, b"ddddddd")]);
+    perform(&mut disk, &[write(OTHER_FILE, 0, b"ddddddd")]);
     disk.set_room(None);
-    perform(&mut disk, &[write(OTHER, 0, b"eeeeeeeeeeeeeee")]);
+    perform(&mut disk, &[write(OTHER_FILE, 0, b"eeeeeeeeeeeeeee")]);
 }
 
 #[test]
-fn one_seed_makes_one_disk() {
+fn the_same_seed_gives_the_same_disk_contents() {
     let mut disk = disk_with(b"aaaa");
-    perform(&mut disk, &[write(FILE, 2, b"bbbbbbbbbbbbbbbbbbbbbbbbbbb"), write(OTHER, 3, b"c")]);
+    perform(
+        &mut disk,
+        &[write(FILE, 2, b"bbbbbbbbbbbbbbbbbbbbbbbbbbb"), write(OTHER_FILE, 3, b"c")],
+    );
     let left = |seed| {
         let mut disk = disk.clone();
         disk.crash(CrashMode::Random, &mut Xoshiro256PlusPlus::seed_from_u64(seed));
-        (disk.contents(FILE), disk.contents(OTHER))
+        (disk.contents(FILE), disk.contents(OTHER_FILE))
     };
     assert!((0..20).all(|seed| left(seed) == left(seed)));
     assert!((0..20).map(left).collect::<BTreeSet<_>>().len() > 5, "the seeds differ");

@@ -12,18 +12,18 @@ use engine::time::{Micros, Now};
 /// The UTC time at which a simulation starts: 2025-12-31 23:59:48 UTC, microseconds since 1970.
 pub(crate) const EPOCH_US: u64 = 1_767_225_588_000_000;
 /// The simulated time at which the year ends. Some runs insert a leap second here, which repeats the last second.
-pub(crate) const LEAP_US: u64 = 12_000_000;
+pub(crate) const LEAP_SECOND_AT_US: u64 = 12_000_000;
 const SECOND_US: u64 = 1_000_000;
 
 /// UTC at a simulated time.
 pub(crate) fn utc_us(at_us: u64, has_leap: bool) -> u64 {
-    EPOCH_US + at_us - if has_leap && at_us >= LEAP_US { SECOND_US } else { 0 }
+    EPOCH_US + at_us - if has_leap && at_us >= LEAP_SECOND_AT_US { SECOND_US } else { 0 }
 }
 
 const MILLION: i64 = 1_000_000;
 
 /// The length of `span` on a clock that is fast by `ppm` parts per million.
-fn at_rate(span: u64, ppm: i64) -> u64 {
+fn span_at_clock_rate(span: u64, ppm: i64) -> u64 {
     if ppm == 0 {
         return span;
     }
@@ -98,29 +98,32 @@ impl Clock {
         self
     }
 
-    fn steady_ppm(&self) -> i64 {
+    fn steady_drift_ppm(&self) -> i64 {
         self.drift_ppm + if self.is_crystal_bad { self.rate_ppm } else { 0 }
     }
 
     /// The reading of the steady clock (the machine's uncorrected clock, which survives restarts) at a simulated time.
     pub(crate) fn steady(&self, true_us: u64) -> Micros {
-        Micros(self.steady_us + at_rate(true_us - self.since_us, self.steady_ppm()))
+        Micros(
+            self.steady_us + span_at_clock_rate(true_us - self.since_us, self.steady_drift_ppm()),
+        )
     }
 
     /// Whether the steady clock's drift is within tolerance.
-    pub(crate) fn is_steady_sound(&self) -> bool {
-        self.steady_ppm().abs() <= DRIFT_PPM
+    pub(crate) fn is_steady_drift_in_tolerance(&self) -> bool {
+        self.steady_drift_ppm().abs() <= DRIFT_PPM
     }
 
     fn elapsed(&self, true_us: u64) -> u64 {
-        at_rate(true_us - self.since_us, self.rate_ppm)
+        span_at_clock_rate(true_us - self.since_us, self.rate_ppm)
     }
 
     /// The clock readings at a simulated time.
     pub(crate) fn now(&self, true_us: u64) -> Now {
         let elapsed = self.elapsed(true_us);
         let wall_elapsed = if self.is_wall_frozen { 0 } else { elapsed };
-        let leaps = self.knows_of_leap && self.since_us < LEAP_US && true_us >= LEAP_US;
+        let leaps =
+            self.knows_of_leap && self.since_us < LEAP_SECOND_AT_US && true_us >= LEAP_SECOND_AT_US;
         let leap_us = if leaps { SECOND_US.cast_signed() } else { 0 };
         let wall = self.wall_us + i64::try_from(wall_elapsed).expect("runs are short") - leap_us;
         let awake = if self.is_asleep { 0 } else { elapsed };
@@ -132,12 +135,12 @@ impl Clock {
     }
 
     /// The true UTC time at a simulated time, unaffected by this machine's clock errors.
-    pub(crate) fn truth(&self, true_us: u64) -> Micros {
+    pub(crate) fn true_utc(&self, true_us: u64) -> Micros {
         Micros(utc_us(true_us, self.has_leap) + self.skipped_us)
     }
 
     /// Skips `span_us` of true time without advancing simulated time, as if the machine had been off.
-    pub(crate) fn skip(&mut self, true_us: u64, span_us: u64) {
+    pub(crate) fn skip_true_time(&mut self, true_us: u64, span_us: u64) {
         self.skipped_us += span_us;
         self.jump(true_us, span_us.cast_signed());
     }
@@ -151,7 +154,7 @@ impl Clock {
     /// How far the wall clock is ahead of true time, microseconds.
     pub(crate) fn wall_ahead_us(&self, true_us: u64) -> i64 {
         let wall_us = i64::try_from(self.now(true_us).wall.0).expect("wall times fit");
-        wall_us - self.truth(true_us).0.cast_signed()
+        wall_us - self.true_utc(true_us).0.cast_signed()
     }
 
     /// The earliest simulated time, not before `from_us`, at which the monotonic clock has reached
@@ -211,7 +214,7 @@ impl Clock {
     pub(crate) fn repair(&mut self, true_us: u64) {
         self.rebase(true_us);
         self.is_wall_frozen = false;
-        self.wall_us = self.truth(true_us).0.cast_signed();
+        self.wall_us = self.true_utc(true_us).0.cast_signed();
     }
 
     /// Resets the monotonic clock for a new process, to a reading unrelated to that of the previous process.

@@ -155,7 +155,7 @@ impl Drive {
         let bytes = job.ops.iter().map(|op| self.disk.bytes_read_by(op)).sum();
         match busy_us(bytes, bytes_per_second) {
             0 => 0,
-            busy_us => self.reads.carry(now_us, busy_us).end - now_us,
+            busy_us => self.reads.enqueue_transfer(now_us, busy_us).end - now_us,
         }
     }
 
@@ -224,7 +224,7 @@ impl Drive {
     }
 
     /// Whether a fault has ever made the disk fail.
-    pub(super) fn is_broken(&self) -> bool {
+    pub(super) fn has_ever_failed(&self) -> bool {
         self.has_failed || self.is_struck
     }
 

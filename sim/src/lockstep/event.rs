@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 /// An event that is scheduled for a point in simulated time.
 #[derive(Clone, Debug)]
 pub(super) enum Event<E> {
-    /// An event that the test (`Subject`) defines and handles itself, such as a message or a client's wake-up.
+    /// An event that the test (`SimulationTest`) defines and handles itself, such as a message or a client's wake-up.
     Own(E),
     /// A node runs one iteration of its event loop. `life` is the incarnation number of its process.
     Turn { node: u64, life: u64 },

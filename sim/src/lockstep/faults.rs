@@ -1,16 +1,16 @@
 //! Injects the faults of links and machines, and ends them all when the fault phase is over.
 //!
-//! Faults that target leaders, take several steps or damage disks are left to the test (`Subject`). Next:
+//! Faults that target leaders, take several steps or damage disks are left to the test (`SimulationTest`). Next:
 //! `queues::faults`.
 
 use super::event::Event;
-use super::node::{DownReason, slot};
-use super::world::{Checked, Subject, World};
+use super::node::{DownReason, node_index};
+use super::world::{CheckResult, SimulationTest, World};
 use crate::scenario::Fault;
 use crate::trace::{Party, What, format};
 
-impl<T: Subject> World<'_, T> {
-    pub(super) fn on_fault(&mut self, fault: Fault) -> Checked {
+impl<T: SimulationTest> World<'_, T> {
+    pub(super) fn on_fault(&mut self, fault: Fault) -> CheckResult {
         self.trace_step(Party::World, || What::Fault(format::fault(&fault)));
         let (now_us, machines) = (self.now_us, self.scenario.machines());
         if self.links.apply_fault(&fault, machines) || self.apply_machine_fault(&fault) {
@@ -21,7 +21,7 @@ impl<T: Subject> World<'_, T> {
                 self.links.lag(node, now_us, by_ms.saturating_mul(1_000));
                 if by_ms > 0 {
                     let end = Fault::Lag { node, by_ms: 0, for_ms: 0 };
-                    self.follow_up(for_ms, end);
+                    self.schedule_follow_up(for_ms, end);
                 }
             }
             Fault::Crash { node } => self.crash(node, true),
@@ -35,7 +35,7 @@ impl<T: Subject> World<'_, T> {
         Ok(())
     }
 
-    pub(super) fn follow_up(&mut self, after_ms: u64, fault: Fault) {
+    pub(super) fn schedule_follow_up(&mut self, after_ms: u64, fault: Fault) {
         let at_us = self.now_us.saturating_add(after_ms.saturating_mul(1_000));
         self.events.push(at_us, Event::FollowUp(fault));
     }
@@ -53,27 +53,27 @@ impl<T: Subject> World<'_, T> {
     }
 
     fn resume(&mut self, node: u64) {
-        self.nodes[slot(node)].resume(self.now_us);
+        self.nodes[node_index(node)].resume(self.now_us);
         self.schedule_turn(node);
     }
 
     fn set_clock_rate(&mut self, node: u64, ppm: i64) {
-        self.nodes[slot(node)].set_clock_rate(self.now_us, ppm);
+        self.nodes[node_index(node)].set_clock_rate(self.now_us, ppm);
         self.schedule_deadline(node);
     }
 
     /// The fault phase is over: everything is repaired, and every node runs again.
-    pub(super) fn repair(&mut self) -> Checked {
+    pub(super) fn repair(&mut self) -> CheckResult {
         self.is_healed = true;
         self.links.repair();
         for node in 1..=self.scenario.machines() {
-            self.nodes[slot(node)].repair(self.now_us);
+            self.nodes[node_index(node)].repair(self.now_us);
             self.set_clock_rate(node, 0);
             T::before_restart(self, node);
             T::start_node(self, node)?;
             self.resume(node);
         }
-        T::on_repair(self);
+        T::on_fault_phase_end(self);
         Ok(())
     }
 }

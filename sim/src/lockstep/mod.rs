@@ -2,7 +2,7 @@
 //!
 //! Replicas with faulty disks, a faulty network, faulty clocks and clients that time out and retry, all driven by one
 //! queue of events in the order of simulated time. Equal scenarios give equal runs, bit for bit. Next: `world` for the
-//! event loop, `node` for a machine. Two tests (`Subject`s) supply the clients and the rules: `queues` tests the
+//! event loop, `node` for a machine. Two tests (`SimulationTest`s) supply the clients and the rules: `queues` tests the
 //! engine, and [`state_machine`] a state machine of your own.
 
 pub(crate) mod clock;
@@ -64,5 +64,5 @@ pub fn run_traced(scenario: &Scenario, trace: Trace) -> Run {
 pub fn record(scenario: &Scenario) -> (Outcome, Tape) {
     let recorder = Recorder::new();
     let run = || run(scenario, Trace::hash_only(), &recorder).outcome;
-    (sweep::outcome_of(scenario.seed, run), recorder.tape())
+    (sweep::outcome_catching_panic(scenario.seed, run), recorder.tape())
 }

@@ -4,8 +4,8 @@
 //! and between a node and all clients. That decision follows from the seed and the message's identity: sender,
 //! receiver, kind, and its ordinal among such messages. Never looks into a message. Next: `world` delivers.
 
-use super::node::slot;
-use crate::fixed_hash::FixedHash;
+use super::node::node_index;
+use crate::fixed_hash::DeterministicHash;
 use crate::scenario::tape::{Address, Fate, Kind, MessageFate, MessageName, Recorder};
 use crate::scenario::{Fault, Network, PoorLink, Scenario};
 use crate::streams::Stream;
@@ -29,9 +29,9 @@ pub(super) struct Links {
     fates: Option<BTreeMap<MessageName, Fate>>,
     recorder: Recorder,
     /// Message counts by link and kind.
-    sent: HashMap<u64, u64, FixedHash>,
+    sent: HashMap<u64, u64, DeterministicHash>,
     /// Counts of timekeeping messages by link.
-    sent_of_time: HashMap<u64, u64, FixedHash>,
+    sent_of_time: HashMap<u64, u64, DeterministicHash>,
     /// Which links are down, indexed as `cut[from - 1][to - 1]`.
     cut: [[bool; NODES_MAX]; NODES_MAX],
     hidden: [bool; NODES_MAX],
@@ -49,13 +49,13 @@ struct Lag {
 impl Lag {
     /// The extra delay at `now_us`. It ramps up by one microsecond per microsecond, so messages keep arriving at half
     /// their rate. Applying the full delay at once would cause a silence that makes a leader step down.
-    fn at(self, now_us: u64) -> u64 {
+    fn delay_us_at(self, now_us: u64) -> u64 {
         self.by_us.min(now_us.saturating_sub(self.since_us))
     }
 }
 
 /// The delay in microseconds until a message arrives, and until its duplicate does; `None` for no arrival.
-pub(super) type Arrivals = [Option<u64>; 2];
+pub(super) type ArrivalDelays = [Option<u64>; 2];
 
 impl Links {
     /// A network with the scenario's link quality, and all links up.
@@ -63,7 +63,7 @@ impl Links {
         let fates = scenario.tape.as_ref().map(|tape| {
             tape.messages.iter().map(|MessageFate { name, fate }| (*name, *fate)).collect()
         });
-        let has_wires = scenario.physics().has_links();
+        let has_wires = scenario.performance_model().has_links();
         Self {
             settings: scenario.network.clone(),
             has_wires,
@@ -85,12 +85,12 @@ impl Links {
             Fault::Partition { group } => self.partition(group),
             Fault::OneWay { from, to } => self.cut(*from, *to),
             Fault::CutPair { one, other } => self.cut_pair(*one, *other),
-            Fault::Bridge { node } => self.bridge(*node, nodes),
-            Fault::Chain { nodes } => self.chain(nodes),
-            Fault::Rejoin { node } => self.rejoin(*node),
+            Fault::Bridge { node } => self.partition_with_bridge(*node, nodes),
+            Fault::Chain { nodes } => self.cut_all_but_chain(nodes),
+            Fault::Rejoin { node } => self.restore_links_of(*node),
             Fault::Deafen { node } => (1..=nodes).for_each(|from| self.cut(from, *node)),
             Fault::Mute { node } => (1..=nodes).for_each(|to| self.cut(*node, to)),
-            Fault::HideFromClients { node } => self.hidden[slot(*node)] = true,
+            Fault::HideFromClients { node } => self.hidden[node_index(*node)] = true,
             Fault::Heal => self.heal(),
             _ => return false,
         }
@@ -110,7 +110,7 @@ impl Links {
 
     /// Cuts the one-way link from `from` to `to`.
     fn cut(&mut self, from: u64, to: u64) {
-        self.cut[slot(from)][slot(to)] = true;
+        self.cut[node_index(from)][node_index(to)] = true;
     }
 
     /// Cuts the link between two nodes in both directions.
@@ -120,14 +120,14 @@ impl Links {
     }
 
     /// Splits all nodes except `middle` into two halves that cannot reach each other.
-    fn bridge(&mut self, middle: u64, nodes: u64) {
+    fn partition_with_bridge(&mut self, middle: u64, nodes: u64) {
         let others: Vec<u64> = (1..=nodes).filter(|node| *node != middle).collect();
         let (left, right) = others.split_at(others.len() / 2);
         left.iter().for_each(|one| right.iter().for_each(|other| self.cut_pair(*one, *other)));
     }
 
     /// Cuts the links among `nodes`, except those between neighbours in the list.
-    fn chain(&mut self, nodes: &[u64]) {
+    fn cut_all_but_chain(&mut self, nodes: &[u64]) {
         for (at, one) in nodes.iter().enumerate() {
             nodes.iter().skip(at + 2).for_each(|other| self.cut_pair(*one, *other));
         }
@@ -135,15 +135,15 @@ impl Links {
 
     /// Delays messages to `node` increasingly, up to `by_us`; 0 ends the delay.
     pub(super) fn lag(&mut self, node: u64, now_us: u64, by_us: u64) {
-        self.lags[slot(node)] = (by_us > 0).then_some(Lag { since_us: now_us, by_us });
+        self.lags[node_index(node)] = (by_us > 0).then_some(Lag { since_us: now_us, by_us });
     }
 
     /// Restores all links of `node`.
-    fn rejoin(&mut self, node: u64) {
-        self.cut[slot(node)] = [false; NODES_MAX];
-        self.cut.iter_mut().for_each(|row| row[slot(node)] = false);
-        self.hidden[slot(node)] = false;
-        self.lags[slot(node)] = None;
+    fn restore_links_of(&mut self, node: u64) {
+        self.cut[node_index(node)] = [false; NODES_MAX];
+        self.cut.iter_mut().for_each(|row| row[node_index(node)] = false);
+        self.hidden[node_index(node)] = false;
+        self.lags[node_index(node)] = None;
     }
 
     /// Restores all links.
@@ -163,8 +163,8 @@ impl Links {
     /// Whether this link delivers messages at all.
     pub(super) fn is_up(&self, from: Address, to: Address) -> bool {
         match (from, to) {
-            (Address::Node(from), Address::Node(to)) => !self.cut[slot(from)][slot(to)],
-            (Address::Node(node), _) | (_, Address::Node(node)) => !self.hidden[slot(node)],
+            (Address::Node(from), Address::Node(to)) => !self.cut[node_index(from)][node_index(to)],
+            (Address::Node(node), _) | (_, Address::Node(node)) => !self.hidden[node_index(node)],
             _ => true,
         }
     }
@@ -176,19 +176,19 @@ impl Links {
         from: Address,
         to: Address,
         kind: Kind,
-    ) -> Arrivals {
+    ) -> ArrivalDelays {
         let lag = match (from, to) {
-            (Address::Node(_), Address::Node(to)) => self.lags[slot(to)],
+            (Address::Node(_), Address::Node(to)) => self.lags[node_index(to)],
             (Address::Node(_) | Address::Client(_) | Address::Operator, _) => None,
         };
-        let lag_us = lag.map_or(0, |lag| lag.at(now_us));
+        let lag_us = lag.map_or(0, |lag| lag.delay_us_at(now_us));
         let latency_us_min = self.settings.latency_us_min;
         if self.is_healed {
             // No leader can be elected if a round trip exceeds the election timeout. Latency is constant, so that
             // snapshot chunks arrive in order, as on a connection.
             return [Some(latency_us_min.min(HEALED_LATENCY_US_MAX)), None];
         }
-        let name = self.name(from, to, kind);
+        let name = self.next_message_name(from, to, kind);
         if !self.is_up(from, to) {
             return [None, None];
         }
@@ -200,7 +200,7 @@ impl Links {
         };
         let fate = match &self.fates {
             Some(fates) => fates.get(&name).copied().unwrap_or(Fate::CALM),
-            None => self.draw_fate(name),
+            None => self.draw_loss_and_delay(name),
         };
         if fate != Fate::CALM {
             self.recorder.note(|tape| tape.messages.push(MessageFate { name, fate }));
@@ -225,9 +225,9 @@ impl Links {
         if self.is_healed {
             return Some(self.settings.latency_us_min.min(HEALED_LATENCY_US_MAX));
         }
-        let is_lost = stream.one_in(20) || self.cut[slot(from)][slot(to)];
+        let is_lost = stream.one_in(20) || self.cut[node_index(from)][node_index(to)];
         let late_us = if stream.one_in(10) { stream.between(0, 300_000) } else { 0 };
-        let lag_us = self.lags[slot(to)].map_or(0, |lag| lag.at(now_us));
+        let lag_us = self.lags[node_index(to)].map_or(0, |lag| lag.delay_us_at(now_us));
         let way_us = self.settings.draw_way_us(self.settings.poor_link(from, to), &mut stream);
         (!is_lost).then_some(way_us + late_us + lag_us)
     }
@@ -245,7 +245,7 @@ impl Links {
     }
 
     /// Assigns a new message its identity on the replay tape: its sender, receiver, kind and ordinal.
-    fn name(&mut self, from: Address, to: Address, kind: Kind) -> MessageName {
+    fn next_message_name(&mut self, from: Address, to: Address, kind: Kind) -> MessageName {
         let name = MessageName { from, to, kind, ordinal: 0 };
         let [from, to, kind, _] = name.numbers();
         let ordinal = self.sent.entry(from << 40 | to << 8 | kind).or_default();
@@ -260,7 +260,7 @@ impl Links {
         }
     }
 
-    fn draw_fate(&self, name: MessageName) -> Fate {
+    fn draw_loss_and_delay(&self, name: MessageName) -> Fate {
         let Network {
             mut loss_ppm, mut duplicate_ppm, mut straggler_ppm, straggler_us_max, ..
         } = self.settings;
@@ -297,7 +297,7 @@ mod tests {
     }
 
     impl Links {
-        fn append(&mut self, now_us: u64, from: u64, to: u64) -> Arrivals {
+        fn append(&mut self, now_us: u64, from: u64, to: u64) -> ArrivalDelays {
             self.arrivals(now_us, Address::Node(from), Address::Node(to), Kind::Append)
         }
     }
@@ -340,11 +340,11 @@ mod tests {
     #[test]
     fn a_bridge_and_a_chain_leave_only_neighbours() {
         let mut links = links(Network::default());
-        links.bridge(3, 5);
+        links.partition_with_bridge(3, 5);
         assert!(is_up(&links, 1, 2) && is_up(&links, 2, 3) && is_up(&links, 3, 5));
         assert!(!is_up(&links, 1, 4) && !is_up(&links, 5, 2));
         links.heal();
-        links.chain(&[2, 1, 3]);
+        links.cut_all_but_chain(&[2, 1, 3]);
         assert!(is_up(&links, 2, 1) && is_up(&links, 3, 1) && !is_up(&links, 2, 3));
     }
 

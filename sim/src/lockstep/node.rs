@@ -44,7 +44,7 @@ pub(super) fn address(node: u64) -> String {
 }
 
 /// The index of a node in lists of all nodes.
-pub(super) fn slot(node: u64) -> usize {
+pub(super) fn node_index(node: u64) -> usize {
     usize::try_from(node - 1).expect("nodes are few")
 }
 
@@ -107,7 +107,7 @@ impl Call {
 
 /// An input that is queued for the next iteration (turn) of a node's event loop.
 #[derive(Clone, Debug)]
-pub(super) enum Arrival {
+pub(super) enum NodeInput {
     /// A Raft message from another node.
     Peer(NodeId, Message),
     /// A timekeeping message from another node.
@@ -156,7 +156,7 @@ pub(super) struct Driver {
     pub(super) works_until_us: u64,
     /// The number of consecutive event-loop iterations that had no input and changed nothing.
     pub(super) idle_turns: u32,
-    arrivals: Vec<Arrival>,
+    arrivals: Vec<NodeInput>,
     /// For each unanswered request, by the token given to the replica: the client's number and its request number.
     tokens: BTreeMap<Token, (u64, u64)>,
     forgotten: BTreeSet<Token>,
@@ -346,7 +346,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Queues an input for the next turn, or drops it if the process is down.
-    pub(super) fn arrive(&mut self, arrival: Arrival) {
+    pub(super) fn queue_input(&mut self, arrival: NodeInput) {
         if self.replica.is_some() {
             self.driver.arrivals.push(arrival);
         }
@@ -392,15 +392,17 @@ impl<S: StateMachine> Node<S> {
         replica.note_steady(now, self.clock.steady(now_us));
         for arrival in arrivals.drain(..) {
             match arrival {
-                Arrival::ServerTime(server, packet) => replica.on_time_server(now, server, &packet),
-                Arrival::Time(from, message) => replica.on_time_message(now, from, &message),
-                Arrival::Peer(from, message) => {
+                NodeInput::ServerTime(server, packet) => {
+                    replica.on_time_server(now, server, &packet)
+                }
+                NodeInput::Time(from, message) => replica.on_time_message(now, from, &message),
+                NodeInput::Peer(from, message) => {
                     replica.step(now, Input::Peer { from, message }, effects)
                 }
-                Arrival::BytesMoving(peer) => replica.note_bytes_moving(now, peer),
-                Arrival::RoundTrip(peer, span) => replica.note_round_trip(now, peer, span),
-                Arrival::Disk(done) => replica.step(now, Input::Disk(done), effects),
-                Arrival::Call(client, number, call) => {
+                NodeInput::BytesMoving(peer) => replica.note_long_message_progress(now, peer),
+                NodeInput::RoundTrip(peer, span) => replica.note_round_trip(now, peer, span),
+                NodeInput::Disk(done) => replica.step(now, Input::Disk(done), effects),
+                NodeInput::Call(client, number, call) => {
                     let token = Token(self.next_token);
                     self.next_token += 1;
                     self.driver.tokens.insert(token, (client, number));
@@ -409,14 +411,14 @@ impl<S: StateMachine> Node<S> {
                     }
                     call.submit_to(replica, now, token, effects);
                 }
-                Arrival::Decision(request) => {
+                NodeInput::Decision(request) => {
                     let token = Token(self.next_token);
                     self.next_token += 1;
                     if replica.ask(now, token, &Ask::Time(request)).is_ok() {
                         self.driver.forgotten.insert(token);
                     }
                 }
-                Arrival::Disconnected(client) => {
+                NodeInput::Disconnected(client) => {
                     let tokens =
                         self.driver.tokens.iter().filter(|(_, (other, _))| *other == client);
                     let tokens: Vec<Token> = tokens.map(|(token, _)| *token).collect();
@@ -454,7 +456,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     /// [`Rule::ResolvedOnce`].
-    pub(super) fn resolve(
+    pub(super) fn resolve_token(
         &mut self,
         now_us: u64,
         token: Token,
@@ -473,7 +475,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// The number of requests that the process has not answered.
-    pub(super) fn unresolved(&self) -> usize {
+    pub(super) fn unanswered_requests(&self) -> usize {
         self.driver.tokens.len()
     }
 
@@ -522,7 +524,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Whether the node refuses to run because of injected disk damage.
-    pub(super) fn is_excused(&self) -> bool {
+    pub(super) fn refuses_damaged_disk(&self) -> bool {
         self.replica.is_none() && matches!(self.standstill, DownReason::Refuses(_))
     }
 

@@ -3,7 +3,7 @@
 //! Owns the effect of each point in the lockstep simulator. A disabled point draws no random numbers. Next:
 //! [`crate::scenario::Point`] for their names, `node` for the driver.
 
-use super::node::{Arrival, Node};
+use super::node::{Node, NodeInput};
 use crate::scenario::Point;
 use crate::streams::Stream;
 use engine::state_machine::StateMachine;
@@ -26,7 +26,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Removes and returns the inputs that are deferred to the next turn.
-    pub(super) fn defer_inputs(&mut self, arrivals: &mut Vec<Arrival>) -> Vec<Arrival> {
+    pub(super) fn defer_inputs(&mut self, arrivals: &mut Vec<NodeInput>) -> Vec<NodeInput> {
         if self.points.on.is_empty() || arrivals.is_empty() {
             return Vec::new();
         }
@@ -37,7 +37,7 @@ impl<S: StateMachine> Node<S> {
         }
         let mut held = Vec::new();
         if self.try_injection_point(Point::ReportsHeldBack).is_some() {
-            let is_report = |arrival: &mut Arrival| matches!(arrival, Arrival::Disk(_));
+            let is_report = |arrival: &mut NodeInput| matches!(arrival, NodeInput::Disk(_));
             held.extend(arrivals.extract_if(.., is_report));
         }
         if arrivals.len() > 1 && self.try_injection_point(Point::OneInputATurn).is_some() {

@@ -3,7 +3,7 @@
 //! Owns their behaviour, which follows from the seed alone. Half of all scenarios have time servers. Next:
 //! `queues::peers` delivers requests and replies.
 
-use super::clock::{LEAP_US, utc_us};
+use super::clock::{LEAP_SECOND_AT_US, utc_us};
 use crate::scenario::{Fault, Scenario};
 use crate::streams::Stream;
 use engine::time::Micros;
@@ -74,7 +74,7 @@ impl TimeServers {
     }
 
     /// Adds an error of `ahead_us` to the time of all servers; 0 removes it.
-    pub(crate) fn lie(&mut self, ahead_us: i64) {
+    pub(crate) fn set_error(&mut self, ahead_us: i64) {
         self.lie = (ahead_us, self.lie.1 || ahead_us != 0 && !self.servers.is_empty());
     }
 
@@ -94,7 +94,7 @@ impl TimeServers {
     }
 
     /// Whether fewer than half of the servers report a wrong time, and no fault has ever skewed all of them.
-    pub(crate) fn are_sound(&self) -> bool {
+    pub(crate) fn is_majority_correct(&self) -> bool {
         let is_lying =
             |it: &&Behaviour| matches!(it, Behaviour::Lying { .. } | Behaviour::Jumping { .. });
         let lying = self.servers.iter().filter(is_lying).count();
@@ -136,7 +136,7 @@ impl TimeServers {
         let stamp = ((time_us / 1_000_000) << 32 | part).to_be_bytes();
         let mut packet = [0; PACKET_BYTES];
         packet[..12].copy_from_slice(&[0x24, 2, 6, 0xec, 0, 0, 1, 0, 0, 0, 1, 0]);
-        if self.has_leap && at_us < LEAP_US {
+        if self.has_leap && at_us < LEAP_SECOND_AT_US {
             packet[0] |= LEAP_INSERTED;
         }
         packet[24..32].copy_from_slice(&question[40..]);
@@ -169,7 +169,7 @@ mod tests {
         let all: Vec<_> = (0..200).map(TimeServers::of).collect();
         let count = |is: fn(&TimeServers) -> bool| all.iter().filter(|servers| is(servers)).count();
         let with_some = count(|it| !it.servers.is_empty());
-        let sound = count(|it| !it.servers.is_empty() && it.are_sound());
+        let sound = count(|it| !it.servers.is_empty() && it.is_majority_correct());
         assert!(
             (80..120).contains(&with_some) && sound > 40 && sound < with_some,
             "{with_some} {sound}"

@@ -1,11 +1,11 @@
 //! Runs the nodes' event loops: schedules each iteration (turn) and performs its effects.
 //!
-//! Owns turns, deadlines and disk jobs. Events, messages and responses are passed to the test (`Subject`). Next: `node`
+//! Owns turns, deadlines and disk jobs. Events, messages and responses are passed to the test (`SimulationTest`). Next: `node`
 //! for the machine.
 
 use super::event::Event;
-use super::node::{Arrival, DownReason, slot};
-use super::world::{Checked, Subject, World, kind};
+use super::node::{DownReason, NodeInput, node_index};
+use super::world::{CheckResult, SimulationTest, World, kind};
 use crate::oracle::Rule;
 use crate::oracle::excuses::Excuse;
 use crate::scenario::Fault;
@@ -14,17 +14,17 @@ use crate::trace::{Party, format};
 use engine::replica::{Effect, Replica};
 use engine::storage::disk::{Job, JobId};
 
-impl<T: Subject> World<'_, T> {
+impl<T: SimulationTest> World<'_, T> {
     /// Queues an input for a node's next turn.
-    pub(super) fn arrive(&mut self, node: u64, arrival: Arrival) {
-        self.node(node).arrive(arrival);
+    pub(super) fn queue_input(&mut self, node: u64, arrival: NodeInput) {
+        self.node(node).queue_input(arrival);
         self.schedule_turn(node);
     }
 
     /// Schedules a turn of a node, unless one is already scheduled.
     pub(super) fn schedule_turn(&mut self, node: u64) {
         let delay_us_max = if self.is_healed { 0 } else { self.scenario.turns.delay_us_max };
-        let machine = &mut self.nodes[slot(node)];
+        let machine = &mut self.nodes[node_index(node)];
         if let Some(at_us) = machine.schedule_turn(self.now_us, delay_us_max) {
             self.events.push(at_us, Event::Turn { node, life: machine.life });
         }
@@ -32,13 +32,13 @@ impl<T: Subject> World<'_, T> {
 
     /// Schedules the next deadline of a node's replica.
     pub(super) fn schedule_deadline(&mut self, node: u64) {
-        let machine = &mut self.nodes[slot(node)];
+        let machine = &mut self.nodes[node_index(node)];
         if let Some(at_us) = machine.schedule_deadline(self.now_us) {
             self.events.push(at_us, Event::Deadline { node, life: machine.life });
         }
     }
 
-    pub(super) fn on_deadline(&mut self, node: u64, life: u64) -> Checked {
+    pub(super) fn on_deadline(&mut self, node: u64, life: u64) -> CheckResult {
         let now_us = self.now_us;
         let machine = self.node(node);
         if machine.life != life || machine.driver.deadline_us != Some(now_us) {
@@ -61,7 +61,7 @@ impl<T: Subject> World<'_, T> {
         Ok(())
     }
 
-    pub(super) fn on_turn(&mut self, node: u64, life: u64) -> Checked {
+    pub(super) fn on_turn(&mut self, node: u64, life: u64) -> CheckResult {
         let machine = self.node(node);
         // A paused node skips the turn; resuming schedules another.
         if machine.life != life
@@ -73,7 +73,7 @@ impl<T: Subject> World<'_, T> {
         self.turn(node)
     }
 
-    fn turn(&mut self, node: u64) -> Checked {
+    fn turn(&mut self, node: u64) -> CheckResult {
         let now_us = self.now_us;
         self.hash(kind::TURN, node, [0, 0]);
         let mut effects = std::mem::take(&mut self.effects);
@@ -82,7 +82,7 @@ impl<T: Subject> World<'_, T> {
         if !effects.is_empty() {
             machine.driver.idle_turns = 0;
         }
-        self.charge_work(node);
+        self.add_processing_time(node);
 
         // All effects of a turn are simultaneous, so the oracles may see its applied entries before its responses.
         for effect in &effects {
@@ -103,7 +103,9 @@ impl<T: Subject> World<'_, T> {
         self.effects = effects;
         T::end_turn(self, node)?;
         // A failed replica stopped mid-step, so its state is not checked.
-        if let Some(reason) = self.nodes[slot(node)].replica.as_ref().and_then(Replica::failure) {
+        if let Some(reason) =
+            self.nodes[node_index(node)].replica.as_ref().and_then(Replica::failure)
+        {
             return self.on_fatal(node, reason.to_owned());
         }
         T::check_node(self, node)?;
@@ -115,21 +117,21 @@ impl<T: Subject> World<'_, T> {
     }
 
     /// Keeps a node busy for the simulated processing time of its last turn.
-    fn charge_work(&mut self, node: u64) {
-        let machine = &mut self.nodes[slot(node)];
+    fn add_processing_time(&mut self, node: u64) {
+        let machine = &mut self.nodes[node_index(node)];
         let units = machine.replica.as_ref().map_or(0, |replica| replica.turn_work().units);
         let work_us = self.physics.work_us(units);
         machine.driver.works_until_us = self.now_us + work_us;
-        if let Some(words) = format::long_turn(units, work_us) {
+        if let Some(words) = format::describe_long_turn(units, work_us) {
             self.trace_step(Party::Node(node), || words);
         }
     }
 
     /// Handles a process that stops itself with a fatal error, which is allowed only after an injected disk fault.
-    fn on_fatal(&mut self, node: u64, reason: String) -> Checked {
+    fn on_fatal(&mut self, node: u64, reason: String) -> CheckResult {
         let is_healed = self.is_healed;
         let machine = self.node(node);
-        if !machine.drive.is_broken() {
+        if !machine.drive.has_ever_failed() {
             let explanation = format!("node {node} stopped, and its disk is sound: {reason}");
             return self.fail(Rule::Recovery, explanation);
         }
@@ -141,14 +143,14 @@ impl<T: Subject> World<'_, T> {
         if is_healed && !is_excused { T::start_node(self, node) } else { Ok(()) }
     }
 
-    fn submit(&mut self, node: u64, job: Job) -> Checked {
+    fn submit(&mut self, node: u64, job: Job) -> CheckResult {
         let (now_us, life, id) = (self.now_us, self.node(node).life, job.id);
         let disk = &self.scenario.disk;
         let mut stream = Stream::decision(self.scenario.seed, "disk job", [node, life, id.0]);
         let usual_us = stream.between(disk.latency_us_min, disk.latency_us_max);
         T::check_job(self, node, &job)?;
         let latency_us = T::job_latency_us(self, [node, life, id.0], usual_us, &mut stream);
-        let machine = &mut self.nodes[slot(node)];
+        let machine = &mut self.nodes[node_index(node)];
         let tell = |index, term| machine.note_record_write(now_us, index, term);
         self.committed.saw_job(now_us, self.record_seed, &job, tell)?;
         let latency_us = latency_us + machine.contention_delay_us(job.lane);
@@ -167,10 +169,10 @@ impl<T: Subject> World<'_, T> {
         }
         if let Some(for_ms) = machine.drive.interrupt_job(job) {
             self.crash(node, true);
-            self.follow_up(for_ms, Fault::Restart { node });
+            self.schedule_follow_up(for_ms, Fault::Restart { node });
         } else if let Some(done) = machine.drive.perform(job) {
             self.hash(kind::DISK, node, [job.0, u64::from(done.result.is_ok())]);
-            self.arrive(node, Arrival::Disk(done));
+            self.queue_input(node, NodeInput::Disk(done));
         }
     }
 }

@@ -2,18 +2,18 @@
 //!
 //! Owns simulated time, the machines and the links. Handles one event at a time, ordered by time and then by creation.
 //! Every random decision follows from the scenario's seed and the decision's name. Clients and rules belong to a
-//! [`Subject`]. Next: `turn` for the loops of the nodes, `faults` for the events that break things.
+//! [`SimulationTest`]. Next: `turn` for the loops of the nodes, `faults` for the events that break things.
 
 use super::event::{Event, EventQueue};
-use super::network::{Arrivals, Links};
-use super::node::{Node, address, slot};
+use super::network::{ArrivalDelays, Links};
+use super::node::{Node, address, node_index};
 use crate::coverage::Coverage;
 use crate::oracle::committed::Committed;
 use crate::oracle::digests::Digests;
 use crate::oracle::{Rule, Violation};
 use crate::outcome::{Counts, Outcome, Verdict};
 use crate::scenario::tape::Recorder;
-use crate::scenario::{CLUSTER, Fault, GROUP, Physics, Scenario};
+use crate::scenario::{CLUSTER, Fault, GROUP, PerformanceModel, Scenario};
 use crate::streams::Stream;
 use crate::trace::{Party, Step, Trace, What, format};
 use engine::api::{Response, Token};
@@ -48,13 +48,13 @@ pub(super) mod kind {
 }
 
 /// The result of a step that checks rules. The first violation ends the run.
-pub(super) type Checked<T = ()> = Result<T, Violation>;
+pub(super) type CheckResult<T = ()> = Result<T, Violation>;
 
-type ReplyOf<T> = <<T as Subject>::Machine as StateMachine>::Reply;
+type ReplyOf<T> = <<T as SimulationTest>::Machine as StateMachine>::Reply;
 
 /// What the simulator tests: a state machine with its clients and rules. `queues` tests the engine, `state_machine` a
 /// user's state machine. Only a test of the engine needs the functions that have a default.
-pub(super) trait Subject: Sized {
+pub(super) trait SimulationTest: Sized {
     type Machine: StateMachine;
     /// The test's own events, such as message arrivals and client timers.
     type Event: Clone;
@@ -63,37 +63,37 @@ pub(super) trait Subject: Sized {
     const TURNS_AT_DEADLINE: bool;
 
     /// Starts a node's process if it does not run, and schedules a turn.
-    fn start_node(world: &mut World<Self>, node: u64) -> Checked;
+    fn start_node(world: &mut World<Self>, node: u64) -> CheckResult;
     /// Schedules the first wake-up of each client.
     fn start_clients(world: &mut World<Self>);
     /// Handles one of the test's own events.
-    fn handle(world: &mut World<Self>, event: Self::Event) -> Checked;
+    fn handle(world: &mut World<Self>, event: Self::Event) -> CheckResult;
     /// A node reports an event.
-    fn on_event(world: &mut World<Self>, node: u64, event: &replica::Event) -> Checked;
+    fn on_event(world: &mut World<Self>, node: u64, event: &replica::Event) -> CheckResult;
     /// A node sends a message to another.
-    fn send_message(world: &mut World<Self>, from: u64, to: u64, message: Message) -> Checked;
+    fn send_message(world: &mut World<Self>, from: u64, to: u64, message: Message) -> CheckResult;
     /// A node answers a request.
     fn respond(
         world: &mut World<Self>,
         node: u64,
         token: Token,
         response: Response<ReplyOf<Self>>,
-    ) -> Checked;
+    ) -> CheckResult;
     /// Checks a node after a turn, unless the turn stopped it.
-    fn check_node(world: &mut World<Self>, node: u64) -> Checked;
+    fn check_node(world: &mut World<Self>, node: u64) -> CheckResult;
     /// Injects a fault that the `faults` module does not handle itself.
-    fn on_fault(world: &mut World<Self>, fault: Fault) -> Checked;
+    fn on_fault(world: &mut World<Self>, fault: Fault) -> CheckResult;
     /// Called when the fault phase ends: stops the workload and schedules the first [`Event::Check`].
-    fn on_repair(world: &mut World<Self>);
+    fn on_fault_phase_end(world: &mut World<Self>);
     /// Whether the run is over. Fails once the time to converge has passed.
-    fn has_converged(world: &mut World<Self>) -> Checked<bool>;
+    fn has_converged(world: &mut World<Self>) -> CheckResult<bool>;
 
     /// Called after all effects of a node's turn were performed.
-    fn end_turn(_: &mut World<Self>, _node: u64) -> Checked {
+    fn end_turn(_: &mut World<Self>, _node: u64) -> CheckResult {
         Ok(())
     }
     /// Checks a disk job as it is submitted.
-    fn check_job(_: &World<Self>, _node: u64, _: &Job) -> Checked {
+    fn check_job(_: &World<Self>, _node: u64, _: &Job) -> CheckResult {
         Ok(())
     }
     /// The latency of a disk job, identified by node, incarnation and job number.
@@ -113,9 +113,9 @@ pub(super) trait Subject: Sized {
 }
 
 /// The whole simulation: machines, network, event queue, shared oracles and the test's own state.
-pub(super) struct World<'s, T: Subject> {
+pub(super) struct World<'s, T: SimulationTest> {
     pub(super) scenario: &'s Scenario,
-    pub(super) physics: Physics,
+    pub(super) physics: PerformanceModel,
     pub(super) now_us: u64,
     pub(super) events: EventQueue<Event<T::Event>>,
     pub(super) links: Links,
@@ -131,13 +131,13 @@ pub(super) struct World<'s, T: Subject> {
     pub(super) own: T,
 }
 
-impl<'s, T: Subject> World<'s, T> {
+impl<'s, T: SimulationTest> World<'s, T> {
     /// The simulation of a scenario at time 0, with nothing running yet.
     pub(super) fn new(scenario: &'s Scenario, own: T, trace: Trace, recorder: &Recorder) -> Self {
         let nodes = (1..=scenario.machines()).map(|id| Node::new(scenario, NodeId(id), recorder));
         Self {
             scenario,
-            physics: scenario.physics(),
+            physics: scenario.performance_model(),
             now_us: 0,
             events: EventQueue::default(),
             links: Links::new(scenario, recorder),
@@ -153,12 +153,14 @@ impl<'s, T: Subject> World<'s, T> {
     }
 
     /// Runs to convergence, or to the first violation.
-    pub(super) fn run(&mut self) -> Checked {
+    pub(super) fn run(&mut self) -> CheckResult {
         let faults = self.scenario.faults.iter().enumerate();
         for (ordinal, fault) in faults.filter(|(_, timed)| !timed.fault.is_condition()) {
             self.events.push(fault.at_ms * 1_000, Event::Fault(ordinal));
         }
-        for timed in self.scenario.faults.iter().filter(|timed| timed.fault.is_physics()) {
+        for timed in
+            self.scenario.faults.iter().filter(|timed| timed.fault.is_performance_setting())
+        {
             self.trace_step(Party::World, || What::Fault(format::fault(&timed.fault)));
         }
         self.events.push(self.scenario.healed_us(), Event::Repair);
@@ -177,7 +179,7 @@ impl<'s, T: Subject> World<'s, T> {
     }
 
     /// Handles one event, and returns whether the cluster has converged.
-    fn handle(&mut self, event: Event<T::Event>) -> Checked<bool> {
+    fn handle(&mut self, event: Event<T::Event>) -> CheckResult<bool> {
         match event {
             Event::Own(event) => T::handle(self, event)?,
             Event::Turn { node, life } => self.on_turn(node, life)?,
@@ -204,7 +206,12 @@ impl<'s, T: Subject> World<'s, T> {
     }
 
     /// How the run ended. Adds the event loop's statistics to the test's `counts`.
-    pub(super) fn outcome(&self, result: Checked, counts: Counts, coverage: Coverage) -> Outcome {
+    pub(super) fn outcome(
+        &self,
+        result: CheckResult,
+        counts: Counts,
+        coverage: Coverage,
+    ) -> Outcome {
         let counts = Counts {
             events: self.trace.events(),
             simulated_us: self.now_us,
@@ -223,7 +230,7 @@ impl<'s, T: Subject> World<'s, T> {
     }
 
     pub(super) fn node(&mut self, node: u64) -> &mut Node<T::Machine> {
-        &mut self.nodes[slot(node)]
+        &mut self.nodes[node_index(node)]
     }
 
     /// Schedules one of the test's own events, `span_us` from now.
@@ -232,7 +239,7 @@ impl<'s, T: Subject> World<'s, T> {
     }
 
     /// Schedules `event` once for each copy of a message that arrives.
-    pub(super) fn deliver(&mut self, arrivals: Arrivals, event: T::Event) {
+    pub(super) fn deliver(&mut self, arrivals: ArrivalDelays, event: T::Event) {
         match arrivals {
             [None, None] => {}
             [Some(span_us), None] | [None, Some(span_us)] => self.schedule_after(span_us, event),
@@ -244,7 +251,7 @@ impl<'s, T: Subject> World<'s, T> {
     }
 
     /// Returns a violation of `rule` at the current time, which ends the run.
-    pub(super) fn fail(&self, rule: Rule, explanation: String) -> Checked {
+    pub(super) fn fail(&self, rule: Rule, explanation: String) -> CheckResult {
         Err(Violation::new(rule, self.now_us, explanation))
     }
 

@@ -4,7 +4,7 @@
 //! address. Next: `crate::admin` for the requests.
 
 use super::hosts::{Subnet, address};
-use super::world::{Shared, kind};
+use super::world::{SharedWorld, kind};
 use crate::admin::{Deed, Operator};
 use crate::history::ChangeAnswer;
 use crate::real_nodes::pause::pause_us;
@@ -28,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The simulated administrator, who requests membership changes and leadership transfers.
 pub(super) struct Admin {
-    shared: Shared,
+    shared: SharedWorld,
     pub(super) host: NodeHandle,
     is_active: AtomicBool,
     is_busy: AtomicBool,
@@ -36,7 +36,7 @@ pub(super) struct Admin {
 
 impl Admin {
     /// Starts the operator of the scenario, if it has one.
-    pub(super) fn start(shared: &Shared) -> Arc<Self> {
+    pub(super) fn start(shared: &SharedWorld) -> Arc<Self> {
         let host = Subnet::Visitors.host(1, "operator");
         let has_deeds = shared.lock().scenario.admin.pause_ms > 0;
         let (is_active, is_busy) = (has_deeds.into(), has_deeds.into());

@@ -32,7 +32,7 @@ use super::admin::Admin;
 use super::course::RunningCluster;
 use super::faults::Faults;
 use super::hosts::Subnet;
-use super::world::{Shared, World, kind, options_with_clock};
+use super::world::{SharedWorld, World, kind, options_with_clock};
 use super::{process, simulate, time_servers};
 use crate::oracle::{Rule, Violation};
 use crate::outcome::Outcome;
@@ -74,7 +74,7 @@ impl Simulation {
     /// for 3 to 20 simulated seconds; then everything is repaired.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
-        Self::of(Scenario::without_physics(seed).without_capacity_bounds())
+        Self::of(Scenario::without_performance_model(seed).without_capacity_bounds())
     }
 
     /// A fault-free cluster of three nodes.
@@ -141,12 +141,16 @@ impl Simulation {
         outcome.unwrap_or_else(|message| Outcome::crashed(seed, message))
     }
 
-    async fn run_phases<R, E: Display>(self, trace: Trace, story: impl FnOnce(Cluster) -> R) -> Outcome
+    async fn run_phases<R, E: Display>(
+        self,
+        trace: Trace,
+        story: impl FnOnce(Cluster) -> R,
+    ) -> Outcome
     where
         R: Future<Output = Result<(), E>> + Send + 'static,
     {
         let Self { scenario, programs, limit } = self;
-        let shared = Shared::new(scenario.clone(), trace);
+        let shared = SharedWorld::new(scenario.clone(), trace);
         let nodes = process::start_all(&shared);
         let cluster = Cluster::new(&shared);
         let admin = Admin::start(&shared);
@@ -182,14 +186,14 @@ impl Simulation {
 /// Your code's handle on the simulated cluster. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    shared: Shared,
+    shared: SharedWorld,
     origin: Instant,
     clients: Arc<AtomicU64>,
     is_repaired: Arc<AtomicBool>,
 }
 
 impl Cluster {
-    fn new(shared: &Shared) -> Self {
+    fn new(shared: &SharedWorld) -> Self {
         Self {
             shared: shared.clone(),
             origin: Instant::now(),
@@ -334,7 +338,7 @@ mod tests {
         let outcome = simulation.limit(Duration::from_secs(5)).run(async move |cluster| {
             cluster.repaired().await;
             let socket = UdpSocket::bind("0.0.0.0:0").await?;
-            socket.send_to(time_servers::names(1).remove(0), &question).await?;
+            socket.send_to(time_servers::server_addresses(1).remove(0), &question).await?;
             socket.recv_from(&mut [0; PACKET_BYTES]).await.map(drop)
         });
         assert!(outcome.verdict.is_ok(), "{}", outcome.verdict);

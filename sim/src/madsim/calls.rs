@@ -50,7 +50,7 @@ impl Call {
     }
 
     /// Records the end of the call.
-    pub(super) fn conclude(&mut self, now_us: u64, end: CallResult) {
+    pub(super) fn record_result(&mut self, now_us: u64, end: CallResult) {
         assert!(now_us >= self.invoked_us, "a call cannot return before it begins");
         (self.returned_us, self.end) = (now_us, end);
     }
@@ -66,7 +66,7 @@ impl Call {
     }
 
     /// Whether this call may have caused an effect at `at_us`, with `reply` as the library exposes it.
-    pub(super) fn fits(&self, at_us: u64, reply: &Reply) -> bool {
+    pub(super) fn may_have_caused(&self, at_us: u64, reply: &Reply) -> bool {
         self.may_take_effect_at(at_us)
             && match &self.end {
                 CallResult::Answered(answer) => answer == reply,

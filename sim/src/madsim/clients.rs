@@ -4,7 +4,7 @@
 
 use super::calls::{Call, CallResult};
 use super::hosts::Subnet;
-use super::world::{Shared, kind, options_with_clock};
+use super::world::{SharedWorld, kind, options_with_clock};
 use crate::envelope;
 use crate::history::Action;
 use crate::oracle::Rule;
@@ -27,7 +27,7 @@ const CLIENTS_MAX: u64 = 50;
 
 /// Starts the scenario's clients. Also returns their machines; the last is for the probe client, which drains the
 /// queues at the end.
-pub(super) fn start(shared: &Shared) -> (Arc<Clients<RecordingCaller>>, Vec<NodeHandle>) {
+pub(super) fn start(shared: &SharedWorld) -> (Arc<Clients<RecordingCaller>>, Vec<NodeHandle>) {
     let mut scenario = shared.lock().scenario.clone();
     scenario.workload.body_bytes_max = scenario.workload.body_bytes_max.min(BODY_BYTES_MAX);
     let (count, machines) = (scenario.workload.clients.min(CLIENTS_MAX), scenario.machines());
@@ -35,7 +35,7 @@ pub(super) fn start(shared: &Shared) -> (Arc<Clients<RecordingCaller>>, Vec<Node
     let clients = Clients::new(&scenario, count, caller);
     let hosts = clients.actors.iter().cloned().map(|actor| {
         Subnet::Clients.run(actor.number + 1, &format!("c{}", actor.number), move || {
-            let life = Arc::clone(&actor).act(machines);
+            let life = Arc::clone(&actor).run_workload(machines);
             async {
                 life.await;
                 // Keep the process alive, so that it receives the answers to its last calls.
@@ -50,7 +50,7 @@ pub(super) fn start(shared: &Shared) -> (Arc<Clients<RecordingCaller>>, Vec<Node
 
 /// Makes and records the calls of one client.
 pub(super) struct RecordingCaller {
-    shared: Shared,
+    shared: SharedWorld,
     client: u64,
 }
 
@@ -112,7 +112,9 @@ impl Caller for RecordingCaller {
     /// Kills and restarts the client's process. The outcomes of its pending calls stay unknown.
     fn restart(&self) -> bool {
         self.shared.lock().hash_event(kind::STOP, u64::MAX, [self.client, 0]);
-        self.shared.lock().trace_text(Party::Client(self.client), format_args!("dies and comes back"));
+        self.shared
+            .lock()
+            .trace_text(Party::Client(self.client), format_args!("dies and comes back"));
         let (handle, host) = (Handle::current(), madsim::plugin::node());
         // Killing the host closes its connections. Every task on the host, including this one, stops at its next await.
         handle.kill(host);
@@ -149,7 +151,7 @@ impl RecordingCaller {
         };
         world.trace_step(Party::Client(self.client), || What::IsTold { operation, what: words() });
         let now_us = world.now_us();
-        world.calls[operation].conclude(now_us, end);
+        world.calls[operation].record_result(now_us, end);
     }
 
     /// Reports a failed call as a violation if the scenario has no faults, however slow its links are.

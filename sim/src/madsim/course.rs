@@ -6,13 +6,13 @@
 use super::admin::Admin;
 use super::explain::build_history_from_log;
 use super::faults::Faults;
-use super::world::{Shared, World, is_secured};
+use super::world::{SharedWorld, World, is_secured};
 use super::{Run, clients, process, stranger, time_servers};
 use crate::history::History;
 use crate::oracle::model::Model;
 use crate::oracle::{Violation, check_history, nothing_lost};
 use crate::real_nodes::course::{FollowUpFaults, RunPhases};
-use crate::real_nodes::verdict::{conclude, look_up};
+use crate::real_nodes::verdict::{final_verdict, look_up};
 use crate::scenario::{EngineSettings, Fault, Scenario};
 use crate::trace::{Party, Trace, What, format};
 use madsim_tokio::time::sleep;
@@ -27,7 +27,7 @@ const DRAIN_SLACK_US: u64 = 5_000_000;
 
 /// Runs a scenario with its own clients, from the start to the verdict.
 pub(super) async fn run(scenario: Scenario, trace: Trace) -> Run {
-    let shared = Shared::new(scenario.clone(), trace);
+    let shared = SharedWorld::new(scenario.clone(), trace);
     shared.lock().secret = is_secured(&scenario).then(|| Secret::from([5; 32]));
     let nodes = process::start_all(&shared);
     let (clients, hosts) = clients::start(&shared);
@@ -41,7 +41,8 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Run {
         clients.stop();
         hosts.last().expect("the probe has a host").spawn(Arc::clone(&clients).probe());
     };
-    let obstacles = |world: &World| Ok(world.convergence_blockers(&clients.poll(), clients.is_drained()));
+    let obstacles =
+        |world: &World| Ok(world.convergence_blockers(&clients.poll(), clients.is_drained()));
     let stage = RunningCluster { shared: shared.clone(), scenario, faults, admin };
     let result = stage.run_to_convergence(deadline_us, on_repair, obstacles).await;
     let run = judge(&shared.lock(), result);
@@ -51,7 +52,7 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Run {
 
 /// A running cluster with its fault injector and operator, independent of the kind of clients.
 pub(super) struct RunningCluster {
-    pub(super) shared: Shared,
+    pub(super) shared: SharedWorld,
     pub(super) scenario: Scenario,
     pub(super) faults: Faults,
     pub(super) admin: Arc<Admin>,
@@ -74,7 +75,9 @@ impl RunningCluster {
             }
             Ok(found)
         };
-        for timed in self.scenario.faults.iter().filter(|timed| timed.fault.is_physics()) {
+        for timed in
+            self.scenario.faults.iter().filter(|timed| timed.fault.is_performance_setting())
+        {
             self.shared
                 .lock()
                 .trace_step(Party::World, || What::Fault(format::fault(&timed.fault)));
@@ -93,7 +96,7 @@ impl RunningCluster {
 }
 
 impl RunPhases for RunningCluster {
-    type Halt = Violation;
+    type AbortReason = Violation;
 
     fn scenario(&self) -> &Scenario {
         &self.scenario
@@ -122,7 +125,7 @@ fn judge(world: &World, result: Result<(), Violation>) -> Run {
     let history = build_history_from_log(&world.calls, log, &world.applied_us, model);
     let has_converged = result.is_ok();
     let checks = || verify(world, history.as_ref().map_err(Violation::clone)?, has_converged);
-    let mut outcome = world.outcome(conclude(result, checks));
+    let mut outcome = world.outcome(final_verdict(result, checks));
     let history = history.unwrap_or_default();
     outcome.coverage.add_outcomes(&history);
     Run { outcome, history, log: log.clone() }

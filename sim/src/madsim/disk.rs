@@ -93,7 +93,7 @@ impl MachineHandle {
         let rate = world.physics.read_bytes_per_second;
         let reads_us = match busy_us(machine.disk.bytes_read_by(op), rate) {
             0 => 0,
-            busy_us => machine.reads.carry(now_us, busy_us).end - now_us,
+            busy_us => machine.reads.enqueue_transfer(now_us, busy_us).end - now_us,
         };
         reads_us + machine.disk_latency_us(&world.scenario, world.is_healed)
     }

@@ -66,7 +66,7 @@ fn unexplained_call_violation(number: usize, call: &Call) -> Violation {
     let operation = if let Action::Command(it) = action { envelope::open(it) } else { None };
     let action = operation.map_or_else(|| format!("{action:?}"), |it| format!("{it:?}"));
     let end = if let CallResult::Answered(it) = end {
-        envelope::readable(it)
+        envelope::format_reply(it)
     } else {
         format!("{end:?}")
     };
@@ -85,7 +85,7 @@ fn replay(
     mut model: Model,
 ) -> Result<LogReplay, Violation> {
     let mut explanation = LogReplay { effects: Vec::new(), reads: BTreeMap::new() };
-    let reads = Reads::new(calls, applied_us);
+    let reads = ReadsByIndex::new(calls, applied_us);
     reads.check(LogIndex::ZERO, &model, &mut explanation.reads);
     for (entry, at_us) in log.entries().iter().zip(applied_us) {
         let malformed = |what| Violation::new(Rule::Integrity, *at_us, what);
@@ -104,9 +104,9 @@ fn replay(
 
 /// Answered reads, by the index at which they were answered. A describe-queue call reports no index, so it is listed
 /// under every index at which it may have been answered.
-struct Reads<'a>(BTreeMap<LogIndex, Vec<(usize, &'a Query, &'a Reply)>>);
+struct ReadsByIndex<'a>(BTreeMap<LogIndex, Vec<(usize, &'a Query, &'a Reply)>>);
 
-impl<'a> Reads<'a> {
+impl<'a> ReadsByIndex<'a> {
     /// Collects the reads, omitting any whose index is impossible for the time of its call.
     fn new(calls: &'a [Call], applied_us: &[u64]) -> Self {
         let mut reads: BTreeMap<LogIndex, Vec<_>> = BTreeMap::new();
@@ -210,12 +210,17 @@ mod tests {
     use engine::queue::Command;
 
     fn explained(call: &Call) -> Result<History, Violation> {
-        build_history_from_log(core::slice::from_ref(call), &CommittedLog::default(), &[], Model::new(1_000, 10))
+        build_history_from_log(
+            core::slice::from_ref(call),
+            &CommittedLog::default(),
+            &[],
+            Model::new(1_000, 10),
+        )
     }
 
     fn ended(action: Action, end: CallResult) -> Call {
         let mut call = Call::new(0, action, false, 10);
-        call.conclude(20, end);
+        call.record_result(20, end);
         call
     }
 
@@ -254,7 +259,7 @@ mod tests {
         let applied_us = [5, 15, 25];
         let is_seen = |action, at| {
             let call = read(action, empty.clone(), at);
-            !Reads::new(core::slice::from_ref(&call), &applied_us).0.is_empty()
+            !ReadsByIndex::new(core::slice::from_ref(&call), &applied_us).0.is_empty()
         };
         let fresh = (0..=3).filter(|at| is_seen(Action::Query(list.clone()), *at));
         assert_eq!(fresh.collect::<Vec<_>>(), [1, 2]);

@@ -4,8 +4,8 @@
 //! at the restart: madsim notifies the peers of a killed node at once, but a real power failure is silent.
 //! Next: `real_nodes::cuts` for the links that a fault cuts, `damage` for disks.
 
-use super::machine::{Machine, Process};
-use super::world::{Shared, kind};
+use super::machine::{Machine, ProcessState};
+use super::world::{SharedWorld, kind};
 use crate::damage::Decay;
 use crate::real_nodes::course::FollowUpFaults;
 use crate::real_nodes::cuts::{Cut, Endpoint, cuts};
@@ -31,7 +31,7 @@ const HEALED_LATENCY_MAX: Duration = Duration::from_millis(2);
 
 /// The fault injector.
 pub(super) struct Faults {
-    shared: Shared,
+    shared: SharedWorld,
     handle: Handle,
     net: Arc<NetSim>,
     /// The nodes, in the order of their numbers.
@@ -43,7 +43,7 @@ pub(super) struct Faults {
 impl Faults {
     /// Creates a fault injector with no active faults.
     pub(super) fn new<'a>(
-        shared: &Shared,
+        shared: &SharedWorld,
         nodes: Vec<Host>,
         clients: impl Iterator<Item = &'a NodeHandle>,
     ) -> Self {
@@ -86,7 +86,7 @@ impl Faults {
                 self.cut(&Fault::Deafen { node });
                 return vec![(by_ms, Fault::Lag { node, by_ms: 0, for_ms: 0 })];
             }
-            Fault::Rejoin { node } => self.rejoin(node),
+            Fault::Rejoin { node } => self.restore_links_of(node),
             Fault::Heal => self.repair_links(|_, _| true),
             Fault::Crash { node } => self.crash(node),
             // Here a disk job runs one operation at a time, so an ordinary crash can already interrupt it.
@@ -111,7 +111,7 @@ impl Faults {
             }
             Fault::WrongTime { walls, by_ms, .. } => {
                 let (mut world, ahead_us) = (self.shared.lock(), by_ms.saturating_mul(1_000));
-                world.time_servers.lie(ahead_us);
+                world.time_servers.set_error(ahead_us);
                 let machines = world.machines.iter_mut().filter(|_| walls);
                 machines.for_each(|machine| machine.clock.set(now_us, ahead_us));
             }
@@ -119,7 +119,10 @@ impl Faults {
                 (1..=self.nodes.len() as u64).for_each(|node| self.crash(node));
                 let (mut world, span_us) = (self.shared.lock(), for_ms.saturating_mul(1_000));
                 world.time_servers.skipped_us += span_us;
-                world.machines.iter_mut().for_each(|machine| machine.clock.skip(now_us, span_us));
+                world
+                    .machines
+                    .iter_mut()
+                    .for_each(|machine| machine.clock.skip_true_time(now_us, span_us));
             }
             // The operator (`admin`) sends this request.
             Fault::DecideOnTime { .. } => {}
@@ -187,7 +190,7 @@ impl Faults {
     }
 
     /// Repairs all links of a node.
-    fn rejoin(&mut self, node: u64) {
+    fn restore_links_of(&mut self, node: u64) {
         let host = self.host(node);
         self.repair_links(|from, to| from == host || to == host);
     }
@@ -236,7 +239,7 @@ impl Faults {
         let is_torn = world.scenario.disk.torn_writes;
         let machine = world.machine(node);
         if machine.is_alive() {
-            machine.end_incarnation(Process::PowerLost);
+            machine.end_incarnation(ProcessState::PowerLost);
             self.handle.pause(self.host(node));
             world.trace_node_event(node, Sign::Crashes, "loses power");
         }
@@ -247,7 +250,7 @@ impl Faults {
     /// Kills the node's process: its connections close, but its unsynced writes are not lost.
     fn kill(&mut self, node: u64) {
         if self.with_machine(node, |it| it.is_alive()) {
-            self.with_machine(node, |it| it.end_incarnation(Process::Killed));
+            self.with_machine(node, |it| it.end_incarnation(ProcessState::Killed));
             self.shared.lock().hash_event(kind::STOP, node, [2, 0]);
             self.shared.lock().trace_node_event(node, Sign::Crashes, "is killed");
             self.handle.kill(self.host(node));
@@ -266,8 +269,8 @@ impl Faults {
     fn pause(&mut self, node: u64) {
         let mut world = self.shared.lock();
         let machine = world.machine(node);
-        if machine.process == Process::Running {
-            machine.process = Process::Paused;
+        if machine.process == ProcessState::Running {
+            machine.process = ProcessState::Paused;
             self.handle.pause(self.host(node));
             world.trace_node_event(node, Sign::Pauses, "stands still");
         }
@@ -276,8 +279,8 @@ impl Faults {
     fn resume(&mut self, node: u64) {
         let mut world = self.shared.lock();
         let machine = world.machine(node);
-        if machine.process == Process::Paused {
-            machine.process = Process::Running;
+        if machine.process == ProcessState::Paused {
+            machine.process = ProcessState::Running;
             self.handle.resume(self.host(node));
             world.trace_node_event(node, Sign::Resumes, "goes on");
         }
@@ -292,7 +295,7 @@ impl Faults {
             config.send_latency.end = config.send_latency.end.min(HEALED_LATENCY_MAX);
         });
         self.shared.lock().is_healed = true;
-        self.shared.lock().time_servers.lie(0);
+        self.shared.lock().time_servers.set_error(0);
         let now_us = self.shared.lock().now_us();
         for node in 1..=self.nodes.len() as u64 {
             self.with_machine(node, |it| it.repair(now_us));
@@ -314,11 +317,11 @@ impl Faults {
                 self.with_machine(node, |it| (it.id, it.life, it.process.clone()));
             let level = self.shared.lock().supported_level(id, life);
             let is_too_old = level < self.shared.lock().agreed;
-            if is_too_old && process == Process::Running {
+            if is_too_old && process == ProcessState::Running {
                 self.kill(node);
                 self.restart(node);
             }
-            if let Process::DiskFailed(_) | Process::Stopped = process {
+            if let ProcessState::DiskFailed(_) | ProcessState::Stopped = process {
                 self.restart(node);
             }
         }

@@ -4,7 +4,7 @@
 //! fault-injecting proxy (relay) at the other end reports what it has read. Next: `tcp_faults` for the relay and its
 //! stalls.
 
-use super::world::{MachineHandle, Shared};
+use super::world::{MachineHandle, SharedWorld};
 use madsim_tokio::sync::Notify;
 use madsim_tokio::time::sleep;
 use node::{Credit, WindowPort};
@@ -26,13 +26,13 @@ pub(super) struct SendWindows {
 /// The proxy's reading end of a connection. Flow control applies until this is dropped.
 #[derive(Debug)]
 pub(super) struct WindowReader {
-    shared: Shared,
+    shared: SharedWorld,
     caller: SocketAddr,
 }
 
 impl WindowReader {
     /// Registers the connection from `caller`.
-    pub(super) fn new(shared: &Shared, caller: SocketAddr) -> Self {
+    pub(super) fn new(shared: &SharedWorld, caller: SocketAddr) -> Self {
         shared.lock().windows.unread.insert(caller, 0);
         Self { shared: shared.clone(), caller }
     }

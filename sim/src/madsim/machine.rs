@@ -23,7 +23,7 @@ const HEALED_LATENCY_US_MAX: u64 = 500;
 
 /// Whether a node's process runs, and if not, why.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Process {
+pub(super) enum ProcessState {
     Running,
     /// Stopped, as by SIGSTOP.
     Paused,
@@ -70,7 +70,7 @@ pub(super) struct Machine {
     /// The machine's wall clock and monotonic clock.
     pub(super) clock: Clock,
     pub(super) disk: SimDisk,
-    pub(super) process: Process,
+    pub(super) process: ProcessState,
     /// The last observed state of the node since its process started.
     pub(super) seen: Option<ObservedState>,
     /// The last log entry known to be durable on the machine's disk, in any incarnation; the term is `None` if a
@@ -124,7 +124,7 @@ impl Machine {
                 .with_random_hardware(scenario.seed, id.0)
                 .of_scenario(scenario),
             disk,
-            process: Process::Killed,
+            process: ProcessState::Killed,
             seen: None,
             durable: (None, LogIndex::ZERO),
             disk_slow_us: 0,
@@ -154,7 +154,7 @@ impl Machine {
         if let Some(stop) = self.stops.last_mut() {
             stop.restarted_us.get_or_insert(now_us);
         }
-        self.process = Process::Running;
+        self.process = ProcessState::Running;
         self.seen = None;
         self.fails_next_operation = false;
         (self.work_owed_us, self.is_working) = (0, false);
@@ -193,7 +193,7 @@ impl Machine {
     }
 
     /// Records the end of the process.
-    pub(super) fn end_incarnation(&mut self, why: Process) {
+    pub(super) fn end_incarnation(&mut self, why: ProcessState) {
         self.process = why;
         self.seen = None;
     }
@@ -221,7 +221,7 @@ impl Machine {
 
     /// Whether the process is running or paused.
     pub(super) fn is_alive(&self) -> bool {
-        matches!(self.process, Process::Running | Process::Paused)
+        matches!(self.process, ProcessState::Running | ProcessState::Paused)
     }
 
     /// Whether the process was asked to stop, and has not ended yet.
@@ -231,13 +231,13 @@ impl Machine {
 
     /// Whether the node refuses to run on its damaged disk.
     pub(super) fn refuses_damaged_disk(&self) -> bool {
-        matches!(self.process, Process::Refuses(_))
+        matches!(self.process, ProcessState::Refuses(_))
     }
 
     /// Whether the disk may hold the entry, judged only by its last durable entry: if that has a later term, the entry
     /// at `index` may differ. Always true for a disk that was ever damaged, which may have dropped acknowledged
     /// entries.
-    pub(super) fn holds(&self, index: LogIndex, term: Term) -> bool {
+    pub(super) fn may_have_entry(&self, index: LogIndex, term: Term) -> bool {
         let (last, durable) = self.durable;
         self.is_struck || durable >= index && last.is_none_or(|last| last >= term)
     }
@@ -257,9 +257,9 @@ impl Machine {
     /// The node's state, for the progress oracle.
     pub(super) fn state(&self) -> NodeState {
         match (&self.process, &self.seen) {
-            (Process::Refuses(excuse), _) => NodeState::Excused(*excuse),
+            (ProcessState::Refuses(excuse), _) => NodeState::Excused(*excuse),
             _ if self.is_stopping() => NodeState::Down { reason: "stopping".to_owned() },
-            (Process::Running, Some(seen)) => seen.state.clone(),
+            (ProcessState::Running, Some(seen)) => seen.state.clone(),
             (process, _) => NodeState::Down { reason: format!("{process:?}") },
         }
     }

@@ -28,7 +28,7 @@ enum EffectOrigin {
 
 /// Calls and effects with the same content.
 #[derive(Default)]
-struct Group {
+struct SameContentGroup {
     calls: Vec<usize>,
     effects: Vec<usize>,
 }
@@ -49,7 +49,7 @@ impl<'a> CallMatching<'a> {
         let exposed = effects.iter().map(|effect| as_seen_by_caller(&effect.reply)).collect();
         let owners = vec![EffectOrigin::Nobody; effects.len()];
         let mut matched = Self { calls, effects, exposed, owners, by_call: BTreeMap::new() };
-        let mut groups: BTreeMap<Vec<u8>, Group> = BTreeMap::new();
+        let mut groups: BTreeMap<Vec<u8>, SameContentGroup> = BTreeMap::new();
         for (number, call) in calls.iter().enumerate() {
             if let Action::Command(command) = &call.action {
                 groups.entry(matching_key(command)).or_default().calls.push(number);
@@ -81,7 +81,7 @@ impl<'a> CallMatching<'a> {
         })
     }
 
-    fn match_group(&mut self, group: &Group) {
+    fn match_group(&mut self, group: &SameContentGroup) {
         for effect in &group.effects {
             self.match_greedily(group, *effect);
         }
@@ -97,13 +97,13 @@ impl<'a> CallMatching<'a> {
         }
     }
 
-    fn fits(&self, call: usize, effect: usize) -> bool {
-        self.calls[call].fits(self.effects[effect].at_us, &self.exposed[effect])
+    fn may_have_caused(&self, call: usize, effect: usize) -> bool {
+        self.calls[call].may_have_caused(self.effects[effect].at_us, &self.exposed[effect])
     }
 
-    fn match_greedily(&mut self, group: &Group, effect: usize) {
+    fn match_greedily(&mut self, group: &SameContentGroup, effect: usize) {
         let free = group.calls.iter().copied().filter(|call| !self.by_call.contains_key(call));
-        let fitting = free.filter(|call| self.fits(*call, effect));
+        let fitting = free.filter(|call| self.may_have_caused(*call, effect));
         let best = fitting.min_by_key(|call| (self.calls[*call].latest_effect_us(), *call));
         match (best, self.waiting_receive_for(group, effect)) {
             (Some(call), None) => self.assign(call, effect),
@@ -114,7 +114,7 @@ impl<'a> CallMatching<'a> {
     }
 
     /// If the effect is a receive that returned no messages, finds a long-polling call that was in flight at that time.
-    fn waiting_receive_for(&self, group: &Group, effect: usize) -> Option<usize> {
+    fn waiting_receive_for(&self, group: &SameContentGroup, effect: usize) -> Option<usize> {
         let at_us = self.effects[effect].at_us;
         let is_empty = matches!(&self.exposed[effect], Reply::Received { deliveries, .. } if deliveries.is_empty());
         let mut waiting = group.calls.iter().filter(|call| self.calls[**call].is_waiting);
@@ -127,9 +127,14 @@ impl<'a> CallMatching<'a> {
     }
 
     /// Finds a call for an effect along an augmenting path.
-    fn find_call(&mut self, group: &Group, effect: usize, seen: &mut BTreeSet<usize>) -> bool {
+    fn find_call(
+        &mut self,
+        group: &SameContentGroup,
+        effect: usize,
+        seen: &mut BTreeSet<usize>,
+    ) -> bool {
         for call in group.calls.iter().copied() {
-            if !self.fits(call, effect) || !seen.insert(call) {
+            if !self.may_have_caused(call, effect) || !seen.insert(call) {
                 continue;
             }
             let is_free = match self.by_call.get(&call).copied() {
@@ -151,9 +156,14 @@ impl<'a> CallMatching<'a> {
     }
 
     /// Finds an effect for a call along an augmenting path.
-    fn find_effect(&mut self, group: &Group, call: usize, seen: &mut BTreeSet<usize>) -> bool {
+    fn find_effect(
+        &mut self,
+        group: &SameContentGroup,
+        call: usize,
+        seen: &mut BTreeSet<usize>,
+    ) -> bool {
         for effect in group.effects.iter().copied() {
-            if !self.fits(call, effect) || !seen.insert(effect) {
+            if !self.may_have_caused(call, effect) || !seen.insert(effect) {
                 continue;
             }
             let is_free = match self.owners[effect] {
@@ -236,7 +246,7 @@ mod tests {
 
     fn call(is_waiting: bool, invoked_us: u64, returned_us: u64, end: CallResult) -> Call {
         let mut call = Call::new(invoked_us, Action::Command(receive()), is_waiting, invoked_us);
-        call.conclude(returned_us, end);
+        call.record_result(returned_us, end);
         call
     }
 

@@ -77,7 +77,7 @@ fn simulate<F: Future<Output: Send + 'static>>(
 ) -> Result<F::Output, String> {
     let config = ::madsim::Config { net: network(&scenario), ..Default::default() };
     let run = || {
-        let _lowered = scenario.lower_bounds();
+        let _lowered = scenario.apply_lowered_bounds();
         Runtime::with_seed_and_config(scenario.seed, config).block_on(course(scenario))
     };
     // Run on a new thread: madsim seeds a thread's hash maps only once, when its first runtime starts.
@@ -88,7 +88,7 @@ fn simulate<F: Future<Output: Send + 'static>>(
 /// madsim's network configuration for the fault phase. Packet loss only causes delay, because TCP retransmits. If nodes
 /// have fault-injecting proxies, those add the latency and loss instead, because madsim treats all links alike.
 fn network(scenario: &Scenario) -> ::madsim::net::Config {
-    if tcp_faults::needs_relays(scenario) {
+    if tcp_faults::needs_fault_proxies(scenario) {
         let (from, until) = (Duration::ZERO, Duration::from_micros(1));
         return ::madsim::net::Config { packet_loss_rate: 0.0, send_latency: from..until };
     }

@@ -7,9 +7,9 @@
 use super::disk::MachineDisk;
 use super::flow_control::Bandwidth;
 use super::hosts::{Subnet, address_behind_proxy, http_address};
-use super::machine::Process;
-use super::watcher::Watcher;
-use super::world::{MachineHandle, Shared, World, kind};
+use super::machine::ProcessState;
+use super::watcher::NodeObserver;
+use super::world::{MachineHandle, SharedWorld, World, kind};
 use super::{tcp_faults, time_servers};
 use crate::oracle::excuses::{self, Excuse};
 use crate::oracle::{Rule, Violation};
@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Starts all nodes, and returns their hosts in the order of their numbers.
-pub(super) fn start_all(shared: &Shared) -> Vec<Host> {
+pub(super) fn start_all(shared: &SharedWorld) -> Vec<Host> {
     let machines = shared.lock().scenario.machines();
     let start = |node| {
         let shared = shared.clone();
@@ -38,7 +38,7 @@ pub(super) fn start_all(shared: &Shared) -> Vec<Host> {
 }
 
 /// Runs a node's process from its start until it ends.
-async fn run_node(shared: Shared, node: u64) {
+async fn run_node(shared: SharedWorld, node: u64) {
     let (config, mut ports, options, relay) = {
         let world = &mut *shared.lock();
         let port = MachineHandle { shared: shared.clone(), node };
@@ -48,7 +48,7 @@ async fn run_node(shared: Shared, node: u64) {
         let life = world.machine(node).life;
         let mut options = RunOptions::default();
         options.level_max = world.supported_level(NodeId(node), life);
-        options.time_servers = time_servers::names(world.time_servers.len());
+        options.time_servers = time_servers::server_addresses(world.time_servers.len());
         options.security = world.secret.as_ref().map(|secret| {
             Security::new(secret, &config.identity, false).expect("deriving keys needs no entropy")
         });
@@ -62,11 +62,11 @@ async fn run_node(shared: Shared, node: u64) {
             shutdown: Box::pin(world.machine(node).shutdown()),
             window: (world.scenario.streams.window_bytes > 0)
                 .then(|| Arc::new(port.clone()) as Arc<_>),
-            observer: Some(Box::new(Watcher::new(&shared, NodeId(node), life)) as Box<_>),
+            observer: Some(Box::new(NodeObserver::new(&shared, NodeId(node), life)) as Box<_>),
         };
-        let relay = tcp_faults::needs_relays(&world.scenario).then(|| {
+        let relay = tcp_faults::needs_fault_proxies(&world.scenario).then(|| {
             config.listen = address_behind_proxy(node);
-            tcp_faults::relay(port, life)
+            tcp_faults::run_fault_proxy(port, life)
         });
         (config, ports, options, relay)
     };
@@ -123,19 +123,19 @@ fn check_exit(
             let stopped_before = machine.last_failure.as_ref() == Some(&reason);
             machine.last_failure = Some(reason.clone());
             machine.end_incarnation(match stopped_before {
-                true => Process::Refuses(Excuse::StopsAgain),
-                false => Process::DiskFailed(reason),
+                true => ProcessState::Refuses(Excuse::StopsAgain),
+                false => ProcessState::DiskFailed(reason),
             });
             Ok(())
         }
         Err(NodeError::Open(error)) => {
             let excuse = excuses::check(now_us, machine.id, &error, &machine.disk)?;
-            machine.end_incarnation(Process::Refuses(excuse));
+            machine.end_incarnation(ProcessState::Refuses(excuse));
             Ok(())
         }
         Err(error) => violation(format!("node {node} stopped, and its disk is sound: {error}")),
         Ok(()) if machine.is_stopping() => {
-            machine.end_incarnation(Process::Stopped);
+            machine.end_incarnation(ProcessState::Stopped);
             Ok(())
         }
         Ok(()) => violation(format!("node {node} stopped, and nobody asked it to")),

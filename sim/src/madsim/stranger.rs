@@ -4,7 +4,7 @@
 //! It uses the same library and network as the authorised clients. Every attempt must fail.
 
 use super::hosts::{Subnet, address};
-use super::world::Shared;
+use super::world::SharedWorld;
 use crate::oracle::Rule;
 use crate::real_nodes::pause::pause_us;
 use crate::streams::Stream;
@@ -19,12 +19,12 @@ const PAUSE_US_MAX: u64 = 2_000_000;
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Starts the unauthorised client if the cluster is secured. It keeps trying until the run ends.
-pub(super) fn start(shared: &Shared) {
+pub(super) fn start(shared: &SharedWorld) {
     let Some(secret) = shared.lock().secret.clone() else { return };
-    Subnet::Visitors.host(2, "stranger").spawn(try_to_get_in(shared.clone(), secret));
+    Subnet::Visitors.host(2, "stranger").spawn(try_unauthorised_connects(shared.clone(), secret));
 }
 
-async fn try_to_get_in(shared: Shared, secret: Secret) {
+async fn try_unauthorised_connects(shared: SharedWorld, secret: Secret) {
     let machines = shared.lock().scenario.machines();
     let mut stream = Stream::new(shared.lock().scenario.seed, "stranger");
     loop {

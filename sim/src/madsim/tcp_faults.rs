@@ -35,12 +35,14 @@ const DELAY_US_MAX: u64 = 2_000_000;
 const HEALED_DELAY_US_MAX: u64 = 1_000;
 
 /// Whether the scenario has faults that only a proxy in front of each node can inject.
-pub(super) fn needs_relays(scenario: &Scenario) -> bool {
-    scenario.streams.are_rough() || scenario.network.is_uneven() || scenario.physics().has_links()
+pub(super) fn needs_fault_proxies(scenario: &Scenario) -> bool {
+    scenario.streams.are_rough()
+        || scenario.network.is_uneven()
+        || scenario.performance_model().has_links()
 }
 
 /// Proxies connections from a node's public address to the node, for as long as its process runs.
-pub(super) async fn relay(port: MachineHandle, life: u64) {
+pub(super) async fn run_fault_proxy(port: MachineHandle, life: u64) {
     let listener =
         TcpListener::bind(address(port.node)).await.expect("the address is this machine's own");
     let seed = port.shared.lock().scenario.seed;
@@ -157,7 +159,8 @@ impl Pipe {
         let Some(link) = self.link else { return 0 };
         let world = &mut *self.port.shared.lock();
         let now_us = world.now_us();
-        self.wire.carry(now_us, link.busy_us(bytes as u64)).end - now_us + link.one_way_latency_us()
+        self.wire.enqueue_transfer(now_us, link.busy_us(bytes as u64)).end - now_us
+            + link.one_way_latency_us()
     }
 
     /// The delay of the next bytes. A retransmission after loss costs a round trip, doubled for each further one.
@@ -228,7 +231,7 @@ async fn deliver(
 
 #[cfg(test)]
 mod tests {
-    use super::super::world::Shared;
+    use super::super::world::SharedWorld;
     use super::*;
     use crate::trace::Trace;
     use madsim::runtime::Runtime;
@@ -238,7 +241,7 @@ mod tests {
         let mut scenario = Scenario::from_seed(1);
         scenario.streams = Streams { flip_ppm: 1_000_000, ..Streams::default() };
         Runtime::with_seed_and_config(1, madsim::Config::default()).block_on(async {
-            let shared = Shared::new(scenario.clone(), Trace::hash_only());
+            let shared = SharedWorld::new(scenario.clone(), Trace::hash_only());
             let mut pipe = Pipe {
                 port: MachineHandle { shared: shared.clone(), node: 1 },
                 reader: None,

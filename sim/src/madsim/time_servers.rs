@@ -3,7 +3,7 @@
 //! Next: `lockstep::time_servers` for how each server behaves.
 
 use super::hosts::Subnet;
-use super::world::Shared;
+use super::world::SharedWorld;
 use madsim_tokio::net::UdpSocket;
 use std::net::SocketAddr;
 
@@ -12,12 +12,12 @@ fn address(server: usize) -> SocketAddr {
 }
 
 /// The servers' addresses, for the nodes' configuration.
-pub(super) fn names(count: usize) -> Vec<String> {
+pub(super) fn server_addresses(count: usize) -> Vec<String> {
     (0..count).map(|server| address(server).to_string()).collect()
 }
 
 /// Starts all time servers, for the rest of the run.
-pub(super) fn start(shared: &Shared) {
+pub(super) fn start(shared: &SharedWorld) {
     let count = shared.lock().time_servers.len();
     for server in 0..count {
         let host = Subnet::TimeServers.host(server as u64 + 1, &format!("time server {server}"));
@@ -25,7 +25,7 @@ pub(super) fn start(shared: &Shared) {
     }
 }
 
-async fn serve(shared: Shared, server: usize) {
+async fn serve(shared: SharedWorld, server: usize) {
     let socket = UdpSocket::bind(address(server)).await.expect("the address is this host's own");
     let mut question = [0; 512];
     loop {

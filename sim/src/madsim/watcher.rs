@@ -4,7 +4,7 @@
 
 use super::machine::ObservedState;
 use super::work;
-use super::world::{Shared, World, kind};
+use super::world::{SharedWorld, World, kind};
 use crate::lockstep::clock::EPOCH_US;
 use crate::oracle::committed::{Applied, Indices};
 use crate::oracle::digests::Digests;
@@ -15,7 +15,7 @@ use crate::oracle::true_time::Moment;
 use crate::oracle::wake_ups::WakeUps;
 use crate::oracle::{Rule, Violation, quorums};
 use crate::real_nodes::node_index;
-use crate::real_nodes::verdict::{Contents, LIST, browse_queries};
+use crate::real_nodes::verdict::{Contents, LIST_ALL_QUEUES, browse_queries};
 use crate::trace::{NodeState as NodeNumbers, Party, Role, What, format};
 use engine::api::Request;
 use engine::engine::{RoleName, Status};
@@ -30,8 +30,8 @@ use std::sync::Arc;
 
 /// Observes one incarnation of a node's process, and reports to the oracles.
 #[derive(Debug)]
-pub(super) struct Watcher {
-    shared: Shared,
+pub(super) struct NodeObserver {
+    shared: SharedWorld,
     node: NodeId,
     life: u64,
     indices: Indices,
@@ -52,8 +52,8 @@ pub(super) struct Watcher {
     traced: NodeNumbers,
 }
 
-impl Watcher {
-    pub(super) fn new(shared: &Shared, node: NodeId, life: u64) -> Self {
+impl NodeObserver {
+    pub(super) fn new(shared: &SharedWorld, node: NodeId, life: u64) -> Self {
         Self {
             shared: shared.clone(),
             node,
@@ -110,14 +110,14 @@ impl Watcher {
         self.memberships[0] = self.memberships[1].clone();
         if raft.is_leader() && raft.term_at(raft.last_index()) == Some(status.term) {
             let at = world.machine(self.node.0).clock.steady(now_us);
-            self.pace.note_steps(raft);
+            self.pace.restart_if_clock_stepped(raft);
             self.pace.stamped(now_us, self.node, status.term, at, raft.last_stamp())?;
-            self.pace.note_settled(replica.is_log_time_settled());
+            self.pace.note_log_time_initialised(replica.is_log_time_settled());
         }
         let clock = &world.machine(self.node.0).clock;
-        let is_steady_sound = clock.is_steady_sound();
-        let truth = clock.truth(now_us);
-        let are_servers_sound = world.time_servers.are_sound();
+        let is_steady_sound = clock.is_steady_drift_in_tolerance();
+        let truth = clock.true_utc(now_us);
+        let are_servers_sound = world.time_servers.is_majority_correct();
         let moment = Moment { at_us: now_us, truth, now, is_steady_sound, are_servers_sound };
         world.true_time.turned(&moment, replica)?;
         let life_of = |node: NodeId| {
@@ -143,7 +143,7 @@ impl Watcher {
         let ([before, now], commit) = (&self.memberships, self.indices.commit);
         let holds = |voter: NodeId| {
             let mut machines = world.machines.iter();
-            machines.any(|machine| machine.id == voter && machine.holds(commit, term))
+            machines.any(|machine| machine.id == voter && machine.may_have_entry(commit, term))
         };
         quorums::check_commit(world.now_us(), self.node, commit, [before, now], holds)
     }
@@ -263,12 +263,16 @@ impl Watcher {
                 let result = world.committed.installed(world.now_us(), self.node, applied);
                 world.record_if_violation(result);
             }
-            Event::SnapshotTooLarge { index, .. } => world.hash_event(kind::OTHER, node, [11, index.0]),
+            Event::SnapshotTooLarge { index, .. } => {
+                world.hash_event(kind::OTHER, node, [11, index.0])
+            }
             Event::Lost { index } => world.hash_event(kind::OTHER, node, [6, index.0]),
             Event::Damaged { index, is_snapshot } => {
                 world.hash_event(kind::OTHER, node, [7 + u64::from(*is_snapshot), index.0]);
             }
-            Event::FileDamaged(damaged) => world.hash_event(kind::OTHER, node, [10, damaged.offset]),
+            Event::FileDamaged(damaged) => {
+                world.hash_event(kind::OTHER, node, [10, damaged.offset])
+            }
             Event::Repaired { entries } => world.hash_event(kind::OTHER, node, [11, *entries]),
             Event::Space { shortage } => {
                 world.hash_event(kind::OTHER, node, [9, u64::from(shortage.is_some())]);
@@ -278,7 +282,7 @@ impl Watcher {
     }
 }
 
-impl Observer for Watcher {
+impl Observer for NodeObserver {
     fn on_open(&mut self, status: &Status) {
         self.memberships = [status.membership.clone(), status.membership.clone()];
         self.is_removed = status.is_removed;
@@ -324,7 +328,7 @@ impl Observer for Watcher {
         }
         let units = replica.turn_work().units;
         let work_us = world.physics.work_us(units);
-        if let Some(words) = format::long_turn(units, work_us) {
+        if let Some(words) = format::describe_long_turn(units, work_us) {
             world.trace_step(Party::Node(self.node.0), || words);
         }
         work::add_processing_time(&shared, &mut world, self.node.0, work_us);
@@ -338,7 +342,9 @@ impl Observer for Watcher {
 
 /// Lists all queues and browses each.
 fn contents(machine: &Queues) -> Arc<Contents> {
-    let queries = [LIST].into_iter().chain(browse_queries(&machine.query(&LIST.encode())));
+    let queries = [LIST_ALL_QUEUES]
+        .into_iter()
+        .chain(browse_queries(&machine.query(&LIST_ALL_QUEUES.encode())));
     let answered = queries.map(|query| {
         let mut reply = machine.query(&query.encode());
         Queues::tell(&mut reply);

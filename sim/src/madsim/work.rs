@@ -5,8 +5,8 @@
 //! iteration.
 
 use super::hosts::Subnet;
-use super::machine::Process;
-use super::world::{Shared, World};
+use super::machine::ProcessState;
+use super::world::{SharedWorld, World};
 use crate::real_nodes::pause::pause_us;
 use madsim::runtime::Handle;
 use madsim::task::NodeId as Host;
@@ -15,7 +15,12 @@ use madsim::task::NodeId as Host;
 const PAUSE_US_MIN: u64 = 500;
 
 /// Adds `work_us` of processing time to the node whose task is running, and pauses it once enough has added up.
-pub(super) fn add_processing_time(shared: &Shared, world: &mut World, node: u64, work_us: u64) {
+pub(super) fn add_processing_time(
+    shared: &SharedWorld,
+    world: &mut World,
+    node: u64,
+    work_us: u64,
+) {
     let machine = world.machine(node);
     machine.work_owed_us += work_us;
     if machine.work_owed_us < PAUSE_US_MIN || std::mem::replace(&mut machine.is_working, true) {
@@ -29,7 +34,7 @@ pub(super) fn add_processing_time(shared: &Shared, world: &mut World, node: u64,
     handle.pause(host);
 }
 
-async fn resume_when_done(shared: Shared, (node, life): (u64, u64), host: Host) {
+async fn resume_when_done(shared: SharedWorld, (node, life): (u64, u64), host: Host) {
     loop {
         let owed_us = {
             let mut world = shared.lock();
@@ -39,7 +44,7 @@ async fn resume_when_done(shared: Shared, (node, life): (u64, u64), host: Host) 
             }
             if machine.work_owed_us == 0 {
                 machine.is_working = false;
-                if machine.process == Process::Running {
+                if machine.process == ProcessState::Running {
                     Handle::current().resume(host);
                 }
                 return;

@@ -21,7 +21,7 @@ use crate::oracle::true_time::TrueTime;
 use crate::oracle::{Rule, Violation};
 use crate::outcome::{Counts, Outcome, Verdict};
 use crate::real_nodes::{lock, node_index};
-use crate::scenario::{Fault, Physics, Scenario};
+use crate::scenario::{Fault, PerformanceModel, Scenario};
 use crate::streams::Stream;
 use crate::trace::{Party, Sign, Step, Trace, What};
 use client::{Client, Options};
@@ -52,7 +52,7 @@ pub(super) mod kind {
 #[derive(Debug)]
 pub(super) struct World {
     pub(super) scenario: Scenario,
-    pub(super) physics: Physics,
+    pub(super) physics: PerformanceModel,
     origin: Instant,
     pub(super) machines: Vec<Machine>,
     pub(super) is_healed: bool,
@@ -89,9 +89,9 @@ pub(super) struct World {
 
 /// A cloneable handle on the run's shared state.
 #[derive(Clone, Debug)]
-pub(super) struct Shared(Arc<Mutex<World>>);
+pub(super) struct SharedWorld(Arc<Mutex<World>>);
 
-impl Shared {
+impl SharedWorld {
     /// The shared state of a scenario at time 0.
     pub(super) fn new(scenario: Scenario, trace: Trace) -> Self {
         let machines = (1..=scenario.machines()).map(|node| Machine::new(&scenario, NodeId(node)));
@@ -99,7 +99,7 @@ impl Shared {
         let founders = scenario.founders(NodeId(1), address);
         let time_servers = TimeServers::of_scenario(&scenario).without_leap_second();
         Self(Arc::new(Mutex::new(World {
-            physics: scenario.physics(),
+            physics: scenario.performance_model(),
             timeliness: Timeliness::new(&scenario),
             work_timer: None,
             scenario,
@@ -157,7 +157,7 @@ impl Shared {
 /// A process's access to its machine: clocks (in `process`), `disk`, and send windows (in `flow_control`).
 #[derive(Clone, Debug)]
 pub(super) struct MachineHandle {
-    pub(super) shared: Shared,
+    pub(super) shared: SharedWorld,
     pub(super) node: u64,
 }
 
@@ -245,7 +245,11 @@ impl World {
     }
 
     /// The reasons why the cluster has not converged, one string each; empty once it has.
-    pub(super) fn convergence_blockers(&self, clients: &[ClientState], is_probe_served: bool) -> Vec<String> {
+    pub(super) fn convergence_blockers(
+        &self,
+        clients: &[ClientState],
+        is_probe_served: bool,
+    ) -> Vec<String> {
         let states = self.members().map(|machine| (machine.id, machine.state()));
         let mut found = obstacles(&states.collect::<Vec<_>>(), clients, is_probe_served);
         if !self.committed.memberships().is_settled() {

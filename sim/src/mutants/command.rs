@@ -57,7 +57,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn effort(&self) -> Effort {
+    fn search_budget(&self) -> Effort {
         Effort {
             starts: self.starts.unwrap_or(if self.short { 3 } else { 5 }),
             seeds_max: self.seeds_max,
@@ -65,7 +65,7 @@ impl Arguments {
         }
     }
 
-    fn choose(&self, mutants: Vec<Mutant>) -> Result<Vec<Mutant>, String> {
+    fn select_mutants(&self, mutants: Vec<Mutant>) -> Result<Vec<Mutant>, String> {
         let unknown = self.only.iter().find(|name| mutants.iter().all(|it| it.name != **name));
         if let Some(name) = unknown {
             return Err(format!("there is no sim/mutants/{name}.patch"));
@@ -90,7 +90,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let say = |error: Error| error.to_string();
     let workspace = scratch::workspace().map_err(say)?;
     let directory = arguments.dir.clone().unwrap_or_else(|| workspace.join("target/mutants"));
-    let mut mutants = arguments.choose(patch::catalogue(&workspace).map_err(say)?)?;
+    let mut mutants = arguments.select_mutants(patch::catalogue(&workspace).map_err(say)?)?;
     // Group the mutants by kind of build.
     mutants.sort_by_key(|mutant| build_kind(&mutant.finder));
     let scratch = Scratch::new(&workspace, &directory).map_err(say)?;
@@ -99,19 +99,15 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let jobs = threads(arguments.jobs).max(1);
     let total = mutants.len();
     let (mut scores, mut needed, mut broken) = (Vec::new(), SeedsNeeded::new(), 0);
-    search_all_mutants(
-        &scratch,
-        mutants,
-        jobs,
-        arguments.effort(),
-        |mutant, hunted| match hunted {
+    search_all_mutants(&scratch, mutants, jobs, arguments.search_budget(), |mutant, hunted| {
+        match hunted {
             Ok((trials, shrunk)) => {
                 record_seeds_needed(&mut needed, &mutant.finder, &trials);
                 let score = Score::of(&mutant, &trials, shrunk);
                 if arguments.json {
                     print_line(&score.to_json().to_string());
                 }
-                eprintln!("[{}/{total}] {}", scores.len() + broken + 1, progress(&score));
+                eprintln!("[{}/{total}] {}", scores.len() + broken + 1, progress_line(&score));
                 scores.push(score);
             }
             Err(error) => {
@@ -121,8 +117,8 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
                 }
                 eprintln!("[{}/{total}] error: {error}", scores.len() + broken);
             }
-        },
-    );
+        }
+    });
     let failed = run_controls(&controls, &needed, jobs).map_err(say)?;
     scores.sort_by(|a, b| a.mutant.cmp(&b.mutant));
     print_summary(arguments, &scores, broken, &failed);
@@ -282,7 +278,7 @@ fn run_controls(
     Ok(failed)
 }
 
-fn progress(score: &Score) -> String {
+fn progress_line(score: &Score) -> String {
     let Score { mutant, finder, found, trials, .. } = score;
     let Some(oracle) = &score.oracle else {
         return format!("{mutant}: NOT FOUND, {found} of {trials} searches ({finder})");

@@ -11,11 +11,11 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// Distance between starting seeds, so that searches do not overlap.
-const SEEDS_BETWEEN_STARTS: u64 = 100_000;
+const SEED_STRIDE_PER_SEARCH: u64 = 100_000;
 /// CPU limit of a child, in seconds.
 const CPU_S_MAX: u64 = 300;
 /// Timeout for one seed, in seconds; well below the CPU limit. A timeout counts as detecting the planted bug.
-const HANGS_AFTER_S: &str = "60";
+const HANG_TIMEOUT_S: &str = "60";
 /// CPU limit for shrinking a failure, in seconds.
 const SHRINK_CPU_S_MAX: u64 = 120;
 
@@ -61,11 +61,11 @@ impl Trial {
 /// The starting seed of the search with the zero-based index `ordinal`.
 #[must_use]
 pub const fn start(ordinal: u64) -> u64 {
-    ordinal * SEEDS_BETWEEN_STARTS
+    ordinal * SEED_STRIDE_PER_SEARCH
 }
 
 /// The output, exit status and CPU time of a finished child process.
-struct Child {
+struct FinishedProcess {
     lines: Vec<String>,
     errors: String,
     /// The shell's exit status: 128 plus the signal's number if a signal ended the program.
@@ -73,7 +73,7 @@ struct Child {
     cpu_s: f64,
 }
 
-impl Child {
+impl FinishedProcess {
     fn run(program: &Path, arguments: &[&str], cpu_s_max: u64) -> Result<Self, Error> {
         const SCRIPT: &str = "ulimit -t \"$0\"; \"$@\"; status=$?; times >&2; exit $status";
         let mut shell = Command::new("sh");
@@ -131,7 +131,7 @@ pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Re
         }
         Finder::Check(profile) => {
             let arguments = ["check", "--profile", profile, "--threads", "1"];
-            let child = Child::run(program, &arguments, CPU_S_MAX)?;
+            let child = FinishedProcess::run(program, &arguments, CPU_S_MAX)?;
             let property = child.lines.iter().find_map(|line| line.strip_prefix("VIOLATED: "));
             // Keep only the name of the violated property, which precedes the colon.
             let mut oracle = property.map(|it| it.split(':').next().unwrap_or(it).to_owned());
@@ -144,7 +144,7 @@ pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Re
         Finder::Test(suite) => {
             let module = suite.split_once('/').map_or(suite.as_str(), |(_, module)| module);
             let arguments = ["--quiet", &format!("{module}::")];
-            let child = Child::run(program, &arguments, CPU_S_MAX)?;
+            let child = FinishedProcess::run(program, &arguments, CPU_S_MAX)?;
             let failed = child.lines.iter().find_map(|line| {
                 Some(line.strip_prefix("---- ")?.strip_suffix(" stdout ----")?.to_owned())
             });
@@ -154,15 +154,20 @@ pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Re
     }
 }
 
-fn run_seeds(program: &Path, finder: &Finder, seeds: &str, more: &[&str]) -> Result<Child, Error> {
+fn run_seeds(
+    program: &Path,
+    finder: &Finder,
+    seeds: &str,
+    more: &[&str],
+) -> Result<FinishedProcess, Error> {
     let usual = ["run", "--seeds", seeds, "--world", &finder.name(), "--jobs", "1", "--json"];
-    Child::run(program, &[&usual, more].concat(), CPU_S_MAX)
+    FinishedProcess::run(program, &[&usual, more].concat(), CPU_S_MAX)
 }
 
 fn sweep(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Result<Trial, Error> {
     let seeds = format!("{start}..{}", start + seeds_max);
     let child =
-        run_seeds(program, finder, &seeds, &["--until-failure", "--patience-s", HANGS_AFTER_S])?;
+        run_seeds(program, finder, &seeds, &["--until-failure", "--patience-s", HANG_TIMEOUT_S])?;
     let failed = child.json().find(|line| line["verdict"].as_str().is_some_and(|it| it != "ok"));
     let mut oracle = failed.as_ref().map(|line| line["oracle"].as_str().unwrap_or("?").to_owned());
     let mut run = child.json().filter(|line| line["verdict"].is_string()).count() as u64;
@@ -183,7 +188,7 @@ fn sweep(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Result<
 pub fn shrink(program: &Path, finder: &Finder, seed: u64) -> Result<Option<u64>, Error> {
     let (seed, file) = (seed.to_string(), format!("{}.shrunk-{seed}.toml", program.display()));
     let arguments = ["shrink", &seed, "--world", &finder.name(), "--json", "--out", &file];
-    let child = Child::run(program, &arguments, SHRINK_CPU_S_MAX)?;
+    let child = FinishedProcess::run(program, &arguments, SHRINK_CPU_S_MAX)?;
     Ok(child.json().rev().find_map(|line| line["shrunk_events"].as_u64()))
 }
 
@@ -216,14 +221,14 @@ mod tests {
     #[test]
     fn property_tests_keep_no_case_of_a_planted_bug() {
         let arguments = ["PROPTEST_DISABLE_FAILURE_PERSISTENCE"];
-        let child = Child::run(Path::new("printenv"), &arguments, 5).expect("it runs");
+        let child = FinishedProcess::run(Path::new("printenv"), &arguments, 5).expect("it runs");
         assert_eq!(child.lines, ["1"]);
     }
 
     #[test]
     fn a_child_that_takes_too_long_is_ended_and_its_time_is_counted() {
         let arguments = ["-c", "while :; do :; done"];
-        let child = Child::run(Path::new("/bin/sh"), &arguments, 1).expect("sh runs");
+        let child = FinishedProcess::run(Path::new("/bin/sh"), &arguments, 1).expect("sh runs");
         assert_ne!(child.status, Some(0));
         assert!(child.cpu_s >= 0.9, "{}", child.cpu_s);
     }

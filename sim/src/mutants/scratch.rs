@@ -71,9 +71,11 @@ impl Scratch {
         }
         let directory = directory.canonicalize().map_err(Error::cannot("find", directory))?;
         // Include untracked files.
-        const LIST: [&str; 5] = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
+        const GIT_LIST_FILES_ARGUMENTS: [&str; 5] =
+            ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
         let mut git = Command::new("git");
-        let output = run(git.args(LIST).current_dir(workspace), "git ls-files")?;
+        let output =
+            run(git.args(GIT_LIST_FILES_ARGUMENTS).current_dir(workspace), "git ls-files")?;
         let listed = String::from_utf8_lossy(&output.stdout).into_owned();
         let mut files = BTreeMap::new();
         for name in listed.split('\0').filter(|name| !name.is_empty()) {

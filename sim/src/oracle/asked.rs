@@ -6,7 +6,7 @@
 use super::model::Name;
 use super::{Rule, Violation};
 use crate::envelope;
-use crate::fixed_hash::FixedHash;
+use crate::fixed_hash::DeterministicHash;
 use crate::history::{Action, History, OperationId};
 use engine::ids::{LogIndex, Sequence, SessionId};
 use engine::queue::{Command, Message};
@@ -17,7 +17,7 @@ use std::collections::HashMap;
 #[derive(Clone, Debug)]
 pub(super) struct SentCommands {
     /// The operations of each session, sorted by sequence number.
-    sessions: HashMap<SessionId, Vec<(Sequence, OperationId)>, FixedHash>,
+    sessions: HashMap<SessionId, Vec<(Sequence, OperationId)>, DeterministicHash>,
     /// How many operations of the history are indexed.
     seen: usize,
     /// Scratch buffer for encodings.
@@ -80,7 +80,7 @@ impl SentCommands {
         let operation = &history.operations[id];
         if let Action::Command(sent) = &operation.action {
             // Compare the encodings first: if they are equal, the logged command need not be decoded.
-            if self.is_encoding(sent, bytes) || *sent == decode()? {
+            if self.is_encoding_of(sent, bytes) || *sent == decode()? {
                 return Ok((id, sent));
             }
         }
@@ -95,8 +95,8 @@ impl SentCommands {
     }
 
     /// Whether `bytes` are the encoding of a command.
-    fn is_encoding(&mut self, command: &Command, bytes: &[u8]) -> bool {
-        if let Some(operation) = envelope::contents(command) {
+    fn is_encoding_of(&mut self, command: &Command, bytes: &[u8]) -> bool {
+        if let Some(operation) = envelope::wrapped_operation_bytes(command) {
             return operation == bytes;
         }
         if let Command::Send { messages } = command {
@@ -155,7 +155,7 @@ mod tests {
             held.encode_into(&mut bytes);
             let found = asked.command(&history, LogIndex(2), name, &bytes);
             assert_eq!(found.is_ok(), sent == held, "{sent:?} {held:?}");
-            assert_eq!(asked.is_encoding(sent, &bytes), sent == held);
+            assert_eq!(asked.is_encoding_of(sent, &bytes), sent == held);
             let other = (SessionId(1), Sequence(2));
             assert!(asked.command(&history, LogIndex(2), other, &bytes).is_err(), "nobody sent it");
         }

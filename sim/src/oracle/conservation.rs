@@ -7,7 +7,7 @@
 //! check the nodes against that model. Below [`LEVEL_IDEMPOTENT_CALLS`](engine::agreement::LEVEL_IDEMPOTENT_CALLS) any
 //! exceeded limit justifies a removal, so that old logs replay as they were applied. Next: `replay`, the caller.
 
-use super::queues::{Departure, MessageChange, QueueModel, REORDER_PREFIX};
+use super::queues::{MessageChange, QueueModel, REORDER_PREFIX, RemovedMessage};
 use super::{Rule, Violation};
 use crate::envelope;
 use engine::hlc::Hlc;
@@ -54,7 +54,7 @@ pub(super) struct Ledger {
     step: u64,
     now: Hlc,
     index: LogIndex,
-    has_calls: bool,
+    level_supports_idempotent_calls: bool,
 }
 
 impl Ledger {
@@ -135,7 +135,9 @@ impl Ledger {
             account.offered = (!is_withheld).then_some(*now);
             is_withheld
         });
-        if model.has_calls() && !core::mem::replace(&mut self.has_calls, true) {
+        if model.level_supports_idempotent_calls()
+            && !core::mem::replace(&mut self.level_supports_idempotent_calls, true)
+        {
             // Below the feature level `LEVEL_IDEMPOTENT_CALLS`, a message's age was always measured from its arrival.
             for account in self.accounts.values_mut().filter(|it| it.offered.is_some()) {
                 account.offered = Some(account.arrived.0);
@@ -181,8 +183,12 @@ impl Ledger {
     }
 
     /// Checks that a limit of the queue justifies removing the message; the error says why not.
-    fn check_limits(&self, account: &LedgerEntry, departure: &Departure) -> Result<(), String> {
-        let Departure { limits, available, bytes, deliveries, is_grouped, .. } = departure;
+    fn check_limits(
+        &self,
+        account: &LedgerEntry,
+        departure: &RemovedMessage,
+    ) -> Result<(), String> {
+        let RemovedMessage { limits, available, bytes, deliveries, is_grouped, .. } = departure;
         let just_freed = account.freed.filter(|(step, _)| *step == self.step).map(|(_, from)| from);
         let is_spent = limits.max_deliveries.is_some_and(|max| *deliveries >= max);
         if is_spent && limits.dead_letter.is_none() && just_freed.is_some() {
@@ -200,7 +206,7 @@ impl Ledger {
                 is_here && it.available_since < self.now
             };
             let is_new = just_freed == Some(State::Delayed) && account.offered.is_none();
-            let is_unfair = self.has_calls && is_new && !is_grouped;
+            let is_unfair = self.level_supports_idempotent_calls && is_new && !is_grouped;
             return match is_unfair && self.accounts.values().any(has_had_longer) {
                 true => {
                     Err("when its delay ended, to make room for messages that had waited".into())
@@ -210,13 +216,21 @@ impl Ledger {
         }
         let max =
             limits.max_age_millis.ok_or("although nobody asked for that, and within all limits")?;
-        match if self.has_calls { account.offered } else { Some(account.arrived.0) } {
+        match if self.level_supports_idempotent_calls {
+            account.offered
+        } else {
+            Some(account.arrived.0)
+        } {
             None => Err(format!("for its age of {max} ms, before anybody could have had it")),
             Some(since) if self.now < since.after_millis(max) => Err(format!(
                 "for its age of {max} ms at {}, and was to be had only from {since}",
                 self.now
             )),
-            Some(_) if self.has_calls && just_freed.is_some() && *deliveries <= 1 => {
+            Some(_)
+                if self.level_supports_idempotent_calls
+                    && just_freed.is_some()
+                    && *deliveries <= 1 =>
+            {
                 Err(format!("for its age of {max} ms, when its first receiver let go of it"))
             }
             Some(_) => Ok(()),
@@ -287,7 +301,7 @@ impl<'a> Removal<'a> {
         &self,
         position: Position,
         account: &LedgerEntry,
-        departure: &Departure,
+        departure: &RemovedMessage,
     ) -> bool {
         let is_in = |queue: &str| {
             departure.queue == queue || departure.queue.strip_prefix(REORDER_PREFIX) == Some(queue)

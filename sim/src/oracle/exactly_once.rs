@@ -3,7 +3,7 @@
 //! Reads only replies, so it also works where the log is not accessible.
 
 use super::{Rule, Violation};
-use crate::fixed_hash::FixedHash;
+use crate::fixed_hash::DeterministicHash;
 use crate::history::{Action, History, Operation};
 use engine::ids::{MessageId, Position};
 use engine::queue::{Command, Delivered, LeaseRef, Message, Receipt, ReceiveMode, Reply, Sent};
@@ -14,7 +14,7 @@ use std::collections::{BTreeSet, HashMap};
 /// # Errors
 /// [`Rule::ExactlyOnce`] with both receipts or both deliveries.
 pub fn check(history: &History, dedup_window_millis: u64) -> Result<(), Violation> {
-    let mut by_position = table(history);
+    let mut by_position = map_sized_for(history);
     check_sends(history, dedup_window_millis, &mut by_position)?;
     by_position.clear();
     check_removed_once(history, &mut by_position)
@@ -25,9 +25,9 @@ pub fn check(history: &History, dedup_window_millis: u64) -> Result<(), Violatio
 fn check_sends<'h>(
     history: &'h History,
     window_millis: u64,
-    firsts: &mut Table<Position, &'h Operation>,
+    firsts: &mut DeterministicMap<Position, &'h Operation>,
 ) -> Result<(), Violation> {
-    let mut receipts = table::<MessageId, &Receipt>(history);
+    let mut receipts = map_sized_for::<MessageId, &Receipt>(history);
     let mut repeated: BTreeSet<MessageId> = BTreeSet::new();
     for (operation, Message { id, .. }, Sent { receipt, duplicate }) in sends(history) {
         if receipts.insert(*id, receipt).is_some_and(|other| other != receipt) {
@@ -83,11 +83,11 @@ fn check_repeated_ids(
     Ok(())
 }
 
-type Table<K, V> = HashMap<K, V, FixedHash>;
+type DeterministicMap<K, V> = HashMap<K, V, DeterministicHash>;
 
 /// An empty hash map with capacity for one item per operation of `history`.
-fn table<K, V>(history: &History) -> Table<K, V> {
-    HashMap::with_capacity_and_hasher(history.operations.len(), FixedHash::default())
+fn map_sized_for<K, V>(history: &History) -> DeterministicMap<K, V> {
+    HashMap::with_capacity_and_hasher(history.operations.len(), DeterministicHash::default())
 }
 
 /// One message of a send, with its result.
@@ -108,7 +108,7 @@ fn sends(history: &History) -> impl Iterator<Item = Send<'_>> {
 /// acknowledge it, or receive it later.
 fn check_removed_once<'h>(
     history: &'h History,
-    left: &mut Table<Position, &'h Operation>,
+    left: &mut DeterministicMap<Position, &'h Operation>,
 ) -> Result<(), Violation> {
     for operation in history.operations.iter().filter(|operation| operation.command.is_some()) {
         for position in removed_positions(operation) {

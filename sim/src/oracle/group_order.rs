@@ -11,7 +11,7 @@ use engine::queue::Action;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks all queues but those that are ordered `by_sent_at`. The earliest redrive into each queue comes from
-/// [`redriven_us`].
+/// [`earliest_redrive_us`].
 pub(super) fn check(
     seen: &ClientObservations,
     by_sent_at: &BTreeSet<&str>,
@@ -72,7 +72,7 @@ fn proof_of_overtaking(
 
 /// For each queue, the earliest time at which a redrive may have moved messages into it. `origins` are the queues that
 /// have dead-letter queues.
-pub(super) fn redriven_us<'a>(
+pub(super) fn earliest_redrive_us<'a>(
     seen: &'a ClientObservations,
     mut origins: Vec<&'a str>,
 ) -> BTreeMap<&'a str, u64> {

@@ -4,7 +4,7 @@
 //! message, any settlement (acknowledgement, nack or extension) invoked with an older token must fail.
 
 use super::{Rule, Violation};
-use crate::fixed_hash::FixedHash;
+use crate::fixed_hash::DeterministicHash;
 use crate::history::{Action, History, Operation};
 use engine::ids::{LeaseToken, Position};
 use engine::queue::{Command, LeaseRef, Reply};
@@ -15,7 +15,7 @@ use std::collections::HashMap;
 /// # Errors
 /// [`Rule::LeaseFencing`] with both tokens.
 pub fn check(history: &History) -> Result<(), Violation> {
-    let mut granted: HashMap<LeaseToken, &Operation, FixedHash> = HashMap::default();
+    let mut granted: HashMap<LeaseToken, &Operation, DeterministicHash> = HashMap::default();
     let mut leases: Vec<(Position, LeaseToken, &Operation)> =
         Vec::with_capacity(history.operations.len());
     for operation in &history.operations {

@@ -15,7 +15,7 @@ use engine::timekeeping::TimeChange;
 /// Log time may run faster or slower than the steady clock by one part in this many.
 const RATE_TOLERANCE_DIVISOR: u64 = 8;
 /// Tolerance for rounding: stamps are whole milliseconds, and their logical counter can overflow into the next one.
-const SLACK_US: u64 = 3_000;
+const ROUNDING_TOLERANCE_US: u64 = 3_000;
 
 /// Checks the rate of log time between the consecutive entries that a leader stamps.
 #[derive(Clone, Copy, Default, Debug)]
@@ -37,14 +37,14 @@ impl Pace {
 
     /// Restarts the rate measurement while the leader has not initialised its log time, and once more in the event-loop
     /// turn in which it does: that turn may timestamp an entry before the initialisation.
-    pub(crate) fn note_settled(&mut self, is_settled: bool) {
+    pub(crate) fn note_log_time_initialised(&mut self, is_settled: bool) {
         if std::mem::replace(&mut self.was_unsettled, !is_settled) || !is_settled {
             self.begin_anew();
         }
     }
 
     /// Restarts the rate measurement if the leader has just appended an entry that makes log time jump.
-    pub(crate) fn note_steps(&mut self, raft: &Raft) {
+    pub(crate) fn restart_if_clock_stepped(&mut self, raft: &Raft) {
         let new = (self.searched.0 + 1..=raft.last_index().0).rev();
         let new = new.map_while(|index| raft.cached(LogIndex(index)));
         let mut changes = new.filter_map(|it| TimeChange::read(it.kind(), it.payload()).ok()?);
@@ -78,9 +78,9 @@ impl Pace {
         };
         let elapsed_us = at.since(since).0;
         let moved_us = stamp.millis().saturating_sub(last.millis()) * 1_000;
-        let most_us = elapsed_us + elapsed_us / RATE_TOLERANCE_DIVISOR + SLACK_US;
+        let most_us = elapsed_us + elapsed_us / RATE_TOLERANCE_DIVISOR + ROUNDING_TOLERANCE_US;
         let least_us = elapsed_us - elapsed_us / RATE_TOLERANCE_DIVISOR;
-        if moved_us <= most_us && moved_us + SLACK_US >= least_us {
+        if moved_us <= most_us && moved_us + ROUNDING_TOLERANCE_US >= least_us {
             return Ok(());
         }
         let explanation = format!(

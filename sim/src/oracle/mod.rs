@@ -164,7 +164,7 @@ pub enum Rule {
     /// Without faults, every client call is served, however slow the links are.
     CallsServed,
     /// Nothing is added once the cluster's state, or a queue's share of it, has reached its size limit.
-    StateBound,
+    StateSizeLimit,
     /// When a deduplication table is full, new message ids, keys and call ids are refused; old ones are not evicted
     /// early.
     SilentEnd,
@@ -211,7 +211,7 @@ impl fmt::Display for Rule {
             Self::TransferSize => "transfer-size",
             Self::CatchUp => "catch-up",
             Self::CallsServed => "calls-served",
-            Self::StateBound => "state-bound",
+            Self::StateSizeLimit => "state-bound",
             Self::SilentEnd => "silent-end",
         })
     }
@@ -291,7 +291,7 @@ pub fn check_promises(history: &History, dedup_window_millis: u64) -> Result<(),
     let seen = ClientObservations::of(history);
     let history = seen.as_ref().map_or(history, |seen| &seen.plain);
     exactly_once::check(history, dedup_window_millis)?;
-    queue_order::check_with(history, seen.as_ref())?;
+    queue_order::check_with_observations(history, seen.as_ref())?;
     lease_fencing::check(history)?;
     stamps::check(history)?;
     let Some(seen) = &seen else { return Ok(()) };

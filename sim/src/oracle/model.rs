@@ -37,7 +37,7 @@ struct SessionModel {
 
 impl SessionModel {
     /// Forgets the replies to commands before `sequence`.
-    fn forget_below(&mut self, sequence: Sequence) {
+    fn forget_replies_below(&mut self, sequence: Sequence) {
         while self.expected.0 - (self.replies.len() as u64) < sequence.0
             && self.replies.pop_front().is_some()
         {}
@@ -49,7 +49,7 @@ impl SessionModel {
         self.replies.get(self.replies.len().checked_sub(from_the_end)?).copied()
     }
 
-    fn remember(&mut self, reply: ReplyNumber) {
+    fn remember_reply(&mut self, reply: ReplyNumber) {
         self.expected = self.expected.next();
         self.replies.push_back(reply);
         if self.replies.len() > SESSION_WINDOW.get() {
@@ -133,9 +133,9 @@ impl Model {
 
     /// Starts applying a log entry: advances time to its timestamp, and applies any feature level and settings in it.
     pub fn advance(&mut self, entry: &CommittedEntry) {
-        self.queues.note_time(entry);
+        self.queues.track_time_jumps(entry);
         self.queues.advance(entry.index, entry.stamp);
-        self.expire_idle_sessions(self.queues.retry_time());
+        self.expire_idle_sessions(self.queues.dedup_expiry_time());
         let replies = self.sessions.values().map(|session| session.replies.len()).sum();
         self.queues.note_sessions(self.sessions.len(), replies);
         if let Some(agreement) = entry.agreement() {
@@ -150,7 +150,7 @@ impl Model {
         self.idle_millis_max = dedup_window_millis;
         self.sessions_max = usize::try_from(sessions_max).expect("it is bounded").max(1);
         while self.sessions.len() > self.sessions_max {
-            self.expire_idlest();
+            self.evict_least_recent_session();
         }
     }
 
@@ -219,11 +219,11 @@ impl Model {
                 self.sessions.remove(&block.session);
                 Ok(BlockReply::Closed)
             }
-            BlockKind::Commands => self.walk_commands(context, block, apply),
+            BlockKind::Commands => self.apply_commands_with(context, block, apply),
         }
     }
 
-    fn expire_idlest(&mut self) {
+    fn evict_least_recent_session(&mut self) {
         let idlest = self.sessions.iter().min_by_key(|(_, session)| session.active_ordinal);
         let idlest = *idlest.expect("there is at least one session").0;
         self.sessions.remove(&idlest);
@@ -231,7 +231,7 @@ impl Model {
 
     fn open(&mut self, now: Hlc) -> SessionId {
         if self.sessions.len() >= self.sessions_max {
-            self.expire_idlest();
+            self.evict_least_recent_session();
         }
         self.session_last = self.session_last.next();
         let session = SessionModel {
@@ -244,7 +244,7 @@ impl Model {
         self.session_last
     }
 
-    fn walk_commands<E>(
+    fn apply_commands_with<E>(
         &mut self,
         context: CommandContext,
         block: &Block<'_>,
@@ -258,7 +258,7 @@ impl Model {
         };
         session.active_at = context.log_time;
         session.active_ordinal = self.ordinal;
-        session.forget_below(block.acked_below);
+        session.forget_replies_below(block.acked_below);
         let mut sequence = block.first_sequence;
         for (offset, bytes) in block.commands() {
             let expected = session.expected;
@@ -272,7 +272,7 @@ impl Model {
                 let reply = self.replies.len();
                 let effective = Effective { name: (id, sequence), context, bytes, reply };
                 self.replies.push(apply(&mut self.queues, effective)?);
-                session.remember(reply);
+                session.remember_reply(reply);
                 Ok(reply)
             });
             sequence = sequence.next();

@@ -66,7 +66,7 @@ fn compare(
     if expected == *found {
         return Ok(());
     }
-    let (found, expected) = (envelope::readable(found), envelope::readable(&expected));
+    let (found, expected) = (envelope::format_reply(found), envelope::format_reply(&expected));
     let explanation = format!(
         "node {node} answers {question:?} with {found}; what was committed gives {expected}; {}",
         first_difference(&found, &expected)

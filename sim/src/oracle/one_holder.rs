@@ -18,7 +18,7 @@ pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
     for (position, all) in &leases {
         for old in all {
             let (LeaseRef { token, .. }, settlements) = (old.held, seen.settlements(old.held));
-            let end = earliest_end(old, settlements);
+            let end = earliest_lease_end(old, settlements);
             for new in all.iter().filter(|new| new.held.token > token) {
                 let is_fenced = |(span, how): &&(Span, Settlement)| {
                     span.is_answered()
@@ -44,7 +44,7 @@ pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
 
 /// The earliest time at which a lease can have ended. The last request that settled or extended the lease decides that,
 /// and any of `settlements` may have been applied last.
-fn earliest_end(lease: &Delivery, settlements: &[(Span, Settlement)]) -> Hlc {
+fn earliest_lease_end(lease: &Delivery, settlements: &[(Span, Settlement)]) -> Hlc {
     let ends = settlements.iter().map(|(span, how)| match how {
         Settlement::Extend { lease_millis } => span.floor.after_millis(*lease_millis),
         Settlement::Acknowledge => Hlc(u64::MAX),

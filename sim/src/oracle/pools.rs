@@ -17,10 +17,10 @@ pub(crate) fn full_pool_refusal(reply: &Reply) -> Option<Full> {
 
 /// The rule that is broken if the model's reply (`expected`) refuses a command at a capacity limit, but the node's
 /// reply (`told`) does not.
-pub(super) fn missed_refusal(told: &Reply, expected: &Reply) -> Option<(Rule, String)> {
+pub(super) fn violation_if_not_refused(told: &Reply, expected: &Reply) -> Option<(Rule, String)> {
     let due = full_pool_refusal(expected).filter(|_| full_pool_refusal(told).is_none())?;
     let rule = match due.usage.pool {
-        Pool::State | Pool::Share => Rule::StateBound,
+        Pool::State | Pool::Share => Rule::StateSizeLimit,
         _ => Rule::SilentEnd,
     };
     Some((rule, format!("a command was not refused although {due}")))

@@ -26,7 +26,7 @@ pub fn check(
     // The highest log index in any reply that arrived strictly before the current operation was invoked.
     let mut floor: Option<(LogIndex, OperationId)> = None;
     for (ordinal, operation) in operations.iter().enumerate() {
-        floor = floor.max(returns.before(operation).max());
+        floor = floor.max(returns.drain_returned_before(operation).max());
         let revealed = operation.revealed_index();
         if let Some(revealed) = revealed {
             returns.expect(operation, (revealed, ordinal));

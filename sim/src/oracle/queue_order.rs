@@ -21,12 +21,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// [`Rule::QueueOrder`] with both messages.
 pub fn check(history: &History) -> Result<(), Violation> {
     let seen = ClientObservations::of(history);
-    check_with(seen.as_ref().map_or(history, |seen| &seen.plain), seen.as_ref())
+    check_with_observations(seen.as_ref().map_or(history, |seen| &seen.plain), seen.as_ref())
 }
 
 /// Checks the order of deliveries in a history of plain commands. If queue operations were converted to such commands,
 /// `seen` has the details that the conversion dropped.
-pub(super) fn check_with(
+pub(super) fn check_with_observations(
     history: &History,
     seen: Option<&ClientObservations>,
 ) -> Result<(), Violation> {
@@ -41,7 +41,7 @@ pub(super) fn check_with(
         history.operations.iter().filter_map(queue_ordered_by_sent_at).collect();
     let mut exempt_us = BTreeMap::new();
     if let Some(seen) = seen {
-        exempt_us = group_order::redriven_us(seen, origins);
+        exempt_us = group_order::earliest_redrive_us(seen, origins);
         group_order::check(seen, &by_sent_at, &exempt_us)?;
         let sends = seen
             .sendings
@@ -65,7 +65,7 @@ pub(super) fn check_with(
         let violation =
             |explanation| Violation::new(Rule::QueueOrder, operation.returned_us, explanation);
         let has_letters = dead_letters.contains(&**queue);
-        if let Some((first, second)) = out_of_order(deliveries, has_letters) {
+        if let Some((first, second)) = find_misordered_pair(deliveries, has_letters) {
             let explanation = format!("one receive from {queue} delivered {first} before {second}");
             return Err(violation(explanation).about(history, [operation]));
         }
@@ -108,7 +108,10 @@ fn dead_letter(operation: &Operation) -> Option<(&str, &str)> {
 }
 
 /// Two adjacent deliveries in one reply that are in the wrong order.
-fn out_of_order(deliveries: &[Delivered], has_letters: bool) -> Option<(Position, Position)> {
+fn find_misordered_pair(
+    deliveries: &[Delivered],
+    has_letters: bool,
+) -> Option<(Position, Position)> {
     let placed = deliveries.iter().filter(|delivered| delivered.attempt == 1 || !has_letters);
     let placed = placed.map(|delivered| delivered.position);
     placed.clone().zip(placed.skip(1)).find(|(first, second)| first >= second)
@@ -137,7 +140,7 @@ impl FirstDeliveries {
         index: LogIndex,
         deliveries: &[Delivered],
     ) -> Option<(Position, Delivery)> {
-        self.highest = self.highest.max(self.returns.before(operation).max());
+        self.highest = self.highest.max(self.returns.drain_returned_before(operation).max());
         // Compare positions, not indices: a retried receive may have taken effect before the index in its reply.
         let mut fresh = deliveries.iter().filter(|delivered| delivered.attempt == 1);
         let low = fresh.next()?.position;

@@ -18,12 +18,12 @@ mod pools;
 mod queue;
 mod reads;
 
-pub(crate) use journal::{Departure, MessageChange};
+pub(crate) use journal::{MessageChange, RemovedMessage};
 pub(crate) use leaps::Expiry;
 pub(crate) use queue::REORDER_PREFIX;
 
 use crate::envelope;
-use crate::fixed_hash::FixedHash;
+use crate::fixed_hash::DeterministicHash;
 use engine::agreement::{
     Agreement, LEVEL_IDEMPOTENT_CALLS, LEVEL_LASTING_ROOMS, LEVEL_MIN, LEVEL_OPERATIONS,
     LEVEL_SETTINGS, LEVEL_TIME, ReplicatedSettings,
@@ -35,11 +35,11 @@ use engine::limits::bounds::{
 };
 use engine::queue::{Command, Receipt, Reply, Retention};
 use engine::state_machine::CommandContext;
-use queue::{Holder, Name, Queue, QueueNumber, QueuedMessage};
+use queue::{DedupKey, Holder, Queue, QueueNumber, QueuedMessage};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 #[derive(Clone, Copy, Debug)]
-struct KnownId {
+struct RememberedMessageId {
     receipt: Receipt,
     /// The queue that holds the message, or held it last.
     queue: QueueNumber,
@@ -72,8 +72,8 @@ pub struct QueueModel {
     level: u16,
     /// The reorder buffer of each ordered queue.
     rooms: BTreeMap<QueueNumber, QueueNumber>,
-    ids: HashMap<Name, KnownId, FixedHash>,
-    window: VecDeque<(Hlc, Name)>,
+    ids: HashMap<DedupKey, RememberedMessageId, DeterministicHash>,
+    window: VecDeque<(Hlc, DedupKey)>,
     /// Limit on remembered ids of messages that have left their queues.
     gone_max: u64,
     deadlines: BTreeSet<(Hlc, Position, QueueNumber)>,
@@ -87,7 +87,7 @@ pub struct QueueModel {
     index: LogIndex,
     calls: calls::Calls,
     pools: pools::Pools,
-    leaps: leaps::Leaps,
+    leaps: leaps::LogTimeJumps,
     /// The changes to messages since the last `take_journal`; `None` until its first call.
     journal: Option<Vec<(Position, MessageChange)>>,
 }
@@ -119,7 +119,7 @@ impl QueueModel {
             index: LogIndex::ZERO,
             calls: calls::Calls::default(),
             pools: pools::Pools::default(),
-            leaps: leaps::Leaps::default(),
+            leaps: leaps::LogTimeJumps::default(),
             journal: None,
         }
     }
@@ -137,7 +137,7 @@ impl QueueModel {
             let would_drop = self.queues[queue].settings.retention.dead_letter.is_none();
             match holder {
                 Holder::Receiver { token, .. }
-                    if would_drop && self.leaps.is_lease_ended_by_leap(until) =>
+                    if would_drop && self.leaps.is_lease_ended_by_time_jump(until) =>
                 {
                     self.message_mut(queue, position).lapsed = Some(token);
                     self.set_holder(queue, position, Holder::Nobody);
@@ -149,13 +149,13 @@ impl QueueModel {
         self.continue_redrive();
         self.delete_unused_queues();
         self.drops_left = DROPS_PER_ENTRY_MAX.get();
-        self.drop_excess(now);
-        self.free_records();
-        self.cap_returned_counts();
+        self.drop_messages_over_limits(now);
+        self.free_expired_dedup_records();
+        self.cap_requeued_message_counts();
         let sends = self.window.len() - self.window_len_before;
         for _ in 0..FORGET_PER_ADVANCE_MIN.get() + 2 * sends as u64 {
             let Some((stamp, name)) = self.window.front().copied() else { break };
-            if stamp.after_millis(self.window_millis) >= self.retry_time()
+            if stamp.after_millis(self.window_millis) >= self.dedup_expiry_time()
                 && !self.has_too_many_removed_ids()
             {
                 break;
@@ -190,7 +190,7 @@ impl QueueModel {
         self.pools.ids_max = remembered_ids_max;
         self.pools.state_bytes_max = agreement.state.bytes_max;
         self.are_ids_per_queue = agreement.level >= LEVEL_SETTINGS;
-        if !self.has_calls() && agreement.level >= LEVEL_IDEMPOTENT_CALLS {
+        if !self.level_supports_idempotent_calls() && agreement.level >= LEVEL_IDEMPOTENT_CALLS {
             self.calls.since = self.index;
         }
         self.level = agreement.level;
@@ -217,12 +217,12 @@ impl QueueModel {
         if let Some(number) = self.numbers.get(name) {
             return *number;
         }
-        let number = self.number_of(name).unwrap_or_else(|| {
+        let number = self.queue_number(name).unwrap_or_else(|| {
             self.queues.push(Queue::named(name));
             self.queues.len() - 1
         });
         self.numbers.insert(name.to_owned(), number);
-        if self.has_operations() {
+        if self.level_supports_operations() {
             let queue = &mut self.queues[number];
             (queue.created, queue.modified) = (self.now, self.now);
             queue.created_in = self.index;
@@ -231,31 +231,31 @@ impl QueueModel {
     }
 
     /// The index of the queue with this name, even if it was deleted.
-    fn number_of(&self, name: &str) -> Option<QueueNumber> {
+    fn queue_number(&self, name: &str) -> Option<QueueNumber> {
         let deleted = || self.queues.iter().position(|queue| queue.name == name);
         self.numbers.get(name).copied().or_else(deleted)
     }
 
-    fn has_operations(&self) -> bool {
+    fn level_supports_operations(&self) -> bool {
         self.level >= LEVEL_OPERATIONS
     }
 
-    pub(crate) fn has_calls(&self) -> bool {
+    pub(crate) fn level_supports_idempotent_calls(&self) -> bool {
         self.level >= LEVEL_IDEMPOTENT_CALLS
     }
 
     /// The key by which a message is sorted in its queue: its log `position`, unless it was moved from another queue.
-    fn place(&self, position: Position) -> Position {
+    fn sort_key(&self, position: Position) -> Position {
         *self.letters.get(&position).unwrap_or(&position)
     }
 
     fn message(&self, queue: QueueNumber, position: Position) -> Option<&QueuedMessage> {
-        let message = self.queues[queue].messages.get(&self.place(position))?;
+        let message = self.queues[queue].messages.get(&self.sort_key(position))?;
         (message.receipt.position == position).then_some(message)
     }
 
     fn message_mut(&mut self, queue: QueueNumber, position: Position) -> &mut QueuedMessage {
-        let place = self.place(position);
+        let place = self.sort_key(position);
         self.queues[queue].messages.get_mut(&place).expect("the caller found the message")
     }
 
@@ -269,10 +269,10 @@ impl QueueModel {
     /// Ends a lease or delay: the message becomes available after `delay_millis`, or at its delivery limit is
     /// dead-lettered or dropped.
     fn release(&mut self, queue: QueueNumber, position: Position, delay_millis: u64) {
-        let has_operations = self.has_operations();
+        let level_supports_operations = self.level_supports_operations();
         let message = self.message_mut(queue, position);
         if let Holder::Receiver { token, .. } = message.holder {
-            message.lapsed = has_operations.then_some(token);
+            message.lapsed = level_supports_operations.then_some(token);
         }
         let is_spent = self.is_at_delivery_limit(queue, position);
         let is_delayed = delay_millis > 0 && !is_spent;
@@ -283,7 +283,8 @@ impl QueueModel {
             if is_delayed { Holder::Delay { until } } else { Holder::Nobody },
         );
         if !is_spent {
-            self.queues[queue].returned += u64::from(!is_delayed && self.has_calls());
+            self.queues[queue].returned +=
+                u64::from(!is_delayed && self.level_supports_idempotent_calls());
             return;
         }
         let from = &mut self.queues[queue];
@@ -292,7 +293,7 @@ impl QueueModel {
             return self.remove(queue, position);
         };
         from.dead_lettered_total += 1;
-        if self.has_calls() {
+        if self.level_supports_idempotent_calls() {
             self.message_mut(queue, position).source = Some(queue);
         }
         let to = self.find_or_create(&dead_letter);
@@ -301,7 +302,7 @@ impl QueueModel {
 
     /// Moves an available message to the end of the queue `to`.
     fn move_to_end(&mut self, queue: QueueNumber, position: Position, to: QueueNumber) {
-        self.restart_age_of_next(queue, position);
+        self.restart_age_of_next_in_group(queue, position);
         let place = self.letters.insert(position, self.place_next).unwrap_or(position);
         let mut message = self.queues[queue].remove(place);
         if self.queues[queue].is_room {
@@ -317,12 +318,12 @@ impl QueueModel {
         self.queues[to].sent_total += 1;
         self.queues[to].insert(self.place_next, message);
         self.place_next.offset += 1;
-        self.note_arrival(to, position);
+        self.journal_arrival(to, position);
     }
 
     /// Drops the oldest available messages of queues that exceed their retention limits, most overdue first, until the
     /// limit on drops per log entry is reached.
-    fn drop_excess(&mut self, now: Hlc) {
+    fn drop_messages_over_limits(&mut self, now: Hlc) {
         while self.drops_left > 0 {
             let limited = self.limited.iter();
             let excess = limited.filter_map(|queue| Some((self.next_drop_from(*queue)?, *queue)));
@@ -350,15 +351,15 @@ impl QueueModel {
             Some(operation) => self.perform(context, &operation),
             None => self.apply_plain_command(context, command),
         };
-        self.drop_excess(context.log_time);
-        self.cap_returned_counts();
+        self.drop_messages_over_limits(context.log_time);
+        self.cap_requeued_message_counts();
         reply
     }
 
     fn set_holder(&mut self, queue: QueueNumber, position: Position, holder: Holder) {
-        self.note_holder(position, holder);
-        self.update_ages_for_holder(queue, position, holder);
-        let place = self.place(position);
+        self.journal_availability_change(position, holder);
+        self.update_ages_on_availability_change(queue, position, holder);
+        let place = self.sort_key(position);
         let before = self.queues[queue].set_holder(place, holder);
         if let Some(until) = before.until() {
             self.deadlines.remove(&(until, position, queue));
@@ -369,8 +370,8 @@ impl QueueModel {
     }
 
     fn remove(&mut self, queue: QueueNumber, position: Position) {
-        self.note_departure(queue, position);
-        self.restart_age_of_next(queue, position);
+        self.journal_removal(queue, position);
+        self.restart_age_of_next_in_group(queue, position);
         let place = self.letters.remove(&position).unwrap_or(position);
         let message = self.queues[queue].remove(place);
         if let Some(until) = message.holder.until() {

@@ -8,7 +8,7 @@ use engine::ids::{NodeId, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Tolerance for clock drift: a read lease may end early by its duration divided by this number.
-const SLACK_DIVISOR: u64 = 10;
+const CLOCK_DRIFT_TOLERANCE_DIVISOR: u64 = 10;
 
 /// The followers' promises not to vote during a leader's read lease, and the candidates exempt from them.
 #[derive(Clone, Default, Debug)]
@@ -32,7 +32,7 @@ impl ReadLeases {
     pub fn promised(&mut self, follower: NodeId, term: Term, round: u64, promise_ms: u32) {
         let Some(began_us) = self.rounds.get(&(term, round)) else { return };
         let promise_us = 1_000 * u64::from(promise_ms);
-        let until_us = began_us + promise_us - promise_us / SLACK_DIVISOR;
+        let until_us = began_us + promise_us - promise_us / CLOCK_DRIFT_TOLERANCE_DIVISOR;
         let bound_until_us = self.bound_until_us.entry(follower).or_default();
         *bound_until_us = until_us.max(*bound_until_us);
     }

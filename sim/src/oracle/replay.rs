@@ -11,7 +11,7 @@ use super::conservation::Ledger;
 use super::model::{BlockReply, CommandReply, Effective, Model, ReplyNumber};
 use super::queues::QueueModel;
 use super::{Rule, Violation, pools};
-use crate::envelope::readable;
+use crate::envelope::format_reply;
 use crate::history::{
     Action, Answer, CommittedEntry, CommittedLog, History, Operation, OperationId, Outcome,
 };
@@ -161,8 +161,8 @@ impl State {
             "client {} read {query:?} after entry {} and got {}; the log gives {}",
             operation.client,
             self.last,
-            readable(reply),
-            readable(&expected)
+            format_reply(reply),
+            format_reply(&expected)
         );
         Err(violation(at_us, explanation).about(history, [operation]))
     }
@@ -380,7 +380,7 @@ impl Replay {
             return Err(violation.about(history, self.answered_operations(history, answer)));
         }
         let result = |result: &Result<Reply, _>| match result {
-            Ok(reply) => format!("Ok({})", readable(reply)),
+            Ok(reply) => format!("Ok({})", format_reply(reply)),
             Err(_) => format!("{result:?}"),
         };
         let explanation = format!(
@@ -403,7 +403,10 @@ impl Replay {
         let mut both = answer.results.iter().zip(results);
         (payload[given.block.clone()] == *answer.block).then_some(())?;
         both.find_map(|(told, given)| {
-            pools::missed_refusal(told.as_ref().ok()?, self.state.model.reply(given.ok()?))
+            pools::violation_if_not_refused(
+                told.as_ref().ok()?,
+                self.state.model.reply(given.ok()?),
+            )
         })
     }
 
@@ -471,8 +474,8 @@ impl Replay {
                             "command {sequence} of session {session} took effect at entry {} and \
                              was answered from entry {index} with {}; the log gives {}",
                             effect.index,
-                            readable(reply),
-                            readable(self.state.model.reply(effect.reply))
+                            format_reply(reply),
+                            format_reply(self.state.model.reply(effect.reply))
                         ),
                     )
                     .about(history, [operation]));

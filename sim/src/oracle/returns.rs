@@ -25,7 +25,10 @@ impl<T: Ord> InFlightOperations<T> {
     }
 
     /// Removes and yields the values of the operations that returned strictly before `operation` was invoked.
-    pub(super) fn before(&mut self, operation: &Operation) -> impl Iterator<Item = T> {
+    pub(super) fn drain_returned_before(
+        &mut self,
+        operation: &Operation,
+    ) -> impl Iterator<Item = T> {
         core::iter::from_fn(|| {
             let is_before = self.0.peek()?.0.0 < operation.invoked_us;
             if is_before { self.0.pop().map(|Reverse((_, known))| known) } else { None }

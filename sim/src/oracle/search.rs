@@ -74,14 +74,14 @@ pub struct Event {
 }
 
 /// A message's dedup key: its id and, if ids are per queue, the queue that it was sent to.
-type Name = (MessageId, Option<String>);
+type DedupKey = (MessageId, Option<String>);
 
 /// The sequential model of the search: queues that hold only message ids.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct IdQueues {
     are_per_queue: bool,
-    known: BTreeSet<Name>,
-    queues: BTreeMap<String, Vec<Name>>,
+    known: BTreeSet<DedupKey>,
+    queues: BTreeMap<String, Vec<DedupKey>>,
 }
 
 impl IdQueues {
@@ -158,7 +158,7 @@ pub fn events(history: &History) -> Option<Vec<Event>> {
 
 fn request_of(action: &Action) -> Option<Question> {
     match action {
-        Action::Command(command) if envelope::contents(command).is_some() => None,
+        Action::Command(command) if envelope::wrapped_operation_bytes(command).is_some() => None,
         Action::Query(query) if envelope::described(query).is_some() => None,
         Action::Command(Command::Send { messages }) => Some(Question::Send(
             messages.iter().map(|message| (message.to.clone(), message.id)).collect(),

@@ -8,7 +8,7 @@
 use super::returns::InFlightOperations;
 use super::{Rule, Violation};
 use crate::envelope;
-use crate::fixed_hash::FixedHash;
+use crate::fixed_hash::DeterministicHash;
 use crate::history::{self, History, OperationId};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
@@ -71,10 +71,10 @@ pub(super) struct ClientObservations {
     /// The index in `sendings` of each message that is known to be stored.
     stored: BTreeMap<Position, usize>,
     pub(super) deliveries: Vec<Delivery>,
-    settlements: HashMap<(Position, LeaseToken), Vec<(Span, Settlement)>, FixedHash>,
+    settlements: HashMap<(Position, LeaseToken), Vec<(Span, Settlement)>, DeterministicHash>,
     /// The requests that affect a whole queue, such as changes of settings, deletions and purges.
     pub(super) changes: Vec<(Span, Operation)>,
-    /// The messages that may have been given to several receivers at once (see [`multi_holder_positions`]). Their
+    /// The messages that may have been given to several receivers at once (see [`multi_receiver_positions`]). Their
     /// deliveries and settlements are left out.
     shared: BTreeSet<Position>,
 }
@@ -82,12 +82,12 @@ pub(super) struct ClientObservations {
 impl ClientObservations {
     /// Extracts the clients' observations from a history; `None` if it has only plain commands and no queue operation.
     pub(super) fn of(history: &History) -> Option<Self> {
-        history.operations.iter().find_map(|it| envelope::contents(command(it)?))?;
+        history.operations.iter().find_map(|it| envelope::wrapped_operation_bytes(command(it)?))?;
         let (mut seen, mut returns, mut floor) =
             (Self::default(), InFlightOperations::default(), Hlc::ZERO);
-        seen.shared = history.operations.iter().flat_map(multi_holder_positions).collect();
+        seen.shared = history.operations.iter().flat_map(multi_receiver_positions).collect();
         for (id, request) in history.operations.iter().enumerate() {
-            floor = returns.before(request).fold(floor, Hlc::max);
+            floor = returns.drain_returned_before(request).fold(floor, Hlc::max);
             let reply = request.reply().map(|(_, reply)| reply);
             let replied_us = reply.map_or(u64::MAX, |_| request.returned_us);
             let span = Span { id, invoked_us: request.invoked_us, replied_us, floor };
@@ -103,7 +103,7 @@ impl ClientObservations {
                 }
             }
             if let history::Outcome::Replied { reply, .. } = &mut plain.outcome {
-                seen.omit_multi_holder_messages(&plain.action, reply);
+                seen.omit_multi_receiver_messages(&plain.action, reply);
             }
             let stamps = plain.sent().iter().map(|sent| Some(sent.receipt.stamp));
             let shown = stamps.chain(seen.deliveries[delivered..].iter().map(|it| it.at)).max();
@@ -116,7 +116,7 @@ impl ClientObservations {
         Some(seen)
     }
 
-    fn omit_multi_holder_messages(&self, action: &history::Action, reply: &mut Reply) {
+    fn omit_multi_receiver_messages(&self, action: &history::Action, reply: &mut Reply) {
         match (action, reply) {
             (_, Reply::Received { token, deliveries, .. }) => {
                 let count = deliveries.len();
@@ -152,7 +152,11 @@ impl ClientObservations {
     }
 
     /// The time spans of those operations on `queue` whose action `is_wanted` accepts.
-    pub(super) fn changes_of(&self, queue: &str, is_wanted: fn(&Action) -> bool) -> Vec<Span> {
+    pub(super) fn queue_change_spans(
+        &self,
+        queue: &str,
+        is_wanted: fn(&Action) -> bool,
+    ) -> Vec<Span> {
         let own = self.changes.iter().filter(|(_, it)| is_wanted(&it.action) && it.queue == queue);
         own.map(|(span, _)| *span).collect()
     }
@@ -283,7 +287,7 @@ impl ClientObservations {
 
 /// The messages that a request may have given to more than one receiver, or whose delivery it may have undone. The
 /// rules on leases and first deliveries do not hold for them; the reference model checks them instead.
-fn multi_holder_positions(request: &history::Operation) -> Vec<Position> {
+fn multi_receiver_positions(request: &history::Operation) -> Vec<Position> {
     let Some(operation) = command(request).and_then(envelope::open) else { return Vec::new() };
     match (operation.action, request.reply().and_then(|(_, reply)| Outcome::of(reply))) {
         (Action::Settle(all), _) => {
@@ -317,7 +321,7 @@ fn command(request: &history::Operation) -> Option<&Command> {
 }
 
 /// Whether the queue may be deleted after this action, at once or when it is unused.
-pub(super) fn may_delete(action: &Action) -> bool {
+pub(super) fn may_delete_queue(action: &Action) -> bool {
     match action {
         Action::Create(settings) | Action::Update(settings) => settings.unused_millis_max.is_some(),
         action => *action == Action::Delete,

@@ -2,7 +2,7 @@
 //! after a purge or deletion. Within that window, no second message is stored under the key.
 
 use super::seen::{
-    ClientObservations, SentMessage, Span, get_or_insert_list, may_delete, violation_between,
+    ClientObservations, SentMessage, Span, get_or_insert_list, may_delete_queue, violation_between,
 };
 use super::{Rule, Violation};
 use engine::queue::{Accepted, Action, Receipt, Sent};
@@ -18,8 +18,10 @@ pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
         }
     }
     by_key.iter().try_for_each(|((queue, key), sends)| {
-        let purges = seen.changes_of(queue, |it| matches!(it, Action::Purge | Action::Delete));
-        let timers = seen.changes_of(queue, |it| may_delete(it) && *it != Action::Delete);
+        let purges =
+            seen.queue_change_spans(queue, |it| matches!(it, Action::Purge | Action::Delete));
+        let timers =
+            seen.queue_change_spans(queue, |it| may_delete_queue(it) && *it != Action::Delete);
         // A purge that is limited by `as_of` does not remove keys stored after that index.
         let is_bounded = |purge: &Span| {
             seen.changes.iter().any(|(span, it)| span.id == purge.id && it.options.as_of.is_some())

@@ -13,9 +13,9 @@ mod transfers;
 use super::Violation;
 use crate::coverage::{Coverage, SlowEvent};
 use crate::history::CommittedLog;
-use crate::scenario::{Physics, Scenario};
+use crate::scenario::{PerformanceModel, Scenario};
 use catch_up::CatchUp;
-use elections::{Elections, View};
+use elections::{Elections, LeaderView};
 use engine::ids::{LogIndex, NodeId};
 use engine::queue::Queues;
 use engine::raft::{Body, Message};
@@ -24,7 +24,7 @@ use transfers::{Chunk, Transfers};
 
 /// The time limit for an election or a catch-up, as a multiple of one election timeout plus one round trip. A healthy
 /// cluster needs only a few such periods.
-const TIME_LIMIT_ROUNDS: u64 = 20;
+const TIME_LIMIT_ELECTION_ROUNDS: u64 = 20;
 
 /// A completed iteration (turn) of a node's event loop.
 pub(crate) struct Turn<'a> {
@@ -36,7 +36,7 @@ pub(crate) struct Turn<'a> {
 /// The state of the timing rules in one run.
 #[derive(Debug)]
 pub(crate) struct Timeliness {
-    physics: Physics,
+    physics: PerformanceModel,
     is_gentle: bool,
     election_timeout_us: u64,
     /// The incarnation number of each member's process; `None` while it is down.
@@ -49,10 +49,10 @@ pub(crate) struct Timeliness {
 
 impl Timeliness {
     pub(crate) fn new(scenario: &Scenario) -> Self {
-        let (physics, members) = (scenario.physics(), scenario.nodes as usize);
+        let (physics, members) = (scenario.performance_model(), scenario.nodes as usize);
         let election_timeout_us = scenario.engine.election_timeout_ms * 1_000;
         let round_trip_us = physics.peers.map_or(0, |link| link.round_trip_us);
-        let patience_us = TIME_LIMIT_ROUNDS * (election_timeout_us + round_trip_us);
+        let patience_us = TIME_LIMIT_ELECTION_ROUNDS * (election_timeout_us + round_trip_us);
         Self {
             physics,
             is_gentle: scenario.has_only_restart_faults(),
@@ -100,12 +100,12 @@ impl Timeliness {
         while let Some(entry) = log.entry(LogIndex(self.catch_up.last_index().0 + 1)) {
             self.catch_up.committed(at_us, entry.payload.len() as u64);
         }
-        if self.lives[slot(node)].is_none() && replica.raft().is_leader() {
+        if self.lives[member_index(node)].is_none() && replica.raft().is_leader() {
             self.elections.note_leader_draining(at_us);
         }
-        if self.lives[slot(node)].is_some() {
+        if self.lives[member_index(node)].is_some() {
             let raft = replica.raft();
-            let view = View { term: raft.term(), leader: raft.leader() };
+            let view = LeaderView { term: raft.term(), leader: raft.leader() };
             if self.elections.check_view(at_us, node, view)? {
                 self.catch_up.restart_tracking_of_all(at_us);
                 if self.elections.count() > 1 && self.physics.peers.is_some() {
@@ -114,7 +114,7 @@ impl Timeliness {
             }
             self.catch_up.applied(node, replica.applied_index(), work_us);
         }
-        if self.elections.is_settled() { self.catch_up.check(at_us) } else { Ok(()) }
+        if self.elections.has_agreed_leader() { self.catch_up.check(at_us) } else { Ok(()) }
     }
 
     fn track_restarts(&mut self, at_us: u64, life_of: impl Fn(NodeId) -> Option<u64>) {
@@ -124,10 +124,10 @@ impl Timeliness {
                 continue;
             }
             self.elections.note_stopped(at_us, node);
-            self.catch_up.end(node);
+            self.catch_up.stop_tracking(node);
             if life.is_some() {
                 self.elections.started(at_us, node);
-                self.catch_up.begin(at_us, node);
+                self.catch_up.start_tracking(at_us, node);
             }
         }
     }
@@ -147,7 +147,7 @@ impl Timeliness {
         let (last, size, len) = (meta.last.index, meta.bytes, chunk.len() as u64);
         let chunk = Chunk { from, term: message.term, life, last, size, offset: *offset, len };
         if self.transfers.received(at_us, node, chunk)? {
-            self.catch_up.allow_for_snapshot(at_us, node, size);
+            self.catch_up.extend_deadline_for_snapshot(at_us, node, size);
             let link = self.physics.link(node.0, Some(from.0));
             if link.is_some_and(|link| link.busy_us(size) > self.election_timeout_us) {
                 self.coverage.add_slow_event(SlowEvent::LongTransfer);
@@ -162,6 +162,6 @@ impl Timeliness {
     }
 }
 
-fn slot(node: NodeId) -> usize {
+fn member_index(node: NodeId) -> usize {
     usize::try_from(node.0 - 1).expect("nodes are few")
 }

@@ -29,7 +29,7 @@ const CLOCK_ERROR_US_MAX: u64 = 150_000;
 const STAMP_ERROR_US_MAX: u64 = 600_000;
 /// The error that may remain after an operator sets log time to the cluster's time, which leaves errors of up to a
 /// second uncorrected.
-const STEP_SLACK_US: u64 = 1_200_000;
+const ERROR_AFTER_TIME_STEP_US_MAX: u64 = 1_200_000;
 /// A leader waits at least this long for the members to agree on the time before it accepts commands anyway.
 const CLUSTER_TIME_WAIT_US: u64 = 1_500_000;
 
@@ -90,7 +90,7 @@ impl EarlyExpiryOracle {
             && was_settled
             && replica.timeline_status(moment.now).lone_server_ahead_micros.is_none()
             && let Some(time) = time.filter(|time| time.allows(moment.truth))
-            && off_us(ahead_millis) > STEP_SLACK_US + 2 * time.error().0
+            && off_us(ahead_millis) > ERROR_AFTER_TIME_STEP_US_MAX + 2 * time.error().0
         {
             return broken(off_us(ahead_millis), "although the operator has asked for a step");
         }
@@ -128,7 +128,7 @@ impl EarlyExpiryOracle {
         };
         let start = log.entries().iter().find(has_timeline).filter(|_| !self.has_bad_crystal);
         let Some(start) = start.map(|entry| entry.stamp) else { return Ok(()) };
-        let gains = self.find_leaps(log, start);
+        let gains = self.find_log_time_jumps(log, start);
         for Expiry { queue, since, at, millis } in expiries {
             let between = gains.iter().filter(|gain| *since < gain.at && gain.at <= *at);
             let counted = between.filter(|gain| gain.released_at.is_none_or(|it| it > *at));
@@ -145,8 +145,8 @@ impl EarlyExpiryOracle {
     }
 
     /// The large forward jumps of log time relative to true time since the timestamp `start`.
-    fn find_leaps(&self, log: &CommittedLog, start: Hlc) -> Vec<LogTimeLeap> {
-        let (mut gains, mut before) = (Vec::<LogTimeLeap>::new(), None);
+    fn find_log_time_jumps(&self, log: &CommittedLog, start: Hlc) -> Vec<LogTimeJump> {
+        let (mut gains, mut before) = (Vec::<LogTimeJump>::new(), None);
         for entry in log.entries().iter().filter(|entry| entry.stamp >= start) {
             if entry.time_change() == Some(TimeChange::Release) {
                 for gain in &mut gains {
@@ -162,7 +162,7 @@ impl EarlyExpiryOracle {
                 let passed = ended.saturating_sub(began);
                 let millis = (at.millis() - from.millis()).saturating_sub(passed + passed / 7);
                 if millis > LEAP_MILLIS_MAX.get() {
-                    gains.push(LogTimeLeap { at, millis, released_at: None });
+                    gains.push(LogTimeJump { at, millis, released_at: None });
                 }
             }
         }
@@ -171,7 +171,7 @@ impl EarlyExpiryOracle {
 }
 
 /// A large forward jump of log time that does not correspond to elapsed true time.
-struct LogTimeLeap {
+struct LogTimeJump {
     at: Hlc,
     millis: u64,
     released_at: Option<Hlc>,

@@ -24,12 +24,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// on arrival.
 const TIME_REPORT_LIFETIME_US: u64 = 12_000_000;
 /// Tolerance for the time that passes during an event-loop turn, which is zero or nearly zero.
-const SLACK: Micros = Micros(100);
+const TURN_DURATION_TOLERANCE: Micros = Micros(100);
 /// How much further log time may get ahead of true time from one entry to the next. Allows for the drift of monotonic
 /// clocks until the members agree on the time.
-const AHEAD_SLACK_US: u64 = 50_000;
+const LOG_TIME_LEAD_TOLERANCE_US: u64 = 50_000;
 /// Tolerance for rounding: stamps are whole milliseconds, and their logical counter can overflow into the next one.
-const STAMP_SLACK_US: u64 = 1_000;
+const STAMP_ROUNDING_TOLERANCE_US: u64 = 1_000;
 
 /// A machine's clock readings and the true time at the start of an event-loop turn.
 #[derive(Clone, Copy, Debug)]
@@ -117,7 +117,10 @@ impl TrueTime {
         let membership = raft.membership_index();
         let is_new = self.memberships.insert(node, membership) != Some(membership);
         if let Some(time) = replica.cluster_time(now).filter(|_| !is_excused && !is_new) {
-            let [earliest, latest] = [time.claim.earliest - SLACK, time.claim.latest + SLACK];
+            let [earliest, latest] = [
+                time.claim.earliest - TURN_DURATION_TOLERANCE,
+                time.claim.latest + TURN_DURATION_TOLERANCE,
+            ];
             if !(earliest..=latest).contains(&truth) {
                 let explanation = format!(
                     "node {node} believes that it is {:?}, and it is {truth}; {wrong} of {} voters were wrong",
@@ -161,7 +164,7 @@ impl TrueTime {
         let ahead_millis = replica.timeline().ahead_millis();
         let new = (appended.last.0 + 1..=raft.last_index().0).map(LogIndex);
         let new = new.filter_map(|index| raft.cached(index));
-        let allowed_us = self.ahead_us + AHEAD_SLACK_US;
+        let allowed_us = self.ahead_us + LOG_TIME_LEAD_TOLERANCE_US;
         let error_us = replica.cluster_time(moment.now).map_or(0, |time| time.claim.error().0);
         for record in new.filter(|record| record.term() == appended.term) {
             self.spans.stamped(moment, replica, record, was_settled)?;
@@ -204,7 +207,9 @@ fn check_stamp(
     let is_right = match (bound, within) {
         (None, _) => false,
         (Some(_), None) => true,
-        (Some(_), Some(millis)) => off_us <= u64::from(millis) * 1_000 + STAMP_SLACK_US,
+        (Some(_), Some(millis)) => {
+            off_us <= u64::from(millis) * 1_000 + STAMP_ROUNDING_TOLERANCE_US
+        }
     };
     if is_right {
         return Ok(off_us);

@@ -22,7 +22,7 @@ const WAKE_UP_PERIOD_US: u64 = WAKE_UP_TERM.0 * 5 / 4;
 
 /// How many watches a queue must wake: one per available message, but none if it is paused, and for a grouped queue one
 /// if any group is ready.
-fn deliverable(machine: &Queues, queue: &str) -> u64 {
+fn wake_ups_due(machine: &Queues, queue: &str) -> u64 {
     let available = machine.available(queue);
     let describe = || machine.query(&envelope::encode_query(&envelope::describe(queue)));
     match (available > 0).then(describe).as_ref().and_then(Outcome::of) {
@@ -138,7 +138,7 @@ impl WakeUps {
     ) -> Result<(), Violation> {
         let machine = replica.machine();
         for watch in self.watches.values_mut().filter(|watch| has_applied || !watch.is_settled) {
-            watch.available = deliverable(machine, &watch.queue);
+            watch.available = wake_ups_due(machine, &watch.queue);
             watch.is_settled = true;
         }
         if self.watches.is_empty() || at_us < self.checked_us + WAKE_UP_PERIOD_US / 4 {

@@ -1,6 +1,8 @@
 //! Nothing is delivered before its delay has ended, or from a paused queue.
 
-use super::seen::{ClientObservations, Delivery, SentMessage, Span, may_delete, violation_between};
+use super::seen::{
+    ClientObservations, Delivery, SentMessage, Span, may_delete_queue, violation_between,
+};
 use super::{Rule, Violation};
 use engine::queue::Action;
 
@@ -18,18 +20,21 @@ pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
             return violation_between(Rule::QueueOrder, [*send, *span], explanation);
         }
     }
-    let mut pauses = seen.changes.iter().filter(|(_, it)| paused_by(&it.action) == Some(true));
+    let mut pauses =
+        seen.changes.iter().filter(|(_, it)| paused_setting_of(&it.action) == Some(true));
     pauses.try_for_each(|(pause, it)| check_pause(seen, *pause, &it.queue))
 }
 
 /// The `paused` setting of an action that creates or updates a queue; `None` for any other action.
-fn paused_by(action: &Action) -> Option<bool> {
+fn paused_setting_of(action: &Action) -> Option<bool> {
     let (Action::Create(settings) | Action::Update(settings)) = action else { return None };
     Some(settings.paused)
 }
 
 fn check_pause(seen: &ClientObservations, pause: Span, queue: &str) -> Result<(), Violation> {
-    let ends = seen.changes_of(queue, |it| paused_by(it) == Some(false) || may_delete(it));
+    let ends = seen.queue_change_spans(queue, |it| {
+        paused_setting_of(it) == Some(false) || may_delete_queue(it)
+    });
     let end_us = ends.iter().find(|end| !end.precedes(pause)).map_or(u64::MAX, |it| it.invoked_us);
     let is_within = |it: &&Delivery| {
         pause.precedes(it.span) && it.span.replied_us < end_us && it.queue == queue

@@ -11,7 +11,7 @@ use crate::real_nodes::lock;
 use crate::real_nodes::operations;
 use crate::scenario::Scenario;
 use crate::scenario::tape::Operation;
-use crate::scenario::tape::task::{Task, Verb};
+use crate::scenario::tape::task::{Task, TaskAction};
 use crate::workload::Ask;
 use client::{Client, Options};
 use engine::ids::ClusterId;
@@ -63,7 +63,7 @@ pub(super) fn start(
         let own = own.cloned().collect();
         tokio::spawn(replay_operations(actor, own, began));
     } else {
-        tokio::spawn(actor.act(scenario.nodes));
+        tokio::spawn(actor.run_workload(scenario.nodes));
     }
 }
 
@@ -84,7 +84,7 @@ async fn replay_operations(
         }
         // Wait for pending receives: a client can acknowledge, nack or extend only leases that it has received.
         if matches!(ask, Ask::Acknowledge { .. } | Ask::Nack { .. } | Ask::Extend { .. })
-            || matches!(Task::of(&ask), Some(Task { verb: Verb::Settle(_), .. }))
+            || matches!(Task::of(&ask), Some(Task { verb: TaskAction::Settle(_), .. }))
         {
             while calls.join_next().await.is_some() {}
         }
@@ -93,7 +93,7 @@ async fn replay_operations(
             connection = actor.connect().await;
         }
         let (actor, client) = (Arc::clone(&actor), connection.clone().expect("it is connected"));
-        calls.spawn(async move { actor.ask(&client, intent, place).await });
+        calls.spawn(async move { actor.call_and_track_leases(&client, intent, place).await });
     }
     calls.join_all().await;
     actor.unanswered.fetch_sub(1, Ordering::Relaxed);

@@ -16,7 +16,7 @@ use crate::outcome::{Counts, Outcome, Verdict};
 use crate::real_nodes::clients::Clients;
 use crate::real_nodes::course::{FollowUpFaults, RunPhases};
 use crate::real_nodes::lock;
-use crate::real_nodes::verdict::{Contents, LIST, browse_queries, conclude};
+use crate::real_nodes::verdict::{Contents, LIST_ALL_QUEUES, browse_queries, final_verdict};
 use crate::scenario::{Fault, GROUP, Scenario};
 use engine::ids::{LogIndex, NodeId};
 use engine::storage::Identity;
@@ -43,12 +43,12 @@ struct ClusterRun<'a> {
 }
 
 /// Why a run ended early: a violation, or an error of the host machine.
-enum Halt {
+enum AbortReason {
     Violation(Violation),
     Machine(String),
 }
 
-impl From<Violation> for Halt {
+impl From<Violation> for AbortReason {
     fn from(violation: Violation) -> Self {
         Self::Violation(violation)
     }
@@ -59,10 +59,10 @@ pub(super) async fn run(scenario: &Scenario, binary: &Path) -> Result<Report, St
     let mut stage = ClusterRun::build(scenario, binary).await?;
     match stage.run_phases().await {
         Ok(settled) => Ok(stage.judge(Ok(()), settled)),
-        Err(Halt::Violation(violation)) => {
+        Err(AbortReason::Violation(violation)) => {
             Ok(stage.judge(Err(violation), ConvergedState::default()))
         }
-        Err(Halt::Machine(what)) => Err(what),
+        Err(AbortReason::Machine(what)) => Err(what),
     }
 }
 
@@ -74,7 +74,7 @@ struct ConvergedState {
 }
 
 impl RunPhases for ClusterRun<'_> {
-    type Halt = Halt;
+    type AbortReason = AbortReason;
 
     fn scenario(&self) -> &Scenario {
         self.scenario
@@ -92,8 +92,8 @@ impl RunPhases for ClusterRun<'_> {
         })
     }
 
-    async fn inject(&mut self, _: usize, fault: &Fault) -> Result<FollowUpFaults, Halt> {
-        let follow_ups = self.faults.inject(fault).await.map_err(Halt::Machine)?;
+    async fn inject(&mut self, _: usize, fault: &Fault) -> Result<FollowUpFaults, AbortReason> {
+        let follow_ups = self.faults.inject(fault).await.map_err(AbortReason::Machine)?;
         self.record_incarnations();
         Ok(follow_ups)
     }
@@ -125,7 +125,7 @@ impl<'a> ClusterRun<'a> {
     }
 
     /// Runs all phases before the final checks.
-    async fn run_phases(&mut self) -> Result<ConvergedState, Halt> {
+    async fn run_phases(&mut self) -> Result<ConvergedState, AbortReason> {
         let scenario = self.scenario;
         // Restart the recorder's clock, so that the run's timestamps exclude the set-up.
         *lock(&self.proxy.recorder) = Recorder::new();
@@ -159,10 +159,10 @@ impl<'a> ClusterRun<'a> {
     }
 
     /// Resumes or starts every node that is not running.
-    fn start_nodes(&mut self) -> Result<(), Halt> {
+    fn start_nodes(&mut self) -> Result<(), AbortReason> {
         for member in &mut self.faults.members {
             member.resume();
-            member.start().map_err(Halt::Machine)?;
+            member.start().map_err(AbortReason::Machine)?;
         }
         self.record_incarnations();
         Ok(())
@@ -196,7 +196,7 @@ impl<'a> ClusterRun<'a> {
                 at.insert(index);
                 Ok::<_, String>((query, reply))
             };
-            let mut contents = vec![ask(LIST).await?];
+            let mut contents = vec![ask(LIST_ALL_QUEUES).await?];
             for browse in browse_queries(&contents[0].1) {
                 contents.push(ask(browse).await?);
             }
@@ -223,7 +223,7 @@ impl<'a> ClusterRun<'a> {
             at_us,
         };
         judge::resolve_placeholders(&mut evidence, &recorder.placeholders);
-        let verdict = conclude(result, || log.and_then(|_| judge::judge(&evidence)));
+        let verdict = final_verdict(result, || log.and_then(|_| judge::judge(&evidence)));
         let outcome = self.outcome(verdict, &evidence);
         let kept = (!outcome.verdict.is_ok()).then(|| {
             judge::write_evidence(self.home.path(), self.scenario, &evidence, &outcome.verdict);
@@ -242,7 +242,7 @@ impl<'a> ClusterRun<'a> {
             verdict: verdict.map_or_else(Verdict::from, |()| Verdict::Ok),
             trace_hash: xxh3_64(&plan),
             counts: Counts {
-                events: self.proxy.links.pieces(),
+                events: self.proxy.links.chunks_sent(),
                 simulated_us: evidence.at_us,
                 operations: operations.len() as u64,
                 answered: operations.iter().filter(|it| it.returned_us != u64::MAX).count() as u64,

@@ -54,11 +54,11 @@ impl Faults {
         &mut self.members[node_index(node)]
     }
 
-    fn skip(&mut self, name: &str) {
+    fn note_skipped(&mut self, name: &str) {
         *self.skipped.entry(name.to_owned()).or_default() += 1;
     }
 
-    fn replace(&mut self, how: &str) {
+    fn note_approximated(&mut self, how: &str) {
         *self.replaced.entry(how.to_owned()).or_default() += 1;
     }
 
@@ -68,7 +68,7 @@ impl Faults {
     /// A process cannot be started.
     pub(super) async fn inject(&mut self, fault: &Fault) -> Result<FollowUpFaults, String> {
         if fault.nodes().iter().any(|node| *node > self.node_count()) {
-            self.skip("faults of spares");
+            self.note_skipped("faults of spares");
             return Ok(Vec::new());
         }
         match *fault {
@@ -77,23 +77,23 @@ impl Faults {
                 return Ok(leader.map_or(Vec::new(), |leader| blow.against(leader, for_ms)));
             }
             Fault::Ambush { .. } => {
-                self.replace("ambush, by cutting off whoever leads at that time");
+                self.note_approximated("ambush, by cutting off whoever leads at that time");
                 self.links.repair_where(|_, _| true);
                 if let Some(leader) = self.leader().await {
                     self.cut(&Fault::Partition { group: vec![leader] });
                 }
             }
             Fault::Crash { node } => {
-                self.replace("crash, by SIGKILL");
+                self.note_approximated("crash, by SIGKILL");
                 self.member(node).kill();
             }
             Fault::CrashAtWrite { node, for_ms, .. } => {
-                self.replace("crash_at_write, by SIGKILL at any time");
+                self.note_approximated("crash_at_write, by SIGKILL at any time");
                 self.member(node).kill();
                 return Ok(vec![(for_ms, Fault::Restart { node })]);
             }
             Fault::CrashAll => {
-                self.replace("crash_all, by SIGKILL");
+                self.note_approximated("crash_all, by SIGKILL");
                 self.members.iter_mut().for_each(Member::kill);
             }
             Fault::Kill { node } | Fault::Stop { node } => self.member(node).kill(),
@@ -118,21 +118,21 @@ impl Faults {
                 self.links.repair_where(|from, to| from == node || to == node);
             }
             Fault::Heal => self.links.repair_where(|_, _| true),
-            Fault::TurnSlow { .. } => self.skip("turn_slow"),
-            Fault::TimeServer { .. } => self.skip("time_server"),
-            Fault::WrongTime { .. } => self.skip("wrong_time"),
-            Fault::Outage { .. } => self.skip("outage"),
-            Fault::DecideOnTime { .. } => self.skip("decide_on_time"),
-            Fault::ClockJump { .. } => self.skip("clock_jump"),
-            Fault::ClockRate { .. } => self.skip("clock_rate"),
-            Fault::ClockFreeze { .. } => self.skip("clock_freeze"),
-            Fault::DiskSlow { .. } => self.skip("disk_slow"),
-            Fault::DiskError { .. } => self.skip("disk_error"),
-            Fault::DiskFull { .. } => self.skip("disk_full"),
-            Fault::DiskRot { .. } => self.skip("disk_rot"),
-            Fault::DiskMisdirect { .. } => self.skip("disk_misdirect"),
-            Fault::DiskLies { .. } => self.skip("disk_lies"),
-            Fault::DiskVanish { .. } => self.skip("disk_vanish"),
+            Fault::TurnSlow { .. } => self.note_skipped("turn_slow"),
+            Fault::TimeServer { .. } => self.note_skipped("time_server"),
+            Fault::WrongTime { .. } => self.note_skipped("wrong_time"),
+            Fault::Outage { .. } => self.note_skipped("outage"),
+            Fault::DecideOnTime { .. } => self.note_skipped("decide_on_time"),
+            Fault::ClockJump { .. } => self.note_skipped("clock_jump"),
+            Fault::ClockRate { .. } => self.note_skipped("clock_rate"),
+            Fault::ClockFreeze { .. } => self.note_skipped("clock_freeze"),
+            Fault::DiskSlow { .. } => self.note_skipped("disk_slow"),
+            Fault::DiskError { .. } => self.note_skipped("disk_error"),
+            Fault::DiskFull { .. } => self.note_skipped("disk_full"),
+            Fault::DiskRot { .. } => self.note_skipped("disk_rot"),
+            Fault::DiskMisdirect { .. } => self.note_skipped("disk_misdirect"),
+            Fault::DiskLies { .. } => self.note_skipped("disk_lies"),
+            Fault::DiskVanish { .. } => self.note_skipped("disk_vanish"),
             Fault::LowerBound { .. }
             | Fault::PeerLinks { .. }
             | Fault::ClientLinks { .. }

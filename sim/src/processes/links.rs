@@ -81,7 +81,7 @@ impl Links {
     }
 
     /// Number of chunks of bytes sent over all links so far.
-    pub(super) fn pieces(&self) -> u64 {
+    pub(super) fn chunks_sent(&self) -> u64 {
         lock(&self.state).pieces
     }
 
@@ -96,14 +96,14 @@ impl Links {
     }
 
     /// How often the connections between two endpoints were reset so far.
-    pub(super) fn resets(&self, one: Endpoint, other: Endpoint) -> u64 {
+    pub(super) fn reset_count(&self, one: Endpoint, other: Endpoint) -> u64 {
         lock(&self.state).resets.get(&ordered_pair(one, other)).copied().unwrap_or(0)
     }
 
     /// Waits until the connections between two endpoints have been reset more than `before` times.
     pub(super) async fn until_reset(&self, one: Endpoint, other: Endpoint, before: u64) {
         let mut changed = self.changed.subscribe();
-        while self.resets(one, other) == before && changed.changed().await.is_ok() {}
+        while self.reset_count(one, other) == before && changed.changed().await.is_ok() {}
     }
 
     /// Cuts a link.

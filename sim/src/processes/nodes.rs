@@ -88,7 +88,7 @@ impl Member {
         Ok(Self { node, address, data, binary, flags, process: None, lives: 0 })
     }
 
-    fn log(&self) -> PathBuf {
+    fn log_file_path(&self) -> PathBuf {
         self.data.with_extension("log")
     }
 
@@ -105,7 +105,8 @@ impl Member {
         let failed = |error| {
             format!("cannot start node {} with {}: {error}", self.node, self.binary.display())
         };
-        let log = File::options().create(true).append(true).open(self.log()).map_err(failed)?;
+        let log =
+            File::options().create(true).append(true).open(self.log_file_path()).map_err(failed)?;
         let process = Command::new(&self.binary)
             .args(["start", "--stop-with-parent", "--listen", &self.address])
             .args(&self.flags)
@@ -152,7 +153,7 @@ impl Member {
     pub(super) fn exit_report(&mut self) -> Option<String> {
         let status = self.process.as_mut()?.try_wait().ok().flatten()?;
         self.process = None;
-        let log = std::fs::read_to_string(self.log()).unwrap_or_default();
+        let log = std::fs::read_to_string(self.log_file_path()).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n  ");
         Some(format!("node {} ended with {status}; its last words:\n  {last}", self.node))

@@ -77,7 +77,7 @@ impl Proxy {
             },
         };
         let to = Endpoint::Node(node);
-        let before = self.links.resets(from, to);
+        let before = self.links.reset_count(from, to);
         // While the link is cut, the caller must not learn whether the target is listening.
         self.links.wait_until_uncut(from, to).await;
         let Ok(mut far) = TcpStream::connect(target).await else { return };

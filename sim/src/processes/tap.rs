@@ -140,7 +140,7 @@ impl Recorder {
     }
 
     /// Records a node's answer.
-    fn answer(
+    fn record_response(
         &mut self,
         client: u64,
         node: u64,
@@ -156,7 +156,7 @@ impl Recorder {
             ) => {
                 let answer = Answer { at_us: now_us, index, block, results: results.clone() };
                 self.history.answers.push(answer);
-                self.conclude_block(session, first, index, results, bodies)
+                self.record_block_results(session, first, index, results, bodies)
             }
             (WireAnswer::SessionOpened(session), PendingRequest::Open) => {
                 self.history.sessions.push(OpenedSession { client, at_us: now_us, session });
@@ -175,7 +175,7 @@ impl Recorder {
         }
     }
 
-    fn conclude_block(
+    fn record_block_results(
         &mut self,
         session: SessionId,
         first: Sequence,
@@ -332,7 +332,7 @@ impl ConnectionTap {
         })?;
         let ServerFrame::Response { request, answer, .. } = frame else { return Ok(()) };
         let Some(purpose) = self.requests.remove(&request) else { return Ok(()) };
-        recorder.answer(self.client, node, purpose, answer, &mut bodies.into_iter())
+        recorder.record_response(self.client, node, purpose, answer, &mut bodies.into_iter())
     }
 }
 

@@ -6,7 +6,7 @@
 
 use super::library::{self, Request};
 use super::pause::pause_us;
-use super::verdict::LIST;
+use super::verdict::LIST_ALL_QUEUES;
 use super::{lock, runtime};
 use crate::envelope;
 use crate::history::Action;
@@ -65,7 +65,7 @@ pub(crate) struct WorkloadClient<C> {
 
 impl<C: Caller> WorkloadClient<C> {
     /// Runs the client until it is stopped or its process dies, in a cluster of this many machines.
-    pub(crate) async fn act(self: Arc<Self>, machines: u64) {
+    pub(crate) async fn run_workload(self: Arc<Self>, machines: u64) {
         let mut connection = None;
         loop {
             let span_us = lock(&self.generator).draw_pause_us();
@@ -92,7 +92,9 @@ impl<C: Caller> WorkloadClient<C> {
                 let is_read = matches!(intent, Intent::Query(_));
                 let place = if is_read { generator.draw_place(machines) } else { Place::Leader };
                 let actor = Arc::clone(&self);
-                runtime::spawn(async move { drop(actor.ask(&client, intent, place).await) });
+                runtime::spawn(async move {
+                    drop(actor.call_and_track_leases(&client, intent, place).await)
+                });
             }
         }
     }
@@ -112,7 +114,12 @@ impl<C: Caller> WorkloadClient<C> {
     }
 
     /// Makes a call, and updates the client's record of its message leases from the reply.
-    pub(crate) async fn ask(&self, client: &Client, intent: Intent, place: Place) -> Option<Reply> {
+    pub(crate) async fn call_and_track_leases(
+        &self,
+        client: &Client,
+        intent: Intent,
+        place: Place,
+    ) -> Option<Reply> {
         let request = Request::new(intent, place);
         let action = request.action.clone();
         self.unanswered.fetch_add(1, Relaxed);
@@ -120,7 +127,7 @@ impl<C: Caller> WorkloadClient<C> {
         self.unanswered.fetch_sub(1, Relaxed);
         match (&action, &reply) {
             (Action::Command(command), Some(reply)) => lock(&self.generator).learn(command, reply),
-            (_, Some(reply)) => lock(&self.generator).learn_description(reply),
+            (_, Some(reply)) => lock(&self.generator).update_from_description(reply),
             (_, None) => {}
         }
         reply
@@ -129,7 +136,9 @@ impl<C: Caller> WorkloadClient<C> {
     /// Receives and removes messages until all queues are empty.
     async fn drain(&self, client: &Client, has_operations: bool) {
         loop {
-            let listed = self.ask(client, Intent::Query(LIST), Place::Leader).await;
+            let listed = self
+                .call_and_track_leases(client, Intent::Query(LIST_ALL_QUEUES), Place::Leader)
+                .await;
             let Some(Reply::Queues(mut queues)) = listed else { continue };
             if queues.iter().all(|queue| queue.available + queue.leased + queue.delayed == 0) {
                 return;
@@ -142,7 +151,8 @@ impl<C: Caller> WorkloadClient<C> {
                 let (max, mode) = (PROBE_RECEIVE_MAX, ReceiveMode::Take);
                 let take = Command::Receive { queue: queue.name.clone(), max, mode };
                 // Whatever the result, the next round finds any remaining messages.
-                let taken = self.ask(client, Intent::Command(take), Place::Leader).await;
+                let taken =
+                    self.call_and_track_leases(client, Intent::Command(take), Place::Leader).await;
                 if has_operations && taken == Some(library::receive_reply(&[])) {
                     self.unblock(client, &queue.name).await;
                 }
@@ -153,12 +163,19 @@ impl<C: Caller> WorkloadClient<C> {
     /// Unblocks a queue that has messages but delivers none: resumes it if it is paused, or else waits a while for the
     /// leases that block its groups.
     async fn unblock(&self, client: &Client, name: &str) {
-        let reply = self.ask(client, Intent::Query(envelope::describe(name)), Place::Leader).await;
+        let reply = self
+            .call_and_track_leases(client, Intent::Query(envelope::describe(name)), Place::Leader)
+            .await;
         match reply.as_ref().and_then(Outcome::of) {
             Some(Outcome::Described(mut it)) if it.settings.paused => {
                 it.settings.paused = false;
                 let update = Operation::new(name, queue::Action::Update(Box::new(it.settings)));
-                self.ask(client, Intent::Command(envelope::wrap(&update)), Place::Leader).await;
+                self.call_and_track_leases(
+                    client,
+                    Intent::Command(envelope::wrap(&update)),
+                    Place::Leader,
+                )
+                .await;
             }
             _ => pause_us(5 * PROBE_PAUSE_US).await,
         }
@@ -194,7 +211,8 @@ impl<C: Caller> Clients<C> {
         workload.pause_us = workload.pause_us.max(PAUSE_US_MIN * workload.clients);
         let actors = (0..count).map(|number| actor(number, workload.clone())).collect();
         // On a slow link, the probe's receives may take as long as all sends together.
-        let request_timeout_ms = if scenario.physics().has_links() { 30_000 } else { 1_000 };
+        let request_timeout_ms =
+            if scenario.performance_model().has_links() { 30_000 } else { 1_000 };
         let probe = actor(count, Workload { request_timeout_ms, ..Workload::default() });
         let has_operations = workload.mix.operations_percent() > 0 || scenario.tape.is_some();
         Arc::new(Self {
@@ -219,7 +237,8 @@ impl<C: Caller> Clients<C> {
         let (from, to, body) = ("probe".to_owned(), PROBE_QUEUE.to_owned(), body_of(id, 16));
         let message = Message { id, from, to, sent_at: Hlc::ZERO, headers: Vec::new(), body };
         let send = Intent::Command(Command::Send { messages: vec![message] });
-        while self.probe.ask(&client, send.clone(), Place::Leader).await.is_none() {
+        while self.probe.call_and_track_leases(&client, send.clone(), Place::Leader).await.is_none()
+        {
             pause_us(PROBE_PAUSE_US).await;
         }
         while !self.may_drain.load(Relaxed) {

@@ -18,7 +18,7 @@ pub(crate) type FollowUpFaults = Vec<(u64, Fault)>;
 /// A running cluster, which the madsim or real-process runner takes through the phases of a run.
 pub(crate) trait RunPhases {
     /// Why a run ends early.
-    type Halt: From<Violation>;
+    type AbortReason: From<Violation>;
 
     fn scenario(&self) -> &Scenario;
 
@@ -29,10 +29,14 @@ pub(crate) trait RunPhases {
     fn violation(&mut self) -> Option<Violation>;
 
     /// Injects a fault or its repair. Follow-ups are numbered after the scenario's own faults.
-    async fn inject(&mut self, number: usize, fault: &Fault) -> Result<FollowUpFaults, Self::Halt>;
+    async fn inject(
+        &mut self,
+        number: usize,
+        fault: &Fault,
+    ) -> Result<FollowUpFaults, Self::AbortReason>;
 
     /// Runs the fault phase: injects each fault at its scheduled time.
-    async fn run_faults(&mut self) -> Result<(), Self::Halt> {
+    async fn run_faults(&mut self) -> Result<(), Self::AbortReason> {
         let timed = self.scenario().faults.iter().enumerate();
         let mut next_number = timed.len();
         let timed = timed.filter(|(_, timed)| !timed.fault.is_condition());

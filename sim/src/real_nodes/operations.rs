@@ -47,7 +47,7 @@ async fn run_action(
         }
         Action::Receive { max, mode } => {
             *all = queue.receive(max, mode).await?;
-            Ok(received(all))
+            Ok(receive_outcome(all))
         }
         Action::Settle(all) => {
             let all: Vec<_> = all.into_iter().map(|(held, how)| (Handle(held), how)).collect();
@@ -75,7 +75,7 @@ fn details(all: &[Received]) -> Vec<Detail> {
     repeated.into_iter().chain(sources).collect()
 }
 
-fn received(all: &[Received]) -> Outcome {
+fn receive_outcome(all: &[Received]) -> Outcome {
     let (mut token, mut until, mut handouts) = <(_, _, Vec<_>)>::default();
     for &Received { ref delivery, stamp, first_delivered, .. } in all {
         let Delivery { handle: Handle(held), ref message, attempt, leased_until } = *delivery;

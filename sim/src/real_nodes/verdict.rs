@@ -12,12 +12,12 @@ use engine::state_machine::CommandContext;
 /// The page size for listing queues and for browsing one queue. Must equal the page size of the `nothing_lost` oracle.
 const PAGE_MAX: u32 = 4_096;
 /// Lists all queues.
-pub(crate) const LIST: Query = Query::List { after: None, max: PAGE_MAX };
+pub(crate) const LIST_ALL_QUEUES: Query = Query::List { after: None, max: PAGE_MAX };
 
-/// A node's replies to [`LIST`] and to its [`browse_queries`].
+/// A node's replies to [`LIST_ALL_QUEUES`] and to its [`browse_queries`].
 pub(crate) type Contents = Vec<(Query, Reply)>;
 
-/// The queries that browse each queue in the reply to [`LIST`], and each reorder buffer that may contain messages.
+/// The queries that browse each queue in the reply to [`LIST_ALL_QUEUES`], and each reorder buffer that may contain messages.
 pub(crate) fn browse_queries(listed: &Reply) -> Vec<Query> {
     let Reply::Queues(queues) = listed else { return Vec::new() };
     let names = queues.iter().map(|queue| queue.name.clone());
@@ -49,7 +49,7 @@ pub(crate) fn apply(model: &mut Model, entry: &CommittedEntry) -> Result<Vec<Eff
 }
 
 /// Adds the final `checks` to the result of a run. A safety violation takes precedence over a liveness violation.
-pub(crate) fn conclude(
+pub(crate) fn final_verdict(
     result: Result<(), Violation>,
     checks: impl FnOnce() -> Result<(), Violation>,
 ) -> Result<(), Violation> {

@@ -13,7 +13,7 @@ const LINE_CHARS_MAX: usize = 120;
 /// Up to this many routine events in a row are printed singly; more are folded into one line.
 const UNFOLDED_EVENTS_MAX: usize = 2;
 /// Longest time span of routine events that are collapsed into one line, in microseconds.
-const FOLDED_US_MAX: u64 = 500_000;
+const COLLAPSED_SPAN_US_MAX: u64 = 500_000;
 /// Indentation step between node events, faults and client operations.
 const INDENT: usize = 18;
 
@@ -26,7 +26,7 @@ struct NodeColumn {
 
 impl NodeColumn {
     /// The character shown in the node's column on lines that have no event of this node.
-    const fn line(self) -> char {
+    const fn idle_symbol(self) -> char {
         match (self.is_paused, self.state.role) {
             (_, Role::Down) => ' ',
             (true, _) | (_, Role::Paused) => '.',
@@ -91,11 +91,11 @@ impl Compact {
             }
             (What::Asks { operation, what }, who) => {
                 let what = format!("#{operation} {what}");
-                self.add_routine(RoutineEvent { at_us, who, what, is_answer: false });
+                self.add_routine_event(RoutineEvent { at_us, who, what, is_answer: false });
             }
             (What::IsTold { operation, what }, who) => {
                 let what = format!("#{operation} = {what}");
-                self.add_routine(RoutineEvent { at_us, who, what, is_answer: true });
+                self.add_routine_event(RoutineEvent { at_us, who, what, is_answer: true });
             }
             (
                 What::Turn(..)
@@ -108,21 +108,25 @@ impl Compact {
         }
     }
 
-    fn lane(&mut self, node: u64) -> &mut NodeColumn {
+    fn column_mut(&mut self, node: u64) -> &mut NodeColumn {
         &mut self.lanes[usize::try_from(node - 1).expect("nodes are few")]
     }
 
     fn on_state(&mut self, at_us: u64, node: u64, state: NodeState) {
-        let before = std::mem::replace(&mut self.lane(node).state, state);
+        let before = std::mem::replace(&mut self.column_mut(node).state, state);
         self.print_major_events();
         if state.commit > before.commit && state.life == before.life {
             let (who, what) = (Party::Node(node), format!("commits {}", state.commit));
-            self.add_routine(RoutineEvent { at_us, who, what, is_answer: false });
+            self.add_routine_event(RoutineEvent { at_us, who, what, is_answer: false });
         }
     }
 
-    fn add_routine(&mut self, routine: RoutineEvent) {
-        if self.routine.first().is_some_and(|first| routine.at_us - first.at_us > FOLDED_US_MAX) {
+    fn add_routine_event(&mut self, routine: RoutineEvent) {
+        if self
+            .routine
+            .first()
+            .is_some_and(|first| routine.at_us - first.at_us > COLLAPSED_SPAN_US_MAX)
+        {
             self.print_routine_events();
         }
         self.routine.push(routine);
@@ -130,7 +134,7 @@ impl Compact {
 
     fn print_major_events(&mut self) {
         for (at_us, node, sign, words) in std::mem::take(&mut self.turns) {
-            let lane = self.lane(node);
+            let lane = self.column_mut(node);
             match sign {
                 Sign::Pauses => lane.is_paused = true,
                 Sign::Resumes | Sign::Starts => lane.is_paused = false,
@@ -154,7 +158,8 @@ impl Compact {
         }
         let has_committed = |node: u64| routine.iter().any(|one| one.who == Party::Node(node));
         let columns = |(node, lane): (u64, &NodeColumn)| {
-            let sign = if has_committed(node) { Sign::Commits.meaning().0 } else { lane.line() };
+            let sign =
+                if has_committed(node) { Sign::Commits.meaning().0 } else { lane.idle_symbol() };
             format!("{sign:>3}")
         };
         let columns: String = (1..).zip(&self.lanes).map(columns).collect();
@@ -183,7 +188,7 @@ impl Compact {
             let sign = if number == node {
                 sign.map_or('*', |sign| sign.meaning().0)
             } else {
-                lane.line()
+                lane.idle_symbol()
             };
             format!("{sign:>3}")
         });

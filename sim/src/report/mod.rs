@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex};
 pub type Traced = fn(&Scenario, Trace) -> Outcome;
 
 /// If no rule was violated, the report focuses on the moment this many microseconds after the last election.
-const AFTER_ELECTION_US: u64 = 20_000;
+const FOCUS_AFTER_ELECTION_US: u64 = 20_000;
 
 /// Runs a scenario and renders its page. It runs twice: to find the moment to focus on, and to record the steps around
 /// it.
@@ -37,7 +37,7 @@ pub fn report(scenario: &Scenario, caption: &Caption, traced: Traced) -> (Outcom
         }
     });
     let focus_us = match &first.verdict {
-        Verdict::Ok => elected_us.load(Ordering::Relaxed) + AFTER_ELECTION_US,
+        Verdict::Ok => elected_us.load(Ordering::Relaxed) + FOCUS_AFTER_ELECTION_US,
         // A violation found by checking the whole log has no timestamp; the page then focuses on the end of the run.
         Verdict::Safety(violation) | Verdict::Liveness(violation) if violation.at_us > 0 => {
             violation.at_us
@@ -55,5 +55,7 @@ pub fn report(scenario: &Scenario, caption: &Caption, traced: Traced) -> (Outcom
 }
 
 fn run(scenario: &Scenario, traced: Traced, reader: impl FnMut(Step) + Send + 'static) -> Outcome {
-    sweep::outcome_of(scenario.seed, || traced(scenario, Trace::read_by(Box::new(reader))))
+    sweep::outcome_catching_panic(scenario.seed, || {
+        traced(scenario, Trace::read_by(Box::new(reader)))
+    })
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, VecDeque};
 /// Limit on steps in the window, the part of the trace that is kept in full.
 const STEPS_MAX: usize = 11_000;
 /// Limit on steps kept from before the moment that the report focuses on; the rest of `STEPS_MAX` is for later ones.
-const STEPS_BEFORE_MAX: usize = 9_000;
+const STEPS_BEFORE_FOCUS_MAX: usize = 9_000;
 /// Limit on major events and faults.
 const MAJOR_EVENTS_MAX: usize = 6_000;
 /// Limit on client operations.
@@ -96,7 +96,7 @@ impl Recording {
                 self.left_out[1] += 1;
                 return;
             }
-        } else if self.steps.len() == STEPS_BEFORE_MAX {
+        } else if self.steps.len() == STEPS_BEFORE_FOCUS_MAX {
             let gone = self.steps.pop_front().expect("it is full");
             self.left_out[0] += 1;
             self.apply_evicted_step(&gone);
@@ -168,9 +168,9 @@ mod tests {
             recording.read(step(at_us, What::State(state)));
         }
         let (first, last) = (&recording.steps[0], &recording.steps[recording.steps.len() - 1]);
-        assert_eq!(first.at_us, focus_us + 1 - STEPS_BEFORE_MAX as u64);
+        assert_eq!(first.at_us, focus_us + 1 - STEPS_BEFORE_FOCUS_MAX as u64);
         assert_eq!(recording.before[0].term, first.at_us - 1);
-        assert_eq!(last.at_us, focus_us + (STEPS_MAX - STEPS_BEFORE_MAX) as u64);
+        assert_eq!(last.at_us, focus_us + (STEPS_MAX - STEPS_BEFORE_FOCUS_MAX) as u64);
         assert_eq!(recording.left_out[..2], [first.at_us, 99_999 - last.at_us]);
     }
 

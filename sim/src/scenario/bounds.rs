@@ -10,7 +10,7 @@ use engine::bound::BoundDeclaration;
 use engine::bound::lowered::LoweredBoundsGuard;
 
 /// A lowered limit is at most this many times the limit's lowest allowed value.
-const LOWERED_FACTOR_MAX: u64 = 32;
+const LOWERED_BOUND_FACTOR_MAX: u64 = 32;
 
 impl Scenario {
     /// In a third of all scenarios, lowers each of the code's size and work limits with probability 1/4. Half of the
@@ -24,16 +24,16 @@ impl Scenario {
             let stream = &mut Stream::new(self.seed, bound.name);
             let lowest = self.lowest_usable_value(bound);
             if lowest < bound.default && stream.one_in(4) {
-                let highest = (LOWERED_FACTOR_MAX * lowest.max(1)).min(bound.default - 1);
+                let highest = (LOWERED_BOUND_FACTOR_MAX * lowest.max(1)).min(bound.default - 1);
                 let value = if stream.one_in(2) { lowest } else { stream.skewed(lowest, highest) };
-                self.lower(bound.name, value);
+                self.lower_bound_to(bound.name, value);
             }
         }
         // The limit `SEGMENT_GAP_MAX` is hit only when a log segment is lost. That is rare, so lower the limit in every
         // scenario that may lose a file.
         if self.faults.iter().any(|it| matches!(it.fault, Fault::DiskRot { how: Decay::File, .. }))
         {
-            self.lower("SEGMENT_GAP_MAX", 1);
+            self.lower_bound_to("SEGMENT_GAP_MAX", 1);
         }
     }
 
@@ -51,7 +51,7 @@ impl Scenario {
     }
 
     /// Lowers a bound for the whole run, unless it is lower already.
-    pub(crate) fn lower(&mut self, name: &str, value: u64) {
+    pub(crate) fn lower_bound_to(&mut self, name: &str, value: u64) {
         for timed in &mut self.faults {
             if let Fault::LowerBound { name: other, value: old } = &mut timed.fault
                 && other == name
@@ -66,7 +66,7 @@ impl Scenario {
     }
 
     /// Applies the scenario's lowered limits on this thread, until the returned guard is dropped.
-    pub(crate) fn lower_bounds(&self) -> LoweredBoundsGuard {
+    pub(crate) fn apply_lowered_bounds(&self) -> LoweredBoundsGuard {
         // Never go below what the workload needs, so that callers can change a generated scenario's workload without
         // adjusting its lowered limits.
         LoweredBoundsGuard::new(self.lowered_bounds().filter_map(|(name, value)| {
@@ -90,7 +90,9 @@ impl Scenario {
             // Each client has a connection to each node, as do the operator and the final probe client.
             "CLIENT_CONNECTIONS_MAX" => self.workload.clients + 2,
             // In some gateway runs, one client deliberately requests responses that are megabytes long.
-            "CONNECTION_OUTBOUND_BYTES_MAX" if Self::has_greedy_reader(self.seed) => bound.default,
+            "CONNECTION_OUTBOUND_BYTES_MAX" if Self::has_overloading_client(self.seed) => {
+                bound.default
+            }
             _ => 0,
         };
         needed.clamp(bound.lowest, bound.default)
@@ -127,8 +129,8 @@ mod tests {
     fn a_bound_is_lowered_for_the_run_alone() {
         let bound = engine::limits::bounds::DROPS_PER_ENTRY_MAX;
         let mut scenario = Scenario::from_seed(0);
-        scenario.lower("DROPS_PER_ENTRY_MAX", 1);
-        let lowered = scenario.lower_bounds();
+        scenario.lower_bound_to("DROPS_PER_ENTRY_MAX", 1);
+        let lowered = scenario.apply_lowered_bounds();
         assert_eq!(bound.cap(5), 1);
         assert!(engine::bound::lowered::reached().contains("DROPS_PER_ENTRY_MAX"));
         drop(lowered);

@@ -14,22 +14,22 @@ impl Scenario {
     /// Generates a random scenario, determined entirely by `seed`.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
-        Self::without_physics(seed).with_physics()
+        Self::without_performance_model(seed).with_performance_model()
     }
 
     /// The scenario of a seed, without simulated link rates, disk rates or processing time, for callers that cannot
     /// simulate them.
-    pub(crate) fn without_physics(seed: u64) -> Self {
+    pub(crate) fn without_performance_model(seed: u64) -> Self {
         let mut shape = Stream::new(seed, "shape");
         let nodes = [3, 3, 3, 3, 5, 5, 1, 2, 4][shape.weighted(&[4, 4, 4, 4, 3, 3, 1, 1, 1])];
         let faults_ms = shape.skewed(3_000, 20_000);
         let engine = draw_engine(&mut Stream::new(seed, "engine settings"));
-        let (spares, admin) = draw_churn(&mut Stream::new(seed, "churn"));
+        let (spares, admin) = draw_membership_churn(&mut Stream::new(seed, "churn"));
         let turns = Turns {
             delay_us_max: shape.pick(&[0, 5, 20, 20, 200, 2_000]),
             points: draw_injection_points(&mut Stream::new(seed, "injection points")),
         };
-        let healing_ms = healing_ms(&engine);
+        let healing_ms = convergence_timeout_ms(&engine);
         let mut scenario = Self {
             seed,
             nodes,
@@ -53,7 +53,7 @@ impl Scenario {
         let mut scenario = match shape.weighted(&[60, 30, 10, 8]) {
             0 => scenario.with_damage().with_bad_sectors(),
             1 => scenario.into_election_storm().with_damage(),
-            2 => scenario.into_stale_leaders(),
+            2 => scenario.into_stale_leader_run(),
             _ => scenario.into_long_quiet_run(),
         };
         scenario = scenario.with_upgrades().with_quick_restarts();
@@ -124,7 +124,7 @@ impl Scenario {
         self.engine.election_timeout_ms = stream.pick(&[1_000, 3_000, 5_000]);
         self.engine.heartbeat_interval_ms = self.engine.election_timeout_ms / 5;
         self.engine.dedup_window_millis = stream.pick(&[2_000, 20_000, 100_000]);
-        self.healing_ms = healing_ms(&self.engine);
+        self.healing_ms = convergence_timeout_ms(&self.engine);
         self.network.straggler_ppm = 0;
         self.workload.pause_us = stream.pick(&[500_000, 3_000_000, 10_000_000]);
         self.workload.lease_ms_max = stream.pick(&[5_000, 60_000, 300_000]);
@@ -176,7 +176,7 @@ impl Scenario {
 
     /// Converts the scenario to one that provokes stale reads: successive leaders are replaced without noticing it,
     /// while clients read from all nodes.
-    fn into_stale_leaders(mut self) -> Self {
+    fn into_stale_leader_run(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "delusion");
         self.nodes = stream.pick(&[3, 3, 5]);
         (self.spares, self.admin) = (0, Admin::default());
@@ -193,7 +193,7 @@ impl Scenario {
             self.engine.lease_drift_ppm = Some(LEASE_DRIFT_PPM);
             self.admin.pause_ms = 50;
             self.workload.read_here_ppm = 0;
-            self.faults = self.plan(stream).draw_lost_transfers();
+            self.faults = self.plan(stream).draw_interrupted_leader_transfers();
         } else {
             self.faults = self.plan(stream).draw_stale_leaders();
         }
@@ -243,12 +243,12 @@ const BODY_LIMIT_MIN: u32 = 16;
 
 /// Time allowed for convergence after the fault phase, in milliseconds: enough for a slow node to catch up and for
 /// leases to expire.
-pub(super) fn healing_ms(engine: &EngineSettings) -> u64 {
+pub(super) fn convergence_timeout_ms(engine: &EngineSettings) -> u64 {
     20_000 + 40 * engine.election_timeout_ms
 }
 
 /// Draws spare machines and an operator who changes the membership, for half of all scenarios.
-fn draw_churn(stream: &mut Stream) -> (u64, Admin) {
+fn draw_membership_churn(stream: &mut Stream) -> (u64, Admin) {
     if stream.one_in(2) {
         return (0, Admin::default());
     }
@@ -288,7 +288,7 @@ fn draw_engine(stream: &mut Stream) -> EngineSettings {
 }
 
 /// Latency gets a non-uniform distribution only if `latency_us_max` is at most this.
-const UNEVEN_LATENCY_US_MAX: u64 = 10_000;
+const NON_UNIFORM_LATENCY_US_MAX: u64 = 10_000;
 
 fn draw_network(stream: &mut Stream) -> Network {
     let latency_us_min = stream.pick(&[1, 50, 100, 500, 5_000]);
@@ -298,7 +298,7 @@ fn draw_network(stream: &mut Stream) -> Network {
         encode: stream.one_in(4),
         ..Network::default()
     };
-    if network.latency_us_max <= UNEVEN_LATENCY_US_MAX {
+    if network.latency_us_max <= NON_UNIFORM_LATENCY_US_MAX {
         network.shape = stream.pick(&[Shape::Uniform, Shape::Exponential, Shape::Bimodal]);
     }
     stream.maybe_pick(2, &mut network.loss_ppm, &[1_000, 10_000, 50_000, 200_000]);
@@ -330,7 +330,7 @@ fn draw_poor_link_faults(stream: &mut Stream, network: &mut Network) {
     for link in &mut network.poor_links {
         stream.maybe_pick(3, &mut link.duplicate_ppm, &[20_000, 200_000, 700_000]);
         stream.maybe_pick(3, &mut link.straggler_ppm, &[10_000, 100_000, 700_000]);
-        if network.latency_us_max <= UNEVEN_LATENCY_US_MAX && stream.one_in(3) {
+        if network.latency_us_max <= NON_UNIFORM_LATENCY_US_MAX && stream.one_in(3) {
             link.shape = Some(stream.pick(&[Shape::Uniform, Shape::Exponential, Shape::Bimodal]));
         }
     }

@@ -416,11 +416,11 @@ impl Fault {
     /// time, and is never repaired. Runners read conditions when they start.
     #[must_use]
     pub const fn is_condition(&self) -> bool {
-        self.is_physics() || matches!(self, Self::LowerBound { .. })
+        self.is_performance_setting() || matches!(self, Self::LowerBound { .. })
     }
 
     /// Whether this is a whole-run setting for link speed, disk speed or processing time.
-    pub(crate) const fn is_physics(&self) -> bool {
+    pub(crate) const fn is_performance_setting(&self) -> bool {
         use Fault::{ClientLinks, DiskReads, PeerLinks, WorkPrice};
         matches!(self, PeerLinks { .. } | ClientLinks { .. } | DiskReads { .. } | WorkPrice { .. })
     }

@@ -3,17 +3,17 @@
 //! The gateway's availability rules hold only with few faults, so most seeds have one kind of fault on a healthy
 //! network. Next: `madsim::gateway` for the clients, which are derived from the seed.
 
-use super::physics::has_physics;
+use super::physics::has_performance_model;
 use super::{Admin, EngineSettings, Fault, Scenario, TimedFault, Workload};
 use crate::streams::Stream;
 
 /// Longest fault phase, in milliseconds.
 const FAULTS_MS_MAX: u64 = 10_000;
 /// Time before the first fault.
-const QUIET_START_MS: u64 = 1_000;
+const FAULT_FREE_START_MS: u64 = 1_000;
 /// Time allowed after the fault phase, in milliseconds: enough for reconnect backoffs, message delays and visibility
 /// timeouts to end, and for the queues to be drained.
-const HEALING_MS: u64 = 90_000;
+const CONVERGENCE_TIMEOUT_MS: u64 = 90_000;
 /// Time between two graceful shutdowns; long enough for a node to stop and restart.
 const STOP_INTERVAL_MS: u64 = 4_000;
 
@@ -23,8 +23,8 @@ impl Scenario {
     pub fn for_gateway(seed: u64) -> Self {
         let stream = &mut Stream::new(seed, "gateway scenario");
         let mut scenario = match stream.weighted(&[8, 6, 4, 2]) {
-            _ if Self::has_greedy_reader(seed) => Self::without_faults(seed, stream, 4_000),
-            _ if has_physics(seed) => {
+            _ if Self::has_overloading_client(seed) => Self::without_faults(seed, stream, 4_000),
+            _ if has_performance_model(seed) => {
                 Self::with_random_faults(seed, stream).with_slower_client_links()
             }
             0 => Self::with_random_faults(seed, stream),
@@ -32,7 +32,7 @@ impl Scenario {
             2 => Self::without_faults(seed, stream, 10_000).with_rolling_restart(stream),
             _ => Self::without_faults(seed, stream, 8_000),
         };
-        scenario.healing_ms = HEALING_MS;
+        scenario.healing_ms = CONVERGENCE_TIMEOUT_MS;
         let clients = stream.between(3, 6);
         let pause_us = clients * stream.pick(&[30_000, 60_000, 120_000]);
         scenario.workload = Workload { clients, pause_us, ..Workload::default() };
@@ -45,7 +45,7 @@ impl Scenario {
     }
 
     /// Whether this seed has a client that requests 100 MB at once, which makes the run several times as expensive.
-    pub(crate) fn has_greedy_reader(seed: u64) -> bool {
+    pub(crate) fn has_overloading_client(seed: u64) -> bool {
         Stream::new(seed, "greedy reader").one_in(30)
     }
 
@@ -57,7 +57,7 @@ impl Scenario {
             heartbeat_interval_ms: election_timeout_ms / 5,
             ..EngineSettings::default()
         };
-        if !Self::has_greedy_reader(seed) {
+        if !Self::has_overloading_client(seed) {
             stream.maybe_pick(3, &mut engine.snapshot_log_bytes, &[8_000, 64_000]);
         }
         Self {
@@ -65,7 +65,7 @@ impl Scenario {
             nodes: stream.pick(&[3, 3, 3, 3, 3, 5]),
             spares: 0,
             faults_ms,
-            healing_ms: HEALING_MS,
+            healing_ms: CONVERGENCE_TIMEOUT_MS,
             engine,
             workload: Default::default(),
             admin: Admin::default(),
@@ -85,8 +85,8 @@ impl Scenario {
         scenario.faults_ms = scenario.faults_ms.min(FAULTS_MS_MAX);
         scenario.faults.retain(|timed| !timed.fault.is_clock_fault());
         // Delay all faults, so that the queues are usually set up before the first.
-        scenario.faults.iter_mut().for_each(|timed| timed.at_ms += QUIET_START_MS);
-        scenario.faults_ms += QUIET_START_MS;
+        scenario.faults.iter_mut().for_each(|timed| timed.at_ms += FAULT_FREE_START_MS);
+        scenario.faults_ms += FAULT_FREE_START_MS;
         let (engine, usual) = (&mut scenario.engine, EngineSettings::default());
         engine.body_bytes_max = usual.body_bytes_max;
         engine.dedup_window_millis = usual.dedup_window_millis;

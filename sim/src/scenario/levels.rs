@@ -13,7 +13,7 @@ const OLD_BUILD_STARTS_MAX: u64 = 2;
 
 /// Which nodes run the old software version and which the new one, and when.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Builds {
+enum VersionMix {
     New,
     Old,
     /// Each node runs the old build for its first few starts, and then the new one.
@@ -23,33 +23,33 @@ enum Builds {
 }
 
 impl Scenario {
-    fn builds(&self) -> Builds {
+    fn version_mix(&self) -> VersionMix {
         // Older builds cannot cope with links of high latency or low bandwidth.
-        if self.physics().is_on() {
-            return Builds::New;
+        if self.performance_model().is_on() {
+            return VersionMix::New;
         }
         match Stream::new(self.seed, "builds").weighted(&[10, 3, 5, 2]) {
-            0 => Builds::New,
-            1 => Builds::Old,
-            2 => Builds::Rising,
+            0 => VersionMix::New,
+            1 => VersionMix::Old,
+            2 => VersionMix::Rising,
             // With membership changes, no node can be relied on to keep the cluster at the old feature level: the
             // operator might remove it.
-            _ if self.admin.pause_ms > 0 => Builds::Rising,
-            _ => Builds::HeldBack,
+            _ if self.admin.pause_ms > 0 => VersionMix::Rising,
+            _ => VersionMix::HeldBack,
         }
     }
 
     /// The highest cluster level (protocol version) that a node supports in an incarnation, counted from 1.
     #[must_use]
     pub fn level(&self, node: NodeId, life: u64) -> u16 {
-        let is_new = match self.builds() {
-            Builds::New => true,
-            Builds::Old => false,
-            Builds::Rising => {
+        let is_new = match self.version_mix() {
+            VersionMix::New => true,
+            VersionMix::Old => false,
+            VersionMix::Rising => {
                 let mut stream = Stream::decision(self.seed, "old lives", [node.0]);
                 life > stream.between(0, OLD_BUILD_STARTS_MAX)
             }
-            Builds::HeldBack => {
+            VersionMix::HeldBack => {
                 node != NodeId(1) && Stream::decision(self.seed, "build", [node.0, life]).one_in(2)
             }
         };
@@ -58,7 +58,7 @@ impl Scenario {
 
     /// If the cluster mixes builds, adds a few restarts of each node, as in a rolling upgrade.
     pub(super) fn with_upgrades(mut self) -> Self {
-        if matches!(self.builds(), Builds::New | Builds::Old) {
+        if matches!(self.version_mix(), VersionMix::New | VersionMix::Old) {
             return self;
         }
         let mut stream = Stream::new(self.seed, "upgrades");
@@ -106,10 +106,11 @@ mod tests {
     #[test]
     fn some_clusters_are_of_one_build_and_others_change_while_they_run() {
         let scenarios: Vec<Scenario> = (0..500).map(Scenario::from_seed).collect();
-        let count = |builds| scenarios.iter().filter(|it| it.builds() == builds).count();
-        let counts = [Builds::New, Builds::Old, Builds::Rising, Builds::HeldBack].map(count);
+        let count = |builds| scenarios.iter().filter(|it| it.version_mix() == builds).count();
+        let counts =
+            [VersionMix::New, VersionMix::Old, VersionMix::Rising, VersionMix::HeldBack].map(count);
         assert!(counts[0] > 200 && counts[1..].iter().all(|count| *count > 15), "{counts:?}");
-        for scenario in scenarios.iter().filter(|it| it.builds() == Builds::Rising) {
+        for scenario in scenarios.iter().filter(|it| it.version_mix() == VersionMix::Rising) {
             let levels = |node| (1..=5).map(move |life| scenario.level(NodeId(node), life));
             assert!((1..=scenario.machines()).all(|node| levels(node).is_sorted()));
         }

@@ -3,7 +3,7 @@
 //! Makes only changes that a correct cluster can still survive. Next: [`corpus`](crate::corpus), whose scenarios are
 //! changed.
 
-use super::draw::healing_ms;
+use super::draw::convergence_timeout_ms;
 use super::{Fault, Scenario, TimedFault};
 use crate::streams::Stream;
 
@@ -12,10 +12,10 @@ impl Scenario {
     #[must_use]
     pub fn vary(&self, seed: u64) -> Self {
         let mut stream = Stream::new(seed, "variation");
-        let drawn = Self::without_physics(seed);
+        let drawn = Self::without_performance_model(seed);
         let mut varied = Self { seed, ..self.clone() };
         // Link rates and processing times suit only the workload for which they were drawn.
-        varied.faults.retain(|timed| !timed.fault.is_physics());
+        varied.faults.retain(|timed| !timed.fault.is_performance_setting());
         if stream.one_in(4) {
             varied.engine = drawn.engine;
         }
@@ -37,7 +37,7 @@ impl Scenario {
             _ => varied.shift_faults(&mut stream),
         }
         varied.raise_limits_for_workload();
-        varied.healing_ms = healing_ms(&varied.engine);
+        varied.healing_ms = convergence_timeout_ms(&varied.engine);
         // Read leases are unsafe if clocks drift beyond the bound.
         let has_wild_clock = |timed: &TimedFault| match &timed.fault {
             Fault::ClockRate { ppm, .. } => ppm.unsigned_abs() > 20_000,

@@ -7,8 +7,8 @@
 
 mod draw;
 
-pub use draw::PHYSICS_SEEDS;
-pub(super) use draw::has_physics;
+pub use draw::PERFORMANCE_MODEL_SEEDS;
+pub(super) use draw::has_performance_model;
 
 use super::{DiskSettings, EngineSettings, Fault, LeaderFault, Scenario, Shape, Streams};
 
@@ -36,7 +36,7 @@ impl Link {
 
 /// A scenario's link speeds, disk read rate and processing time. By default all are unlimited or instant.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Physics {
+pub(crate) struct PerformanceModel {
     pub(crate) peers: Option<Link>,
     /// If set, `peers` applies only to this node's links; otherwise to the links of all nodes.
     remote: Option<u64>,
@@ -46,7 +46,7 @@ pub(crate) struct Physics {
     work_unit_ns: u64,
 }
 
-impl Physics {
+impl PerformanceModel {
     pub(crate) fn is_on(&self) -> bool {
         *self != Self::default()
     }
@@ -69,11 +69,11 @@ impl Physics {
 }
 
 impl Scenario {
-    pub(crate) fn physics(&self) -> Physics {
+    pub(crate) fn performance_model(&self) -> PerformanceModel {
         let link = |round_trip_ms: u64, bytes_per_second| {
             Some(Link { round_trip_us: round_trip_ms.saturating_mul(1_000), bytes_per_second })
         };
-        let mut physics = Physics::default();
+        let mut physics = PerformanceModel::default();
         for timed in &self.faults {
             match timed.fault {
                 Fault::PeerLinks { round_trip_ms, bytes_per_second, node } => {
@@ -96,10 +96,10 @@ impl Scenario {
     pub(crate) fn has_adaptive_timeout(&self) -> bool {
         let is_set =
             self.engine.election_timeout_ms != EngineSettings::default().election_timeout_ms;
-        self.physics().is_on() && !is_set
+        self.performance_model().is_on() && !is_set
     }
 
-    /// Whether the scenario simulates link, disk or CPU speeds ([`Physics`]), and its only faults are process
+    /// Whether the scenario simulates link, disk or CPU speeds ([`PerformanceModel`]), and its only faults are process
     /// stops and restarts. Latency limits are checked only in such scenarios.
     pub(crate) fn has_only_restart_faults(&self) -> bool {
         let is_restart = |fault: &Fault| {
@@ -112,14 +112,14 @@ impl Scenario {
                     | Fault::StrikeLeader { blow: LeaderFault::Kill | LeaderFault::Crash, .. }
             )
         };
-        self.physics().is_on()
+        self.performance_model().is_on()
             && self.faults.iter().all(|it| it.fault.is_condition() || is_restart(&it.fault))
             && self.is_network_healthy()
             && self.are_machines_healthy()
-            && self.has_default_administration()
+            && self.has_default_cluster_settings()
     }
 
-    /// Whether the scenario simulates link, disk or CPU speeds ([`Physics`]), and has no faults at all.
+    /// Whether the scenario simulates link, disk or CPU speeds ([`PerformanceModel`]), and has no faults at all.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn is_faultless(&self) -> bool {
         self.has_only_restart_faults() && self.faults.iter().all(|timed| timed.fault.is_condition())
@@ -146,7 +146,7 @@ impl Scenario {
 
     /// Whether the scenario has no leadership transfers, election priorities or membership changes, and keeps at least
     /// the default replication window, which high-latency links need.
-    fn has_default_administration(&self) -> bool {
+    fn has_default_cluster_settings(&self) -> bool {
         let (engine, usual) = (&self.engine, EngineSettings::default());
         (self.spares, self.admin.pause_ms) == (0, 0)
             && self.tape.as_ref().is_none_or(|tape| tape.deeds.is_empty())
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn only_the_links_of_the_remote_node_are_far() {
-        let physics = parse(FAR).physics();
+        let physics = parse(FAR).performance_model();
         let far = Some(Link { round_trip_us: 80_000, bytes_per_second: 1_000 });
         assert_eq!([physics.link(1, Some(3)), physics.link(3, Some(2))], [far, far]);
         assert_eq!([physics.link(1, Some(2)), physics.link(3, Some(3))], [None, None]);

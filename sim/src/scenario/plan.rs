@@ -10,14 +10,14 @@ use crate::streams::Stream;
 /// Clock drifts, in parts per million.
 const CLOCK_RATES_PPM: [i64; 6] = [-200_000, -20_000, -500, 500, 20_000, 200_000];
 /// Clock drifts for runs with read leases: any two differ by less than the lease's drift bound.
-const LEASED_CLOCK_RATES_PPM: [i64; 4] = [-20_000, -500, 500, 20_000];
+const READ_LEASE_CLOCK_RATES_PPM: [i64; 4] = [-20_000, -500, 500, 20_000];
 
 /// A function that schedules one occurrence of a class of faults, such as a crash and the restart after it.
-type FaultClass = fn(&mut FaultPlan, Episode);
+type FaultClass = fn(&mut FaultPlan, FaultEpisode);
 
 /// One occurrence of a fault: its start time, its end time, and the node that it affects by default.
 #[derive(Clone, Copy)]
-struct Episode {
+struct FaultEpisode {
     node: u64,
     at_ms: u64,
     until_ms: u64,
@@ -34,11 +34,11 @@ const FAULT_CLASSES: [FaultClass; 17] = [
     FaultPlan::draw_pause,
     FaultPlan::draw_slow_turns,
     FaultPlan::draw_clock_fault,
-    FaultPlan::draw_time_server,
+    FaultPlan::draw_wrong_time_server,
     FaultPlan::draw_slow_disk,
     |plan, it| plan.add_outage(Fault::DiskError { node: it.node }, it.at_ms, it.until_ms),
     FaultPlan::draw_full_disks,
-    FaultPlan::draw_elections,
+    FaultPlan::draw_leader_isolations,
     |plan, it| plan.draw_leader_fault(it.at_ms, it.until_ms - it.at_ms),
     FaultPlan::draw_lag,
     FaultPlan::draw_isolation_at_event,
@@ -105,7 +105,7 @@ impl FaultPlan {
     pub(super) fn draw_election_storm(mut self) -> Vec<TimedFault> {
         let timeout_ms = self.election_timeout_ms;
         let pause_ms = self.stream.pick(&[timeout_ms / 2, timeout_ms, 3 * timeout_ms]);
-        let others = [Self::draw_crash, Self::draw_elections, Self::draw_elections];
+        let others = [Self::draw_crash, Self::draw_leader_isolations, Self::draw_leader_isolations];
         let other = self.stream.pick(&others);
         let mut at_ms = 5 * timeout_ms;
         while at_ms < self.end_ms {
@@ -121,7 +121,7 @@ impl FaultPlan {
     }
 
     /// Repeatedly isolates a leader just as it begins a transfer, and reconnects it later.
-    pub(super) fn draw_lost_transfers(mut self) -> Vec<TimedFault> {
+    pub(super) fn draw_interrupted_leader_transfers(mut self) -> Vec<TimedFault> {
         let timeout_ms = self.election_timeout_ms;
         let mut at_ms = 3 * timeout_ms;
         while at_ms < self.end_ms {
@@ -150,7 +150,7 @@ impl FaultPlan {
         let mean_pause_ms = self.stream.pick(&[300, 1_000, 3_000]);
         let mut at_ms = self.stream.between(0, 2 * mean_pause_ms);
         while at_ms < self.end_ms {
-            let (node, until_ms) = (self.node(), at_ms + self.draw_duration_ms());
+            let (node, until_ms) = (self.draw_node(), at_ms + self.draw_duration_ms());
             match self.stream.weighted(&[12, 4, 4, 1]) {
                 0 => {
                     let how = self.stream.pick(&Decay::SILENT);
@@ -184,7 +184,7 @@ impl FaultPlan {
         let mean_pause_ms = self.stream.pick(&[100, 300, 1_000, 3_000]);
         let mut at_ms = self.stream.between(0, 2 * mean_pause_ms);
         while at_ms < self.end_ms {
-            let (node, until_ms) = (self.node(), at_ms + self.draw_duration_ms());
+            let (node, until_ms) = (self.draw_node(), at_ms + self.draw_duration_ms());
             let other = self.stream.pick(&Decay::OTHERS);
             let how = if self.stream.one_in(4) { other } else { Decay::Sectors };
             self.add(at_ms, Fault::DiskRot { node, how });
@@ -215,7 +215,7 @@ impl FaultPlan {
         self.add(until_ms, Fault::Restart { node });
     }
 
-    fn node(&mut self) -> u64 {
+    fn draw_node(&mut self) -> u64 {
         self.stream.between(1, self.nodes)
     }
 
@@ -230,15 +230,15 @@ impl FaultPlan {
     }
 
     fn draw_fault(&mut self, class: FaultClass, at_ms: u64) {
-        let (node, until_ms) = (self.node(), at_ms + self.draw_duration_ms());
-        class(self, Episode { node, at_ms, until_ms });
+        let (node, until_ms) = (self.draw_node(), at_ms + self.draw_duration_ms());
+        class(self, FaultEpisode { node, at_ms, until_ms });
     }
 
-    fn draw_crash(&mut self, Episode { node, at_ms, until_ms }: Episode) {
+    fn draw_crash(&mut self, FaultEpisode { node, at_ms, until_ms }: FaultEpisode) {
         self.add_outage(Fault::Crash { node }, at_ms, until_ms);
     }
 
-    fn draw_crash_in_write(&mut self, Episode { node, at_ms, until_ms }: Episode) {
+    fn draw_crash_in_write(&mut self, FaultEpisode { node, at_ms, until_ms }: FaultEpisode) {
         // Crash within a write job's first 8 disk operations; only jobs that save a snapshot or delete segments have
         // more.
         let operations = self.stream.skewed(0, 8);
@@ -246,7 +246,7 @@ impl FaultPlan {
         self.add(at_ms, Fault::CrashAtWrite { node, operations, for_ms });
     }
 
-    fn draw_power_loss(&mut self, Episode { at_ms, .. }: Episode) {
+    fn draw_power_loss(&mut self, FaultEpisode { at_ms, .. }: FaultEpisode) {
         self.add(at_ms, Fault::CrashAll);
         for node in 1..=self.nodes {
             let back_ms = at_ms + self.draw_duration_ms();
@@ -254,24 +254,24 @@ impl FaultPlan {
         }
     }
 
-    fn draw_pause(&mut self, Episode { node, at_ms, until_ms }: Episode) {
+    fn draw_pause(&mut self, FaultEpisode { node, at_ms, until_ms }: FaultEpisode) {
         self.add(at_ms, Fault::Pause { node });
         self.add(until_ms, Fault::Resume { node });
     }
 
-    fn draw_slow_turns(&mut self, Episode { node, at_ms, until_ms }: Episode) {
+    fn draw_slow_turns(&mut self, FaultEpisode { node, at_ms, until_ms }: FaultEpisode) {
         let by_us = self.stream.pick(&[1_000, 20_000, 200_000, 1_000_000]);
         self.add(at_ms, Fault::TurnSlow { node, by_us });
         self.add(until_ms, Fault::TurnSlow { node, by_us: 0 });
     }
 
-    fn draw_slow_disk(&mut self, Episode { node, at_ms, until_ms }: Episode) {
+    fn draw_slow_disk(&mut self, FaultEpisode { node, at_ms, until_ms }: FaultEpisode) {
         let by_us = self.stream.pick(&[5_000, 50_000, 500_000, 5_000_000]);
         self.add(at_ms, Fault::DiskSlow { node, by_us });
         self.add(until_ms, Fault::DiskSlow { node, by_us: 0 });
     }
 
-    fn draw_isolation_at_event(&mut self, Episode { at_ms, until_ms, .. }: Episode) {
+    fn draw_isolation_at_event(&mut self, FaultEpisode { at_ms, until_ms, .. }: FaultEpisode) {
         let moments = [Moment::JointEntered, Moment::SnapshotSent, Moment::TransferBegun];
         let moments = vec![self.stream.pick(&moments)];
         let blink = self.stream.one_in(2);
@@ -279,12 +279,12 @@ impl FaultPlan {
         self.add(until_ms, Fault::Heal);
     }
 
-    fn draw_lag(&mut self, Episode { node, at_ms, until_ms }: Episode) {
+    fn draw_lag(&mut self, FaultEpisode { node, at_ms, until_ms }: FaultEpisode) {
         let by_ms = self.draw_duration_ms();
         self.add(at_ms, Fault::Lag { node, by_ms, for_ms: until_ms - at_ms + by_ms });
     }
 
-    fn draw_full_disks(&mut self, Episode { node, at_ms, until_ms }: Episode) {
+    fn draw_full_disks(&mut self, FaultEpisode { node, at_ms, until_ms }: FaultEpisode) {
         let room_bytes = self.stream.pick(&[0, 0, 100, 3_000, 30_000]);
         let is_everywhere = self.stream.one_in(3);
         let nodes = if is_everywhere { 1..=self.nodes } else { node..=node };
@@ -310,7 +310,7 @@ impl FaultPlan {
     }
 
     /// Schedules the isolation of successive leaders, each just after it is elected or commits an entry.
-    fn draw_elections(&mut self, Episode { at_ms, .. }: Episode) {
+    fn draw_leader_isolations(&mut self, FaultEpisode { at_ms, .. }: FaultEpisode) {
         let count = self.stream.between(4, 12);
         let of_changes = [Moment::JointEntered, Moment::SnapshotSent, Moment::TransferBegun];
         let of_leaders = [Moment::Elected, Moment::Elected, Moment::Committed];
@@ -325,8 +325,9 @@ impl FaultPlan {
     }
 
     /// Isolates each node in turn, alone or with a neighbour, so that newly elected leaders are hit too.
-    fn draw_rotating_partition(&mut self, Episode { at_ms, until_ms, .. }: Episode) {
-        let (first, step_ms) = (self.node(), self.stream.between(1, 3 * self.election_timeout_ms));
+    fn draw_rotating_partition(&mut self, FaultEpisode { at_ms, until_ms, .. }: FaultEpisode) {
+        let (first, step_ms) =
+            (self.draw_node(), self.stream.between(1, 3 * self.election_timeout_ms));
         let size = self.stream.between(1, 2);
         let mut moved = 0;
         let mut step_at_ms = at_ms;
@@ -341,7 +342,7 @@ impl FaultPlan {
     }
 
     /// Schedules a period in which most nodes synchronise with a time server that reports a wrong time.
-    fn draw_time_server(&mut self, Episode { at_ms, until_ms, .. }: Episode) {
+    fn draw_wrong_time_server(&mut self, FaultEpisode { at_ms, until_ms, .. }: FaultEpisode) {
         let nodes: Vec<u64> = (1..=self.nodes).filter(|_| !self.stream.one_in(4)).collect();
         let by_ms = self.stream.skewed_signed(1, 86_400_000);
         // 500 ppm is the kernel's slew limit; some daemons use 20,000.
@@ -350,8 +351,8 @@ impl FaultPlan {
         self.add(until_ms, Fault::TimeServer { nodes, by_ms: 0, slew_ppm: 0 });
     }
 
-    fn draw_partition(&mut self, Episode { at_ms, until_ms, .. }: Episode) {
-        let node = self.node();
+    fn draw_partition(&mut self, FaultEpisode { at_ms, until_ms, .. }: FaultEpisode) {
+        let node = self.draw_node();
         match self.stream.weighted(&[8, 4, 4, 2, 2, 2, 2, 1, 1]) {
             0 => {
                 let group = (1..=self.nodes).filter(|_| self.stream.one_in(2)).collect();
@@ -359,14 +360,14 @@ impl FaultPlan {
             }
             1 => self.add(at_ms, Fault::Partition { group: vec![node] }),
             2 => {
-                let to = self.node();
+                let to = self.draw_node();
                 self.add(at_ms, Fault::OneWay { from: node, to });
             }
             3 => self.add(at_ms, Fault::Deafen { node }),
             4 => self.add(at_ms, Fault::Mute { node }),
             5 => self.add(at_ms, Fault::HideFromClients { node }),
             6 => {
-                let other = self.node();
+                let other = self.draw_node();
                 self.add(at_ms, Fault::CutPair { one: node, other });
             }
             7 => self.add(at_ms, Fault::Bridge { node }),
@@ -384,8 +385,8 @@ impl FaultPlan {
         }
     }
 
-    fn draw_clock_fault(&mut self, Episode { at_ms, until_ms, .. }: Episode) {
-        let node = self.node();
+    fn draw_clock_fault(&mut self, FaultEpisode { at_ms, until_ms, .. }: FaultEpisode) {
+        let node = self.draw_node();
         match self.stream.weighted(&[3, 3, 2, 2]) {
             0 => {
                 let by_ms = self.stream.skewed_signed(1, 3_600_000);
@@ -393,7 +394,7 @@ impl FaultPlan {
             }
             1 => {
                 let ppm = if self.has_lease {
-                    self.stream.pick(&LEASED_CLOCK_RATES_PPM)
+                    self.stream.pick(&READ_LEASE_CLOCK_RATES_PPM)
                 } else {
                     self.stream.pick(&CLOCK_RATES_PPM)
                 };

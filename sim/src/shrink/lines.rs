@@ -5,7 +5,7 @@ use crate::scenario::{Fault, Scenario};
 
 /// A removable event of a scenario, identified by its kind and its index among the events of that kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Line {
+pub(super) enum EventIndex {
     Crash(usize),
     Damage(usize),
     Stall(usize),
@@ -16,33 +16,33 @@ pub(super) enum Line {
 }
 
 /// All events of a scenario that the shrinker can remove.
-pub(super) fn lines(scenario: &Scenario) -> Vec<Line> {
+pub(super) fn lines(scenario: &Scenario) -> Vec<EventIndex> {
     let mut lines = Vec::new();
     if let Some(tape) = &scenario.tape {
-        lines.extend((0..tape.crashes.len()).map(Line::Crash));
-        lines.extend((0..tape.damages.len()).map(Line::Damage));
-        lines.extend((0..tape.stalls.len()).map(Line::Stall));
-        lines.extend((0..tape.messages.len()).map(Line::Message));
-        lines.extend((0..tape.operations.len()).map(Line::Operation));
-        lines.extend((0..tape.deeds.len()).map(Line::Deed));
+        lines.extend((0..tape.crashes.len()).map(EventIndex::Crash));
+        lines.extend((0..tape.damages.len()).map(EventIndex::Damage));
+        lines.extend((0..tape.stalls.len()).map(EventIndex::Stall));
+        lines.extend((0..tape.messages.len()).map(EventIndex::Message));
+        lines.extend((0..tape.operations.len()).map(EventIndex::Operation));
+        lines.extend((0..tape.deeds.len()).map(EventIndex::Deed));
     }
-    lines.extend((0..scenario.faults.len()).map(Line::Fault));
+    lines.extend((0..scenario.faults.len()).map(EventIndex::Fault));
     lines
 }
 
 /// A copy of the scenario with only these events, which must be in the order of [`lines`].
-pub(super) fn with_only_lines(scenario: &Scenario, lines: &[Line]) -> Scenario {
+pub(super) fn with_only_events(scenario: &Scenario, lines: &[EventIndex]) -> Scenario {
     let mut faults = Vec::new();
     let (from, mut tape) = (scenario.tape.clone().unwrap_or_default(), Tape::default());
     for line in lines {
         match *line {
-            Line::Crash(at) => tape.crashes.push(from.crashes[at].clone()),
-            Line::Damage(at) => tape.damages.push(from.damages[at]),
-            Line::Stall(at) => tape.stalls.push(from.stalls[at]),
-            Line::Message(at) => tape.messages.push(from.messages[at]),
-            Line::Operation(at) => tape.operations.push(from.operations[at].clone()),
-            Line::Deed(at) => tape.deeds.push(from.deeds[at].clone()),
-            Line::Fault(at) => faults.push(scenario.faults[at].clone()),
+            EventIndex::Crash(at) => tape.crashes.push(from.crashes[at].clone()),
+            EventIndex::Damage(at) => tape.damages.push(from.damages[at]),
+            EventIndex::Stall(at) => tape.stalls.push(from.stalls[at]),
+            EventIndex::Message(at) => tape.messages.push(from.messages[at]),
+            EventIndex::Operation(at) => tape.operations.push(from.operations[at].clone()),
+            EventIndex::Deed(at) => tape.deeds.push(from.deeds[at].clone()),
+            EventIndex::Fault(at) => faults.push(scenario.faults[at].clone()),
         }
     }
     let tape = scenario.tape.is_some().then_some(tape);
@@ -71,9 +71,9 @@ mod tests {
                     crashes = [\"n2 crash 1 leaves kept\"]\n";
         let scenario = Scenario::parse(text).expect("a scenario");
         let all = lines(&scenario);
-        assert_eq!(all, [Line::Crash(0), Line::Damage(0), Line::Fault(0)]);
-        assert_eq!(with_only_lines(&scenario, &all), scenario);
-        let without = with_only_lines(&scenario, &all[2..]);
+        assert_eq!(all, [EventIndex::Crash(0), EventIndex::Damage(0), EventIndex::Fault(0)]);
+        assert_eq!(with_only_events(&scenario, &all), scenario);
+        let without = with_only_events(&scenario, &all[2..]);
         assert_eq!(without.tape, Some(Tape::default()));
         assert_eq!((event_count(&scenario), event_count(&without)), (1, 1));
     }

@@ -1,6 +1,6 @@
 //! The shrinker's simplification passes. Each is applied to the shortest failing scenario so far.
 
-use super::lines::{lines, with_only_lines};
+use super::lines::{lines, with_only_events};
 use super::{Search, events, tasks, thin};
 use crate::outcome::Verdict;
 use crate::scenario::tape::task::Task;
@@ -10,19 +10,20 @@ use crate::workload::{Ask, Letter, Receive};
 use std::collections::BTreeMap;
 
 /// The shrinker tries to remove pairs of events only from scenarios with at most this many events.
-const PAIRED_LINES_MAX: usize = 24;
+const PAIR_REMOVAL_EVENTS_MAX: usize = 24;
 /// Gaps between events of up to this many microseconds are not worth shortening.
-const GAP_US_MIN: u64 = 10_000;
+const SHORTENABLE_GAP_US_MIN: u64 = 10_000;
 /// The sections of a scenario file that the shrinker tries to reset, because their defaults inject no faults.
-const SECTIONS: [&str; 6] = ["engine", "network", "streams", "disk", "turns", "workload"];
+const RESETTABLE_SECTIONS: [&str; 6] =
+    ["engine", "network", "streams", "disk", "turns", "workload"];
 
 impl Search<'_> {
     /// Tries every simplification once. Returns whether any succeeded.
-    pub(super) fn round(&mut self) -> bool {
+    pub(super) fn run_all_passes(&mut self) -> bool {
         let before = self.best().clone();
         self.try_lower_limits();
-        self.drop_lines();
-        self.drop_ambush_triggers();
+        self.drop_events();
+        self.drop_leader_isolation_triggers();
         self.drop_machines();
         self.drop_clients();
         if self.throws.start == 0 {
@@ -32,7 +33,7 @@ impl Search<'_> {
             self.shorten_fault_phase();
             self.compress_time();
         } else {
-            self.drop_pairs();
+            self.drop_event_pairs();
         }
         *self.best() != before
     }
@@ -45,7 +46,7 @@ impl Search<'_> {
             let before = self.best.clone();
             if self.try_change(|it| tighter(&mut it.engine)) {
                 self.shorten_fault_phase();
-                self.drop_lines();
+                self.drop_events();
                 if events(&self.best.0, &self.best.1) >= events(&before.0, &before.1) {
                     self.best = before;
                     self.report_progress(true);
@@ -61,30 +62,30 @@ impl Search<'_> {
         self.try_candidate(candidate)
     }
 
-    fn drop_lines(&mut self) {
+    fn drop_events(&mut self) {
         let whole = self.best().clone();
-        thin(&lines(&whole), |left| self.try_candidate(with_only_lines(&whole, left)));
+        thin(&lines(&whole), |left| self.try_candidate(with_only_events(&whole, left)));
     }
 
     /// Tries to remove events in pairs, because some can only be removed together: a crash and its restart, or a lease
     /// and its acknowledgement.
-    fn drop_pairs(&mut self) {
+    fn drop_event_pairs(&mut self) {
         let mut first = 0;
         loop {
             let (whole, all) = (self.best().clone(), lines(self.best()));
-            if first + 1 >= all.len() || all.len() > PAIRED_LINES_MAX {
+            if first + 1 >= all.len() || all.len() > PAIR_REMOVAL_EVENTS_MAX {
                 return;
             }
             let is_shorter = (first + 1..all.len()).any(|second| {
                 let left = all.iter().filter(|line| **line != all[first] && **line != all[second]);
-                self.try_candidate(with_only_lines(&whole, &left.copied().collect::<Vec<_>>()))
+                self.try_candidate(with_only_events(&whole, &left.copied().collect::<Vec<_>>()))
             });
             first = if is_shorter { 0 } else { first + 1 };
         }
     }
 
     /// Tries to remove trigger points from each `Fault::Ambush`, which isolates the leader at each of them.
-    fn drop_ambush_triggers(&mut self) {
+    fn drop_leader_isolation_triggers(&mut self) {
         for at in 0..self.best().faults.len() {
             let whole = self.best().clone();
             let Fault::Ambush { moments, blink } = whole.faults[at].fault.clone() else { continue };
@@ -129,7 +130,9 @@ impl Search<'_> {
     /// rates of random ones.
     fn reset_settings(&mut self) {
         let is_taped = self.best().tape.is_some();
-        for section in SECTIONS.into_iter().filter(|section| is_taped || *section != "workload") {
+        for section in
+            RESETTABLE_SECTIONS.into_iter().filter(|section| is_taped || *section != "workload")
+        {
             self.try_removing_field(&[section]);
             let table = table(self.best());
             let keys = table.get(section).and_then(toml::Value::as_table);
@@ -181,7 +184,7 @@ impl Search<'_> {
             let operation = |scenario: &Scenario| {
                 scenario.tape.as_ref().map(|tape| tape.operations[at].clone())
             };
-            while let Some(simpler) = operation(self.best()).map(|it| simpler(&it))
+            while let Some(simpler) = operation(self.best()).map(|it| simpler_variants(&it))
                 && simpler.into_iter().any(|simpler| {
                     self.try_change(|it| it.tape.get_or_insert_default().operations[at] = simpler)
                 })
@@ -218,7 +221,7 @@ impl Search<'_> {
         event_times(self.best()).into_iter().any(|at_us| {
             let gap_us = at_us - std::mem::replace(&mut since_us, at_us);
             let earlier = |other| if other >= at_us { other - gap_us / 2 } else { other };
-            gap_us > GAP_US_MIN && self.try_candidate(retimed(self.best(), earlier))
+            gap_us > SHORTENABLE_GAP_US_MIN && self.try_candidate(retimed(self.best(), earlier))
         })
     }
 }
@@ -318,14 +321,16 @@ fn retimed(scenario: &Scenario, at: impl Fn(u64) -> u64) -> Scenario {
 }
 
 /// Possible replacements for an operation. Each is strictly smaller, so the search terminates.
-fn simpler(operation: &Operation) -> Vec<Operation> {
+fn simpler_variants(operation: &Operation) -> Vec<Operation> {
     let mut simpler: Vec<Operation> = Vec::new();
     if operation.place != Place::Leader {
         simpler.push(Operation { place: Place::Leader, ..operation.clone() });
     }
     let task = Task::of(&operation.ask);
     let asks = match &operation.ask {
-        _ if task.is_some() => task.iter().flat_map(tasks::simpler).map(|it| it.to_ask()).collect(),
+        _ if task.is_some() => {
+            task.iter().flat_map(tasks::simpler_variants).map(|it| it.to_ask()).collect()
+        }
         Ask::Send(letters) => {
             let first = |letter: &Letter| Letter { bytes: 0, queue: 0, ..*letter };
             let calm: Vec<Letter> = letters.iter().map(first).collect();

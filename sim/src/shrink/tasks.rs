@@ -1,6 +1,6 @@
 //! Simpler variants of a recorded queue operation, for the shrinker. Next: `steps`, which tries them.
 
-use crate::scenario::tape::task::{Guard, SendSpec, Settings, Task, Verb};
+use crate::scenario::tape::task::{SendSpec, Settings, Task, TaskAction, TaskPrecondition};
 
 const SEND_SIMPLIFIERS: [fn(&mut SendSpec); 4] = [
     |it| (it.bytes, it.is_wide) = (0, false),
@@ -17,36 +17,36 @@ const SETTINGS_SIMPLIFIERS: [fn(&mut Settings); 4] = [
 ];
 
 /// Simpler variants of a task, each with something removed or reduced.
-pub(super) fn simpler(task: &Task) -> Vec<Task> {
+pub(super) fn simpler_variants(task: &Task) -> Vec<Task> {
     let mut found = Vec::new();
     let mut add = |change: &dyn Fn(&mut Task)| {
         let mut other = task.clone();
         change(&mut other);
         found.extend((other != *task).then_some(other));
     };
-    add(&|it| it.guard = Guard::None);
+    add(&|it| it.guard = TaskPrecondition::None);
     let items = match &task.verb {
-        Verb::Send(all) => all.len(),
-        Verb::Settle(all) => all.len(),
+        TaskAction::Send(all) => all.len(),
+        TaskAction::Settle(all) => all.len(),
         _ => 1,
     };
     for at in 0..items {
         add(&|it| match &mut it.verb {
-            Verb::Send(all) if items > 1 => drop(all.remove(at)),
-            Verb::Settle(all) if items > 1 => drop(all.remove(at)),
-            Verb::Receive { max, .. } => *max = 1,
+            TaskAction::Send(all) if items > 1 => drop(all.remove(at)),
+            TaskAction::Settle(all) if items > 1 => drop(all.remove(at)),
+            TaskAction::Receive { max, .. } => *max = 1,
             _ => {}
         });
     }
     add(&|it| match &mut it.verb {
-        Verb::Receive { watch_ms, .. } => *watch_ms = None,
-        Verb::Redrive { per_second, .. } => *per_second = None,
+        TaskAction::Receive { watch_ms, .. } => *watch_ms = None,
+        TaskAction::Redrive { per_second, .. } => *per_second = None,
         _ => {}
     });
     for (parcel, settings) in SEND_SIMPLIFIERS.into_iter().zip(SETTINGS_SIMPLIFIERS) {
         add(&|it| match &mut it.verb {
-            Verb::Send(all) => all.iter_mut().for_each(parcel),
-            Verb::Create(own) | Verb::Update(own) => settings(own),
+            TaskAction::Send(all) => all.iter_mut().for_each(parcel),
+            TaskAction::Create(own) | TaskAction::Update(own) => settings(own),
             _ => {}
         });
     }
@@ -69,7 +69,9 @@ mod tests {
             ("on q1 receive 5 for 9 ms within 7 ms", "for", "q1 receive 1 for 9 ms"),
         ] {
             let task = Task::of(&line.parse().expect(line));
-            let next = |it: &Task| simpler(it).into_iter().find(|it| it.to_string().contains(word));
+            let next = |it: &Task| {
+                simpler_variants(it).into_iter().find(|it| it.to_string().contains(word))
+            };
             assert_eq!(core::iter::successors(task, next).last().expect(line).to_string(), least);
         }
     }

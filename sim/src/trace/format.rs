@@ -57,13 +57,13 @@ pub fn event(event: &Event, has_led: bool) -> What {
             (Sign::Damage, format!("does not take a snapshot up to {index} of {bytes} bytes"))
         }
         Event::Lost { index } => (Sign::Damage, format!("nobody has the bodies of {index}")),
-        Event::Space { shortage } => (Sign::Space, space(shortage.as_ref())),
+        Event::Space { shortage } => (Sign::Space, describe_disk_space(shortage.as_ref())),
         Event::Fatal { reason } => (Sign::Refuses, format!("stops: {reason}")),
     };
     What::Turn(sign, words)
 }
 
-fn space(shortage: Option<&Shortage>) -> String {
+fn describe_disk_space(shortage: Option<&Shortage>) -> String {
     shortage.map_or_else(|| "has space again".to_owned(), |why| format!("lacks space: {why:?}"))
 }
 
@@ -171,7 +171,7 @@ pub fn fault(fault: &Fault) -> String {
 }
 
 /// Describes an event-loop turn that takes 10 ms or more; `None` for a shorter one.
-pub(crate) fn long_turn(units: u64, work_us: u64) -> Option<What> {
+pub(crate) fn describe_long_turn(units: u64, work_us: u64) -> Option<What> {
     let work_ms = work_us / 1_000;
     (work_ms >= 10)
         .then(|| What::Words(format!("is busy for {work_ms} ms with {units} units of work")))

@@ -10,7 +10,7 @@ use engine::state_machine::StateMachine;
 use serde::{Serialize, Serializer};
 
 /// Smallest change in a wall clock's offset that is traced, in milliseconds.
-const CLOCK_MOVED_MS_MIN: u64 = 5;
+const TRACED_CLOCK_CHANGE_MS_MIN: u64 = 5;
 
 /// The actor in a trace step: a node, a client, the operator, a user's program or the simulator.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -222,10 +222,10 @@ impl NodeState {
     }
 
     /// Whether the change is worth tracing. A change of only the clock's offset counts once it reaches
-    /// `CLOCK_MOVED_MS_MIN`.
+    /// `TRACED_CLOCK_CHANGE_MS_MIN`.
     #[must_use]
     pub fn differs_from(&self, before: &Self) -> bool {
-        let has_clock_moved = self.clock_ms.abs_diff(before.clock_ms) >= CLOCK_MOVED_MS_MIN;
+        let has_clock_moved = self.clock_ms.abs_diff(before.clock_ms) >= TRACED_CLOCK_CHANGE_MS_MIN;
         has_clock_moved || Self { clock_ms: before.clock_ms, ..*self } != *before
     }
 }

@@ -6,7 +6,9 @@
 
 use super::{Ask, Generator, Intent, Letter, Limit, queue_name};
 use crate::envelope;
-use crate::scenario::tape::task::{Call, Guard, SendSpec, Settings, Task, Verb};
+use crate::scenario::tape::task::{
+    SendSpec, Settings, Task, TaskAction, TaskOptions, TaskPrecondition,
+};
 use crate::streams::Stream;
 use engine::ids::LogIndex;
 use engine::limits::bounds::STATE_BYTES_MAX;
@@ -19,7 +21,7 @@ use std::collections::hash_map::Entry;
 
 /// The revision and the redrive id that a client last saw for a queue.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct QueueSeen {
+pub(super) struct LastSeenQueueState {
     revision: u64,
     redrive: u64,
 }
@@ -32,10 +34,11 @@ impl Generator {
         if percent == 0 || self.stream.between(1, 100) > percent {
             return self.draw();
         }
-        let queue = self.task_queue();
-        let guard =
-            [Guard::None, Guard::Exists, Guard::Unchanged][self.stream.weighted(&[16, 3, 1])];
-        let mut task = Task { queue, guard, call: Call::default(), verb: self.draw_verb(queue) };
+        let queue = self.draw_task_queue();
+        let guard = [TaskPrecondition::None, TaskPrecondition::Exists, TaskPrecondition::Unchanged]
+            [self.stream.weighted(&[16, 3, 1])];
+        let mut task =
+            Task { queue, guard, call: TaskOptions::default(), verb: self.draw_task_action(queue) };
         if Stream::new(self.seed, "calls").one_in(2) {
             self.add_call_options(&mut task);
         }
@@ -49,12 +52,12 @@ impl Generator {
         let once = stream.pick(&[None, None, None, None, Some(0), Some(1), Some(2)]);
         let as_of = stream.one_in(2).then(|| stream.pick(&[0, 0, 3, 30]));
         *call = match verb {
-            Verb::Send(_) | Verb::Describe => Call::default(),
-            Verb::Receive { .. } => Call { once, as_of: None, is_detailed: true },
-            _ => Call { once, as_of, is_detailed: false },
+            TaskAction::Send(_) | TaskAction::Describe => TaskOptions::default(),
+            TaskAction::Receive { .. } => TaskOptions { once, as_of: None, is_detailed: true },
+            _ => TaskOptions { once, as_of, is_detailed: false },
         };
         match verb {
-            Verb::Settle(all) => {
+            TaskAction::Settle(all) => {
                 for how in all {
                     let hide = Settlement::Hide { millis: stream.pick(&[0, 20, 500]) };
                     *how = stream.pick(&[
@@ -67,15 +70,15 @@ impl Generator {
                     ]);
                 }
             }
-            Verb::Create(settings) | Verb::Update(settings) if stream.one_in(4) => {
+            TaskAction::Create(settings) | TaskAction::Update(settings) if stream.one_in(4) => {
                 settings.limit = Some(Limit::Millis(stream.skewed(1, 300)));
             }
-            Verb::Cancel if stream.one_in(2) => *verb = Verb::Purge,
+            TaskAction::Cancel if stream.one_in(2) => *verb = TaskAction::Purge,
             _ => {}
         }
     }
 
-    fn task_queue(&mut self) -> u64 {
+    fn draw_task_queue(&mut self) -> u64 {
         let queues = self.workload.queues;
         self.stream.pick(&[0, 1 % queues, queues, queues, queues + 1])
     }
@@ -84,40 +87,40 @@ impl Generator {
         Stream::decision(self.seed, "grouped", [queue]).one_in(2)
     }
 
-    fn draw_verb(&mut self, queue: u64) -> Verb {
+    fn draw_task_action(&mut self, queue: u64) -> TaskAction {
         // Often create a queue at its first use, so that even short runs have queues with settings.
         if let Entry::Vacant(unknown) = self.known.entry(queue_name(queue)) {
-            unknown.insert(QueueSeen::default());
+            unknown.insert(LastSeenQueueState::default());
             if self.stream.one_in(2) {
-                return Verb::Create(self.settings(queue));
+                return TaskAction::Create(self.settings(queue));
             }
         }
         let redrives = u32::from(Stream::new(self.seed, "redrives").one_in(2));
         let receives = Stream::decision(self.seed, "backlog", [queue]).pick(&[12, 40]);
         match self.stream.weighted(&[22, 20, 1, 5, 6, 2, 5 * redrives, 3 * redrives, 7, receives]) {
-            1 if !self.leases_of(&queue_name(queue)).is_empty() => {
-                Verb::Settle((0..self.count().min(8)).map(|_| self.settlement()).collect())
-            }
+            1 if !self.leases_of(&queue_name(queue)).is_empty() => TaskAction::Settle(
+                (0..self.draw_message_count().min(8)).map(|_| self.settlement()).collect(),
+            ),
             0 | 1 => {
                 let count = self.stream.skewed(1, self.workload.send_messages_max.max(1));
-                Verb::Send((0..count).map(|_| self.draw_send_spec(queue)).collect())
+                TaskAction::Send((0..count).map(|_| self.draw_send_spec(queue)).collect())
             }
-            2 => Verb::Purge,
-            3 => Verb::Create(self.settings(queue)),
-            4 => Verb::Update(self.settings(queue)),
-            5 => Verb::Delete,
-            6 => Verb::Redrive {
-                to: self.stream.one_in(2).then(|| self.task_queue()),
+            2 => TaskAction::Purge,
+            3 => TaskAction::Create(self.settings(queue)),
+            4 => TaskAction::Update(self.settings(queue)),
+            5 => TaskAction::Delete,
+            6 => TaskAction::Redrive {
+                to: self.stream.one_in(2).then(|| self.draw_task_queue()),
                 per_second: self.stream.pick(&[None, Some(1), Some(1), Some(3)]),
             },
-            7 => Verb::Cancel,
-            8 => Verb::Describe,
+            7 => TaskAction::Cancel,
+            8 => TaskAction::Describe,
             _ => {
                 let is_take = self.stream.one_in(5);
                 let receive = self.receive(queue, is_take);
-                let watch_ms = self.watch_ms();
+                let watch_ms = self.draw_watch_timeout_ms();
                 let watch_ms = self.stream.one_in(4).then_some(watch_ms);
-                Verb::Receive { max: receive.max, lease_ms: receive.lease_ms, watch_ms }
+                TaskAction::Receive { max: receive.max, lease_ms: receive.lease_ms, watch_ms }
             }
         }
     }
@@ -148,7 +151,7 @@ impl Generator {
     }
 
     fn settings(&mut self, queue: u64) -> Settings {
-        let dead_letter = Some(self.task_queue()).filter(|other| *other != queue);
+        let dead_letter = Some(self.draw_task_queue()).filter(|other| *other != queue);
         let limits = [
             None,
             Some(Limit::Deliveries(self.stream.pick(&[1, 1, 2, 3]), dead_letter)),
@@ -169,31 +172,31 @@ impl Generator {
     }
 
     /// Converts a generated operation to a request; `None` if it settles leases and the client holds none.
-    pub(super) fn task_intent(&self, task: &Task) -> Option<Intent> {
+    pub(super) fn request_for_task(&self, task: &Task) -> Option<Intent> {
         let queue = queue_name(task.queue);
         let known = self.known.get(&queue).copied().unwrap_or_default();
         let action = match task.verb {
-            Verb::Send(ref all) => Action::Send(
+            TaskAction::Send(ref all) => Action::Send(
                 all.iter().map(|it| self.message_with_options(task.queue, it)).collect(),
             ),
-            Verb::Receive { max, lease_ms, .. } => {
+            TaskAction::Receive { max, lease_ms, .. } => {
                 let mode =
                     lease_ms.map_or(ReceiveMode::Take, |millis| ReceiveMode::Lease { millis });
                 Action::Receive { max, mode }
             }
-            Verb::Settle(ref all) => {
+            TaskAction::Settle(ref all) => {
                 let held = Some(self.leases_of(&queue)).filter(|held| !held.is_empty())?;
                 Action::Settle(held.into_iter().zip(all.iter().copied()).collect())
             }
-            Verb::Purge => Action::Purge,
-            Verb::Create(settings) => Action::Create(self.queue_settings(settings)),
-            Verb::Update(settings) => Action::Update(self.queue_settings(settings)),
-            Verb::Delete => Action::Delete,
-            Verb::Redrive { to, per_second } => {
+            TaskAction::Purge => Action::Purge,
+            TaskAction::Create(settings) => Action::Create(self.queue_settings(settings)),
+            TaskAction::Update(settings) => Action::Update(self.queue_settings(settings)),
+            TaskAction::Delete => Action::Delete,
+            TaskAction::Redrive { to, per_second } => {
                 Action::StartRedrive { to: to.map(queue_name), per_second }
             }
-            Verb::Cancel => Action::CancelRedrive { id: known.redrive },
-            Verb::Describe => return Some(Intent::Query(envelope::describe(&queue))),
+            TaskAction::Cancel => Action::CancelRedrive { id: known.redrive },
+            TaskAction::Describe => return Some(Intent::Query(envelope::describe(&queue))),
         };
         let mut options = CallOptions::default();
         options.once = task.call.once.map(|number| CallId([number; 16]));
@@ -201,18 +204,18 @@ impl Generator {
             task.call.as_of.map(|back| LogIndex(self.index_last.0.saturating_sub(back)));
         options.is_detailed = task.call.is_detailed;
         let resets_share = matches!(&action, Action::Update(it) if it.share_bytes.is_none())
-            && self.quota_stream().is_some()
+            && self.quota_random_stream().is_some()
             && self.operations.is_multiple_of(2);
         options.resets = resets_share.into();
         let then = envelope::wrap(&Operation::new(&queue, action).with(options).provided(
             match task.guard {
-                Guard::None => Precondition::None,
-                Guard::Exists => Precondition::Exists,
-                Guard::Unchanged => Precondition::Revision(known.revision),
+                TaskPrecondition::None => Precondition::None,
+                TaskPrecondition::Exists => Precondition::Exists,
+                TaskPrecondition::Unchanged => Precondition::Revision(known.revision),
             },
         ));
         Some(match task.verb {
-            Verb::Receive { watch_ms: Some(timeout_ms), .. } => {
+            TaskAction::Receive { watch_ms: Some(timeout_ms), .. } => {
                 Intent::Watch { queue, timeout_ms, then }
             }
             _ => Intent::Command(then),
@@ -239,7 +242,7 @@ impl Generator {
         (it.grouped, it.paused, it.unused_millis_max) = (grouped, paused, unused_ms);
         it.retention = limit.map(Limit::retention).unwrap_or_default();
         it.tags.insert("by".to_owned(), self.client.to_string());
-        it.share_bytes = self.quota_stream().and_then(|mut stream| {
+        it.share_bytes = self.quota_random_stream().and_then(|mut stream| {
             stream.one_in(2).then(|| weight::QUEUE + stream.skewed(1, 40) * weight::MESSAGE)
         });
         Box::new(it)
@@ -247,12 +250,12 @@ impl Generator {
 
     /// The random stream from which a queue's quota of state bytes is drawn; `None` unless `STATE_BYTES_MAX` is
     /// lowered.
-    fn quota_stream(&self) -> Option<Stream> {
+    fn quota_random_stream(&self) -> Option<Stream> {
         let is_low = STATE_BYTES_MAX.get() < u64::from(u32::MAX);
         is_low.then(|| Stream::decision(self.seed, "share", [self.client, self.operations]))
     }
 
-    pub(super) fn learn_outcome(
+    pub(super) fn update_from_outcome(
         &mut self,
         Operation { action, queue, .. }: Operation,
         reply: &Reply,
@@ -281,10 +284,10 @@ impl Generator {
     }
 
     /// Remembers a queue's revision and redrive id, if `reply` is a description of the queue.
-    pub(crate) fn learn_description(&mut self, reply: &Reply) {
+    pub(crate) fn update_from_description(&mut self, reply: &Reply) {
         if let Some(Outcome::Described(it)) = Outcome::of(reply) {
             let redrive = it.redrives.first().map_or(0, |redrive| redrive.id);
-            self.known.insert(it.info.name, QueueSeen { revision: it.revision, redrive });
+            self.known.insert(it.info.name, LastSeenQueueState { revision: it.revision, redrive });
         }
     }
 }

@@ -4,7 +4,7 @@
 use super::{LEASE, Subject, encoded, hex, plain, settings};
 use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
 use engine::ids::{LeaseToken, LogIndex};
-use engine::limits::{Limits, RECEIVE_REPEAT_MILLIS};
+use engine::limits::{Limits, RECEIVE_RETRY_WINDOW_MILLIS};
 use engine::queue::{
     Action, CallId, CallOptions, Detail, Inquiry, Invalid, LeaseRef, Operation, Outcome,
     Precondition, Queues, ReceiveMode, RedriveState, Refusal, Reply, Settled, Settlement,
@@ -42,7 +42,7 @@ impl Subject {
     /// Applies a receive operation; returns its leases, each message's delivery count, and the reply's details.
     fn receive_by(&mut self, operation: &Operation) -> (Vec<LeaseRef>, Vec<u32>, Vec<Detail>) {
         let (outcome, details) =
-            Outcome::with_details_of(&self.reply(operation)).expect("an outcome");
+            Outcome::from_reply_with_details(&self.reply(operation)).expect("an outcome");
         let Outcome::Received { token, handouts, .. } = outcome else { panic!("{outcome:?}") };
         let each = handouts.iter().map(|it| it.delivered);
         let (held, attempts) =
@@ -219,9 +219,9 @@ fn a_repeated_receive_gets_the_same_messages_while_it_holds_them_all() {
 fn a_receive_is_repeated_for_five_minutes() {
     let mut it = Subject::with(|_| ());
     it.send(plain());
-    let mode = ReceiveMode::Lease { millis: 2 * RECEIVE_REPEAT_MILLIS };
+    let mode = ReceiveMode::Lease { millis: 2 * RECEIVE_RETRY_WINDOW_MILLIS };
     let receive = once(1, "q", Action::Receive { max: 1, mode });
-    let counts = [0, RECEIVE_REPEAT_MILLIS - 10, 10].map(|millis| {
+    let counts = [0, RECEIVE_RETRY_WINDOW_MILLIS - 10, 10].map(|millis| {
         it.queues.wait(millis.max(1));
         it.receive_by(&receive).0.len()
     });
@@ -262,7 +262,7 @@ fn a_dead_letter_whose_source_is_gone_stops_no_other() {
         .feeder
         .machine
         .query(&Inquiry::DescribeInDetail { queue: "dead".into() }.encode());
-    let details = Outcome::with_details_of(&reply).expect("an outcome").1;
+    let details = Outcome::from_reply_with_details(&reply).expect("an outcome").1;
     let [Detail::Skipped(skipped), Detail::Usage { .. }] = &details[..] else {
         panic!("{details:?}")
     };

@@ -4,7 +4,7 @@
 use super::{Subject, encoded, plain, settings};
 use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
 use engine::bound::lowered::LoweredBoundsGuard;
-use engine::limits::{DEDUP_WINDOW_MILLIS_DEFAULT, RECEIVE_REPEAT_MILLIS};
+use engine::limits::{DEDUP_WINDOW_MILLIS_DEFAULT, RECEIVE_RETRY_WINDOW_MILLIS};
 use engine::queue::{
     Action, CallId, CallOptions, Command, Invalid, Operation, Outcome, QueueSettings, ReceiveMode,
     Refusal, Reply, Retention, SendOptions, Settled, Settlement,
@@ -60,7 +60,7 @@ fn everything_that_takes_memory_counts() {
         let now = it.used(Pool::State);
         now.cast_signed() - std::mem::replace(&mut before, now).cast_signed()
     };
-    let [message, hold] = [weight::MESSAGE, weight::HOLD].map(u64::cast_signed);
+    let [message, hold] = [weight::MESSAGE, weight::LEASED_OR_DELAYED].map(u64::cast_signed);
     it.send(keyed("k"));
     assert_eq!(grown(&it), message + weight::KEY.cast_signed());
     let (_, held, _) = it.receive(1);
@@ -222,6 +222,6 @@ fn receives_count_with_all_their_messages_and_a_repeated_one_is_served_at_the_bo
     assert_eq!(count(it.perform(&receive(1))), 2);
     assert_eq!(full(it.perform(&receive(2))).usage.pool, Pool::Receives);
     assert_eq!(count(it.perform(&receive(1))), 2);
-    it.queues.wait(RECEIVE_REPEAT_MILLIS);
+    it.queues.wait(RECEIVE_RETRY_WINDOW_MILLIS);
     assert_eq!(count(it.perform(&receive(2))), 2);
 }

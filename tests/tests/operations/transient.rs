@@ -13,7 +13,10 @@ use tests::queues::{CheckedQueues, message};
 
 fn send_transient(queues: &mut CheckedQueues, queue: &str, numbers: Range<u64>) -> Reply {
     let mut bytes = Vec::new();
-    Command::encode_transient(&Vec::from_iter(numbers.map(|it| message(queue, it))), &mut bytes);
+    Command::encode_send_with_transient_ids(
+        &Vec::from_iter(numbers.map(|it| message(queue, it))),
+        &mut bytes,
+    );
     queues.wait(1);
     queues.feeder.apply(&bytes)
 }

@@ -15,7 +15,7 @@ use engine::ids::{LeaseToken, LogIndex, MessageId, Position, Term};
 use engine::limits::Limits;
 use engine::queue::{
     Action, Browsed, Command, LeaseRef, Message, MessageView, Outcome, Query, QueueInfo, Queues,
-    Receipt, ReceiveMode, Reply, Retention, before_reorder_buffers,
+    Receipt, ReceiveMode, Reply, Retention, reorder_buffer_list_cursor,
 };
 use engine::state_machine::{BodyChanges, BodyRef, CommandContext, StateMachine, Watched};
 use proptest::prelude::*;
@@ -129,7 +129,7 @@ impl Model {
 
     /// When the first lease or delay ends, an available message becomes too old, or a queue's timer is due.
     fn next_deadline(&self) -> Option<Hlc> {
-        let all = self.list(Some(before_reorder_buffers())).into_iter();
+        let all = self.list(Some(reorder_buffer_list_cursor())).into_iter();
         let holds =
             all.flat_map(|info| self.browse(&info.name)).filter_map(|it| it.unavailable_until);
         holds.chain(self.queues.next_drop()).chain(self.queues.next_timer()).min()
@@ -443,7 +443,7 @@ impl Run {
         let in_queues = |info: &QueueInfo| info.available + info.leased + info.delayed;
         assert_eq!(self.machine.message_count(), infos.iter().map(in_queues).sum::<u64>());
         check(Query::List { after: None, max: 10 });
-        check(Query::List { after: Some(before_reorder_buffers()), max: 10 });
+        check(Query::List { after: Some(reorder_buffer_list_cursor()), max: 10 });
         check(Query::List { after: Some("a".into()), max: 1 });
         // The machine's deadline may be earlier than the model's: removing a queue's oldest message does not cancel
         // that message's expiry timer.

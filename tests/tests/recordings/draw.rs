@@ -6,7 +6,7 @@ use engine::ids::{LogIndex, MessageId, Position};
 use engine::queue::{
     Action, CallId, CallOptions, Command, Inquiry, LeaseRef, Message, Operation, Outcome,
     Precondition, Query, QueueSettings, ReceiveMode, Reply, Retention, SendOptions, Settlement,
-    before_reorder_buffers, order_by_sent_at,
+    order_by_sent_at, reorder_buffer_list_cursor,
 };
 use sim::streams::Stream;
 
@@ -121,7 +121,7 @@ impl Recorder {
                 Command::Send { messages }
                     if self.level >= LEVEL_IDEMPOTENT_CALLS && self.stream.one_in(3) =>
                 {
-                    Command::encode_transient(&messages, &mut bytes);
+                    Command::encode_send_with_transient_ids(&messages, &mut bytes);
                 }
                 command => {
                     command.encode_into(&mut bytes);
@@ -283,8 +283,11 @@ impl Recorder {
             1 => {
                 Query::Browse { queue, after: held.first().map(|it| it.position), max: 4 }.encode()
             }
-            2 => Query::List { after: self.pick(&[None, Some(before_reorder_buffers())]), max: 9 }
-                .encode(),
+            2 => Query::List {
+                after: self.pick(&[None, Some(reorder_buffer_list_cursor())]),
+                max: 9,
+            }
+            .encode(),
             3 => Query::Available { queue }.encode(),
             4 => Inquiry::Leases {
                 queue: leased,

@@ -17,33 +17,33 @@ use crate::state_machine::{BodyRef, read_value};
 use alloc::vec;
 use alloc::vec::Vec;
 
-const OUTCOME: u8 = 255;
+const OUTCOME_TAG: u8 = 255;
 
 /// The reply to an operation that has taken effect.
 pub(crate) fn reply(response: Response, is_detailed: bool) -> Reply {
     let outcome = match response {
         Response::SentOne(accepted) => Outcome::Sent(vec![accepted]),
         Response::Sent(all) => Outcome::Sent(all),
-        Response::Received(batch) => return received(batch, is_detailed),
+        Response::Received(batch) => return received_reply(batch, is_detailed),
         Response::Settled(all) => Outcome::Settled(all),
         Response::Removed(count) => Outcome::Removed(count),
         Response::Redrive(redrive) => Outcome::Redrive(*redrive),
         Response::Done => Outcome::Done,
         Response::Found(_) => unreachable!("no operation removes messages by id"),
     };
-    outcome.wrapped()
+    outcome.wrap_in_reply()
 }
 
 /// The reply to any request that was refused.
 #[cold]
 pub(crate) fn refusal(refused: Refused) -> Reply {
     match refused {
-        Refused::ByQueue(refusal) => Outcome::Refused(refusal).wrapped(),
-        Refused::Full(full) => Outcome::Full(full).wrapped(),
+        Refused::ByQueue(refusal) => Outcome::Refused(refusal).wrap_in_reply(),
+        Refused::Full(full) => Outcome::Full(full).wrap_in_reply(),
     }
 }
 
-fn received(batch: Batch, is_detailed: bool) -> Reply {
+fn received_reply(batch: Batch, is_detailed: bool) -> Reply {
     let Batch { token, until, deliveries, relocated, notes } = batch;
     let BatchMetadata { times, sources, is_repeated } = *notes.unwrap_or_default();
     let mut details = Vec::new();
@@ -58,22 +58,24 @@ fn received(batch: Batch, is_detailed: bool) -> Reply {
     let info =
         |(delivered, (stamp, first_delivered))| DeliveryInfo { delivered, stamp, first_delivered };
     let handouts = deliveries.into_iter().zip(times).map(info).collect();
-    Outcome::Received { token, until, handouts }.wrapped_with(&details).with_relocated(&relocated)
+    Outcome::Received { token, until, handouts }
+        .wrap_in_reply_with_details(&details)
+        .with_relocated_bodies(&relocated)
 }
 
 impl Outcome {
     /// The outcome that a reply carries, if any.
     #[must_use]
     pub fn of(reply: &Reply) -> Option<Self> {
-        Self::with_details_of(reply).map(|(outcome, _)| outcome)
+        Self::from_reply_with_details(reply).map(|(outcome, _)| outcome)
     }
 
     /// Like [`of`](Self::of), with the details that follow the outcome.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_details_of(reply: &Reply) -> Option<(Self, Vec<Detail>)> {
+    pub fn from_reply_with_details(reply: &Reply) -> Option<(Self, Vec<Detail>)> {
         let Reply::Moved { reply, .. } = reply else { return None };
-        let mut rest = reply.strip_prefix(&[OUTCOME])?;
+        let mut rest = reply.strip_prefix(&[OUTCOME_TAG])?;
         let (outcome, mut details) = (read_value(&mut rest, "an outcome").ok()?, Vec::new());
         while !rest.is_empty() {
             details.push(read_value(&mut rest, "a detail").ok()?);
@@ -91,23 +93,23 @@ impl Outcome {
     #[doc(hidden)]
     #[must_use]
     pub fn to_reply_with(&self, details: &[Detail]) -> Reply {
-        let mut reply = self.wrapped_with(details);
+        let mut reply = self.wrap_in_reply_with_details(details);
         reply.strip_relocated();
         reply
     }
 
     /// Wraps this outcome in a reply, together with the original log positions of the message bodies that it refers to.
-    pub(in crate::queue) fn wrapped(&self) -> Reply {
-        self.wrapped_with(&[])
+    pub(in crate::queue) fn wrap_in_reply(&self) -> Reply {
+        self.wrap_in_reply_with_details(&[])
     }
 
-    pub(in crate::queue) fn wrapped_with(&self, details: &[Detail]) -> Reply {
+    pub(in crate::queue) fn wrap_in_reply_with_details(&self, details: &[Detail]) -> Reply {
         let mut bodies = Vec::new();
         if let Self::Received { handouts, .. } = self {
             let delivered = handouts.iter().map(|handout| handout.delivered);
             bodies.extend(delivered.map(|it| BodyRef { position: it.position, len: it.len }));
         }
-        let mut reply = vec![OUTCOME];
+        let mut reply = vec![OUTCOME_TAG];
         encoding::encode_into(self, &mut reply);
         details.iter().for_each(|detail| encoding::encode_into(detail, &mut reply));
         Reply::Moved { bodies, reply }
@@ -141,7 +143,7 @@ impl Reply {
     /// Attaches the new log positions of relocated message bodies. `moved` pairs each with the body's index in this
     /// reply.
     #[inline]
-    pub(in crate::queue) fn with_relocated(self, moved: &[(usize, Position)]) -> Self {
+    pub(in crate::queue) fn with_relocated_bodies(self, moved: &[(usize, Position)]) -> Self {
         if moved.is_empty() { self } else { self.wrap_in_moved(moved) }
     }
 
@@ -158,7 +160,7 @@ impl Reply {
     /// Unwraps [`Reply::Moved`] into the reply for the client.
     pub(in crate::queue) fn strip_relocated(&mut self) {
         let Self::Moved { bodies, reply } = self else { return };
-        if reply.first() == Some(&OUTCOME) {
+        if reply.first() == Some(&OUTCOME_TAG) {
             // Clear the log positions: a client needs only the number of bodies.
             bodies.iter_mut().for_each(|body| body.position = Position::default());
         } else if let Ok(inner) = encoding::decode("an answer", reply) {
@@ -184,10 +186,10 @@ impl Reply {
     #[must_use]
     pub fn last_lease(&self) -> Option<LeaseRef> {
         /// The first bytes of an encoded [`Outcome::Received`].
-        const RECEIVED: [u8; 2] = [OUTCOME, 3];
+        const RECEIVED_OUTCOME_PREFIX: [u8; 2] = [OUTCOME_TAG, 3];
         let held = if let Self::Received { token, deliveries, .. } = self {
             LeaseRef { position: deliveries.last()?.position, token: *token }
-        } else if matches!(self, Self::Moved { reply, .. } if reply.starts_with(&RECEIVED))
+        } else if matches!(self, Self::Moved { reply, .. } if reply.starts_with(&RECEIVED_OUTCOME_PREFIX))
             && let Outcome::Received { token, handouts, .. } = Outcome::of(self)?
         {
             LeaseRef { position: handouts.last()?.delivered.position, token }

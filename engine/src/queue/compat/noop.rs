@@ -4,32 +4,32 @@
 
 use super::v1::Command;
 use crate::ids::MessageId;
-use crate::queue::protocol::request::{Request, Verb};
+use crate::queue::protocol::request::{Request, RequestKind};
 use alloc::vec;
 
-const QUEUE: &str = "-";
+const NOOP_QUEUE_NAME: &str = "-";
 
 impl Command {
     /// A command that every user may send, and that has no effect if `unused` is a fresh id.
     #[doc(hidden)]
     #[must_use]
     pub fn noop(unused: MessageId) -> Self {
-        Self::Delete { queue: QUEUE.into(), ids: vec![unused] }
+        Self::Delete { queue: NOOP_QUEUE_NAME.into(), ids: vec![unused] }
     }
 
     /// Whether this is a [`noop`](Self::noop).
     #[doc(hidden)]
     #[must_use]
     pub fn is_noop(&self) -> bool {
-        matches!(self, Self::Delete { queue, .. } if queue == QUEUE)
+        matches!(self, Self::Delete { queue, .. } if queue == NOOP_QUEUE_NAME)
     }
 }
 
 pub(crate) fn is_noop(request: &Request<'_>) -> bool {
-    matches!(request.verb, Verb::Remove(_)) && request.queue == QUEUE
+    matches!(request.verb, RequestKind::Remove(_)) && request.queue == NOOP_QUEUE_NAME
 }
 
 /// Whether every user may delete from the queue with this name.
-pub(crate) fn is_reserved(name: &str) -> bool {
-    name == QUEUE
+pub(crate) fn is_reserved_queue_name(name: &str) -> bool {
+    name == NOOP_QUEUE_NAME
 }

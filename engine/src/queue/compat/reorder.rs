@@ -15,7 +15,7 @@ use crate::queue::protocol::settings::Retention;
 use alloc::string::String;
 
 const PREFIX: &str = "\0sent at\0";
-const LIST_CURSOR: &str = "\0sent at";
+const CURSOR_BEFORE_BUFFERS: &str = "\0sent at";
 
 /// The longest reordering window, in log time.
 pub const ORDER_WINDOW_MILLIS_MAX: u64 = 60_000;
@@ -37,8 +37,8 @@ pub fn order_by_sent_at(queue: &str, window_millis: Option<u64>) -> Command {
 
 /// The `after` value that makes a list of queues start with the reorder buffers.
 #[must_use]
-pub fn before_reorder_buffers() -> String {
-    LIST_CURSOR.into()
+pub fn reorder_buffer_list_cursor() -> String {
+    CURSOR_BEFORE_BUFFERS.into()
 }
 
 /// If `buffer` is a reorder buffer with a window: the name of its queue, and the window in milliseconds.
@@ -68,6 +68,6 @@ pub(crate) fn window_millis(buffer: &Retention) -> Option<u64> {
 }
 
 /// Whether a queue listing that starts after this name includes the hidden reorder buffers.
-pub(crate) fn lists_buffers(after: Option<&str>) -> bool {
-    after.is_some_and(|after| after >= LIST_CURSOR)
+pub(crate) fn listing_includes_buffers(after: Option<&str>) -> bool {
+    after.is_some_and(|after| after >= CURSOR_BEFORE_BUFFERS)
 }

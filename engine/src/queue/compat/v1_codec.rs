@@ -20,10 +20,10 @@ use crate::queue::protocol::invalid::{Invalid, check_count, check_queue_name};
 use crate::queue::protocol::message::{Message, ReceiveMode};
 use crate::queue::protocol::operation::{Operation, Settlement};
 use crate::queue::protocol::outcome::Settled;
-use crate::queue::protocol::request::{Request, SendMessages, Settlements, Verb};
+use crate::queue::protocol::request::{Request, RequestKind, SendMessages, Settlements};
 use crate::queue::protocol::response::{Batch, Response};
 use crate::queue::protocol::settings::Retention;
-use crate::queue::protocol::views::{Items, MESSAGE_LENGTH_BYTES, PackedMessages};
+use crate::queue::protocol::views::{EncodedList, MESSAGE_LENGTH_BYTES, PackedMessages};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -41,26 +41,26 @@ const TAG_DELETE: u8 = 6;
 const TAG_PURGE: u8 = 7;
 const TAG_CONFIGURE: u8 = 8;
 /// A send whose message ids are deduplicated only while the messages are queued. Since level 8.
-const TAG_TRANSIENT: u8 = 10;
+const TAG_SEND_TRANSIENT_IDS: u8 = 10;
 
 /// Decodes a command. Does not check its values against their limits.
 #[inline(always)]
 pub(super) fn decode(bytes: &[u8], body_bytes_max: u32) -> Option<Request<'_>> {
     let (&[tag, COMMAND_VERSION], rest) = bytes.split_first_chunk()? else { return None };
     let mut reader = Reader(rest);
-    if let TAG_SEND | TAG_TRANSIENT = tag {
+    if let TAG_SEND | TAG_SEND_TRANSIENT_IDS = tag {
         let messages =
             SendMessages::Plain(PackedMessages::read(bytes, body_bytes_max, &mut reader)?);
-        let is_transient = tag == TAG_TRANSIENT;
+        let is_transient = tag == TAG_SEND_TRANSIENT_IDS;
         let level = if is_transient { LEVEL_IDEMPOTENT_CALLS } else { LEVEL_MIN };
         return Some(Request {
             level,
             queue: "",
             terms: None,
-            verb: Verb::Send { messages, is_transient },
+            verb: RequestKind::Send { messages, is_transient },
         });
     }
-    let (queue, verb) = (reader.string()?, read_verb(tag, &mut reader)?);
+    let (queue, verb) = (reader.string()?, read_request_kind(tag, &mut reader)?);
     // Not `then_some`, which would build the request first and then copy it.
     if reader.is_empty() {
         Some(Request { level: LEVEL_MIN, queue, terms: None, verb })
@@ -70,7 +70,7 @@ pub(super) fn decode(bytes: &[u8], body_bytes_max: u32) -> Option<Request<'_>> {
 }
 
 #[inline(always)]
-fn read_verb<'a>(tag: u8, reader: &mut Reader<'a>) -> Option<Verb<'a>> {
+fn read_request_kind<'a>(tag: u8, reader: &mut Reader<'a>) -> Option<RequestKind<'a>> {
     let settlement = match tag {
         TAG_ACKNOWLEDGE => Settlement::Acknowledge,
         TAG_NACK => Settlement::Release { delay_millis: reader.number()? },
@@ -82,15 +82,15 @@ fn read_verb<'a>(tag: u8, reader: &mut Reader<'a>) -> Option<Verb<'a>> {
                 1 => ReceiveMode::Lease { millis: reader.number()? },
                 _ => return None,
             };
-            return Some(Verb::Receive { max, mode, notes_first_delivery: false });
+            return Some(RequestKind::Receive { max, mode, notes_first_delivery: false });
         }
-        TAG_DELETE => return Items::read(reader).map(Verb::Remove),
-        TAG_PURGE => return Some(Verb::Purge),
-        TAG_CONFIGURE => return read_retention(reader).map(Box::new).map(Verb::Configure),
+        TAG_DELETE => return EncodedList::read(reader).map(RequestKind::Remove),
+        TAG_PURGE => return Some(RequestKind::Purge),
+        TAG_CONFIGURE => return read_retention(reader).map(Box::new).map(RequestKind::Configure),
         _ => return None,
     };
-    Some(Verb::Settle {
-        leases: Settlements::Alike(Items::read(reader)?, settlement),
+    Some(RequestKind::Settle {
+        leases: Settlements::Alike(EncodedList::read(reader)?, settlement),
         counts_late: false,
     })
 }
@@ -122,7 +122,7 @@ pub(crate) fn reply(response: Response) -> Reply {
         Response::SentOne(accepted) => Reply::SentOne(accepted.sent),
         Response::Sent(all) => Reply::SentMany(all.iter().map(|it| it.sent).collect()),
         Response::Received(Batch { token, until, deliveries, relocated, .. }) => {
-            Reply::Received { token, until, deliveries }.with_relocated(&relocated)
+            Reply::Received { token, until, deliveries }.with_relocated_bodies(&relocated)
         }
         Response::Settled(all) => {
             Reply::Settled(all.into_iter().map(|it| it == Settled::Done).collect())
@@ -138,7 +138,8 @@ impl Command {
     /// Whether the bytes encode a send, as a command or an [`Operation`]. Nothing else adds messages.
     #[must_use]
     pub fn is_send(bytes: &[u8]) -> bool {
-        matches!(bytes.first(), Some(&(TAG_SEND | TAG_TRANSIENT))) || Operation::is_send(bytes)
+        matches!(bytes.first(), Some(&(TAG_SEND | TAG_SEND_TRANSIENT_IDS)))
+            || Operation::is_send(bytes)
     }
 
     /// Decodes a command that acts on a whole queue (purge or configure); `None` for any other.
@@ -151,7 +152,7 @@ impl Command {
     /// If the bytes encode a send: the id and queue name of its first message.
     #[inline]
     pub(in crate::queue) fn first_message_id_and_queue(bytes: &[u8]) -> Option<(MessageId, &[u8])> {
-        let ([TAG_SEND | TAG_TRANSIENT, _], message) = bytes.split_first_chunk()? else {
+        let ([TAG_SEND | TAG_SEND_TRANSIENT_IDS, _], message) = bytes.split_first_chunk()? else {
             return None;
         };
         let (_, message) = message.split_first_chunk::<MESSAGE_LENGTH_BYTES>()?;
@@ -193,8 +194,8 @@ impl Command {
     /// Appends a send whose ids no sender can reuse, so that each id is forgotten when its message leaves the queues.
     /// Needs [`LEVEL_IDEMPOTENT_CALLS`](crate::agreement::LEVEL_IDEMPOTENT_CALLS), and decodes as an ordinary send.
     #[doc(hidden)]
-    pub fn encode_transient(messages: &[Message], out: &mut Vec<u8>) {
-        out.extend_from_slice(&[TAG_TRANSIENT, COMMAND_VERSION]);
+    pub fn encode_send_with_transient_ids(messages: &[Message], out: &mut Vec<u8>) {
+        out.extend_from_slice(&[TAG_SEND_TRANSIENT_IDS, COMMAND_VERSION]);
         messages.iter().for_each(|message| append(message, out));
     }
 
@@ -207,14 +208,14 @@ impl Command {
             decode(bytes, limits::BODY_BYTES_MAX).ok_or(Invalid::Undecodable)?;
         let queue = queue.into();
         Ok(match verb {
-            Verb::Send { messages, .. } => {
+            RequestKind::Send { messages, .. } => {
                 let owned = messages.iter().map(|(sent, _)| Message::decode(&bytes[sent.span()]));
                 Self::Send {
                     messages: owned.collect::<Result<_, _>>().map_err(|_| Invalid::Undecodable)?,
                 }
             }
-            Verb::Receive { max, mode, .. } => Self::Receive { queue, max, mode },
-            Verb::Settle { leases: Settlements::Alike(leases, settlement), .. } => {
+            RequestKind::Receive { max, mode, .. } => Self::Receive { queue, max, mode },
+            RequestKind::Settle { leases: Settlements::Alike(leases, settlement), .. } => {
                 let held = leases.iter().collect();
                 match settlement {
                     Settlement::Release { delay_millis } => {
@@ -226,9 +227,9 @@ impl Command {
                     _ => Self::Acknowledge { queue, held },
                 }
             }
-            Verb::Remove(ids) => Self::Delete { queue, ids: ids.iter().collect() },
-            Verb::Purge => Self::Purge { queue },
-            Verb::Configure(retention) => Self::Configure { queue, retention: *retention },
+            RequestKind::Remove(ids) => Self::Delete { queue, ids: ids.iter().collect() },
+            RequestKind::Purge => Self::Purge { queue },
+            RequestKind::Configure(retention) => Self::Configure { queue, retention: *retention },
             _ => unreachable!("the first release has no other verb"),
         })
     }
@@ -237,11 +238,11 @@ impl Command {
 /// An upper bound on the encoded size of a message.
 fn bytes_max(message: &Message) -> usize {
     /// The maximum encoded size of a message's id, timestamp and four length prefixes.
-    const FIXED: usize = 16 + 5 * VARINT_BYTES_MAX;
+    const FIXED_OVERHEAD_BYTES: usize = 16 + 5 * VARINT_BYTES_MAX;
     const VARINT_BYTES_MAX: usize = 9;
     let header = |(name, value): &(String, String)| name.len() + value.len() + 2 * VARINT_BYTES_MAX;
     let headers: usize = message.headers.iter().map(header).sum();
-    FIXED + message.from.len() + message.to.len() + headers + message.body.len()
+    FIXED_OVERHEAD_BYTES + message.from.len() + message.to.len() + headers + message.body.len()
 }
 
 /// Appends a message with its length before it.

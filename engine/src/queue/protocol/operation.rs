@@ -55,7 +55,7 @@ pub struct CallOptions {
     /// Whether the outcome may be followed by [`Detail`](crate::queue::Detail)s, which older clients cannot read.
     pub is_detailed: bool,
     /// A bit mask of the tagged settings (see [`Setting`](crate::queue::Setting)) that an update resets to their
-    /// defaults, with bits as in [`QueueSettings::set_tags`]. Other tagged settings that the update omits keep their
+    /// defaults, with bits as in [`QueueSettings::non_default_settings_mask`]. Other tagged settings that the update omits keep their
     /// values.
     pub resets: u32,
 }

@@ -12,7 +12,7 @@ use super::invalid::Invalid;
 use super::operation::{Action, CallId, CallOptions, Inquiry, Operation, Precondition, Settlement};
 use super::outcome::Description;
 use super::request::{
-    CallParameters, MessageWithOptions, Request, SendMessages, Settlements, Verb,
+    CallParameters, MessageWithOptions, Request, RequestKind, SendMessages, Settlements,
 };
 use super::settings::Setting;
 use super::views::{MessageView, SentMessageView};
@@ -27,10 +27,10 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 pub(crate) const TAG_OPERATION: u8 = 9;
-const OPERATION: [u8; 2] = [TAG_OPERATION, 1];
+const OPERATION_PREFIX: [u8; 2] = [TAG_OPERATION, 1];
 /// The first bytes of an encoded operation with [`Action::Send`].
-const SEND: [u8; 3] = [TAG_OPERATION, 1, 0];
-const INQUIRY: u8 = 2;
+const SEND_PREFIX: [u8; 3] = [TAG_OPERATION, 1, 0];
+const INQUIRY_VERSION: u8 = 2;
 
 /// The encoding of a precondition and options. The first three variants encode exactly like those of [`Precondition`].
 #[derive(Encode, Decode)]
@@ -159,7 +159,7 @@ bincode::impl_borrow_decode!(Description);
 impl Operation {
     /// Appends this operation's encoding, as it is stored in a block of commands.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&OPERATION);
+        out.extend_from_slice(&OPERATION_PREFIX);
         encoding::encode_into(self, out);
     }
 
@@ -168,7 +168,7 @@ impl Operation {
     /// # Errors
     /// [`Invalid::Undecodable`], also for a [`Command`](crate::queue::Command).
     pub fn decode(bytes: &[u8]) -> Result<Self, Invalid> {
-        let rest = bytes.strip_prefix(&OPERATION).ok_or(Invalid::Undecodable)?;
+        let rest = bytes.strip_prefix(&OPERATION_PREFIX).ok_or(Invalid::Undecodable)?;
         encoding::decode("an operation", rest).map_err(|_| Invalid::Undecodable)
     }
 
@@ -184,7 +184,7 @@ impl Operation {
     }
 
     pub(in crate::queue) fn is_send(bytes: &[u8]) -> bool {
-        bytes.starts_with(&SEND)
+        bytes.starts_with(&SEND_PREFIX)
     }
 }
 
@@ -192,39 +192,43 @@ impl Inquiry {
     /// Encodes this inquiry as the payload of a request, where it takes the place of a query.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        encoding::encode(&(INQUIRY, self))
+        encoding::encode(&(INQUIRY_VERSION, self))
     }
 
     /// Decodes an inquiry; `None` for any other bytes.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        encoding::decode("an inquiry", bytes.strip_prefix(&[INQUIRY])?).ok()
+        encoding::decode("an inquiry", bytes.strip_prefix(&[INQUIRY_VERSION])?).ok()
     }
 }
 
 /// Decodes an operation. Does not check its values against their limits.
 pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
-    if let Some(rest) = bytes.strip_prefix(&SEND) {
+    if let Some(rest) = bytes.strip_prefix(&SEND_PREFIX) {
         return decode_send(bytes, Reader(rest));
     }
-    let mut rest = bytes.strip_prefix(&OPERATION)?;
+    let mut rest = bytes.strip_prefix(&OPERATION_PREFIX)?;
     let mut action: Action = read_value(&mut rest, "an action").ok()?;
     let (queue, terms): (_, EncodedCallParameters) = encoding::decode("an operation", rest).ok()?;
     let has_tags = matches!(terms, EncodedCallParameters::WithOptions(..));
     let (precondition, options) = terms.split(Some(&mut action))?;
-    let level = if has_tags { LEVEL_IDEMPOTENT_CALLS } else { level_of(&action) };
+    let level = if has_tags { LEVEL_IDEMPOTENT_CALLS } else { required_cluster_level(&action) };
     let verb = match action {
-        // Sends that begin with `SEND` were handled above, so this one has a non-canonical variant tag.
+        // Sends that begin with `SEND_PREFIX` were handled above, so this one has a non-canonical variant tag.
         Action::Send(_) => return None,
-        Action::Receive { max, mode } => Verb::Receive { max, mode, notes_first_delivery: true },
-        Action::Settle(all) => Verb::Settle { leases: Settlements::Each(all), counts_late: true },
-        Action::Purge => Verb::Purge,
-        Action::Create(settings) => Verb::Create(settings),
-        Action::Update(settings) => Verb::Update(settings),
-        Action::Delete => Verb::Delete,
-        Action::StartRedrive { to, per_second } => Verb::StartRedrive { to, per_second },
-        Action::CancelRedrive { id } => Verb::CancelRedrive { id },
-        Action::Touch => Verb::Touch,
+        Action::Receive { max, mode } => {
+            RequestKind::Receive { max, mode, notes_first_delivery: true }
+        }
+        Action::Settle(all) => {
+            RequestKind::Settle { leases: Settlements::Each(all), counts_late: true }
+        }
+        Action::Purge => RequestKind::Purge,
+        Action::Create(settings) => RequestKind::Create(settings),
+        Action::Update(settings) => RequestKind::Update(settings),
+        Action::Delete => RequestKind::Delete,
+        Action::StartRedrive { to, per_second } => RequestKind::StartRedrive { to, per_second },
+        Action::CancelRedrive { id } => RequestKind::CancelRedrive { id },
+        Action::Touch => RequestKind::Touch,
     };
     Some(Request { level, queue, terms: Some(CallParameters { precondition, options }), verb })
 }
@@ -247,13 +251,13 @@ fn decode_send<'a>(command: &'a [u8], mut reader: Reader<'a>) -> Option<Request<
     let (precondition, options) = terms.split(None)?;
     let (terms, verb) = (
         Some(CallParameters { precondition, options }),
-        Verb::Send { messages, is_transient: false },
+        RequestKind::Send { messages, is_transient: false },
     );
     Some(Request { level: LEVEL_OPERATIONS, queue, terms, verb })
 }
 
 /// The lowest cluster level that supports an action.
-fn level_of(action: &Action) -> u16 {
+fn required_cluster_level(action: &Action) -> u16 {
     let is_new = |it: Settlement| {
         matches!(it, Settlement::Return | Settlement::Remove | Settlement::Hide { .. })
     };

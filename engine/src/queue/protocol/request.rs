@@ -11,7 +11,7 @@ use super::invalid::{
 use super::message::{LeaseRef, ReceiveMode};
 use super::operation::{CallOptions, Precondition, SendOptions, Settlement};
 use super::settings::{QueueSettings, Retention, check_retention};
-use super::views::{Items, MessageView, PackedMessages, SentMessageView};
+use super::views::{EncodedList, MessageView, PackedMessages, SentMessageView};
 use crate::ids::MessageId;
 use crate::limits;
 use alloc::boxed::Box;
@@ -27,7 +27,7 @@ pub(crate) struct Request<'a> {
     pub(crate) queue: &'a str,
     /// The precondition and options; `None` for a command of the first release, which has neither.
     pub(crate) terms: Option<CallParameters>,
-    pub(crate) verb: Verb<'a>,
+    pub(crate) verb: RequestKind<'a>,
 }
 
 /// The precondition and options of a request.
@@ -38,7 +38,7 @@ pub(crate) struct CallParameters {
 }
 
 #[derive(Debug)]
-pub(crate) enum Verb<'a> {
+pub(crate) enum RequestKind<'a> {
     /// Stores messages. With `is_transient`, each id is forgotten when its message leaves the queues.
     Send {
         messages: SendMessages<'a>,
@@ -55,7 +55,7 @@ pub(crate) enum Verb<'a> {
         leases: Settlements<'a>,
         counts_late: bool,
     },
-    Remove(Items<'a, MessageId>),
+    Remove(EncodedList<'a, MessageId>),
     Purge,
     /// Sets only the retention limits, and creates the queue if needed.
     Configure(Box<Retention>),
@@ -92,7 +92,7 @@ pub(crate) struct MessageWithOptions<'a> {
 /// The leases of a request, each with the settlement to apply to it.
 #[derive(Debug)]
 pub(crate) enum Settlements<'a> {
-    Alike(Items<'a, LeaseRef>, Settlement),
+    Alike(EncodedList<'a, LeaseRef>, Settlement),
     Each(Vec<(LeaseRef, Settlement)>),
 }
 
@@ -118,7 +118,7 @@ impl Request<'_> {
     #[inline(always)]
     pub(crate) fn check(&self, body_bytes_max: u32) -> Result<(), Invalid> {
         match &self.verb {
-            Verb::Send { messages: SendMessages::Plain(all), .. } => {
+            RequestKind::Send { messages: SendMessages::Plain(all), .. } => {
                 check_count(all.count as u64, limits::MESSAGES_PER_SEND_MAX)?;
                 all.fault.clone().map_or(Ok(()), Err)
             }
@@ -127,7 +127,7 @@ impl Request<'_> {
     }
 }
 
-impl Verb<'_> {
+impl RequestKind<'_> {
     #[inline(always)]
     fn check(&self, queue: &str, body_bytes_max: u32) -> Result<(), Invalid> {
         check_queue_name(queue.as_bytes())?;

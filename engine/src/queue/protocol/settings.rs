@@ -111,13 +111,13 @@ macro_rules! tagged_settings {
             /// The settings that are encoded by tag (see [`Setting`]) and have a non-default value.
             #[must_use]
             pub fn tagged(&self) -> Vec<Setting> {
-                let is_set = |tag: u32| self.set_tags() >> tag & 1 == 1;
+                let is_set = |tag: u32| self.non_default_settings_mask() >> tag & 1 == 1;
                 [$(is_set($tag).then(|| Setting::$variant(self.$field.clone())),)*].into_iter().flatten().collect()
             }
 
             /// A bit mask of the [`Setting`]s that have a non-default value; each setting's tag is its bit number.
             #[must_use]
-            pub fn set_tags(&self) -> u32 {
+            pub fn non_default_settings_mask(&self) -> u32 {
                 0 $(| u32::from(self.$field != <$type>::default()) << $tag)*
             }
 
@@ -129,8 +129,8 @@ macro_rules! tagged_settings {
 
             /// Copies from `old` each tagged setting that is at its default in `self`, unless its bit is set in
             /// `resets`.
-            pub(crate) fn keep_unset_tagged(&mut self, old: &Self, resets: u32) {
-                let named = self.set_tags() | resets;
+            pub(crate) fn inherit_omitted_settings(&mut self, old: &Self, resets: u32) {
+                let named = self.non_default_settings_mask() | resets;
                 $(if named >> $tag & 1 == 0 {
                     self.$field.clone_from(&old.$field);
                 })*

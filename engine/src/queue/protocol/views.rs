@@ -244,13 +244,13 @@ impl Item for LeaseRef {
 
 /// The list at the end of a command, already checked to be decodable.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Items<'a, T> {
+pub(crate) struct EncodedList<'a, T> {
     pub(crate) count: usize,
     items: Reader<'a>,
     of: PhantomData<T>,
 }
 
-impl<'a, T: Item> Items<'a, T> {
+impl<'a, T: Item> EncodedList<'a, T> {
     #[inline(always)]
     pub(crate) fn read(reader: &mut Reader<'a>) -> Option<Self> {
         let claimed = reader.number()?;

@@ -8,7 +8,7 @@ use crate::queue::state::State;
 use crate::queue::state::queue::watch_key;
 use crate::queue::store::expiring::Record;
 use crate::queue::store::key::{Key, PerQueueIdParams};
-use crate::queue::store::message::{Extras, MessageState, Slot};
+use crate::queue::store::message::{MessageState, OptionalMessageFields, Slot};
 use crate::queue::store::slab::StateVersion;
 use alloc::vec::Vec;
 use bincode::Encode;
@@ -81,7 +81,8 @@ impl State {
             self.messages.queued_at(StateVersion::Now, slot).expect("the message is queued");
         let offset_and_len = u64::from(position.offset) << 32 | u64::from(message.len);
         let flags =
-            [message.is_dead_letter(), message.is_moved(), message.is_remembered()].map(u64::from);
+            [message.is_dead_letter(), message.is_body_relocated(), message.is_in_dedup_window()]
+                .map(u64::from);
         let flags = flags.into_iter().fold(message.state() as u64, |flags, flag| flags << 1 | flag);
         let flags = u64::from(message.attempts()) << 32 | flags;
         hashed.take([low, high, position.index.0, offset_and_len, term.0, stamp.0, flags]);
@@ -101,7 +102,7 @@ impl State {
             hashed.take([index.0, offset.into()]);
         }
         let extras = self.messages.extras(slot);
-        if extras != Extras::default() {
+        if extras != OptionalMessageFields::default() {
             hashed.take([]);
             extras.write(self.features, &mut hashed.bytes);
         }

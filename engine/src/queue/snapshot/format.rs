@@ -38,12 +38,12 @@
 //! Version 6 is written from level 7 on. After `since` it has the last serial number, the last rank of a ready group,
 //! the last namespace of deduplication keys, and the number of those keys. Each queue ends with its `QueueMeta`;
 //! tombstones count as queues. The attempts field is `attempts * 8 + 4e + 2m + d`; if e is 1, the message has its
-//! `Extras` before its lease or delay. The `KeyRecord`s follow the messages, in order of expiry.
+//! `OptionalMessageFields` before its lease or delay. The `KeyRecord`s follow the messages, in order of expiry.
 //!
-//! Version 7 is written from level 8 on. After the number of keys it has the `Deletions`, and the numbers of calls and
+//! Version 7 is written from level 8 on. After the number of keys it has the `QueueDeletionTable`, and the numbers of calls and
 //! of receives, whose records follow the keys. Each queue ends with its `QueueHistory` and its tagged settings,
 //! and each dead letter with the queue
-//! in which it failed, counted from 1. `Extras` are longer, and each key ends with its scope.
+//! in which it failed, counted from 1. `OptionalMessageFields` are longer, and each key ends with its scope.
 //!
 //! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those
 //! were dropped and dead-lettered, and its limits (0 or an empty name for none). Queues are ordered and numbered by
@@ -58,27 +58,27 @@ use crate::queue::features::Features;
 /// The format version while message ids are unique across all queues.
 pub(crate) const VERSION: u8 = 4;
 /// The format version once message ids are unique per queue.
-pub(crate) const VERSION_PER_QUEUE: u8 = 5;
+pub(crate) const VERSION_WITH_PER_QUEUE_IDS: u8 = 5;
 /// The format version from level 7 on, which adds the state that operations need.
-pub(crate) const VERSION_OPERATIONS: u8 = 6;
+pub(crate) const VERSION_WITH_OPERATIONS: u8 = 6;
 /// The format version from level 8 on, which adds the state of idempotent calls.
-pub(crate) const VERSION_CALLS: u8 = 7;
+pub(crate) const VERSION_WITH_IDEMPOTENT_CALLS: u8 = 7;
 
 /// The lowest two bits of the flags hold the message's state, encoded by `MessageState::bits`.
 pub(crate) const STATE_MASK: u8 = 0b11;
 /// Flag: the message's id is within the dedup window.
-pub(crate) const REMEMBERED: u8 = 1 << 2;
+pub(crate) const FLAG_IN_DEDUP_WINDOW: u8 = 1 << 2;
 /// Flag: the log entry differs from the previous message's; the offset is then absolute.
-pub(crate) const ENTRY: u8 = 1 << 3;
+pub(crate) const FLAG_ENTRY_CHANGED: u8 = 1 << 3;
 /// Flag: the queue differs from the previous message's.
-pub(crate) const QUEUE: u8 = 1 << 4;
+pub(crate) const FLAG_QUEUE_CHANGED: u8 = 1 << 4;
 /// Flag: the length differs from the previous message's.
-pub(crate) const LEN: u8 = 1 << 5;
+pub(crate) const FLAG_LEN_CHANGED: u8 = 1 << 5;
 /// Flag: the attempts field is present, because the message was delivered before, is a dead letter, or has a moved body
 /// or extras.
-pub(crate) const ATTEMPTS: u8 = 1 << 6;
+pub(crate) const FLAG_HAS_ATTEMPTS: u8 = 1 << 6;
 /// Flag: the deadline or lease token differs from that of the previous leased or delayed message.
-pub(crate) const HOLD: u8 = 1 << 7;
+pub(crate) const FLAG_LEASE_OR_DELAY_CHANGED: u8 = 1 << 7;
 
 /// The number of flag bits below the delivery count in the attempts field.
 pub(crate) fn attempts_shift(features: Features) -> u32 {

@@ -12,14 +12,14 @@ use alloc::vec::Vec;
 impl State {
     /// Panics with the name of an invariant that does not hold.
     pub(crate) fn check_invariants(&self) {
-        let (mut in_queues, mut held) = (0, self.check_detached());
+        let (mut in_queues, mut held) = (0, self.check_purged_messages());
         let mut unremembered = self.detached.unremembered;
         for (id, queue) in self.queues.iter() {
             unremembered += queue.check_invariants(&self.messages, id);
             in_queues += queue.len();
             held += queue.leased + queue.delayed;
-            self.check_holds(queue);
-            queue.check_ages(&self.messages);
+            self.check_lease_records(queue);
+            queue.check_age_index(&self.messages);
             let is_placed = self.features.operations || queue.ends_with_undelivered(&self.messages);
             assert!(is_placed, "fresh_messages_are_the_end");
             let derived = queue.meta.is_grouped().then(|| self.rebuild_groups(queue));
@@ -29,8 +29,8 @@ impl State {
         // Each leased or delayed message was found to have a record in `leases`, so if the counts are equal, `leases`
         // has no extra records.
         assert!(held == self.leases.len() as u64, "held_is_leased_or_delayed");
-        self.check_remembered(unremembered);
-        self.check_drops();
+        self.check_dedup_table(unremembered);
+        self.check_drop_schedule();
         self.accounts.check_invariants(&self.queues, &self.send_keys);
         self.queues.check_invariants(self.check_keys());
         self.messages.check_lapsed_leases();
@@ -45,7 +45,7 @@ impl State {
     }
 
     /// Checks that each leased or delayed message has a matching record in `leases`.
-    fn check_holds(&self, queue: &Queue) {
+    fn check_lease_records(&self, queue: &Queue) {
         if queue.leased + queue.delayed == 0 {
             return;
         }
@@ -68,13 +68,13 @@ impl State {
 
     /// Checks that the id table has exactly the messages that are queued or within the dedup window. `unremembered`
     /// counts the queued messages outside that window.
-    fn check_remembered(&self, unremembered: u64) {
+    fn check_dedup_table(&self, unremembered: u64) {
         let (mut remembered, mut gone) = (0, 0);
         let mut before = Position::default();
         for slot in self.dedup.remembered() {
             let message = self.messages.queued_at(StateVersion::Now, slot);
             assert!(
-                message.is_none_or(QueuedMessage::is_remembered),
+                message.is_none_or(QueuedMessage::is_in_dedup_window),
                 "remembered_is_in_the_window"
             );
             let position = self.messages.position(slot);
@@ -85,12 +85,12 @@ impl State {
         }
         let slots = self.messages.used();
         assert!(slots == self.dedup.len(), "each_slot_is_found_by_its_id");
-        assert!(self.remembered_removed_count() == gone, "slot_is_in_a_queue_or_remembered");
+        assert!(self.retained_removed_id_count() == gone, "slot_is_in_a_queue_or_remembered");
         assert!(slots == remembered + unremembered, "slot_is_in_a_queue_or_remembered");
     }
 
     /// Checks the messages that are purged but not yet freed. Returns how many of them are leased or delayed.
-    fn check_detached(&self) -> u64 {
+    fn check_purged_messages(&self) -> u64 {
         self.detached.check_invariants(&self.messages);
         let (mut counts, mut held) = (vec![0; self.queues.id_count()], 0);
         for slot in self.detached.iter(&self.messages) {
@@ -115,7 +115,7 @@ impl State {
             |slot: Slot| self.queues.scope().has_global_ids(self.messages.position(slot).index);
         let queued = self.queues.iter().flat_map(|(_, queue)| queue.after(&self.messages, None));
         for slot in queued.chain(self.detached.iter(&self.messages)) {
-            plain += u64::from(has_global_ids(slot) && !self.messages[slot].is_remembered());
+            plain += u64::from(has_global_ids(slot) && !self.messages[slot].is_in_dedup_window());
             assert!(
                 self.sent_to(slot).is_some() != has_global_ids(slot),
                 "ids_are_plain_or_of_a_queue"

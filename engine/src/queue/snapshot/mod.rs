@@ -18,7 +18,7 @@ use restore::IncrementalRestore;
 use write::{QueueHeaders, SnapshotWriter};
 
 /// Writing this many snapshot bytes counts as one unit of work.
-const BYTES_PER_UNIT: usize = 32;
+const BYTES_PER_WORK_UNIT: usize = 32;
 
 /// Appends a whole snapshot.
 pub(crate) fn write(state: &State, out: &mut Vec<u8>) {
@@ -70,7 +70,7 @@ impl Snapshots {
             let start = out.len();
             // A budget of at least 1 guarantees progress.
             let is_whole = writer.write(state, bytes_max.max(1), out);
-            let units = |bytes: usize| (bytes / BYTES_PER_UNIT) as u64;
+            let units = |bytes: usize| (bytes / BYTES_PER_WORK_UNIT) as u64;
             let done = if is_whole { bytes_max.min(out.len() - start) } else { bytes_max };
             state
                 .messages

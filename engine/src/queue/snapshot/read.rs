@@ -3,8 +3,9 @@
 //! Next: `format`, and `restore` for the caller.
 
 use super::format::{
-    ATTEMPTS, ENTRY, HOLD, LEN, QUEUE, REMEMBERED, STATE_MASK, VERSION, VERSION_CALLS,
-    VERSION_OPERATIONS, VERSION_PER_QUEUE, attempts_shift,
+    FLAG_ENTRY_CHANGED, FLAG_HAS_ATTEMPTS, FLAG_IN_DEDUP_WINDOW, FLAG_LEASE_OR_DELAY_CHANGED,
+    FLAG_LEN_CHANGED, FLAG_QUEUE_CHANGED, STATE_MASK, VERSION, VERSION_WITH_IDEMPOTENT_CALLS,
+    VERSION_WITH_OPERATIONS, VERSION_WITH_PER_QUEUE_IDS, attempts_shift,
 };
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position, Term};
@@ -16,10 +17,11 @@ use crate::queue::state::State;
 use crate::queue::state::meta::{QueueHistory, QueueMeta};
 use crate::queue::store::entries::ENTRY_BYTES_MAX;
 use crate::queue::store::expiring::{ExpiringTable, Record};
-use crate::queue::store::holds::Hold;
+use crate::queue::store::holds::LeaseOrDelay;
 use crate::queue::store::key::{IdScope, Key, PerQueueIdParams};
 use crate::queue::store::message::{
-    ATTEMPTS_MAX, DeadLetter, Extras, MessageState, NO_SLOT, QueueId, QueuedMessage, Slot,
+    ATTEMPTS_MAX, DeadLetter, MessageState, NO_SLOT, OptionalMessageFields, QueueId, QueuedMessage,
+    Slot,
 };
 use crate::state_machine::{CommandContext, RestoreError, SnapshotReader};
 use alloc::collections::BTreeMap;
@@ -88,16 +90,16 @@ impl State {
     ) -> Result<HeaderCounts, RestoreError> {
         *self = self.empty_with_same_limits(IdScope::default());
         let [version] = reader.array("its version")?;
-        if !(VERSION..=VERSION_CALLS).contains(&version) {
+        if !(VERSION..=VERSION_WITH_IDEMPOTENT_CALLS).contains(&version) {
             return Err(RestoreError::Version { version });
         }
-        if version >= VERSION_PER_QUEUE {
+        if version >= VERSION_WITH_PER_QUEUE_IDS {
             let secret = reader.number(u64::MAX, "the secret of ids")?;
             let since = LogIndex(reader.number(COUNTER_MAX, "since when ids are of a queue")?);
             *self = self.empty_with_same_limits(IdScope(Some(PerQueueIdParams { secret, since })));
         }
         let mut counts = HeaderCounts::default();
-        if version >= VERSION_OPERATIONS {
+        if version >= VERSION_WITH_OPERATIONS {
             self.features.operations = true;
             self.queues.serial_last = reader.number(COUNTER_MAX, "the last serial number")?;
             self.turn_last = reader.number(COUNTER_MAX, "the last turn")?;
@@ -105,7 +107,7 @@ impl State {
             let keys_max = (limits::KEYS_MAX + limits::MESSAGES_PER_SEND_MAX) as u64;
             counts.keys = reader.number(keys_max, "the number of keys")?;
         }
-        if version >= VERSION_CALLS {
+        if version >= VERSION_WITH_IDEMPOTENT_CALLS {
             self.features.calls = true;
             self.calls.deletions = reader.value("the last deletions")?;
             counts.calls = reader.number(limits::CALLS_MAX as u64, "the number of calls")?;
@@ -223,8 +225,8 @@ impl State {
         let [flags] = reader.array("a message's flags")?;
         let key = Key::from_bytes(reader.array("a message's id")?);
         let state = MessageState::from_bits(u32::from(flags & STATE_MASK));
-        let is_remembered = flags & REMEMBERED != 0;
-        last.read_receipt(reader, flags & ENTRY != 0)?;
+        let is_remembered = flags & FLAG_IN_DEDUP_WINDOW != 0;
+        last.read_receipt(reader, flags & FLAG_ENTRY_CHANGED != 0)?;
         // Below cluster level 8, ids expire in log order, so no message outside the dedup window may follow one within
         // it. Later levels skip the check, because transient ids are never in the window.
         reader.check(
@@ -234,21 +236,21 @@ impl State {
         last.is_remembered = is_remembered;
         if state == MessageState::Gone {
             reader.check(is_remembered, "a message is gone and forgotten")?;
-            let known = STATE_MASK | REMEMBERED | ENTRY;
+            let known = STATE_MASK | FLAG_IN_DEDUP_WINDOW | FLAG_ENTRY_CHANGED;
             reader.check(flags & !known == 0, "a message that is gone has more than a receipt")?;
             let slot = self.restore_slot(key, 0, last);
             self.messages.mark_removed(slot);
             return Ok(());
         }
-        if flags & QUEUE != 0 {
+        if flags & FLAG_QUEUE_CHANGED != 0 {
             last.queue = QueueId(reader.number(u64::from(u32::MAX), "a message's queue")? as u32);
         }
         reader.check(last.queue.index() < self.queues.id_count(), "a message is in no queue")?;
-        if flags & LEN != 0 {
+        if flags & FLAG_LEN_CHANGED != 0 {
             last.len = reader.number(u64::from(u32::MAX), "a message's length")? as u32;
         }
         let shift = attempts_shift(self.features);
-        let attempts = match flags & ATTEMPTS {
+        let attempts = match flags & FLAG_HAS_ATTEMPTS {
             0 => 0,
             _ => reader
                 .number(((u64::from(ATTEMPTS_MAX) + 1) << shift) - 1, "a message's attempts")?
@@ -286,7 +288,7 @@ impl State {
             }
         }
         self.message_count += 1;
-        self.read_hold(reader, slot, flags, last)
+        self.read_lease_or_delay(reader, slot, flags, last)
     }
 
     fn read_extras(
@@ -294,7 +296,7 @@ impl State {
         reader: &mut SnapshotReader<'_>,
         slot: Slot,
     ) -> Result<(), RestoreError> {
-        let read = Extras::read(self.features, reader)?;
+        let read = OptionalMessageFields::read(self.features, reader)?;
         let message = &self.messages[slot];
         let turn_max = self.queues[message.queue].groups.as_ref().map_or(0, |_| self.turn_last);
         reader.check(read.turn <= turn_max, "a message has a turn that was never given")?;
@@ -311,14 +313,14 @@ impl State {
         Ok(())
     }
 
-    fn read_hold(
+    fn read_lease_or_delay(
         &mut self,
         reader: &mut SnapshotReader<'_>,
         slot: Slot,
         flags: u8,
         last: &mut PreviousMessage,
     ) -> Result<(), RestoreError> {
-        if flags & HOLD != 0 {
+        if flags & FLAG_LEASE_OR_DELAY_CHANGED != 0 {
             let until = Hlc(reader.number(u64::MAX, "the end of a hold")?);
             let until = Hlc(until.0.wrapping_add(last.receipt.stamp.0));
             last.hold = (until, LeaseToken(reader.number(self.token_last.0, "a lease's token")?));
@@ -332,10 +334,13 @@ impl State {
                 reader.check(token == LeaseToken::ZERO, "a delay has a token")?
             }
             MessageState::Available | MessageState::Gone => {
-                return reader.check(flags & HOLD == 0, "an available message is held");
+                return reader.check(
+                    flags & FLAG_LEASE_OR_DELAY_CHANGED == 0,
+                    "an available message is held",
+                );
             }
         }
-        self.leases.insert(Hold { position: last.receipt.position, until, token, slot });
+        self.leases.insert(LeaseOrDelay { position: last.receipt.position, until, token, slot });
         Ok(())
     }
 
@@ -350,7 +355,7 @@ impl State {
         if last.is_remembered {
             self.dedup.remember(slot);
         } else {
-            self.messages[slot].set_remembered(false);
+            self.messages[slot].set_in_dedup_window(false);
         }
         slot
     }

@@ -89,7 +89,7 @@ impl IncrementalRestore {
         is_end: bool,
         steps_max: usize,
     ) -> Result<(RestoreProgress, usize), RestoreError> {
-        let mut reader = SnapshotReader::resumed(bytes, self.position);
+        let mut reader = SnapshotReader::at_offset(bytes, self.position);
         let (mut steps, mut progress) = (0, RestoreProgress::Paused);
         while steps < steps_max && progress == RestoreProgress::Paused {
             match self.step(&mut reader, is_end, steps_max - steps)? {

@@ -1,8 +1,9 @@
 //! Writes a snapshot, at once or in pieces while the state changes. Next: `format`.
 
 use super::format::{
-    ATTEMPTS, ENTRY, HOLD, LEN, QUEUE, REMEMBERED, VERSION, VERSION_CALLS, VERSION_OPERATIONS,
-    VERSION_PER_QUEUE, attempts_shift,
+    FLAG_ENTRY_CHANGED, FLAG_HAS_ATTEMPTS, FLAG_IN_DEDUP_WINDOW, FLAG_LEASE_OR_DELAY_CHANGED,
+    FLAG_LEN_CHANGED, FLAG_QUEUE_CHANGED, VERSION, VERSION_WITH_IDEMPOTENT_CALLS,
+    VERSION_WITH_OPERATIONS, VERSION_WITH_PER_QUEUE_IDS, attempts_shift,
 };
 use crate::encoding;
 use crate::hlc::Hlc;
@@ -12,15 +13,17 @@ use crate::queue::features::Features;
 use crate::queue::protocol::message::Receipt;
 use crate::queue::protocol::settings::Retention;
 use crate::queue::state::State;
-use crate::queue::state::calls::Deletions;
+use crate::queue::state::calls::QueueDeletionTable;
 use crate::queue::state::meta::{QueueHistory, QueueMeta};
 use crate::queue::state::queue::Queue;
 use crate::queue::store::expiring::{ExpiringTable, Expiry, Record};
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::id_expiry::Cursor;
 use crate::queue::store::key::PerQueueIdParams;
-use crate::queue::store::message::{Extras, MessageState, NO_SLOT, QueueId, QueuedMessage, Slot};
-use crate::queue::store::messages::Row;
+use crate::queue::store::message::{
+    MessageState, NO_SLOT, OptionalMessageFields, QueueId, QueuedMessage, Slot,
+};
+use crate::queue::store::messages::MessageMetadata;
 use crate::queue::store::slab::StateVersion;
 use alloc::collections::BinaryHeap;
 use alloc::sync::Arc;
@@ -190,7 +193,7 @@ pub(crate) struct SnapshotWriter {
     /// The counters from `State::operation_counters`; `None` below cluster level 7.
     counters: Option<[u64; 4]>,
     /// The log indexes of recent queue deletions; `None` below cluster level 8.
-    deletions: Option<Deletions>,
+    deletions: Option<QueueDeletionTable>,
     /// The numbers of deduplication key, call and receive records that are still to be written.
     records_left: [u64; 3],
     headers: Vec<QueueHeader>,
@@ -222,7 +225,7 @@ const POSITION_MAX: Position = Position { index: LogIndex(u64::MAX), offset: u32
 const COST_BYTES_PER_QUEUE_HEADER: usize = 128;
 
 /// The cost charged per step, so that steps that write nothing also use up the byte budget.
-const BYTES_PER_STEP: usize = 4;
+const COST_BYTES_PER_STEP: usize = 4;
 
 impl SnapshotWriter {
     pub(crate) fn new(state: &State, at: StateVersion, heads: QueueHeaders) -> Self {
@@ -234,7 +237,7 @@ impl SnapshotWriter {
             features: state.features,
             token_last: state.token_last,
             sends_since_forgetting: state.dedup.sends_since_forgetting,
-            used: state.message_count + state.remembered_removed_count(),
+            used: state.message_count + state.retained_removed_id_count(),
             headers: heads.headers,
             by_name: heads.by_name,
             counters: state.features.operations.then(|| state.operation_counters()),
@@ -255,7 +258,7 @@ impl SnapshotWriter {
     pub(crate) fn write(&mut self, state: &State, bytes_max: usize, out: &mut Vec<u8>) -> bool {
         let (start, mut steps) = (out.len(), 0);
         let len_max = start.saturating_add(bytes_max);
-        while out.len() - start + steps * BYTES_PER_STEP < bytes_max {
+        while out.len() - start + steps * COST_BYTES_PER_STEP < bytes_max {
             steps += 1;
             self.stage = match core::mem::replace(&mut self.stage, Stage::Done) {
                 Stage::Head => self.write_header(out),
@@ -264,7 +267,7 @@ impl SnapshotWriter {
                 Stage::DeadLetters(queue, NO_SLOT) => Stage::Firsts(queue + 1),
                 Stage::DeadLetters(queue, slot) => {
                     let message = state.messages.queued_at(self.at, slot).expect("it is queued");
-                    if !message.is_remembered() {
+                    if !message.is_in_dedup_window() {
                         self.push_merge_candidate(state, slot);
                     }
                     Stage::DeadLetters(queue, message.next)
@@ -289,8 +292,11 @@ impl SnapshotWriter {
         match self.per_queue {
             None => out.push(VERSION),
             Some(PerQueueIdParams { secret, since }) => {
-                let version = self.counters.map_or(VERSION_PER_QUEUE, |_| VERSION_OPERATIONS);
-                out.push(self.deletions.as_ref().map_or(version, |_| VERSION_CALLS));
+                let version =
+                    self.counters.map_or(VERSION_WITH_PER_QUEUE_IDS, |_| VERSION_WITH_OPERATIONS);
+                out.push(
+                    self.deletions.as_ref().map_or(version, |_| VERSION_WITH_IDEMPOTENT_CALLS),
+                );
                 put_varint(secret, out);
                 put_varint(since.0, out);
                 self.counters.into_iter().flatten().for_each(|counter| put_varint(counter, out));
@@ -350,7 +356,7 @@ impl SnapshotWriter {
         self.heads.push(Reverse((state.messages.position_at(self.at, slot), slot)));
     }
 
-    fn next_unremembered_position(&self) -> Position {
+    fn next_position_past_dedup_window(&self) -> Position {
         self.heads.peek().map_or(POSITION_MAX, |Reverse((position, _))| *position)
     }
 
@@ -371,24 +377,24 @@ impl SnapshotWriter {
         });
         let position = |it: &Range<Slot>| state.messages.position_at(self.at, it.start);
         let remembered = slots.as_ref().map_or(POSITION_MAX, position);
-        if let Some(slots) = slots.filter(|_| remembered < self.next_unremembered_position()) {
-            self.write_remembered(state, slots, len_max, out);
+        if let Some(slots) = slots.filter(|_| remembered < self.next_position_past_dedup_window()) {
+            self.write_messages_in_dedup_window(state, slots, len_max, out);
         } else if let Some(Reverse((_, slot))) = self.heads.pop() {
-            self.write_unremembered(state, slot, remembered, len_max, out);
+            self.write_messages_past_dedup_window(state, slot, remembered, len_max, out);
         } else {
             return Stage::Keys(None);
         }
         Stage::Messages
     }
 
-    fn write_remembered(
+    fn write_messages_in_dedup_window(
         &mut self,
         state: &State,
         slots: Range<Slot>,
         len_max: usize,
         out: &mut Vec<u8>,
     ) {
-        let (end, mut written) = (self.next_unremembered_position(), 0);
+        let (end, mut written) = (self.next_position_past_dedup_window(), 0);
         for row in state.messages.rows(self.at, slots).take_while(|it| it.receipt.position < end) {
             self.write_message(state, &row, out);
             written += 1;
@@ -402,7 +408,7 @@ impl SnapshotWriter {
 
     /// Writes a queue's messages whose ids are outside the dedup window, starting at `first`. Stops before
     /// `remembered`, the position of the next message within that window.
-    fn write_unremembered(
+    fn write_messages_past_dedup_window(
         &mut self,
         state: &State,
         first: Slot,
@@ -410,17 +416,17 @@ impl SnapshotWriter {
         len_max: usize,
         out: &mut Vec<u8>,
     ) {
-        let (end, mut next) = (self.next_unremembered_position().min(remembered), first);
+        let (end, mut next) = (self.next_position_past_dedup_window().min(remembered), first);
         for row in state.messages.rows(self.at, first..NO_SLOT) {
             if next != first && row.receipt.position >= end {
                 break;
             }
             let message = row.message.expect("the message is queued");
-            if !message.is_remembered() {
+            if !message.is_in_dedup_window() {
                 self.write_message(state, &row, out);
             }
             let queue = &mut self.headers[message.queue.index()];
-            queue.unremembered -= u64::from(!message.is_remembered());
+            queue.unremembered -= u64::from(!message.is_in_dedup_window());
             if queue.unremembered == 0 || queue.has_dead_letters {
                 return;
             }
@@ -433,8 +439,8 @@ impl SnapshotWriter {
     }
 
     #[inline(always)]
-    fn write_message(&mut self, state: &State, row: &Row<'_>, out: &mut Vec<u8>) {
-        let Row { slot, key, receipt, message, extras } = *row;
+    fn write_message(&mut self, state: &State, row: &MessageMetadata<'_>, out: &mut Vec<u8>) {
+        let MessageMetadata { slot, key, receipt, message, extras } = *row;
         // All purged messages were freed before the state was frozen, so only a snapshot of the live state must skip
         // them.
         let message =
@@ -443,7 +449,11 @@ impl SnapshotWriter {
         let last = &mut self.last;
         let flags_at = out.len();
         let mut flags = message_state.bits() as u8;
-        flags |= if message.is_none_or(QueuedMessage::is_remembered) { REMEMBERED } else { 0 };
+        flags |= if message.is_none_or(QueuedMessage::is_in_dedup_window) {
+            FLAG_IN_DEDUP_WINDOW
+        } else {
+            0
+        };
         out.push(flags);
         out.extend_from_slice(&key.to_bytes());
 
@@ -451,7 +461,7 @@ impl SnapshotWriter {
         if receipt.position.index == index {
             put_varint(u64::from(receipt.position.offset - offset), out);
         } else {
-            flags |= ENTRY;
+            flags |= FLAG_ENTRY_CHANGED;
             put_varint(receipt.position.index.0 - index.0, out);
             put_varint(receipt.term.0 - term.0, out);
             put_varint(receipt.stamp.0 - stamp.0, out);
@@ -461,17 +471,18 @@ impl SnapshotWriter {
 
         if let Some(message) = message {
             let ordinal = self.ordinals[message.queue.index()];
-            put_if_changed(QUEUE, ordinal, &mut last.queue, &mut flags, out);
-            put_if_changed(LEN, message.len, &mut last.len, &mut flags, out);
-            let what = u32::from(message.is_dead_letter()) | u32::from(message.is_moved()) << 1;
+            put_if_changed(FLAG_QUEUE_CHANGED, ordinal, &mut last.queue, &mut flags, out);
+            put_if_changed(FLAG_LEN_CHANGED, message.len, &mut last.len, &mut flags, out);
+            let what =
+                u32::from(message.is_dead_letter()) | u32::from(message.is_body_relocated()) << 1;
             let what = what | u32::from(extras.is_some()) << 2;
             let attempts = message.attempts() << attempts_shift(self.features);
-            put_if_changed(ATTEMPTS, attempts | what, &mut 0, &mut flags, out);
+            put_if_changed(FLAG_HAS_ATTEMPTS, attempts | what, &mut 0, &mut flags, out);
             if what != 0 {
                 self.write_optional_fields(state, slot, extras, out);
             }
             if message_state != MessageState::Available {
-                flags |= self.write_hold(state, out);
+                flags |= self.write_lease_or_delay(state, out);
             }
         }
         out[flags_at] = flags;
@@ -483,7 +494,7 @@ impl SnapshotWriter {
         &self,
         state: &State,
         slot: Slot,
-        extras: Option<&Extras>,
+        extras: Option<&OptionalMessageFields>,
         out: &mut Vec<u8>,
     ) {
         let receipt = self.last.receipt;
@@ -501,16 +512,18 @@ impl SnapshotWriter {
                 );
             }
         }
-        if let Some(Position { index, offset }) = state.messages.moved_to_at(self.at, slot) {
+        if let Some(Position { index, offset }) =
+            state.messages.relocated_position_at(self.at, slot)
+        {
             put_varint(index.0 - receipt.position.index.0, out);
             put_varint(u64::from(offset), out);
         }
         extras.into_iter().for_each(|extras| extras.write(self.features, out));
     }
 
-    /// Writes the current message's deadline and lease token, unless they equal the last ones written. Returns `HOLD`
+    /// Writes the current message's deadline and lease token, unless they equal the last ones written. Returns `FLAG_LEASE_OR_DELAY_CHANGED`
     /// if it wrote them, else 0.
-    fn write_hold(&mut self, state: &State, out: &mut Vec<u8>) -> u8 {
+    fn write_lease_or_delay(&mut self, state: &State, out: &mut Vec<u8>) -> u8 {
         let Receipt { position, stamp, .. } = self.last.receipt;
         let hold = match self.at {
             StateVersion::Now => state.leases.find(position),
@@ -522,7 +535,7 @@ impl SnapshotWriter {
         self.last.hold = (hold.until, hold.token);
         put_varint(hold.until.0.wrapping_sub(stamp.0), out);
         put_varint(hold.token.0, out);
-        HOLD
+        FLAG_LEASE_OR_DELAY_CHANGED
     }
 }
 

@@ -8,7 +8,7 @@
 use super::catalog::Catalog;
 use super::queue::Queue;
 use super::quotas::keys_per_queue_max;
-use super::send_keys::SendKeys;
+use super::send_keys::DeduplicationKeys;
 use crate::queue::compat::reorder;
 use crate::queue::protocol::settings::QueueSettings;
 use crate::queue::store::garbage::Garbage;
@@ -23,7 +23,7 @@ const NEARLY_FULL_LISTED_MAX: usize = 16;
 
 /// A queue's usage when it was last counted.
 #[derive(Clone, Default, Debug)]
-struct Account {
+struct QueueAccounting {
     name: Option<Arc<str>>,
     /// The queue's bytes of state without its deduplication keys, which count towards the total until they are freed.
     bytes: u64,
@@ -35,7 +35,7 @@ struct Account {
     is_nearly_full: bool,
 }
 
-impl Account {
+impl QueueAccounting {
     fn all_bytes(&self) -> u64 {
         self.bytes + self.keys * weight::KEY
     }
@@ -43,9 +43,9 @@ impl Account {
 
 /// The state usage of all queues.
 #[derive(Default, Debug)]
-pub(crate) struct Accounts {
-    by_id: Vec<Account>,
-    /// The sum of [`Account::bytes`].
+pub(crate) struct StateSizeAccounting {
+    by_id: Vec<QueueAccounting>,
+    /// The sum of [`QueueAccounting::bytes`].
     bytes: u64,
     /// The queues by [`size_class`] and name.
     by_size: BTreeMap<(u64, Arc<str>), QueueId>,
@@ -61,23 +61,23 @@ fn size_class(bytes: u64) -> u64 {
     bytes >> dropped << dropped
 }
 
-pub(crate) fn labels_bytes(settings: &QueueSettings) -> u64 {
+pub(crate) fn tags_and_attributes_bytes(settings: &QueueSettings) -> u64 {
     let labels = settings.attributes.iter().chain(&settings.tags);
     labels.map(|(name, value)| weight::LABEL + (name.len() + value.len()) as u64).sum()
 }
 
 /// The bytes of state that a queue uses, excluding its tags, attributes and deduplication keys.
 #[inline]
-fn bytes_without_labels(queue: &Queue) -> u64 {
+fn base_state_bytes(queue: &Queue) -> u64 {
     if queue.meta.is_deleted {
         return 0;
     }
     let each = weight::MESSAGE + if queue.groups.is_some() { weight::GROUPED } else { 0 };
     let held = queue.leased + queue.delayed + queue.history.returned;
-    weight::QUEUE + queue.name.len() as u64 + queue.len() * each + held * weight::HOLD
+    weight::QUEUE + queue.name.len() as u64 + queue.len() * each + held * weight::LEASED_OR_DELAYED
 }
 
-impl Accounts {
+impl StateSizeAccounting {
     /// The bytes of state of all queues, without their deduplication keys.
     #[inline]
     pub(crate) fn bytes(&self) -> u64 {
@@ -87,9 +87,9 @@ impl Accounts {
     /// The bytes of state that a queue and its reorder buffer use together.
     pub(crate) fn bytes_of(&self, queues: &Catalog, id: QueueId) -> u64 {
         queues
-            .with_buffer(id)
+            .queue_and_reorder_buffer(id)
             .filter_map(|id| self.by_id.get(id.index()))
-            .map(Account::all_bytes)
+            .map(QueueAccounting::all_bytes)
             .sum()
     }
 
@@ -105,7 +105,7 @@ impl Accounts {
     pub(crate) fn queue_limit_usage(
         &self,
         queues: &Catalog,
-        keys: &SendKeys,
+        keys: &DeduplicationKeys,
         id: QueueId,
     ) -> [Option<PoolUse>; 2] {
         let scope = queues[id].meta.key_scope;
@@ -117,7 +117,7 @@ impl Accounts {
     pub(crate) fn nearly_full(
         &self,
         queues: &Catalog,
-        keys: &SendKeys,
+        keys: &DeduplicationKeys,
     ) -> Vec<(QueueUse, PoolUse)> {
         let near = self.nearly_full.values().flat_map(|id| {
             let pools = self.queue_limit_usage(queues, keys, *id).into_iter().flatten();
@@ -128,13 +128,13 @@ impl Accounts {
 
     /// Recomputes the usage of the queues marked as changed. Called after each command and each advance of log time.
     #[inline]
-    pub(crate) fn update(&mut self, queues: &mut Catalog, keys: &SendKeys) {
+    pub(crate) fn update(&mut self, queues: &mut Catalog, keys: &DeduplicationKeys) {
         while let Some(id) = queues.pop_changed() {
             self.recount(queues, keys, id);
         }
     }
 
-    pub(crate) fn recount(&mut self, queues: &mut Catalog, keys: &SendKeys, id: QueueId) {
+    pub(crate) fn recount(&mut self, queues: &mut Catalog, keys: &DeduplicationKeys, id: QueueId) {
         if id.index() >= queues.id_count() {
             return;
         }
@@ -143,32 +143,32 @@ impl Accounts {
         // so cap it here to account for messages removed in other ways.
         queue.history.returned = queue.history.returned.min(queue.available);
         if id.index() >= self.by_id.len() {
-            self.by_id.resize_with(id.index() + 1, Account::default);
+            self.by_id.resize_with(id.index() + 1, QueueAccounting::default);
         }
         let account = &mut self.by_id[id.index()];
         let class_before = size_class(account.all_bytes());
         let settings = &queue.meta.settings;
         if account.settings.as_ref().map(Arc::as_ptr) != settings.as_ref().map(Arc::as_ptr) {
-            account.labels = settings.as_deref().map_or(0, labels_bytes);
+            account.labels = settings.as_deref().map_or(0, tags_and_attributes_bytes);
             account.settings.clone_from(settings);
         }
         self.bytes -= account.bytes;
-        account.bytes = bytes_without_labels(queue) + account.labels;
+        account.bytes = base_state_bytes(queue) + account.labels;
         self.bytes += account.bytes;
         account.keys = keys.count(queue.meta.key_scope);
         let class = size_class(account.all_bytes());
         let has_own_bound = queue.meta.share_bytes().is_some() || account.keys > 0;
         if class != class_before || account.is_nearly_full || has_own_bound {
-            self.rank(queues, keys, id, class_before, class);
+            self.update_size_ranking(queues, keys, id, class_before, class);
         }
     }
 
     /// Updates the size ranking and the nearly full set for a queue that was just counted.
     #[inline(never)]
-    fn rank(
+    fn update_size_ranking(
         &mut self,
         queues: &Catalog,
-        keys: &SendKeys,
+        keys: &DeduplicationKeys,
         id: QueueId,
         class_before: u64,
         class: u64,
@@ -202,12 +202,12 @@ impl Accounts {
     }
 
     /// Checks that each queue's cached usage equals a fresh count, so that no change was missed.
-    pub(crate) fn check_invariants(&self, queues: &Catalog, keys: &SendKeys) {
+    pub(crate) fn check_invariants(&self, queues: &Catalog, keys: &DeduplicationKeys) {
         let (mut sum, mut ranked) = (0, 0);
         for id in queues.ids_by_name_after(None) {
             let queue = &queues[id];
-            let bytes = bytes_without_labels(queue)
-                + queue.meta.settings.as_deref().map_or(0, labels_bytes);
+            let bytes = base_state_bytes(queue)
+                + queue.meta.settings.as_deref().map_or(0, tags_and_attributes_bytes);
             let account = self.by_id.get(id.index()).cloned().unwrap_or_default();
             assert!(
                 (account.bytes, account.keys) == (bytes, keys.count(queue.meta.key_scope)),

@@ -22,7 +22,7 @@ const BUCKETS: usize = 256;
 pub(crate) struct Calls {
     pub(crate) done: ExpiringTable<CallRecord>,
     pub(crate) receives: ExpiringTable<ReceiveRecord>,
-    pub(crate) deletions: Deletions,
+    pub(crate) deletions: QueueDeletionTable,
 }
 
 impl Calls {
@@ -30,7 +30,7 @@ impl Calls {
         Self {
             done: ExpiringTable::new(),
             receives: ExpiringTable::new(),
-            deletions: Deletions::at(LogIndex::ZERO),
+            deletions: QueueDeletionTable::at(LogIndex::ZERO),
         }
     }
 
@@ -92,9 +92,9 @@ impl Record for ReceiveRecord {
 /// For each hash bucket of queue names, the log index of the last deletion of a queue in it. Part of the snapshot
 /// format.
 #[derive(Clone, Debug, Encode, Decode)]
-pub(crate) struct Deletions([LogIndex; BUCKETS]);
+pub(crate) struct QueueDeletionTable([LogIndex; BUCKETS]);
 
-impl Deletions {
+impl QueueDeletionTable {
     /// Creates a table that reports every queue name as last deleted by the log entry at `index`.
     pub(crate) fn at(index: LogIndex) -> Self {
         Self([index; BUCKETS])

@@ -105,7 +105,7 @@ impl Catalog {
     }
 
     /// The number of queues that clients see.
-    pub(crate) fn listed_count(&self) -> u64 {
+    pub(crate) fn visible_queue_count(&self) -> u64 {
         self.listed.len() as u64
     }
 
@@ -161,7 +161,10 @@ impl Catalog {
     }
 
     /// A queue and its linked reorder buffer.
-    pub(crate) fn with_buffer(&self, id: QueueId) -> impl Iterator<Item = QueueId> + use<> {
+    pub(crate) fn queue_and_reorder_buffer(
+        &self,
+        id: QueueId,
+    ) -> impl Iterator<Item = QueueId> + use<> {
         [id].into_iter().chain(self[id].buffer)
     }
 
@@ -176,7 +179,7 @@ impl Catalog {
     }
 
     /// The existing queues whose names are greater than `after`, in the order of their names.
-    pub(crate) fn listed_after(
+    pub(crate) fn visible_queues_after(
         &self,
         after: Option<&str>,
         with_buffers: bool,
@@ -201,7 +204,7 @@ impl Catalog {
     }
 
     #[inline]
-    pub(crate) fn has_shares(&self) -> bool {
+    pub(crate) fn has_queues_with_quota(&self) -> bool {
         self.shares > 0
     }
 }
@@ -349,7 +352,7 @@ impl Catalog {
     }
 
     /// The queue whose redrive is most overdue, if any is due.
-    pub(crate) fn redrive_due(&self, now: Hlc) -> Option<QueueId> {
+    pub(crate) fn most_overdue_redrive(&self, now: Hlc) -> Option<QueueId> {
         self.redrives.first().filter(|timer| timer.0 <= now).map(|timer| timer.2)
     }
 
@@ -465,8 +468,8 @@ impl Catalog {
         }
         assert!(self.free.iter().all(|id| references[id.index()] == 0), "references_are_counted");
         assert!(timed == self.endings.len() + self.redrives.len(), "timers_are_set");
-        assert!(listed == self.listed_count(), "counts_agree");
+        assert!(listed == self.visible_queue_count(), "counts_agree");
         let existing = self.ids_by_name_after(None).filter(|id| !self[*id].meta.is_deleted);
-        assert!(existing.eq(self.listed_after(None, true)), "each_queue_has_one_name");
+        assert!(existing.eq(self.visible_queues_after(None, true)), "each_queue_has_one_name");
     }
 }

@@ -12,7 +12,7 @@ use crate::limits::bounds::FORGET_PER_ADVANCE_MIN;
 use crate::queue::features::Features;
 use crate::queue::store::expiring::CLEANUP_DELAY_MILLIS;
 use crate::queue::store::garbage::Garbage;
-use crate::queue::store::id_expiry::IdExpiry;
+use crate::queue::store::id_expiry::IdExpiryQueue;
 use crate::queue::store::key::{IdScope, Key};
 use crate::queue::store::message::{MessageState, Slot};
 use crate::queue::store::messages::Messages;
@@ -25,7 +25,7 @@ use hashbrown::hash_table::Entry;
 pub(crate) struct Dedup {
     table: LazyTable,
     /// The messages whose ids are within the window, in the order of sending.
-    pub(crate) remembered: IdExpiry,
+    pub(crate) remembered: IdExpiryQueue,
     window_millis: u64,
     /// The maximum number of remembered ids of removed messages; a single log entry may exceed it temporarily.
     gone_max: u64,
@@ -46,7 +46,7 @@ impl Dedup {
     pub(crate) fn new(window_millis: u64, gone_max: u64) -> Self {
         Self {
             table: LazyTable::new(),
-            remembered: IdExpiry::default(),
+            remembered: IdExpiryQueue::default(),
             window_millis,
             gone_max,
             sends_since_forgetting: 0,
@@ -56,7 +56,7 @@ impl Dedup {
     }
 
     /// Applies new limits. Ids that are already forgotten stay forgotten.
-    pub(crate) fn limit(&mut self, settings: &ReplicatedSettings, features: Features) {
+    pub(crate) fn apply_limits(&mut self, settings: &ReplicatedSettings, features: Features) {
         self.window_millis = settings.dedup_window_millis;
         // From level 8 on no id is forgotten early: `verbs::admit` refuses sends at the limit instead.
         self.gone_max = if features.calls { u64::MAX } else { settings.remembered_ids_max };
@@ -145,7 +145,7 @@ impl Dedup {
 
     /// The maximum number of ids to forget in this step. `gone` counts remembered ids of removed messages.
     #[inline]
-    pub(crate) fn forget_budget(&mut self, now: Hlc, gone: u64) -> u64 {
+    pub(crate) fn id_expiry_budget(&mut self, now: Hlc, gone: u64) -> u64 {
         let sends = core::mem::take(&mut self.sends_since_forgetting);
         let is_any_due = now > self.none_is_over_until || gone > self.gone_max;
         if is_any_due { FORGET_PER_ADVANCE_MIN.get() + 2 * sends } else { 0 }
@@ -167,7 +167,7 @@ impl Dedup {
         }
         self.remembered.pop();
         if messages.state(slot) != MessageState::Gone {
-            messages[slot].set_remembered(false);
+            messages[slot].set_in_dedup_window(false);
         }
         Some(slot)
     }

@@ -11,7 +11,7 @@ use crate::queue::store::messages::Messages;
 
 /// The purged but not yet freed messages of all queues, linked as they were in their queues.
 #[derive(Debug)]
-pub(crate) struct Detached {
+pub(crate) struct DetachedMessages {
     first: Slot,
     last: Slot,
     /// The number of detached messages whose ids are outside the dedup window.
@@ -20,13 +20,13 @@ pub(crate) struct Detached {
     pub(crate) has_dead_letters: bool,
 }
 
-impl Default for Detached {
+impl Default for DetachedMessages {
     fn default() -> Self {
         Self { first: NO_SLOT, last: NO_SLOT, unremembered: 0, has_dead_letters: false }
     }
 }
 
-impl Detached {
+impl DetachedMessages {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.first == NO_SLOT
@@ -55,7 +55,7 @@ impl Detached {
             NO_SLOT => self.last = message.previous,
             next => messages[next].previous = message.previous,
         }
-        self.unremembered -= u64::from(!message.is_remembered());
+        self.unremembered -= u64::from(!message.is_in_dedup_window());
         self.has_dead_letters &= !self.is_empty();
     }
 
@@ -74,7 +74,7 @@ impl Detached {
                 !message.is_dead_letter() || self.has_dead_letters,
                 "dead_letters_are_expected"
             );
-            unremembered += u64::from(!message.is_remembered());
+            unremembered += u64::from(!message.is_in_dedup_window());
             before = slot;
         }
         assert!(before == self.last, "list_links_agree");

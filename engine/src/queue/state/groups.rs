@@ -82,7 +82,11 @@ impl Groups {
     }
 
     /// The queue position of the message before this one in its group.
-    pub(crate) fn place_before(&self, messages: &Messages, slot: Slot) -> Option<Position> {
+    pub(crate) fn previous_member_position(
+        &self,
+        messages: &Messages,
+        slot: Slot,
+    ) -> Option<Position> {
         let member = group_member_key(messages, slot);
         let (&(group, place), _) = self.members.range(..member).next_back()?;
         (group == member.0).then_some(place)

@@ -11,28 +11,28 @@ use crate::ids::{LeaseToken, Position};
 use crate::queue::protocol::message::LeaseRef;
 use crate::queue::store::deadlines::Deadlines;
 use crate::queue::store::garbage::Garbage;
-use crate::queue::store::holds::{Hold, Holds};
+use crate::queue::store::holds::{LeaseOrDelay, LeasesAndDelays};
 
 /// All leases and delays.
 #[derive(Debug)]
 pub(crate) struct Leases {
-    holds: Holds,
+    holds: LeasesAndDelays,
     deadlines: Deadlines,
-    frozen: Option<SnapshotHolds>,
+    frozen: Option<EndedLeasesForSnapshot>,
 }
 
 /// The leases and delays that have ended since the snapshot in progress began, kept for it to read.
 #[derive(Debug)]
-struct SnapshotHolds {
-    ended: Holds,
+struct EndedLeasesForSnapshot {
+    ended: LeasesAndDelays,
     /// The last lease token issued before the snapshot began; a lease with a greater token is newer than the snapshot.
     token_last: LeaseToken,
 }
 
-impl SnapshotHolds {
+impl EndedLeasesForSnapshot {
     /// Saves an ended lease or delay for the snapshot in progress. Keeps only the first one per message, since any
     /// later one began after the snapshot.
-    fn keep(&mut self, hold: Hold) {
+    fn save_for_snapshot(&mut self, hold: LeaseOrDelay) {
         if hold.token <= self.token_last && self.ended.find(hold.position).is_none() {
             self.ended.insert(hold);
         }
@@ -41,17 +41,17 @@ impl SnapshotHolds {
 
 impl Leases {
     pub(crate) fn new() -> Self {
-        Self { holds: Holds::default(), deadlines: Deadlines::new(), frozen: None }
+        Self { holds: LeasesAndDelays::default(), deadlines: Deadlines::new(), frozen: None }
     }
 
     /// Adds a lease or delay for a message that has none.
-    pub(crate) fn insert(&mut self, hold: Hold) {
+    pub(crate) fn insert(&mut self, hold: LeaseOrDelay) {
         self.holds.insert(hold);
         self.deadlines.insert((hold.until, hold.position));
     }
 
     /// The lease or delay on the message at `position`.
-    pub(crate) fn find(&self, position: Position) -> Option<&Hold> {
+    pub(crate) fn find(&self, position: Position) -> Option<&LeaseOrDelay> {
         self.holds.find(position)
     }
 
@@ -61,7 +61,7 @@ impl Leases {
     }
 
     /// Removes a message's lease or delay, whatever its token.
-    pub(crate) fn remove(&mut self, position: Position) -> Option<Hold> {
+    pub(crate) fn remove(&mut self, position: Position) -> Option<LeaseOrDelay> {
         self.remove_if(position, |_| true)
     }
 
@@ -71,36 +71,37 @@ impl Leases {
         &mut self,
         lease: LeaseRef,
         now: Hlc,
-        of_queue: impl FnOnce(&Hold) -> bool,
-    ) -> Option<Hold> {
+        of_queue: impl FnOnce(&LeaseOrDelay) -> bool,
+    ) -> Option<LeaseOrDelay> {
         if lease.token == LeaseToken::ZERO {
             return None;
         }
-        let is_current = |hold: &Hold| hold.token == lease.token && hold.until > now;
+        let is_current = |hold: &LeaseOrDelay| hold.token == lease.token && hold.until > now;
         self.remove_if(lease.position, |hold| is_current(hold) && of_queue(hold))
     }
 
     fn remove_if(
         &mut self,
         position: Position,
-        is_wanted: impl FnOnce(&Hold) -> bool,
-    ) -> Option<Hold> {
+        is_wanted: impl FnOnce(&LeaseOrDelay) -> bool,
+    ) -> Option<LeaseOrDelay> {
         let hold = self.holds.remove_if(position, is_wanted)?;
         let was_there = self.deadlines.remove((hold.until, hold.position));
         assert!(was_there, "each hold has its deadline");
         if let Some(frozen) = &mut self.frozen {
-            frozen.keep(hold);
+            frozen.save_for_snapshot(hold);
         }
         Some(hold)
     }
 
     /// Preserves the current leases and delays for [`frozen`](Self::frozen).
     pub(crate) fn freeze(&mut self, token_last: LeaseToken) {
-        self.frozen = Some(SnapshotHolds { ended: Holds::default(), token_last });
+        self.frozen =
+            Some(EndedLeasesForSnapshot { ended: LeasesAndDelays::default(), token_last });
     }
 
     /// A message's lease or delay as of the start of the snapshot. The message must have had one then.
-    pub(crate) fn frozen(&self, position: Position) -> Option<&Hold> {
+    pub(crate) fn frozen(&self, position: Position) -> Option<&LeaseOrDelay> {
         let ended = self.frozen.as_ref().and_then(|frozen| frozen.ended.find(position));
         ended.or_else(|| self.find(position))
     }
@@ -110,7 +111,7 @@ impl Leases {
     }
 
     /// Removes and returns the earliest expired lease or delay.
-    pub(crate) fn take_due(&mut self, now: Hlc) -> Option<Hold> {
+    pub(crate) fn take_due(&mut self, now: Hlc) -> Option<LeaseOrDelay> {
         let (until, position) = self.deadlines.first()?;
         if until > now {
             return None;
@@ -119,7 +120,7 @@ impl Leases {
     }
 
     /// The expired leases and delays, the earliest first.
-    pub(crate) fn due(&self, now: Hlc) -> impl Iterator<Item = &Hold> {
+    pub(crate) fn due(&self, now: Hlc) -> impl Iterator<Item = &LeaseOrDelay> {
         let due = self.deadlines.iter().take_while(move |(until, _)| *until <= now);
         due.map(|(_, position)| self.find(position).expect("each deadline has its hold"))
     }

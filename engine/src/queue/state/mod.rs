@@ -35,12 +35,12 @@ pub(crate) struct State {
     pub(crate) dedup: dedup::Dedup,
     pub(crate) dead_letters: dead_letters::DeadLetterIndex,
     pub(crate) leases: leases::Leases,
-    pub(crate) send_keys: send_keys::SendKeys,
+    pub(crate) send_keys: send_keys::DeduplicationKeys,
     pub(crate) calls: calls::Calls,
     pub(crate) drops: drops::DropSchedule,
-    pub(crate) accounts: accounts::Accounts,
+    pub(crate) accounts: accounts::StateSizeAccounting,
     pub(crate) quotas: quotas::Quotas,
-    pub(crate) detached: detached::Detached,
+    pub(crate) detached: detached::DetachedMessages,
     pub(crate) garbage: Garbage,
     pub(crate) features: Features,
     /// The record of jumps in log time. The engine replicates it separately, so it is not in the queues' snapshot or
@@ -52,7 +52,7 @@ pub(crate) struct State {
     pub(crate) now: Hlc,
     /// The queue position to assign to the next dead letter. Set before any step that can produce one.
     pub(crate) place_next: Position,
-    pub(crate) pausing: Pausing,
+    pub(crate) pausing: CommandPauseState,
     /// The number of messages that an unfinished purge has removed so far.
     pub(crate) purged_so_far: u64,
     /// The last rank given to a message group that became ready for delivery. Groups are served in rank order; see
@@ -64,7 +64,7 @@ pub(crate) struct State {
 
 /// Whether the command that is being applied may pause before it is complete, and whether it has paused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Pausing {
+pub(crate) enum CommandPauseState {
     Forbidden,
     Allowed,
     /// The command is unfinished: its reply is ignored, and it is applied again to continue.
@@ -79,19 +79,19 @@ impl State {
             dedup,
             dead_letters: dead_letters::DeadLetterIndex::default(),
             leases: leases::Leases::new(),
-            send_keys: send_keys::SendKeys::new(),
+            send_keys: send_keys::DeduplicationKeys::new(),
             calls: calls::Calls::new(),
             drops: drops::DropSchedule::new(),
-            accounts: accounts::Accounts::default(),
+            accounts: accounts::StateSizeAccounting::default(),
             quotas: quotas::Quotas::NONE,
-            detached: detached::Detached::default(),
+            detached: detached::DetachedMessages::default(),
             garbage: Garbage::default(),
             features: Features::default(),
             timeline: Timeline::default(),
             index: LogIndex::ZERO,
             now: Hlc::ZERO,
             place_next: Position::default(),
-            pausing: Pausing::Forbidden,
+            pausing: CommandPauseState::Forbidden,
             purged_so_far: 0,
             turn_last: 0,
             token_last: LeaseToken::ZERO,
@@ -121,7 +121,7 @@ impl State {
 
     /// The number of removed messages whose ids are still remembered.
     #[inline]
-    pub(crate) fn remembered_removed_count(&self) -> u64 {
+    pub(crate) fn retained_removed_id_count(&self) -> u64 {
         self.messages.used() - self.message_count - self.detached.unremembered
     }
 

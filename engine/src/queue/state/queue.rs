@@ -14,7 +14,7 @@ use crate::ids::Position;
 use crate::queue::compat::reorder;
 use crate::queue::protocol::settings::Retention;
 use crate::queue::store::garbage::Garbage;
-use crate::queue::store::key::Mask;
+use crate::queue::store::key::MessageIdMask;
 use crate::queue::store::message::{MessageState, NO_SLOT, QueueId, QueuedMessage, Slot};
 use crate::queue::store::messages::Messages;
 use alloc::boxed::Box;
@@ -38,9 +38,9 @@ impl MessageFilter for Available {
 
 /// A cursor filter that selects the available messages whose age still counts from their arrival in the queue.
 #[derive(Debug)]
-struct AgedSinceArrival;
+struct AvailableWithOriginalAge;
 
-impl MessageFilter for AgedSinceArrival {
+impl MessageFilter for AvailableWithOriginalAge {
     #[inline]
     fn has(messages: &Messages, slot: Slot) -> bool {
         Available::has(messages, slot) && !messages.is_age_restarted(slot)
@@ -73,7 +73,7 @@ pub(crate) struct Queue {
     pub(crate) key: u64,
     pub(crate) kind: QueueKind,
     /// The mask that is XORed with the ids of this queue's messages to give their dedup keys.
-    pub(crate) mask: Mask,
+    pub(crate) mask: MessageIdMask,
     first: Slot,
     last: Slot,
     /// The delivery cursor: the oldest available message that is not in `returned`.
@@ -83,7 +83,7 @@ pub(crate) struct Queue {
     /// The cursor that finds the next message to reach the age limit. Like the delivery cursor `fresh`, but it also
     /// skips messages whose age was restarted. From this cursor on, the messages that are not in `aging` are ordered by
     /// age. Not used in a grouped queue.
-    eldest: Cursor<AgedSinceArrival>,
+    eldest: Cursor<AvailableWithOriginalAge>,
     /// An index by age of the available messages that were leased or delayed before, and so may be out of age order. In
     /// a grouped queue, it holds the first message of each ready group instead.
     pub(crate) aging: BTreeMap<AgeKey, Slot>,
@@ -132,7 +132,7 @@ pub(crate) fn watch_key(name: &str) -> u64 {
 
 impl Queue {
     /// A placeholder for a queue that was deleted or is not created yet.
-    pub(crate) fn tombstone(name: Arc<str>, mask: Mask) -> Self {
+    pub(crate) fn tombstone(name: Arc<str>, mask: MessageIdMask) -> Self {
         let (key, meta, [first, last]) = (watch_key(&name), QueueMeta::deleted(), [NO_SLOT; 2]);
         let kind = reorder::queue_of_buffer(&name)
             .map_or(QueueKind::Ordinary, |_| QueueKind::ReorderBuffer);
@@ -190,7 +190,7 @@ impl Queue {
     }
 
     /// Whether the queue has an age, byte or message limit.
-    pub(crate) fn drops_excess(&self) -> bool {
+    pub(crate) fn has_retention_limit(&self) -> bool {
         self.drops_excess
     }
 
@@ -216,7 +216,7 @@ impl Queue {
         self.has_dead_letters = true;
         let message = &mut messages[slot];
         (message.previous, message.next) = (self.last, NO_SLOT);
-        self.unremembered += u64::from(!message.is_remembered());
+        self.unremembered += u64::from(!message.is_in_dedup_window());
         let len = message.len;
         self.add_available(messages, slot, len);
         self.update_age_cursor(messages, slot);
@@ -275,12 +275,12 @@ impl Queue {
             }
         } else {
             if state == MessageState::Available {
-                self.put_back(messages, slot);
+                self.unhide(messages, slot);
                 self.bytes += u64::from(message.len);
             }
             *self.count_mut(state) += 1;
         }
-        self.unremembered += u64::from(!message.is_remembered());
+        self.unremembered += u64::from(!message.is_in_dedup_window());
         self.append(messages, slot);
         true
     }
@@ -352,7 +352,7 @@ impl Queue {
     /// Updates the groups after a message has entered this queue or changed state, or (if `stays` is false) before it
     /// leaves. Returns whether its group has become ready.
     #[inline(never)]
-    pub(crate) fn regroup(
+    pub(crate) fn update_group_membership(
         &mut self,
         messages: &mut Messages,
         slot: Slot,
@@ -442,22 +442,22 @@ impl Queue {
     }
 
     /// The oldest of the messages to which the age limit applies.
-    pub(crate) fn longest_waiting(&self, messages: &Messages) -> Option<(AgeKey, Slot)> {
+    pub(crate) fn oldest_by_age(&self, messages: &Messages) -> Option<(AgeKey, Slot)> {
         let in_order = self.eldest.at().map(|slot| (messages.age_key(slot), slot));
         let aging = self.aging.first_key_value().map(|(age_key, slot)| (*age_key, *slot));
         in_order.into_iter().chain(aging).min()
     }
 
-    /// Checks that [`longest_waiting`](Self::longest_waiting) agrees with a full scan, and that the age index is up to
+    /// Checks that [`oldest_by_age`](Self::longest_waiting) agrees with a full scan, and that the age index is up to
     /// date.
-    pub(crate) fn check_ages(&self, messages: &Messages) {
+    pub(crate) fn check_age_index(&self, messages: &Messages) {
         let may_be_dropped = |slot: &Slot| match self.groups {
             Some(_) => messages.extras(*slot).turn != 0,
             None => messages[*slot].state() == MessageState::Available,
         };
         let all = self.after(messages, None).filter(may_be_dropped);
         let oldest = all.map(|slot| (messages.age_key(slot), slot)).min();
-        assert!(oldest == self.longest_waiting(messages), "the_oldest_is_known");
+        assert!(oldest == self.oldest_by_age(messages), "the_oldest_is_known");
         let is_current =
             |(age_key, slot)| may_be_dropped(slot) && messages.age_key(*slot) == age_key;
         assert!(
@@ -467,7 +467,7 @@ impl Queue {
     }
 
     /// Makes a leased or delayed message visible to receives again.
-    pub(crate) fn put_back(&mut self, messages: &Messages, slot: Slot) {
+    pub(crate) fn unhide(&mut self, messages: &Messages, slot: Slot) {
         let place = messages.place(slot);
         if self.fresh.is_before(messages, place) {
             self.fresh.on_enter(messages, slot);
@@ -491,7 +491,7 @@ impl Queue {
             }
             state => *self.count_mut(state) -= 1,
         }
-        self.unremembered -= u64::from(!message.is_remembered());
+        self.unremembered -= u64::from(!message.is_in_dedup_window());
         if message.is_indexed() {
             self.index_successor(messages, slot, message);
         }
@@ -514,7 +514,7 @@ impl Queue {
     /// replacement is needed if the removed message was first in the queue or its predecessor is indexed.
     #[cold]
     fn index_successor(&mut self, messages: &mut Messages, slot: Slot, message: &QueuedMessage) {
-        self.browse_index.remove(&messages.place_of(slot, message));
+        self.browse_index.remove(&messages.queue_position_of(slot, message));
         let is_needed = message.previous != NO_SLOT && !messages[message.previous].is_indexed();
         if !is_needed {
             return;
@@ -599,7 +599,7 @@ impl Queue {
             assert!(message.is_indexed() == in_index, "milestones_are_in_the_list");
             since_indexed = if in_index { 0 } else { since_indexed + 1 };
             assert!(since_indexed < BROWSE_INDEX_STRIDE, "milestones_are_close");
-            unremembered += u64::from(!message.is_remembered());
+            unremembered += u64::from(!message.is_in_dedup_window());
             (before, arrived) = (slot, Some((place, arrival)));
         }
         assert!(before == self.last, "list_links_agree");

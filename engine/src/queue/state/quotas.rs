@@ -6,7 +6,7 @@ use crate::limits::bounds::{CALLS_MAX, KEYS_MAX, REMEMBERED_IDS_MAX};
 use crate::usage::weight;
 
 /// At least this many results of idempotent calls can be stored, however low the limit on the state's size.
-const CALLS_MIN: u64 = 1_024;
+const STORED_CALL_RESULTS_MIN: u64 = 1_024;
 
 #[derive(Debug)]
 pub(crate) struct Quotas {
@@ -22,17 +22,18 @@ impl Quotas {
         let state_bytes = agreement.state.bytes_max;
         // Idempotent calls (such as purges) are admitted even when the state is full, since they may free memory. So
         // the limit on their stored results must scale with the limit on the state's size.
-        let calls = (state_bytes / 4 / weight::CALL).max(CALLS_MIN).min(CALLS_MAX.get());
+        let calls =
+            (state_bytes / 4 / weight::CALL).max(STORED_CALL_RESULTS_MIN).min(CALLS_MAX.get());
         let ids = agreement.settings.remembered_ids_max.min(REMEMBERED_IDS_MAX.get());
         Self { state_bytes, ids, calls }
     }
 }
 
 /// Seven eighths of the resource limit `max`; the rest is reserved for other queues, or for calls that free state.
-pub(crate) fn unreserved_part(max: u64) -> u64 {
+pub(crate) fn limit_minus_reserve(max: u64) -> u64 {
     max - max / 8
 }
 
 pub(crate) fn keys_per_queue_max() -> u64 {
-    unreserved_part(KEYS_MAX.get())
+    limit_minus_reserve(KEYS_MAX.get())
 }

@@ -51,7 +51,7 @@ impl Record for KeyRecord {
 
 /// The deduplication keys in one namespace. A queue gets a new namespace after a full purge or deletion.
 #[derive(Default, Debug)]
-struct Scope {
+struct KeyNamespace {
     /// The queue that owns these keys; `None` after its purge or deletion.
     queue: Option<QueueId>,
     /// The expiry time of each key, by the position of its message.
@@ -60,11 +60,11 @@ struct Scope {
 
 /// The deduplication keys of all queues.
 #[derive(Debug)]
-pub(crate) struct SendKeys {
+pub(crate) struct DeduplicationKeys {
     pub(crate) records: ExpiringTable<KeyRecord>,
     pub(crate) scope_last: u64,
     /// The keys by scope. Derived from the records, so not part of a snapshot.
-    scopes: BTreeMap<u64, Scope>,
+    scopes: BTreeMap<u64, KeyNamespace>,
     /// The key namespaces (scopes) that may still contain keys invalidated by a purge or deletion.
     purged: BTreeSet<u64>,
 }
@@ -74,7 +74,7 @@ fn keys_purged_up_to(queues: &Catalog, queue: Option<QueueId>) -> LogIndex {
     queue.map_or(LogIndex(u64::MAX), |queue| queues[queue].history.keys_purged)
 }
 
-fn unindex(scopes: &mut BTreeMap<u64, Scope>, queues: &mut Catalog, record: &KeyRecord) {
+fn unindex(scopes: &mut BTreeMap<u64, KeyNamespace>, queues: &mut Catalog, record: &KeyRecord) {
     let Some(scope) = scopes.get_mut(&record.scope) else { return };
     scope.keys.remove(&record.receipt.position);
     match scope.queue {
@@ -84,7 +84,7 @@ fn unindex(scopes: &mut BTreeMap<u64, Scope>, queues: &mut Catalog, record: &Key
     }
 }
 
-impl SendKeys {
+impl DeduplicationKeys {
     pub(crate) fn new() -> Self {
         Self {
             records: ExpiringTable::new(),
@@ -194,14 +194,14 @@ impl SendKeys {
 
     /// Frees a bounded number of expired keys, and of keys invalidated by a purge or deletion.
     #[inline]
-    pub(crate) fn forget_ended(&mut self, queues: &mut Catalog, now: Hlc, work: &Meter) {
-        self.records.forget_ended(now, work, |record| unindex(&mut self.scopes, queues, &record));
+    pub(crate) fn free_expired(&mut self, queues: &mut Catalog, now: Hlc, work: &Meter) {
+        self.records.free_expired(now, work, |record| unindex(&mut self.scopes, queues, &record));
         if !self.purged.is_empty() {
-            self.forget_purged(queues, work);
+            self.free_purged_keys(queues, work);
         }
     }
 
-    fn forget_purged(&mut self, queues: &mut Catalog, work: &Meter) {
+    fn free_purged_keys(&mut self, queues: &mut Catalog, work: &Meter) {
         let mut forgotten = 0;
         while let Some(&scope) = self.purged.first() {
             let Some(end) = self.oldest_purged_key(queues, scope) else {
@@ -264,7 +264,7 @@ impl SendKeys {
     }
 
     pub(crate) fn discard(self, garbage: &mut Garbage) {
-        let items = |scope: Scope| scope.keys.into_values().map(drop).chain([()]);
+        let items = |scope: KeyNamespace| scope.keys.into_values().map(drop).chain([()]);
         self.records.discard(garbage);
         garbage.add(self.scopes.into_values().flat_map(items));
         garbage.add(self.purged);

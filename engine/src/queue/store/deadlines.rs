@@ -38,7 +38,7 @@ impl Deadlines {
 
     /// The deque that contains, or would contain, `deadline`, and the upper bound under which that deque is stored.
     #[inline]
-    fn part_of(&mut self, deadline: Deadline) -> (Option<Deadline>, &mut DeadlineChunk) {
+    fn chunk_containing(&mut self, deadline: Deadline) -> (Option<Deadline>, &mut DeadlineChunk) {
         if self.last.front().is_none_or(|first| *first > deadline)
             && let Some((bound, part)) = self.earlier.range_mut(deadline..).next()
         {
@@ -54,7 +54,7 @@ impl Deadlines {
     #[inline]
     pub(crate) fn insert(&mut self, deadline: Deadline) {
         self.len += 1;
-        let (_, part) = self.part_of(deadline);
+        let (_, part) = self.chunk_containing(deadline);
         if bounds::DEADLINES_PER_PART_MAX.is_reached_by(part.len()) {
             return self.insert_into_full(deadline);
         }
@@ -68,7 +68,7 @@ impl Deadlines {
     /// Inserts a deadline whose deque is full: starts a new deque if the deadline sorts last, or else splits the full
     /// one in half.
     fn insert_into_full(&mut self, deadline: Deadline) {
-        let (_, second) = self.part_of(deadline);
+        let (_, second) = self.chunk_containing(deadline);
         let place = insertion_index(second, &deadline);
         let len = second.len();
         let mut first = core::mem::replace(second, DeadlineChunk::with_capacity(len));
@@ -88,7 +88,7 @@ impl Deadlines {
         let first = self.earlier.first_entry().filter(|first| deadline <= *first.key());
         let (bound, part) = match first {
             Some(first) => (Some(*first.key()), first.into_mut()),
-            None => self.part_of(deadline),
+            None => self.chunk_containing(deadline),
         };
         if part.front() == Some(&deadline) {
             part.pop_front();
@@ -101,13 +101,13 @@ impl Deadlines {
         if let Some(bound) =
             bound.filter(|_| left < bounds::DEADLINES_PER_PART_MAX.get().div_ceil(4))
         {
-            self.join(bound, left);
+            self.merge_into_next_chunk(bound, left);
         }
         true
     }
 
     /// Merges a short deque of deadlines into the next one, or drops it if it is empty.
-    fn join(&mut self, bound: Deadline, len: usize) {
+    fn merge_into_next_chunk(&mut self, bound: Deadline, len: usize) {
         let later = (Bound::Excluded(bound), Bound::Unbounded);
         let next = self.earlier.range(later).next().map_or(&self.last, |(_, part)| part);
         if len == 0 || next.len() + len <= bounds::DEADLINES_PER_PART_MAX.get() / 2 {

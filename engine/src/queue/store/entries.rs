@@ -19,10 +19,10 @@ use crate::ids::{LogIndex, Position};
 use crate::state_machine::CommandContext;
 
 /// The bit in `live_bytes` that marks a run of single-message entries.
-const RUN: u32 = 1 << 31;
+const ENTRY_RUN_FLAG: u32 = 1 << 31;
 
 /// An exclusive upper bound on the size of an entry.
-pub(crate) const ENTRY_BYTES_MAX: u32 = RUN;
+pub(crate) const ENTRY_BYTES_MAX: u32 = ENTRY_RUN_FLAG;
 
 /// An entry that contains messages or relocated bodies, or a run of single-message entries.
 #[derive(Clone, Default, Debug)]
@@ -34,7 +34,7 @@ pub(crate) struct Entry {
     /// The reference count: the number of messages and relocated bodies that refer to this record.
     pub(crate) known: u32,
     /// The total size of the entry's live bodies, i.e. of messages still in a queue. It is 0 only if there are none, as
-    /// no encoded message is empty. For a run of entries it instead holds the [`RUN`] bit and the offset that the run's
+    /// no encoded message is empty. For a run of entries it instead holds the [`ENTRY_RUN_FLAG`] bit and the offset that the run's
     /// messages share.
     live_bytes: u32,
 }
@@ -50,11 +50,11 @@ impl Entry {
     /// message is at `offset`.
     pub(crate) fn run(context: CommandContext, offset: u32) -> Self {
         let stamp = Hlc::from_millis(context.log_time.millis());
-        Self { index: context.index, stamp, known: 0, live_bytes: RUN | offset }
+        Self { index: context.index, stamp, known: 0, live_bytes: ENTRY_RUN_FLAG | offset }
     }
 
     pub(crate) fn is_run(&self) -> bool {
-        self.live_bytes & RUN != 0
+        self.live_bytes & ENTRY_RUN_FLAG != 0
     }
 
     /// Packs the index and timestamp of `context`'s entry as deltas from the start of this run. `None` if they do not
@@ -66,7 +66,7 @@ impl Entry {
         let (millis, counter) = (u16::try_from(millis).ok()?, context.log_time.counter());
         let counter = u8::try_from(counter).ok()?;
         let step = u32::from(ahead) << 24 | u32::from(millis) << 8 | u32::from(counter);
-        (offset < RUN && self.live_bytes == RUN | offset).then_some(step)
+        (offset < ENTRY_RUN_FLAG && self.live_bytes == ENTRY_RUN_FLAG | offset).then_some(step)
     }
 
     /// The position of a message, from its stored `offset`.
@@ -75,7 +75,7 @@ impl Entry {
         match self.is_run() {
             true => Position {
                 index: LogIndex(self.index.0 + u64::from(offset >> 24)),
-                offset: self.live_bytes & !RUN,
+                offset: self.live_bytes & !ENTRY_RUN_FLAG,
             },
             false => Position { index: self.index, offset },
         }
@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(run.packed_delta(context(71, Hlc::from_millis(1_000 + 0x1_0000)), 34), None);
         assert_eq!(run.packed_delta(context(71, Hlc(first.0 + 0x100)), 34), None);
         assert_eq!(run.packed_delta(context(71, first), 35), None);
-        assert_eq!(run.packed_delta(context(71, first), RUN | 34), None);
+        assert_eq!(run.packed_delta(context(71, first), ENTRY_RUN_FLAG | 34), None);
         assert_eq!(run.packed_delta(context(69, first), 34), None);
         assert_eq!(Entry::new(LogIndex(70), first).packed_delta(context(71, first), 0), None);
     }

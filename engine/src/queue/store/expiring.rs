@@ -58,35 +58,36 @@ impl<R: Record> ExpiringTable<R> {
         self.weight
     }
 
-    fn end_of(&self, key: ScopedKey) -> Option<Expiry> {
+    fn expiry_of(&self, key: ScopedKey) -> Option<Expiry> {
         self.ends.as_ref()?.find(key[0], |(other, _)| *other == key).map(|(_, end)| *end)
     }
 
     /// The record with this key, unless it has expired.
     pub(crate) fn find(&self, key: ScopedKey, now: Hlc) -> Option<&R> {
-        self.records.get(&self.end_of(key).filter(|(until, _)| *until > now)?)
+        self.records.get(&self.expiry_of(key).filter(|(until, _)| *until > now)?)
     }
 
     /// Makes room for a record with this key: removes the record that has the key, or else an expired one, so that
     /// freeing keeps up with adding.
     pub(crate) fn evict_for_insert(&mut self, key: ScopedKey, now: Hlc) -> Option<R> {
-        let end = self.end_of(key).or(self.first_end().filter(|(until, _)| *until <= now))?;
+        let end =
+            self.expiry_of(key).or(self.earliest_expiry().filter(|(until, _)| *until <= now))?;
         Some(self.remove(end))
     }
 
     /// Removes the record that expires first.
     pub(crate) fn pop_earliest_expiring(&mut self) -> Option<R> {
-        Some(self.remove(self.first_end()?))
+        Some(self.remove(self.earliest_expiry()?))
     }
 
-    fn first_end(&self) -> Option<Expiry> {
+    fn earliest_expiry(&self) -> Option<Expiry> {
         self.records.first_key_value().map(|(end, _)| *end)
     }
 
     /// Adds a record, unless another has the same key or the same expiry and position. Returns whether it was added.
     pub(crate) fn insert(&mut self, record: R) -> bool {
         let (key, end) = (record.key(), record.end());
-        if self.end_of(key).is_some() || self.records.contains_key(&end) {
+        if self.expiry_of(key).is_some() || self.records.contains_key(&end) {
             return false;
         }
         self.ends.get_or_insert_with(Table::new).insert(key[0], (key, end), |(key, _)| key[0]);
@@ -113,9 +114,9 @@ impl<R: Record> ExpiringTable<R> {
 
     /// Frees a bounded number of expired records, and passes each to `then`.
     #[inline]
-    pub(crate) fn forget_ended(&mut self, now: Hlc, work: &Meter, mut then: impl FnMut(R)) {
+    pub(crate) fn free_expired(&mut self, now: Hlc, work: &Meter, mut then: impl FnMut(R)) {
         let mut forgotten = 0;
-        while let Some(end) = self.first_end().filter(|(until, _)| *until <= now)
+        while let Some(end) = self.earliest_expiry().filter(|(until, _)| *until <= now)
             && !FORGOTTEN_PER_ENTRY_MAX.is_reached_by(forgotten)
         {
             then(self.remove(end));
@@ -129,7 +130,7 @@ impl<R: Record> ExpiringTable<R> {
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Hlc> {
         let is_large = self.records.len() > FORGOTTEN_PER_ENTRY_MAX.get();
-        Some(is_large.then(|| self.first_end())??.0.after_millis(CLEANUP_DELAY_MILLIS))
+        Some(is_large.then(|| self.earliest_expiry())??.0.after_millis(CLEANUP_DELAY_MILLIS))
     }
 
     pub(crate) fn discard(self, garbage: &mut Garbage)

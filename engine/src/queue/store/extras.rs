@@ -1,6 +1,6 @@
-//! Reads and changes the [`Extras`] of messages, and maintains the index of ended leases that can still be settled.
+//! Reads and changes the [`OptionalMessageFields`] of messages, and maintains the index of ended leases that can still be settled.
 
-use super::message::{Extras, MessageState, Slot};
+use super::message::{MessageState, OptionalMessageFields, Slot};
 use super::messages::Messages;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
@@ -22,11 +22,15 @@ impl Messages {
         });
     }
 
-    pub(crate) fn extras(&self, slot: Slot) -> Extras {
+    pub(crate) fn extras(&self, slot: Slot) -> OptionalMessageFields {
         self.extras.find(slot).copied().unwrap_or_default()
     }
 
-    pub(crate) fn change_extras(&mut self, slot: Slot, change: impl FnOnce(&mut Extras)) {
+    pub(crate) fn change_extras(
+        &mut self,
+        slot: Slot,
+        change: impl FnOnce(&mut OptionalMessageFields),
+    ) {
         let mut extras = self.extras(slot);
         change(&mut extras);
         if extras != self.extras(slot) {
@@ -58,7 +62,7 @@ impl Messages {
     #[inline(never)]
     pub(crate) fn clear_extras(&mut self, slot: Slot) {
         self.set_lapsed_lease(slot, LeaseToken::ZERO);
-        self.change_extras(slot, |extras| *extras = Extras::default());
+        self.change_extras(slot, |extras| *extras = OptionalMessageFields::default());
     }
 
     pub(crate) fn check_lapsed_leases(&self) {

@@ -7,7 +7,7 @@ use core::panic::{RefUnwindSafe, UnwindSafe};
 
 /// Freeing this many bytes of a large block is charged like dropping one item, because returning pages to the operating
 /// system takes time.
-const BYTES_PER_ITEM: usize = 1_024;
+const FREED_BYTES_PER_WORK_UNIT: usize = 1_024;
 
 /// The marker traits that a value needs to be kept as garbage.
 pub(crate) trait Discardable: Send + Sync + UnwindSafe + RefUnwindSafe + 'static {}
@@ -51,7 +51,8 @@ impl Garbage {
         blocks: impl IntoIterator<Item = T, IntoIter: Discardable>,
         bytes_of: fn(&T) -> usize,
     ) {
-        let items = move |block: T| core::iter::repeat_n((), bytes_of(&block) / BYTES_PER_ITEM);
+        let items =
+            move |block: T| core::iter::repeat_n((), bytes_of(&block) / FREED_BYTES_PER_WORK_UNIT);
         self.add(blocks.into_iter().flat_map(items));
     }
 

@@ -15,7 +15,7 @@ use alloc::collections::VecDeque;
 
 /// A lease or delay, which hides a message from receives.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Hold {
+pub(crate) struct LeaseOrDelay {
     pub(crate) position: Position,
     /// When the message becomes available.
     pub(crate) until: Hlc,
@@ -24,7 +24,7 @@ pub(crate) struct Hold {
     pub(crate) slot: u32,
 }
 
-impl Hold {
+impl LeaseOrDelay {
     fn is_removed(&self) -> bool {
         self.slot == NONE
     }
@@ -32,11 +32,11 @@ impl Hold {
 
 /// A map from a message's log position to its lease or delay.
 #[derive(Default, Debug)]
-pub(crate) struct Holds {
+pub(crate) struct LeasesAndDelays {
     /// The latest leases and delays, sorted by position. A removed one stays as a tombstone until it reaches either
     /// end.
-    recent: VecDeque<Hold>,
-    table: Table<Hold>,
+    recent: VecDeque<LeaseOrDelay>,
+    table: Table<LeaseOrDelay>,
     table_len: usize,
 }
 
@@ -45,10 +45,10 @@ fn hash(Position { index, offset }: Position) -> u64 {
     hash_in_shard_of(fold(index.0 / 16, 0), fold(index.0, u64::from(offset)))
 }
 
-impl Holds {
+impl LeasesAndDelays {
     /// Adds a lease or delay for a message that has none.
     #[inline]
-    pub(crate) fn insert(&mut self, hold: Hold) {
+    pub(crate) fn insert(&mut self, hold: LeaseOrDelay) {
         if self.recent.back().is_some_and(|last| last.position >= hold.position) {
             return self.insert_into_table(hold);
         }
@@ -59,7 +59,7 @@ impl Holds {
         self.recent.push_back(hold);
     }
 
-    fn insert_into_table(&mut self, hold: Hold) {
+    fn insert_into_table(&mut self, hold: LeaseOrDelay) {
         self.table.insert(hash(hold.position), hold, |other| hash(other.position));
         self.table_len += 1;
     }
@@ -77,15 +77,15 @@ impl Holds {
     #[inline]
     fn remove_recent(&mut self, at: usize) {
         self.recent[at].slot = NONE;
-        while self.recent.front().is_some_and(Hold::is_removed) {
+        while self.recent.front().is_some_and(LeaseOrDelay::is_removed) {
             self.recent.pop_front();
         }
-        while self.recent.back().is_some_and(Hold::is_removed) {
+        while self.recent.back().is_some_and(LeaseOrDelay::is_removed) {
             self.recent.pop_back();
         }
     }
 
-    pub(crate) fn find(&self, position: Position) -> Option<&Hold> {
+    pub(crate) fn find(&self, position: Position) -> Option<&LeaseOrDelay> {
         let recent = self.find_recent(position).map(|at| &self.recent[at]);
         recent.or_else(|| self.table.find(hash(position), |hold| hold.position == position))
     }
@@ -95,8 +95,8 @@ impl Holds {
     pub(crate) fn remove_if(
         &mut self,
         position: Position,
-        is_wanted: impl FnOnce(&Hold) -> bool,
-    ) -> Option<Hold> {
+        is_wanted: impl FnOnce(&LeaseOrDelay) -> bool,
+    ) -> Option<LeaseOrDelay> {
         if let Some(at) = self.find_recent(position) {
             let hold = Some(self.recent[at]).filter(is_wanted)?;
             self.remove_recent(at);

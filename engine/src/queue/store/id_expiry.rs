@@ -11,10 +11,10 @@ use core::ops::Range;
 
 /// The number of runs (ranges of consecutive slot numbers) in each allocation. Allocations have a fixed capacity, so
 /// runs are never moved.
-const PART_RUNS: usize = 1_024;
+const RUNS_PER_CHUNK: usize = 1_024;
 
 #[derive(Clone, Copy, Default, Debug)]
-struct Run {
+struct SlotRun {
     first: u32,
     len: u32,
 }
@@ -35,21 +35,21 @@ impl Cursor {
 
 /// A FIFO of message slots, in the order in which their ids leave the dedup window.
 #[derive(Default, Debug)]
-pub(crate) struct IdExpiry {
+pub(crate) struct IdExpiryQueue {
     /// The completed runs of slot numbers, in fixed-size parts; all parts but the last are full.
-    parts: VecDeque<Vec<Run>>,
+    parts: VecDeque<Vec<SlotRun>>,
     /// The index of `parts[0]` among all parts ever allocated, including freed ones.
     part_first: u64,
     /// The number of completed runs (ranges of consecutive slot numbers), including those already freed.
     ended: u64,
     /// The newest range of consecutive slot numbers, which may still grow.
-    last: Run,
+    last: SlotRun,
     front: Cursor,
     len: u64,
     is_frozen: bool,
 }
 
-impl IdExpiry {
+impl IdExpiryQueue {
     pub(crate) fn len(&self) -> u64 {
         self.len
     }
@@ -69,12 +69,12 @@ impl IdExpiry {
     }
 
     fn end_run(&mut self, next: u32) {
-        let ended = core::mem::replace(&mut self.last, Run { first: next, len: 0 });
+        let ended = core::mem::replace(&mut self.last, SlotRun { first: next, len: 0 });
         if ended.len == 0 {
             return;
         }
-        if self.parts.back().is_none_or(|part| part.len() == PART_RUNS) {
-            self.parts.push_back(Vec::with_capacity(PART_RUNS));
+        if self.parts.back().is_none_or(|part| part.len() == RUNS_PER_CHUNK) {
+            self.parts.push_back(Vec::with_capacity(RUNS_PER_CHUNK));
         }
         self.parts.back_mut().expect("a part with room exists").push(ended);
         self.ended += 1;
@@ -90,7 +90,7 @@ impl IdExpiry {
         let number = self.next(&mut cursor)?;
         self.front = cursor;
         self.len -= 1;
-        self.drop_parts();
+        self.free_consumed_chunks();
         Some(number)
     }
 
@@ -101,7 +101,7 @@ impl IdExpiry {
 
     pub(crate) fn thaw(&mut self) {
         self.is_frozen = false;
-        self.drop_parts();
+        self.free_consumed_chunks();
     }
 
     /// Returns the number at the cursor and advances the cursor.
@@ -114,23 +114,23 @@ impl IdExpiry {
     /// The consecutive numbers that begin at the cursor. The caller [skips](Cursor::skip) those that it has used.
     pub(crate) fn consecutive(&self, cursor: &mut Cursor) -> Option<Range<u32>> {
         let number = self.number_at(cursor)?;
-        let Run { first, len } = self.run_at(cursor.run);
+        let SlotRun { first, len } = self.run_at(cursor.run);
         Some(number..first + len)
     }
 
-    fn drop_parts(&mut self) {
-        while !self.is_frozen && self.part_first < self.front.run / PART_RUNS as u64 {
+    fn free_consumed_chunks(&mut self) {
+        while !self.is_frozen && self.part_first < self.front.run / RUNS_PER_CHUNK as u64 {
             self.parts.pop_front();
             self.part_first += 1;
         }
     }
 
-    fn run_at(&self, run: u64) -> Run {
+    fn run_at(&self, run: u64) -> SlotRun {
         if run == self.ended {
             return self.last;
         }
-        let part = (run / PART_RUNS as u64 - self.part_first) as usize;
-        self.parts[part][run as usize % PART_RUNS]
+        let part = (run / RUNS_PER_CHUNK as u64 - self.part_first) as usize;
+        self.parts[part][run as usize % RUNS_PER_CHUNK]
     }
 
     /// The number at the cursor. A cursor at the end of a finished run first moves to the next run.

@@ -3,7 +3,7 @@
 //! At level 1 ids are global. After the entry in which the members agree on level 2, ids are per queue: the same id in
 //! two queues is two messages. Messages sent earlier keep a *plain* key, the bare id.
 //!
-//! Scoping costs no memory per message. Each queue has a [`Mask`], and a message's [`Key`] is its id XOR the mask of
+//! Scoping costs no memory per message. Each queue has a [`MessageIdMask`], and a message's [`Key`] is its id XOR the mask of
 //! the queue that it was sent to. Masks are derived from a secret that only cluster members know, so clients cannot
 //! choose ids whose keys collide across queues. Next: `state::dedup` finds keys, `verbs::lookup` has the rule for
 //! duplicates.
@@ -47,9 +47,9 @@ impl Key {
 
 /// XORed into a queue's ids to distinguish them from the ids of other queues.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Mask(u128);
+pub(crate) struct MessageIdMask(u128);
 
-impl Mask {
+impl MessageIdMask {
     /// The identity mask: the key equals the id.
     pub(crate) const NONE: Self = Self(0);
 
@@ -83,8 +83,10 @@ impl IdScope {
         self.0.is_some()
     }
 
-    pub(crate) fn mask(self, name: &str) -> Mask {
-        self.0.map_or(Mask::NONE, |it| Mask(xxh3_128_with_seed(name.as_bytes(), it.secret)))
+    pub(crate) fn mask(self, name: &str) -> MessageIdMask {
+        self.0.map_or(MessageIdMask::NONE, |it| {
+            MessageIdMask(xxh3_128_with_seed(name.as_bytes(), it.secret))
+        })
     }
 
     /// Whether the log entry at `index` predates per-queue ids, so that its messages' keys are their bare ids.

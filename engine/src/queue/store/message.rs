@@ -127,16 +127,16 @@ const _: () = assert!(size_of::<QueuedMessage>() == 20 && size_of::<DeadLetter>(
 const ATTEMPTS_SHIFT: u32 = 6;
 /// The count of attempts saturates here.
 pub(crate) const ATTEMPTS_MAX: u32 = u32::MAX >> ATTEMPTS_SHIFT;
-const MOVED: u32 = 0b10_0000;
-const DEAD_LETTER: u32 = 0b1_0000;
-const INDEXED: u32 = 0b1000;
-const REMEMBERED: u32 = 0b100;
+const FLAG_BODY_RELOCATED: u32 = 0b10_0000;
+const FLAG_DEAD_LETTER: u32 = 0b1_0000;
+const FLAG_IN_BROWSE_INDEX: u32 = 0b1000;
+const FLAG_IN_DEDUP_WINDOW: u32 = 0b100;
 const STATE_MASK: u32 = 0b11;
 
 impl QueuedMessage {
     /// The record of a message that was just sent: available, within the dedup window, and never delivered.
     pub(crate) fn sent(queue: QueueId, len: u32, previous: Slot) -> Self {
-        let packed = REMEMBERED | MessageState::Available.bits();
+        let packed = FLAG_IN_DEDUP_WINDOW | MessageState::Available.bits();
         Self { len, queue, previous, next: NO_SLOT, packed }
     }
 
@@ -149,43 +149,46 @@ impl QueuedMessage {
     }
 
     /// Whether the id is within the dedup window.
-    pub(crate) fn is_remembered(&self) -> bool {
-        self.packed & REMEMBERED != 0
+    pub(crate) fn is_in_dedup_window(&self) -> bool {
+        self.packed & FLAG_IN_DEDUP_WINDOW != 0
     }
 
-    pub(crate) fn set_remembered(&mut self, remembered: bool) {
-        self.packed = self.packed & !REMEMBERED | if remembered { REMEMBERED } else { 0 };
+    pub(crate) fn set_in_dedup_window(&mut self, remembered: bool) {
+        self.packed =
+            self.packed & !FLAG_IN_DEDUP_WINDOW | if remembered { FLAG_IN_DEDUP_WINDOW } else { 0 };
     }
 
     /// Whether the message is in its queue's browse index.
     pub(crate) fn is_indexed(&self) -> bool {
-        self.packed & INDEXED != 0
+        self.packed & FLAG_IN_BROWSE_INDEX != 0
     }
 
     pub(crate) fn set_indexed(&mut self, is_indexed: bool) {
-        self.packed = self.packed & !INDEXED | if is_indexed { INDEXED } else { 0 };
+        self.packed =
+            self.packed & !FLAG_IN_BROWSE_INDEX | if is_indexed { FLAG_IN_BROWSE_INDEX } else { 0 };
     }
 
     /// Whether the message came as a dead letter.
     pub(crate) fn is_dead_letter(&self) -> bool {
-        self.packed & DEAD_LETTER != 0
+        self.packed & FLAG_DEAD_LETTER != 0
     }
 
     /// Whether the body was relocated to another entry.
     #[inline]
-    pub(crate) fn is_moved(&self) -> bool {
-        self.packed & MOVED != 0
+    pub(crate) fn is_body_relocated(&self) -> bool {
+        self.packed & FLAG_BODY_RELOCATED != 0
     }
 
-    pub(crate) fn set_moved(&mut self) {
-        self.packed |= MOVED;
+    pub(crate) fn mark_body_relocated(&mut self) {
+        self.packed |= FLAG_BODY_RELOCATED;
     }
 
     /// Turns the message into an available dead letter of `queue`, with a delivery count of 0.
     pub(crate) fn become_dead_letter(&mut self, queue: QueueId) {
         self.queue = queue;
-        self.packed =
-            self.packed & (REMEMBERED | MOVED) | DEAD_LETTER | MessageState::Available.bits();
+        self.packed = self.packed & (FLAG_IN_DEDUP_WINDOW | FLAG_BODY_RELOCATED)
+            | FLAG_DEAD_LETTER
+            | MessageState::Available.bits();
     }
 
     /// The number of deliveries from the message's current queue; saturates at 2^26 - 1.
@@ -214,7 +217,7 @@ impl QueuedMessage {
 /// Optional fields of a message; zero means unset. They are allocated for a whole chunk of messages, at 56 bytes each,
 /// as soon as one message in the chunk needs them.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Extras {
+pub(crate) struct OptionalMessageFields {
     pub(crate) group: u64,
     /// For the first message of a group that can be received from: the group's rank in delivery order.
     pub(crate) turn: u64,
@@ -231,7 +234,7 @@ pub(crate) struct Extras {
     pub(crate) age_restart: Hlc,
 }
 
-impl Extras {
+impl OptionalMessageFields {
     /// Appends the fields that exist at the current cluster level, for snapshots and digests.
     pub(crate) fn write(&self, features: Features, out: &mut Vec<u8>) {
         let Self { group, turn, first_delivered, lapsed, previous, is_seen, age_restart } = self;

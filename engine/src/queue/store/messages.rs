@@ -19,7 +19,9 @@
 use super::entries::Entry;
 use super::garbage::Garbage;
 use super::key::Key;
-use super::message::{DeadLetter, Extras, MessageState, QueueId, QueuedMessage, Slot};
+use super::message::{
+    DeadLetter, MessageState, OptionalMessageFields, QueueId, QueuedMessage, Slot,
+};
 use super::slab::{CHUNK_LEN, Column, SlotAllocator, StateVersion, chunk_of};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term, term_in_runs};
@@ -80,7 +82,7 @@ pub(crate) struct Messages {
     entries: Column<Entry>,
     /// The positions of relocated bodies.
     moved: Column<RelocatedBody>,
-    pub(crate) extras: Column<Extras>,
+    pub(crate) extras: Column<OptionalMessageFields>,
     /// The messages whose last lease has ended but can still be settled, by log position.
     pub(crate) lapsed: BTreeMap<Position, Slot>,
     /// The log entry that holds the latest message or relocated body; `None` once its record is freed.
@@ -116,9 +118,9 @@ impl Messages {
         self.work.charge(1);
         let slot = self.numbers.take();
         let is_first = self.latest.is_none_or(|(latest, _)| latest != context.index);
-        let joined = if is_first { self.join_run(context, offset) } else { None };
+        let joined = if is_first { self.add_to_entry_run(context, offset) } else { None };
         let (entry, offset) = joined.unwrap_or_else(|| {
-            let entry = self.entry_of(context);
+            let entry = self.entry_record_index(context);
             assert!(self.add_entry_reference(entry, len), "an entry is far shorter than 2 GiB");
             (entry, offset)
         });
@@ -201,7 +203,7 @@ impl Messages {
 
     /// Adds the first message of `context`'s entry to the latest run of single-message entries, or to a new run. `None`
     /// if it does not fit the packed encoding.
-    fn join_run(&mut self, context: CommandContext, offset: u32) -> Option<(u32, u32)> {
+    fn add_to_entry_run(&mut self, context: CommandContext, offset: u32) -> Option<(u32, u32)> {
         self.note_term(context);
         let latest =
             self.run_latest.map(|run| (run, self.entries[run].packed_delta(context, offset)));
@@ -216,16 +218,17 @@ impl Messages {
             }
         };
         self.entries[run].known += 1;
-        self.begin(context.index, true);
+        self.mark_entry_live(context.index, true);
         Some((run, step))
     }
 
     /// Gives a message's log entry its own record instead of the one shared by consecutive single-message entries,
     /// because the entry gets a second message or body.
-    fn leave_run(&mut self, slot: Slot) -> u32 {
+    fn split_from_entry_run(&mut self, slot: Slot) -> u32 {
         let KeyAndPosition { entry: run, offset: step, .. } = self.known[slot];
         let (position, stamp) = (self.entries[run].position(step), self.entries[run].stamp(step));
-        let here = self.queued_at(StateVersion::Now, slot).filter(|message| !message.is_moved());
+        let here =
+            self.queued_at(StateVersion::Now, slot).filter(|message| !message.is_body_relocated());
         let len = here.map_or(0, |message| message.len);
         let mut entry = Entry::new(position.index, stamp);
         assert!(entry.add(len), "one body fits an empty entry");
@@ -239,11 +242,11 @@ impl Messages {
     /// The index in `entries` of the record for `context`'s log entry. The record is created when the entry gets its
     /// second message or a relocated body.
     #[inline]
-    fn entry_of(&mut self, context: CommandContext) -> u32 {
+    fn entry_record_index(&mut self, context: CommandContext) -> u32 {
         let entry = match self.latest {
             Some((index, LatestEntry::Entry(entry))) if index == context.index => return entry,
             Some((index, LatestEntry::Alone(slot))) if index == context.index => {
-                self.leave_run(slot)
+                self.split_from_entry_run(slot)
             }
             Some(_) | None => {
                 self.note_term(context);
@@ -277,7 +280,7 @@ impl Messages {
         let is_possible = entry.add(len);
         if is_first && is_possible {
             let (index, is_new) = (entry.index, entry.known == 1);
-            self.begin(index, is_new);
+            self.mark_entry_live(index, is_new);
         }
         is_possible
     }
@@ -285,7 +288,7 @@ impl Messages {
     /// Records that a log entry now has live bodies. If its earlier messages were taken between two of its sends, the
     /// entry is already in the `ended` list; it is then removed from that list instead, because the `begun` and `ended`
     /// lists have no relative order. The search is cheap: it scans only the entries that ended since.
-    fn begin(&mut self, index: LogIndex, is_new: bool) {
+    fn mark_entry_live(&mut self, index: LogIndex, is_new: bool) {
         let ended = &mut self.changes.ended;
         let at = if is_new { None } else { ended.iter().rposition(|ended| *ended == index) };
         match at {
@@ -307,7 +310,7 @@ impl Messages {
         let before = message.clone();
         message.set_state(MessageState::Gone);
         let KeyAndPosition { entry, offset, .. } = self.known[slot];
-        let position = if before.is_moved() {
+        let position = if before.is_body_relocated() {
             self.release_relocated_body(slot, before.len);
             self.entries[entry].position(offset)
         } else {
@@ -341,7 +344,7 @@ impl Messages {
 
     /// Records that the body of a queued message has moved to `context`'s entry.
     pub(crate) fn relocate(&mut self, slot: Slot, context: CommandContext) {
-        let entry = self.entry_of(context);
+        let entry = self.entry_record_index(context);
         let is_possible = self.relocate_to(slot, entry, context.offset);
         assert!(is_possible, "an entry is far shorter than 2 GiB");
     }
@@ -366,14 +369,14 @@ impl Messages {
         if !self.add_entry_reference(entry_number, len) {
             return false;
         }
-        if self.queued[slot].is_moved() {
+        if self.queued[slot].is_body_relocated() {
             self.release_relocated_body(slot, len);
         } else {
             let KeyAndPosition { entry, offset, .. } = self.known[slot];
             self.release_body(entry, offset, len);
         }
         self.moved.put(slot, RelocatedBody { entry: entry_number, offset });
-        self[slot].set_moved();
+        self[slot].mark_body_relocated();
         true
     }
 
@@ -400,8 +403,9 @@ impl Messages {
         let shared = entries.into_iter().flatten().filter(|entry| !entry.is_run());
         let shared = shared.map(|entry| (entry.index, entry.live_bytes()));
         let known = self.known.chunk(at).into_iter().flatten();
-        let here =
-            |message: &QueuedMessage| message.state() != MessageState::Gone && !message.is_moved();
+        let here = |message: &QueuedMessage| {
+            message.state() != MessageState::Gone && !message.is_body_relocated()
+        };
         let here =
             queued.into_iter().flatten().zip(known).filter(move |(message, _)| here(message));
         let alone = here.filter_map(|(message, known)| {
@@ -467,7 +471,7 @@ impl Messages {
     /// The position of a queued message's body, if it was relocated.
     #[inline]
     pub(crate) fn moved_to(&self, slot: Slot) -> Option<Position> {
-        self.queued[slot].is_moved().then(|| {
+        self.queued[slot].is_body_relocated().then(|| {
             let RelocatedBody { entry, offset } = self.moved[slot];
             self.entries[entry].position(offset)
         })
@@ -482,12 +486,12 @@ impl Messages {
     /// A message's sort key in its queue; later arrivals have greater keys. Equals its log position, unless it is a
     /// dead letter.
     pub(crate) fn place(&self, slot: Slot) -> Position {
-        self.place_of(slot, &self[slot])
+        self.queue_position_of(slot, &self[slot])
     }
 
     /// Like [`place`](Self::place), for a message that may be gone; `message` is a copy of its record from before the
     /// removal.
-    pub(crate) fn place_of(&self, slot: Slot, message: &QueuedMessage) -> Position {
+    pub(crate) fn queue_position_of(&self, slot: Slot, message: &QueuedMessage) -> Position {
         match message.is_dead_letter() {
             true => self.dead_letters[slot].place(),
             false => self.position(slot),
@@ -504,11 +508,11 @@ impl Messages {
 
     /// The number of times a message was delivered, from its current and all previous queues.
     pub(crate) fn deliveries(&self, slot: Slot) -> u32 {
-        self.deliveries_before(slot).saturating_add(self[slot].attempts())
+        self.deliveries_in_previous_queues(slot).saturating_add(self[slot].attempts())
     }
 
     /// The number of times a message was delivered from its previous queues.
-    pub(crate) fn deliveries_before(&self, slot: Slot) -> u32 {
+    pub(crate) fn deliveries_in_previous_queues(&self, slot: Slot) -> u32 {
         if self[slot].is_dead_letter() { self.dead_letters[slot].deliveries } else { 0 }
     }
 
@@ -541,13 +545,13 @@ impl Messages {
 }
 
 /// A message's metadata, except the fields specific to dead letters and relocated bodies.
-pub(crate) struct Row<'a> {
+pub(crate) struct MessageMetadata<'a> {
     pub(crate) slot: Slot,
     pub(crate) key: Key,
     pub(crate) receipt: Receipt,
     /// The message's queue record; `None` if it has left the queues.
     pub(crate) message: Option<&'a QueuedMessage>,
-    pub(crate) extras: Option<&'a Extras>,
+    pub(crate) extras: Option<&'a OptionalMessageFields>,
 }
 
 /// Read access for snapshots, to the current state or to the state when the snapshot began.
@@ -584,8 +588,8 @@ impl Messages {
     }
 
     /// The position of a queued message's body, if it was relocated.
-    pub(crate) fn moved_to_at(&self, at: StateVersion, slot: Slot) -> Option<Position> {
-        self.queued.at(at, slot).filter(|message| message.is_moved())?;
+    pub(crate) fn relocated_position_at(&self, at: StateVersion, slot: Slot) -> Option<Position> {
+        self.queued.at(at, slot).filter(|message| message.is_body_relocated())?;
         let moved = self.moved.at(at, slot).expect("a moved body has a position");
         Some(self.entry_at(at, moved.entry).position(moved.offset))
     }
@@ -597,7 +601,7 @@ impl Messages {
         &self,
         at: StateVersion,
         numbers: Range<Slot>,
-    ) -> impl Iterator<Item = Row<'_>> {
+    ) -> impl Iterator<Item = MessageMetadata<'_>> {
         let (chunk, first) = (chunk_of(numbers.start), numbers.start as usize % CHUNK_LEN);
         let known = self.known.chunk_at(at, chunk).expect("the number was in use");
         let (queued, extras) = (self.queued.chunk_at(at, chunk), self.extras.chunk_at(at, chunk));
@@ -610,7 +614,7 @@ impl Messages {
                 if known.entry != entry_number {
                     (entry_number, entry) = (known.entry, self.entry_at(at, known.entry));
                 }
-                Row {
+                MessageMetadata {
                     slot,
                     key: known.key,
                     receipt: self.receipt_of(known, entry),
@@ -619,7 +623,7 @@ impl Messages {
                         .filter(|message| message.state() != MessageState::Gone),
                     extras: extras
                         .map(|extras| &extras[place])
-                        .filter(|it| **it != Extras::default()),
+                        .filter(|it| **it != OptionalMessageFields::default()),
                 }
             },
         )

@@ -57,7 +57,7 @@ impl<T: Clone + Default> Column<T> {
     pub(crate) fn put(&mut self, number: u32, value: T) {
         let chunk = chunk_of(number);
         if self.is_frozen {
-            self.keep(chunk);
+            self.copy_chunk_before_write(chunk);
         }
         if self.chunks.get(chunk).is_none_or(Option::is_none) {
             self.add_chunk(chunk);
@@ -157,7 +157,7 @@ impl<T: Clone + Default> Column<T> {
     }
 
     #[cold]
-    fn keep(&mut self, chunk: usize) {
+    fn copy_chunk_before_write(&mut self, chunk: usize) {
         if let Some(kept @ FrozenChunk::Unchanged) = self.kept.get_mut(chunk) {
             *kept =
                 FrozenChunk::Copy(self.chunks[chunk].clone().expect("an unchanged chunk exists"));
@@ -179,7 +179,7 @@ impl<T: Clone + Default> IndexMut<u32> for Column<T> {
     fn index_mut(&mut self, number: u32) -> &mut T {
         let chunk = chunk_of(number);
         if self.is_frozen {
-            self.keep(chunk);
+            self.copy_chunk_before_write(chunk);
         }
         let chunk = self.chunks[chunk].as_mut().expect("its number is in use");
         &mut chunk[number as usize % CHUNK_LEN]

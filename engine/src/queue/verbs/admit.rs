@@ -7,11 +7,11 @@
 //! the figures, `state::quotas` for the bounds.
 
 use crate::limits::bounds::{CALLS_MAX, KEYS_MAX, REMEMBERED_IDS_MAX, STATE_BYTES_MAX};
-use crate::queue::protocol::request::{SendMessages, Verb};
+use crate::queue::protocol::request::{RequestKind, SendMessages};
 use crate::queue::protocol::settings::QueueSettings;
 use crate::queue::state::State;
-use crate::queue::state::accounts::labels_bytes;
-use crate::queue::state::quotas::unreserved_part;
+use crate::queue::state::accounts::tags_and_attributes_bytes;
+use crate::queue::state::quotas::limit_minus_reserve;
 use crate::queue::store::message::QueueId;
 use crate::usage::{Full, Pool, PoolUse, Usage, weight};
 use alloc::boxed::Box;
@@ -22,9 +22,9 @@ type AdmissionResult = Result<(), Box<Full>>;
 
 impl State {
     #[inline]
-    fn state_pool(&self, sessions_bytes: u64) -> PoolUse {
+    fn state_size_usage(&self, sessions_bytes: u64) -> PoolUse {
         let calls = self.calls.done.weight() + self.calls.receives.weight();
-        let records = self.remembered_removed_count() * weight::ID
+        let records = self.retained_removed_id_count() * weight::ID
             + self.send_keys.records.weight() * weight::KEY
             + calls * weight::CALL;
         PoolUse::new(
@@ -35,24 +35,31 @@ impl State {
     }
 
     #[inline]
-    fn id_pool(&self) -> PoolUse {
-        PoolUse::new(Pool::Ids, self.remembered_removed_count(), self.quotas.ids)
+    fn message_id_usage(&self) -> PoolUse {
+        PoolUse::new(Pool::Ids, self.retained_removed_id_count(), self.quotas.ids)
     }
 
-    fn key_pool(&self) -> PoolUse {
+    fn dedup_key_usage(&self) -> PoolUse {
         PoolUse::new(Pool::Keys, self.send_keys.records.weight(), KEYS_MAX.get())
     }
 
-    fn receive_pool(&self) -> PoolUse {
+    fn stored_receive_usage(&self) -> PoolUse {
         PoolUse::new(Pool::Receives, self.calls.receives.weight(), self.quotas.calls)
     }
 
     pub(crate) fn report_usage(&self, sessions_bytes: u64, usage: &mut Usage) {
-        let calls =
-            PoolUse::new(Pool::Calls, self.calls.done.weight(), unreserved_part(self.quotas.calls));
-        usage.pools.extend([self.state_pool(sessions_bytes), self.id_pool(), self.key_pool()]);
+        let calls = PoolUse::new(
+            Pool::Calls,
+            self.calls.done.weight(),
+            limit_minus_reserve(self.quotas.calls),
+        );
+        usage.pools.extend([
+            self.state_size_usage(sessions_bytes),
+            self.message_id_usage(),
+            self.dedup_key_usage(),
+        ]);
         usage.pools.extend(
-            self.features.calls.then(|| [calls, self.receive_pool()]).into_iter().flatten(),
+            self.features.calls.then(|| [calls, self.stored_receive_usage()]).into_iter().flatten(),
         );
         usage.largest = self.accounts.largest(&self.queues);
         usage.crowded = self.accounts.nearly_full(&self.queues, &self.send_keys);
@@ -66,10 +73,10 @@ impl State {
         messages: &SendMessages<'_>,
         is_transient: bool,
     ) -> AdmissionResult {
-        let is_full =
-            self.state_pool(self.accounts.sessions_bytes).is_full() || self.id_pool().is_full();
+        let is_full = self.state_size_usage(self.accounts.sessions_bytes).is_full()
+            || self.message_id_usage().is_full();
         let has_keys = messages.has_option(|options| options.key.is_some());
-        match self.features.calls && (is_full || has_keys || self.queues.has_shares()) {
+        match self.features.calls && (is_full || has_keys || self.queues.has_queues_with_quota()) {
             true => self.admit_each_message(messages, is_transient),
             false => Ok(()),
         }
@@ -90,10 +97,10 @@ impl State {
             });
             let pools = [
                 share,
-                Some(self.state_pool(self.accounts.sessions_bytes)),
-                (!is_transient).then(|| self.id_pool()),
+                Some(self.state_size_usage(self.accounts.sessions_bytes)),
+                (!is_transient).then(|| self.message_id_usage()),
                 key.and(own_keys),
-                key.map(|_| self.key_pool()),
+                key.map(|_| self.dedup_key_usage()),
             ];
             let Some(full) = pools.into_iter().flatten().find(PoolUse::is_full) else { continue };
             let is_known = |(queue, key): (_, &String)| {
@@ -112,7 +119,8 @@ impl State {
         let is_missing = |name: &String| self.queues.find(name).is_none();
         let grows = self.queues.find(name).is_none_or(|queue| {
             let (queue, dead_letter) = (&self.queues[queue], &settings.retention.dead_letter);
-            labels_bytes(settings) > queue.meta.settings.as_deref().map_or(0, labels_bytes)
+            tags_and_attributes_bytes(settings)
+                > queue.meta.settings.as_deref().map_or(0, tags_and_attributes_bytes)
                 || *dead_letter != queue.retention().dead_letter
                     && dead_letter.iter().any(is_missing)
         });
@@ -121,22 +129,22 @@ impl State {
 
     /// Refuses a request that would enlarge the state, if the state is at its size limit.
     pub(super) fn admit_growth(&self) -> AdmissionResult {
-        self.refuse_if_full(self.state_pool(self.accounts.sessions_bytes))
+        self.refuse_if_full(self.state_size_usage(self.accounts.sessions_bytes))
     }
 
     /// Admission check for a call whose result is stored for retries. The last eighth of the space for such results is
     /// reserved for purges and deletions, which free state.
-    pub(super) fn admit_call(&self, verb: &Verb<'_>) -> AdmissionResult {
+    pub(super) fn admit_call(&self, verb: &RequestKind<'_>) -> AdmissionResult {
         let max = match verb {
-            Verb::Purge | Verb::Delete => self.quotas.calls,
-            _ => unreserved_part(self.quotas.calls),
+            RequestKind::Purge | RequestKind::Delete => self.quotas.calls,
+            _ => limit_minus_reserve(self.quotas.calls),
         };
         self.refuse_if_full(PoolUse::new(Pool::Calls, self.calls.done.weight(), max))
     }
 
     /// Admission check for a receive whose result is stored so that a retry gets the same messages.
     pub(super) fn admit_receive(&self) -> AdmissionResult {
-        self.refuse_if_full(self.receive_pool())
+        self.refuse_if_full(self.stored_receive_usage())
     }
 
     fn refuse_if_full(&self, pool: PoolUse) -> AdmissionResult {

@@ -27,7 +27,7 @@ impl State {
 
     /// Before a leased or delayed message becomes available: restarts its age if it was delayed or its first lease
     /// outlasted the age limit, and restarts the age of the next message in its group.
-    pub(super) fn restart_ages_after_hold(&mut self, slot: Slot) {
+    pub(super) fn restart_ages_after_lease_or_delay(&mut self, slot: Slot) {
         let message = &self.messages[slot];
         let max_age = self.queues[message.queue].retention().max_age_millis;
         let is_too_old = |max| self.messages.age_key(slot).0.after_millis(max) <= self.now;
@@ -36,12 +36,12 @@ impl State {
         {
             self.restart_age(slot, self.now);
         }
-        self.pass_age_to_next(slot);
+        self.restart_age_of_next_in_group(slot);
     }
 
     /// Restarts the age of the next message in the group, so that time spent blocked behind this one does not count.
     /// Called before this message leaves its queue, or its lease or delay ends.
-    pub(super) fn pass_age_to_next(&mut self, slot: Slot) {
+    pub(super) fn restart_age_of_next_in_group(&mut self, slot: Slot) {
         if let Some(next) = self.next_in_group(slot) {
             let is_held = self.messages[slot].state() != MessageState::Available;
             let at = if is_held { self.now } else { self.messages.extras(slot).age_restart };

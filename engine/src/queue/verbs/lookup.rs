@@ -8,7 +8,7 @@
 use crate::ids::{MessageId, Position};
 use crate::queue::protocol::views::{MessageView, SentMessageView};
 use crate::queue::state::State;
-use crate::queue::store::key::Mask;
+use crate::queue::store::key::MessageIdMask;
 use crate::queue::store::message::{QueueId, Slot};
 use crate::queue::store::slab::StateVersion;
 
@@ -30,13 +30,15 @@ impl State {
             self.queued(*slot).is_none_or(|it| it.is_dead_letter() || Some(it.queue) == queue)
         };
         self.find_by_global_id(sent.id())
-            .filter(|slot| !self.is_purged_and_forgotten(*slot))
+            .filter(|slot| !self.is_purged_and_id_expired(*slot))
             .filter(is_duplicate)
     }
 
     fn has_scoped_id(&self, sent: &SentMessageView<'_>) -> bool {
         let key = self.queues.scope().mask(sent.queue_name()).key(sent.id());
-        self.dedup.find(&self.messages, key).is_some_and(|slot| !self.is_purged_and_forgotten(slot))
+        self.dedup
+            .find(&self.messages, key)
+            .is_some_and(|slot| !self.is_purged_and_id_expired(slot))
     }
 
     /// Whether a sent message is a duplicate by its id. Call it only once ids are scoped per queue.
@@ -45,9 +47,9 @@ impl State {
     }
 
     /// Whether a slot only waits to be freed: its message was purged and its id is outside the dedup window.
-    pub(super) fn is_purged_and_forgotten(&self, slot: Slot) -> bool {
+    pub(super) fn is_purged_and_id_expired(&self, slot: Slot) -> bool {
         let message = self.messages.queued_at(StateVersion::Now, slot);
-        message.is_some_and(|message| !message.is_remembered() && self.is_detached(slot))
+        message.is_some_and(|message| !message.is_in_dedup_window() && self.is_detached(slot))
     }
 
     /// The message with this id that was sent to a queue, wherever it is now.
@@ -57,7 +59,8 @@ impl State {
 
     /// The message with this id that was stored before ids were scoped per queue.
     fn find_by_global_id(&self, id: MessageId) -> Option<Slot> {
-        (self.dedup.plain > 0).then(|| self.dedup.find(&self.messages, Mask::NONE.key(id)))?
+        (self.dedup.plain > 0)
+            .then(|| self.dedup.find(&self.messages, MessageIdMask::NONE.key(id)))?
     }
 
     /// The first message with this id in a queue or its reorder buffer, whatever its state.

@@ -8,7 +8,7 @@ use crate::queue::protocol::outcome::Refusal;
 use crate::queue::protocol::response::{Refused, Response};
 use crate::queue::protocol::settings::{QueueSettings, Retention};
 use crate::queue::state::State;
-use crate::queue::state::calls::Deletions;
+use crate::queue::state::calls::QueueDeletionTable;
 use crate::queue::state::meta::QueueMeta;
 use crate::queue::state::quotas::Quotas;
 use crate::queue::store::key::PerQueueIdParams;
@@ -16,14 +16,14 @@ use crate::queue::store::message::QueueId;
 use alloc::sync::Arc;
 
 /// The minimum interval between checks of an unused queue that still has messages; each check costs a log entry.
-const RECHECK_MILLIS_MIN: u64 = 1_000;
+const UNUSED_QUEUE_RECHECK_MILLIS_MIN: u64 = 1_000;
 
 impl State {
     /// Applies the level and settings that the members agreed on in the entry at `index`.
     pub(crate) fn agree(&mut self, index: LogIndex, agreement: &Agreement) {
         let before = self.features;
         self.features = before.after_agreeing_on_level(agreement.level);
-        self.dedup.limit(&agreement.settings, self.features);
+        self.dedup.apply_limits(&agreement.settings, self.features);
         self.quotas = Quotas::of(agreement);
         if agreement.level >= LEVEL_SETTINGS && !self.queues.scope().is_per_queue() {
             self.queues
@@ -33,7 +33,7 @@ impl State {
         if self.features.calls && !before.calls {
             // Earlier creations and deletions of queues were not recorded, so assume that they all happened in this
             // entry.
-            self.calls.deletions = Deletions::at(index);
+            self.calls.deletions = QueueDeletionTable::at(index);
             let queues = self.queues.iter_mut().filter(|queue| !queue.meta.is_deleted);
             queues.for_each(|queue| queue.history.created = index);
         }
@@ -104,7 +104,7 @@ impl State {
             .meta
             .settings
             .iter()
-            .for_each(|old| settings.keep_unset_tagged(old, resets));
+            .for_each(|old| settings.inherit_omitted_settings(old, resets));
         self.set_limits(id, retention, dead_letter);
         self.queues.change_meta(id, |meta| meta.settings = Some(Arc::new(settings)));
         self.bump_revision(id);
@@ -159,7 +159,7 @@ impl State {
             {
                 self.delete_queue(queue);
             } else {
-                let ends_at = self.now.after_millis(millis.max(RECHECK_MILLIS_MIN));
+                let ends_at = self.now.after_millis(millis.max(UNUSED_QUEUE_RECHECK_MILLIS_MIN));
                 self.queues.change_meta(queue, |meta| meta.ends_at = Some(ends_at));
             }
         }
@@ -177,6 +177,6 @@ impl State {
 
     /// Whether neither a queue nor its reorder buffer has a message.
     fn is_empty(&self, queue: QueueId) -> bool {
-        self.queues.with_buffer(queue).all(|queue| self.queues[queue].len() == 0)
+        self.queues.queue_and_reorder_buffer(queue).all(|queue| self.queues[queue].len() == 0)
     }
 }

@@ -24,9 +24,9 @@ mod transition;
 use super::compat::reorder::queue_of_buffer;
 use super::protocol::operation::{CallOptions, Precondition};
 use super::protocol::outcome::Refusal;
-use super::protocol::request::{Request, Verb};
+use super::protocol::request::{Request, RequestKind};
 use super::protocol::response::{Refused, Response};
-use super::state::{Pausing, State};
+use super::state::{CommandPauseState, State};
 use crate::ids::Position;
 use crate::state_machine::CommandContext;
 
@@ -38,7 +38,7 @@ impl State {
         context: CommandContext,
         request: &Request<'_>,
     ) -> Result<Response, Refused> {
-        let Verb::Send { messages, is_transient } = &request.verb else {
+        let RequestKind::Send { messages, is_transient } = &request.verb else {
             return self.execute_non_send(
                 Position { index: context.index, offset: context.offset },
                 request,
@@ -58,22 +58,22 @@ impl State {
         let name = request.queue;
         let mut options = request.terms.as_ref().map(|terms| terms.options).unwrap_or_default();
         let call = options.once.map(|call| self.queues.scope().hash_scoped(&call.0, name));
-        if let Verb::Receive { max, mode, notes_first_delivery } = request.verb {
+        if let RequestKind::Receive { max, mode, notes_first_delivery } = request.verb {
             self.check_precondition(request)?;
             let call = call.map(|call| (call, position));
             return self
                 .receive(name, max, mode, notes_first_delivery, call)
                 .map(Response::Received);
         }
-        call.map_or(Ok(()), |call| self.refuse_repeated(call))?;
+        call.map_or(Ok(()), |call| self.refuse_if_already_applied(call))?;
         // An `as_of` index at or after this entry excludes nothing, so treat it as absent.
         options.as_of = options.as_of.filter(|as_of| *as_of < position.index);
-        options.as_of.map_or(Ok(()), |as_of| self.refuse_outdated(request, as_of))?;
+        options.as_of.map_or(Ok(()), |as_of| self.refuse_if_changed_since(request, as_of))?;
         self.check_precondition(request)?;
         call.map_or(Ok(()), |_| self.admit_call(&request.verb))?;
         self.place_next = position;
         let response = self.dispatch(request, options)?;
-        if let Some(call) = call.filter(|_| self.pausing != Pausing::Paused) {
+        if let Some(call) = call.filter(|_| self.pausing != CommandPauseState::Paused) {
             self.remember_call(call, position, &response);
         }
         Ok(response)
@@ -88,34 +88,36 @@ impl State {
         let (name, queue) = (request.queue, self.queues.find(request.queue));
         let existing = queue.ok_or(Refusal::NoQueue);
         Ok(match &request.verb {
-            Verb::Send { .. } | Verb::Receive { .. } => unreachable!("the callers apply these"),
-            Verb::Settle { leases, counts_late } => {
+            RequestKind::Send { .. } | RequestKind::Receive { .. } => {
+                unreachable!("the callers apply these")
+            }
+            RequestKind::Settle { leases, counts_late } => {
                 Response::Settled(self.settle(queue, leases, *counts_late))
             }
-            Verb::Remove(ids) => Response::Found(self.remove_by_id(queue, ids.iter())),
-            Verb::Purge => {
+            RequestKind::Remove(ids) => Response::Found(self.remove_by_id(queue, ids.iter())),
+            RequestKind::Purge => {
                 Response::Removed(queue.map_or(0, |queue| self.purge(queue, options.as_of)))
             }
-            Verb::Configure(retention) => self.configure(name, retention)?,
-            Verb::Create(_) if queue.is_some() => return Err(Refusal::Exists.into()),
-            Verb::Create(settings) => {
+            RequestKind::Configure(retention) => self.configure(name, retention)?,
+            RequestKind::Create(_) if queue.is_some() => return Err(Refusal::Exists.into()),
+            RequestKind::Create(settings) => {
                 self.admit_settings(name, settings)?;
                 let queue = self.find_or_create(name);
                 self.update(queue, settings, 0)?
             }
-            Verb::Update(settings) => {
+            RequestKind::Update(settings) => {
                 let queue = existing?;
                 self.admit_settings(name, settings)?;
                 self.update(queue, settings, options.resets)?
             }
-            Verb::Delete => Response::Removed(self.delete_queue(existing?)),
-            Verb::StartRedrive { to, per_second } => {
+            RequestKind::Delete => Response::Removed(self.delete_queue(existing?)),
+            RequestKind::StartRedrive { to, per_second } => {
                 Response::Redrive(self.start_redrive(existing?, to.clone(), *per_second)?.into())
             }
-            Verb::CancelRedrive { id } => {
+            RequestKind::CancelRedrive { id } => {
                 Response::Redrive(self.cancel_redrive(existing?, *id)?.into())
             }
-            Verb::Touch => {
+            RequestKind::Touch => {
                 self.queues.touch(existing?, self.now);
                 Response::Done
             }
@@ -140,7 +142,7 @@ impl State {
     /// The bookkeeping that runs after every request.
     #[inline]
     pub(crate) fn finish_request(&mut self) {
-        if self.pausing != Pausing::Paused {
+        if self.pausing != CommandPauseState::Paused {
             self.drop_excess();
         }
         self.finish_step();

@@ -1,7 +1,7 @@
 //! Purges: a queue's messages are unlinked (detached) at once, and their memory is freed incrementally.
 //! Next: `state::detached`.
 
-use super::settle::place_before;
+use super::settle::queue_position_before_entry;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position};
 use crate::limits::bounds::{
@@ -9,29 +9,37 @@ use crate::limits::bounds::{
 };
 use crate::queue::protocol::views::SentMessageView;
 use crate::queue::state::queue::PurgedMessages;
-use crate::queue::state::{Pausing, State};
-use crate::queue::store::key::Mask;
+use crate::queue::state::{CommandPauseState, State};
+use crate::queue::store::key::MessageIdMask;
 use crate::queue::store::message::{MessageState, QueueId, Slot};
 use alloc::vec::Vec;
 
 /// How many items of discarded indexes to free along with each purged message; a message is in at most this many
 /// indexes of its queue.
-const GARBAGE_PER_MESSAGE: usize = 4;
+const INDEX_ITEMS_FREED_PER_MESSAGE: usize = 4;
 
 impl State {
     /// Removes a queue's messages and deduplication keys: all of them, or those added up to the log entry `as_of`.
-    /// Returns the number of messages, unless the purge is [`Pausing::Paused`].
+    /// Returns the number of messages, unless the purge is [`CommandPauseState::Paused`].
     pub(super) fn purge(&mut self, queue: QueueId, as_of: Option<LogIndex>) -> u64 {
         let Some(as_of) = as_of else {
             self.send_keys.invalidate_queue_keys(&mut self.queues, queue);
-            return self.queues.with_buffer(queue).map(|queue| self.detach(queue, &[])).sum();
+            return self
+                .queues
+                .queue_and_reorder_buffer(queue)
+                .map(|queue| self.detach(queue, &[]))
+                .sum();
         };
         self.send_keys.invalidate_keys_up_to(&mut self.queues, queue, as_of);
-        let end = place_before(as_of.next());
-        for queue in self.queues.with_buffer(queue) {
+        let end = queue_position_before_entry(as_of.next());
+        for queue in self.queues.queue_and_reorder_buffer(queue) {
             self.purged_so_far += self.purge_before(queue, end);
         }
-        if self.pausing == Pausing::Paused { 0 } else { core::mem::take(&mut self.purged_so_far) }
+        if self.pausing == CommandPauseState::Paused {
+            0
+        } else {
+            core::mem::take(&mut self.purged_so_far)
+        }
     }
 
     /// Purges the messages before the queue position `end`. A message that thereby becomes the first of its group has
@@ -54,7 +62,8 @@ impl State {
         }
         kept.reverse();
         let groups = self.queues[queue].groups.as_ref();
-        let before = |slot: &Slot| Some((groups?.place_before(&self.messages, *slot)?, *slot));
+        let before =
+            |slot: &Slot| Some((groups?.previous_member_position(&self.messages, *slot)?, *slot));
         let mut firsts: Vec<_> = kept.iter().filter_map(before).filter(|it| it.0 < end).collect();
         firsts.sort_unstable();
         let count = self.detach(queue, &kept);
@@ -71,8 +80,10 @@ impl State {
         while let Some(first) = self.queues[queue].first()
             && self.messages.place(first) < end
         {
-            if self.pausing != Pausing::Forbidden && FREED_PER_STEP_MAX.is_reached_by(count) {
-                self.pausing = Pausing::Paused;
+            if self.pausing != CommandPauseState::Forbidden
+                && FREED_PER_STEP_MAX.is_reached_by(count)
+            {
+                self.pausing = CommandPauseState::Paused;
                 break;
             }
             if let Some(next) = self.next_in_group(first) {
@@ -117,8 +128,8 @@ impl State {
             self.free_message(first);
             freed += 1;
         }
-        let dropped = self.garbage.drop_some(max.saturating_mul(GARBAGE_PER_MESSAGE));
-        let dropped = dropped.div_ceil(GARBAGE_PER_MESSAGE);
+        let dropped = self.garbage.drop_some(max.saturating_mul(INDEX_ITEMS_FREED_PER_MESSAGE));
+        let dropped = dropped.div_ceil(INDEX_ITEMS_FREED_PER_MESSAGE);
         self.messages.work.charge(dropped as u64);
         self.messages.work.allow(freed.max(dropped).min(FREED_PER_STEP_MAX.get()) as u64);
     }
@@ -126,7 +137,7 @@ impl State {
     /// Frees a message that a purge has unlinked from its queue.
     fn free_message(&mut self, slot: Slot) {
         if self.messages[slot].state() != MessageState::Available {
-            self.end_hold(slot);
+            self.end_lease_or_delay(slot);
         }
         let (message, _) = self.messages.mark_removed(slot);
         self.detached.unlink(&mut self.messages, &message);
@@ -139,9 +150,9 @@ impl State {
     /// more purged message, so that sends do not grow memory while any remain.
     #[cold]
     pub(super) fn free_purged_before_send(&mut self, sent: &SentMessageView<'_>) {
-        for mask in [self.queues.scope().mask(sent.queue_name()), Mask::NONE] {
+        for mask in [self.queues.scope().mask(sent.queue_name()), MessageIdMask::NONE] {
             let known = self.dedup.find(&self.messages, mask.key(sent.id()));
-            if let Some(slot) = known.filter(|slot| self.is_purged_and_forgotten(*slot)) {
+            if let Some(slot) = known.filter(|slot| self.is_purged_and_id_expired(*slot)) {
                 self.free_message(slot);
             }
         }
@@ -171,7 +182,7 @@ impl State {
             .charge_with_limit((queued + found.len()) as u64, (expiries + ration) as u64);
         found.iter().for_each(|slot| self.free_message(*slot));
         let may_keep_queue =
-            self.detached.has_dead_letters && self.is_due_queue_referenced(log_time);
+            self.detached.has_dead_letters && self.is_expired_unused_queue_referenced(log_time);
         if may_keep_queue {
             self.free_detached(ration);
         }
@@ -180,7 +191,7 @@ impl State {
     }
 
     /// Whether an unused queue that is due for deletion at `log_time` is still referenced by a queue or dead letter.
-    fn is_due_queue_referenced(&self, log_time: Hlc) -> bool {
+    fn is_expired_unused_queue_referenced(&self, log_time: Hlc) -> bool {
         let mut due = self.queues.unused_queues_due(log_time).take(ENDINGS_PER_ENTRY_MAX.get());
         due.any(|(_, queue)| self.queues[queue].references > 0)
     }

@@ -54,7 +54,7 @@ impl State {
         after: Option<&str>,
         with_buffers: bool,
     ) -> impl Iterator<Item = Summary<'_>> {
-        self.queues.listed_after(after, with_buffers).map(|queue| {
+        self.queues.visible_queues_after(after, with_buffers).map(|queue| {
             self.messages.work.charge(1);
             self.summary(queue)
         })

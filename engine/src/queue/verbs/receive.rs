@@ -7,7 +7,7 @@ use crate::queue::protocol::message::{Delivered, ReceiveMode};
 use crate::queue::protocol::response::{Batch, BatchMetadata, Refused};
 use crate::queue::state::State;
 use crate::queue::store::expiring::ScopedKey;
-use crate::queue::store::holds::Hold;
+use crate::queue::store::holds::LeaseOrDelay;
 use crate::queue::store::message::{QueueId, Slot};
 use crate::queue::store::slab::StateVersion;
 use alloc::boxed::Box;
@@ -68,13 +68,13 @@ impl State {
             if is_full || deliveries.len() == max as usize {
                 break;
             }
-            if message.is_moved() {
+            if message.is_body_relocated() {
                 relocated
                     .extend(self.messages.moved_to(slot).map(|place| (deliveries.len(), place)));
             }
             self.messages.work.allow(1);
             if let Some(notes) = notes {
-                self.note_delivery(slot, notes);
+                self.record_delivery_metadata(slot, notes);
             }
             deliveries.push(self.deliver(queue, slot, *token, *until));
         }
@@ -87,7 +87,7 @@ impl State {
     fn deliver(&mut self, queue: QueueId, slot: Slot, token: LeaseToken, until: Hlc) -> Delivered {
         self.queues[queue].hide(&self.messages, slot);
         let before = if self.queues[queue].has_dead_letters {
-            self.messages.deliveries_before(slot)
+            self.messages.deliveries_in_previous_queues(slot)
         } else {
             0
         };
@@ -112,20 +112,20 @@ impl State {
             self.messages.save_previous_lease_token(slot);
         }
         self.messages.set_lapsed_lease(slot, LeaseToken::ZERO);
-        self.hold(Hold { position, until, token, slot });
+        self.start_lease_or_delay(LeaseOrDelay { position, until, token, slot });
         delivered
     }
 
     /// Delivers the same leased messages to a retried receive, and renews their leases until `until`.
-    fn deliver_again(&mut self, holds: &[Hold], until: Hlc, batch: &mut Batch) {
+    fn deliver_again(&mut self, holds: &[LeaseOrDelay], until: Hlc, batch: &mut Batch) {
         self.messages.work.charge_with_limit(holds.len() as u64, holds.len() as u64);
-        for (at, &Hold { position, token, slot, .. }) in holds.iter().enumerate() {
+        for (at, &LeaseOrDelay { position, token, slot, .. }) in holds.iter().enumerate() {
             if let Some(notes) = &mut batch.notes {
                 notes.is_repeated = true;
-                self.note_delivery(slot, notes);
+                self.record_delivery_metadata(slot, notes);
             }
-            self.end_hold(slot);
-            self.leases.insert(Hold { position, until, token, slot });
+            self.end_lease_or_delay(slot);
+            self.leases.insert(LeaseOrDelay { position, until, token, slot });
             self.messages.change_extras(slot, |extras| extras.is_seen = true);
             let (len, attempt) = (self.messages[slot].len, self.messages.deliveries(slot));
             (batch.token, batch.until) = (token, until);
@@ -135,7 +135,7 @@ impl State {
     }
 
     #[inline(never)]
-    fn note_delivery(&mut self, slot: Slot, notes: &mut BatchMetadata) {
+    fn record_delivery_metadata(&mut self, slot: Slot, notes: &mut BatchMetadata) {
         if let Some(source) = self.failed_in(slot) {
             notes
                 .sources

@@ -54,7 +54,7 @@ impl State {
 
     /// Continues the most overdue redrive, if any is due.
     pub(super) fn continue_redrive(&mut self) {
-        let Some(queue) = self.queues.redrive_due(self.now) else { return };
+        let Some(queue) = self.queues.most_overdue_redrive(self.now) else { return };
         let mut redrive = self.queues[queue].meta.redrives[0].clone();
         let mut budget = redrive.per_second.unwrap_or(u32::MAX).min(MOVES_PER_ENTRY_MAX.get());
         let named = redrive.to.as_deref().map(|to| self.queues.find_including_deleted(to));

@@ -208,7 +208,7 @@ mod tests {
         };
         let queues = list(&queue, None);
         assert_eq!((queues.len(), queues[0].delayed, queue.machine.queue_count()), (1, 1, 1));
-        let buffers = list(&queue, Some(before_reorder_buffers()));
+        let buffers = list(&queue, Some(reorder_buffer_list_cursor()));
         assert_eq!(ordered_queue(&buffers[0]), Some(("q", WINDOW)));
         let deleted = queue.apply(&Command::Delete { queue: "q".into(), ids: vec![id] });
         assert_eq!(deleted, Reply::Deleted(vec![true]));

@@ -5,24 +5,24 @@
 use crate::ids::{LeaseToken, LogIndex, Position};
 use crate::limits;
 use crate::queue::protocol::outcome::{Refusal, Settled};
-use crate::queue::protocol::request::{Request, Verb};
+use crate::queue::protocol::request::{Request, RequestKind};
 use crate::queue::protocol::response::{Batch, Response};
 use crate::queue::state::State;
 use crate::queue::state::calls::{CallRecord, ReceiveRecord};
 use crate::queue::store::expiring::ScopedKey;
-use crate::queue::store::holds::Hold;
+use crate::queue::store::holds::LeaseOrDelay;
 use crate::queue::store::message::QueueId;
 use alloc::vec::Vec;
 
 impl State {
-    pub(super) fn refuse_repeated(&self, key: ScopedKey) -> Result<(), Refusal> {
+    pub(super) fn refuse_if_already_applied(&self, key: ScopedKey) -> Result<(), Refusal> {
         let done = self.calls.done.find(key, self.retry_time());
         done.map_or(Ok(()), |done| Err(Refusal::Repeated { result: done.result }))
     }
 
     /// Refuses a request if, after its `as_of` entry, the queue may have been created or deleted, or another redrive
     /// began.
-    pub(super) fn refuse_outdated(
+    pub(super) fn refuse_if_changed_since(
         &self,
         request: &Request<'_>,
         as_of: LogIndex,
@@ -30,17 +30,21 @@ impl State {
         let history = self.queues.find(request.queue).map(|queue| &self.queues[queue].history);
         let deleted = self.calls.deletions.last(request.queue);
         let changed = match request.verb {
-            Verb::Delete => history.map_or(LogIndex::ZERO, |it| it.created),
-            Verb::Create(_) | Verb::Update(_) => history.map_or(deleted, |it| it.created),
-            Verb::StartRedrive { .. } => history.map_or(deleted, |it| it.created.max(it.redriven)),
-            Verb::Send { .. }
-            | Verb::Receive { .. }
-            | Verb::Settle { .. }
-            | Verb::Remove(_)
-            | Verb::Purge
-            | Verb::Configure(_)
-            | Verb::Touch
-            | Verb::CancelRedrive { .. } => LogIndex::ZERO,
+            RequestKind::Delete => history.map_or(LogIndex::ZERO, |it| it.created),
+            RequestKind::Create(_) | RequestKind::Update(_) => {
+                history.map_or(deleted, |it| it.created)
+            }
+            RequestKind::StartRedrive { .. } => {
+                history.map_or(deleted, |it| it.created.max(it.redriven))
+            }
+            RequestKind::Send { .. }
+            | RequestKind::Receive { .. }
+            | RequestKind::Settle { .. }
+            | RequestKind::Remove(_)
+            | RequestKind::Purge
+            | RequestKind::Configure(_)
+            | RequestKind::Touch
+            | RequestKind::CancelRedrive { .. } => LogIndex::ZERO,
         };
         if changed > as_of { Err(Refusal::Changed) } else { Ok(()) }
     }
@@ -72,7 +76,7 @@ impl State {
     /// Stores the messages that the receive at the log position `position` has leased, if any, for retries.
     pub(super) fn remember_receive(&mut self, key: ScopedKey, position: Position, batch: &Batch) {
         if batch.token != LeaseToken::ZERO {
-            let end = (self.now.after_millis(limits::RECEIVE_REPEAT_MILLIS), position);
+            let end = (self.now.after_millis(limits::RECEIVE_RETRY_WINDOW_MILLIS), position);
             let positions = batch.deliveries.iter().map(|it| it.position).collect();
             let record = ReceiveRecord { key, end, token: batch.token, positions };
             self.calls.receives.evict_for_insert(key, self.now);
@@ -85,10 +89,10 @@ impl State {
         &self,
         key: ScopedKey,
         queue: QueueId,
-    ) -> Option<Vec<Hold>> {
+    ) -> Option<Vec<LeaseOrDelay>> {
         let record = self.calls.receives.find(key, self.now)?;
         let is_paused = self.queues[queue].meta.is_paused();
-        let is_held = |hold: &Hold| {
+        let is_held = |hold: &LeaseOrDelay| {
             let is_here = self.is_in_queue(hold.slot, Some(queue));
             hold.token == record.token && hold.until > self.now && is_here && !is_paused
         };

@@ -41,7 +41,7 @@ impl State {
         let (since, place) = match self.features.calls {
             false => (self.messages.arrival(first), self.messages.place(first)),
             true if queue.meta.is_paused() => return None,
-            true => queue.longest_waiting(&self.messages)?.0.max(queue.history.resumed),
+            true => queue.oldest_by_age(&self.messages)?.0.max(queue.history.resumed),
         };
         // Ties in time are broken by the queue position of the first message, which never decreases.
         let kept = (self.timeline.ages_from(), self.messages.place(queue.first()?));
@@ -55,14 +55,14 @@ impl State {
         let queue = &self.queues[queue];
         match !self.features.calls || queue.groups.is_some() && queue.is_over_limit() {
             true => queue.first_available(),
-            false => queue.longest_waiting(&self.messages).map(|(_, slot)| slot),
+            false => queue.oldest_by_age(&self.messages).map(|(_, slot)| slot),
         }
     }
 
     /// Reschedules a queue after a message became available, which can make a drop due earlier.
     #[inline]
     pub(crate) fn schedule_drop(&mut self, queue: QueueId) {
-        if self.queues[queue].drops_excess() {
+        if self.queues[queue].has_retention_limit() {
             self.bring_drop_deadline_forward(queue);
         }
     }
@@ -134,7 +134,7 @@ impl State {
     }
 
     /// Checks that every queue is scheduled no later than its next drop.
-    pub(crate) fn check_drops(&self) {
+    pub(crate) fn check_drop_schedule(&self) {
         for (id, queue) in self.queues.iter() {
             let is_noticed = match (self.next_drop_deadline(id), queue.due) {
                 (Some(due), Some(known)) => known <= due,

@@ -9,7 +9,7 @@ use crate::queue::compat::reorder::public_name;
 use crate::queue::compat::v1::Query;
 use crate::queue::compat::{self, noop};
 use crate::queue::protocol::operation::Inquiry;
-use crate::queue::protocol::request::Verb;
+use crate::queue::protocol::request::RequestKind;
 use crate::queue::protocol::views::MessageView;
 use alloc::format;
 
@@ -18,22 +18,25 @@ pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
     let Some(request) = compat::decode(command, limits::BODY_BYTES_MAX) else { return Ok(()) };
     let destination = match &request.verb {
         // Validation refuses a message that is addressed to a different queue than its request.
-        Verb::Send { messages, .. } => {
+        RequestKind::Send { messages, .. } => {
             let each = messages
                 .iter()
                 .map_while(|(sent, _)| MessageView::parse(&command[sent.span()]).ok());
             return check_send(user, each);
         }
-        Verb::Receive { .. } | Verb::Settle { .. } | Verb::Touch => {
+        RequestKind::Receive { .. } | RequestKind::Settle { .. } | RequestKind::Touch => {
             return user.check(Right::Receive, public_name(request.queue));
         }
         _ if noop::is_noop(&request) => return Ok(()),
-        Verb::Remove(_) | Verb::Purge | Verb::Delete | Verb::CancelRedrive { .. } => None,
-        Verb::Configure(retention) => retention.dead_letter.as_deref(),
-        Verb::Create(settings) | Verb::Update(settings) => {
+        RequestKind::Remove(_)
+        | RequestKind::Purge
+        | RequestKind::Delete
+        | RequestKind::CancelRedrive { .. } => None,
+        RequestKind::Configure(retention) => retention.dead_letter.as_deref(),
+        RequestKind::Create(settings) | RequestKind::Update(settings) => {
             settings.retention.dead_letter.as_deref()
         }
-        Verb::StartRedrive { to, .. } => to.as_deref(),
+        RequestKind::StartRedrive { to, .. } => to.as_deref(),
     };
     // A request that routes messages to another queue needs the manage right on that queue too.
     [request.queue]
@@ -54,7 +57,7 @@ fn check_send<'a>(
             let [from, to] = [message.from, message.to].map(str::from_utf8);
             let (Ok(from), Ok(to)) = (from, to) else { return Ok(()) };
             // Every user may delete from this queue, so it must not hold messages.
-            if noop::is_reserved(to) {
+            if noop::is_reserved_queue_name(to) {
                 return Err(user.denied(&format!("send to `{to}`, nor may anybody else")));
             }
             user.check(Right::Send, public_name(to))?;

@@ -9,7 +9,7 @@ use crate::queue::protocol::request::{MessageWithOptions, SendMessages};
 use crate::queue::protocol::response::{Refused, Response};
 use crate::queue::protocol::views::{PackedMessages, SentMessageView};
 use crate::queue::state::State;
-use crate::queue::store::key::Mask;
+use crate::queue::store::key::MessageIdMask;
 use crate::queue::store::message::{QueueId, Slot};
 use crate::state_machine::CommandContext;
 use alloc::vec::Vec;
@@ -42,7 +42,7 @@ impl State {
                 })
             }
             SendMessages::Plain(all) => {
-                Response::Sent(self.store_plain(context, all, is_transient))
+                Response::Sent(self.store_without_options(context, all, is_transient))
             }
             SendMessages::WithOptions(all) => {
                 Response::Sent(self.store_with_options(context, name, all))
@@ -50,7 +50,7 @@ impl State {
         })
     }
 
-    fn store_plain(
+    fn store_without_options(
         &mut self,
         context: CommandContext,
         all: &PackedMessages<'_>,
@@ -131,7 +131,7 @@ impl State {
         // Before ids are scoped per queue, a duplicate send must not create its target queue.
         let queue =
             self.queues.scope().is_per_queue().then(|| self.find_or_create_send_queue(sent.to));
-        let key = queue.map_or(Mask::NONE, |queue| self.queues[queue].mask).key(sent.id());
+        let key = queue.map_or(MessageIdMask::NONE, |queue| self.queues[queue].mask).key(sent.id());
         let vacant = match self.dedup.entry(&self.messages, key) {
             Entry::Vacant(vacant) => vacant,
             Entry::Occupied(known) => {
@@ -147,7 +147,7 @@ impl State {
         self.enqueue(queue, slot, &sent, options);
         if is_transient {
             let message = &mut self.messages[slot];
-            message.set_remembered(false);
+            message.set_in_dedup_window(false);
             self.queues[message.queue].unremembered += 1;
         } else {
             self.dedup.remember(slot);
@@ -199,13 +199,14 @@ impl State {
     /// is a random access into a table of many megabytes.
     pub(crate) fn prefetch_sends<'a>(&self, sends: impl Iterator<Item = (MessageId, &'a [u8])>) {
         let (mut hashes, mut count) = ([0; PREFETCH_MAX], 0);
-        let (mut name, mut mask) = (&[][..], Mask::NONE);
+        let (mut name, mut mask) = (&[][..], MessageIdMask::NONE);
         for (id, to) in sends.take(PREFETCH_MAX) {
             if to != name {
                 let queue = core::str::from_utf8(to)
                     .ok()
                     .and_then(|name| self.queues.find_including_deleted(name));
-                (name, mask) = (to, queue.map_or(Mask::NONE, |queue| self.queues[queue].mask));
+                (name, mask) =
+                    (to, queue.map_or(MessageIdMask::NONE, |queue| self.queues[queue].mask));
             }
             hashes[count] = mask.key(id).hash();
             count += 1;

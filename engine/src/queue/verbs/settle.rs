@@ -18,7 +18,7 @@ use crate::queue::protocol::operation::Settlement;
 use crate::queue::protocol::outcome::Settled;
 use crate::queue::protocol::request::Settlements;
 use crate::queue::state::State;
-use crate::queue::store::holds::Hold;
+use crate::queue::store::holds::LeaseOrDelay;
 use crate::queue::store::message::{DeadLetter, QueueId, Slot};
 use alloc::vec::Vec;
 
@@ -29,7 +29,7 @@ const _: () = assert!(limits::RECORD_PAYLOAD_BYTES_MAX < OFFSET_PAST_PAYLOAD as 
 
 /// A queue position after all messages of earlier log entries, and before those of the entry at `index`. Dead letters
 /// created at the start of that entry are numbered from it.
-pub(super) fn place_before(index: LogIndex) -> Position {
+pub(super) fn queue_position_before_entry(index: LogIndex) -> Position {
     Position { index: LogIndex(index.0.saturating_sub(1)), offset: OFFSET_PAST_PAYLOAD }
 }
 
@@ -78,7 +78,7 @@ impl State {
 
     /// Settles a leased message whose lease record was just removed.
     #[inline(always)]
-    fn apply_settlement(&mut self, hold: Hold, settlement: Settlement) -> Settled {
+    fn apply_settlement(&mut self, hold: LeaseOrDelay, settlement: Settlement) -> Settled {
         if self.features.calls {
             // A settlement counts as use of the queue: its receiver may be about to ask for the next message.
             self.queues.touch(self.messages[hold.slot].queue, self.now);
@@ -88,7 +88,8 @@ impl State {
             Settlement::Release { delay_millis } => self.release(hold, delay_millis),
             Settlement::Hide { millis: 0 } => self.release(hold, 0),
             Settlement::Extend { lease_millis } | Settlement::Hide { millis: lease_millis } => {
-                self.leases.insert(Hold { until: self.now.after_millis(lease_millis), ..hold });
+                self.leases
+                    .insert(LeaseOrDelay { until: self.now.after_millis(lease_millis), ..hold });
             }
             Settlement::Return => self.undo_delivery(hold.slot),
         }
@@ -97,7 +98,7 @@ impl State {
 
     /// Ends a lease if it is current, unexpired and in `queue`.
     #[inline(always)]
-    fn end_lease(&mut self, queue: Option<QueueId>, lease: LeaseRef) -> Option<Hold> {
+    fn end_lease(&mut self, queue: Option<QueueId>, lease: LeaseRef) -> Option<LeaseOrDelay> {
         if !self.detached.is_empty() && self.is_detached(self.leases.find(lease.position)?.slot) {
             return None;
         }
@@ -112,7 +113,7 @@ impl State {
         queue: Option<QueueId>,
         mut lease: LeaseRef,
         settlement: Settlement,
-    ) -> Result<Hold, Settled> {
+    ) -> Result<LeaseOrDelay, Settled> {
         let is_grouped = queue.is_some_and(|queue| self.queues[queue].groups.is_some());
         match settlement {
             Settlement::Remove | Settlement::Hide { .. } if !is_grouped => {
@@ -134,7 +135,7 @@ impl State {
             return Err(Settled::Expired);
         }
         self.resume_lease(slot);
-        Ok(Hold { position, until: self.now, token, slot })
+        Ok(LeaseOrDelay { position, until: self.now, token, slot })
     }
 
     /// Finds the message at `position` in `queue`, if it is leased, delayed, or available again after a lease. Returns
@@ -169,13 +170,13 @@ impl State {
         self.make_available(slot);
     }
 
-    fn release(&mut self, hold: Hold, delay_millis: u64) {
+    fn release(&mut self, hold: LeaseOrDelay, delay_millis: u64) {
         self.record_lapsed_lease(hold);
         // Ignore the delay if the message has no deliveries left: there is no next delivery to postpone.
         if delay_millis == 0 || self.has_no_delivery_left(hold.slot) {
             return self.end_delivery(hold.slot);
         }
-        self.hold(Hold {
+        self.start_lease_or_delay(LeaseOrDelay {
             until: self.now.after_millis(delay_millis),
             token: LeaseToken::ZERO,
             ..hold
@@ -184,7 +185,7 @@ impl State {
 
     /// Ends a lease or delay whose time is over. If a forward jump of log time ended the lease, the message is not
     /// dropped even if it has no deliveries left.
-    pub(super) fn expire(&mut self, hold: Hold) {
+    pub(super) fn expire(&mut self, hold: LeaseOrDelay) {
         self.record_lapsed_lease(hold);
         let is_leapt = self.timeline.leap().is_some_and(|leap| hold.until <= leap.to);
         let queue = &self.queues[self.messages[hold.slot].queue];
@@ -197,7 +198,7 @@ impl State {
 
     /// Records the token of a lease that ended unacknowledged, so that it can still be settled. Does nothing for a
     /// delay.
-    fn record_lapsed_lease(&mut self, hold: Hold) {
+    fn record_lapsed_lease(&mut self, hold: LeaseOrDelay) {
         if self.features.operations && hold.token != LeaseToken::ZERO {
             self.messages.set_lapsed_lease(hold.slot, hold.token);
         }

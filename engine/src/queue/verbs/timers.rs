@@ -11,7 +11,7 @@
 //! Deduplication keys are not extended: a key that outlived its window would drop a new message as a duplicate.
 //! Next: `timekeeping::Timeline` for what is known of the leap.
 
-use super::settle::place_before;
+use super::settle::queue_position_before_entry;
 use crate::hlc::Hlc;
 use crate::ids::LogIndex;
 use crate::limits::bounds::{
@@ -31,7 +31,7 @@ impl State {
     /// Advances log time to the entry at `index`, and processes everything that is due by then.
     pub(crate) fn advance(&mut self, index: LogIndex, log_time: Hlc) {
         (self.index, self.now) = (index, log_time);
-        self.place_next = place_before(index);
+        self.place_next = queue_position_before_entry(index);
         if !self.is_tidy() {
             while !self.free_purged_before_advance(log_time) {}
             // Free a few purged messages here too, in case the caller never runs the background cleanup (`tidy`).
@@ -50,11 +50,12 @@ impl State {
         }
         self.drops.renew_budget();
         self.drop_excess();
-        self.send_keys.forget_ended(&mut self.queues, log_time, &self.messages.work);
+        self.send_keys.free_expired(&mut self.queues, log_time, &self.messages.work);
         self.finish_step();
-        self.calls.done.forget_ended(self.retry_time(), &self.messages.work, drop);
-        self.calls.receives.forget_ended(log_time, &self.messages.work, drop);
-        let budget = self.dedup.forget_budget(self.retry_time(), self.remembered_removed_count());
+        self.calls.done.free_expired(self.retry_time(), &self.messages.work, drop);
+        self.calls.receives.free_expired(log_time, &self.messages.work, drop);
+        let budget =
+            self.dedup.id_expiry_budget(self.retry_time(), self.retained_removed_id_count());
         if budget > 0 {
             self.forget_ids(self.retry_time(), budget);
         }
@@ -63,7 +64,7 @@ impl State {
     /// Forgets up to `budget` expired or excess ids.
     fn forget_ids(&mut self, log_time: Hlc, budget: u64) {
         for _ in 0..budget {
-            let gone = self.remembered_removed_count();
+            let gone = self.retained_removed_id_count();
             let Some(slot) = self.dedup.expire_oldest_id(&mut self.messages, log_time, gone) else {
                 return;
             };
@@ -117,7 +118,7 @@ impl State {
 
     /// Counts the queues whose age limit or inactivity timer is running, and would be suspended after a leap of log
     /// time. Scans all queues, so it is too slow for a running node.
-    pub(crate) fn expiring_count(&self) -> usize {
+    pub(crate) fn expiring_queue_count(&self) -> usize {
         self.queues
             .iter()
             .filter(|(_, queue)| self.has_expiry_started_before(queue, Hlc(u64::MAX)))

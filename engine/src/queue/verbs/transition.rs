@@ -6,7 +6,7 @@
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use crate::queue::state::State;
-use crate::queue::store::holds::Hold;
+use crate::queue::store::holds::LeaseOrDelay;
 use crate::queue::store::message::{DeadLetter, MessageState, QueueId, QueuedMessage, Slot};
 
 impl State {
@@ -22,7 +22,7 @@ impl State {
     pub(super) fn append_delayed(&mut self, queue: QueueId, slot: Slot, len: u32, until: Hlc) {
         self.queues[queue].push(&mut self.messages, slot, queue, len);
         self.hide(slot);
-        self.hold(Hold {
+        self.start_lease_or_delay(LeaseOrDelay {
             position: self.messages.position(slot),
             until,
             token: LeaseToken::ZERO,
@@ -38,20 +38,20 @@ impl State {
             MessageState::Available => {
                 self.queues[self.messages[slot].queue].hide(&self.messages, slot)
             }
-            MessageState::Leased | MessageState::Delayed => self.end_hold(slot),
+            MessageState::Leased | MessageState::Delayed => self.end_lease_or_delay(slot),
             MessageState::Gone => unreachable!("the message is in a queue"),
         }
     }
 
     /// Ends the lease or delay of a message.
-    pub(super) fn end_hold(&mut self, slot: Slot) {
+    pub(super) fn end_lease_or_delay(&mut self, slot: Slot) {
         let hold = self.leases.remove(self.messages.position(slot));
         assert!(hold.is_some(), "a leased or delayed message is held");
     }
 
     /// Leases a message that is already hidden from receives, or delays it if the given token is zero.
     #[inline(always)]
-    pub(super) fn hold(&mut self, hold: Hold) {
+    pub(super) fn start_lease_or_delay(&mut self, hold: LeaseOrDelay) {
         let is_delay = hold.token == LeaseToken::ZERO;
         self.set_state(
             hold.slot,
@@ -74,11 +74,11 @@ impl State {
     pub(super) fn make_available(&mut self, slot: Slot) {
         let queue = self.messages[slot].queue;
         if self.features.calls {
-            self.restart_ages_after_hold(slot);
+            self.restart_ages_after_lease_or_delay(slot);
             self.queues[queue].history.returned += 1;
         }
         self.set_state(slot, MessageState::Available);
-        self.queues[queue].put_back(&self.messages, slot);
+        self.queues[queue].unhide(&self.messages, slot);
         self.on_message_available(queue);
     }
 
@@ -127,7 +127,7 @@ impl State {
         if message.is_dead_letter() {
             self.dead_letters.remove(&self.messages, &mut self.queues, slot, message.queue);
         }
-        if !message.is_remembered() {
+        if !message.is_in_dedup_window() {
             self.dedup.remove(&mut self.messages, slot, self.queues.scope());
         }
     }
@@ -153,7 +153,7 @@ impl State {
     #[inline]
     pub(super) fn update_group(&mut self, queue: QueueId, slot: Slot) {
         if self.queues[queue].groups.is_some() {
-            self.regroup(queue, slot, true);
+            self.update_group_membership(queue, slot, true);
         }
     }
 
@@ -162,14 +162,19 @@ impl State {
     fn leave_group(&mut self, slot: Slot) {
         let queue = self.messages[slot].queue;
         if self.queues[queue].groups.is_some() {
-            self.pass_age_to_next(slot);
-            self.regroup(queue, slot, false);
+            self.restart_age_of_next_in_group(slot);
+            self.update_group_membership(queue, slot, false);
         }
     }
 
     #[inline(never)]
-    fn regroup(&mut self, queue: QueueId, slot: Slot, stays: bool) {
-        if self.queues[queue].regroup(&mut self.messages, slot, stays, &mut self.turn_last) {
+    fn update_group_membership(&mut self, queue: QueueId, slot: Slot, stays: bool) {
+        if self.queues[queue].update_group_membership(
+            &mut self.messages,
+            slot,
+            stays,
+            &mut self.turn_last,
+        ) {
             self.queues.wake(queue);
             if self.features.calls {
                 self.schedule_drop(queue);

@@ -4,7 +4,7 @@
 
 use super::census::QueueStatsSample;
 use super::state::{Clock, DatedFinding, Node, State, Status};
-use super::timeline::{Since, Timeline, is_unreachable};
+use super::timeline::{StartTime, Timeline, is_unreachable};
 use crate::doctor::{self, Examination, Finding, Urgency};
 use engine::ids::NodeId;
 use engine::wire::client::{ClusterView, NodeView};
@@ -14,11 +14,11 @@ const DEAD_LETTER_FINDINGS_MAX: usize = 3;
 
 /// The problems found, each with the time at which it was first detected.
 #[derive(Default)]
-pub(super) struct Findings(Option<Vec<(Finding, Since)>>);
+pub(super) struct Findings(Option<Vec<(Finding, StartTime)>>);
 
 impl Findings {
     pub(super) fn update(&mut self, found: Vec<Finding>, now: u64) {
-        let (new, before) = (Since { millis: now, is_exact: self.0.is_some() }, self.0.take());
+        let (new, before) = (StartTime { millis: now, is_exact: self.0.is_some() }, self.0.take());
         let dated = found.into_iter().map(|finding| {
             let known =
                 before.iter().flatten().find(|(it, _)| is_same_ignoring_numbers(it, &finding));
@@ -141,7 +141,7 @@ fn node(it: &NodeView, view: &ClusterView, examination: Option<&Examination>) ->
         _ => "follower",
     };
     let status = status.map(|status| Status {
-        lag: examination.and_then(|all| lag(all, it.node)),
+        lag: examination.and_then(|all| lag_entries(all, it.node)),
         log_bytes: status.log_bytes,
         free_bytes: status.room.free_bytes,
         is_short: status.room.is_short,
@@ -152,7 +152,7 @@ fn node(it: &NodeView, view: &ClusterView, examination: Option<&Examination>) ->
     Node { role: role.to_owned(), console, status, clock, ..plain }
 }
 
-fn lag(examination: &Examination, node: NodeId) -> Option<u64> {
+fn lag_entries(examination: &Examination, node: NodeId) -> Option<u64> {
     let members = examination.members.as_ref().ok()?;
     Some(members.last_index.0.saturating_sub(members.member(node)?.match_index.0))
 }

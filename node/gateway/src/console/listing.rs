@@ -51,12 +51,12 @@ impl Query {
         self.rights.as_ref().is_none_or(|rights| rights.observe || rights.administer)
     }
 
-    fn may(&self, right: Right, queue: &str) -> bool {
+    fn has_right(&self, right: Right, queue: &str) -> bool {
         self.rights.as_ref().is_none_or(|rights| rights.allow(right, queue))
     }
 
     fn can_see_queue(&self, queue: &str) -> bool {
-        self.may_observe() || RIGHTS.iter().any(|(right, _)| self.may(*right, queue))
+        self.may_observe() || RIGHTS.iter().any(|(right, _)| self.has_right(*right, queue))
     }
 }
 
@@ -112,7 +112,7 @@ impl Listing {
                 found.push((if query.reverse { weight } else { !weight }, at));
             }
         }
-        [sum.curve_in, sum.curve_out] = rates.points(&total_rate_history(query, rates));
+        [sum.curve_in, sum.curve_out] = rates.rate_series(&total_rate_history(query, rates));
         let matching = found.len();
         let last_page = matching.saturating_sub(1) / query.max * query.max;
         let offset = if query.offset < matching { query.offset } else { last_page };
@@ -150,8 +150,8 @@ impl Listing {
         let row = &self.census.rows[at];
         let (name, dead_letter) = (self.census.name(row), self.dead_letter(row, query));
         let [curve_in, curve_out] =
-            rates.curves.get(name).map(|it| rates.points(it)).unwrap_or_default();
-        let may = RIGHTS.iter().filter(|(right, _)| query.may(*right, name));
+            rates.curves.get(name).map(|it| rates.rate_series(it)).unwrap_or_default();
+        let may = RIGHTS.iter().filter(|(right, _)| query.has_right(*right, name));
         let mut figures = Figures {
             queue: name.to_owned(),
             paused: row.paused,

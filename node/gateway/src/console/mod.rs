@@ -34,7 +34,7 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The console counts as in use for this long after a request.
-const IN_USE_AFTER_REQUEST: Duration = Duration::from_secs(30);
+const IN_USE_DURATION_AFTER_REQUEST: Duration = Duration::from_secs(30);
 /// How long the first request waits for the queue counters and health checks; after that it is answered without them.
 const FIRST_DATA_TIMEOUT: Duration = Duration::from_secs(2);
 const HEALTH_CHECK_PAUSE: Duration = Duration::from_secs(2);
@@ -131,7 +131,7 @@ impl Console {
     /// Marks the console as in use, and waits until it has data to show.
     async fn mark_in_use_and_await_data(&self) {
         let now = Instant::now();
-        self.watched_until.set(now + IN_USE_AFTER_REQUEST);
+        self.watched_until.set(now + IN_USE_DURATION_AFTER_REQUEST);
         self.wanted.notify_waiters();
         let is_ready =
             || self.listing.borrow().is_some() && self.observed.borrow().examination.is_some();

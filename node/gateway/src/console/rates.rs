@@ -105,7 +105,7 @@ impl Rates {
             census.rows[at].rates = curve.current_rates(at_millis);
             curve.0.as_flattened().iter().any(|count| *count > 0.0)
         });
-        self.keep_busiest();
+        self.keep_busiest_histories();
     }
 
     /// Shifts all rate histories forward in time, and returns how many seconds of each step lie between the two times.
@@ -122,7 +122,7 @@ impl Rates {
         covered
     }
 
-    fn keep_busiest(&mut self) {
+    fn keep_busiest_histories(&mut self) {
         if self.curves.len() > RATE_HISTORIES_MAX {
             let mut totals = Vec::from_iter(self.curves.values().map(RateHistory::total).zip(0..));
             totals.select_nth_unstable_by(RATE_HISTORIES_MAX, |a, b| b.0.total_cmp(&a.0));
@@ -134,7 +134,7 @@ impl Rates {
     }
 
     /// Converts a history to its series of inflow and outflow rates, oldest first.
-    pub(super) fn points(&self, curve: &RateHistory) -> [Vec<f32>; 2] {
+    pub(super) fn rate_series(&self, curve: &RateHistory) -> [Vec<f32>; 2] {
         let latest = curve.current_rates(self.at_millis.unwrap_or_default());
         [0, 1].map(|way| {
             let whole = curve.0[way][..STEPS - 1].iter().map(|it| it / seconds(STEP_MILLIS));
@@ -198,7 +198,7 @@ mod tests {
             record_sample(rates, 10, &now),
             [[1.0, 0.0], [2.0, 2.0], [0.0, 0.0], [5.0, 3.0]]
         );
-        assert_eq!(rates.points(&rates.of_all)[0][STEPS - 4..], [0.0, 8.0, 8.0, 8.0]);
+        assert_eq!(rates.rate_series(&rates.of_all)[0][STEPS - 4..], [0.0, 8.0, 8.0, 8.0]);
         assert_eq!(Vec::from_iter(rates.curves.keys()), ["again", "born", "wraps"]);
         record_sample(rates, 400, &now);
         assert!(rates.curves.is_empty());

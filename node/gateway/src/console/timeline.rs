@@ -29,7 +29,7 @@ pub(super) fn millis(now: Now, replica: &Replica<Queues>) -> u64 {
 
 /// The time since which a condition has been true. Not exact if it was already true when recording began.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(super) struct Since {
+pub(super) struct StartTime {
     pub(super) millis: u64,
     pub(super) is_exact: bool,
 }
@@ -88,17 +88,17 @@ impl Timeline {
     }
 
     /// The time since which the property that `aspect` extracts from the cluster view has had its current value.
-    pub(super) fn since<T: PartialEq>(&self, aspect: impl Fn(&ClusterView) -> T) -> Since {
+    pub(super) fn since<T: PartialEq>(&self, aspect: impl Fn(&ClusterView) -> T) -> StartTime {
         let present = self.view().map(&aspect);
         let other = self.moments.iter().rposition(|it| Some(aspect(&it.view)) != present);
         let first = other.map_or(0, |other| other + 1);
-        Since { millis: self.moments[first].at_millis, is_exact: other.is_some() }
+        StartTime { millis: self.moments[first].at_millis, is_exact: other.is_some() }
     }
 
     /// Since when the current leader has led, or the cluster has had no leader.
-    pub(super) fn leader_since(&self) -> Since {
+    pub(super) fn leader_since(&self) -> StartTime {
         let since = self.since(leader_and_term);
-        Since { is_exact: since.is_exact || self.moments[0].is_handover.is_some(), ..since }
+        StartTime { is_exact: since.is_exact || self.moments[0].is_handover.is_some(), ..since }
     }
 
     pub(super) fn periods(&self, node: NodeId, now: u64) -> Vec<Period> {
@@ -248,7 +248,7 @@ mod tests {
         let (it, now) = (timeline([[0, 1, 1, 0], [9, 2, 2, 0]]), 2 * HOUR_MILLIS);
         assert!(it.events(now).is_empty());
         assert_eq!(it.periods(NodeId(2), now)[0].from_millis, HOUR_MILLIS);
-        assert_eq!(it.leader_since(), Since { millis: 9_000, is_exact: true });
+        assert_eq!(it.leader_since(), StartTime { millis: 9_000, is_exact: true });
     }
 
     #[test]

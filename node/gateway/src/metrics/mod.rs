@@ -8,7 +8,7 @@ mod page;
 
 use crate::connection::HEAD_BYTES_MAX;
 use crate::exchange::{Response, bearer_token};
-use crate::health::{self, stopping, text_response};
+use crate::health::{self, stopping_response, text_response};
 use crate::lifecycle::Lifecycle;
 use crate::listener::{ConnectionSlot, ConnectionSlots};
 use crate::view::{self, NodeView};
@@ -131,7 +131,7 @@ impl Endpoint {
             let may = security.get().is_none_or(|it| may_observe(it, replica.access(), token));
             may.then(|| Sample::of(now, replica, flushes, security.get()))
         });
-        let Some(sample) = sample.await else { return stopping() };
+        let Some(sample) = sample.await else { return stopping_response() };
         let Some(sample) = sample else {
             let way = "show who you are, with `Authorization: Bearer TOKEN`: `posthaste pass token` prints it, and the user \
                        needs `--observe`";

@@ -198,7 +198,7 @@ pub(super) enum Format {
 pub(super) fn write(sample: Sample, format: Format) -> String {
     #[cfg(not(feature = "sim"))]
     let sample = Sample {
-        resident_bytes: server::memory::resident(&server::memory::SystemMemory),
+        resident_bytes: server::memory::resident_memory_bytes(&server::memory::SystemMemory),
         ..sample
     };
     let mut registry = Registry::default();

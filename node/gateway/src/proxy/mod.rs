@@ -26,7 +26,7 @@ pub(crate) struct Ingress {
 /// A request's original target, the public URL, and the values from trusted proxies' headers. Stored in the request's
 /// extensions unless empty.
 #[derive(Clone)]
-struct Resolved {
+struct ProxyInfo {
     public_url: Option<Arc<PublicUrl>>,
     forwarded: Forwarded,
     /// The request target as received, including the public URL's path prefix if the proxy did not strip it.
@@ -54,18 +54,18 @@ impl Ingress {
                 head.uri = inner;
             }
             let public_url = self.public_url.clone();
-            head.extensions.insert(Resolved { public_url, forwarded, target });
+            head.extensions.insert(ProxyInfo { public_url, forwarded, target });
         }
         head.extensions.insert(arrival);
     }
 }
 
-fn resolved<B>(request: &hyper::Request<B>) -> Option<&Resolved> {
+fn proxy_info<B>(request: &hyper::Request<B>) -> Option<&ProxyInfo> {
     request.extensions().get()
 }
 
 pub(crate) fn public_url<B>(request: &hyper::Request<B>) -> Option<&PublicUrl> {
-    resolved(request)?.public_url.as_deref()
+    proxy_info(request)?.public_url.as_deref()
 }
 
 /// The path below which callers reach the listener, like `/mq`; empty for the root.
@@ -75,7 +75,9 @@ pub(crate) fn base_path<B>(request: &hyper::Request<B>) -> &str {
 
 /// The `Host` that the caller sent, before any trusted proxy rewrote it.
 pub(crate) fn host(request: &Request) -> Option<&str> {
-    resolved(request).and_then(|it| it.forwarded.host.as_deref()).or_else(|| header(request, HOST))
+    proxy_info(request)
+        .and_then(|it| it.forwarded.host.as_deref())
+        .or_else(|| header(request, HOST))
 }
 
 /// The URL under which this caller reaches the listener, without a slash at its end.
@@ -103,7 +105,7 @@ pub(crate) fn possible_hosts(request: &Request) -> Vec<&str> {
 
 /// The paths that the caller may have asked for, starting with the path as it arrived.
 pub(crate) fn possible_paths(request: &Request) -> Vec<String> {
-    let arrived = resolved(request).map_or(request.uri(), |it| &it.target).path();
+    let arrived = proxy_info(request).map_or(request.uri(), |it| &it.target).path();
     let (base, inner) = (base_path(request), request.uri().path());
     let mut paths = vec![arrived.to_owned(), [base, inner].concat()];
     if inner == "/" && !base.is_empty() {
@@ -116,7 +118,7 @@ pub(crate) fn possible_paths(request: &Request) -> Vec<String> {
 /// Where a request came from, for the audit log.
 pub(crate) fn source(request: &Request) -> String {
     let peer = connection_info(request).remote;
-    match resolved(request).and_then(|it| it.forwarded.client) {
+    match proxy_info(request).and_then(|it| it.forwarded.client) {
         Some(client) => format!("{client} through {peer}"),
         None => peer.to_string(),
     }

@@ -12,7 +12,7 @@ use engine::queue::LeaseRef;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
-const PAGE_DEFAULT: u32 = 100;
+const PAGE_SIZE_DEFAULT: u32 = 100;
 
 pub(super) async fn page(call: Call<'_>) -> Answer {
     let (reader, queue) = (call.reader()?, call.queue.name());
@@ -20,7 +20,8 @@ pub(super) async fn page(call: Call<'_>) -> Answer {
     let max = call.parameters.number("max", 1..=MESSAGES_PER_RECEIVE_MAX as u32)?;
     let body_max = call.parameters.number("body_max", 0..=u32::MAX)?.unwrap_or(u32::MAX);
     let browse = async {
-        let found = reader.browse(queue, after, max.unwrap_or(PAGE_DEFAULT) as usize).await?.value;
+        let found =
+            reader.browse(queue, after, max.unwrap_or(PAGE_SIZE_DEFAULT) as usize).await?.value;
         // A page with fewer messages than requested need not be the last: pages are limited in bytes too.
         let last = found.last().map(|last| last.place);
         let has_more = last.is_some() && !reader.browse(queue, last, 1).await?.value.is_empty();

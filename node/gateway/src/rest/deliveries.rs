@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::marker::PhantomData;
 use std::time::Duration;
 
-const WAIT_MAX: Duration = Duration::from_secs(60);
+const LONG_POLL_WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -27,9 +27,9 @@ pub(super) async fn receive(call: Call<'_>) -> Answer {
     call.check_no_body()?;
     let max = call.parameters.number("max", 1..=MESSAGES_PER_RECEIVE_MAX as u32)?.unwrap_or(1);
     let wait = Duration::from_millis(call.parameters.millis("wait")?.unwrap_or_default());
-    if wait > WAIT_MAX {
+    if wait > LONG_POLL_WAIT_MAX {
         return Err(bad_request(format!(
-            "wait: {wait:?} is more than {WAIT_MAX:?}; poll in a loop"
+            "wait: {wait:?} is more than {LONG_POLL_WAIT_MAX:?}; poll in a loop"
         )));
     }
     let mode = match (call.parameters.flag("take")?, call.parameters.millis("lease")?) {

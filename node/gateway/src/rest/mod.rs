@@ -40,7 +40,7 @@ type Route = (&'static str, &'static str, &'static [&'static str], Body, Handler
 
 #[rustfmt::skip] // A table: a route a line.
 const ROUTES: &[Route] = &[
-    ("POST", "/queues/{queue}/messages", &["id", "from", "header", "delay", "group", "key", "key_window"], Body::Message, |it| Box::pin(send::one(it))),
+    ("POST", "/queues/{queue}/messages", &["id", "from", "header", "delay", "group", "key", "key_window"], Body::Message, |it| Box::pin(send::send_one(it))),
     ("POST", "/queues/{queue}/batch", &[], Body::Batch, |it| Box::pin(send::batch(it))),
     ("POST", "/queues/{queue}/receive", &["max", "wait", "lease", "take"], Body::None, |it| Box::pin(deliveries::receive(it))),
     ("POST", "/queues/{queue}/ack", &["handle"], Body::Handles, |it| Box::pin(deliveries::ack(it))),
@@ -86,7 +86,7 @@ pub(crate) async fn answer(gateway: &Gateway, request: &Request, is_page: bool) 
     let Some((_, _, names, body, handler)) =
         ROUTES.iter().find(|route| route.0 == method && matches_template(route.1, path))
     else {
-        return Ok(no_route(method, path, is_page));
+        return Ok(no_route_response(method, path, is_page));
     };
     let caller = gateway.caller(request).await?;
     headers::check(request, *body)?;
@@ -133,7 +133,7 @@ fn queue_name(segment: &str) -> Result<String, Rejection> {
 }
 
 /// Lists the methods that a path allows, as the answer to `OPTIONS` or as a refusal.
-fn no_route(method: &str, path: &str, is_page: bool) -> Response {
+fn no_route_response(method: &str, path: &str, is_page: bool) -> Response {
     let routes = ROUTES.iter().filter(|route| path == "*" || matches_template(route.1, path));
     let mut methods = BTreeSet::from_iter(routes.map(|route| route.0));
     if methods.contains("GET") || path == OPENAPI_PATH || is_page {

@@ -11,10 +11,10 @@ use hyper::StatusCode;
 use hyper::header::IF_NONE_MATCH;
 use serde_json::{Value, json};
 
-const PAGE_MAX: u32 = 1_000;
+const PAGE_SIZE_MAX: u32 = 1_000;
 
 pub(super) async fn list(call: Call<'_>) -> Answer {
-    let max = call.parameters.number("max", 1..=PAGE_MAX)?.unwrap_or(PAGE_MAX) as usize;
+    let max = call.parameters.number("max", 1..=PAGE_SIZE_MAX)?.unwrap_or(PAGE_SIZE_MAX) as usize;
     let after = call.parameters.text("after").map(str::to_owned);
     let queues = call.reader()?.list_page(after).await?.value;
     let mut page = json!({"next": (queues.len() > max).then(|| &queues[max - 1].name)});
@@ -48,7 +48,8 @@ pub(super) async fn describe(call: Call<'_>) -> Answer {
     value["created_at_millis"] = call.caller.utc_millis(description.created).into();
     value["modified_at_millis"] = call.caller.utc_millis(description.modified).into();
     value["state_bytes"] = description.state_bytes.into();
-    value["redrives"] = description.redrives.iter().map(|it| progress(&call, it)).collect();
+    value["redrives"] =
+        description.redrives.iter().map(|it| redrive_progress_json(&call, it)).collect();
     ok(&value)
 }
 
@@ -69,7 +70,7 @@ pub(super) async fn delete(call: Call<'_>) -> Answer {
 
 pub(super) async fn purge(call: Call<'_>) -> Answer {
     call.check_no_body()?;
-    let queue = fence::as_of_now(call.caller, call.queue.name()).await?;
+    let queue = fence::fenced_queue(call.caller, call.queue.name()).await?;
     ok(&json!({"removed": queue.provided(Precondition::Exists).purge().await?}))
 }
 
@@ -77,13 +78,13 @@ pub(super) async fn redrive(call: Call<'_>) -> Answer {
     call.check_no_body()?;
     let per_second = call.parameters.number("per_second", 1..=4_096)?;
     let start = async |queue: Queue| queue.redrive(call.parameters.text("to"), per_second).await;
-    ok(&progress(&call, &fence::change(call.caller, call.queue.name(), start).await?))
+    ok(&redrive_progress_json(&call, &fence::change(call.caller, call.queue.name(), start).await?))
 }
 
 pub(super) async fn cancel_redrive(call: Call<'_>) -> Answer {
     let Call { queue, id, .. } = &call;
     let id = id.parse().map_err(|_| bad_request(format!("`{id}` is not the id of a redrive")))?;
-    ok(&progress(&call, &queue.cancel_redrive(id).await?))
+    ok(&redrive_progress_json(&call, &queue.cancel_redrive(id).await?))
 }
 
 fn counters(queue: &QueueInfo) -> Value {
@@ -99,7 +100,7 @@ fn counters(queue: &QueueInfo) -> Value {
     })
 }
 
-fn progress(call: &Call<'_>, redrive: &Redrive) -> Value {
+fn redrive_progress_json(call: &Call<'_>, redrive: &Redrive) -> Value {
     json!({
         "id": redrive.id,
         "to": redrive.to,

@@ -17,9 +17,9 @@ use serde_json::{Value, json};
 use std::marker::PhantomData;
 
 /// The default deduplication window of a key: five minutes, as in SQS.
-const KEY_WINDOW_MILLIS_DEFAULT: u64 = 5 * 60 * 1_000;
+const DEDUP_WINDOW_MILLIS_DEFAULT: u64 = 5 * 60 * 1_000;
 /// A parsed batch up to this size does not wait for a memory reservation.
-const PARSED_BYTES_UNMETERED: usize = 64 << 10;
+const PARSED_BYTES_WITHOUT_RESERVATION_MAX: usize = 64 << 10;
 /// The memory overhead per message and per header, beyond their text: allocations and receipts.
 const MESSAGE_OVERHEAD_BYTES: usize = 512;
 const HEADER_OVERHEAD_BYTES: usize = 128;
@@ -68,7 +68,7 @@ impl MessageInput {
         let mut options = SendOptions::default();
         options.delay_millis = millis("delay", self.delay.as_deref())?.unwrap_or_default();
         options.group = self.group;
-        options.key = self.key.map(|key| (key, window.unwrap_or(KEY_WINDOW_MILLIS_DEFAULT)));
+        options.key = self.key.map(|key| (key, window.unwrap_or(DEDUP_WINDOW_MILLIS_DEFAULT)));
         let id = self.id.as_deref().map(message_id).transpose()?;
         let headers =
             self.headers.map_or(Ok(Vec::new()), BoundedList::into_items).map_err(|count| {
@@ -81,7 +81,7 @@ impl MessageInput {
     }
 }
 
-pub(super) async fn one(call: Call<'_>) -> Answer {
+pub(super) async fn send_one(call: Call<'_>) -> Answer {
     let text = |name| call.parameters.text(name).map(str::to_owned);
     let header = |text: &str| match text.split_once('=') {
         Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
@@ -121,7 +121,7 @@ pub(super) async fn batch(call: Call<'_>) -> Answer {
         overhead_bytes(&messages, &trace).saturating_sub(call.body.len()).min(PARSED_BYTES_MAX);
     let room = &call.gateway.parsed_bytes;
     let mut _taken = room.try_acquire_many(excess as u32).ok();
-    if _taken.is_none() && excess > PARSED_BYTES_UNMETERED {
+    if _taken.is_none() && excess > PARSED_BYTES_WITHOUT_RESERVATION_MAX {
         drop(messages);
         _taken = room.acquire_many(excess as u32).await.ok();
         messages = call.parse(parse_batch)?;

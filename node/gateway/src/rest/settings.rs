@@ -14,7 +14,7 @@ const TAGS_MAX: usize = 1_024;
 
 /// Replaces the settings that `body` names.
 pub(super) fn apply(body: &[u8], settings: &mut QueueSettings) -> Result<(), Rejection> {
-    json::read(body, Changes(settings))
+    json::read(body, SettingsUpdateVisitor(settings))
 }
 
 pub(super) fn with_settings(mut value: Value, settings: &QueueSettings) -> Value {
@@ -31,9 +31,9 @@ pub(super) fn with_settings(mut value: Value, settings: &QueueSettings) -> Value
     value
 }
 
-struct Changes<'s>(&'s mut QueueSettings);
+struct SettingsUpdateVisitor<'s>(&'s mut QueueSettings);
 
-impl<'a> DeserializeSeed<'a> for Changes<'_> {
+impl<'a> DeserializeSeed<'a> for SettingsUpdateVisitor<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'a>>(self, parser: D) -> Result<(), D::Error> {
@@ -41,7 +41,7 @@ impl<'a> DeserializeSeed<'a> for Changes<'_> {
     }
 }
 
-impl<'a> Visitor<'a> for Changes<'_> {
+impl<'a> Visitor<'a> for SettingsUpdateVisitor<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

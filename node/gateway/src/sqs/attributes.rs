@@ -26,7 +26,7 @@ const KMS_KEY: &str = "KmsMasterKeyId";
 const MANAGED_ENCRYPTION: &str = "SqsManagedSseEnabled";
 const FIFO: &str = "FifoQueue";
 const RETENTION: Number = Number::new("MessageRetentionPeriod", 60, 1_209_600, 345_600);
-const KEY_REUSE: Number = Number::new("KmsDataKeyReusePeriodSeconds", 60, 86_400, 300);
+const KMS_KEY_REUSE_PERIOD: Number = Number::new("KmsDataKeyReusePeriodSeconds", 60, 86_400, 300);
 
 /// A numeric attribute.
 #[derive(Clone, Copy)]
@@ -89,7 +89,7 @@ const COMMON_ATTRIBUTES: &[(&str, Rule)] = &[
     (REDRIVE_ALLOW_POLICY, Rule::Optional(is_json)),
     (POLICY, Rule::Optional(is_json)),
     (KMS_KEY, Rule::Optional(|_| true)),
-    (KEY_REUSE.name, Rule::Optional(|text| KEY_REUSE.parse(text).is_some())),
+    (KMS_KEY_REUSE_PERIOD.name, Rule::Optional(|text| KMS_KEY_REUSE_PERIOD.parse(text).is_some())),
     (MANAGED_ENCRYPTION, Rule::Choice(["true", "false"])),
     ("PosthasteShareBytes", Rule::Share),
 ];
@@ -111,10 +111,13 @@ fn rules(settings: &QueueSettings) -> impl Iterator<Item = (&'static str, Rule)>
 }
 
 fn rule_of(settings: &QueueSettings, name: &str) -> Result<Rule> {
-    rules(settings).find(|(known, _)| *known == name).map(|it| it.1).ok_or_else(|| unknown(name))
+    rules(settings)
+        .find(|(known, _)| *known == name)
+        .map(|it| it.1)
+        .ok_or_else(|| unknown_attribute_error(name))
 }
 
-fn unknown(name: &str) -> Error {
+fn unknown_attribute_error(name: &str) -> Error {
     Kind::InvalidAttributeName.because(format!("Unknown Attribute {name:.256}."))
 }
 
@@ -136,8 +139,8 @@ fn value(call: &Call<'_>, queue: &Description, name: &str, rule: Rule) -> Option
     let QueueSettings { retention, attributes, .. } = &queue.settings;
     let kept = match (name, attributes.get(name)) {
         (MANAGED_ENCRYPTION, _) if attributes.contains_key(KMS_KEY) => Some("false".to_owned()),
-        (_, None) if name == KEY_REUSE.name && attributes.contains_key(KMS_KEY) => {
-            Some(KEY_REUSE.default.to_string())
+        (_, None) if name == KMS_KEY_REUSE_PERIOD.name && attributes.contains_key(KMS_KEY) => {
+            Some(KMS_KEY_REUSE_PERIOD.default.to_string())
         }
         (_, kept) => kept.cloned(),
     };
@@ -228,7 +231,9 @@ fn write(settings: &mut QueueSettings, name: &str, text: &str) -> Result<()> {
                 format!("{} Reason: Modifying queue type is not supported.", invalid().message);
             return Err(Kind::InvalidAttributeValue.because(text));
         }
-        Rule::ReadOnly(_) | Rule::Timestamp(_) | Rule::Arn => return Err(unknown(name)),
+        Rule::ReadOnly(_) | Rule::Timestamp(_) | Rule::Arn => {
+            return Err(unknown_attribute_error(name));
+        }
         Rule::Retention => {
             let seconds = RETENTION.parse(text).ok_or_else(invalid)?;
             settings.retention.max_age_millis = Some(u64::from(seconds) * 1_000);
@@ -247,7 +252,7 @@ fn write(settings: &mut QueueSettings, name: &str, text: &str) -> Result<()> {
     };
     if (name, kept) == (MANAGED_ENCRYPTION, "true") && settings.attributes.remove(KMS_KEY).is_some()
     {
-        settings.attributes.remove(KEY_REUSE.name);
+        settings.attributes.remove(KMS_KEY_REUSE_PERIOD.name);
     }
     match kept {
         "" => settings.attributes.remove(name),

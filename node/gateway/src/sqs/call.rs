@@ -6,7 +6,7 @@
 
 use super::error::{Error, Kind, Result};
 use super::input::Value;
-use super::names::{self, ACCOUNT, TokenCodec, escaped};
+use super::names::{self, AWS_ACCOUNT_ID, TokenCodec, escaped};
 use super::output::{Output, Protocol};
 use super::signature::Signature;
 use crate::account::{CALL_TIMEOUT, CachedQueue};
@@ -54,11 +54,11 @@ impl<'a> Call<'a> {
 
     /// A queue's URL. Many clients connect to the host in this URL, so they must be able to reach that host.
     pub(super) fn url(&self, queue: &str) -> String {
-        format!("{}/{ACCOUNT}/{}", proxy::base_url(self.request), escaped(queue))
+        format!("{}/{AWS_ACCOUNT_ID}/{}", proxy::base_url(self.request), escaped(queue))
     }
 
     pub(super) fn arn(&self, queue: &str) -> String {
-        format!("arn:aws:sqs:{}:{ACCOUNT}:{}", self.signature.region(), escaped(queue))
+        format!("arn:aws:sqs:{}:{AWS_ACCOUNT_ID}:{}", self.signature.region(), escaped(queue))
     }
 
     pub(super) fn token_codec(&self, scope: &str) -> TokenCodec {
@@ -72,7 +72,7 @@ impl<'a> Call<'a> {
         match name.len() {
             0 => Err(Error::missing("QueueUrl")),
             1..=limits::NAME_BYTES_MAX => Ok(name),
-            _ => Err(Error::no_queue()),
+            _ => Err(Error::queue_not_found()),
         }
     }
 
@@ -89,7 +89,7 @@ impl<'a> Call<'a> {
 
     /// Reads the request's queue linearizably.
     pub(super) async fn describe(&self) -> Result<Rc<CachedQueue>> {
-        self.find(&self.queue_name()?).await?.ok_or_else(Error::no_queue)
+        self.find(&self.queue_name()?).await?.ok_or_else(Error::queue_not_found)
     }
 
     /// A queue handle whose operations take effect only while the queue's settings are still at the described revision.
@@ -100,11 +100,11 @@ impl<'a> Call<'a> {
     /// Checks that the queue still has these settings, for an action that runs no operation with that precondition.
     pub(super) async fn check_revision_is_current(&self, queue: &Description) -> Result<()> {
         let is_current = self.describe().await?.description.revision == queue.revision;
-        if is_current { Ok(()) } else { Err(Error::changed()) }
+        if is_current { Ok(()) } else { Err(Error::concurrent_modification()) }
     }
 
     /// Whether an action lost a race with a change of settings, and has time to run again.
-    pub(super) fn should_repeat(&self, error: &Error) -> bool {
+    pub(super) fn should_retry(&self, error: &Error) -> bool {
         error.kind == Kind::ConcurrentModification && self.began.elapsed() < 2 * CALL_TIMEOUT
     }
 
@@ -114,7 +114,7 @@ impl<'a> Call<'a> {
         &self,
         action: impl AsyncFn(&Self, &Description) -> Result<Output<'a>>,
     ) -> Result<Output<'a>> {
-        let mut cached = self.caller.cached(&self.queue_name()?);
+        let mut cached = self.caller.cached_description(&self.queue_name()?);
         loop {
             let (known, is_cached) = match cached.take() {
                 Some(known) => (known, true),
@@ -122,7 +122,7 @@ impl<'a> Call<'a> {
             };
             match action(self, &known.description).await {
                 Err(error) if is_cached && error.kind.status() == StatusCode::BAD_REQUEST => {}
-                Err(error) if self.should_repeat(&error) => {}
+                Err(error) if self.should_retry(&error) => {}
                 answer => return answer,
             }
         }

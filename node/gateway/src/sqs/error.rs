@@ -135,17 +135,17 @@ impl Error {
         Kind::UnknownOperationException.because(message)
     }
 
-    pub(super) fn no_queue() -> Self {
+    pub(super) fn queue_not_found() -> Self {
         Kind::QueueDoesNotExist.because("The specified queue does not exist.")
     }
 
-    pub(super) fn no_resource(parameter: &str) -> Self {
+    pub(super) fn resource_not_found(parameter: &str) -> Self {
         Kind::ResourceNotFoundException.because(format!(
             "The resource that you specified for the {parameter} parameter doesn't exist."
         ))
     }
 
-    pub(super) fn changed() -> Self {
+    pub(super) fn concurrent_modification() -> Self {
         Kind::ConcurrentModification.because("The queue's settings keep changing. Try again.")
     }
 }
@@ -178,9 +178,9 @@ impl From<QueueError> for Error {
         match error {
             QueueError::Call(error) => error.into(),
             QueueError::Refused { refusal, .. } => match refusal {
-                Refusal::NoQueue | Refusal::Reserved => Self::no_queue(),
-                Refusal::Changed | Refusal::Exists => Self::changed(),
-                Refusal::NoDestination => Self::no_resource("DestinationArn"),
+                Refusal::NoQueue | Refusal::Reserved => Self::queue_not_found(),
+                Refusal::Changed | Refusal::Exists => Self::concurrent_modification(),
+                Refusal::NoDestination => Self::resource_not_found("DestinationArn"),
                 Refusal::NoRedrive => Kind::ResourceNotFoundException
                     .because("Task does not exist. Its TaskHandle is of one that has ended."),
                 Refusal::RedriveRunning => Self::invalid(

@@ -39,14 +39,14 @@ pub fn is_signed_by(request: &Request, secret: [u8; 32], now_seconds: u64) -> bo
 
 /// Encodes a receipt handle for this queue.
 #[must_use]
-pub fn seal_receipt(queue: &str, handle: Handle, received_millis: Option<u64>) -> String {
+pub fn encode_receipt_handle(queue: &str, handle: Handle, received_millis: Option<u64>) -> String {
     TokenCodec::new(ClusterId::default(), queue).encode_receipt(Receipt { handle, received_millis })
 }
 
 /// Decodes a receipt handle of this queue into the lease handle and the time of the receive.
-pub fn open_receipt(queue: &str, text: &str) -> Result<(Handle, Option<u64>), String> {
+pub fn decode_receipt(queue: &str, text: &str) -> Result<(Handle, Option<u64>), String> {
     let receipt = TokenCodec::new(ClusterId::default(), queue)
-        .open_receipt(text)
+        .decode_receipt(text)
         .map_err(|error| error.message)?;
     Ok((receipt.handle, receipt.received_millis))
 }

@@ -1,20 +1,20 @@
 //! `GetCallerIdentity` of the Security Token Service, with which Terraform and Dapr check their keys before they begin.
 
 use super::call::Call;
-use super::names::ACCOUNT;
+use super::names::AWS_ACCOUNT_ID;
 use super::output::Output;
 
 pub(super) const ACTION: &str = "GetCallerIdentity";
 
 /// The caller's identity. Unauthenticated callers are reported as the AWS account itself, as in `SenderId`.
-pub(super) fn of_caller<'a>(call: &Call<'a>) -> Output<'a> {
+pub(super) fn get_caller_identity<'a>(call: &Call<'a>) -> Output<'a> {
     let (id, resource) = match call.caller.name.as_str() {
-        "" => (ACCOUNT, "root".to_owned()),
+        "" => (AWS_ACCOUNT_ID, "root".to_owned()),
         name => (name, format!("user/{name}")),
     };
     let mut output = call.output();
-    output.text("Arn", &format!("arn:aws:iam::{ACCOUNT}:{resource}"));
+    output.text("Arn", &format!("arn:aws:iam::{AWS_ACCOUNT_ID}:{resource}"));
     output.text("UserId", id);
-    output.text("Account", ACCOUNT);
+    output.text("Account", AWS_ACCOUNT_ID);
     output
 }

@@ -33,7 +33,9 @@ impl<'a> Value<'a> {
         let value = NodeCountingVisitor(&Cell::new(0)).deserialize(&mut parser);
         match value.and_then(|value| parser.end().map(|()| value)).map_err(Error::malformed)? {
             object @ Self::Map(_) => Ok(object),
-            Self::Null | Self::Text(_) | Self::List(_) => Err(mistyped("the body", "an object")),
+            Self::Null | Self::Text(_) | Self::List(_) => {
+                Err(wrong_type_error("the body", "an object"))
+            }
         }
     }
 
@@ -46,7 +48,7 @@ impl<'a> Value<'a> {
         match self {
             Self::Null => Ok(None),
             Self::Text(text) => Ok(Some(text)),
-            Self::List(_) | Self::Map(_) => Err(mistyped(name, "a string")),
+            Self::List(_) | Self::Map(_) => Err(wrong_type_error(name, "a string")),
         }
     }
 
@@ -75,7 +77,7 @@ impl<'a> Value<'a> {
         match self.member(name) {
             Self::Null => Ok(&[]),
             Self::List(items) => Ok(items),
-            Self::Text(_) | Self::Map(_) => Err(mistyped(name, "a list")),
+            Self::Text(_) | Self::Map(_) => Err(wrong_type_error(name, "a list")),
         }
     }
 
@@ -88,7 +90,7 @@ impl<'a> Value<'a> {
             Self::Map(members) => Ok(members),
             Self::Null => Ok(&[]),
             Self::List(items) if items.is_empty() => Ok(&[]),
-            Self::Text(_) | Self::List(_) => Err(mistyped(name, "a map")),
+            Self::Text(_) | Self::List(_) => Err(wrong_type_error(name, "a map")),
         }
     }
 
@@ -99,7 +101,7 @@ impl<'a> Value<'a> {
     }
 }
 
-fn mistyped(name: &str, kind: &str) -> Error {
+fn wrong_type_error(name: &str, kind: &str) -> Error {
     Error::malformed(format_args!("{name:.256} must be {kind}"))
 }
 

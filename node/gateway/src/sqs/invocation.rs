@@ -86,7 +86,9 @@ pub(super) fn change_outcome<T>(
         // A first attempt whose id the cluster has already seen is either a different call that reuses the id, or a
         // delayed attempt whose client disconnected behind a proxy. Applying it could destroy messages, and reporting
         // success could be false.
-        Err(QueueError::Refused { refusal: Refusal::Repeated { .. }, .. }) if is_first(call) => {
+        Err(QueueError::Refused { refusal: Refusal::Repeated { .. }, .. })
+            if is_first_attempt(call) =>
+        {
             Err(Error::invalid(
                 "An equal call was made under this amz-sdk-invocation-id already, so this one has changed nothing. \
                  Call again, and create the SDK's client after a fork, not before.",
@@ -105,7 +107,8 @@ pub(super) async fn ignore_refusal_if_already_applied(
     queue: &str,
     refusal: Error,
 ) -> Result<()> {
-    let id = change_id(call).filter(|_| !is_first(call) && refusal.kind.status().is_client_error());
+    let id = change_id(call)
+        .filter(|_| !is_first_attempt(call) && refusal.kind.status().is_client_error());
     let Some(id) = id else { return Err(refusal) };
     // The revision precondition always fails, so nothing changes. The call only finds out whether the cluster has seen
     // the id, which is checked before the precondition.
@@ -117,6 +120,6 @@ pub(super) async fn ignore_refusal_if_already_applied(
     }
 }
 
-fn is_first(call: &Call<'_>) -> bool {
+fn is_first_attempt(call: &Call<'_>) -> bool {
     Invocation::of(call).is_some_and(|invocation| invocation.is_first)
 }

@@ -35,7 +35,7 @@ use output::{Output, Protocol};
 use signature::Signature;
 use tokio::time::Instant;
 
-const TARGET: &str = "x-amz-target";
+const TARGET_HEADER: &str = "x-amz-target";
 
 /// Whether a request is for SQS. The path does not matter, except that an unsigned form under `/queues/` is the body of
 /// a REST send.
@@ -75,7 +75,7 @@ fn protocol_of(request: &Request) -> Protocol {
     let kind = header(request, CONTENT_TYPE).unwrap_or_default();
     let json = b"application/x-amz-json";
     let is_json = kind.as_bytes().get(..json.len()).is_some_and(|it| it.eq_ignore_ascii_case(json))
-        || request.headers().contains_key(TARGET) && !kind.contains("form-urlencoded");
+        || request.headers().contains_key(TARGET_HEADER) && !kind.contains("form-urlencoded");
     match is_json {
         true => Protocol::Json,
         false if prefers_json(request) => Protocol::QueryWithJson,
@@ -117,7 +117,7 @@ async fn serve(
         Protocol::Query | Protocol::QueryWithJson => form::parse(&forms_of(request))?,
     };
     let action = match protocol {
-        Protocol::Json => header(request, TARGET).unwrap_or_default(),
+        Protocol::Json => header(request, TARGET_HEADER).unwrap_or_default(),
         Protocol::Query | Protocol::QueryWithJson => input.text("Action")?.ok_or_else(|| {
             Kind::MissingAction.because("The request must contain the parameter Action.")
         })?,
@@ -132,7 +132,7 @@ async fn serve(
 
 async fn perform<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     match call.action {
-        identity::ACTION => Ok(identity::of_caller(call)),
+        identity::ACTION => Ok(identity::get_caller_identity(call)),
         other if call.signature.is_for_sts() => Err(Error::unknown_action(other)),
         "SendMessage" | "SendMessageBatch" => call.run_with_cached_settings(send::send).await,
         "ReceiveMessage" => call.run_with_cached_settings(receive::receive).await,

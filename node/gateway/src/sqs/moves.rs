@@ -11,12 +11,12 @@ use crate::fence;
 use client::{Description, Redrive, RedriveState};
 use std::rc::Rc;
 
-const HANDLE: &str = "TaskHandle";
-const MOVED: &str = "ApproximateNumberOfMessagesMoved";
-const RATE: &str = "MaxNumberOfMessagesPerSecond";
+const TASK_HANDLE_FIELD: &str = "TaskHandle";
+const MESSAGES_MOVED_FIELD: &str = "ApproximateNumberOfMessagesMoved";
+const MAX_RATE_FIELD: &str = "MaxNumberOfMessagesPerSecond";
 
 pub(super) async fn start<'a>(call: &Call<'a>) -> Result<Output<'a>> {
-    let per_second = call.input.number(RATE, 1..=500)?;
+    let per_second = call.input.number(MAX_RATE_FIELD, 1..=500)?;
     let source = &queue_of(call, "SourceArn").await?.description;
     let mut to = None;
     if let Some(arn) = call.input.text("DestinationArn")?.filter(|arn| !arn.is_empty()) {
@@ -28,14 +28,16 @@ pub(super) async fn start<'a>(call: &Call<'a>) -> Result<Output<'a>> {
         }
         to = Some(other.info.name.clone());
     }
-    let start = async |queue| with_retry_deduplication(call, queue).redrive(to.as_deref(), per_second).await;
+    let start = async |queue| {
+        with_retry_deduplication(call, queue).redrive(to.as_deref(), per_second).await
+    };
     let id = match change_outcome(call, fence::change(call.caller, &source.info.name, start).await)?
     {
         ChangeOutcome::Now(redrive) => redrive.id,
         ChangeOutcome::Earlier(id) => id,
     };
     let mut output = call.output();
-    output.text(HANDLE, &handle(call, &source.info.name, id));
+    output.text(TASK_HANDLE_FIELD, &handle(call, &source.info.name, id));
     Ok(output)
 }
 
@@ -50,43 +52,47 @@ pub(super) async fn list<'a>(call: &Call<'a>) -> Result<Output<'a>> {
 }
 
 pub(super) async fn cancel<'a>(call: &Call<'a>) -> Result<Output<'a>> {
-    let content =
-        call.token_codec(HANDLE).decode_token(call.input.required(HANDLE)?).unwrap_or_default();
+    let content = call
+        .token_codec(TASK_HANDLE_FIELD)
+        .decode_token(call.input.required(TASK_HANDLE_FIELD)?)
+        .unwrap_or_default();
     let task = content.split_once(' ').and_then(|(id, queue)| Some((id.parse().ok()?, queue)));
     let (id, queue) =
         task.ok_or_else(|| Error::invalid("Value for parameter TaskHandle is invalid."))?;
-    let cancelled = with_retry_deduplication(call, call.caller.client.queue(queue)).cancel_redrive(id).await;
+    let cancelled =
+        with_retry_deduplication(call, call.caller.client.queue(queue)).cancel_redrive(id).await;
     let moved = match change_outcome(call, cancelled) {
         Ok(ChangeOutcome::Now(redrive)) => redrive.moved,
         Ok(ChangeOutcome::Earlier(_)) => {
-            let known = call.find(queue).await?.ok_or_else(|| Error::no_resource("SourceArn"))?;
+            let known =
+                call.find(queue).await?.ok_or_else(|| Error::resource_not_found("SourceArn"))?;
             let redrive = known.description.redrives.iter().find(|redrive| redrive.id == id);
-            redrive.ok_or_else(|| Error::no_resource(HANDLE))?.moved
+            redrive.ok_or_else(|| Error::resource_not_found(TASK_HANDLE_FIELD))?.moved
         }
         Err(error) if error.kind == Kind::QueueDoesNotExist => {
-            return Err(Error::no_resource("SourceArn"));
+            return Err(Error::resource_not_found("SourceArn"));
         }
         Err(error) => return Err(error),
     };
     let mut output = call.output();
-    output.literal(MOVED, moved);
+    output.literal(MESSAGES_MOVED_FIELD, moved);
     Ok(output)
 }
 
 async fn queue_of(call: &Call<'_>, parameter: &str) -> Result<Rc<CachedQueue>> {
     let name = queue_name_from_url_or_arn(call.input.required(parameter)?, ':');
-    call.find(&name).await?.ok_or_else(|| Error::no_resource(parameter))
+    call.find(&name).await?.ok_or_else(|| Error::resource_not_found(parameter))
 }
 
 fn handle(call: &Call<'_>, source: &str, id: u64) -> String {
-    call.token_codec(HANDLE).encode_token(format!("{id} {source}"))
+    call.token_codec(TASK_HANDLE_FIELD).encode_token(format!("{id} {source}"))
 }
 
 fn write(call: &Call<'_>, output: &mut Output<'_>, queue: &Description, redrive: &Redrive) {
     let source = &queue.info.name;
     let status = match redrive.state {
         RedriveState::Running => {
-            output.text(HANDLE, &handle(call, source, redrive.id));
+            output.text(TASK_HANDLE_FIELD, &handle(call, source, redrive.id));
             "RUNNING"
         }
         RedriveState::Completed => "COMPLETED",
@@ -99,8 +105,8 @@ fn write(call: &Call<'_>, output: &mut Output<'_>, queue: &Description, redrive:
     output.text("Status", status);
     output.text("SourceArn", &call.arn(source));
     output.optional("DestinationArn", redrive.to.as_ref().map(|to| call.arn(to)).as_deref());
-    redrive.per_second.into_iter().for_each(|rate| output.literal(RATE, rate));
-    output.literal(MOVED, redrive.moved);
+    redrive.per_second.into_iter().for_each(|rate| output.literal(MAX_RATE_FIELD, rate));
+    output.literal(MESSAGES_MOVED_FIELD, redrive.moved);
     output.literal("ApproximateNumberOfMessagesToMove", redrive.total);
     output.literal("StartedTimestamp", call.caller.utc_millis(redrive.started));
 }

@@ -12,7 +12,7 @@ use std::fmt::Display;
 use uuid::{Builder, Uuid};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-pub(super) const ACCOUNT: &str = "000000000000";
+pub(super) const AWS_ACCOUNT_ID: &str = "000000000000";
 /// The characters to percent-encode: all but the unreserved characters of RFC 3986.
 pub(super) const PERCENT_ENCODED_CHARACTERS: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -85,7 +85,7 @@ impl TokenCodec {
         )
     }
 
-    pub(super) fn open_receipt(&self, sealed: &str) -> Result<Receipt> {
+    pub(super) fn decode_receipt(&self, sealed: &str) -> Result<Receipt> {
         let parse = |text: String| {
             let (handle, millis) =
                 text.split_once(' ').map_or((&*text, None), |it| (it.0, Some(it.1)));
@@ -120,7 +120,7 @@ mod tests {
     fn a_receipt_handle_without_a_time_is_that_of_older_nodes() {
         let seal = TokenCodec::new(ClusterId::default(), "orders");
         let old = seal.encode_token("42.0.7".to_owned());
-        let receipt = seal.open_receipt(&old).unwrap();
+        let receipt = seal.decode_receipt(&old).unwrap();
         assert_eq!((&*receipt.handle.to_string(), receipt.received_millis), ("42.0.7", None));
         assert_eq!(seal.encode_receipt(receipt), old);
     }

@@ -4,7 +4,9 @@ use super::attributes::{self, REDRIVE_ALLOW_POLICY, REDRIVE_POLICY};
 use super::call::Call;
 use super::error::{Error, Kind, Result};
 use super::input::Value;
-use super::invocation::{change_outcome, ignore_refusal_if_already_applied, with_retry_deduplication};
+use super::invocation::{
+    change_outcome, ignore_refusal_if_already_applied, with_retry_deduplication,
+};
 use super::names::{SQS_NAME_BYTES_MAX, is_valid_sqs_name, queue_name_from_url_or_arn};
 use super::output::Output;
 use crate::fence;
@@ -28,9 +30,9 @@ pub(super) async fn create<'a>(call: &Call<'a>) -> Result<Output<'a>> {
         check_name(name, settings.grouped)?;
         check_dead_letter_queue(call, name, &settings).await?;
         add_tags(call, &mut settings)?;
-        let queue = with_retry_deduplication(call, fence::as_of_now(call.caller, name).await?);
+        let queue = with_retry_deduplication(call, fence::fenced_queue(call.caller, name).await?);
         match change_outcome(call, queue.create(settings).await) {
-            Err(error) if call.should_repeat(&error) => {}
+            Err(error) if call.should_retry(&error) => {}
             created => return created.map(|_| url_output(call, name)),
         }
     };
@@ -95,7 +97,7 @@ fn allows_source(target: &QueueSettings, source: &str) -> bool {
 
 pub(super) async fn url<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let name = call.input.required("QueueName")?;
-    call.find(name).await?.map(|_| url_output(call, name)).ok_or_else(Error::no_queue)
+    call.find(name).await?.map(|_| url_output(call, name)).ok_or_else(Error::queue_not_found)
 }
 
 fn url_output<'a>(call: &Call<'a>, name: &str) -> Output<'a> {
@@ -111,7 +113,10 @@ pub(super) async fn delete<'a>(call: &Call<'a>) -> Result<Output<'a>> {
 }
 
 pub(super) async fn purge<'a>(call: &Call<'a>) -> Result<Output<'a>> {
-    let queue = with_retry_deduplication(call, fence::as_of_now(call.caller, &call.queue_name()?).await?);
+    let queue = with_retry_deduplication(
+        call,
+        fence::fenced_queue(call.caller, &call.queue_name()?).await?,
+    );
     change_outcome(call, queue.provided(Precondition::Exists).purge().await)?;
     Ok(call.empty_output())
 }
@@ -131,7 +136,7 @@ pub(super) async fn update<'a>(
     loop {
         match try_update(call, change).await {
             Ok(()) => break,
-            Err(error) if call.should_repeat(&error) => {}
+            Err(error) if call.should_retry(&error) => {}
             Err(refusal) => {
                 break ignore_refusal_if_already_applied(call, &call.queue_name()?, refusal)
                     .await?;
@@ -145,7 +150,10 @@ async fn try_update(
     call: &Call<'_>,
     change: fn(&Call<'_>, &mut QueueSettings) -> Result<()>,
 ) -> Result<()> {
-    let queue = with_retry_deduplication(call, fence::as_of_now(call.caller, &call.queue_name()?).await?);
+    let queue = with_retry_deduplication(
+        call,
+        fence::fenced_queue(call.caller, &call.queue_name()?).await?,
+    );
     let known = call.describe().await?;
     let mut settings = known.description.settings.clone();
     change(call, &mut settings)?;

@@ -5,7 +5,7 @@ use super::call::Call;
 use super::content::{self, Attribute, DEDUPLICATION_HEADER, Digest, TRACE_HEADER};
 use super::error::Result;
 use super::invocation::hash_to_call_id;
-use super::names::{ACCOUNT, Receipt, TokenCodec, check_id, sequence_number};
+use super::names::{AWS_ACCOUNT_ID, Receipt, TokenCodec, check_id, sequence_number};
 use super::output::Output;
 use crate::poll;
 use crate::receive::{Receive, settle};
@@ -78,7 +78,7 @@ impl Format<'_> {
                 Cow::Owned(BASE64_STANDARD.encode(&message.body))
             }
         };
-        let wanted = message.headers.iter().filter(|(name, _)| self.wants(name));
+        let wanted = message.headers.iter().filter(|(name, _)| self.is_attribute_requested(name));
         attributes.extend(wanted.filter_map(|it| Attribute::from_header(it, &message.headers)));
         let attributes = content::sorted(attributes);
 
@@ -111,7 +111,7 @@ impl Format<'_> {
         self.seal.encode_receipt(Receipt { handle: delivery.handle, received_millis })
     }
 
-    fn wants(&self, name: &str) -> bool {
+    fn is_attribute_requested(&self, name: &str) -> bool {
         self.patterns.iter().any(|pattern| match pattern.strip_suffix(".*") {
             Some(prefix) => name.starts_with(prefix),
             None => ["All", "*", name].contains(pattern),
@@ -122,7 +122,7 @@ impl Format<'_> {
         let Received { delivery, stamp, first_delivered, .. } = received;
         let Delivery { handle, message, attempt, .. } = delivery;
         let header = |name| message.headers.iter().find(|it| it.0 == name).map(|it| it.1.clone());
-        let sender = if message.from.is_empty() { ACCOUNT } else { &message.from };
+        let sender = if message.from.is_empty() { AWS_ACCOUNT_ID } else { &message.from };
         let source = match self.call.caller.supports_call_ids() {
             true => received.source.as_ref(),
             false => Some(&message.to).filter(|to| **to != self.queue.info.name),

@@ -15,8 +15,9 @@ pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<O
     let mut deliveries = Vec::with_capacity(entries.len());
     let check = |entry: &Entry<'a>| {
         let handle = entry.input.required("ReceiptHandle")?;
-        let settlement = if is_delete { Settlement::Acknowledge } else { visibility(entry)? };
-        let receipt = seal.open_receipt(handle)?;
+        let settlement =
+            if is_delete { Settlement::Acknowledge } else { parse_visibility_change(entry)? };
+        let receipt = seal.decode_receipt(handle)?;
         check_total_visibility_timeout(receipt, settlement, now_millis)?;
         deliveries.push((receipt.handle, accepting_stale_handles(call, settlement)));
         Ok(handle)
@@ -108,7 +109,7 @@ fn check_total_visibility_timeout(
     Err(Error::value("VisibilityTimeout", &seconds.to_string(), &reason))
 }
 
-fn visibility(entry: &Entry<'_>) -> Result<Settlement> {
+fn parse_visibility_change(entry: &Entry<'_>) -> Result<Settlement> {
     match entry.input.number("VisibilityTimeout", VISIBILITY.range())? {
         None => Err(Error::missing("VisibilityTimeout")),
         Some(0) => Ok(Settlement::Release { delay_millis: 0 }),

@@ -113,7 +113,7 @@ impl<'a> Signature<'a> {
             None => gateway.anonymous_caller(request, ACCESS_KEY_HINT).await,
         };
         caller.map_err(|rejection| match (rejection.status, user) {
-            (StatusCode::UNAUTHORIZED, Some(_)) => self.mismatch(request),
+            (StatusCode::UNAUTHORIZED, Some(_)) => self.signature_mismatch_error(request),
             (StatusCode::UNAUTHORIZED, None) if self.credential.is_empty() => {
                 Kind::MissingAuthenticationTokenException.because(rejection.reason)
             }
@@ -126,7 +126,7 @@ impl<'a> Signature<'a> {
 
     /// The error for a wrong signature. Like Amazon's, it shows what should have been signed: a proxy that changes a
     /// request is as likely a cause as a wrong key.
-    fn mismatch(&self, request: &Request) -> Error {
+    fn signature_mismatch_error(&self, request: &Request) -> Error {
         let expected = match self.canonical_requests(request).into_iter().next() {
             Some(canonical) => format!(
                 "If a proxy has changed the host or the path, give the nodes --public-url.\n\n\

@@ -46,7 +46,7 @@ pub(super) async fn backup(client: &Client, args: &BackupArgs, printer: Printer)
     let mut temporary = args.file.clone().into_os_string();
     temporary.push(".tmp");
     let temporary = PathBuf::from(temporary);
-    let pulled = pull_from_any(client, args, &temporary, printer).await;
+    let pulled = download_from_any_node(client, args, &temporary, printer).await;
     // Best effort: the partial file is useless, and the first error matters more.
     let header = pulled.inspect_err(|_| _ = fs::remove_file(&temporary))?;
     fs::rename(&temporary, &args.file)?;
@@ -75,7 +75,7 @@ async fn write_to_stdout(client: &Client, args: &BackupArgs, printer: Printer) -
         return Err(Failure::Usage(what.to_owned()));
     }
     let mut troubles = Vec::new();
-    for node in candidates(client, args) {
+    for node in candidate_nodes(client, args) {
         let (mut out, mut written) = (io::stdout(), 0);
         let write = |bytes: &[u8]| {
             written += bytes.len();
@@ -94,7 +94,7 @@ async fn write_to_stdout(client: &Client, args: &BackupArgs, printer: Printer) -
 }
 
 /// The members to try, in order: connected ones first, and among them the leader last, since it is the busiest.
-fn candidates(client: &Client, args: &BackupArgs) -> Vec<NodeId> {
+fn candidate_nodes(client: &Client, args: &BackupArgs) -> Vec<NodeId> {
     let mut candidates = client.nodes().nodes;
     candidates.sort_by_key(|node| (!node.connected, node.leader, node.node));
     match args.from {
@@ -103,7 +103,7 @@ fn candidates(client: &Client, args: &BackupArgs) -> Vec<NodeId> {
     }
 }
 
-async fn pull_from_any(
+async fn download_from_any_node(
     client: &Client,
     args: &BackupArgs,
     temporary: &Path,
@@ -112,7 +112,7 @@ async fn pull_from_any(
     let unwritable =
         |error| Failure::Backup(format!("cannot write {}: {error}", temporary.display()));
     let mut troubles = Vec::new();
-    for node in candidates(client, args) {
+    for node in candidate_nodes(client, args) {
         let mut file =
             BufWriter::new(super::private_file::recreate(temporary).map_err(unwritable)?);
         match pull(client, node, |bytes| file.write_all(bytes), printer).await {
@@ -147,12 +147,12 @@ async fn pull(
     printer: Printer,
 ) -> Result<Header, BackupError> {
     let bar = printer.bar(None);
-    let pulled = client.backup(node, write, |progress| show(&bar, node, progress)).await;
+    let pulled = client.backup(node, write, |progress| show_progress(&bar, node, progress)).await;
     bar.finish_and_clear();
     pulled
 }
 
-fn show(bar: &ProgressBar, node: NodeId, progress: BackupProgress) {
+fn show_progress(bar: &ProgressBar, node: NodeId, progress: BackupProgress) {
     let (what, done, total) = match progress {
         BackupProgress::Preparing => {
             bar.set_message(format!("node {node} saves a snapshot"));

@@ -128,7 +128,7 @@ impl Report {
 }
 
 /// The latencies and counters of one connection, or their totals over all connections.
-struct Tally {
+struct BenchStats {
     latencies: Histogram<u64>,
     payload_bytes: usize,
     errors: u64,
@@ -137,7 +137,7 @@ struct Tally {
     is_stuck: bool,
 }
 
-impl Tally {
+impl BenchStats {
     fn new() -> Self {
         let latencies = Histogram::new_with_max(LATENCY_MICROS_MAX, 3);
         let latencies = latencies.expect("bounds that the histogram takes");
@@ -181,9 +181,9 @@ pub(super) async fn run(shared: &GlobalArgs, command: BenchCommand, printer: Pri
             let (tally, elapsed) = measure(clients, work).await;
             bar.finish_and_clear();
             if !tally.latencies.is_empty() {
-                report_leftovers(&load, tally.latencies.len(), printer);
+                report_remaining_queues_and_messages(&load, tally.latencies.len(), printer);
             }
-            finish("send", &load, tally, elapsed, printer)
+            print_report("send", &load, tally, elapsed, printer)
         }
         BenchCommand::Receive(ReceiveBench { load }) => {
             let clients = load.connect(shared).await?;
@@ -194,14 +194,14 @@ pub(super) async fn run(shared: &GlobalArgs, command: BenchCommand, printer: Pri
             };
             let (tally, elapsed) = measure(clients, work).await;
             bar.finish_and_clear();
-            report_leftovers(&load, 0, printer);
-            finish("receive", &load, tally, elapsed, printer)
+            report_remaining_queues_and_messages(&load, 0, printer);
+            print_report("receive", &load, tally, elapsed, printer)
         }
     }
 }
 
 /// Reports what the benchmark leaves behind: its queues, and sent messages for `bench receive`.
-fn report_leftovers(load: &Load, messages: u64, printer: Printer) {
+fn report_remaining_queues_and_messages(load: &Load, messages: u64, printer: Printer) {
     if printer.is_json() {
         return;
     }
@@ -221,10 +221,10 @@ fn report_leftovers(load: &Load, messages: u64, printer: Printer) {
 }
 
 /// Runs one task for each connection, all starting at the same moment.
-async fn measure<F: Future<Output = Tally> + Send + 'static>(
+async fn measure<F: Future<Output = BenchStats> + Send + 'static>(
     clients: Vec<Client>,
     work: impl Fn(usize, Client) -> F,
-) -> (Tally, Duration) {
+) -> (BenchStats, Duration) {
     // A warm-up call opens each client's session, so that opening it is not measured.
     for client in &clients {
         let _opened = client.queue(".bench-warm-up").purge().await;
@@ -234,17 +234,17 @@ async fn measure<F: Future<Output = Tally> + Send + 'static>(
     for (at, client) in clients.into_iter().enumerate() {
         tasks.spawn(work(at, client));
     }
-    let mut total = Tally::new();
+    let mut total = BenchStats::new();
     while let Some(tally) = tasks.join_next().await {
         total.add(tally.expect("a task that neither panics nor is cancelled"));
     }
     (total, start.elapsed())
 }
 
-fn finish(
+fn print_report(
     op: &'static str,
     load: &Load,
-    tally: Tally,
+    tally: BenchStats,
     elapsed: Duration,
     printer: Printer,
 ) -> Outcome {
@@ -266,15 +266,21 @@ fn finish(
     tally.last_error.map_or(Ok(()), |error| Err(error.into()))
 }
 
-async fn send(client: Client, load: Load, count: usize, payload: usize, bar: ProgressBar) -> Tally {
-    let mut tally = Tally { payload_bytes: payload, ..Tally::new() };
+async fn send(
+    client: Client,
+    load: Load,
+    count: usize,
+    payload: usize,
+    bar: ProgressBar,
+) -> BenchStats {
+    let mut tally = BenchStats { payload_bytes: payload, ..BenchStats::new() };
     let body: Vec<u8> = (0..payload).map(|at| b'a' + (at % 26) as u8).collect();
     let queues: Vec<_> =
         (0..usize::from(load.queues)).map(|at| client.queue(load.queue(at))).collect();
     let mut pending: VecDeque<(Instant, Pending<Sent>)> = VecDeque::new();
     for number in 0..count {
         if pending.len() >= usize::from(load.window) {
-            settle(&mut pending, &mut tally).await;
+            await_oldest_send(&mut pending, &mut tally).await;
         }
         if tally.is_stuck {
             break;
@@ -290,12 +296,15 @@ async fn send(client: Client, load: Load, count: usize, payload: usize, bar: Pro
         }
     }
     while !pending.is_empty() {
-        settle(&mut pending, &mut tally).await;
+        await_oldest_send(&mut pending, &mut tally).await;
     }
     tally
 }
 
-async fn settle(pending: &mut VecDeque<(Instant, Pending<Sent>)>, tally: &mut Tally) {
+async fn await_oldest_send(
+    pending: &mut VecDeque<(Instant, Pending<Sent>)>,
+    tally: &mut BenchStats,
+) {
     let Some((start, answer)) = pending.pop_front() else { return };
     match answer.await {
         Ok(_) => tally.record(start.elapsed(), 1),
@@ -322,8 +331,14 @@ async fn check_enough_messages(client: &Client, load: &Load) -> Outcome {
     Ok(())
 }
 
-async fn receive(client: Client, load: Load, at: usize, count: usize, bar: ProgressBar) -> Tally {
-    let mut tally = Tally::new();
+async fn receive(
+    client: Client,
+    load: Load,
+    at: usize,
+    count: usize,
+    bar: ProgressBar,
+) -> BenchStats {
+    let mut tally = BenchStats::new();
     let window = usize::from(load.window).min(limits::MESSAGES_PER_RECEIVE_MAX);
     let (mut received, mut turn, mut empty_turns) = (0, at, 0);
     let mut unacked: Option<(String, Vec<Handle>, Instant)> = None;
@@ -364,7 +379,7 @@ async fn receive(client: Client, load: Load, at: usize, count: usize, bar: Progr
 async fn acknowledge(
     client: &Client,
     unacked: Option<(String, Vec<Handle>, Instant)>,
-    tally: &mut Tally,
+    tally: &mut BenchStats,
 ) {
     let Some((queue, handles, start)) = unacked else { return };
     match client.queue(&queue).ack(&handles).await {

@@ -14,7 +14,7 @@ use serde_json::json;
 use std::time::UNIX_EPOCH;
 
 pub(super) async fn doctor(client: &Client, printer: Printer) -> Outcome {
-    let client = &client.with_timeout(client.allow_for_distance(PATIENCE));
+    let client = &client.with_timeout(client.extend_timeout_for_latency(PATIENCE));
     let mut found = collect_findings(client).await;
     found.sort_by_key(|finding| finding.urgency);
     if found.is_empty() {

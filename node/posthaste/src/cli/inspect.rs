@@ -65,7 +65,7 @@ impl ReadArgs {
     }
 
     /// With `--here` or `--stale`, reports which node answered and how fresh the answer is.
-    fn note_freshness<T>(&self, read: &Read<T>, printer: Printer) {
+    fn print_read_freshness<T>(&self, read: &Read<T>, printer: Printer) {
         if !self.here && !self.stale {
             return;
         }
@@ -112,7 +112,7 @@ pub(super) struct NodesArgs {
 }
 
 /// A stored message with its times in UTC.
-fn in_utc(mut stored: Stored, printer: Printer) -> Stored {
+fn with_utc_timestamps(mut stored: Stored, printer: Printer) -> Stored {
     stored.receipt.stamp = printer.utc(stored.receipt.stamp);
     stored.unavailable_until = stored.unavailable_until.map(|until| printer.utc(until));
     stored
@@ -126,15 +126,18 @@ fn stored_json(stored: &Stored, metadata: &Metadata) -> (Value, MetadataText) {
     value["attempt"] = json!(stored.attempts);
     value["unavailable_until"] = json!(stored.unavailable_until.map(time));
     value["unavailable_until_millis"] = json!(stored.unavailable_until.map(|until| until.millis()));
-    let remarks =
-        metadata.annotate_stamped(stored.receipt.position, Some(stored.receipt.stamp), &mut value);
+    let remarks = metadata.annotate_with_timestamp(
+        stored.receipt.position,
+        Some(stored.receipt.stamp),
+        &mut value,
+    );
     (value, remarks)
 }
 
 pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Outcome {
     let read = args.read.reader(client).get(&args.queue, args.id).await?;
-    args.read.note_freshness(&read, printer);
-    let Some(stored) = read.value.map(|stored| in_utc(stored, printer)) else {
+    args.read.print_read_freshness(&read, printer);
+    let Some(stored) = read.value.map(|stored| with_utc_timestamps(stored, printer)) else {
         let what = format!("`{}` holds no message {}", args.queue, args.id);
         return Err(Failure::Nothing(what));
     };
@@ -179,12 +182,12 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
         let page =
             reader.browse(&args.queue, after, BROWSE_PAGE_SIZE.min(args.max - found.len())).await?;
         if found.is_empty() {
-            args.read.note_freshness(&page, printer);
+            args.read.print_read_freshness(&page, printer);
         }
         if page.value.is_empty() {
             break;
         }
-        found.extend(page.value.into_iter().map(|stored| in_utc(stored, printer)));
+        found.extend(page.value.into_iter().map(|stored| with_utc_timestamps(stored, printer)));
     }
     if found.is_empty() {
         return Err(Failure::Nothing(format!("`{}` holds no messages", args.queue)));
@@ -206,7 +209,7 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
 
 pub(super) async fn list(client: &Client, args: ListArgs, printer: Printer) -> Outcome {
     let read = args.read.reader(client).list().await?;
-    args.read.note_freshness(&read, printer);
+    args.read.print_read_freshness(&read, printer);
     let queues = read.value;
     if queues.is_empty() {
         let what = "there are no queues; a queue exists once something was sent to it";
@@ -287,7 +290,8 @@ pub(super) async fn wait_for_connections(client: &Client) -> Cluster {
     };
     // Nodes that miss the timeout are shown as not connected.
     let _settled =
-        tokio::time::timeout(client.allow_for_distance(CONNECT_ALL_TIMEOUT), all_connected).await;
+        tokio::time::timeout(client.extend_timeout_for_latency(CONNECT_ALL_TIMEOUT), all_connected)
+            .await;
     cluster
 }
 

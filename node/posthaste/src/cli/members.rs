@@ -156,7 +156,7 @@ pub(super) async fn members(
         Some(MembersCommand::Promote(args)) => context.step(Step::Promote, &args).await,
         Some(MembersCommand::Demote(args)) => context.step(Step::Demote, &args).await,
         Some(MembersCommand::Replace(args)) => context.replace(args).await,
-        Some(MembersCommand::Move(args)) => context.relocate(args).await,
+        Some(MembersCommand::Move(args)) => context.change_member_address(args).await,
         Some(MembersCommand::Leave) => context.change_and_print(ChangeRequest::Leave).await,
         Some(MembersCommand::Cancel) => context.change_and_print(ChangeRequest::Cancel).await,
     }
@@ -171,7 +171,7 @@ impl Context<'_> {
     async fn show(&self) -> Outcome {
         let members = self.client.members().await?;
         let releases = self.member_versions(&members).await;
-        let agreed = self.agreed_level().await?;
+        let agreed = self.cluster_feature_level().await?;
         let header = [
             "node", "address", "role", "leads", "health", "match", "lag", "fit", "priority",
             "release",
@@ -204,17 +204,17 @@ impl Context<'_> {
     /// The software version of each member that answers.
     async fn member_versions(&self, members: &Members) -> BTreeMap<NodeId, String> {
         let client =
-            self.client.with_timeout(self.client.allow_for_distance(VERSION_QUERY_TIMEOUT));
+            self.client.with_timeout(self.client.extend_timeout_for_latency(VERSION_QUERY_TIMEOUT));
         let nodes = members.list.iter().map(|member| member.node).collect();
         let rows = fetch_statuses(&client, &client.nodes(), nodes).await.into_iter();
         rows.filter_map(|row| Some((row.node, row.answer.ok()?.version))).collect()
     }
 
     /// The cluster's protocol level, and the members that keep it from being raised.
-    async fn agreed_level(&self) -> Result<AgreedLevel, Failure> {
+    async fn cluster_feature_level(&self) -> Result<ClusterFeatureLevel, Failure> {
         match self.client.agreement().await {
-            Ok(status) => Ok(AgreedLevel::of(status)),
-            Err(OperateError::TooOld { node, release }) => Ok(AgreedLevel {
+            Ok(status) => Ok(ClusterFeatureLevel::of(status)),
+            Err(OperateError::TooOld { node, release }) => Ok(ClusterFeatureLevel {
                 level: LEVEL_MIN,
                 members: Vec::new(),
                 words: format!(
@@ -284,7 +284,7 @@ impl Context<'_> {
         Ok(node)
     }
 
-    async fn relocate(&self, args: MoveArgs) -> Outcome {
+    async fn change_member_address(&self, args: MoveArgs) -> Outcome {
         let MoveArgs { node, address } = args;
         let nodes = self.client.nodes().nodes;
         let others = nodes.iter().filter(|other| other.node.0 != node);
@@ -314,17 +314,18 @@ impl Context<'_> {
             "learners": learners,
             "failures_survived": tolerated_failures(&voters, &outgoing),
         });
-        let mut text = format!("done by entry {index}: the voters are {}", list(&voters));
+        let mut text =
+            format!("done by entry {index}: the voters are {}", format_node_list(&voters));
         if membership.is_joint() {
             text = format!(
                 "half-way by entry {index}: both the voters {} and the voters {} count, until \
                  `posthaste members leave` or `cancel`",
-                list(&outgoing),
-                list(&voters)
+                format_node_list(&outgoing),
+                format_node_list(&voters)
             );
         }
         if !learners.is_empty() {
-            text.push_str(&format!("; learners: {}", list(&learners)));
+            text.push_str(&format!("; learners: {}", format_node_list(&learners)));
         }
         if tolerated_failures(&voters, &outgoing) == 0 {
             text.push_str(
@@ -352,7 +353,7 @@ impl Context<'_> {
                     }))) => node,
                     Err(error) => return Err(error.into()),
                 },
-                never = self.watch(&mut waiting) => match never {},
+                never = self.poll_change_progress(&mut waiting) => match never {},
             };
             if let Ok(members) = self.client.with_timeout(POLL_TIMEOUT).members().await {
                 reason = self.report_progress(&mut waiting, &members, lagging);
@@ -366,7 +367,7 @@ impl Context<'_> {
     }
 
     /// Updates the progress display with what the pending membership change is waiting for.
-    async fn watch(&self, waiting: &mut WaitProgress) -> std::convert::Infallible {
+    async fn poll_change_progress(&self, waiting: &mut WaitProgress) -> std::convert::Infallible {
         let client = self.client.with_timeout(POLL_TIMEOUT);
         loop {
             sleep(POLL_INTERVAL).await;
@@ -396,13 +397,13 @@ impl Context<'_> {
 }
 
 /// The cluster's agreed protocol level, as numbers and as a description.
-struct AgreedLevel {
+struct ClusterFeatureLevel {
     level: u16,
     members: Vec<MemberLevel>,
     words: String,
 }
 
-impl AgreedLevel {
+impl ClusterFeatureLevel {
     fn of(status: AgreementStatus) -> Self {
         let level = status.agreement.level;
         let mut words = format!("The cluster speaks level {level}");
@@ -411,7 +412,7 @@ impl AgreedLevel {
         }
         for (at, member) in status.holding_back().enumerate() {
             words.push_str(if at == 0 { ": " } else { "; " });
-            words.push_str(&describe_level_blocker(member));
+            words.push_str(&describe_member_blocking_upgrade(member));
         }
         words.push('.');
         Self { level, members: status.members, words }
@@ -423,7 +424,9 @@ impl AgreedLevel {
     }
 }
 
-fn describe_level_blocker(MemberLevel { node, level, is_there, .. }: &MemberLevel) -> String {
+fn describe_member_blocking_upgrade(
+    MemberLevel { node, level, is_there, .. }: &MemberLevel,
+) -> String {
     match level {
         _ if !is_there => format!("node {node} does not answer; start it, or remove it"),
         Some(level) => format!("node {node} speaks level {level}; start it with a newer build"),
@@ -437,7 +440,7 @@ fn tolerated_failures(voters: &[u64], outgoing: &[u64]) -> usize {
     if outgoing.is_empty() { of(voters) } else { of(voters).min(of(outgoing)) }
 }
 
-fn list(nodes: &[u64]) -> String {
+fn format_node_list(nodes: &[u64]) -> String {
     let nodes: Vec<String> = nodes.iter().map(u64::to_string).collect();
     nodes.join(", ")
 }

@@ -1,7 +1,7 @@
 //! Message metadata that takes extra requests: the timestamp, its accuracy, and whether the sender is verified.
 
 use super::output::{Printer, time};
-use super::time::{annotate_bound, stamp_bounds};
+use super::time::{annotate_error_bound, stamp_bounds};
 use super::users::{annotate_sender, verified_senders};
 use client::{Client, Delivery};
 use engine::access::VerifiedSenders;
@@ -38,8 +38,8 @@ impl Metadata {
     }
 
     /// As `fetch`, and also fetches the timestamps of these deliveries.
-    pub(super) async fn fetch_with_stamps(client: &Client, deliveries: &[Delivery]) -> Self {
-        let patient = client.with_timeout(client.allow_for_distance(STAMP_FETCH_TIMEOUT));
+    pub(super) async fn fetch_with_timestamps(client: &Client, deliveries: &[Delivery]) -> Self {
+        let patient = client.with_timeout(client.extend_timeout_for_latency(STAMP_FETCH_TIMEOUT));
         let (metadata, stamps) = tokio::join!(Self::fetch(client), patient.stamps(deliveries));
         let positions = deliveries.iter().map(|delivery| delivery.handle.0.position);
         let stamps = positions.zip(stamps.unwrap_or_default());
@@ -49,7 +49,7 @@ impl Metadata {
 
     /// Adds a delivery's metadata to `value`, using the fetched timestamp.
     pub(super) fn annotate(&self, printer: Printer, position: Position, value: &mut Value) {
-        self.annotate_stamped(
+        self.annotate_with_timestamp(
             position,
             self.stamps.get(&position).map(|stamp| printer.utc(*stamp)),
             value,
@@ -57,7 +57,7 @@ impl Metadata {
     }
 
     /// Adds a message's metadata to `value`, and returns it as text. `stamp` is in UTC.
-    pub(super) fn annotate_stamped(
+    pub(super) fn annotate_with_timestamp(
         &self,
         position: Position,
         stamp: Option<Hlc>,
@@ -67,7 +67,7 @@ impl Metadata {
         if let Some(stamp) = stamp {
             value["stored_at"] = json!(time(stamp));
             value["stored_at_millis"] = json!(stamp.millis());
-            within = annotate_bound(self.bounds.as_ref(), position.index, value);
+            within = annotate_error_bound(self.bounds.as_ref(), position.index, value);
         }
         MetadataText { within, sender: annotate_sender(self.senders.as_ref(), position, value) }
     }

@@ -8,7 +8,7 @@ use engine::hlc::Hlc;
 use engine::queue::Message;
 use engine::timekeeping::Timeline;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use node::cli::escape::is_active;
+use node::cli::escape::needs_escaping;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal, Write};
@@ -49,33 +49,38 @@ impl Printer {
 
     /// Prints one result, as a JSON object or as lines of text. The caller escapes line breaks in what users wrote.
     pub(super) fn line(self, value: &Value, text: &str) -> io::Result<()> {
-        let text = if self.json { json_text(value) } else { escape_each_line(text) };
+        let text = if self.json { terminal_safe_json(value) } else { escape_each_line(text) };
         self.raw(format!("{text}\n").as_bytes())
     }
 
     /// Prints a list, as one JSON object per line or as a table. Only the last column is broken into lines where
     /// the terminal is narrow, so that names and ids can be copied.
     pub(super) fn table(self, header: &[&str], rows: impl Rows) -> io::Result<()> {
-        self.list(header, rows, LastColumn::Wraps)
+        self.print_rows(header, rows, LastColumnOverflow::Wraps)
     }
 
     /// As [`table`](Self::table), with the last column cut off where the terminal ends.
     pub(super) fn table_truncated(self, header: &[&str], rows: impl Rows) -> io::Result<()> {
-        self.list(header, rows, LastColumn::IsCut)
+        self.print_rows(header, rows, LastColumnOverflow::IsCut)
     }
 
     /// As [`table`](Self::table), with cells of several lines. The caller escapes line breaks in what users wrote.
     pub(super) fn table_multiline(self, header: &[&str], rows: impl Rows) -> io::Result<()> {
-        self.list(header, rows, LastColumn::HasLines)
+        self.print_rows(header, rows, LastColumnOverflow::HasLines)
     }
 
-    fn list(self, header: &[&str], rows: impl Rows, last: LastColumn) -> io::Result<()> {
+    fn print_rows(
+        self,
+        header: &[&str],
+        rows: impl Rows,
+        last: LastColumnOverflow,
+    ) -> io::Result<()> {
         let mut out = io::stdout().lock();
         let mut cells = Vec::new();
         for (value, row) in rows {
             if self.json {
-                writeln!(out, "{}", json_text(&value))?;
-            } else if matches!(last, LastColumn::HasLines) {
+                writeln!(out, "{}", terminal_safe_json(&value))?;
+            } else if matches!(last, LastColumnOverflow::HasLines) {
                 cells.push(row.iter().map(|cell| escape_each_line(cell)).collect());
             } else {
                 cells.push(row.iter().map(|cell| escape(cell.as_bytes())).collect());
@@ -105,13 +110,13 @@ impl Printer {
             return self.table(header, [(Value::Null, cells)]);
         }
         // Serialise directly to a string: an intermediate map would sort the fields.
-        self.raw(format!("{}\n", json_text(&serde_json::to_string(record)?)).as_bytes())
+        self.raw(format!("{}\n", terminal_safe_json(&serde_json::to_string(record)?)).as_bytes())
     }
 
     /// A delivery on one line, as it is to be written to standard output.
     pub(super) fn delivery(self, value: &Value, handle: &str, message: &Message) -> Vec<u8> {
         if self.json {
-            return (json_text(value) + "\n").into();
+            return (terminal_safe_json(value) + "\n").into();
         }
         let (id, body) = (message.id, escape(&message.body));
         let is_plain = AutoStream::choice(&io::stdout()) == ColorChoice::Never;
@@ -138,19 +143,19 @@ impl Printer {
     }
 
     fn to_standard_error(self, value: &Value, styled: &str) {
-        let text = if self.json { &json_text(value) } else { styled };
+        let text = if self.json { &terminal_safe_json(value) } else { styled };
         // A failure to write to standard error cannot be reported.
         let _written = writeln!(anstream::stderr(), "{text}");
     }
 
-    fn draws_bars(self) -> bool {
+    fn shows_progress_bars(self) -> bool {
         !self.json && io::stderr().is_terminal()
     }
 
     /// A progress bar on standard error; invisible unless that is a terminal.
     pub(super) fn bar(self, total: Option<u64>) -> ProgressBar {
         let bar = total.map_or_else(ProgressBar::no_length, ProgressBar::new);
-        if !self.draws_bars() {
+        if !self.shows_progress_bars() {
             bar.set_draw_target(ProgressDrawTarget::hidden());
         }
         bar
@@ -173,14 +178,14 @@ fn escape_each_line(text: &str) -> String {
 
 /// Equivalent JSON with all terminal control characters escaped: `serde_json` escapes neither DEL nor anything above
 /// it.
-fn json_text(json: &impl ToString) -> String {
+fn terminal_safe_json(json: &impl ToString) -> String {
     let text = json.to_string();
-    if !text.contains(is_active) {
+    if !text.contains(needs_escaping) {
         return text;
     }
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
-        if is_active(c) {
+        if needs_escaping(c) {
             escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
         } else {
             escaped.push(c);
@@ -191,7 +196,7 @@ fn json_text(json: &impl ToString) -> String {
 
 /// How a table displays text that does not fit on one line of its last column.
 #[derive(Clone, Copy, Debug)]
-enum LastColumn {
+enum LastColumnOverflow {
     Wraps,
     HasLines,
     IsCut,
@@ -204,7 +209,7 @@ const LAST_COLUMN_WIDTH_MIN: u16 = 12;
 fn layout_table(
     header: &[&str],
     rows: Vec<Vec<String>>,
-    last: LastColumn,
+    last: LastColumnOverflow,
     width: Option<u16>,
 ) -> String {
     let mut table = Table::new();
@@ -212,7 +217,7 @@ fn layout_table(
     table.set_header(header.to_vec());
     for cells in rows {
         let mut row = Row::from(cells);
-        if matches!(last, LastColumn::IsCut) {
+        if matches!(last, LastColumnOverflow::IsCut) {
             row.max_height(1);
         }
         table.add_row(row);
@@ -242,7 +247,7 @@ pub(super) struct WaitProgress {
 impl WaitProgress {
     /// Shows the progress (0 to 1), if known, and the reason for waiting.
     pub(super) fn update(&mut self, share: Option<f64>, why: &str) {
-        if self.printer.draws_bars() {
+        if self.printer.shows_progress_bars() {
             let template = if share.is_some() { "{bar:30} {msg}" } else { "{spinner} {msg}" };
             let style = ProgressStyle::with_template(template).expect("a valid template");
             self.bar.set_style(style);
@@ -314,7 +319,7 @@ mod tests {
         let header = ["id", "attempts", "state", "body"];
         for width in [None, Some(20), Some(60), Some(80), Some(100), Some(300)] {
             let rows = vec![row.map(str::to_owned).to_vec(); 2];
-            let text = layout_table(&header, rows, LastColumn::IsCut, width);
+            let text = layout_table(&header, rows, LastColumnOverflow::IsCut, width);
             assert_eq!(text.matches(id).count(), 2, "{text}");
             assert_eq!(text.lines().count(), 3, "{text}");
             let is_wide = width.is_some_and(|width| width >= 80);

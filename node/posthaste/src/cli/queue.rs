@@ -232,7 +232,12 @@ async fn redrive(client: &Client, args: RedriveArgs, printer: Printer) -> Outcom
         let last = queue.describe().await?.redrives.first().map_or(0, |redrive| redrive.id);
         queue.cancel_redrive(last).await?
     } else {
-        follow(&queue, queue.redrive(args.to.as_deref(), args.per_second).await?, printer).await?
+        follow_redrive_progress(
+            &queue,
+            queue.redrive(args.to.as_deref(), args.per_second).await?,
+            printer,
+        )
+        .await?
     };
     let (value, text) = describe_redrive(&ended, printer);
     let remedy = match ended.state {
@@ -245,7 +250,11 @@ async fn redrive(client: &Client, args: RedriveArgs, printer: Printer) -> Outcom
 }
 
 /// Shows the progress of a redrive until it has ended.
-async fn follow(queue: &Queue, mut redrive: Redrive, printer: Printer) -> Result<Redrive, Failure> {
+async fn follow_redrive_progress(
+    queue: &Queue,
+    mut redrive: Redrive,
+    printer: Printer,
+) -> Result<Redrive, Failure> {
     let progress = printer.progress(Some(redrive.total));
     let lost = |why: String| {
         Failure::InPart(format!("the redrive has begun, and its progress cannot be read: {why}"))

@@ -22,14 +22,14 @@ use std::pin::pin;
 use std::time::Duration;
 
 /// How long each receive call waits with `--follow`.
-const FOLLOW_WAIT: Duration = Duration::from_secs(30);
+const FOLLOW_LONG_POLL_TIMEOUT: Duration = Duration::from_secs(30);
 /// A reader that has not drained the pipe within this time is slow, or reads only after this program exits.
 const FAST_READER_TIMEOUT: Duration = Duration::from_millis(100);
 /// Minimum interval between lease extensions for unread messages.
 const LEASE_EXTEND_INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// The batch size grows with the number of messages that the pipe's reader has promptly consumed, divided by this
 /// value. So only a small fraction is in flight when the reader exits.
-const BATCH_DIVISOR: usize = 16;
+const BATCH_GROWTH_DIVISOR: usize = 16;
 
 #[derive(Args, Debug)]
 pub(super) struct ReceiveArgs {
@@ -76,7 +76,7 @@ impl ReceiveArgs {
         ReceiveMode::Lease { millis: u64::try_from(self.lease.as_millis()).unwrap_or(u64::MAX) }
     }
 
-    fn total(&self) -> usize {
+    fn message_limit(&self) -> usize {
         match self.max {
             Some(max) => usize::try_from(max).unwrap_or(usize::MAX),
             None if self.follow => usize::MAX,
@@ -86,13 +86,13 @@ impl ReceiveArgs {
 }
 
 pub(super) async fn receive(client: &Client, args: ReceiveArgs, printer: Printer) -> Outcome {
-    let (total, mode) = (args.total(), args.mode());
-    let mut relay = Relay::new(client, &args, printer);
+    let (total, mode) = (args.message_limit(), args.mode());
+    let mut relay = DeliveryPrinter::new(client, &args, printer);
     let mut received = 0;
     while received < total {
         // Without `--follow`, wait for the first message only.
         let wait = match (args.follow, received) {
-            (true, _) => FOLLOW_WAIT,
+            (true, _) => FOLLOW_LONG_POLL_TIMEOUT,
             (false, 0) => args.wait,
             (false, _) => Duration::ZERO,
         };
@@ -126,7 +126,7 @@ async fn why_nothing_is_delivered(client: &Client, queue: &str) -> Option<String
 }
 
 /// Passes messages from the queue to the reader of standard output.
-struct Relay<'a> {
+struct DeliveryPrinter<'a> {
     client: &'a Client,
     args: &'a ReceiveArgs,
     printer: Printer,
@@ -141,7 +141,7 @@ struct Relay<'a> {
     metadata: Metadata,
 }
 
-impl<'a> Relay<'a> {
+impl<'a> DeliveryPrinter<'a> {
     fn new(client: &'a Client, args: &'a ReceiveArgs, printer: Printer) -> Self {
         let outlet = StdoutMonitor::new();
         Self {
@@ -163,14 +163,14 @@ impl<'a> Relay<'a> {
         if !self.outlet.is_pipe() || self.is_reader_late {
             return max;
         }
-        (self.taken / BATCH_DIVISOR).clamp(1, max)
+        (self.taken / BATCH_GROWTH_DIVISOR).clamp(1, max)
     }
 
     /// Prints messages, acknowledges them with `--ack`, and returns unread ones to the queue.
     async fn print_and_settle(&mut self, deliveries: &[Delivery]) -> Outcome {
         // Only JSON output shows the metadata, which costs requests to the leader.
         if self.printer.is_json() && !deliveries.is_empty() {
-            self.metadata = Metadata::fetch_with_stamps(self.client, deliveries).await;
+            self.metadata = Metadata::fetch_with_timestamps(self.client, deliveries).await;
         }
         let mut rest = deliveries;
         while !rest.is_empty() {
@@ -190,7 +190,7 @@ impl<'a> Relay<'a> {
             };
             self.acknowledge(&portion[..read]).await?;
             if let Err(error) = printed {
-                self.give_back(&rest[read..]).await;
+                self.nack_unread(&rest[read..]).await;
                 return Err(error.into());
             }
             rest = later;
@@ -248,7 +248,7 @@ impl<'a> Relay<'a> {
         check_all_leases_held(&handles, &self.client.queue(&self.args.queue).ack(&handles).await?)
     }
 
-    async fn give_back(&self, unread: &[Delivery]) {
+    async fn nack_unread(&self, unread: &[Delivery]) {
         if self.args.take || unread.is_empty() {
             return;
         }
@@ -261,7 +261,7 @@ impl<'a> Relay<'a> {
         let Delivery { handle, message, attempt, leased_until } = delivery;
         if self.args.raw {
             let mut bytes = message.body.clone();
-            if self.args.total() > 1 {
+            if self.args.message_limit() > 1 {
                 bytes.push(b'\n');
             }
             return bytes;

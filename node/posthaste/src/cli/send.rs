@@ -6,7 +6,7 @@
 use super::failure::{EXIT_IO_ERROR, EXIT_PARTIAL_SUCCESS};
 use super::input::{Lines, read_whole, without_line_end};
 use super::output::{Printer, time};
-use super::time::{annotate_bound, stamp_bounds};
+use super::time::{annotate_error_bound, stamp_bounds};
 use super::values::{millis, parse_duration, parse_header, parse_id};
 use super::{Failure, Outcome};
 use clap::Args;
@@ -27,7 +27,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// How many input lines may be read ahead of sending.
-const LINES_AHEAD: usize = 1_024;
+const READ_AHEAD_LINES: usize = 1_024;
 /// Maximum messages in flight.
 const PENDING_MAX: usize = 1_024;
 
@@ -207,7 +207,7 @@ fn print(
     if let Some(line) = line {
         value["line"] = json!(line);
     } else {
-        annotate_bound(bounds, position.index, &mut value);
+        annotate_error_bound(bounds, position.index, &mut value);
     }
     let again = if sent.duplicate { ", sent before" } else { "" };
     printer.line(&value, &format!("{id} stored at {position}{again}"))
@@ -216,7 +216,7 @@ fn print(
 async fn send_lines(client: &Client, args: SendArgs, printer: Printer) -> Outcome {
     let queue = client.queue(&args.queue);
     let mut lines = read_lines();
-    let mut tally = Tally { printer, ..Tally::default() };
+    let mut tally = LineOutcomes { printer, ..LineOutcomes::default() };
     let progress = printer.progress(None);
     let mut pending: VecDeque<PendingLine<'_>> = VecDeque::new();
     let mut number = 0;
@@ -260,7 +260,7 @@ async fn await_oldest(pending: &mut VecDeque<PendingLine<'_>>) -> (u64, MessageI
 
 /// The outcomes of the lines so far.
 #[derive(Default)]
-struct Tally {
+struct LineOutcomes {
     printer: Printer,
     stored: u64,
     /// Numbers of the lines that were rejected or have an unknown outcome.
@@ -278,7 +278,7 @@ struct Tally {
     is_cut: bool,
 }
 
-impl Tally {
+impl LineOutcomes {
     fn count(&mut self, line: u64, id: MessageId, answer: Answer) {
         let error = match answer {
             Ok(Accepted { sent, .. }) => {
@@ -336,7 +336,7 @@ impl Tally {
                 0 => format!("none of {read} lines is stored for certain"),
                 _ => format!(
                     "{stored} of {read} lines are stored, all but line {}",
-                    ranges(&missing)
+                    format_number_ranges(&missing)
                 ),
             });
         } else if read > 0 {
@@ -352,7 +352,7 @@ impl Tally {
 }
 
 /// Formats ascending numbers, as in `2, 5 to 9`.
-fn ranges(numbers: &[u64]) -> String {
+fn format_number_ranges(numbers: &[u64]) -> String {
     let runs = numbers.chunk_by(|one, next| one + 1 == *next).map(|run| match run {
         [first, .., last] => format!("{first} to {last}"),
         _ => run[0].to_string(),
@@ -362,7 +362,7 @@ fn ranges(numbers: &[u64]) -> String {
 
 /// Reads standard input in a thread of its own, as reading it blocks.
 fn read_lines() -> mpsc::Receiver<io::Result<Vec<u8>>> {
-    let (lines, read) = mpsc::channel(LINES_AHEAD);
+    let (lines, read) = mpsc::channel(READ_AHEAD_LINES);
     std::thread::spawn(move || {
         for line in Lines::of(io::stdin().lock()) {
             let is_last = line.is_err();
@@ -380,14 +380,14 @@ mod tests {
 
     #[test]
     fn numbers_in_a_row_are_told_as_ranges() {
-        assert_eq!(ranges(&[2]), "2");
-        assert_eq!(ranges(&[1, 2, 3, 5, 7, 8]), "1 to 3, 5, 7 to 8");
+        assert_eq!(format_number_ranges(&[2]), "2");
+        assert_eq!(format_number_ranges(&[1, 2, 3, 5, 7, 8]), "1 to 3, 5, 7 to 8");
     }
 
     #[test]
     fn one_unknown_line_makes_the_outcome_unknown() {
         let unreached = Rejected::Deadline { timeout: Default::default(), trouble: String::new() };
-        let mut tally = Tally::default();
+        let mut tally = LineOutcomes::default();
         tally.count(2, MessageId::default(), Err(QueueError::Call(unreached.into())));
         tally.count(1, MessageId::default(), Err(QueueError::Call(client::Unknown::Closed.into())));
         assert_eq!(tally.finish(2).map_err(|failure| failure.exit_code()), Err(3));

@@ -78,9 +78,8 @@ pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Print
     }
     let agreement = client.agreement().await?.agreement;
     let state = match client.usage().await {
-        Ok(usage) => {
-            state_row(&usage).filter(|_| lists_state && agreement.level >= LEVEL_IDEMPOTENT_CALLS)
-        }
+        Ok(usage) => state_size_limit_row(&usage)
+            .filter(|_| lists_state && agreement.level >= LEVEL_IDEMPOTENT_CALLS),
         // An older cluster has no such setting, and only users with the right to observe see it.
         Err(OperateError::TooOld { .. } | OperateError::Refused(_)) => None,
         Err(error) => return Err(error.into()),
@@ -112,7 +111,7 @@ fn split_assignments(changes: &[Assignment]) -> (SettingsChange, Option<Option<S
     (change, state_bytes_max)
 }
 
-fn state_row(usage: &Usage) -> Option<(&'static str, String, &'static str)> {
+fn state_size_limit_row(usage: &Usage) -> Option<(&'static str, String, &'static str)> {
     let what = match usage.is_bound_set {
         true => "bytes of state at which sends are refused",
         false => "bytes of state at which sends are refused; follows the smallest node's memory",

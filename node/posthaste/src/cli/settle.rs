@@ -40,7 +40,7 @@ pub(super) struct ExtendArgs {
 
 pub(super) async fn ack(client: &Client, args: SettleArgs, printer: Printer) -> Outcome {
     let held = match args.late {
-        true => args.settle_late(client, Settlement::Acknowledge).await?,
+        true => args.settle_allowing_expired_leases(client, Settlement::Acknowledge).await?,
         false => client.queue(&args.queue).ack(&args.handles).await?,
     };
     print_settlement(printer, "acknowledged", &args.handles, &held)
@@ -50,7 +50,7 @@ pub(super) async fn nack(client: &Client, args: NackArgs, printer: Printer) -> O
     let NackArgs { settle, delay } = args;
     let release = Settlement::Release { delay_millis: millis(delay) };
     let held = match settle.late {
-        true => settle.settle_late(client, release).await?,
+        true => settle.settle_allowing_expired_leases(client, release).await?,
         false => client.queue(&settle.queue).nack(&settle.handles, delay).await?,
     };
     print_settlement(printer, "given back", &settle.handles, &held)
@@ -60,14 +60,18 @@ pub(super) async fn extend(client: &Client, args: ExtendArgs, printer: Printer) 
     let ExtendArgs { settle, lease } = args;
     let extend = Settlement::Extend { lease_millis: millis(lease) };
     let held = match settle.late {
-        true => settle.settle_late(client, extend).await?,
+        true => settle.settle_allowing_expired_leases(client, extend).await?,
         false => client.queue(&settle.queue).extend(&settle.handles, lease).await?,
     };
     print_settlement(printer, "extended", &settle.handles, &held)
 }
 
 impl SettleArgs {
-    async fn settle_late(&self, client: &Client, how: Settlement) -> Result<Vec<bool>, Failure> {
+    async fn settle_allowing_expired_leases(
+        &self,
+        client: &Client,
+        how: Settlement,
+    ) -> Result<Vec<bool>, Failure> {
         let all: Vec<_> = self.handles.iter().map(|handle| (*handle, how)).collect();
         let settled = client.queue(&self.queue).settle(&all).await?;
         Ok(settled.iter().map(|settled| *settled == Settled::Done).collect())

@@ -49,12 +49,12 @@ pub(super) async fn status(
     } else {
         args.numbers.iter().copied().map(NodeId).collect()
     };
-    let timeout = timeout.unwrap_or_else(|| client.allow_for_distance(STATUS_TIMEOUT));
+    let timeout = timeout.unwrap_or_else(|| client.extend_timeout_for_latency(STATUS_TIMEOUT));
     let rows = fetch_statuses(&client.with_timeout(timeout), &cluster, nodes).await;
     if args.numbers.is_empty() || printer.is_json() {
         print_table(&rows, args.wide, printer)?;
     } else {
-        print_lists(&rows, printer)?;
+        print_node_details(&rows, printer)?;
     }
     if args.numbers.is_empty() {
         return Ok(());
@@ -122,7 +122,7 @@ fn row_json(row: &Row) -> Value {
 }
 
 /// Prints each node in full, one field per line.
-fn print_lists(rows: &[Row], printer: Printer) -> Outcome {
+fn print_node_details(rows: &[Row], printer: Printer) -> Outcome {
     for (at, row) in rows.iter().enumerate() {
         let Ok(status) = &row.answer else { continue };
         let columns = WIDE_COLUMNS.iter().filter(|(title, _)| *title != "lag");

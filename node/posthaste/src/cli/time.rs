@@ -49,7 +49,7 @@ pub(super) async fn in_utc(client: &Client, printer: Printer) -> Printer {
 /// The accuracy of message timestamps; `None` if the cluster is too old or does not answer.
 pub(super) async fn stamp_bounds(client: &Client) -> Option<StampBounds> {
     client
-        .with_timeout(client.allow_for_distance(STAMP_BOUNDS_TIMEOUT))
+        .with_timeout(client.extend_timeout_for_latency(STAMP_BOUNDS_TIMEOUT))
         .time()
         .await
         .ok()
@@ -57,7 +57,7 @@ pub(super) async fn stamp_bounds(client: &Client) -> Option<StampBounds> {
 }
 
 /// Adds the accuracy of a log entry's timestamp to `value`, and returns it as text.
-pub(super) fn annotate_bound(
+pub(super) fn annotate_error_bound(
     bounds: Option<&StampBounds>,
     index: LogIndex,
     value: &mut Value,
@@ -69,12 +69,16 @@ pub(super) fn annotate_bound(
 
 pub(super) async fn time(client: &Client, args: TimeArgs, printer: Printer) -> Outcome {
     match args.command {
-        Some(command) => run_leap_command(client, command, printer).await,
+        Some(command) => run_clock_jump_command(client, command, printer).await,
         None => show(client, printer).await,
     }
 }
 
-async fn run_leap_command(client: &Client, command: TimeCommand, printer: Printer) -> Outcome {
+async fn run_clock_jump_command(
+    client: &Client,
+    command: TimeCommand,
+    printer: Printer,
+) -> Outcome {
     let request = match command {
         TimeCommand::Release => TimeRequest::Release,
         TimeCommand::Keep => TimeRequest::Keep,
@@ -90,19 +94,23 @@ async fn run_leap_command(client: &Client, command: TimeCommand, printer: Printe
         (TimeCommand::Release | TimeCommand::Keep, false) => "nothing was held back",
     };
     let mut value = json!({"was_held": was_held});
-    let text = annotate_timeline(&after, &mut value, done.to_owned());
+    let text = annotate_clock_jumps(&after, &mut value, done.to_owned());
     Ok(printer.line(&value, &text)?)
 }
 
 /// Adds the status of time jumps to `value` and to `text`.
-fn annotate_timeline(status: &TimelineStatus, value: &mut Value, text: String) -> String {
+fn annotate_clock_jumps(status: &TimelineStatus, value: &mut Value, text: String) -> String {
     let hold = status.timeline.hold();
     value["is_held"] = json!(hold.is_some());
     value["held_leap_millis"] = json!(hold.map(|leap| leap.millis()));
     value["stamp_offset_millis"] = json!(status.timeline.ahead_millis());
     value["log_ahead_micros"] = json!(status.log_ahead_micros);
     value["lone_server_ahead_micros"] = json!(status.lone_server_ahead_micros);
-    let rules = [time_findings::hold, time_findings::wrong_log_time, time_findings::dispute];
+    let rules = [
+        time_findings::expiry_suspended_warning,
+        time_findings::log_timestamp_warning,
+        time_findings::time_server_mismatch_warning,
+    ];
     let troubles = rules.into_iter().filter_map(|rule| rule(status));
     troubles.fold(text, |text, trouble| format!("{text}\n{trouble}"))
 }
@@ -115,7 +123,7 @@ async fn show(client: &Client, printer: Printer) -> Outcome {
     };
     let leader = client.nodes().nodes.iter().find(|node| node.leader).map(|node| node.node);
     let mut value = cluster_json(&status);
-    let text = annotate_timeline(&timeline, &mut value, describe_time(&status));
+    let text = annotate_clock_jumps(&timeline, &mut value, describe_time(&status));
     printer.line(&value, &text)?;
     let rows = status.members.iter().map(|member| {
         let is_leader = Some(member.node) == leader;

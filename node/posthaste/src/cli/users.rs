@@ -111,7 +111,7 @@ struct NewPassFile {
 }
 
 impl PassOutputArgs {
-    fn make(&self, name: &str) -> Result<NewPassFile, Failure> {
+    fn create_file(&self, name: &str) -> Result<NewPassFile, Failure> {
         let path = self.out.clone().unwrap_or_else(|| format!("{name}.pass").into());
         let file = private_file::create(&path);
         let refused = |error| {
@@ -148,11 +148,11 @@ impl NewPassFile {
 pub(super) async fn user(client: &Client, command: UserCommand, printer: Printer) -> Outcome {
     match command {
         UserCommand::Add { name, rights, out } => {
-            let file = out.make(&name)?;
+            let file = out.create_file(&name)?;
             file.write_pass(client.add_user(&name, rights.into()).await, printer)
         }
         UserCommand::Renew { name, at_once, out } => {
-            let file = out.make(&name)?;
+            let file = out.create_file(&name)?;
             file.write_pass(client.renew_user(&name, at_once).await, printer)
         }
         UserCommand::Set { name, rights } => {
@@ -199,12 +199,12 @@ fn list<'a>(users: impl Iterator<Item = &'a User>, printer: Printer) -> Outcome 
             "user": user.name, "send": send, "receive": receive, "browse": browse, "manage": manage,
             "observe": observe, "administer": administer, "certificates": user.rights.certificates,
         });
-        (object, vec![user.name.clone(), rights_in_words(&user.rights)])
+        (object, vec![user.name.clone(), describe_rights(&user.rights)])
     });
     Ok(printer.table(&["user", "may"], rows)?)
 }
 
-fn rights_in_words(rights: &Rights) -> String {
+fn describe_rights(rights: &Rights) -> String {
     let to = [
         ("send to", &rights.send),
         ("receive from", &rights.receive),
@@ -246,7 +246,7 @@ enum SecurityCommand {
 /// Which messages have a verified sender; `None` if unknown, as in an open cluster.
 pub(super) async fn verified_senders(client: &Client) -> Option<VerifiedSenders> {
     let senders = client
-        .with_timeout(client.allow_for_distance(SENDER_CHECK_TIMEOUT))
+        .with_timeout(client.extend_timeout_for_latency(SENDER_CHECK_TIMEOUT))
         .verified_senders()
         .await
         .ok()?;
@@ -357,7 +357,9 @@ pub(super) async fn pass(shared: &GlobalArgs, command: &PassCommand, printer: Pr
             )));
         }
         PassCommand::Token => ("token", pass.token().to_string()),
-        PassCommand::Authority => ("authority", authorities(shared, &pass, printer).await),
+        PassCommand::Authority => {
+            ("authority", trusted_ca_certificates(shared, &pass, printer).await)
+        }
         PassCommand::Aws => return aws_keys(shared, printer).await,
         PassCommand::Update => return update(shared, pass, file, printer).await,
     };
@@ -366,7 +368,7 @@ pub(super) async fn pass(shared: &GlobalArgs, command: &PassCommand, printer: Pr
 
 /// The CA certificates that HTTPS clients must trust, as the nodes report them. For nodes that do not answer, the CA
 /// certificate in the pass is used.
-async fn authorities(shared: &GlobalArgs, pass: &Pass, printer: Printer) -> String {
+async fn trusted_ca_certificates(shared: &GlobalArgs, pass: &Pass, printer: Printer) -> String {
     let connecting = timeout(AUTHORITY_TIMEOUT, shared.connect(Options::default()));
     let (mut trusted, silent) = match connecting.await {
         Ok(Ok(client)) => client.with_timeout(AUTHORITY_TIMEOUT).https_authorities().await,
@@ -440,14 +442,14 @@ mod tests {
     #[test]
     fn rights_are_told_in_words() {
         let mut rights = Rights::default();
-        assert_eq!(rights_in_words(&rights), "do nothing");
+        assert_eq!(describe_rights(&rights), "do nothing");
         rights.send = vec!["orders.*".to_owned(), "log".to_owned()];
         rights.observe = true;
         let words = "send to orders.*, log; see how queues and nodes are";
-        assert_eq!(rights_in_words(&rights), words);
+        assert_eq!(describe_rights(&rights), words);
         rights.administer = true;
         rights.certificates = vec!["shop.example.com".to_owned()];
         let words = "do everything; come in with a certificate for shop.example.com";
-        assert_eq!(rights_in_words(&rights), words);
+        assert_eq!(describe_rights(&rights), words);
     }
 }

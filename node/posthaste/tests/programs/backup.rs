@@ -14,7 +14,7 @@ use std::io::{self, Write};
 use std::time::Instant;
 
 /// Downloads a backup from a node into memory.
-async fn pull(client: &Client, node: NodeId) -> Result<Vec<u8>, BackupError> {
+async fn download_backup(client: &Client, node: NodeId) -> Result<Vec<u8>, BackupError> {
     let mut file = Vec::new();
     client.backup(node, |bytes| file.write_all(bytes), |_| ()).await?;
     Ok(file)
@@ -74,7 +74,7 @@ async fn a_restored_cluster_has_everything_acknowledged_before_the_backup() {
     let follower = (1..=3).map(NodeId).find(|node| *node != leader).unwrap();
     let traffic = cluster.connect().await;
     let file = tokio::select! {
-        file = pull(&client, follower) => file.unwrap(),
+        file = download_backup(&client, follower) => file.unwrap(),
         () = make_traffic(&traffic) => unreachable!("the traffic never ends"),
     };
     let there = contents(&file);
@@ -123,7 +123,7 @@ async fn a_backup_by_the_command_line_is_verified_and_restored_by_it() {
 async fn a_damaged_backup_is_refused_before_anything_is_written() {
     let (cluster, client) = Cluster::with_client(1, &[]).await;
     send_and_consume(&client, 50, 10).await;
-    let mut file = pull(&client, NodeId(1)).await.unwrap();
+    let mut file = download_backup(&client, NodeId(1)).await.unwrap();
     let at = file.len() / 2;
     file[at] ^= 4;
     let (backup, data) = (cluster.file("backup"), cluster.file("data"));
@@ -153,9 +153,9 @@ async fn another_node_serves_the_backup_if_the_first_dies_midway() {
 
     // Another member can serve the backup, and so can the restarted node.
     cluster.start_node(first, FREQUENT_SNAPSHOT_FLAGS);
-    let there = contents(&pull(&client, second).await.unwrap());
+    let there = contents(&download_backup(&client, second).await.unwrap());
     assert_eq!(there.messages, waiting.len() as u64);
-    let again = contents(&pull(&client, first).await.unwrap());
+    let again = contents(&download_backup(&client, first).await.unwrap());
     assert_eq!(again.header.node, first);
     assert_eq!(again.messages, waiting.len() as u64);
 }

@@ -1,7 +1,7 @@
 //! Many calls at once: receives are batched, and senders that outrun the cluster get backpressure instead of errors.
 
 use crate::support::{Cluster, free_addresses, until};
-use crate::{QUEUE, say_hello};
+use crate::{QUEUE, client_handshake};
 use bytes::{Bytes, BytesMut};
 use client::{Client, Delivery, NewMessage, ReceiveOptions};
 use engine::block::BlockBuilder;
@@ -16,7 +16,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 /// Makes `count` receives of one message at the same instant, and checks that each message comes once, in order.
-async fn receive_at_once(client: &Client, count: u8) {
+async fn receive_concurrently(client: &Client, count: u8) {
     let options = || ReceiveOptions { max: 1, ..ReceiveOptions::default() };
     let receive =
         |client: Client| tokio::spawn(async move { client.receive(QUEUE, options()).await });
@@ -30,12 +30,12 @@ async fn receive_at_once(client: &Client, count: u8) {
 }
 
 #[tokio::test]
-async fn many_receives_of_one_client_take_only_a_few_entries() {
+async fn concurrent_receives_of_one_client_are_batched_into_few_log_entries() {
     let (_cluster, client) = Cluster::with_client(1, &[]).await;
     let messages = (0..240).map(|number| NewMessage::to(QUEUE).body(vec![number]));
     client.send_many(messages.collect()).await.unwrap();
     let before = client.status(NodeId(1)).await.unwrap().last_index;
-    receive_at_once(&client, 240).await;
+    receive_concurrently(&client, 240).await;
     let entries = client.status(NodeId(1)).await.unwrap().last_index.0 - before.0;
     assert!(entries < 20, "{entries}; with four receives in flight it would be 60");
 }
@@ -46,7 +46,7 @@ async fn batched_receives_get_their_messages_even_if_those_exceed_one_response()
     for number in 0..24 {
         client.send(NewMessage::to(QUEUE).body(vec![number; 1 << 20])).await.unwrap();
     }
-    receive_at_once(&client, 24).await;
+    receive_concurrently(&client, 24).await;
 }
 
 /// Sends `count` pipelined proposals, each with a body of `body_bytes` bytes, and returns the responses.
@@ -58,7 +58,7 @@ fn flood(address: &str, count: u64, body_bytes: usize) -> Vec<Answer> {
     for request in 0..count {
         write_client_frame(&mut bytes, &ClientFrame::Call { request, call: Call::Propose }, &block);
     }
-    let (mut stream, _) = say_hello(address, None);
+    let (mut stream, _) = client_handshake(address, None);
     stream.write_all(&bytes.split()).unwrap();
     let mut answers = Vec::new();
     while answers.len() < count as usize {
@@ -76,7 +76,7 @@ fn flood(address: &str, count: u64, body_bytes: usize) -> Vec<Answer> {
 }
 
 #[tokio::test]
-async fn a_flood_of_large_blocks_is_held_back_and_neither_they_nor_small_ones_are_refused() {
+async fn a_flood_of_large_batches_gets_backpressure_and_no_batch_is_refused() {
     let (cluster, client) = Cluster::with_client(1, &["--uncommitted-bytes-max", "1MiB"]).await;
     client.send(NewMessage::to(QUEUE)).await.unwrap();
     let address = &cluster.addresses[0];
@@ -103,7 +103,7 @@ fn post(address: &str, path: &str, body: &[u8]) -> Option<serde_json::Value> {
 }
 
 #[tokio::test]
-async fn http_receives_that_expect_small_messages_and_meet_large_ones_deliver_each_once() {
+async fn http_receives_deliver_unexpectedly_large_messages_exactly_once() {
     let address = &free_addresses(1)[0];
     let (_cluster, client) = Cluster::with_client(1, &["--http", address]).await;
     let receive = || {

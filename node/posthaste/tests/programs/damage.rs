@@ -25,12 +25,12 @@ const ROUNDS: u64 = 3;
 const CORRUPTIONS_PER_ROUND: usize = 3;
 /// The bytes at the end of the log, padding included, that are never corrupted: damage there cannot be distinguished
 /// from a torn write.
-const SPARED_TAIL_BYTES: u64 = (128 + 256) * 1_024;
+const UNCORRUPTED_LOG_TAIL_BYTES: u64 = (128 + 256) * 1_024;
 const PAGE_BYTES: u64 = 4_096;
 /// Timeout for repair, generous for a busy machine.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(90);
 
-fn setting(name: &str, default: u64) -> u64 {
+fn env_var_or(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
@@ -129,7 +129,7 @@ fn corrupt_random_file(data: &str, rng: &mut Xoshiro256PlusPlus) -> String {
     let last = files.iter_mut().rfind(|(path, _)| path.extension().is_some_and(|end| end == "seg"));
     let (unsealed, end) = last.expect("there is a segment");
     let unsealed = unsealed.clone();
-    *end = end.saturating_sub(SPARED_TAIL_BYTES);
+    *end = end.saturating_sub(UNCORRUPTED_LOG_TAIL_BYTES);
     files.retain(|(_, end)| *end > 0);
     let Some((path, end)) = files.get(rng.random_range(0..files.len().max(1))).cloned() else {
         return "nothing: all of it is too new".to_owned();
@@ -182,7 +182,7 @@ async fn wait_until_repaired(client: &Client, node: NodeId) {
 
 #[test]
 fn members_whose_files_are_corrupted_in_turn_repair_themselves_and_lose_nothing() {
-    let (rounds, seed) = (setting("DAMAGE_ROUNDS", ROUNDS), setting("DAMAGE_SEED", 1));
+    let (rounds, seed) = (env_var_or("DAMAGE_ROUNDS", ROUNDS), env_var_or("DAMAGE_SEED", 1));
     eprintln!("DAMAGE_ROUNDS={rounds} DAMAGE_SEED={seed}");
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let mut cluster = Cluster::start(3, &FLAGS);

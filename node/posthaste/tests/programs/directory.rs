@@ -81,12 +81,12 @@ async fn damage_found_at_startup_and_its_repair_are_reported_in_the_log_and_the_
     assert!(wear.repaired > 0, "{wear:?}");
 }
 
-fn text(output: &Output) -> String {
+fn stdout_text(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
 #[tokio::test]
-async fn an_inspection_shows_a_directory_and_fails_only_if_it_is_to_verify_a_damaged_one() {
+async fn inspect_fails_on_a_damaged_directory_only_when_asked_to_verify() {
     let (mut cluster, client, leader) = Cluster::with_leader(LONG_ELECTION_TIMEOUT_FLAGS).await;
     let node = some_follower(leader);
     send_past_last_flush(&client, leader).await;
@@ -97,18 +97,18 @@ async fn an_inspection_shows_a_directory_and_fails_only_if_it_is_to_verify_a_dam
 
     cluster.kill(node);
     let whole = run(&["inspect", "--verify", &data]);
-    assert!(whole.status.success(), "{}", text(&whole));
+    assert!(whole.status.success(), "{}", stdout_text(&whole));
     for part in [&cluster.id.to_string(), "0000000000000001: ", "Nothing is damaged."] {
-        assert!(text(&whole).contains(part), "{part}: {}", text(&whole));
+        assert!(stdout_text(&whole).contains(part), "{part}: {}", stdout_text(&whole));
     }
 
     damage(&data);
     let before = fs::read(first_segment(&data)).unwrap();
     let (shown, verified) = (run(&["inspect", &data]), run(&["inspect", "--verify", &data]));
     assert_eq!((shown.status.code(), verified.status.code()), (Some(0), Some(1)));
-    assert!(text(&shown).contains("damaged       0000000000000001.seg at byte"));
-    assert_eq!(text(&shown), text(&verified));
-    let json = text(&run(&["inspect", "--json", &data]));
+    assert!(stdout_text(&shown).contains("damaged       0000000000000001.seg at byte"));
+    assert_eq!(stdout_text(&shown), stdout_text(&verified));
+    let json = stdout_text(&run(&["inspect", "--json", &data]));
     let json: Value = serde_json::from_str(&json).unwrap();
     assert_eq!(json["is_damaged"], true);
     assert_eq!(json["damaged"].as_array().unwrap().len(), 1);
@@ -169,7 +169,7 @@ async fn a_flipped_bit_in_an_identity_file_is_detected_and_affects_no_other_node
         let verified = run(&["inspect", "--verify", &data]);
         assert_eq!(verified.status.code(), Some(1));
         let told = format!("{data}/{name} is damaged");
-        assert!(text(&verified).contains(&told), "{}", text(&verified));
+        assert!(stdout_text(&verified).contains(&told), "{}", stdout_text(&verified));
         if name == "known" {
             cluster.start_node(node, LONG_ELECTION_TIMEOUT_FLAGS);
             send(&client, leader, 10).await;
@@ -182,9 +182,9 @@ async fn a_flipped_bit_in_an_identity_file_is_detected_and_affects_no_other_node
 }
 
 /// A saved copy of a data directory, used later to roll the directory back.
-struct OlderCopy(Vec<(PathBuf, Vec<u8>)>);
+struct StaleDirectoryCopy(Vec<(PathBuf, Vec<u8>)>);
 
-impl OlderCopy {
+impl StaleDirectoryCopy {
     /// Copies the directory of a follower, and lets the follower run on until the copy is known to be out of date.
     async fn make(cluster: &mut Cluster, client: &Client, leader: NodeId, node: NodeId) -> Self {
         send(client, leader, 10).await;
@@ -200,7 +200,7 @@ impl OlderCopy {
         Self(files)
     }
 
-    fn put_back(&self, data: &str) {
+    fn restore_into(&self, data: &str) {
         fs::remove_dir_all(data).unwrap();
         fs::create_dir(data).unwrap();
         self.0.iter().for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
@@ -219,11 +219,11 @@ fn assert_stops_on_an_older_copy(cluster: &mut Cluster, node: NodeId) {
 async fn a_node_on_an_older_copy_of_its_directory_stops_and_says_what_to_do() {
     let (mut cluster, client, leader) = Cluster::with_leader(LONG_ELECTION_TIMEOUT_FLAGS).await;
     let node = some_follower(leader);
-    let older = OlderCopy::make(&mut cluster, &client, leader, node).await;
+    let older = StaleDirectoryCopy::make(&mut cluster, &client, leader, node).await;
     cluster.kill(node);
     let next = NodeId(6 - leader.0 - node.0);
     assert_eq!(client.transfer(Some(next)).await.unwrap(), next);
-    older.put_back(&cluster.data(node));
+    older.restore_into(&cluster.data(node));
     cluster.start_node(node, LONG_ELECTION_TIMEOUT_FLAGS);
     assert_stops_on_an_older_copy(&mut cluster, node);
 }
@@ -232,10 +232,10 @@ async fn a_node_on_an_older_copy_of_its_directory_stops_and_says_what_to_do() {
 async fn a_stale_directory_copy_is_detected_even_after_all_nodes_were_stopped() {
     let (mut cluster, client, leader) = Cluster::with_leader(LONG_ELECTION_TIMEOUT_FLAGS).await;
     let node = some_follower(leader);
-    let older = OlderCopy::make(&mut cluster, &client, leader, node).await;
+    let older = StaleDirectoryCopy::make(&mut cluster, &client, leader, node).await;
     let all = (1..=3).map(NodeId);
     all.clone().for_each(|node| assert!(cluster.process(node).terminate().success()));
-    older.put_back(&cluster.data(node));
+    older.restore_into(&cluster.data(node));
     all.for_each(|node| cluster.start_node(node, LONG_ELECTION_TIMEOUT_FLAGS));
     assert_stops_on_an_older_copy(&mut cluster, node);
 }

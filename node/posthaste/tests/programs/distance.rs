@@ -48,7 +48,7 @@ fn start_cluster_with_slow_links(flags: &[&str]) -> Cluster {
 }
 
 #[tokio::test]
-async fn a_megabyte_passes_links_on_which_it_takes_seconds_with_default_settings() {
+async fn a_large_message_replicates_over_slow_links_with_default_settings() {
     let cluster = start_cluster_with_slow_links(&[]);
     let client = cluster.connect().await;
     client.send(NewMessage::to("large").body(vec![7; 1_000_000])).await.unwrap();

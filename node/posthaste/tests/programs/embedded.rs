@@ -18,7 +18,7 @@ mod map_service;
 
 #[test]
 fn the_example_service_survives_the_loss_and_return_of_its_leader() {
-    let boots = block_on(map_service::story(&free_addresses(3))).unwrap();
+    let boots = block_on(map_service::run_three_nodes(&free_addresses(3))).unwrap();
     assert_eq!(boots.as_deref(), Some("black"));
 }
 
@@ -119,7 +119,7 @@ async fn nodes_that_die_amid_commands_repeat_none_and_lose_none() {
 }
 
 #[tokio::test]
-async fn each_reply_arrives_with_its_bodies_however_large_all_are_together() {
+async fn all_replies_arrive_with_their_bodies_even_if_they_exceed_one_response() {
     let (home, addresses) = (tempfile::tempdir().unwrap(), free_addresses(1));
     let _node = start(init(home.path(), NodeId(1), &addresses));
     let mut client = connect(&addresses).await;

@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-const CAP_BYTES: u64 = 400 << 20;
+const MEMORY_LIMIT_BYTES: u64 = 400 << 20;
 const LOWERED_STATE_BYTES_MAX: u64 = 1 << 20;
 const BATCH: u64 = 100;
 const SENDERS: usize = 16;
@@ -97,7 +97,7 @@ fn metric(address: &str, name: &str) -> u64 {
     value.unwrap_or_else(|| panic!("no {name} in {page}")).parse().unwrap()
 }
 
-async fn fill_and_free(load: Load) {
+async fn fill_until_refused_then_free(load: Load) {
     let seconds = std::env::var("FILL_SECONDS").ok().map(|it| it.parse().unwrap());
     let mut addresses = free_addresses(9);
     let (metrics, gateways) = (addresses.split_off(6), addresses.split_off(3));
@@ -105,11 +105,11 @@ async fn fill_and_free(load: Load) {
     for (node, (metrics, sqs)) in (1..).zip(metrics.iter().zip(&gateways)) {
         let flags =
             [&LONG_ELECTION_TIMEOUT_FLAGS[..], &["--metrics", metrics, "--sqs", sqs]].concat();
-        cluster.start_node_with_memory_limit(NodeId(node), CAP_BYTES, &flags);
+        cluster.start_node_with_memory_limit(NodeId(node), MEMORY_LIMIT_BYTES, &flags);
     }
     let client = cluster.connect().await.with_timeout(3 * TEST_TIMEOUT);
     let bound = async || client.usage().await.unwrap().pool(Pool::State).unwrap().max;
-    until("the bound follows the cap", async || bound().await == CAP_BYTES / 4).await;
+    until("the bound follows the cap", async || bound().await == MEMORY_LIMIT_BYTES / 4).await;
     if seconds.is_none() {
         client.set_state_bytes_max(Some(LOWERED_STATE_BYTES_MAX)).await.unwrap();
     }
@@ -148,27 +148,27 @@ async fn fill_and_free(load: Load) {
 
 #[tokio::test]
 async fn plain_sends_without_end_are_refused_until_a_purge() {
-    fill_and_free(Load::Plain).await;
+    fill_until_refused_then_free(Load::Plain).await;
 }
 
 #[tokio::test]
 async fn delayed_sends_without_end_are_refused_until_a_purge() {
-    fill_and_free(Load::Delayed).await;
+    fill_until_refused_then_free(Load::Delayed).await;
 }
 
 #[tokio::test]
 async fn grouped_sends_without_end_are_refused_until_a_purge() {
-    fill_and_free(Load::Grouped).await;
+    fill_until_refused_then_free(Load::Grouped).await;
 }
 
 #[tokio::test]
 async fn keyed_sends_without_end_are_refused_until_a_purge() {
-    fill_and_free(Load::Keyed).await;
+    fill_until_refused_then_free(Load::Keyed).await;
 }
 
 #[tokio::test]
 async fn sends_to_ever_new_queues_are_refused_until_they_are_deleted() {
-    fill_and_free(Load::NewQueues).await;
+    fill_until_refused_then_free(Load::NewQueues).await;
 }
 
 #[tokio::test]

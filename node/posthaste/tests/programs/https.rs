@@ -97,7 +97,7 @@ fn clients_that_trust_both_cas_keep_working_throughout_a_secret_rotation() {
 }
 
 #[tokio::test]
-async fn a_pass_with_a_certificate_opens_http_and_top_while_its_user_exists() {
+async fn a_client_certificate_authenticates_http_and_top_until_its_user_is_removed() {
     let (cluster, addresses) = start(1);
     let (admin, data) = (pass_file(&cluster), cluster.data(NodeId(1)));
     let [token, pass, pem] = ["token.pass", "shop.pass", "shop.pem"].map(|name| cluster.file(name));
@@ -121,7 +121,7 @@ async fn a_pass_with_a_certificate_opens_http_and_top_while_its_user_exists() {
 }
 
 #[test]
-fn the_poll_of_a_user_who_is_removed_is_denied() {
+fn a_long_poll_is_denied_when_its_user_is_removed() {
     let (mut cluster, addresses) = start(3);
     let (admin, shop) = (pass_file(&cluster), cluster.file("shop.pass"));
     run_ok_as_user(&admin, &["user", "add", "shop", "--receive", "q", "--out", &shop]);

@@ -23,7 +23,7 @@ fn get(address: &str, path: &str) -> String {
 }
 
 /// Waits until a finding of `doctor` or its remedy contains `what`.
-fn await_finding(cluster: &Cluster, what: &str) {
+fn wait_for_doctor_finding(cluster: &Cluster, what: &str) {
     let (start, nodes) = (Instant::now(), cluster.addresses.join(","));
     loop {
         let found =
@@ -50,7 +50,7 @@ fn available_count(cluster: &Cluster) -> u64 {
 }
 
 /// Sends a message to another queue. Returns its timestamp, and the error of its displayed time in minutes.
-fn send_stamp_probe(cluster: &Cluster) -> (u64, u64) {
+fn send_and_measure_timestamp_error(cluster: &Cluster) -> (u64, u64) {
     let sent = &run_json(cluster, &["send", "probe", "x"])[0];
     let now = u64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
     (
@@ -60,13 +60,13 @@ fn send_stamp_probe(cluster: &Cluster) -> (u64, u64) {
 }
 
 #[test]
-fn log_time_does_not_leap_to_one_time_server_that_all_wall_clocks_contradict() {
+fn log_time_does_not_jump_to_a_single_time_server_that_all_wall_clocks_contradict() {
     let mut cluster = start_cluster_with_one_message(3);
     cluster.kill_all();
     cluster.start_all(&[&format!("--time-servers={}", time_server(MONTH_MS))]);
-    assert_eq!((send_stamp_probe(&cluster).1, available_count(&cluster)), (0, 1));
+    assert_eq!((send_and_measure_timestamp_error(&cluster).1, available_count(&cluster)), (0, 1));
     let dispute = "the only time server is 30 days ahead of the clocks of all nodes";
-    await_finding(&cluster, dispute);
+    wait_for_doctor_finding(&cluster, dispute);
     cluster.process(FIRST).wait_for_line(dispute);
 }
 
@@ -76,17 +76,17 @@ fn a_time_jump_is_reported_drops_no_message_and_can_be_stepped_back() {
     let liars = format!("--time-servers={},{}", time_server(MONTH_MS), time_server(MONTH_MS));
     cluster.kill_all();
     cluster.start_all(&[&liars, "--metrics", &http[0]]);
-    let (wrong, off) = send_stamp_probe(&cluster);
+    let (wrong, off) = send_and_measure_timestamp_error(&cluster);
     assert!(off > 40_000 && available_count(&cluster) == 1, "{off} minutes");
     assert_contains(&cluster.process(FIRST).wait_for_line("held back"), "has leapt by 30 days");
-    await_finding(&cluster, "posthaste time release");
+    wait_for_doctor_finding(&cluster, "posthaste time release");
     assert_contains(&get(&http[0], "/metrics"), "\nposthaste_is_holding_back_drops 1\n");
 
     cluster.kill_all();
     cluster.start_all(&["--http", &http[1]]);
-    await_finding(&cluster, "stamps are 30 days ahead");
+    wait_for_doctor_finding(&cluster, "stamps are 30 days ahead");
     assert_eq!(run_json(&cluster, &["time", "step"])[0]["is_held"], false);
-    let (right, off) = send_stamp_probe(&cluster);
+    let (right, off) = send_and_measure_timestamp_error(&cluster);
     assert!(wrong < right && off == 0 && available_count(&cluster) == 1, "{off} minutes");
     run_json(&cluster, &["send", "probe", "x", "--settled"]);
     let shown = run_json(&cluster, &["browse", "probe"]);
@@ -96,7 +96,7 @@ fn a_time_jump_is_reported_drops_no_message_and_can_be_stepped_back() {
 }
 
 #[test]
-fn a_restored_cluster_drops_what_is_too_old_only_when_it_is_told_to() {
+fn a_restored_cluster_expires_old_messages_only_after_an_operator_confirms() {
     let (start, cluster) = (Instant::now(), start_cluster_with_one_message(1));
     let backup = cluster.file("backup");
     run_json(&cluster, &["backup", &backup]);
@@ -111,7 +111,7 @@ fn a_restored_cluster_drops_what_is_too_old_only_when_it_is_told_to() {
 
     let restored = Cluster::restore(&backup, &[]);
     run_json(&restored, &["queue", "set", "q", "--max-age", &format!("{}ms", max_age.as_millis())]);
-    await_finding(&restored, "held back");
+    wait_for_doctor_finding(&restored, "held back");
     assert_eq!(run_json(&restored, &["time"])[0]["is_held"], true);
     assert_eq!(available_count(&restored), 1);
     assert_eq!(run_json(&restored, &["time", "release"])[0]["was_held"], true);
@@ -119,7 +119,7 @@ fn a_restored_cluster_drops_what_is_too_old_only_when_it_is_told_to() {
 }
 
 #[test]
-fn time_servers_that_are_of_no_use_are_named() {
+fn unusable_time_servers_are_reported() {
     let denying = altered_time_server(0, |answer| {
         answer[1] = 0;
         answer[12..16].copy_from_slice(b"DENY");
@@ -128,10 +128,10 @@ fn time_servers_that_are_of_no_use_are_named() {
     let local =
         altered_time_server(MONTH_MS, |answer| answer[12..16].copy_from_slice(&[127, 127, 1, 1]));
     let mut cluster = Cluster::start(1, &[&format!("--time-servers={denying},{unset},{local}")]);
-    assert_eq!(send_stamp_probe(&cluster).1, 0);
-    await_finding(&cluster, "number 1 of node 1 denies access");
-    await_finding(&cluster, "number 2 of node 1 is not synchronised");
-    await_finding(&cluster, "number 3 of node 1 serves its own undisciplined clock");
+    assert_eq!(send_and_measure_timestamp_error(&cluster).1, 0);
+    wait_for_doctor_finding(&cluster, "number 1 of node 1 denies access");
+    wait_for_doctor_finding(&cluster, "number 2 of node 1 is not synchronised");
+    wait_for_doctor_finding(&cluster, "number 3 of node 1 serves its own undisciplined clock");
     // The log lines about the three time servers may appear in any order.
     let lines = [(); 3].map(|()| cluster.process(FIRST).wait_for_line("mend that server")).concat();
     assert_contains(&lines, &format!("{denying} denies access"));

@@ -54,7 +54,7 @@ async fn everything_acknowledged_is_received_from_a_cluster_of_one_after_a_lost_
     let (first, receipt) = sends.promised[0];
     let sent = client.send(NewMessage::to(QUEUE).id(first)).await.unwrap();
     assert_eq!((sent.receipt, sent.duplicate), (receipt, true));
-    sends.assert_kept(&client).await;
+    sends.assert_acknowledged_are_delivered(&client).await;
 }
 
 const UNCONSUMED_BODY: &str = "a body that waits";

@@ -1,6 +1,6 @@
 //! Operating system limits: full disks and pipes, few descriptors, deleted files that are still open.
 
-use super::{QUEUE, block_on, say_hello};
+use super::{QUEUE, block_on, client_handshake};
 use crate::support::{
     Cluster, KillOnDrop, TEST_TIMEOUT, assert_contains, command, single_node_init_arguments,
     stderr_of, stderr_of_failure,
@@ -84,7 +84,8 @@ fn excess_connections_leave_descriptors_for_the_disk_and_for_a_new_client() {
     block_on(async {
         drop(cluster.connect().await);
         // These connections go silent after the handshake, like clients whose machine has died.
-        let idle: Vec<_> = (0..1_100).map(|_| say_hello(&cluster.addresses[0], None)).collect();
+        let idle: Vec<_> =
+            (0..1_100).map(|_| client_handshake(&cluster.addresses[0], None)).collect();
         let client = cluster.connect().await;
         for _ in 0..45 {
             send(&client, 1024 * 1024).await;
@@ -120,7 +121,7 @@ fn a_restarted_node_frees_the_disk_space_of_its_purged_log() {
 }
 
 #[test]
-fn a_service_that_is_told_to_reload_goes_on() {
+fn a_node_keeps_running_after_a_reload_signal() {
     let cluster = Cluster::init(1);
     let mut command = command(&["start", "--data", &cluster.data(NodeId(1))]);
     let mut node = Node::start(command.stderr(Stdio::piped()));

@@ -100,7 +100,7 @@ impl Sends {
 
     /// Waits for all answers. Then asserts that exactly the acknowledged messages are received: once each, in order,
     /// with the same receipts.
-    async fn assert_kept(mut self, receiver: &Client) {
+    async fn assert_acknowledged_are_delivered(mut self, receiver: &Client) {
         self.settle(self.underway.len()).await;
         let received = receive_all(receiver).await;
         assert_eq!(
@@ -137,7 +137,7 @@ async fn acknowledged_messages_survive_kill_9_of_the_leader_amid_sends() {
     cluster.kill(leader);
     sends.settle(300).await;
     cluster.start_node(leader, &[]);
-    sends.assert_kept(&client).await;
+    sends.assert_acknowledged_are_delivered(&client).await;
 }
 
 #[tokio::test]
@@ -146,7 +146,7 @@ async fn acknowledged_messages_survive_kill_9_of_all_nodes_at_once_amid_sends() 
     let sends = Sends::begin(&client, 1_000, 300).await;
     cluster.kill_all();
     cluster.start_all(&[]);
-    sends.assert_kept(&client).await;
+    sends.assert_acknowledged_are_delivered(&client).await;
 }
 
 #[tokio::test]
@@ -161,7 +161,7 @@ async fn an_id_sent_again_after_a_restart_of_everything_gets_its_first_receipt()
 }
 
 /// Performs the client handshake for `cluster`, and returns the connection and the node's reply.
-fn say_hello(address: &str, cluster: Option<ClusterId>) -> (TcpStream, Greeting) {
+fn client_handshake(address: &str, cluster: Option<ClusterId>) -> (TcpStream, Greeting) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     stream.set_write_timeout(Some(TEST_TIMEOUT)).unwrap();
@@ -181,10 +181,10 @@ fn say_hello(address: &str, cluster: Option<ClusterId>) -> (TcpStream, Greeting)
 }
 
 #[test]
-fn a_client_of_another_cluster_is_refused_with_both_names() {
+fn a_client_of_another_cluster_is_refused_with_both_cluster_ids() {
     let mut cluster = Cluster::start(1, &[]);
     let wanted = ClusterId([7; 16]);
-    let (mut stream, greeting) = say_hello(&cluster.addresses[0], Some(wanted));
+    let (mut stream, greeting) = client_handshake(&cluster.addresses[0], Some(wanted));
     let refusal = Refusal::WrongCluster { here: cluster.id, wanted };
     assert_eq!(greeting, Greeting::Refused(refusal.clone()));
     assert_eq!(stream.read(&mut [0; 1]).unwrap(), 0, "and closed");
@@ -194,13 +194,13 @@ fn a_client_of_another_cluster_is_refused_with_both_names() {
 #[test]
 fn a_client_over_the_connection_limit_is_refused_until_another_disconnects() {
     let cluster = Cluster::start(1, &["--client-connections-max", "1"]);
-    let (first, greeting) = say_hello(&cluster.addresses[0], None);
+    let (first, greeting) = client_handshake(&cluster.addresses[0], None);
     assert!(matches!(greeting, Greeting::Welcome(_)), "{greeting:?}");
-    let (_, greeting) = say_hello(&cluster.addresses[0], None);
+    let (_, greeting) = client_handshake(&cluster.addresses[0], None);
     assert_eq!(greeting, Greeting::Refused(Refusal::Full { max: 1 }));
     drop(first);
     // The node notices the closed connection a moment later.
-    let hello = || say_hello(&cluster.addresses[0], Some(cluster.id)).1;
+    let hello = || client_handshake(&cluster.addresses[0], Some(cluster.id)).1;
     block_on(until("there is room", async || matches!(hello(), Greeting::Welcome(_))));
 }
 
@@ -273,13 +273,13 @@ async fn garbage_on_the_port_is_logged_and_disturbs_no_client() {
     }
     let sends = Sends::begin(&client, 100, 100).await;
     assert_eq!(cluster.leader(&client).await, leader);
-    sends.assert_kept(&client).await;
+    sends.assert_acknowledged_are_delivered(&client).await;
 }
 
 #[test]
 fn a_client_that_never_reads_is_cut_off() {
     let mut cluster = Cluster::start(1, &["--connection-outbound-bytes-max", "1MiB"]);
-    let (mut stream, _) = say_hello(&cluster.addresses[0], None);
+    let (mut stream, _) = client_handshake(&cluster.addresses[0], None);
     let mut bytes = BytesMut::new();
     for request in 0..100 {
         write_client_frame(&mut bytes, &ClientFrame::Call { request, call: Call::Status }, &[]);
@@ -301,7 +301,7 @@ async fn a_client_that_reads_is_not_cut_off_however_much_it_asks_for_at_once() {
 }
 
 #[test]
-fn a_node_told_to_stop_exits_with_success_and_one_that_loses_its_parent_too() {
+fn a_node_exits_successfully_on_sigterm_or_when_its_parent_exits() {
     let mut cluster = Cluster::start(1, &[]);
     assert!(cluster.process(NodeId(1)).terminate().success());
     // The node's standard input is at EOF from the start, which `--stop-with-parent` treats as the parent's exit.
@@ -311,7 +311,7 @@ fn a_node_told_to_stop_exits_with_success_and_one_that_loses_its_parent_too() {
 }
 
 #[tokio::test]
-async fn a_body_over_the_configured_limit_is_rejected_with_both_numbers() {
+async fn an_oversized_body_is_rejected_with_its_size_and_the_limit() {
     let (_cluster, client) = Cluster::with_client(1, &["--body-bytes-max", "1KiB"]).await;
     let id = client.mint_id();
     let message = NewMessage::to(QUEUE).id(id);

@@ -63,11 +63,11 @@ async fn a_cluster_grows_from_one_to_three_under_load_and_survives_its_founder()
     for node in [2, 3] {
         cluster.start_node(NodeId(node), &[]);
     }
-    sends.assert_kept(&client).await;
+    sends.assert_acknowledged_are_delivered(&client).await;
 }
 
 #[tokio::test]
-async fn a_removed_node_says_so_and_so_does_its_next_start() {
+async fn a_removed_node_reports_its_removal_also_after_a_restart() {
     let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
     let gone = (1..=3).map(NodeId).find(|node| *node != leader).unwrap();
     let changed = change(&client, &[Step::Remove(gone)]).await.unwrap();
@@ -83,7 +83,7 @@ async fn a_removed_node_says_so_and_so_does_its_next_start() {
 
     assert!(cluster.process(gone).terminate().success());
     cluster.restart_removed(gone);
-    sends.assert_kept(&client).await;
+    sends.assert_acknowledged_are_delivered(&client).await;
 }
 
 #[tokio::test]
@@ -110,11 +110,11 @@ async fn a_dead_node_is_replaced_in_one_change() {
     assert_eq!(voters(&changed), expected);
     assert_eq!(changed.membership.members().len(), 3);
     sends.enqueue(100).await.settle(100).await;
-    sends.assert_kept(&client).await;
+    sends.assert_acknowledged_are_delivered(&client).await;
 }
 
 #[tokio::test]
-async fn a_leader_that_is_removed_hands_over_and_goes_quiet() {
+async fn a_removed_leader_transfers_leadership_and_stops_participating() {
     let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
     let mut sends = Sends::begin(&client, 600, 200).await;
     let changed = change(&client, &[Step::Remove(leader)]).await.unwrap();
@@ -122,11 +122,11 @@ async fn a_leader_that_is_removed_hands_over_and_goes_quiet() {
     cluster.process(leader).wait_for_line("WAS REMOVED from the cluster");
     sends.settle(400).await;
     assert_ne!(client.members().await.unwrap().leader, leader);
-    sends.assert_kept(&client).await;
+    sends.assert_acknowledged_are_delivered(&client).await;
 }
 
 #[tokio::test]
-async fn a_wiped_node_cannot_come_back_as_itself_and_is_told_how_it_can() {
+async fn a_wiped_node_cannot_rejoin_under_its_old_id_and_is_told_how_to_rejoin() {
     let (mut cluster, client) = Cluster::with_client(1, &[]).await;
     let node = cluster.join();
     let third = cluster.join();
@@ -189,7 +189,7 @@ async fn a_founder_that_was_wiped_and_initialised_again_is_refused_and_can_come_
     let mut expected = [first, next, NodeId(4)];
     expected.sort_unstable();
     assert_eq!(members.membership.incoming(), expected);
-    sends.assert_kept(&client).await;
+    sends.assert_acknowledged_are_delivered(&client).await;
 }
 
 /// If re-initialised, the only founding node would form a cluster of its own and contact nobody. So `posthasted init`
@@ -219,7 +219,7 @@ async fn a_wiped_sole_founder_is_refused_by_init_and_stopped_by_the_other_member
 }
 
 #[tokio::test]
-async fn founders_may_come_one_after_another_long_after_the_cluster_has_begun() {
+async fn founding_nodes_can_be_initialised_long_after_the_cluster_has_started() {
     let mut cluster = Cluster::init(3);
     cluster.start_node(NodeId(1), &[]);
     cluster.start_node(NodeId(2), &[]);
@@ -232,11 +232,11 @@ async fn founders_may_come_one_after_another_long_after_the_cluster_has_begun() 
     let leader = cluster.leader(&client).await;
     cluster.kill(NodeId(3 - leader.0));
     sends.enqueue(100).await.settle(100).await;
-    sends.assert_kept(&client).await;
+    sends.assert_acknowledged_are_delivered(&client).await;
 }
 
 #[tokio::test]
-async fn a_node_that_was_killed_while_it_joined_goes_on_under_the_same_number() {
+async fn a_node_killed_while_joining_resumes_with_the_same_node_id() {
     let (mut cluster, client) = Cluster::with_client(1, &[]).await;
     let address = free_addresses(1).remove(0);
     let node = cluster.add_node_slot(address.clone());
@@ -255,7 +255,7 @@ async fn a_node_that_was_killed_while_it_joined_goes_on_under_the_same_number() 
 /// The node reaches the cluster, but the cluster cannot reach it: as a voter it would count towards the quorum and
 /// never answer.
 #[tokio::test]
-async fn a_joining_node_that_cannot_be_called_back_is_not_promoted_and_members_say_why() {
+async fn an_unreachable_joining_node_is_not_promoted_and_the_member_list_shows_why() {
     let (mut cluster, client) = Cluster::with_client(1, &[]).await;
     let node = cluster.begin_to_join(&["--listen", &free_addresses(1)[0]]);
     let why = format!("it has not answered at {}", cluster.addresses[1]);
@@ -281,7 +281,7 @@ async fn a_joining_node_that_cannot_be_called_back_is_not_promoted_and_members_s
 }
 
 #[tokio::test]
-async fn a_reserved_place_is_taken_by_the_first_node_that_comes() {
+async fn a_reserved_node_id_goes_to_the_first_node_that_joins() {
     let (mut cluster, client) = Cluster::with_client(1, &[]).await;
     let address = free_addresses(1).remove(0);
     let add = Step::Add { address: address.clone(), claim: None, is_joining: true };
@@ -320,7 +320,7 @@ async fn a_node_that_joins_after_a_log_purge_gets_a_snapshot_and_becomes_a_voter
     cluster.kill(NodeId(1));
     // Use a new client: with this test's short deduplication window, the first client's session expires after a second.
     let client = cluster.connect().await;
-    sends.assert_kept(&client).await;
+    sends.assert_acknowledged_are_delivered(&client).await;
 }
 
 #[tokio::test]
@@ -333,7 +333,7 @@ async fn a_leader_that_is_told_to_stop_hands_over_without_an_election_timeout() 
     wait_for_view(&client, |view| view.leader.is_some_and(|now| now != leader)).await;
     let elapsed = before.elapsed();
     assert!(elapsed < timeout, "{elapsed:?}: no follower would have campaigned by itself yet");
-    sends.assert_kept(&client).await;
+    sends.assert_acknowledged_are_delivered(&client).await;
 }
 
 #[tokio::test]
@@ -349,7 +349,7 @@ async fn leadership_goes_where_the_operator_wants_it() {
 }
 
 #[test]
-fn two_lists_of_members_cannot_make_clusters_of_one_id() {
+fn a_cluster_id_cannot_be_reused_with_a_different_member_list() {
     let addresses = free_addresses(3);
     let home = tempfile::tempdir().unwrap();
     let init = |node: u64, cluster: &str, members: &[usize]| {

@@ -75,7 +75,7 @@ impl Page {
 }
 
 #[tokio::test]
-async fn what_a_node_counts_can_be_scraped_with_its_meaning() {
+async fn metrics_can_be_scraped_and_have_help_texts() {
     let address = free_addresses(1).remove(0);
     let (_cluster, client) = Cluster::with_client(1, &["--metrics", &address]).await;
     let queue = r#"a "queue""#;
@@ -99,7 +99,7 @@ async fn what_a_node_counts_can_be_scraped_with_its_meaning() {
 }
 
 #[test]
-fn whoever_asks_for_anything_but_metrics_is_told_where_they_are() {
+fn a_request_for_another_path_is_pointed_to_the_metrics_path() {
     let address = free_addresses(1).remove(0);
     let _cluster = Cluster::start(1, &["--metrics", &address]);
     let (head, body) = get(&address, "/");

@@ -31,7 +31,7 @@ fn start(cluster: &mut Cluster, node: u64, flags: &[String]) {
 }
 
 #[tokio::test]
-async fn a_member_under_another_address_goes_on_while_the_others_serve() {
+async fn a_member_restarts_at_a_new_address_while_the_others_serve() {
     let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
     let mut sends = Sends::begin(&client, 900, 0).await;
     // Move a follower first, then the original leader.
@@ -50,7 +50,7 @@ async fn a_member_under_another_address_goes_on_while_the_others_serve() {
         cluster.start_node(node, &[]);
         cluster.process(node).wait_for_line(&format!("listening on {address}"));
     }
-    sends.assert_kept(&client).await;
+    sends.assert_acknowledged_are_delivered(&client).await;
 }
 
 #[tokio::test]
@@ -83,11 +83,11 @@ async fn three_nodes_that_all_change_address_find_each_other_and_lose_nothing() 
     let turned = [&third[1..], &third[..1]].concat();
     (1..=3).for_each(|node| start(&mut cluster, node, &member_flags(&turned)));
     wait_for_addresses(&client, &turned).await;
-    sends.assert_kept(&client).await;
+    sends.assert_acknowledged_are_delivered(&client).await;
 }
 
 #[tokio::test]
-async fn an_operator_can_say_where_a_member_is() {
+async fn an_operator_can_set_a_members_address() {
     let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
     let node = NodeId(leader.0 % 3 + 1);
     let at = usize::try_from(node.0).unwrap() - 1;
@@ -113,7 +113,7 @@ async fn an_operator_can_say_where_a_member_is() {
     let sends = Sends::begin(&client, 100, 100).await;
     wait_for_addresses(&client, &cluster.addresses).await;
     assert!(!cluster.addresses.contains(&old));
-    sends.assert_kept(&client).await;
+    sends.assert_acknowledged_are_delivered(&client).await;
 }
 
 #[tokio::test]

@@ -26,7 +26,7 @@ static EVIDENCE: LazyLock<Evidence> = LazyLock::new(|| {
 
 /// Lets the closure `doctor` tamper with the recorded run, and returns the rule that the checker then reports as
 /// violated.
-fn violated_rule_after(doctor: impl FnOnce(&mut Evidence)) -> Rule {
+fn rule_violated_after_tampering(doctor: impl FnOnce(&mut Evidence)) -> Rule {
     let mut evidence = EVIDENCE.clone();
     doctor(&mut evidence);
     judge(&evidence).expect_err("the evidence is doctored").rule
@@ -48,7 +48,7 @@ fn a_scenario_with_every_fault_supported_on_real_processes_breaks_no_rule() {
 }
 
 #[test]
-fn clients_issue_exactly_the_operations_of_a_recorded_tape() {
+fn clients_replay_exactly_the_recorded_operations() {
     let text = "seed = 1\nnodes = 3\nfaults_ms = 5\nhealing_ms = 20000\n[workload]\nclients = 2\n\
                 [tape]\noperations = [\"0.001 c0 send q0 m0.1 9 bytes\", \"0.002 c0 lease q0 1 for 900 ms\", \
                 \"0.003 c1 list from n2\", \"0.004 c0 acknowledge 1\", \"0.004 c1 nack 1 after 0 ms\"]\n\
@@ -79,7 +79,7 @@ fn clients_issue_exactly_the_operations_of_a_recorded_tape() {
 
 #[test]
 fn an_acknowledged_entry_that_is_missing_from_the_disks_is_reported_as_a_loss() {
-    let rule = violated_rule_after(|evidence| {
+    let rule = rule_violated_after_tampering(|evidence| {
         let answered = evidence.history.answers.iter().map(|answer| answer.index);
         let last = answered.max().unwrap();
         let mut log = CommittedLog::default();
@@ -92,7 +92,7 @@ fn an_acknowledged_entry_that_is_missing_from_the_disks_is_reported_as_a_loss() 
 
 #[test]
 fn a_delivery_that_contradicts_the_log_breaks_linearizability() {
-    let rule = violated_rule_after(|evidence| {
+    let rule = rule_violated_after_tampering(|evidence| {
         evidence.history.answers.clear();
         let operation = evidence.history.operations.iter_mut().find(is_delivery).unwrap();
         let Outcome::Replied { reply: Reply::Received { deliveries, .. }, .. } =
@@ -107,7 +107,7 @@ fn a_delivery_that_contradicts_the_log_breaks_linearizability() {
 
 #[test]
 fn a_command_that_nobody_sent_is_noticed_in_the_log() {
-    let rule = violated_rule_after(|evidence| {
+    let rule = rule_violated_after_tampering(|evidence| {
         let operations = &mut evidence.history.operations;
         let effective =
             operations.iter().position(|it| it.command.is_some() && it.reply().is_some());
@@ -118,7 +118,7 @@ fn a_command_that_nobody_sent_is_noticed_in_the_log() {
 
 #[test]
 fn a_final_queue_state_that_differs_is_reported_as_a_loss() {
-    let rule = violated_rule_after(|evidence| {
+    let rule = rule_violated_after_tampering(|evidence| {
         let (_, questions) = evidence.answers.last_mut().unwrap();
         questions.retain(|(_, reply)| !matches!(reply, Reply::Queues(_)));
     });

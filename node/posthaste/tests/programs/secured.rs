@@ -55,7 +55,7 @@ pub(crate) fn run_expecting_refusal(arguments: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn an_open_cluster_is_secured_and_keeps_what_it_has() {
+async fn securing_an_open_cluster_keeps_its_data() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.connect().await.send(NewMessage::to("q").body("before")).await.unwrap();
     cluster.kill_all();
@@ -185,7 +185,7 @@ fn a_cluster_keeps_its_secret_after_recovery_from_a_lost_quorum() {
 }
 
 #[test]
-fn an_open_node_that_other_machines_reach_says_so() {
+fn an_unsecured_node_warns_if_other_machines_can_reach_it() {
     let cluster = Cluster::init(1);
     let port = cluster.addresses[0].rsplit_once(':').unwrap().1;
     let listen = format!("0.0.0.0:{port}");
@@ -223,7 +223,7 @@ fn run_expecting_denial(pass: &str, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn a_user_does_what_it_may_and_nothing_else() {
+fn a_user_can_do_only_what_its_rights_allow() {
     let cluster = start_secured(3);
     let admin = pass_file(&cluster);
     let shop = cluster.file("shop.pass");
@@ -454,7 +454,7 @@ pub(crate) fn curl(arguments: &[&str]) -> String {
 }
 
 #[test]
-fn metrics_of_a_secured_node_are_for_whoever_may_observe_and_its_health_for_all() {
+fn a_secured_node_requires_the_observe_right_for_metrics_but_not_for_health_checks() {
     let mut cluster = Cluster::init(1);
     secure(&cluster);
     let address = free_addresses(1).remove(0);
@@ -504,7 +504,7 @@ fn a_local_demo_cluster_can_be_secured() {
 }
 
 #[tokio::test]
-async fn the_doctor_names_what_is_wrong_and_what_mends_it() {
+async fn the_doctor_command_reports_problems_and_their_remedies() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.leader(&cluster.connect().await).await;
     let nodes = cluster.addresses.join(",");
@@ -520,7 +520,7 @@ async fn the_doctor_names_what_is_wrong_and_what_mends_it() {
 }
 
 #[test]
-fn a_start_with_the_old_secret_writes_the_administrators_pass_of_the_new_one() {
+fn a_start_with_the_old_secret_writes_admin_credentials_for_the_new_secret() {
     let mut cluster = Cluster::init(1);
     secure(&cluster);
     let (data, old) = (cluster.data(NodeId(1)), cluster.file("old"));

@@ -11,7 +11,7 @@ const NAME: &str = "x\nFORGED \u{1b}[2J\u{9b}\u{7f}\u{2028}y";
 const ESCAPED: &str = r"x\nFORGED \u{1b}[2J\u{9b}\u{7f}\u{2028}y";
 
 #[test]
-fn names_headers_and_bodies_forge_no_line_and_lose_no_character() {
+fn names_headers_and_bodies_are_printed_escaped_and_complete() {
     let (mut cluster, metrics) = (Cluster::init(1), free_addresses(1).remove(0));
     secure(&cluster);
     cluster.start_all(&["--metrics", &metrics]);

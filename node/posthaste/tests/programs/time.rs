@@ -66,7 +66,7 @@ async fn until(client: &Client, knows: impl Fn(&TimeStatus) -> bool) -> TimeStat
     }
 }
 
-fn knows_all(status: &TimeStatus) -> bool {
+fn all_members_know_the_time(status: &TimeStatus) -> bool {
     let has_said = |report: Option<Report>| report.is_some_and(|it| it.is_known);
     status.members.iter().all(|member| has_said(member.report))
 }
@@ -82,7 +82,7 @@ fn wrong_time_servers_are_reported_and_stamps_stay_within_their_error_bound() {
     block_on(async {
         let client = cluster.connect().await;
         client.send(NewMessage::to("q").body("early")).await.unwrap();
-        let status = until(&client, knows_all).await;
+        let status = until(&client, all_members_know_the_time).await;
         let claims: Vec<bool> = status.members.iter().map(|member| member.is_claim_wrong).collect();
         assert_eq!(claims, [false, false, true], "{status:?}");
         let servers = status.members.iter().map(|member| member.report.unwrap().servers_wrong);
@@ -112,7 +112,7 @@ fn wrong_time_servers_are_reported_and_stamps_stay_within_their_error_bound() {
 }
 
 #[test]
-fn without_time_servers_the_wall_clocks_vote_and_that_is_said() {
+fn without_time_servers_cluster_time_comes_from_wall_clocks_and_this_is_reported() {
     let cluster = Cluster::start(3, &[]);
     block_on(async {
         let client = cluster.connect().await;
@@ -128,11 +128,11 @@ fn without_time_servers_the_wall_clocks_vote_and_that_is_said() {
 }
 
 #[tokio::test]
-async fn a_message_comes_with_its_stamp_which_has_passed_once_the_send_is_settled() {
+async fn a_message_timestamp_is_in_the_past_after_the_commit_wait() {
     let mut cluster = Cluster::init(1);
     cluster.start_all(&[&format!("--time-servers={}", time_server(0))]);
     let client = cluster.connect().await;
-    until(&client, knows_all).await;
+    until(&client, all_members_know_the_time).await;
     let posthaste = |arguments: &[&str]| -> Value {
         let nodes = ["--nodes", &cluster.addresses[0], "--json"];
         let output = posthaste(&[&nodes, arguments].concat());
@@ -171,7 +171,8 @@ fn a_client_stamps_with_cluster_time_even_if_its_clock_is_wrong_or_stepped() {
     let options = Options { now_millis: Arc::new(now_millis), ..options_with_test_timeout() };
     block_on(async {
         let client = Client::connect(&cluster.addresses, options).await.unwrap();
-        until(&client, |status| knows_all(status) && status.cluster.is_some()).await;
+        until(&client, |status| all_members_know_the_time(status) && status.cluster.is_some())
+            .await;
         for hours in 1..4 {
             ahead_ms.store(hours * 3_600_000, Ordering::Relaxed);
             // The jump of the client's clock makes it request the cluster time, and the response arrives before this
@@ -200,7 +201,8 @@ fn senders_whose_clocks_differ_fill_a_queue_in_the_order_in_which_they_sent() {
             Client::connect(&cluster.addresses, options).await.unwrap()
         };
         let senders = [connect(75).await, connect(-75).await];
-        until(&senders[0], |status| knows_all(status) && status.cluster.is_some()).await;
+        until(&senders[0], |status| all_members_know_the_time(status) && status.cluster.is_some())
+            .await;
         // Each sender learns the cluster time with its first call.
         for sender in &senders {
             sender.send(NewMessage::to("other")).await.unwrap();
@@ -249,7 +251,8 @@ fn a_real_time_server_is_understood() {
     let cluster = Cluster::start(1, &[&format!("--time-servers=127.0.0.1:{port}")]);
     block_on(async {
         let client = cluster.connect().await;
-        let knows = |status: &TimeStatus| knows_all(status) && status.cluster.is_some();
+        let knows =
+            |status: &TimeStatus| all_members_know_the_time(status) && status.cluster.is_some();
         let claim = until(&client, knows).await.cluster.unwrap().claim;
         let off = claim.middle().0.abs_diff(u64::try_from(now().as_micros()).unwrap());
         assert!(off < 100_000, "{off} us, {claim:?}");

@@ -20,7 +20,13 @@ const FLAGS: &[&str] = &["--snapshot-log-bytes=1MiB", "--segment-bytes-max=19MiB
 
 /// Stops a node, starts `build` on its directory, and waits until it has caught up, as operators do. Then makes it the
 /// leader until it has written a snapshot.
-async fn replace(cluster: &mut Cluster, client: &Client, node: u64, build: &Build, flags: &[&str]) {
+async fn restart_node_with_build(
+    cluster: &mut Cluster,
+    client: &Client,
+    node: u64,
+    build: &Build,
+    flags: &[&str],
+) {
     let node = NodeId(node);
     assert!(cluster.process(node).terminate().success());
     cluster.server = build.server.clone();
@@ -55,7 +61,7 @@ fn a_rolling_upgrade_under_load_can_be_rolled_back_until_the_last_node_is_upgrad
         let there_and_back = [(1, &new), (2, &new), (2, &released), (1, &released)];
         let to_the_end = [1, 2, 3].map(|node| (node, &new));
         for (node, build) in there_and_back.into_iter().chain(to_the_end) {
-            replace(&mut cluster, &client, node, build, FLAGS).await;
+            restart_node_with_build(&mut cluster, &client, node, build, FLAGS).await;
         }
         assert_downgrade_fails_after_level_raise(&mut cluster, &client, &released).await;
         traffic.finish(&client).await;

@@ -56,20 +56,20 @@ pub(super) struct MetadataFile {
 }
 
 /// The file with the directory's own id (claim).
-pub(super) const CLAIM: MetadataFile = MetadataFile {
+pub(super) const OWN_DIRECTORY_ID: MetadataFile = MetadataFile {
     name: "claim",
     magic: *b"PHC",
     remedy: "put it back from a copy, or join with an empty directory",
 };
 /// The file with the directory ids (claims) of other nodes.
-pub(super) const PEER_CLAIMS: MetadataFile = MetadataFile {
+pub(super) const PEER_DIRECTORY_IDS: MetadataFile = MetadataFile {
     name: "known",
     magic: *b"PHK",
     remedy: "it is learnt anew from the other nodes",
 };
 /// The file that records how far each member's log has reached.
 pub(super) const MEMBER_LOG_POSITIONS: MetadataFile =
-    MetadataFile { name: "vouched", magic: *b"PHP", remedy: PEER_CLAIMS.remedy };
+    MetadataFile { name: "vouched", magic: *b"PHP", remedy: PEER_DIRECTORY_IDS.remedy };
 /// The file with the replicated settings that applied before the cluster first agreed on settings.
 pub(super) const SETTINGS: MetadataFile = MetadataFile {
     name: "settings",
@@ -193,16 +193,16 @@ impl NodeDirectory {
         ClaimError::Damaged { file: self.file(kind), reason, remedy: kind.remedy }
     }
 
-    pub(super) fn read_claim(&self, address: &str) -> Result<Option<Claim>, ClaimError> {
-        let Some(content) = self.read(CLAIM)? else { return Ok(None) };
-        let (claim, own): (Claim, String) =
-            decode("a claim", &content).map_err(|error| self.damaged(CLAIM, error.to_string()))?;
+    pub(super) fn read_directory_id(&self, address: &str) -> Result<Option<Claim>, ClaimError> {
+        let Some(content) = self.read(OWN_DIRECTORY_ID)? else { return Ok(None) };
+        let (claim, own): (Claim, String) = decode("a claim", &content)
+            .map_err(|error| self.damaged(OWN_DIRECTORY_ID, error.to_string()))?;
         if own == address { Ok(Some(claim)) } else { Err(ClaimError::OtherAddress { own }) }
     }
 
-    pub(super) fn write_claim(&self, claim: Claim, address: &str) -> Result<(), ClaimError> {
-        let written = self.write(CLAIM, &encode(&(claim, address)));
-        written.map_err(|error| ClaimError::Io { file: self.file(CLAIM), error })
+    pub(super) fn write_directory_id(&self, claim: Claim, address: &str) -> Result<(), ClaimError> {
+        let written = self.write(OWN_DIRECTORY_ID, &encode(&(claim, address)));
+        written.map_err(|error| ClaimError::Io { file: self.file(OWN_DIRECTORY_ID), error })
     }
 
     pub(super) fn write_address(&self, address: &str) -> Result<(), ClaimError> {
@@ -211,22 +211,22 @@ impl NodeDirectory {
     }
 
     pub(super) fn read_or_make_claim(&self, address: &str) -> Result<Claim, ClaimError> {
-        if let Some(claim) = self.read_claim(address)? {
+        if let Some(claim) = self.read_directory_id(address)? {
             return Ok(claim);
         }
         let mut claim = [0; 16];
         getrandom::fill(&mut claim).map_err(|error| ClaimError::Io {
-            file: self.file(CLAIM),
+            file: self.file(OWN_DIRECTORY_ID),
             error: io::Error::other(error),
         })?;
-        self.write_claim(Claim(claim), address)?;
+        self.write_directory_id(Claim(claim), address)?;
         Ok(Claim(claim))
     }
 
-    pub(super) fn read_peer_claims(&self) -> Result<BTreeMap<NodeId, Claim>, ClaimError> {
-        let Some(content) = self.read(PEER_CLAIMS)? else { return Ok(BTreeMap::new()) };
+    pub(super) fn read_peer_directory_ids(&self) -> Result<BTreeMap<NodeId, Claim>, ClaimError> {
+        let Some(content) = self.read(PEER_DIRECTORY_IDS)? else { return Ok(BTreeMap::new()) };
         decode("known claims", &content)
-            .map_err(|error| self.damaged(PEER_CLAIMS, error.to_string()))
+            .map_err(|error| self.damaged(PEER_DIRECTORY_IDS, error.to_string()))
     }
 
     pub(super) fn read_member_log_positions(

@@ -18,7 +18,7 @@ fn open(data: &Path) -> Result<Claims, ClaimError> {
     Claims::open(data, &identity(1, 1))
 }
 
-fn own_claim(claims: &Claims) -> Option<Claim> {
+fn own_directory_id(claims: &Claims) -> Option<Claim> {
     claims.own.as_ref().map(|(claim, _)| *claim)
 }
 
@@ -49,7 +49,7 @@ fn corrupted_variants(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 }
 
 #[test]
-fn a_directory_keeps_its_claim_and_its_address() {
+fn a_directory_keeps_its_id_and_its_address() {
     let home = tempfile::tempdir().unwrap();
     let claim = read_or_make_claim(home.path(), "a:1").unwrap();
     assert_eq!(read_or_make_claim(home.path(), "a:1").unwrap(), claim);
@@ -60,12 +60,12 @@ fn a_directory_keeps_its_claim_and_its_address() {
 }
 
 #[test]
-fn a_node_keeps_the_claim_by_which_it_got_its_number_and_nobody_else_can_use_it() {
+fn a_node_keeps_the_directory_id_it_joined_with_and_no_other_node_can_use_it() {
     let home = tempfile::tempdir().unwrap();
     let claim = read_or_make_claim(home.path(), ORIGINAL_ADDRESS).unwrap();
     assert_eq!(inspect(home.path(), &identity(1, 1)).len(), 0);
     for _ in 0..2 {
-        assert_eq!(own_claim(&open(home.path()).unwrap()), Some(claim));
+        assert_eq!(own_directory_id(&open(home.path()).unwrap()), Some(claim));
     }
     for other in [identity(1, 2), identity(2, 1)] {
         let error = Claims::open(home.path(), &other).unwrap_err();
@@ -74,9 +74,9 @@ fn a_node_keeps_the_claim_by_which_it_got_its_number_and_nobody_else_can_use_it(
 }
 
 #[test]
-fn a_damaged_claim_is_never_taken_for_another() {
+fn a_damaged_directory_id_is_never_read_as_a_different_id() {
     let home = directory_with_known_peer();
-    let path = home.path().join(CLAIM.name);
+    let path = home.path().join(OWN_DIRECTORY_ID.name);
     for damaged in corrupted_variants(&fs::read(&path).unwrap()) {
         fs::write(&path, &damaged).unwrap();
         let error = open(home.path()).unwrap_err();
@@ -87,9 +87,9 @@ fn a_damaged_claim_is_never_taken_for_another() {
 }
 
 #[test]
-fn damaged_memories_of_others_are_made_anew() {
+fn a_damaged_file_of_peer_directory_ids_is_rebuilt() {
     let home = directory_with_known_peer();
-    let path = home.path().join(PEER_CLAIMS.name);
+    let path = home.path().join(PEER_DIRECTORY_IDS.name);
     let whole = fs::read(&path).unwrap();
     for damaged in corrupted_variants(&whole) {
         fs::write(&path, &damaged).unwrap();
@@ -115,9 +115,9 @@ fn damaged_memories_of_others_are_made_anew() {
 }
 
 #[test]
-fn files_of_builds_before_the_first_release_and_of_later_ones_are_told_as_such() {
+fn files_of_prerelease_and_newer_builds_are_reported_as_such() {
     let home = directory_with_known_peer();
-    let path = home.path().join(CLAIM.name);
+    let path = home.path().join(OWN_DIRECTORY_ID.name);
     let mut bytes = fs::read(&path).unwrap();
     fs::write(&path, "{\"claim\":\"x\",\"address\":\"a:1\"}").unwrap();
     let error = open(home.path()).unwrap_err().to_string();
@@ -132,10 +132,10 @@ fn files_of_builds_before_the_first_release_and_of_later_ones_are_told_as_such()
 }
 
 #[test]
-fn the_first_directory_of_a_number_is_the_only_one_and_is_remembered_through_restarts() {
+fn only_the_first_directory_id_of_a_peer_is_accepted_even_after_restarts() {
     let home = tempfile::tempdir().unwrap();
     let claims = open(home.path()).unwrap();
-    let own = own_claim(&claims);
+    let own = own_directory_id(&claims);
     assert_eq!(claims.directory_ids_for(CALLER).unwrap().callee, None);
     assert_eq!(claims.meet(CALLER, directory_ids(7, None)), Ok(()));
     for claims in [claims, open(home.path()).unwrap()] {
@@ -149,7 +149,7 @@ fn the_first_directory_of_a_number_is_the_only_one_and_is_remembered_through_res
 }
 
 #[test]
-fn a_node_remembers_where_it_has_moved_and_its_claim_can_be_read_by_builds_that_do_not() {
+fn a_new_address_is_persisted_and_older_builds_can_still_read_the_directory_id() {
     let home = tempfile::tempdir().unwrap();
     let locate = |given: Option<&str>| {
         let mut claims = open(home.path()).unwrap();
@@ -174,20 +174,20 @@ fn a_node_remembers_where_it_has_moved_and_its_claim_can_be_read_by_builds_that_
 }
 
 #[test]
-fn what_a_caller_says_keeps_its_bytes() {
+fn the_encoding_of_directory_ids_in_the_handshake_is_stable() {
     let bytes = encode(&directory_ids(7, Some(Claim([9; 16]))).unwrap());
     assert_eq!(bytes, [&[7; 16][..], &[1], &[9; 16]].concat());
 }
 
 #[test]
-fn the_files_keep_their_bytes() {
+fn the_metadata_file_formats_are_stable() {
     let home = directory_with_known_peer();
     NodeDirectory::of(home.path(), &identity(1, 1))
-        .write_claim(Claim([9; 16]), ORIGINAL_ADDRESS)
+        .write_directory_id(Claim([9; 16]), ORIGINAL_ADDRESS)
         .unwrap();
-    let claim = fs::read(home.path().join(CLAIM.name)).unwrap();
+    let claim = fs::read(home.path().join(OWN_DIRECTORY_ID.name)).unwrap();
     assert_eq!(claim[8..], [&b"PHC\x01"[..], &[9; 16], b"\x03a:1"].concat());
-    let known = fs::read(home.path().join(PEER_CLAIMS.name)).unwrap();
+    let known = fs::read(home.path().join(PEER_DIRECTORY_IDS.name)).unwrap();
     assert_eq!(known[8..], [&b"PHK\x01\x01\x02"[..], &[7; 16]].concat());
     let checksums = [claim, known].map(|bytes| bytes[..8].to_vec());
     let expected = [
@@ -198,7 +198,7 @@ fn the_files_keep_their_bytes() {
 }
 
 #[test]
-fn a_full_table_keeps_the_claim_that_it_has_just_learnt() {
+fn a_full_peer_table_keeps_the_newest_directory_id() {
     let home = tempfile::tempdir().unwrap();
     let claims = open(home.path()).unwrap();
     let others = (10..).take(KNOWN_PEERS_MAX).map(|node| (NodeId(node), Claim([1; 16])));

@@ -33,7 +33,7 @@ pub(super) fn lock(
 ) -> Result<Option<OwnedFd>, DirectoryError> {
     // Ignore other errors: some network file systems cannot lock directories, and the lock file must suffice.
     if rustix::fs::flock(directory, operation(purpose)) == Err(Errno::WOULDBLOCK) {
-        return Err(in_use(path, directory));
+        return Err(in_use_error(path, directory));
     }
     let flags = match purpose {
         AccessMode::Write => OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC,
@@ -48,13 +48,13 @@ pub(super) fn lock(
     };
     match rustix::fs::flock(&file, operation(purpose)) {
         Ok(()) => {}
-        Err(Errno::WOULDBLOCK) => return Err(in_use(path, &file)),
+        Err(Errno::WOULDBLOCK) => return Err(in_use_error(path, &file)),
         Err(errno) => return Err(io_error(path, &errno)),
     }
     if purpose == AccessMode::Write {
         chown_to_directory_owner(&path.join(LOCK_FILE));
         // Recording the lock's holder may fail: a full disk must not keep a node from starting.
-        let holder = format!("{}\n", this_process());
+        let holder = format!("{}\n", describe_this_process());
         if rustix::fs::ftruncate(&file, 0).is_ok() {
             let _ = rustix::io::pwrite(&file, holder.as_bytes(), 0);
         }
@@ -71,13 +71,13 @@ fn operation(purpose: AccessMode) -> FlockOperation {
 
 /// Describes this process by id and host name. The id alone is ambiguous on shared storage: in most containers the node
 /// is process 1.
-fn this_process() -> String {
+fn describe_this_process() -> String {
     let system = rustix::system::uname();
     format!("{} on host {}", std::process::id(), system.nodename().to_string_lossy())
 }
 
 /// The error that names the holder of this handle's lock.
-fn in_use(path: &Path, handle: &OwnedFd) -> DirectoryError {
+fn in_use_error(path: &Path, handle: &OwnedFd) -> DirectoryError {
     // The lock file names only the last writer, so first check whether readers hold a shared lock.
     let is_looked_at = rustix::fs::flock(handle, FlockOperation::NonBlockingLockShared).is_ok();
     let holder = match fs::read_to_string(path.join(LOCK_FILE)) {

@@ -115,7 +115,7 @@ fn write_segments(disk: &mut Directory, segments: Range<u64>) {
 }
 
 #[test]
-fn recovery_keeps_few_files_open_however_many_there_are_and_none_once_jobs_follow() {
+fn recovery_keeps_few_files_open_and_closes_them_when_the_workers_start() {
     let home = tempfile::tempdir().unwrap();
     let mut disk = FileDisk::open(home.path()).unwrap();
     write_segments(disk.recovery(), 0..100);
@@ -129,7 +129,7 @@ fn recovery_keeps_few_files_open_however_many_there_are_and_none_once_jobs_follo
 }
 
 #[test]
-fn whoever_looks_writes_nothing_and_shares_the_directory_with_others_who_look() {
+fn read_only_access_writes_nothing_and_allows_other_readers() {
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join(SEGMENT.to_string()), "abc").unwrap();
     let mut looking = Directory::open_to_look(home.path()).unwrap();
@@ -187,7 +187,7 @@ fn every_new_directory_is_synced_in_its_parent() {
 }
 
 #[test]
-fn a_file_system_that_does_not_count_has_room_and_one_without_inodes_has_none() {
+fn a_file_system_without_block_counts_has_space_and_one_out_of_inodes_is_full() {
     let counted = rustix::fs::statvfs("/").unwrap();
     let system = StatVfs { f_blocks: 9, f_bavail: 5, f_frsize: 4_096, f_files: 0, ..counted };
     assert_eq!(free_bytes(&system), 5 * 4_096);
@@ -208,7 +208,7 @@ fn a_long_range_is_read_ahead_in_pieces_that_the_system_does_not_cut() {
 }
 
 #[test]
-fn a_reader_in_the_way_is_named_as_the_installed_program() {
+fn the_lock_error_names_a_reader_by_the_installed_program_name() {
     let home = tempfile::tempdir().unwrap();
     let _reader = Directory::open_to_look(home.path()).unwrap();
     let error = FileDisk::open(home.path()).unwrap_err().to_string();

@@ -18,7 +18,7 @@ use tokio::sync::mpsc::UnboundedSender;
 /// The maximum number of files that the writer thread keeps open. It appends to one segment and seldom touches another.
 pub(super) const OPEN_FILES_MAX: usize = 32;
 /// The retry interval while no file descriptor is free.
-const DESCRIPTOR_PAUSE: Duration = Duration::from_millis(50);
+const DESCRIPTOR_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// One writer thread and one reader thread.
 #[derive(Debug)]
@@ -129,7 +129,7 @@ impl Disk for RetryingDisk {
                 );
                 is_logged = true;
             }
-            thread::park_timeout(DESCRIPTOR_PAUSE);
+            thread::park_timeout(DESCRIPTOR_RETRY_INTERVAL);
         }
     }
 }

@@ -7,7 +7,7 @@ use super::Driver;
 use crate::clients::{AuthMethod, ClientIdentity, PendingClient};
 use crate::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
-use crate::security::{PresentedIdentity, Security, certified_name, hash, is_among};
+use crate::security::{PresentedIdentity, Security, hash, is_among, issued_certificate_name};
 use crate::service::{ReplyOf, Service};
 use bytes::Bytes;
 use engine::access::{AccessChange, User, Who};
@@ -37,7 +37,7 @@ pub(super) struct Admission {
 
 /// Checksums of the certificate names that authenticate this user.
 fn certificate_name_checksums(user: &User) -> impl Iterator<Item = u64> {
-    let names = user.rights.certificates.iter().cloned().chain([certified_name(user)]);
+    let names = user.rights.certificates.iter().cloned().chain([issued_certificate_name(user)]);
     names.map(|name| xxh3_64(name.as_bytes()))
 }
 
@@ -60,7 +60,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 self.admit_client(newcomer, ClientIdentity::Administrator)
             }
             PresentedIdentity::User(_) | PresentedIdentity::Certified(..) => {
-                match self.authenticate_claimed(&claimed) {
+                match self.authenticate_presented_identity(&claimed) {
                     Ok(standing) => self.admit_client(newcomer, standing),
                     Err(_) => self.recheck_after_read(newcomer, claimed),
                 }
@@ -75,7 +75,10 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.audit_login(connection);
     }
 
-    fn authenticate_claimed(&self, claimed: &PresentedIdentity) -> Result<ClientIdentity, Denial> {
+    fn authenticate_presented_identity(
+        &self,
+        claimed: &PresentedIdentity,
+    ) -> Result<ClientIdentity, Denial> {
         let (user, certificate, token) = match claimed {
             PresentedIdentity::User(Credentials { user, token }) => (user, None, token),
             PresentedIdentity::Certified(user, certificate) => (user, Some(certificate), &[0; 32]),
@@ -125,7 +128,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let Some((newcomer, claimed)) = self.admission.unknown.remove(&(token.0 >> 32)) else {
             return true;
         };
-        match (response, self.authenticate_claimed(&claimed)) {
+        match (response, self.authenticate_presented_identity(&claimed)) {
             (_, Ok(standing)) => self.admit_client(newcomer, standing),
             (Response::Answer { .. }, Err(denial)) => {
                 if let Some(security) = &self.dialling.security {

@@ -18,13 +18,13 @@ use engine::wire::operator::{AdminRequest, AdminResponse};
 
 /// The cluster's agreed protocol level and settings, as this node last logged them.
 #[derive(Debug)]
-pub(super) struct LoggedAgreement {
+pub(super) struct LoggedClusterSettings {
     /// The settings that this node was started with.
     own: ReplicatedSettings,
     last: Option<Agreement>,
 }
 
-impl LoggedAgreement {
+impl LoggedClusterSettings {
     pub(super) fn new(own: ReplicatedSettings) -> Self {
         Self { own, last: None }
     }
@@ -33,7 +33,7 @@ impl LoggedAgreement {
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     /// When the cluster's agreed protocol level or settings change, updates the level for handshakes and logs the
     /// change.
-    pub(super) fn watch_agreement(&mut self) {
+    pub(super) fn sync_agreed_level_and_settings(&mut self) {
         let agreement = *self.replica.agreement();
         if self.logged_agreement.last == Some(agreement) {
             return;
@@ -92,7 +92,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 let machine = self.replica.machine();
                 // Look up no more positions than one receive can return, so that no client can stall the loop.
                 let positions = positions.iter().take(limits::MESSAGES_PER_RECEIVE_MAX);
-                let stamps = positions.map(|position| S::leased_or_delayed_timestamp(machine, *position));
+                let stamps =
+                    positions.map(|position| S::leased_or_delayed_timestamp(machine, *position));
                 AdminResponse::Stamps(stamps.collect())
             }
             AdminRequest::Holders(tokens) => {
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_that_counts_otherwise_is_told_with_the_command_that_changes_it() {
+    fn an_overridden_setting_is_logged_with_the_command_that_changes_it() {
         let lines: Vec<String> =
             describe_overridden_settings(&settings(3_600_000), &settings(90_000)).collect();
         assert_eq!(

@@ -68,7 +68,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         {
             for (_, command) in block.commands() {
                 let Some(deed) = S::describe_for_audit(command) else { continue };
-                if self.will_execute(connection, |user| S::Machine::permits(user, command)) {
+                if self
+                    .is_leader_and_authorized(connection, |user| S::Machine::permits(user, command))
+                {
                     self.write_audit_line(connection, &deed);
                 }
             }
@@ -76,7 +78,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         }
         let is_done = match deed {
             AuditEvent::Request(Request::Change(_) | Request::Transfer { .. }) => {
-                self.will_execute(connection, User::check_administer)
+                self.is_leader_and_authorized(connection, User::check_administer)
             }
             AuditEvent::Ask(_) | AuditEvent::Request(_) => true,
         };
@@ -87,7 +89,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 
     /// Whether the request will be executed: this node is the leader and the client is authorised. Denials are logged
     /// separately.
-    fn will_execute(
+    fn is_leader_and_authorized(
         &self,
         connection: ConnectionId,
         check: impl FnOnce(&User) -> Result<(), Denied>,

@@ -4,7 +4,7 @@ use super::audit::AuditEvent;
 use super::{Driver, role_name};
 use crate::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
-use crate::proposal_room::ProposalShare;
+use crate::proposal_room::ProposalReservation;
 use crate::service::Service;
 use bytes::Bytes;
 use engine::access::{User, Who};
@@ -18,7 +18,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         connection: ConnectionId,
         frame: ClientFrame,
         tail: Bytes,
-        share: &mut ProposalShare,
+        share: &mut ProposalReservation,
     ) {
         let (request, call) = match frame {
             ClientFrame::Ping(number) => {

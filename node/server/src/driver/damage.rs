@@ -12,7 +12,7 @@ use engine::storage::{Damage, Damaged};
 const DAMAGE_LINES_MAX: usize = 20;
 
 /// Logs the torn writes and the corruption that recovery found.
-pub(super) fn log_recovered(damaged: &[Damaged], wear: &DamageStats) {
+pub(super) fn log_damage_found_in_recovery(damaged: &[Damaged], wear: &DamageStats) {
     let torn_bytes = wear.torn_bytes;
     if torn_bytes > 0 {
         log::info!(

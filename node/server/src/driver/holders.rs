@@ -22,14 +22,15 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             return;
         }
         let Some((who, address)) = self.clients.caller(token) else { return };
-        let is_held = |position| S::leased_or_delayed_timestamp(self.replica.machine(), position).is_some();
+        let is_held =
+            |position| S::leased_or_delayed_timestamp(self.replica.machine(), position).is_some();
         for last in results.iter().flatten().filter_map(S::last_lease) {
-            self.holders.record(Receive { last, who, address }, is_held);
+            self.holders.record(LeaseHolderRecord { last, who, address }, is_held);
         }
     }
 
     pub(super) fn holder(&self, token: LeaseToken) -> Option<Holder> {
-        let Receive { who, address, .. } = self.holders.find(token)?;
+        let LeaseHolderRecord { who, address, .. } = self.holders.find(token)?;
         Some(Holder {
             user: self.replica.user(*who).map(|it| it.name),
             address: address.to_string(),
@@ -37,7 +38,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 }
 
-struct Receive {
+struct LeaseHolderRecord {
     /// The lease of the last message in the received batch, which a stuck consumer is the least likely to have
     /// acknowledged.
     last: LeaseRef,
@@ -48,31 +49,34 @@ struct Receive {
 /// Records which client made each recent receive request. Both lists are ordered by fencing token.
 #[derive(Default)]
 pub(super) struct Holders {
-    recent: VecDeque<Receive>,
+    recent: VecDeque<LeaseHolderRecord>,
     /// Receive requests whose lease was still active when they were evicted from `recent`. They are kept separately so
     /// that fast consumers do not displace the record of a stuck one.
-    lasting: VecDeque<Receive>,
+    lasting: VecDeque<LeaseHolderRecord>,
 }
 
 impl Holders {
-    fn record(&mut self, receive: Receive, is_held: impl FnOnce(Position) -> bool) {
+    fn record(&mut self, receive: LeaseHolderRecord, is_held: impl FnOnce(Position) -> bool) {
         let Some(old) = insert(&mut self.recent, receive) else { return };
         if is_held(old.last.position) {
             insert(&mut self.lasting, old);
         }
     }
 
-    fn find(&self, token: LeaseToken) -> Option<&Receive> {
+    fn find(&self, token: LeaseToken) -> Option<&LeaseHolderRecord> {
         let mut lists = [&self.recent, &self.lasting].into_iter();
         lists.find_map(|list| list.get(list.binary_search_by_key(&token, |it| it.last.token).ok()?))
     }
 }
 
 /// Inserts a receive request in order of fencing token. Returns the oldest request if that was evicted.
-fn insert(list: &mut VecDeque<Receive>, receive: Receive) -> Option<Receive> {
+fn insert(
+    list: &mut VecDeque<LeaseHolderRecord>,
+    receive: LeaseHolderRecord,
+) -> Option<LeaseHolderRecord> {
     let oldest =
         if bounds::HOLDERS_MAX.is_reached_by(list.len()) { list.pop_front() } else { None };
-    let is_earlier = |other: &Receive| other.last.token <= receive.last.token;
+    let is_earlier = |other: &LeaseHolderRecord| other.last.token <= receive.last.token;
     if list.back().is_none_or(is_earlier) {
         list.push_back(receive);
     } else {
@@ -94,7 +98,9 @@ mod tests {
             let position = Position { index: LogIndex(token), offset: 0 };
             let (last, address) =
                 (LeaseRef { position, token: LeaseToken(token) }, ([127, 0, 0, 1], 1).into());
-            holders.record(Receive { last, who: Who::Anybody, address }, |it| it.index.0 == 7);
+            holders.record(LeaseHolderRecord { last, who: Who::Anybody, address }, |it| {
+                it.index.0 == 7
+            });
         }
         let known = [7, 8, 99_998, 99_999].map(|token| holders.find(LeaseToken(token)).is_some());
         assert_eq!(

@@ -15,14 +15,14 @@ const LOG_DEBOUNCE: Micros = Micros::from_secs(3);
 
 /// The election timeout as it was last logged, to detect changes.
 #[derive(Debug)]
-pub(super) struct LoggedTimeout {
+pub(super) struct LoggedElectionTimeout {
     timeout: Micros,
     is_too_short: bool,
     /// Since when the logged state has differed from the actual one.
     outdated_since: Option<Micros>,
 }
 
-impl LoggedTimeout {
+impl LoggedElectionTimeout {
     pub(super) fn new(timeout: Micros) -> Self {
         Self { timeout, is_too_short: false, outdated_since: None }
     }
@@ -46,7 +46,7 @@ impl LoggedTimeout {
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     pub(super) fn on_bytes_moving(&mut self, node: NodeId) {
         self.peers.on_heard(self.now.monotonic, node);
-        self.replica.note_bytes_moving(self.now, node);
+        self.replica.note_long_message_progress(self.now, node);
     }
 
     pub(super) fn on_round_trip(&mut self, node: NodeId, round_trip: Duration) {
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn only_a_lasting_change_is_logged_and_only_once() {
-        let mut logged = LoggedTimeout::new(Micros::from_millis(150));
+        let mut logged = LoggedElectionTimeout::new(Micros::from_millis(150));
         let mut should_log = |second, millis, is_too_short| {
             logged.should_log(Micros::from_secs(second), Micros::from_millis(millis), is_too_short)
         };

@@ -10,7 +10,7 @@ use engine::usage::{Full, Pool};
 
 /// This node's memory limit, and which memory pools it has logged as full.
 #[derive(Default, Debug)]
-pub(super) struct MemoryWatch {
+pub(super) struct MemoryReportState {
     bytes: Option<u64>,
     /// The pools that were logged as full, and have been nearly full since.
     full: Vec<Pool>,
@@ -23,7 +23,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 
     /// Reports this node's memory and logs full pools. Called at every change of leader, and once per election timeout.
-    pub(super) fn watch_memory(&mut self) {
+    pub(super) fn report_memory_and_log_full_pools(&mut self) {
         if self.replica.agreement().level < LEVEL_IDEMPOTENT_CALLS {
             return;
         }

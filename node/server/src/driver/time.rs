@@ -4,16 +4,16 @@ use super::Driver;
 use crate::log;
 use crate::ports::{ClockPort, DiskPort};
 use crate::service::Service;
-use crate::time_findings::{self, Trouble};
+use crate::time_findings::{self, TimeWarning};
 use crate::time_servers::{self, TimeServers};
 use engine::time::Micros;
 use engine::timekeeping::{ServerFault, TimeEffect, TimelineStatus};
 
 /// The delay before the node logs that message expiry is suspended after a time jump. A suspension that protects no
 /// data ends before that.
-const EXPIRY_HOLD_LOG_DELAY: Micros = Micros::from_secs(1);
+const EXPIRY_SUSPENDED_LOG_DELAY: Micros = Micros::from_secs(1);
 /// The interval at which a continuing suspension of message expiry is logged again.
-const EXPIRY_HOLD_LOG_INTERVAL: Micros = Micros::from_secs(3_600);
+const EXPIRY_SUSPENDED_LOG_INTERVAL: Micros = Micros::from_secs(3_600);
 
 /// Which clock and time server problems this node has already logged.
 #[derive(Debug, Default)]
@@ -48,8 +48,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     pub(super) fn log_time_problems(&mut self) {
         let status = self.replica.timeline_status(self.now);
         let logged = &mut self.logged_time;
-        warn_once(&mut logged.is_disputed, time_findings::dispute(&status));
-        warn_once(&mut logged.is_log_time_wrong, time_findings::wrong_log_time(&status));
+        warn_once(&mut logged.is_disputed, time_findings::time_server_mismatch_warning(&status));
+        warn_once(&mut logged.is_log_time_wrong, time_findings::log_timestamp_warning(&status));
         for ((name, before), fault) in logged.servers.iter_mut().zip(&status.server_faults) {
             match (std::mem::replace(before, *fault) == *fault, fault) {
                 (true, _) => {}
@@ -57,26 +57,26 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 (false, None) => log::info!("the time server {name} tells the time again"),
             }
         }
-        self.log_expiry_hold(&status);
+        self.log_expiry_suspension(&status);
         if !self.logged_time.is_disputed {
-            self.watch_wall_clock();
+            self.log_wall_clock_changes();
         }
     }
 
-    fn log_expiry_hold(&mut self, status: &TimelineStatus) {
+    fn log_expiry_suspension(&mut self, status: &TimelineStatus) {
         let (now, logged) = (self.now.monotonic, &mut self.logged_time.hold);
         if status.timeline.hold().is_none() {
             if logged.take().is_some_and(|(_, is_announced)| is_announced) {
                 log::info!("the hold has ended: messages and unused queues expire again");
             }
-        } else if now >= logged.get_or_insert((now + EXPIRY_HOLD_LOG_DELAY, false)).0 {
-            *logged = Some((now + EXPIRY_HOLD_LOG_INTERVAL, true));
-            warn_once(&mut false, time_findings::hold(status));
+        } else if now >= logged.get_or_insert((now + EXPIRY_SUSPENDED_LOG_DELAY, false)).0 {
+            *logged = Some((now + EXPIRY_SUSPENDED_LOG_INTERVAL, true));
+            warn_once(&mut false, time_findings::expiry_suspended_warning(status));
         }
     }
 
     /// Logs when the wall clock turns out to be wrong, and when it is right again.
-    fn watch_wall_clock(&mut self) {
+    fn log_wall_clock_changes(&mut self) {
         let Some(cluster) = self.replica.cluster_time(self.now) else { return };
         let wall = self.replica.time_report(self.now).wall;
         let is_wrong = wall.meet(&cluster.claim).is_none();
@@ -100,7 +100,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 }
 
-fn warn_once(is_logged: &mut bool, trouble: Option<Trouble>) {
+fn warn_once(is_logged: &mut bool, trouble: Option<TimeWarning>) {
     let was_logged = std::mem::replace(is_logged, trouble.is_some());
     if let Some(trouble) = trouble.filter(|_| !was_logged) {
         log::warn!("{trouble}");

@@ -27,7 +27,7 @@ impl Security {
     pub fn secret_keys(&self, user: Option<&User>) -> Vec<Key> {
         let of = |secret: &Secret| match user {
             Some(user) => user.tokens.iter().map(|token| derive(secret, token)).collect(),
-            None => vec![secret.derive(super::ADMINISTRATOR_TOKEN)],
+            None => vec![secret.derive(super::ADMINISTRATOR_TOKEN_LABEL)],
         };
         self.keys().secrets.iter().flat_map(of).collect()
     }

@@ -21,19 +21,19 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use zeroize::Zeroizing;
 
 /// The PKCS #8 prefix of a 32-byte Ed25519 key (RFC 8410, section 7).
-const KEY_PREFIX: [u8; 16] = [
+const ED25519_PKCS8_PREFIX: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
 
 /// The kind of a certificate's subject, which determines its extended key usage.
 #[derive(Clone, Copy)]
-pub(super) enum Holder {
+pub(super) enum CertificateSubject {
     Node,
     User,
     HttpListener,
 }
 
-impl Holder {
+impl CertificateSubject {
     fn usages(self) -> Vec<ExtendedKeyUsagePurpose> {
         match self {
             Self::Node => vec![ServerAuth, ClientAuth],
@@ -98,7 +98,7 @@ impl<Key: SigningKey> Authority<Key> {
     /// Issues a certificate for this key and these names.
     pub(super) fn issue(
         &self,
-        holder: Holder,
+        holder: CertificateSubject,
         names: impl Into<Vec<String>>,
         key: &KeyPair,
     ) -> Result<Certificate, Error> {
@@ -155,18 +155,24 @@ impl SigningKey for RootKey {
 }
 
 fn derived_key(secret: &Secret, label: &str) -> Result<KeyPair, Error> {
-    let key = Zeroizing::new([&KEY_PREFIX[..], &*secret.derive(label)].concat());
+    let key = Zeroizing::new([&ED25519_PKCS8_PREFIX[..], &*secret.derive(label)].concat());
     KeyPair::from_pkcs8_der_and_sign_algo(&PrivatePkcs8KeyDer::from(&key[..]), &PKCS_ED25519)
 }
 
 /// Generates a random key. In a simulation it is derived from `name`, and always Ed25519, which signs without entropy.
-pub(super) fn fresh_key(holder: Holder, secret: &Secret, name: &str) -> Result<KeyPair, Error> {
+pub(super) fn generate_key_pair(
+    holder: CertificateSubject,
+    secret: &Secret,
+    name: &str,
+) -> Result<KeyPair, Error> {
     match holder {
         _ if cfg!(feature = "sim") => derived_key(secret, name),
-        Holder::Node => KeyPair::generate_for(&PKCS_ED25519),
+        CertificateSubject::Node => KeyPair::generate_for(&PKCS_ED25519),
         // A generated key is in version 2 of PKCS #8, which OpenSSL cannot read.
-        Holder::User => derived_key(&Secret::mint().map_err(|_| Error::RingUnspecified)?, name),
-        Holder::HttpListener => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256),
+        CertificateSubject::User => {
+            derived_key(&Secret::mint().map_err(|_| Error::RingUnspecified)?, name)
+        }
+        CertificateSubject::HttpListener => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256),
     }
 }
 

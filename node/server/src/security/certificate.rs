@@ -19,7 +19,7 @@ pub(crate) struct Certificate {
 impl Certificate {
     /// The name in this certificate that authenticates `user`, if any.
     pub(crate) fn name_of(&self, user: &User) -> Option<String> {
-        let ours = [certified_name(user)];
+        let ours = [issued_certificate_name(user)];
         let names = if self.is_ours { &ours[..] } else { &user.rights.certificates };
         let holds = |name: &&String| {
             let parsed = ParsedCertificate::try_from(&self.bytes).ok();
@@ -32,7 +32,7 @@ impl Certificate {
 
 /// The name in the certificates that the cluster issues to a user. It includes the user's id, so those certificates
 /// become invalid once the user is removed.
-pub(crate) fn certified_name(user: &User) -> String {
+pub(crate) fn issued_certificate_name(user: &User) -> String {
     format!("{}.{}.user.posthaste", user.name, user.id)
 }
 
@@ -58,7 +58,7 @@ impl Security {
 
     /// The user whom a certificate currently authenticates, and a key with which the gateway can connect as that user.
     #[doc(hidden)]
-    pub fn certified<'a>(
+    pub fn authenticate_certificate<'a>(
         &self,
         shown: &HttpCertificate,
         access: &'a Access,

@@ -4,12 +4,13 @@ use engine::wire::access::Denial;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The values of the label `reason`.
-const REASONS: [&str; 4] = ["no_pass", "no_such_user", "wrong_token", "wrong_certificate"];
+const REFUSAL_REASON_LABELS: [&str; 4] =
+    ["no_pass", "no_such_user", "wrong_token", "wrong_certificate"];
 
 /// Counters of refused connections and denied calls since the process started, and of unauthenticated clients.
 #[derive(Debug, Default)]
 pub struct Counts {
-    refused: [AtomicU64; REASONS.len()],
+    refused: [AtomicU64; REFUSAL_REASON_LABELS.len()],
     denied: AtomicU64,
     strangers: AtomicU64,
 }
@@ -48,7 +49,7 @@ impl Counts {
 
     /// Reads the counts.
     pub fn read(&self) -> Counted {
-        let refused = REASONS.iter().zip(&self.refused);
+        let refused = REFUSAL_REASON_LABELS.iter().zip(&self.refused);
         let refused = refused.map(|(reason, count)| (*reason, count.load(Ordering::Relaxed)));
         let [denied, strangers] =
             [&self.denied, &self.strangers].map(|count| count.load(Ordering::Relaxed));

@@ -3,7 +3,7 @@
 //! Owns their versions and algorithms, and which certificate each client gets. Next: `authority` for the chains,
 //! `resumption` for sessions.
 
-use super::authority::{Authority, Holder, Root, fresh_key};
+use super::authority::{Authority, CertificateSubject, Root, generate_key_pair};
 use super::own::Own;
 use super::resumption::Sessions;
 use super::secret::{Secret, SecretError};
@@ -86,8 +86,8 @@ impl Https {
             let root = Root::for_authority(authority, secret).map_err(tls_error)?;
             let name = format!("{}.posthaste", authority.fingerprint());
             let (holder, names) =
-                (Holder::HttpListener, [hosts, std::slice::from_ref(&name)].concat());
-            let key = fresh_key(holder, secret, "key for HTTP").map_err(tls_error)?;
+                (CertificateSubject::HttpListener, [hosts, std::slice::from_ref(&name)].concat());
+            let key = generate_key_pair(holder, secret, "key for HTTP").map_err(tls_error)?;
             let chain = vec![
                 authority.issue(holder, names.clone(), &key).map_err(tls_error)?.into(),
                 root.cross_sign(authority).map_err(tls_error)?.into(),
@@ -108,7 +108,7 @@ impl Https {
 
     /// Selects the server certificate. A client with a credentials file gets one from the authority named there. Other
     /// clients get the operator-supplied certificate, or else one derived from the active secret.
-    pub(super) fn for_caller(&self, hello: &ClientHello<'_>) -> &Arc<ServerConfig> {
+    pub(super) fn select_server_config(&self, hello: &ClientHello<'_>) -> &Arc<ServerConfig> {
         let asked = self.issued.iter().find(|it| Some(it.name.as_str()) == hello.server_name());
         let issued = match (asked, &self.own) {
             (Some(issued), _) => issued,

@@ -4,7 +4,7 @@
 //! secrets in a different order accept each other. Next: `authority` for certificates, `client::tls` for the
 //! algorithms.
 
-use super::authority::{Authority, Holder, fresh_key};
+use super::authority::{Authority, CertificateSubject, generate_key_pair};
 use super::https::Https;
 use super::own::Own;
 use super::secret::{Secret, SecretError};
@@ -20,7 +20,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig, version};
 use std::sync::Arc;
 
 /// The HKDF label with which the administrator's token is derived from the cluster secret.
-pub(super) const ADMINISTRATOR_TOKEN: &str = "token of admin";
+pub(super) const ADMINISTRATOR_TOKEN_LABEL: &str = "token of admin";
 
 /// Everything derived from a node's secrets.
 pub(super) struct Keys {
@@ -68,9 +68,13 @@ impl NodeCertificate {
             "localhost".to_owned(),
             without_ipv6_brackets(host_of(&identity.address)),
         ];
-        let key = fresh_key(Holder::Node, secret, &names[0]).map_err(tls_error)?;
-        let certificate =
-            authority.issue(Holder::Node, names, &key).map_err(tls_error)?.der().clone();
+        let key =
+            generate_key_pair(CertificateSubject::Node, secret, &names[0]).map_err(tls_error)?;
+        let certificate = authority
+            .issue(CertificateSubject::Node, names, &key)
+            .map_err(tls_error)?
+            .der()
+            .clone();
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
         Ok(Self { fingerprint, certificate, key })
     }
@@ -158,7 +162,7 @@ impl Keys {
             secrets: secrets.to_vec(),
             fingerprint: issued[0].fingerprint.clone(),
             authority: first.to_pem(),
-            tokens: secrets.iter().map(|it| hash(&it.derive(ADMINISTRATOR_TOKEN))).collect(),
+            tokens: secrets.iter().map(|it| hash(&it.derive(ADMINISTRATOR_TOKEN_LABEL))).collect(),
             for_nodes: without_session_tickets(for_nodes.map_err(tls_error)?),
             for_clients: for_clients.collect::<Result<_, SecretError>>()?,
             calling: tls::finished(calling.with_client_auth_cert(chain, key).map_err(tls_error)?),
@@ -172,7 +176,7 @@ impl Keys {
 
     /// Selects the configuration by server name: a peer must present a certificate, and a client gets one from the
     /// authority that it trusts.
-    pub(super) fn for_caller(&self, name: Option<&str>) -> &Arc<ServerConfig> {
+    pub(super) fn select_server_config(&self, name: Option<&str>) -> &Arc<ServerConfig> {
         let asked = name.and_then(|name| name.strip_suffix(".posthaste"));
         let of_client = |asked| self.for_clients.iter().find(|(known, _)| known == asked);
         match asked {

@@ -109,7 +109,7 @@ impl OwnFiles {
     /// Those of [`read`](Self::read); or the key is of an unsupported kind or not that of the certificate, or a
     /// certificate is malformed.
     #[doc(hidden)]
-    pub fn read_usable(&self) -> Result<Own, OwnError> {
+    pub fn read_and_validate(&self) -> Result<Own, OwnError> {
         let own = self.read()?;
         let unusable = |files: &[&Option<PathBuf>], error| {
             let files: Vec<_> = files.iter().copied().flatten().map(|it| name_of(it)).collect();
@@ -210,7 +210,7 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair};
 
     #[test]
-    fn the_end_of_a_certificate_is_read_before_and_after_2050() {
+    fn certificate_expiry_is_parsed_before_and_after_2050() {
         let key = KeyPair::generate().expect("made");
         for (year, end) in [(2049, 2_493_072_000), (2050, 2_524_608_000), (2999, 32_472_144_000)] {
             let mut wanted =

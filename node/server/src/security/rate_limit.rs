@@ -58,7 +58,7 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     #[test]
-    fn who_comes_too_fast_waits_and_who_would_wait_too_long_is_sent_away() {
+    fn handshakes_over_the_rate_are_delayed_and_refused_if_the_delay_is_too_long() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         runtime.expect("a runtime").block_on(async {
             let rate_limit = RateLimit::new(1);

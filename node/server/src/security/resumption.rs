@@ -8,7 +8,7 @@ use rustls::server::{ProducesTickets, ServerSessionMemoryCache, StoresServerSess
 use std::sync::Arc;
 
 /// The most sessions cached for TLS 1.2 callers without tickets; a new one evicts the oldest.
-const CACHED_MAX: usize = 4096;
+const CACHED_SESSIONS_MAX: usize = 4096;
 /// The offset of the session id in a ClientHello: after the record header, message header, version and random (RFC
 /// 8446, sections 5.1 and 4.1.2).
 const BYTES_BEFORE_SESSION_ID: usize = 5 + 4 + 2 + 32;
@@ -26,7 +26,7 @@ pub(super) struct Sessions {
 impl Sessions {
     pub(super) fn new() -> Result<Self, rustls::Error> {
         let tickets = (!cfg!(feature = "sim")).then(Ticketer::new).transpose()?;
-        Ok(Self { tickets, cache: ServerSessionMemoryCache::new(CACHED_MAX) })
+        Ok(Self { tickets, cache: ServerSessionMemoryCache::new(CACHED_SESSIONS_MAX) })
     }
 
     pub(super) fn attach(&self, config: &mut ServerConfig) {

@@ -285,7 +285,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn a_secret_is_what_it_was_after_it_was_copied_and_nothing_else_is_one() {
+    fn a_secret_round_trips_as_text_and_other_text_is_rejected() {
         let secret = Secret::mint().unwrap();
         let line = secret.line().to_string();
         assert_eq!(line.len(), 77);

@@ -4,8 +4,8 @@
 //! messages; this leaves out the node's caches. The restart follows a `kill -9`.
 
 use super::super::children::Nodes;
-use super::super::{Failure, STRONG};
-use super::{SENDERS, Shared, connect, disk_bytes, memory_bytes, sole_member};
+use super::super::{BOLD_STYLE, Failure};
+use super::{CommonBenchArgs, SENDERS, connect, disk_bytes, memory_bytes, sole_member};
 use crate::settings::Size;
 use indicatif::{ProgressBar, ProgressStyle};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
@@ -23,7 +23,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(600);
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Backlog {
     #[command(flatten)]
-    shared: Shared,
+    shared: CommonBenchArgs,
     /// How many messages. Ten million of 1 KiB take 11 GiB of disk and some minutes.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1_000..=100_000_000))]
     messages: u64,
@@ -94,7 +94,7 @@ impl Backlog {
             ),
             disk_bytes,
             disk_bytes_per_message: of_each(disk_bytes, self.messages),
-            opened_ms: opened_ms(&mut nodes),
+            opened_ms: recovery_duration_ms(&mut nodes),
             serving_ms,
             restarted_resident_bytes,
             restarted_bytes_per_message: of_each(
@@ -181,9 +181,11 @@ impl Backlog {
         }
         let mib = |bytes: u64| bytes >> 20;
         let Report { messages, payload, send_s, bytes_per_message, .. } = report;
-        say!("{STRONG}{messages} messages of {payload} bytes wait{STRONG:#}, sent in {send_s} s");
         say!(
-            "  memory   {STRONG}{bytes_per_message} bytes a message{STRONG:#}; {} MiB in all, {} MiB at most",
+            "{BOLD_STYLE}{messages} messages of {payload} bytes wait{BOLD_STYLE:#}, sent in {send_s} s"
+        );
+        say!(
+            "  memory   {BOLD_STYLE}{bytes_per_message} bytes a message{BOLD_STYLE:#}; {} MiB in all, {} MiB at most",
             mib(report.resident_bytes),
             mib(report.resident_bytes_max)
         );
@@ -195,7 +197,7 @@ impl Backlog {
         let opened =
             report.opened_ms.map_or_else(String::new, |ms| format!("log open after {ms} ms, "));
         say!(
-            "  restart  {opened}{STRONG}serving after {} ms{STRONG:#}; {} MiB in all, {} bytes a message",
+            "  restart  {opened}{BOLD_STYLE}serving after {} ms{BOLD_STYLE:#}; {} MiB in all, {} bytes a message",
             report.serving_ms,
             mib(report.restarted_resident_bytes),
             report.restarted_bytes_per_message
@@ -218,7 +220,7 @@ async fn stable_resident_bytes(process: u32) -> Result<u64, Failure> {
 }
 
 /// How long the last recovery took, according to the node's log.
-fn opened_ms(nodes: &mut Nodes) -> Option<u64> {
+fn recovery_duration_ms(nodes: &mut Nodes) -> Option<u64> {
     let log = fs::read_to_string(sole_member(nodes).log()).ok()?;
     let (_, after) = log.rsplit_once("opened_in_ms=")?;
     after.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()

@@ -37,7 +37,7 @@ pub(super) enum Bench {
 
 /// Flags common to the benchmarks of one node.
 #[derive(Debug, clap::Args)]
-struct Shared {
+struct CommonBenchArgs {
     /// Where to keep the data directory; without it, the data is temporary and removed at the end.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -49,7 +49,7 @@ struct Shared {
     json: bool,
 }
 
-impl Shared {
+impl CommonBenchArgs {
     /// How many messages of this size fit into one call.
     fn batch(&self) -> usize {
         BATCH.min(4 * 1024 * 1024 / (self.payload as usize + 128)).max(1)

@@ -4,8 +4,8 @@
 //! old segments must be cleaned and cannot simply be deleted.
 
 use super::super::children::Nodes;
-use super::super::{Failure, STRONG};
-use super::{QUEUE, Shared, connect, disk_bytes, sole_member};
+use super::super::{BOLD_STYLE, Failure};
+use super::{CommonBenchArgs, QUEUE, connect, disk_bytes, sole_member};
 use client::{Client, ReceiveOptions};
 use std::cell::Cell;
 use std::process::ExitCode;
@@ -24,7 +24,7 @@ const BACKLOG_EXCESS_MAX: u64 = 4_096;
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Space {
     #[command(flatten)]
-    shared: Shared,
+    shared: CommonBenchArgs,
     /// Duration in seconds.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(2..))]
     seconds: u64,
@@ -166,7 +166,7 @@ impl Space {
         let mib = |bytes: u64| bytes >> 20;
         let Report { acknowledged, kept, ratio_max, .. } = report;
         say!(
-            "{STRONG}{acknowledged} messages in {} s{STRONG:#}, {kept} of them kept",
+            "{BOLD_STYLE}{acknowledged} messages in {} s{BOLD_STYLE:#}, {kept} of them kept",
             report.seconds
         );
         say!(
@@ -175,7 +175,7 @@ impl Space {
             mib(report.live_bytes)
         );
         say!(
-            "  ratio    {STRONG}{ratio_max}{STRONG:#} at most in the second half; {} MiB beyond twice the \
+            "  ratio    {BOLD_STYLE}{ratio_max}{BOLD_STYLE:#} at most in the second half; {} MiB beyond twice the \
              live bytes at most",
             mib(report.beyond_twice_bytes_max)
         );

@@ -8,7 +8,7 @@ mod traffic;
 
 use super::children::{CHECK_INTERVAL, Nodes};
 use super::signals::stop_signal;
-use super::{Failure, STRONG, runtime};
+use super::{BOLD_STYLE, Failure, runtime};
 use client::Client;
 use engine::ids::{NodeId, Term};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -135,7 +135,7 @@ impl Demo {
         nodes.member(leader).kill();
         tally.borrow_mut().on_kill();
         teller.print_with_elapsed_time(format_args!(
-            "{STRONG}kill -9 of node {leader}, the leader{STRONG:#}; the senders go on"
+            "{BOLD_STYLE}kill -9 of node {leader}, the leader{BOLD_STYLE:#}; the senders go on"
         ));
         let (new_leader, term) = wait_for_successor(&client, nodes, term).await?;
         // Wait for an acknowledgement by the new leader; the old leader's have all arrived by now.
@@ -173,8 +173,8 @@ impl Demo {
         let failover_ms = tally.failover_duration().as_millis();
         let elapsed_s = teller.began.elapsed().as_secs_f64();
         teller.print_line(format_args!(
-            "\n{STRONG}sent {sent}, acknowledged {acked}, received {received}, lost {lost}, \
-             duplicated {duplicated}, out of order {out_of_order}, fail-over {failover_ms} ms{STRONG:#}"
+            "\n{BOLD_STYLE}sent {sent}, acknowledged {acked}, received {received}, lost {lost}, \
+             duplicated {duplicated}, out of order {out_of_order}, fail-over {failover_ms} ms{BOLD_STYLE:#}"
         ));
         if tally.unrecognised > 0 {
             let unrecognised = tally.unrecognised;

@@ -23,12 +23,12 @@ pub(super) struct Tally {
     pub(super) recognised: u64,
     /// Repeated sends that were not deduplicated: they got a different receipt, or were reported as new.
     pub(super) unrecognised: u64,
-    gap: Gap,
+    gap: AcknowledgementGap,
 }
 
 /// Tracks the longest time without a send acknowledgement since the leader was killed.
 #[derive(Debug, Default)]
-struct Gap {
+struct AcknowledgementGap {
     last_acknowledged: Option<Instant>,
     is_open: bool,
     longest: Duration,

@@ -1,6 +1,6 @@
 //! The part of `start --check` that concerns the secret and the operator's certificates. It writes nothing.
 
-use super::GivenSecret;
+use super::SecretArgs;
 use crate::cli::Failure;
 use crate::security::{OwnFiles, Secret, SecretError};
 use server::program::program;
@@ -11,7 +11,7 @@ use std::time::UNIX_EPOCH;
 /// All errors that would keep a node from starting with these files and this secret.
 pub(in crate::cli) fn check(
     data: Option<&Path>,
-    given: &GivenSecret,
+    given: &SecretArgs,
     files: &OwnFiles,
 ) -> Vec<String> {
     let checked = [check_certificates(files), check_secret(data, given, files)];
@@ -21,7 +21,7 @@ pub(in crate::cli) fn check(
 fn check_certificates(files: &OwnFiles) -> Result<(), Failure> {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     // A node starts even with an expired certificate, so that expiry cannot take down a majority.
-    if files.read_usable()?.ends_at().is_some_and(|end| end <= now) {
+    if files.read_and_validate()?.ends_at().is_some_and(|end| end <= now) {
         say!(
             "warning: the certificate in tls_certificate has ended, and HTTPS clients will refuse it"
         );
@@ -29,7 +29,7 @@ fn check_certificates(files: &OwnFiles) -> Result<(), Failure> {
     Ok(())
 }
 
-fn check_secret(data: Option<&Path>, given: &GivenSecret, files: &OwnFiles) -> Result<(), Failure> {
+fn check_secret(data: Option<&Path>, given: &SecretArgs, files: &OwnFiles) -> Result<(), Failure> {
     let given = given.read()?;
     let Some(data) = data.filter(|data| data.join("identity").exists()) else { return Ok(()) };
     let kept = match Secret::all_of(data) {

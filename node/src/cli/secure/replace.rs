@@ -4,7 +4,7 @@
 //! one. Owns the steps. Next: `watch` for how a running node notices them, `confirm` for how that is checked.
 
 use super::confirm::{Confirmation, confirm};
-use crate::cli::{Failure, STRONG};
+use crate::cli::{BOLD_STYLE, Failure};
 use crate::security::Secret;
 use server::program::program;
 use std::path::Path;
@@ -76,7 +76,7 @@ impl Step {
                 say!("{done} The node does not run now; this holds from its next start on.")
             }
             Confirmation::Unknown(why) => say!(
-                "{STRONG}The file is changed, but the running node has not confirmed that{STRONG:#} ({why}). Before you go \
+                "{BOLD_STYLE}The file is changed, but the running node has not confirmed that{BOLD_STYLE:#} ({why}). Before you go \
                  on, look in its log for \"the secrets of this node have changed\"."
             ),
         };

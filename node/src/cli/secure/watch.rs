@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// How often the files are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const DAY: u64 = 86_400;
+const DAY_SECONDS: u64 = 86_400;
 /// A warning is logged daily from this many days before a certificate expires; closer to expiry it becomes an error.
 const EXPIRY_WARNING_DAYS: u64 = 30;
 const EXPIRY_ERROR_DAYS: u64 = 7;
@@ -44,7 +44,7 @@ pub(in crate::cli) fn watch(
     files: OwnFiles,
 ) -> Result<(), Failure> {
     let seen = (std::fs::read(data.join("secret")).ok(), contents(&files));
-    let (own, secrets) = (files.read_usable()?, Secret::all_of(data)?);
+    let (own, secrets) = (files.read_and_validate()?, Secret::all_of(data)?);
     if files != OwnFiles::default() {
         security.replace(&secrets, &own)?;
     }
@@ -97,7 +97,7 @@ impl Watcher {
     }
 
     fn reload_certificates(&mut self) -> Result<(), Failure> {
-        let own = self.files.read_usable()?;
+        let own = self.files.read_and_validate()?;
         self.security.replace(&self.secrets, &own)?;
         self.own = own;
         self.told_on = 0;
@@ -108,11 +108,11 @@ impl Watcher {
     fn warn_of_expiry(&mut self) {
         let Some(end) = self.security.certificate_ends_at() else { return };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let days = end.saturating_sub(now) / DAY;
-        if days >= EXPIRY_WARNING_DAYS || self.told_on == now / DAY {
+        let days = end.saturating_sub(now) / DAY_SECONDS;
+        if days >= EXPIRY_WARNING_DAYS || self.told_on == now / DAY_SECONDS {
             return;
         }
-        self.told_on = now / DAY;
+        self.told_on = now / DAY_SECONDS;
         let remedy = "put a new one into the files of tls_certificate and tls_key";
         let when = if end <= now { "has ended".to_owned() } else { format!("ends in {days} days") };
         let told = format!("the certificate for browsers and scrapers {when}: {remedy}");

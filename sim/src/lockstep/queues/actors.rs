@@ -5,10 +5,10 @@
 
 use super::client::{Client, ClientContext, ClientOutput};
 use super::peers::Payload;
-use super::users::USERS;
+use super::users::USERS_CLIENT_ID;
 use super::{QueueTest, QueueTestEvent};
-use crate::lockstep::node::slot;
-use crate::lockstep::world::{Checked, World, kind};
+use crate::lockstep::node::node_index;
+use crate::lockstep::world::{CheckResult, World, kind};
 use crate::oracle::Rule;
 use crate::scenario::tape::Address;
 use crate::workload::{Intent, body_of, mint};
@@ -19,21 +19,21 @@ use engine::queue::{Command, Message, ReceiveMode, Reply};
 use engine::replica::Replica;
 
 /// The operator's client number, which no ordinary client has.
-pub(super) const ADMIN: u64 = u64::MAX;
+pub(super) const OPERATOR_CLIENT_ID: u64 = u64::MAX;
 
 /// The queue reserved for the probe client, which checks at the end that the cluster serves requests.
 const PROBE_QUEUE: &str = "probe";
 
 fn address_of(actor: u64) -> Address {
-    if actor == ADMIN { Address::Operator } else { Address::Client(actor) }
+    if actor == OPERATOR_CLIENT_ID { Address::Operator } else { Address::Client(actor) }
 }
 
 impl World<'_, QueueTest> {
     /// Schedules an actor's next wake-up, unless an earlier one is scheduled.
     pub(super) fn schedule_wake(&mut self, actor: u64) {
         let next_us = match actor {
-            ADMIN => self.own.admin.next_wake_us(),
-            USERS => self.own.users.next_wake_us(),
+            OPERATOR_CLIENT_ID => self.own.admin.next_wake_us(),
+            USERS_CLIENT_ID => self.own.users.next_wake_us(),
             client => self.own.clients[client as usize].next_wake_us(),
         };
         let Some(at_us) = next_us.map(|at_us| at_us.max(self.now_us + 1)) else { return };
@@ -57,8 +57,10 @@ impl World<'_, QueueTest> {
         self.hash(kind::WAKE, actor, [0, 0]);
         let QueueTest { admin, users, clients, history, wishes, .. } = &mut self.own;
         match actor {
-            ADMIN => admin.wake(now_us, self.committed.memberships().newest().1, wishes),
-            USERS => users.wake(now_us, history, wishes),
+            OPERATOR_CLIENT_ID => {
+                admin.wake(now_us, self.committed.memberships().newest().1, wishes)
+            }
+            USERS_CLIENT_ID => users.wake(now_us, history, wishes),
             client => clients[client as usize].wake(&mut ClientContext { now_us, history, wishes }),
         }
         self.perform_outputs(actor);
@@ -73,20 +75,20 @@ impl World<'_, QueueTest> {
         node: u64,
         life: u64,
         response: Response<Reply>,
-    ) -> Checked {
+    ) -> CheckResult {
         let now_us = self.now_us;
         self.hash(kind::RESPONSE, actor, [number, 0]);
         let QueueTest { admin, users, clients, history, wishes, judge, .. } = &mut self.own;
         match actor {
-            ADMIN => admin.answer(now_us, number, response, history)?,
-            USERS => {
-                let access = self.nodes[slot(node)].replica.as_ref().map(Replica::access);
-                users.answer(now_us, node, number, &response, access, history)?;
+            OPERATOR_CLIENT_ID => admin.handle_response(now_us, number, response, history)?,
+            USERS_CLIENT_ID => {
+                let access = self.nodes[node_index(node)].replica.as_ref().map(Replica::access);
+                users.handle_response(now_us, node, number, &response, access, history)?;
             }
             client => {
                 let mut around = ClientContext { now_us, history, wishes };
-                clients[client as usize].answer(number, life, response, &mut around)?;
-                judge.follow(now_us, history, self.committed.log())?;
+                clients[client as usize].handle_response(number, life, response, &mut around)?;
+                judge.check_new_entries(now_us, history, self.committed.log())?;
             }
         }
         self.perform_outputs(actor);
@@ -113,14 +115,16 @@ impl World<'_, QueueTest> {
         client: u64,
         number: u64,
         response: &Response<Reply>,
-    ) -> Checked {
+    ) -> CheckResult {
         let (Response::Answer { at, reply, .. } | Response::Stale { at, reply, .. }) = response
         else {
             return Ok(());
         };
         let client = usize::try_from(client).ok().and_then(|client| self.own.clients.get(client));
         // If the client no longer tracks this request, it ignores the response, so there is nothing to check.
-        let Some(read) = client.and_then(|client| client.operation_id_of_read(number)) else { return Ok(()) };
+        let Some(read) = client.and_then(|client| client.operation_id_of_read(number)) else {
+            return Ok(());
+        };
         self.own.judge.check_read(self.now_us, &self.own.history, read, *at, reply)
     }
 
@@ -129,7 +133,7 @@ impl World<'_, QueueTest> {
         node: u64,
         token: Token,
         response: Response<Reply>,
-    ) -> Checked {
+    ) -> CheckResult {
         let now_us = self.now_us;
         if let Response::Applied { index, .. }
         | Response::Answer { at: index, .. }
@@ -146,7 +150,7 @@ impl World<'_, QueueTest> {
         let machine = self.node(node);
         machine.seen.wake_ups.answered(now_us, NodeId(node), token, &response)?;
         let life = machine.life;
-        if let Some((client, number)) = machine.resolve(now_us, token)? {
+        if let Some((client, number)) = machine.resolve_token(now_us, token)? {
             self.check_read_response(client, number, &response)?;
             let payload = Payload::Response(number, life, response);
             self.send(Address::Node(node), address_of(client), payload);

@@ -137,7 +137,7 @@ impl Admin {
             under_way.again_us = now_us;
             self.target = elsewhere;
         }
-        self.ask(now_us, wishes);
+        self.send_pending_request(now_us, wishes);
     }
 
     /// After the fault phase, asks to leave a joint membership that only an operator's request can end.
@@ -155,7 +155,7 @@ impl Admin {
             Some(PendingChange { deed, began_us: now_us, tries: 0, asked: None, again_us: now_us });
     }
 
-    fn ask(&mut self, now_us: u64, wishes: &mut Vec<ClientOutput>) {
+    fn send_pending_request(&mut self, now_us: u64, wishes: &mut Vec<ClientOutput>) {
         let Some(under_way) = &mut self.under_way else { return };
         if under_way.asked.is_some() || under_way.again_us > now_us {
             return;
@@ -176,7 +176,7 @@ impl Admin {
     ///
     /// # Errors
     /// The response is not valid for an operator's request.
-    pub(super) fn answer(
+    pub(super) fn handle_response(
         &mut self,
         now_us: u64,
         number: u64,

@@ -12,7 +12,7 @@ use crate::lockstep::clock::EPOCH_US;
 use crate::lockstep::node::Call;
 use crate::oracle::{Rule, Violation};
 use crate::scenario::Scenario;
-use crate::scenario::tape::task::{Task, Verb};
+use crate::scenario::tape::task::{Task, TaskAction};
 use crate::scenario::tape::{Operation, Place, Recorder};
 use crate::streams::Stream;
 use crate::workload::{Ask, Generator, Intent, is_intact, next_page};
@@ -192,7 +192,7 @@ impl Client {
 
     /// Handles the timeouts, operations and retries that are due.
     pub(super) fn wake(&mut self, around: &mut ClientContext<'_>) {
-        self.give_up_late_requests(around);
+        self.time_out_overdue_requests(around);
         if self.is_generating && self.next_operation_us.is_some_and(|at_us| at_us <= around.now_us)
         {
             let operation = self.next_operation(around.now_us);
@@ -201,7 +201,7 @@ impl Client {
         if self.retry_at_us.is_some_and(|at_us| at_us <= around.now_us) {
             self.retry_at_us = None;
             if let Some(session) = &mut self.session {
-                session.send_again();
+                session.mark_for_resend();
             }
             // Resent command batches supersede the ones in flight, whose responses are still accepted.
             for request in self.requests.values_mut() {
@@ -221,7 +221,7 @@ impl Client {
         self.next_operation_us = Some(now_us + 1 + self.generator.draw_pause_us());
         let ask = self.generator.draw_churn().unwrap_or_else(|| self.generator.draw_any());
         let is_read = matches!(ask, Ask::Get { .. } | Ask::Browse { .. } | Ask::List)
-            || Task::of(&ask).is_some_and(|task| task.verb == Verb::Describe);
+            || Task::of(&ask).is_some_and(|task| task.verb == TaskAction::Describe);
         let place = if is_read { self.generator.draw_place(self.machines) } else { Place::Leader };
         Operation { at_us: now_us, client: self.id, ask, place }
     }
@@ -335,7 +335,7 @@ impl Client {
         around.wishes.push(ClientOutput::Send { to, request, call });
     }
 
-    fn give_up_late_requests(&mut self, around: &mut ClientContext<'_>) {
+    fn time_out_overdue_requests(&mut self, around: &mut ClientContext<'_>) {
         let mut gave_up_on = None;
         let timeout_us = self.timeout_us();
         for request in self.requests.values_mut().filter(|request| !request.is_late) {
@@ -380,7 +380,7 @@ impl Client {
     ///
     /// # Errors
     /// The response is not valid for its request.
-    pub(super) fn answer(
+    pub(super) fn handle_response(
         &mut self,
         number: u64,
         life: u64,
@@ -466,7 +466,7 @@ impl Client {
     /// Handles the reply to a read: updates the workload's state from a queue description, or requests the next page of
     /// a list from the same node.
     fn on_read(&mut self, reply: &Reply, place: Place) {
-        self.generator.learn_description(reply);
+        self.generator.update_from_description(reply);
         if self.is_generating {
             self.script.extend(next_page(reply).map(|intent| (intent, place)));
         }

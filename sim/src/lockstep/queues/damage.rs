@@ -3,14 +3,14 @@
 use super::QueueTest;
 use crate::damage::{Decay, Harm};
 use crate::damage_budget::{self, Copy, Needs, Place, Promises};
-use crate::lockstep::node::{DownReason, Node, address, slot};
-use crate::lockstep::world::{Checked, Subject, World};
+use crate::lockstep::node::{DownReason, Node, address, node_index};
+use crate::lockstep::world::{CheckResult, SimulationTest, World};
 use engine::engine::{Config, RoleName};
 use engine::ids::NodeId;
 use engine::raft::{LogPosition, Membership};
 
 /// How many consecutive write jobs a misdirected-write fault may try to hit before it is dropped.
-const MISDIRECTIONS_TRIED_MAX: u32 = 20;
+const MISDIRECT_ATTEMPTS_MAX: u32 = 20;
 
 /// The cluster state needed to decide whether a disk may be damaged.
 struct DamageSurvey {
@@ -52,7 +52,7 @@ impl World<'_, QueueTest> {
     pub(super) fn misdirect(&mut self, node: u64) {
         let machine = self.node(node);
         machine.drive.aim.begin(Harm::Misdirect);
-        machine.drive.faults.misdirects = MISDIRECTIONS_TRIED_MAX;
+        machine.drive.faults.misdirects = MISDIRECT_ATTEMPTS_MAX;
     }
 
     /// Erases the machine's whole disk, if the cluster can survive that without losing data.
@@ -80,7 +80,7 @@ impl World<'_, QueueTest> {
     /// Whether the cluster can survive this machine losing all its data now. If so, the vote oracle also forgets the
     /// machine's past votes.
     pub(super) fn try_allow_data_loss(&mut self, node: u64) -> bool {
-        let survey = self.survey(node);
+        let survey = self.damage_survey(node);
         self.allow_total_loss(node, &survey)
     }
 
@@ -99,10 +99,10 @@ impl World<'_, QueueTest> {
         if how == Decay::File {
             return self.try_allow_data_loss(node);
         }
-        let survey = self.survey(node);
+        let survey = self.damage_survey(node);
         let verdict = survey.may_damage(true);
-        // `promises_survive_damage` is called last, because it takes several copies of the disk.
-        if verdict.is_ok() && !self.promises_survive_damage(node, how) {
+        // `raft_state_survives_damage` is called last, because it takes several copies of the disk.
+        if verdict.is_ok() && !self.raft_state_survives_damage(node, how) {
             return self.allow_total_loss(node, &survey);
         }
         self.record_damage_verdict(node, &verdict)
@@ -110,8 +110,8 @@ impl World<'_, QueueTest> {
 
     /// Whether a machine that is about to lose some bytes will still know its term, its vote and how much of the log it
     /// has acknowledged.
-    fn promises_survive_damage(&self, node: u64, how: Decay) -> bool {
-        let machine = &self.nodes[slot(node)];
+    fn raft_state_survives_damage(&self, node: u64, how: Decay) -> bool {
+        let machine = &self.nodes[node_index(node)];
         Promises::outlive(
             &machine.drive.disk,
             &machine.drive.damaged_copy(how),
@@ -134,13 +134,13 @@ impl World<'_, QueueTest> {
         verdict.is_ok()
     }
 
-    fn survey(&self, node: u64) -> DamageSurvey {
+    fn damage_survey(&self, node: u64) -> DamageSurvey {
         let (_, membership) = self.committed.memberships().newest();
         let log = self.committed.log();
         let index = log.last_index();
         let term = log.entry(index).map_or_else(Default::default, |entry| entry.term);
         let committed = LogPosition { term, index };
-        let machine = &self.nodes[slot(node)];
+        let machine = &self.nodes[node_index(node)];
         let Promises { vouched: claimed, term, .. } = match &machine.replica {
             Some(replica) => Promises::of(replica),
             None => {
@@ -177,17 +177,17 @@ impl World<'_, QueueTest> {
 
     /// Stops a process whose disk is damaged, so that recovery finds the damage.
     pub(super) fn stop_if_damaged(&mut self, node: u64) {
-        if self.is_damaged(&self.nodes[slot(node)]) {
+        if self.is_damaged(&self.nodes[node_index(node)]) {
             self.node(node).stop(DownReason::Crashed, false);
         }
     }
 
     /// Restarts damaged nodes once more after convergence, and lists the ones that are not yet repaired. Damage can
     /// stay hidden: a lost write looks as if it was never issued until another write follows it.
-    pub(super) fn recheck_damaged(&mut self) -> Checked<Vec<String>> {
+    pub(super) fn recheck_damaged(&mut self) -> CheckResult<Vec<String>> {
         let mut found = Vec::new();
         for node in 1..=self.scenario.machines() {
-            let machine = &self.nodes[slot(node)];
+            let machine = &self.nodes[node_index(node)];
             // `is_damaged` opens a copy of the disk and loads only its snapshot, so entries freed after that snapshot
             // look missing. So once the node has restarted and reread its disk, trust its own status instead.
             let has_looked = machine.drive.is_rechecked && machine.reports_no_damage();

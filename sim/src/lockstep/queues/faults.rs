@@ -4,13 +4,13 @@
 //! Next: `damage` for the faults of disks.
 
 use super::{QueueTest, QueueTestEvent};
-use crate::lockstep::node::{Arrival, Node};
-use crate::lockstep::world::{Checked, Subject, World};
+use crate::lockstep::node::{Node, NodeInput};
+use crate::lockstep::world::{CheckResult, SimulationTest, World};
 use crate::scenario::{Fault, LeaderFault, Moment, follow_time_server};
 use engine::engine::RoleName;
 
 impl World<'_, QueueTest> {
-    pub(super) fn on_engine_fault(&mut self, fault: Fault) -> Checked {
+    pub(super) fn on_engine_fault(&mut self, fault: Fault) -> CheckResult {
         match fault {
             Fault::StrikeLeader { blow, for_ms } => self.inject_leader_fault(blow, for_ms)?,
             Fault::Ambush { moments, blink } => self.own.ambush = (moments.into(), blink),
@@ -18,13 +18,13 @@ impl World<'_, QueueTest> {
                 for (after_ms, step) in follow_time_server(&nodes, by_ms, slew_ppm) {
                     match after_ms {
                         0 => self.on_fault(step)?,
-                        _ => self.follow_up(after_ms, step),
+                        _ => self.schedule_follow_up(after_ms, step),
                     }
                 }
             }
             Fault::WrongTime { walls, by_ms, .. } => {
                 let ahead_us = by_ms.saturating_mul(1_000);
-                self.own.time_servers.lie(ahead_us);
+                self.own.time_servers.set_error(ahead_us);
                 let machines = self.nodes.iter_mut().filter(|_| walls);
                 machines.for_each(|machine| machine.clock.set(self.now_us, ahead_us));
             }
@@ -32,11 +32,13 @@ impl World<'_, QueueTest> {
                 let span_us = for_ms.saturating_mul(1_000);
                 self.on_fault(Fault::CrashAll)?;
                 self.own.time_servers.skipped_us += span_us;
-                self.nodes.iter_mut().for_each(|machine| machine.clock.skip(self.now_us, span_us));
+                self.nodes
+                    .iter_mut()
+                    .for_each(|machine| machine.clock.skip_true_time(self.now_us, span_us));
             }
             // Every node gets the operator's request; all but the leader refuse it.
             Fault::DecideOnTime { decision } => (1..=self.scenario.machines())
-                .for_each(|node| self.arrive(node, Arrival::Decision(decision.into()))),
+                .for_each(|node| self.queue_input(node, NodeInput::Decision(decision.into()))),
             Fault::DiskRot { node, how } => self.corrupt_disk(node, how),
             Fault::DiskMisdirect { node } => self.misdirect(node),
             Fault::DiskLies { node, lies } => self.node(node).drive.set_syncs_ignored(lies),
@@ -47,7 +49,7 @@ impl World<'_, QueueTest> {
     }
 
     /// Partitions `leader` off if the next pending event-triggered fault (`ambush`) waits for the event `moment`.
-    pub(super) fn trigger_ambush(&mut self, leader: u64, moment: Moment) {
+    pub(super) fn isolate_leader_if_triggered(&mut self, leader: u64, moment: Moment) {
         let (moments, blink) = &mut self.own.ambush;
         let is_caught = moment == Moment::Committed && self.own.ambushed == Some(leader);
         if moments.front() == Some(&moment) && !is_caught {
@@ -59,7 +61,7 @@ impl World<'_, QueueTest> {
     }
 
     /// Partitions the leader from all other nodes. With `blink`, its followers also lose power and restart at once.
-    pub(super) fn on_ambush(&mut self, leader: u64, blink: bool) -> Checked {
+    pub(super) fn on_leader_isolation(&mut self, leader: u64, blink: bool) -> CheckResult {
         if self.is_healed {
             return Ok(());
         }
@@ -79,18 +81,18 @@ impl World<'_, QueueTest> {
         Ok(())
     }
 
-    fn inject_leader_fault(&mut self, blow: LeaderFault, for_ms: u64) -> Checked {
+    fn inject_leader_fault(&mut self, blow: LeaderFault, for_ms: u64) -> CheckResult {
         let leads = |machine: &&Node| machine.is_running() && machine.role.0 == RoleName::Leader;
         let leaders = self.nodes.iter().filter(leads);
         let Some(leader) = leaders.max_by_key(|machine| machine.role.1) else { return Ok(()) };
         let mut strikes = blow.against(leader.id.0, for_ms).into_iter();
         let (_, first) = strikes.next().expect("a blow begins at once");
-        strikes.for_each(|(after_ms, fault)| self.follow_up(after_ms, fault));
+        strikes.for_each(|(after_ms, fault)| self.schedule_follow_up(after_ms, fault));
         self.on_fault(first)
     }
 
     /// Restarts each node whose build is too old for the agreed feature level, until it runs a newer build.
-    pub(super) fn upgrade_old_builds(&mut self) -> Checked {
+    pub(super) fn upgrade_old_builds(&mut self) -> CheckResult {
         let level = |machine: &Node| machine.replica.as_ref().map(|it| it.agreement().level);
         let Some(agreed) = self.nodes.iter().filter_map(level).max() else { return Ok(()) };
         for node in 1..=self.scenario.machines() {

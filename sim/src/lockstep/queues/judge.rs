@@ -9,7 +9,7 @@
 use crate::history::{
     Action, Answer, CommittedEntry, CommittedLog, History, Operation, OperationId,
 };
-use crate::lockstep::world::Checked;
+use crate::lockstep::world::CheckResult;
 use crate::oracle::model::Model;
 use crate::oracle::replay::{Replay, State};
 use crate::oracle::{self, Rule, Violation, precedence, stale_reads};
@@ -20,18 +20,18 @@ use std::collections::BTreeMap;
 
 /// An answered read whose check is deferred, because the reference model is already past its log index.
 #[derive(Debug)]
-struct LateRead {
+struct DeferredRead {
     read: OperationId,
     reply: Reply,
     at_us: u64,
 }
 
 /// Unchecked reads, ordered by the log index that they were answered at, then by the order of the answers.
-type LateReads = BTreeMap<(LogIndex, u64), LateRead>;
+type DeferredReads = BTreeMap<(LogIndex, u64), DeferredRead>;
 
 /// Checks answers against the reference model while a run is in progress.
 #[derive(Debug)]
-pub(super) struct Judge {
+pub(super) struct ModelOracle {
     replay: Replay,
     dedup_window_millis: u64,
     sessions_max: usize,
@@ -42,11 +42,11 @@ pub(super) struct Judge {
     /// A second reference model, kept at or behind the slowest node's applied index, to check reads of older states.
     behind: State,
     /// Reads that were answered at an index that the model had already passed, and so are checked later.
-    late_reads: LateReads,
+    late_reads: DeferredReads,
     late_reads_total: u64,
 }
 
-impl Judge {
+impl ModelOracle {
     /// Creates the oracle with an empty reference model.
     pub(super) fn new(engine: &EngineSettings) -> Self {
         let (dedup_window_millis, sessions_max) = (engine.dedup_window_millis, engine.sessions_max);
@@ -57,7 +57,7 @@ impl Judge {
             sessions_max,
             applied_us: Vec::new(),
             answers: 0,
-            late_reads: LateReads::new(),
+            late_reads: DeferredReads::new(),
             late_reads_total: 0,
         }
     }
@@ -66,7 +66,12 @@ impl Judge {
     ///
     /// # Errors
     /// As [`oracle::check_history`].
-    pub(super) fn follow(&mut self, now_us: u64, history: &History, log: &CommittedLog) -> Checked {
+    pub(super) fn check_new_entries(
+        &mut self,
+        now_us: u64,
+        history: &History,
+        log: &CommittedLog,
+    ) -> CheckResult {
         let answers = &history.answers[self.answers..];
         self.answers = history.answers.len();
         self.check_entries_up_to(now_us, history, log, log.last_index(), answers)
@@ -80,7 +85,7 @@ impl Judge {
         log: &CommittedLog,
         last: LogIndex,
         answers: &[Answer],
-    ) -> Checked {
+    ) -> CheckResult {
         self.applied_us.resize(usize::try_from(last.0).expect("it is in memory"), now_us);
         let followed = self.replay.follow_to(history, log, last);
         let mut answers = answers.iter();
@@ -112,7 +117,7 @@ impl Judge {
         read: OperationId,
         at: LogIndex,
         reply: &Reply,
-    ) -> Checked {
+    ) -> CheckResult {
         let operation = &history.operations[read];
         let is_before = |applied_us: &u64| *applied_us < operation.invoked_us;
         let applied = LogIndex(self.applied_us.partition_point(is_before) as u64);
@@ -129,7 +134,7 @@ impl Judge {
             return judged
                 .map_err(|violation| self.most_specific_violation(now_us, history, violation));
         }
-        let late = LateRead { read, reply: reply.clone(), at_us: now_us };
+        let late = DeferredRead { read, reply: reply.clone(), at_us: now_us };
         self.late_reads.insert((at, self.late_reads_total), late);
         self.late_reads_total += 1;
         Ok(())
@@ -140,12 +145,12 @@ impl Judge {
     ///
     /// # Errors
     /// [`Rule::Linearizability`].
-    pub(super) fn catch_up(
+    pub(super) fn check_reads_up_to_slowest(
         &mut self,
         history: &History,
         log: &CommittedLog,
         slowest: impl FnOnce() -> LogIndex,
-    ) -> Checked {
+    ) -> CheckResult {
         let is_due = |(index, _): &(LogIndex, u64)| *index >= self.behind.last_index();
         if !self.late_reads.keys().next_back().is_some_and(is_due) {
             return Ok(());
@@ -156,18 +161,18 @@ impl Judge {
         }
         let mut due = self.late_reads.split_off(&(first, 0));
         self.late_reads.append(&mut due.split_off(&(end, 0)));
-        check_late_reads(&mut self.behind, &self.replay, history, log, &due)
+        check_deferred_reads(&mut self.behind, &self.replay, history, log, &due)
     }
 
     /// Runs the checks that need the whole run.
     ///
     /// # Errors
     /// As [`oracle::check_history`].
-    pub(super) fn finish(&self, history: &History, log: &CommittedLog) -> Checked<&Model> {
+    pub(super) fn finish(&self, history: &History, log: &CommittedLog) -> CheckResult<&Model> {
         oracle::check_promises(history, self.dedup_window_millis)?;
         stale_reads::check(history, log)?;
         let mut again = State::new(self.dedup_window_millis, self.sessions_max);
-        check_late_reads(&mut again, &self.replay, history, log, &self.late_reads)?;
+        check_deferred_reads(&mut again, &self.replay, history, log, &self.late_reads)?;
         self.replay.check_told(history)?;
         precedence::check(history, |id| self.replay.index_of(id))?;
         Ok(self.replay.model())
@@ -194,7 +199,7 @@ pub fn judge_again(
     let mut reads: Vec<(LogIndex, OperationId)> = reads.collect();
     reads.sort_unstable();
     let mut reads = reads.into_iter().peekable();
-    let (mut judge, mut answers) = (Judge::new(engine), &*history.answers);
+    let (mut judge, mut answers) = (ModelOracle::new(engine), &*history.answers);
     for CommittedEntry { index, .. } in log.entries() {
         let due = answers.iter().take_while(|answer| answer.index <= *index).count();
         let (due, later) = answers.split_at(due);
@@ -210,14 +215,14 @@ pub fn judge_again(
 
 /// Advances the model `behind` to each read's index and checks the read. That model must not already be past the first
 /// read's index.
-fn check_late_reads(
+fn check_deferred_reads(
     behind: &mut State,
     replay: &Replay,
     history: &History,
     log: &CommittedLog,
-    reads: &LateReads,
-) -> Checked {
-    reads.iter().try_for_each(|((index, _), LateRead { read, reply, at_us })| {
+    reads: &DeferredReads,
+) -> CheckResult {
+    reads.iter().try_for_each(|((index, _), DeferredRead { read, reply, at_us })| {
         behind.follow_to(replay, history, log, *index)?;
         behind.check_read(history, *read, reply, *at_us)
     })
@@ -250,7 +255,7 @@ mod tests {
     }
 
     /// Builds a small test run: a new session purges a queue that does not exist; then a client reads that queue.
-    fn run() -> (Judge, History, CommittedLog, Answer, OperationId) {
+    fn run() -> (ModelOracle, History, CommittedLog, Answer, OperationId) {
         let (mut history, mut log) = (History::default(), CommittedLog::default());
         commit(&mut log, &BlockBuilder::open_session());
         let purge = Command::Purge { queue: "q".to_owned() };
@@ -264,8 +269,8 @@ mod tests {
         let read = history.invoke(0, 1, None, Action::StaleQuery(query));
         let results = vec![Ok(Reply::Purged(0))];
         let answer = Answer { at_us: 2, index: LogIndex(2), block, results };
-        let mut judge = Judge::new(&EngineSettings::default());
-        judge.follow(2, &history, &log).expect("it was asked for");
+        let mut judge = ModelOracle::new(&EngineSettings::default());
+        judge.check_new_entries(2, &history, &log).expect("it was asked for");
         (judge, history, log, answer, read)
     }
 
@@ -273,9 +278,9 @@ mod tests {
     fn a_wrong_answer_ends_the_run_when_its_client_has_it() {
         let (mut judge, mut history, log, answer, _) = run();
         history.answers.push(answer.clone());
-        assert_eq!(judge.follow(3, &history, &log), Ok(()));
+        assert_eq!(judge.check_new_entries(3, &history, &log), Ok(()));
         history.answers.push(Answer { results: vec![Ok(Reply::Purged(1))], ..answer });
-        let violation = judge.follow(4, &history, &log).expect_err("nothing was there");
+        let violation = judge.check_new_entries(4, &history, &log).expect_err("nothing was there");
         assert_eq!((violation.rule, violation.at_us), (Rule::Linearizability, 4));
         assert_eq!(violation.about, [0]);
     }
@@ -286,7 +291,8 @@ mod tests {
         let mut other = BlockBuilder::commands(SessionId(1), Sequence(2), Sequence(1));
         other.push_with(|out| Command::Purge { queue: "q".to_owned() }.encode_into(out));
         history.answers.push(Answer { block: Bytes::from(other.finish()), ..answer });
-        let violation = judge.follow(3, &history, &log).expect_err("only the first is there");
+        let violation =
+            judge.check_new_entries(3, &history, &log).expect_err("only the first is there");
         assert_eq!(violation.rule, Rule::Linearizability);
     }
 
@@ -296,10 +302,10 @@ mod tests {
         let wrong = Reply::Available(true);
         assert!(judge.check_read(3, &history, read, LogIndex(2), &wrong).is_err());
         assert_eq!(judge.check_read(3, &history, read, LogIndex(1), &wrong), Ok(()));
-        assert_eq!(judge.catch_up(&history, &log, || LogIndex(0)), Ok(()));
+        assert_eq!(judge.check_reads_up_to_slowest(&history, &log, || LogIndex(0)), Ok(()));
         let violation = judge.finish(&history, &log).expect_err("nothing was there either");
         assert_eq!((violation.rule, violation.at_us), (Rule::Linearizability, 3));
-        assert_eq!(judge.catch_up(&history, &log, || LogIndex(1)), Err(violation));
+        assert_eq!(judge.check_reads_up_to_slowest(&history, &log, || LogIndex(1)), Err(violation));
     }
 
     #[test]
@@ -307,9 +313,9 @@ mod tests {
         let (mut judge, history, log, _, read) = run();
         let (right, wrong) = (Reply::Available(false), Reply::Available(true));
         assert_eq!(judge.check_read(3, &history, read, LogIndex(1), &right), Ok(()));
-        assert_eq!(judge.catch_up(&history, &log, || LogIndex(2)), Ok(()));
+        assert_eq!(judge.check_reads_up_to_slowest(&history, &log, || LogIndex(2)), Ok(()));
         assert_eq!(judge.check_read(4, &history, read, LogIndex(0), &wrong), Ok(()));
-        assert_eq!(judge.catch_up(&history, &log, || LogIndex(2)), Ok(()));
+        assert_eq!(judge.check_reads_up_to_slowest(&history, &log, || LogIndex(2)), Ok(()));
         assert!(judge.finish(&history, &log).is_err());
     }
 
@@ -317,7 +323,7 @@ mod tests {
     fn a_finished_run_is_judged_as_it_was() {
         let scenario = Scenario::from_seed(1);
         let Run { mut history, log, .. } = run_traced(&scenario, Trace::hash_only());
-        let _lowered = scenario.lower_bounds();
+        let _lowered = scenario.apply_lowered_bounds();
         assert_eq!(judge_again(&scenario.engine, &mut history, &log), Ok(()));
         let answer = history.answers.iter_mut().rfind(|answer| !answer.results.is_empty());
         answer.expect("clients were answered").results.clear();

@@ -7,7 +7,7 @@ use super::QueueTest;
 use crate::coverage::SlowEvent;
 use crate::disk::SimDisk;
 use crate::lockstep::node::address;
-use crate::lockstep::world::{Checked, World};
+use crate::lockstep::world::{CheckResult, World};
 use crate::oracle::Rule;
 use crate::streams::Stream;
 use bytes::Bytes;
@@ -33,9 +33,10 @@ type QueueHost = Host<Queues, SimDisk>;
 impl World<'_, QueueTest> {
     /// Backs up the leader and restores the backup much later. Done in a quarter of the runs, unless a disk was damaged
     /// or the cluster refuses anonymous callers.
-    pub(super) fn restore_late(&mut self) -> Checked {
+    pub(super) fn check_late_restore(&mut self) -> CheckResult {
         let stream = &mut Stream::new(self.scenario.seed, "late restore");
-        let is_sound = self.own.damaged == 0 && self.nodes.iter().all(|it| !it.is_excused());
+        let is_sound =
+            self.own.damaged == 0 && self.nodes.iter().all(|it| !it.refuses_damaged_disk());
         let leader =
             self.members().find(|it| it.replica.as_ref().is_some_and(|it| it.raft().is_leader()));
         let Some(member) = leader.filter(|_| stream.one_in(4) && is_sound) else { return Ok(()) };
@@ -70,7 +71,10 @@ impl World<'_, QueueTest> {
     }
 }
 
-fn request_backup(host: &mut QueueHost, request: BackupRequest) -> Option<(BackupAnswer, Vec<Bytes>)> {
+fn request_backup(
+    host: &mut QueueHost,
+    request: BackupRequest,
+) -> Option<(BackupAnswer, Vec<Bytes>)> {
     match host.ask(Token(1), Request::Backup(request))? {
         Response::Backup { answer, bodies } => Some((answer, bodies)),
         _ => None,
@@ -102,7 +106,8 @@ fn back_up(
     let live =
         State::restore(&header.meta, &state).expect("a backup's state is sound").live_entries();
     for index in live {
-        let (_, records) = request_backup(host, BackupRequest::Records { backup, indices: vec![index] })?;
+        let (_, records) =
+            request_backup(host, BackupRequest::Records { backup, indices: vec![index] })?;
         file.extend_from_slice(&encoder.records(&records));
         file.extend_from_slice(records.first()?);
     }

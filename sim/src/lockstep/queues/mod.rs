@@ -1,4 +1,4 @@
-//! The lockstep test (`Subject`) of the engine: queues under every kind of fault, checked against every rule.
+//! The lockstep test (`SimulationTest`) of the engine: queues under every kind of fault, checked against every rule.
 //!
 //! Owns the clients, their history and the oracles, and connects them to the loop in `world`. Next: `actors` for the
 //! clients, `peers` for packets, `faults` and `damage` for what breaks, `verify` and `judge` for the rules.
@@ -19,11 +19,11 @@ mod wires;
 
 use super::Run;
 use super::event::Event;
-use super::node::{Arrival, slot};
+use super::node::{NodeInput, node_index};
 use super::time_servers::TimeServers;
-use super::world::{CHECK_EVERY_US, Checked, Subject, World, kind};
+use super::world::{CHECK_EVERY_US, CheckResult, SimulationTest, World, kind};
 use crate::coverage::Coverage;
-use crate::fixed_hash::FixedHash;
+use crate::fixed_hash::DeterministicHash;
 use crate::history::History;
 use crate::oracle::leaders::Leaders;
 use crate::oracle::quorums::Votes;
@@ -37,7 +37,7 @@ use crate::scenario::tape::{Address, Recorder, Stall, Tape};
 use crate::scenario::{Fault, Moment, Scenario};
 use crate::streams::Stream;
 use crate::trace::Trace;
-use actors::ADMIN;
+use actors::OPERATOR_CLIENT_ID;
 use admin::Admin;
 use client::{Client, ClientOutput};
 use engine::agreement::LEVEL_MAX;
@@ -49,12 +49,12 @@ use engine::record::Record;
 use engine::replica;
 use engine::storage::disk::{DiskOp, Job};
 use engine::timekeeping::{PACKET_BYTES, TimeMessage};
-use judge::Judge;
+use judge::ModelOracle;
 use peers::Payload;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use tracing::LastTraced;
-use users::{USERS, Users};
-use wires::{Connection, FrameInTransit, Wires};
+use users::{AccessControlActors, USERS_CLIENT_ID};
+use wires::{ConnectionId, FrameInTransit, Wires};
 
 /// A node counts as busy-looping after this many consecutive event-loop iterations without input or effect. Writing a
 /// snapshot in small slices takes a few thousand.
@@ -67,7 +67,7 @@ const HEALED_DISK_LATENCY_US_MAX: u64 = 500;
 #[derive(Clone, Debug)]
 enum QueueTestEvent {
     /// A message arrives. It is boxed, to keep events small, because the event queue moves them often.
-    Packet { from: Address, to: Address, connection: Connection, payload: Box<Payload> },
+    Packet { from: Address, to: Address, connection: ConnectionId, payload: Box<Payload> },
     /// A part of a long frame arrives at the receiver.
     Part(FrameInTransit),
     /// The sender of a long frame gets the acknowledgement for a part of it.
@@ -86,9 +86,9 @@ enum QueueTestEvent {
 struct QueueTest {
     clients: Vec<Client>,
     admin: Admin,
-    users: Users,
+    users: AccessControlActors,
     /// The time of the next scheduled wake-up of each actor (client, operator or user), by client number.
-    wakes: HashMap<u64, u64, FixedHash>,
+    wakes: HashMap<u64, u64, DeterministicHash>,
     wishes: Vec<ClientOutput>,
     history: History,
     time_servers: TimeServers,
@@ -105,7 +105,7 @@ struct QueueTest {
     /// The extra latency of disk jobs from the replay tape; `None` if it is chosen randomly.
     stalls: Option<BTreeMap<[u64; 3], u64>>,
     recorder: Recorder,
-    judge: Judge,
+    judge: ModelOracle,
     leaders: Leaders,
     votes: Votes,
     read_leases: ReadLeases,
@@ -118,13 +118,13 @@ struct QueueTest {
 
 /// Runs a scenario to its end, and checks the whole run.
 pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run {
-    let _lowered = scenario.lower_bounds();
+    let _lowered = scenario.apply_lowered_bounds();
     let clients = (0..scenario.workload.clients).map(|id| Client::new(scenario, id, recorder));
     let stalls = |tape: &Tape| tape.stalls.iter().map(|stall| (stall.job, stall.by_us)).collect();
     let own = QueueTest {
         clients: clients.collect(),
         admin: Admin::new(scenario, recorder),
-        users: Users::new(scenario),
+        users: AccessControlActors::new(scenario),
         wakes: HashMap::default(),
         wishes: Vec::new(),
         history: History::default(),
@@ -136,7 +136,7 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
         damaged: 0,
         stalls: scenario.tape.as_ref().map(stalls),
         recorder: recorder.clone(),
-        judge: Judge::new(&scenario.engine),
+        judge: ModelOracle::new(&scenario.engine),
         leaders: Leaders::default(),
         votes: Votes::default(),
         read_leases: ReadLeases::default(),
@@ -147,7 +147,8 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
         told: LastTraced::default(),
     };
     let mut world = World::new(scenario, own, trace, recorder);
-    let result = world.run().and_then(|()| world.verify_all()).and_then(|()| world.restore_late());
+    let result =
+        world.run().and_then(|()| world.verify_all()).and_then(|()| world.check_late_restore());
     let QueueTest { history, leaders, coverage, true_time, .. } = &world.own;
     let counts = Counts {
         operations: history.operations.len() as u64,
@@ -156,7 +157,7 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
         changes: history.changes.len() as u64,
         installs: world.committed.installs(),
         damaged: world.own.damaged,
-        excused: world.nodes.iter().filter(|node| node.is_excused()).count() as u64,
+        excused: world.nodes.iter().filter(|node| node.refuses_damaged_disk()).count() as u64,
         ..Counts::default()
     };
     let mut coverage = coverage.clone().with_clocks(&true_time.clocks);
@@ -166,14 +167,14 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
     Run { outcome, history: world.own.history, log: world.committed.log().clone() }
 }
 
-impl Subject for QueueTest {
+impl SimulationTest for QueueTest {
     type Machine = Queues;
     type Event = QueueTestEvent;
 
     const TURNS_AT_DEADLINE: bool = true;
 
-    fn start_node(world: &mut World<Self>, node: u64) -> Checked {
-        let machine = &mut world.nodes[slot(node)];
+    fn start_node(world: &mut World<Self>, node: u64) -> CheckResult {
+        let machine = &mut world.nodes[node_index(node)];
         let was_running = machine.replica.is_some();
         machine.start(world.now_us, world.scenario, Queues::new)?;
         if !was_running && let Some(replica) = &mut machine.replica {
@@ -185,11 +186,13 @@ impl Subject for QueueTest {
     }
 
     fn start_clients(world: &mut World<Self>) {
-        let actors = [ADMIN, USERS].into_iter().chain(0..world.scenario.workload.clients);
+        let actors = [OPERATOR_CLIENT_ID, USERS_CLIENT_ID]
+            .into_iter()
+            .chain(0..world.scenario.workload.clients);
         actors.for_each(|actor| world.schedule_wake(actor));
     }
 
-    fn handle(world: &mut World<Self>, event: QueueTestEvent) -> Checked {
+    fn handle(world: &mut World<Self>, event: QueueTestEvent) -> CheckResult {
         match event {
             QueueTestEvent::Packet { from, to, connection, payload } => {
                 if world.connection(from, to) == Some(connection) {
@@ -201,57 +204,62 @@ impl Subject for QueueTest {
             QueueTestEvent::Time { from, to, message } => {
                 world.hash(kind::TIME, from << 8 | to, [0, 0]);
                 if world.handshake(NodeId(from), to) {
-                    world.arrive(to, Arrival::Time(NodeId(from), message));
+                    world.queue_input(to, NodeInput::Time(NodeId(from), message));
                 }
             }
             QueueTestEvent::ServerTime { node, life, server, packet } => {
                 world.hash(kind::TIME, node, [server as u64, 1]);
                 if world.node(node).life == life {
-                    world.arrive(node, Arrival::ServerTime(server, *packet));
+                    world.queue_input(node, NodeInput::ServerTime(server, *packet));
                 }
             }
-            QueueTestEvent::Ambush { leader, blink } => world.on_ambush(leader, blink)?,
+            QueueTestEvent::Ambush { leader, blink } => world.on_leader_isolation(leader, blink)?,
             QueueTestEvent::Wake { actor } => world.on_wake(actor),
         }
         Ok(())
     }
 
-    fn on_event(world: &mut World<Self>, node: u64, event: &replica::Event) -> Checked {
+    fn on_event(world: &mut World<Self>, node: u64, event: &replica::Event) -> CheckResult {
         world.on_event(node, event)
     }
 
-    fn send_message(world: &mut World<Self>, from: u64, to: u64, message: Message) -> Checked {
+    fn send_message(world: &mut World<Self>, from: u64, to: u64, message: Message) -> CheckResult {
         world.send_message(from, to, message)
     }
 
-    fn respond(world: &mut World<Self>, node: u64, token: Token, it: Response<Reply>) -> Checked {
+    fn respond(
+        world: &mut World<Self>,
+        node: u64,
+        token: Token,
+        it: Response<Reply>,
+    ) -> CheckResult {
         world.respond(node, token, it)
     }
 
-    fn check_node(world: &mut World<Self>, node: u64) -> Checked {
+    fn check_node(world: &mut World<Self>, node: u64) -> CheckResult {
         world.check_node(node)
     }
 
-    fn on_fault(world: &mut World<Self>, fault: Fault) -> Checked {
+    fn on_fault(world: &mut World<Self>, fault: Fault) -> CheckResult {
         world.on_engine_fault(fault)
     }
 
-    fn on_repair(world: &mut World<Self>) {
+    fn on_fault_phase_end(world: &mut World<Self>) {
         world.own.clients.iter_mut().for_each(Client::stop_generating);
         (0..world.scenario.workload.clients).for_each(|client| world.wake_after(1, client));
-        world.own.time_servers.lie(0);
+        world.own.time_servers.set_error(0);
         world.own.admin.stop();
         world.own.users.stop();
         world.send_probe();
         world.events.push(world.now_us + CHECK_EVERY_US, Event::Check);
     }
 
-    fn has_converged(world: &mut World<Self>) -> Checked<bool> {
+    fn has_converged(world: &mut World<Self>) -> CheckResult<bool> {
         world.upgrade_old_builds()?;
         world.check_convergence()
     }
 
-    fn end_turn(world: &mut World<Self>, node: u64) -> Checked {
+    fn end_turn(world: &mut World<Self>, node: u64) -> CheckResult {
         if world.node(node).driver.idle_turns > SPIN_TURNS_MAX {
             let explanation = format!("node {node} turns without end and does nothing");
             return world.fail(Rule::Progress, explanation);
@@ -261,8 +269,8 @@ impl Subject for QueueTest {
     }
 
     /// Checks that an older build writes no record that needs a higher feature level than it supports.
-    fn check_job(world: &World<Self>, node: u64, job: &Job) -> Checked {
-        let machine = &world.nodes[slot(node)];
+    fn check_job(world: &World<Self>, node: u64, job: &Job) -> CheckResult {
+        let machine = &world.nodes[node_index(node)];
         let spoken = world.scenario.level(machine.id, machine.life);
         if spoken == LEVEL_MAX {
             return Ok(());

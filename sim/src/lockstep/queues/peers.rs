@@ -2,12 +2,12 @@
 //!
 //! Owns sending and arrival. The oracles check a node's messages before they are sent. Next: `actors` for the clients.
 
-use super::actors::ADMIN;
-use super::users::USERS;
+use super::actors::OPERATOR_CLIENT_ID;
+use super::users::USERS_CLIENT_ID;
 use super::{QueueTest, QueueTestEvent};
 use crate::coverage::State;
-use crate::lockstep::node::{Arrival, Call, Node, slot};
-use crate::lockstep::world::{Checked, World, kind};
+use crate::lockstep::node::{Call, Node, NodeInput, node_index};
+use crate::lockstep::world::{CheckResult, World, kind};
 use crate::oracle::{Rule, Violation};
 use crate::scenario::tape::{Address, Kind};
 use crate::scenario::{GROUP, Moment};
@@ -55,13 +55,18 @@ impl Payload {
 }
 
 impl World<'_, QueueTest> {
-    pub(super) fn on_packet(&mut self, from: Address, to: Address, payload: Payload) -> Checked {
-        if to != Address::Client(USERS) {
+    pub(super) fn on_packet(
+        &mut self,
+        from: Address,
+        to: Address,
+        payload: Payload,
+    ) -> CheckResult {
+        if to != Address::Client(USERS_CLIENT_ID) {
             self.trace_received(from, to, &payload);
         }
         let [from, to] = [from, to].map(|address| match address {
             Address::Node(number) | Address::Client(number) => number,
-            Address::Operator => ADMIN,
+            Address::Operator => OPERATOR_CLIENT_ID,
         });
         match payload {
             Payload::Peer(message) => self.on_message(NodeId(from), to, message)?,
@@ -70,11 +75,11 @@ impl World<'_, QueueTest> {
             }
             Payload::Call(number, call) => {
                 self.hash(kind::CALL, to, [from, number]);
-                self.arrive(to, Arrival::Call(from, number, call));
+                self.queue_input(to, NodeInput::Call(from, number, call));
             }
             Payload::Disconnect => {
                 self.hash(kind::DISCONNECT, to, [from, 0]);
-                self.arrive(to, Arrival::Disconnected(from));
+                self.queue_input(to, NodeInput::Disconnected(from));
             }
             Payload::Response(number, life, response) => {
                 self.on_response(to, number, from, life, response)?
@@ -113,7 +118,7 @@ impl World<'_, QueueTest> {
         }
     }
 
-    pub(super) fn send_message(&mut self, from: u64, to: u64, message: Message) -> Checked {
+    pub(super) fn send_message(&mut self, from: u64, to: u64, message: Message) -> CheckResult {
         self.check_message(from, to, &message)?;
         let payload = if self.scenario.network.encode {
             let mut bytes = BytesMut::with_capacity(ENCODE_BUFFER_BYTES);
@@ -127,7 +132,7 @@ impl World<'_, QueueTest> {
     }
 
     /// Runs the oracles' checks on an outgoing peer message.
-    fn check_message(&mut self, from: u64, to: u64, message: &Message) -> Checked {
+    fn check_message(&mut self, from: u64, to: u64, message: &Message) -> CheckResult {
         let (now_us, sender, term) = (self.now_us, NodeId(from), message.term);
         match &message.body {
             Body::Append { records, .. } | Body::Records { records, .. } => {
@@ -166,23 +171,23 @@ impl World<'_, QueueTest> {
             | Body::OlderCopy { .. }
             | Body::Vouched { .. } => Ok(()),
             Body::Snapshot { meta, .. } => {
-                self.trigger_ambush(from, Moment::SnapshotSent);
+                self.isolate_leader_if_triggered(from, Moment::SnapshotSent);
                 self.own.snapshots.saw(now_us, sender, meta, &self.committed)
             }
             Body::TimeoutNow => {
-                self.trigger_ambush(from, Moment::TransferBegun);
+                self.isolate_leader_if_triggered(from, Moment::TransferBegun);
                 Ok(())
             }
         }
     }
 
-    fn on_message(&mut self, from: NodeId, node: u64, message: Message) -> Checked {
+    fn on_message(&mut self, from: NodeId, node: u64, message: Message) -> CheckResult {
         self.hash(kind::PEER, from.0 << 8 | node, fingerprint(&message));
         self.record_state_coverage(from, node, &message);
         if self.handshake(from, node) {
             let receiver = (NodeId(node), self.node(node).life);
             self.own.timeliness.received(self.now_us, from, receiver, &message)?;
-            self.arrive(node, Arrival::Peer(from, message));
+            self.queue_input(node, NodeInput::Peer(from, message));
         }
         Ok(())
     }
@@ -206,13 +211,13 @@ impl World<'_, QueueTest> {
 
     /// Records, for coverage, the protocol state in which a message reaches a node.
     fn record_state_coverage(&mut self, from: NodeId, node: u64, message: &Message) {
-        let (hears, speaks) = (&self.nodes[slot(node)], &self.nodes[slot(from.0)]);
+        let (hears, speaks) = (&self.nodes[node_index(node)], &self.nodes[node_index(from.0)]);
         let (Some(receiver), Some(sender)) = (&hears.replica, speaks.latest_replica()) else {
             return;
         };
         let state = State::of(receiver.raft(), sender.raft(), message);
         // A disk that loses acknowledged data can cause otherwise impossible states.
-        let may_have_forgotten = hears.drive.is_broken() || speaks.drive.is_broken();
+        let may_have_forgotten = hears.drive.has_ever_failed() || speaks.drive.has_ever_failed();
         if !may_have_forgotten || state.is_impossible().is_none() {
             self.own.coverage.add(state);
         }
@@ -245,7 +250,7 @@ impl World<'_, QueueTest> {
         }
     }
 
-    pub(super) fn decode(&self, bytes: &Bytes) -> Checked<Message> {
+    pub(super) fn decode(&self, bytes: &Bytes) -> CheckResult<Message> {
         let violation = |what: String| Violation::new(Rule::Integrity, self.now_us, what);
         let mut buffer = BytesMut::from(bytes.as_ref());
         let frame = take_frame(&mut buffer)

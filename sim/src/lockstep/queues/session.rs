@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 
 /// An invoked command; its contents are in the history.
 #[derive(Clone, Copy, Debug)]
-struct Pending {
+struct PendingCommand {
     operation: OperationId,
     is_answered: bool,
 }
@@ -27,7 +27,7 @@ pub(super) struct Session {
     /// The sequence number of the first command in `pending`.
     first: Sequence,
     /// The oldest unanswered command and all later ones, in order.
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingCommand>,
     /// How many of `pending` have been sent.
     sent: usize,
 }
@@ -72,11 +72,11 @@ impl Session {
         let sequence = Sequence(self.first.0 + self.pending.len() as u64);
         let action = Action::Command(command);
         let operation = history.invoke(client, now_us, Some((self.id, sequence)), action);
-        self.pending.push_back(Pending { operation, is_answered: false });
+        self.pending.push_back(PendingCommand { operation, is_answered: false });
     }
 
     /// Marks all commands from the oldest unanswered one on as unsent, so that they are resent.
-    pub(super) fn send_again(&mut self) {
+    pub(super) fn mark_for_resend(&mut self) {
         self.sent = 0;
     }
 

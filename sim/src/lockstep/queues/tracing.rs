@@ -7,7 +7,7 @@ use super::QueueTest;
 use super::peers::Payload;
 use crate::envelope;
 use crate::history::{OperationId, Outcome};
-use crate::lockstep::network::Arrivals;
+use crate::lockstep::network::ArrivalDelays;
 use crate::lockstep::node::{Call, Node};
 use crate::lockstep::world::World;
 use crate::scenario::tape::Address;
@@ -57,7 +57,7 @@ impl World<'_, QueueTest> {
         from: Address,
         to: Address,
         payload: &Payload,
-        arrivals: Arrivals,
+        arrivals: ArrivalDelays,
     ) {
         if self.trace.is_read() {
             let (topic, what) = self.describe(payload);

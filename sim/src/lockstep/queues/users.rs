@@ -19,7 +19,7 @@ use engine::ids::{MessageId, Sequence, SessionId, UserId};
 use engine::queue::{Command, Reply};
 
 /// The client number that the user and the administrator share, which no ordinary client has.
-pub(super) const USERS: u64 = u64::MAX - 1;
+pub(super) const USERS_CLIENT_ID: u64 = u64::MAX - 1;
 /// An unanswered request is retried after this many microseconds.
 const REQUEST_TIMEOUT_US: u64 = 300_000;
 /// The longest pause between requests, microseconds.
@@ -29,7 +29,7 @@ const QUEUE: &str = "guarded";
 
 /// The state of the current user's access right.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum RightState {
+enum PermissionState {
     /// The user does not exist yet.
     Coming,
     /// The user has the permission.
@@ -49,13 +49,13 @@ struct PendingRequest {
 
 /// Two simulated actors: a user who sends commands, and an administrator who grants and revokes its access.
 #[derive(Debug)]
-pub(super) struct Users {
+pub(super) struct AccessControlActors {
     seed: u64,
     machines: u64,
     is_active: bool,
     /// The number of the current user; each round has a new one.
     number: u64,
-    standing: RightState,
+    standing: PermissionState,
     next_request: u64,
     /// The administrator's request in flight.
     change: Option<PendingRequest>,
@@ -71,7 +71,7 @@ pub(super) struct Users {
     targets: [u64; 2],
 }
 
-impl Users {
+impl AccessControlActors {
     /// Creates the user and the administrator. They are active in a third of the scenarios, but never in `gentle` ones,
     /// whose workload is sized to the links' bandwidth.
     pub(super) fn new(scenario: &Scenario) -> Self {
@@ -81,7 +81,7 @@ impl Users {
             is_active: Stream::new(scenario.seed, "users").one_in(3)
                 && !scenario.has_only_restart_faults(),
             number: 1,
-            standing: RightState::Coming,
+            standing: PermissionState::Coming,
             next_request: 1,
             change: None,
             change_us: 1_000,
@@ -107,7 +107,7 @@ impl Users {
         };
         let user = due(self.call, self.call_us);
         let both = match self.standing {
-            RightState::Coming => due(self.change, self.change_us),
+            PermissionState::Coming => due(self.change, self.change_us),
             _ => due(self.change, self.change_us).min(user),
         };
         self.is_active.then_some(both)
@@ -122,10 +122,10 @@ impl Users {
     }
 
     /// The administrator's next change to the user or its permission.
-    fn change(&self) -> AccessChange {
+    fn next_access_change(&self) -> AccessChange {
         let name = self.name();
         let mut rights = Rights::default();
-        if self.standing == RightState::Coming {
+        if self.standing == PermissionState::Coming {
             rights.manage = vec![QUEUE.to_owned()];
             return AccessChange::Add { name, rights, token: TokenHash([1; 32]) };
         }
@@ -150,23 +150,24 @@ impl Users {
                 (None, self.decision_stream().between(1, self.machines));
         }
         if self.change.is_none() && self.change_us <= now_us {
-            if let RightState::May(id) = self.standing {
-                self.standing = RightState::Losing(id);
+            if let PermissionState::May(id) = self.standing {
+                self.standing = PermissionState::Losing(id);
             }
-            if let RightState::MayNot(..) = self.standing {
-                (self.standing, self.session, self.call) = (RightState::Coming, None, None);
+            if let PermissionState::MayNot(..) = self.standing {
+                (self.standing, self.session, self.call) = (PermissionState::Coming, None, None);
                 self.block = Bytes::new();
                 self.number += 1;
             }
-            let call = Call::Access(self.change());
+            let call = Call::Access(self.next_access_change());
             self.change = Some(self.send(now_us, self.targets[0], call, wishes));
         }
         self.wake_user(now_us, history, wishes);
     }
 
     fn wake_user(&mut self, now_us: u64, history: &mut History, wishes: &mut Vec<ClientOutput>) {
-        let (RightState::May(id) | RightState::Losing(id) | RightState::MayNot(id, _)) =
-            self.standing
+        let (PermissionState::May(id)
+        | PermissionState::Losing(id)
+        | PermissionState::MayNot(id, _)) = self.standing
         else {
             return;
         };
@@ -193,7 +194,12 @@ impl Users {
         let command = Command::Delete { queue: QUEUE.to_owned(), ids };
         let mut block = BlockBuilder::commands(session, sequence, sequence);
         block.push_with(|out| command.encode_into(out));
-        history.invoke(USERS, now_us, Some((session, sequence)), Action::Command(command));
+        history.invoke(
+            USERS_CLIENT_ID,
+            now_us,
+            Some((session, sequence)),
+            Action::Command(command),
+        );
         block.finish().into()
     }
 
@@ -214,7 +220,7 @@ impl Users {
     ///
     /// # Errors
     /// [`Rule::Linearizability`].
-    pub(super) fn answer(
+    pub(super) fn handle_response(
         &mut self,
         now_us: u64,
         from: u64,
@@ -241,7 +247,11 @@ impl Users {
         match response {
             Response::SessionOpened(session) if self.session.is_none() => {
                 let session = *session;
-                history.sessions.push(OpenedSession { client: USERS, at_us: now_us, session });
+                history.sessions.push(OpenedSession {
+                    client: USERS_CLIENT_ID,
+                    at_us: now_us,
+                    session,
+                });
                 (self.session, self.command) = (Some(session), (Sequence::ZERO, 0));
                 self.block = Bytes::new();
                 Ok(())
@@ -268,20 +278,20 @@ impl Users {
 
     fn on_change_confirmed(&mut self, now_us: u64, access: Option<&Access>) {
         self.standing = match self.standing {
-            RightState::Coming => match access.and_then(|access| access.named(&self.name())) {
-                Some(user) => RightState::May(user.id),
+            PermissionState::Coming => match access.and_then(|access| access.named(&self.name())) {
+                Some(user) => PermissionState::May(user.id),
                 // The node that confirmed the change has since stopped, so the user's id is unknown.
-                None => RightState::Coming,
+                None => PermissionState::Coming,
             },
-            RightState::May(id) | RightState::Losing(id) | RightState::MayNot(id, _) => {
-                RightState::MayNot(id, now_us)
-            }
+            PermissionState::May(id)
+            | PermissionState::Losing(id)
+            | PermissionState::MayNot(id, _) => PermissionState::MayNot(id, now_us),
         };
     }
 
     fn check_command_was_allowed(&self, now_us: u64) -> Result<(), Violation> {
         match self.standing {
-            RightState::MayNot(id, since_us) if since_us < self.command.1 => {
+            PermissionState::MayNot(id, since_us) if since_us < self.command.1 => {
                 let (sequence, asked_us) = self.command;
                 let explanation = format!(
                     "command {sequence} of user {id} took effect; it was asked for at {asked_us} us, and the right to it \
@@ -299,7 +309,7 @@ impl Users {
         asked: PendingRequest,
         why: &str,
     ) -> Result<(), Violation> {
-        let RightState::May(id) = self.standing else { return Ok(()) };
+        let PermissionState::May(id) = self.standing else { return Ok(()) };
         let explanation = format!(
             "user {id} had its right all along, and was refused what it asked at {} us: {why}",
             asked.sent_us
@@ -336,7 +346,8 @@ mod tests {
         let (mut users, mut commands) = (0, 0);
         for seed in 0..60 {
             let run = run_traced(&Scenario::from_seed(seed), Trace::hash_only());
-            let opened = run.history.sessions.iter().filter(|it| it.client == super::USERS);
+            let opened =
+                run.history.sessions.iter().filter(|it| it.client == super::USERS_CLIENT_ID);
             let sessions: Vec<SessionId> = opened.map(|it| it.session).collect();
             for entry in run.log.entries() {
                 let decided = Decided::read(entry.kind, &entry.payload);

@@ -1,11 +1,11 @@
 //! Runs the oracles: after each turn, while the cluster heals, and over the whole run.
 
 use super::QueueTest;
-use super::actors::ADMIN;
+use super::actors::OPERATOR_CLIENT_ID;
 use crate::envelope;
 use crate::history::Outcome;
-use crate::lockstep::node::{Node, slot};
-use crate::lockstep::world::{Checked, World, kind};
+use crate::lockstep::node::{Node, node_index};
+use crate::lockstep::world::{CheckResult, World, kind};
 use crate::oracle::committed::{Applied, Indices, check_logs_match};
 use crate::oracle::digests::Digests;
 use crate::oracle::pools;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 impl World<'_, QueueTest> {
     /// Checks and traces an event that a node reported.
-    pub(super) fn on_event(&mut self, node: u64, event: &Event) -> Checked {
+    pub(super) fn on_event(&mut self, node: u64, event: &Event) -> CheckResult {
         if self.trace.is_read() {
             let what = format::event(event, self.node(node).role.0 == RoleName::Leader);
             self.trace_with_role(Party::Node(node), what);
@@ -41,7 +41,7 @@ impl World<'_, QueueTest> {
                 }
                 if role == RoleName::Leader {
                     self.check_elected(node)?;
-                    self.trigger_ambush(node, Turning::Elected);
+                    self.isolate_leader_if_triggered(node, Turning::Elected);
                 }
             }
             Event::Applied { index, term, hlc } => {
@@ -50,17 +50,25 @@ impl World<'_, QueueTest> {
                 let replica = self.node(node).replica.as_ref();
                 let in_term = replica.map_or(term, |replica| replica.raft().term());
                 self.committed.applied(now_us, NodeId(node), in_term, applied)?;
-                self.own.judge.follow(now_us, &self.own.history, self.committed.log())?;
+                self.own.judge.check_new_entries(
+                    now_us,
+                    &self.own.history,
+                    self.committed.log(),
+                )?;
                 let replicas = || self.nodes.iter().filter_map(|node| node.replica.as_ref());
                 let slowest = || replicas().map(Replica::applied_index).min().unwrap_or_default();
-                self.own.judge.catch_up(&self.own.history, self.committed.log(), slowest)?;
+                self.own.judge.check_reads_up_to_slowest(
+                    &self.own.history,
+                    self.committed.log(),
+                    slowest,
+                )?;
             }
             Event::Truncated { from } => self.hash(kind::OTHER, node, [1, from.0]),
             Event::Membership { index, ref membership } => {
                 self.hash(kind::OTHER, node, [3, index.0]);
                 self.node(node).seen.memberships[1] = Arc::new((**membership).clone());
                 if membership.is_joint() && self.node(node).role.0 == RoleName::Leader {
-                    self.trigger_ambush(node, Turning::JointEntered);
+                    self.isolate_leader_if_triggered(node, Turning::JointEntered);
                 }
             }
             Event::Removed { index } => {
@@ -88,8 +96,8 @@ impl World<'_, QueueTest> {
         Ok(())
     }
 
-    fn check_elected(&mut self, node: u64) -> Checked {
-        let (now_us, machine) = (self.now_us, &self.nodes[slot(node)]);
+    fn check_elected(&mut self, node: u64) -> CheckResult {
+        let (now_us, machine) = (self.now_us, &self.nodes[node_index(node)]);
         let Some(replica) = &machine.replica else { return Ok(()) };
         let [before, now] = &machine.seen.memberships;
         self.own.votes.elected(now_us, machine.id, machine.role.1, [before, now])?;
@@ -104,7 +112,7 @@ impl World<'_, QueueTest> {
     }
 
     /// Checks a node after each of its turns.
-    pub(super) fn check_node(&mut self, node: u64) -> Checked {
+    pub(super) fn check_node(&mut self, node: u64) -> CheckResult {
         let now_us = self.now_us;
         let spoken = self.scenario.level(NodeId(node), self.node(node).life);
         let machine = self.node(node);
@@ -124,9 +132,9 @@ impl World<'_, QueueTest> {
         )?;
         if leads && raft.term_at(raft.last_index()) == Some(term) {
             let at = machine.clock.steady(now_us);
-            machine.seen.pace.note_steps(raft);
+            machine.seen.pace.restart_if_clock_stepped(raft);
             machine.seen.pace.stamped(now_us, NodeId(node), term, at, raft.last_stamp())?;
-            machine.seen.pace.note_settled(replica.is_log_time_settled());
+            machine.seen.pace.note_log_time_initialised(replica.is_log_time_settled());
         }
         let is_at_index = has_applied && replica.is_between_entries();
         if is_at_index && Digests::is_due(applied, replica.machine().message_count()) {
@@ -141,7 +149,7 @@ impl World<'_, QueueTest> {
         self.check_timeliness(node)?;
         if has_committed && leads {
             self.check_commit(node, commit)?;
-            self.trigger_ambush(node, Turning::Committed);
+            self.isolate_leader_if_triggered(node, Turning::Committed);
         }
         let [before, now] = &mut self.node(node).seen.memberships;
         if !Arc::ptr_eq(before, now) {
@@ -150,34 +158,34 @@ impl World<'_, QueueTest> {
         Ok(())
     }
 
-    fn check_time(&mut self, node: u64) -> Checked {
+    fn check_time(&mut self, node: u64) -> CheckResult {
         let at_us = self.now_us;
-        let machine = &self.nodes[slot(node)];
+        let machine = &self.nodes[node_index(node)];
         let Some(replica) = &machine.replica else { return Ok(()) };
         let moment = Moment {
             at_us,
-            truth: machine.clock.truth(at_us),
+            truth: machine.clock.true_utc(at_us),
             now: machine.clock.now(at_us),
-            is_steady_sound: machine.clock.is_steady_sound(),
-            are_servers_sound: self.own.time_servers.are_sound(),
+            is_steady_sound: machine.clock.is_steady_drift_in_tolerance(),
+            are_servers_sound: self.own.time_servers.is_majority_correct(),
         };
         self.own.true_time.turned(&moment, replica)
     }
 
-    fn check_timeliness(&mut self, node: u64) -> Checked {
-        let machine = &self.nodes[slot(node)];
+    fn check_timeliness(&mut self, node: u64) -> CheckResult {
+        let machine = &self.nodes[node_index(node)];
         let Some(replica) = &machine.replica else { return Ok(()) };
         let turn = Turn { at_us: self.now_us, node: machine.id, replica };
         let life_of = |node: NodeId| {
-            let machine = &self.nodes[slot(node.0)];
+            let machine = &self.nodes[node_index(node.0)];
             machine.replica.as_ref().map(|_| machine.life)
         };
         self.own.timeliness.turned(&turn, life_of, self.committed.log())
     }
 
     /// A leader whose disk is stalled must consider itself unhealthy, so that it transfers leadership.
-    fn check_leader_health(&mut self, node: u64) -> Checked {
-        let (now_us, machine) = (self.now_us, &self.nodes[slot(node)]);
+    fn check_leader_health(&mut self, node: u64) -> CheckResult {
+        let (now_us, machine) = (self.now_us, &self.nodes[node_index(node)]);
         let Some(raft) = machine.replica.as_ref().map(Replica::raft) else { return Ok(()) };
         // Twice the current election timeout, which adapts to the round-trip time.
         let patience = raft.election_timeout() + raft.election_timeout();
@@ -193,11 +201,11 @@ impl World<'_, QueueTest> {
     }
 
     /// Checks that a committed entry is durable on a quorum, unless the scenario makes syncs do nothing.
-    fn check_commit(&mut self, node: u64, commit: LogIndex) -> Checked {
+    fn check_commit(&mut self, node: u64, commit: LogIndex) -> CheckResult {
         if self.scenario.disk.lying_sync {
             return Ok(());
         }
-        let (now_us, machine) = (self.now_us, &self.nodes[slot(node)]);
+        let (now_us, machine) = (self.now_us, &self.nodes[node_index(node)]);
         let Some(term) = machine.replica.as_ref().and_then(|replica| replica.term_at(commit))
         else {
             return Ok(());
@@ -215,8 +223,13 @@ impl World<'_, QueueTest> {
     }
 
     /// Checks that the match index that a follower reports in `term` is durable on its disk.
-    pub(super) fn check_match_is_durable(&self, node: u64, term: Term, index: LogIndex) -> Checked {
-        let machine = &self.nodes[slot(node)];
+    pub(super) fn check_match_is_durable(
+        &self,
+        node: u64,
+        term: Term,
+        index: LogIndex,
+    ) -> CheckResult {
+        let machine = &self.nodes[node_index(node)];
         let Some(replica) = &machine.replica else { return Ok(()) };
         // A response from an earlier term, delayed until a sync, may refer to entries that were replaced since.
         let is_late = replica.raft().term() != term;
@@ -233,7 +246,7 @@ impl World<'_, QueueTest> {
     }
 
     /// Checks that a membership change is answered only after it is committed.
-    pub(super) fn check_change_is_committed(&mut self, node: u64, index: LogIndex) -> Checked {
+    pub(super) fn check_change_is_committed(&mut self, node: u64, index: LogIndex) -> CheckResult {
         let Some(replica) = &self.node(node).replica else { return Ok(()) };
         let commit = replica.raft().commit_index();
         if index <= commit {
@@ -263,7 +276,7 @@ impl World<'_, QueueTest> {
     }
 
     /// Whether the cluster has converged. Fails if the time limit has passed.
-    pub(super) fn check_convergence(&mut self) -> Checked<bool> {
+    pub(super) fn check_convergence(&mut self) -> CheckResult<bool> {
         let is_answered = self.is_probe_answered();
         let probe = self.own.clients.len() - 1;
         if !is_answered && self.own.clients[probe].unanswered() == 0 {
@@ -284,9 +297,9 @@ impl World<'_, QueueTest> {
         if !self.committed.memberships().is_settled() {
             found.push(format!("the membership of entry {made_at} is joint"));
         }
-        self.schedule_wake(ADMIN);
-        for machine in self.nodes.iter().filter(|machine| machine.unresolved() > 0) {
-            let (node, count) = (machine.id, machine.unresolved());
+        self.schedule_wake(OPERATOR_CLIENT_ID);
+        for machine in self.nodes.iter().filter(|machine| machine.unanswered_requests() > 0) {
+            let (node, count) = (machine.id, machine.unanswered_requests());
             found.push(format!("node {node} has not resolved {count} requests"));
         }
         found.extend(self.members_without_time());
@@ -311,12 +324,12 @@ impl World<'_, QueueTest> {
         let lost = self.members().filter(|machine| {
             machine.replica.as_ref().is_some_and(|replica| !knows(machine, replica))
         });
-        let lost = lost.filter(|_| self.own.time_servers.are_sound());
+        let lost = lost.filter(|_| self.own.time_servers.is_majority_correct());
         lost.map(|machine| format!("node {} does not know what time it is", machine.id)).collect()
     }
 
     /// Checks all rules over the whole run.
-    pub(super) fn verify_all(&mut self) -> Checked {
+    pub(super) fn verify_all(&mut self) -> CheckResult {
         let model = self.own.judge.finish(&self.own.history, self.committed.log())?;
         self.own.true_time.check_expiries(self.now_us, self.committed.log(), model)?;
         let memberships = self.committed.memberships();

@@ -6,8 +6,8 @@
 
 use super::peers::Payload;
 use super::{QueueTest, QueueTestEvent};
-use crate::lockstep::network::Arrivals;
-use crate::lockstep::node::{Arrival, Call, slot};
+use crate::lockstep::network::ArrivalDelays;
+use crate::lockstep::node::{Call, NodeInput, node_index};
 use crate::lockstep::world::World;
 use crate::scenario::GROUP;
 use crate::scenario::tape::{Address, Kind};
@@ -23,17 +23,17 @@ const SMALL_FRAME_BYTES: u64 = 48;
 
 /// Identifies a connection between two endpoints: the sum of their processes' incarnation numbers, which changes when
 /// either restarts.
-pub(super) type Connection = u64;
+pub(super) type ConnectionId = u64;
 
 /// The one-way links by sender and receiver, each with the id of its current connection.
-pub(super) type Wires = BTreeMap<(Address, Address), (Connection, Wire)>;
+pub(super) type Wires = BTreeMap<(Address, Address), (ConnectionId, Wire)>;
 
 /// A long frame on its way between two nodes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FrameInTransit {
     from: u64,
     to: u64,
-    connection: Connection,
+    connection: ConnectionId,
     /// When the frame's last byte arrives.
     ends_us: u64,
 }
@@ -67,11 +67,12 @@ const fn node_of(address: Address) -> Option<u64> {
 impl World<'_, QueueTest> {
     /// The id of the connection between two endpoints; `None` while either is down. If the scenario does not simulate
     /// bandwidth, connections never break.
-    pub(super) fn connection(&self, from: Address, to: Address) -> Option<Connection> {
+    pub(super) fn connection(&self, from: Address, to: Address) -> Option<ConnectionId> {
         if !self.physics.has_links() {
             return Some(0);
         }
-        let machines = [from, to].into_iter().filter_map(node_of).map(|it| &self.nodes[slot(it)]);
+        let machines =
+            [from, to].into_iter().filter_map(node_of).map(|it| &self.nodes[node_index(it)]);
         machines.map(|machine| machine.replica.as_ref().map(|_| machine.life)).sum()
     }
 
@@ -81,8 +82,8 @@ impl World<'_, QueueTest> {
         &mut self,
         (from, to): (Address, Address),
         payload: Option<&Payload>,
-        arrivals: Arrivals,
-    ) -> Arrivals {
+        arrivals: ArrivalDelays,
+    ) -> ArrivalDelays {
         if !self.physics.is_on() || arrivals == [None, None] {
             return arrivals;
         }
@@ -97,7 +98,7 @@ impl World<'_, QueueTest> {
                 *wire = Wire::default();
             }
             let busy_us = link.busy_us(payload.map_or(SMALL_FRAME_BYTES, Payload::bytes));
-            last_us = wire.carry(last_us, busy_us).end + link.one_way_latency_us();
+            last_us = wire.enqueue_transfer(last_us, busy_us).end + link.one_way_latency_us();
             let has_tail = matches!(
                 payload.map(Payload::kind),
                 Some(Kind::Append | Kind::Snapshot | Kind::Fetched)
@@ -140,12 +141,12 @@ impl World<'_, QueueTest> {
     }
 
     /// Tells `to` that bytes of a long frame are being transferred, if the connection is up. Returns whether it is.
-    fn report_bytes_moving(&mut self, from: u64, to: u64, connection: Connection) -> bool {
+    fn report_bytes_moving(&mut self, from: u64, to: u64, connection: ConnectionId) -> bool {
         let ends = (Address::Node(from), Address::Node(to));
         let is_up =
             self.links.is_up(ends.0, ends.1) && self.connection(ends.0, ends.1) == Some(connection);
         if is_up {
-            self.arrive(to, Arrival::BytesMoving(NodeId(from)));
+            self.queue_input(to, NodeInput::BytesMoving(NodeId(from)));
         }
         is_up
     }
@@ -156,8 +157,8 @@ impl World<'_, QueueTest> {
             let Some(link) = self.physics.link(node, Some(other)) else { continue };
             if self.node(other).replica.is_some() {
                 let round_trip = Micros(link.round_trip_us);
-                self.arrive(node, Arrival::RoundTrip(NodeId(other), round_trip));
-                self.arrive(other, Arrival::RoundTrip(NodeId(node), round_trip));
+                self.queue_input(node, NodeInput::RoundTrip(NodeId(other), round_trip));
+                self.queue_input(other, NodeInput::RoundTrip(NodeId(node), round_trip));
             }
         }
     }

@@ -121,7 +121,7 @@ impl<S: StateMachine> Simulation<S> {
     /// rebuilds its state from a snapshot and the log.
     #[must_use]
     pub fn from_seed(seed: u64, make: impl Fn(NodeId) -> S + 'static) -> Self {
-        Self::of(Scenario::without_physics(seed), make)
+        Self::of(Scenario::without_performance_model(seed), make)
     }
 
     /// A cluster of three nodes that serves clients for three seconds without any fault.
@@ -164,6 +164,6 @@ impl<S: StateMachine> Simulation<S> {
     /// take all its randomness from the given stream.
     #[must_use]
     pub fn run(self, mut draw: impl FnMut(&mut Stream) -> Operation) -> Outcome {
-        sweep::outcome_of(self.scenario.seed, || subject::run(&self, &mut draw))
+        sweep::outcome_catching_panic(self.scenario.seed, || subject::run(&self, &mut draw))
     }
 }

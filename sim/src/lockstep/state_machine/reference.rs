@@ -77,7 +77,7 @@ impl<'r, S: StateMachine> Reference<'r, S> {
     /// If the entry is a relocation, which only the engine can decode.
     pub(super) fn apply(&mut self, now_us: u64, entry: &CommittedEntry) -> Result<(), Violation> {
         assert_eq!(entry.index, self.applied.next());
-        self.note_time(entry);
+        self.record_entry_time(entry);
         self.machine.advance(entry.index, entry.stamp);
         let window_millis = self.agreement.map_or(0, |it| it.settings.dedup_window_millis);
         self.sessions.advance(self.timeline.retry_time(entry.stamp, window_millis));
@@ -112,7 +112,7 @@ impl<'r, S: StateMachine> Reference<'r, S> {
         })
     }
 
-    fn note_time(&mut self, entry: &CommittedEntry) {
+    fn record_entry_time(&mut self, entry: &CommittedEntry) {
         let from = core::mem::replace(&mut self.stamp, entry.stamp);
         let has_timeline = self.agreement.is_some_and(|it| it.level >= LEVEL_TIMELINE);
         match entry.time_change() {

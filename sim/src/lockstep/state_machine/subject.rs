@@ -1,4 +1,4 @@
-//! The lockstep test (`Subject`) of a user's state machine.
+//! The lockstep test (`SimulationTest`) of a user's state machine.
 //!
 //! Owns the clients and the reference copy, and connects them to the loop in `lockstep::world`. Omits what finds bugs
 //! only in the engine: event-triggered leader partitions, stalled and damaged disks, timekeeping and upgrades. Next:
@@ -9,8 +9,8 @@ use super::client::{Client, NextStep, Operation};
 use super::reference::Reference;
 use crate::coverage::Coverage;
 use crate::lockstep::event::Event;
-use crate::lockstep::node::Arrival;
-use crate::lockstep::world::{Checked, Subject, World, kind};
+use crate::lockstep::node::NodeInput;
+use crate::lockstep::world::{CheckResult, SimulationTest, World, kind};
 use crate::oracle::committed::{Applied, Indices};
 use crate::oracle::progress::{ClientState, obstacles, stuck};
 use crate::outcome::{Counts, Outcome};
@@ -28,7 +28,7 @@ use engine::state_machine::StateMachine;
 use engine::{block, replica};
 
 /// The node id of the reference copy, which never fails.
-const REFERENCE: NodeId = NodeId(0);
+const REFERENCE_NODE: NodeId = NodeId(0);
 
 /// The delay before a client retries a refused request, in microseconds.
 const RETRY_US: u64 = 5_000;
@@ -37,7 +37,7 @@ const RETRY_US: u64 = 5_000;
 #[derive(Clone)]
 enum MachineTestEvent<R> {
     /// A peer message or a client request reaches a node.
-    AtNode { node: u64, arrival: Arrival },
+    AtNode { node: u64, arrival: NodeInput },
     /// An answer reaches a client, with the request's number.
     AtClient { client: u64, asked: u64, response: Response<R> },
     /// A client sends or retries a request, unless the request number `asked` is no longer its latest.
@@ -58,16 +58,16 @@ pub(super) fn run<S: StateMachine>(
     draw: &mut dyn FnMut(&mut Stream) -> Operation,
 ) -> Outcome {
     let Simulation { scenario, make, invariant } = simulation;
-    let _lowered = scenario.lower_bounds();
+    let _lowered = scenario.apply_lowered_bounds();
     let clients = (0..scenario.workload.clients).map(|id| Client::new(scenario, id)).collect();
-    let reference = Reference::new(make(REFERENCE), &scenario.limits(), invariant);
+    let reference = Reference::new(make(REFERENCE_NODE), &scenario.limits(), invariant);
     let own = MachineTest { make, draw, clients, reference, counts: Counts::default() };
     let mut world = World::new(scenario, own, sweep::trace_for_user_test(), &Recorder::default());
     let result = world.run();
     world.outcome(result, world.own.counts, Coverage::default())
 }
 
-impl<S: StateMachine> Subject for MachineTest<'_, S> {
+impl<S: StateMachine> SimulationTest for MachineTest<'_, S> {
     type Machine = S;
     type Event = MachineTestEvent<S::Reply>;
 
@@ -81,9 +81,9 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
         }
     }
 
-    fn handle(world: &mut World<Self>, event: Self::Event) -> Checked {
+    fn handle(world: &mut World<Self>, event: Self::Event) -> CheckResult {
         match event {
-            MachineTestEvent::AtNode { node, arrival } => world.arrive(node, arrival),
+            MachineTestEvent::AtNode { node, arrival } => world.queue_input(node, arrival),
             MachineTestEvent::AtClient { client, asked, response } => {
                 world.on_answer(client, asked, response)?
             }
@@ -92,15 +92,15 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
         Ok(())
     }
 
-    fn send_message(world: &mut World<Self>, from: u64, to: u64, message: Message) -> Checked {
+    fn send_message(world: &mut World<Self>, from: u64, to: u64, message: Message) -> CheckResult {
         let kind = Kind::of(&message.body);
         let event =
-            MachineTestEvent::AtNode { node: to, arrival: Arrival::Peer(NodeId(from), message) };
+            MachineTestEvent::AtNode { node: to, arrival: NodeInput::Peer(NodeId(from), message) };
         world.send(Address::Node(from), Address::Node(to), kind, event);
         Ok(())
     }
 
-    fn on_fault(world: &mut World<Self>, fault: Fault) -> Checked {
+    fn on_fault(world: &mut World<Self>, fault: Fault) -> CheckResult {
         let steps = match fault {
             Fault::TimeServer { nodes, by_ms, slew_ppm } => {
                 follow_time_server(&nodes, by_ms, slew_ppm)
@@ -113,18 +113,18 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
             // Event-triggered leader partitions and disk damage are not injected in this test.
             _ => Vec::new(),
         };
-        steps.into_iter().for_each(|(after_ms, step)| world.follow_up(after_ms, step));
+        steps.into_iter().for_each(|(after_ms, step)| world.schedule_follow_up(after_ms, step));
         Ok(())
     }
 
     /// When the fault phase ends, gives each client one more operation, to check that all are served.
-    fn on_repair(world: &mut World<Self>) {
+    fn on_fault_phase_end(world: &mut World<Self>) {
         world.own.clients.iter_mut().for_each(|client| client.left = Some(1));
         Self::start_clients(world);
         world.events.push(world.now_us, Event::Check);
     }
 
-    fn on_event(world: &mut World<Self>, node: u64, event: &replica::Event) -> Checked {
+    fn on_event(world: &mut World<Self>, node: u64, event: &replica::Event) -> CheckResult {
         let now_us = world.now_us;
         let has_led = world.node(node).role.0 == RoleName::Leader;
         world.trace_step(Party::Node(node), || format::event(event, has_led));
@@ -141,7 +141,7 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
                 {
                     world.own.reference.apply(now_us, entry)?;
                     let digest = world.own.reference.digest();
-                    world.digests.saw(now_us, REFERENCE, index, digest)?;
+                    world.digests.saw(now_us, REFERENCE_NODE, index, digest)?;
                 }
             }
             replica::Event::Installed { index, term, hlc } => {
@@ -159,9 +159,9 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
         node: u64,
         token: Token,
         response: Response<S::Reply>,
-    ) -> Checked {
+    ) -> CheckResult {
         let now_us = world.now_us;
-        if let Some((client, asked)) = world.node(node).resolve(now_us, token)? {
+        if let Some((client, asked)) = world.node(node).resolve_token(now_us, token)? {
             let event = MachineTestEvent::AtClient { client, asked, response };
             world.send(Address::Node(node), Address::Client(client), Kind::Answer, event);
         }
@@ -169,7 +169,7 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
     }
 
     /// If a node's state has changed, compares it with the other nodes' state at the same index.
-    fn check_node(world: &mut World<Self>, node: u64) -> Checked {
+    fn check_node(world: &mut World<Self>, node: u64) -> CheckResult {
         let now_us = world.now_us;
         let machine = world.node(node);
         let Some(replica) = &machine.replica else { return Ok(()) };
@@ -190,7 +190,7 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
     }
 
     /// Starts a node's process, if it does not run, with an empty state machine.
-    fn start_node(world: &mut World<Self>, node: u64) -> Checked {
+    fn start_node(world: &mut World<Self>, node: u64) -> CheckResult {
         let (now_us, scenario, make) = (world.now_us, world.scenario, world.own.make);
         world.node(node).start(now_us, scenario, |_| make(NodeId(node)))?;
         world.schedule_turn(node);
@@ -201,7 +201,7 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
     ///
     /// # Errors
     /// [`Rule::Progress`] if the time limit has passed.
-    fn has_converged(world: &mut World<Self>) -> Checked<bool> {
+    fn has_converged(world: &mut World<Self>) -> CheckResult<bool> {
         let nodes: Vec<_> =
             world.nodes.iter().map(|machine| (machine.id, machine.state())).collect();
         let unanswered = |client: &Client| usize::from(client.left != Some(0));
@@ -260,11 +260,12 @@ impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
         let asked = it.asked;
         let timeout_us = self.scenario.workload.request_timeout_ms * 1_000;
         self.schedule_after(timeout_us, MachineTestEvent::Wake { client, asked });
-        let event = MachineTestEvent::AtNode { node, arrival: Arrival::Call(client, asked, call) };
+        let event =
+            MachineTestEvent::AtNode { node, arrival: NodeInput::Call(client, asked, call) };
         self.send(Address::Client(client), Address::Node(node), Kind::Request, event);
     }
 
-    fn on_answer(&mut self, client: u64, asked: u64, response: Response<S::Reply>) -> Checked {
+    fn on_answer(&mut self, client: u64, asked: u64, response: Response<S::Reply>) -> CheckResult {
         let (now_us, pause_us) = (self.now_us, self.scenario.workload.pause_us);
         let it = &self.own.clients[client as usize];
         if it.asked != asked || !it.is_waiting {

@@ -134,7 +134,7 @@ fn broken_rule(run: impl Fn(u64) -> Outcome) -> (Rule, String) {
 }
 
 #[test]
-fn a_right_state_machine_passes_whatever_fails() {
+fn a_correct_state_machine_passes_under_random_faults() {
     each_seed(0..100, |seed| simulate(seed, Mistake::None));
 }
 
@@ -162,7 +162,7 @@ fn a_state_that_depends_on_the_local_clock_is_found() {
 }
 
 #[test]
-fn a_store_of_its_own_to_which_commands_are_applied_again_after_a_restart_is_found() {
+fn reapplying_commands_to_an_external_store_after_a_restart_is_detected() {
     let (rule, explanation) = broken_rule(|seed| {
         let stores: RefCell<BTreeMap<NodeId, Cache>> = RefCell::default();
         let open = move |node| {
@@ -175,7 +175,7 @@ fn a_store_of_its_own_to_which_commands_are_applied_again_after_a_restart_is_fou
 }
 
 #[test]
-fn a_snapshot_that_lacks_a_part_of_the_state_is_found_by_the_answers() {
+fn an_incomplete_snapshot_is_detected_through_wrong_replies() {
     let (rule, explanation) = broken_rule(|seed| simulate(seed, Mistake::HalfASnapshot));
     assert_eq!(rule, Rule::Linearizability, "{explanation}");
 }
@@ -187,7 +187,7 @@ fn a_snapshot_that_cannot_be_restored_is_found() {
 }
 
 #[test]
-fn an_invariant_that_does_not_hold_is_told_with_the_entry_that_broke_it() {
+fn a_violated_invariant_is_reported_with_the_entry_that_broke_it() {
     let (rule, explanation) = broken_rule(|seed| {
         Simulation::from_seed(seed, |_| Cache::new(Mistake::None))
             .invariant(|cache| assert!(cache.gone < 3, "three keys have gone"))
@@ -208,7 +208,7 @@ fn a_cluster_that_forgets_what_it_has_committed_is_found() {
 }
 
 #[test]
-fn a_cluster_that_has_no_time_to_converge_is_told_from_one_that_has() {
+fn a_zero_time_limit_is_reported_as_a_liveness_violation() {
     let simulation = Simulation::calm(1, |_| Cache::new(Mistake::None)).limit(Duration::ZERO);
     let verdict = simulation.run(random_operation).verdict;
     assert!(matches!(verdict, Verdict::Liveness(_)), "{verdict}");

@@ -1,7 +1,7 @@
 //! A load balancer's health checks. It forwards no traffic: clients ask it for a node, and connect there themselves.
 
 use super::context::{Context, Phase};
-use super::history::Probe;
+use super::history::ReadinessProbe;
 use super::http::{Connection, Request};
 use crate::real_nodes::pause::pause_us;
 use crate::streams::Stream;
@@ -17,13 +17,13 @@ const FIRST_INTERVAL_US: u64 = 100_000;
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Probes a node until the run ends.
-pub(super) async fn watch(context: Context, node: u64) {
+pub(super) async fn poll_readiness(context: Context, node: u64) {
     let mut kept = None;
     loop {
         let began_us = context.now_us();
         let status = timeout(TIMEOUT, probe(&context, node, &mut kept)).await;
         let is_ready = matches!(status, Ok(Ok(200)));
-        let probe = Probe { node, began_us, ended_us: context.now_us(), is_ready };
+        let probe = ReadinessProbe { node, began_us, ended_us: context.now_us(), is_ready };
         record(&context, probe);
         let is_early = context.phase() == Phase::SettingUp;
         pause_us(if is_early { FIRST_INTERVAL_US } else { INTERVAL_US }).await;
@@ -41,7 +41,7 @@ async fn probe(context: &Context, node: u64, kept: &mut Option<Connection>) -> i
     Ok(response.status)
 }
 
-fn record(context: &Context, probe: Probe) {
+fn record(context: &Context, probe: ReadinessProbe) {
     let was_ready = {
         let mut state = context.lock();
         let was_ready = state.ready.contains(&probe.node);
@@ -58,7 +58,7 @@ fn record(context: &Context, probe: Probe) {
 }
 
 /// Picks a random node that reports ready, or any node if none does.
-pub(super) fn choose(context: &Context, stream: &mut Stream) -> u64 {
+pub(super) fn pick_ready_node(context: &Context, stream: &mut Stream) -> u64 {
     let ready = &context.lock().ready;
     if ready.is_empty() { stream.between(1, context.machines) } else { stream.pick(ready) }
 }

@@ -1,7 +1,7 @@
 //! What the HTTP clients of a run share: the history, which nodes are ready, and the phase of the run.
 
-use super::super::world::{Shared, World};
-use super::history::{FaultSummary, History, Limits, NEVER, SECOND_US, GracefulShutdown};
+use super::super::world::{SharedWorld, World};
+use super::history::{FaultSummary, GracefulShutdown, History, Limits, NEVER, SECOND_US};
 use crate::oracle::Violation;
 use crate::real_nodes::lock;
 use crate::real_nodes::pause::pause_us;
@@ -43,7 +43,7 @@ pub(super) struct State {
 
 #[derive(Clone, Debug)]
 pub(super) struct Context {
-    pub(super) shared: Shared,
+    pub(super) shared: SharedWorld,
     pub(super) seed: u64,
     pub(super) machines: u64,
     pub(super) limits: Limits,
@@ -55,7 +55,7 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub(super) fn new(shared: &Shared) -> Self {
+    pub(super) fn new(shared: &SharedWorld) -> Self {
         let addresses = shared.addresses();
         let world = shared.lock();
         let (seed, machines) = (world.scenario.seed, world.scenario.machines());
@@ -108,7 +108,7 @@ impl Context {
     }
 
     /// A summary of the faults injected so far, which decides which guarantees are checked.
-    pub(super) fn conditions(&self) -> FaultSummary {
+    pub(super) fn fault_summary(&self) -> FaultSummary {
         let has_greedy_caller = self.lock().has_greedy_caller;
         let world = self.shared.lock();
         let stops = world.machines.iter().flat_map(|machine| {

@@ -4,10 +4,10 @@ use super::super::admin::Admin;
 use super::super::course::RunningCluster;
 use super::super::faults::Faults;
 use super::super::hosts::Subnet;
-use super::super::world::{Shared, World};
+use super::super::world::{SharedWorld, World};
 use super::super::{process, time_servers};
 use super::context::{Context, Phase};
-use super::sdk::{ClientBehaviour, Dialect, Sdk};
+use super::sdk::{ClientBehaviour, HttpApi, Sdk};
 use super::workload::Workload;
 use super::{balancer, crowd, greedy, judge};
 use crate::outcome::Outcome;
@@ -21,7 +21,7 @@ use node::security::Secret;
 const CLIENTS_MAX: u64 = 50;
 
 pub(super) async fn run(scenario: Scenario, trace: Trace) -> Outcome {
-    let shared = Shared::new(scenario.clone(), trace);
+    let shared = SharedWorld::new(scenario.clone(), trace);
     shared.lock().has_gateways = true;
     shared.lock().secret = is_secured(&scenario).then(|| Secret::from([5; 32]));
     let nodes = process::start_all(&shared);
@@ -33,11 +33,12 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Outcome {
 
     let deadline_us = scenario.end_us();
     let on_repair = || context.enter(Phase::Finishing);
-    let obstacles = |world: &World| Ok(world.convergence_blockers(&[], context.phase() == Phase::Drained));
+    let obstacles =
+        |world: &World| Ok(world.convergence_blockers(&[], context.phase() == Phase::Drained));
     let stage = RunningCluster { shared: shared.clone(), scenario, faults, admin };
     let result = stage.run_to_convergence(deadline_us, on_repair, obstacles).await;
 
-    let (conditions, state) = (context.conditions(), context.lock());
+    let (conditions, state) = (context.fault_summary(), context.lock());
     let result = result.and_then(|()| judge::check(&state.history, &conditions));
     let result = result.and_then(|()| state.crowd_violation.clone().map_or(Ok(()), Err));
     let mut outcome = shared.lock().outcome(result);
@@ -61,11 +62,11 @@ fn start_clients(context: &Context, scenario: &Scenario) -> Vec<NodeHandle> {
     let host = |client| Subnet::Clients.host(client + 1, &format!("c{client}"));
     let mut hosts = Vec::from_iter((0..count).map(host));
     let workload = Workload::new(context, scenario);
-    let work = |(client, host): (u64, &NodeHandle)| host.spawn(workload.clone().work(client));
+    let work = |(client, host): (u64, &NodeHandle)| host.spawn(workload.clone().run_client(client));
     let workers = Vec::from_iter((0..).zip(&hosts).map(work));
 
     let (owner, greedy) = (host(count), host(count + 1));
-    let mut sdk = Sdk::new(context, count, ClientBehaviour::well_behaved(Dialect::Plain));
+    let mut sdk = Sdk::new(context, count, ClientBehaviour::well_behaved(HttpApi::Plain));
     owner.spawn(async move {
         workload.set_up(&mut sdk).await;
         for worker in workers {
@@ -77,7 +78,7 @@ fn start_clients(context: &Context, scenario: &Scenario) -> Vec<NodeHandle> {
     greedy.spawn(crowd::generate_load(context.clone(), scenario.clone()));
     let balancer = Subnet::Visitors.host(3, "balancer");
     for node in 1..=context.machines {
-        balancer.spawn(balancer::watch(context.clone(), node));
+        balancer.spawn(balancer::poll_readiness(context.clone(), node));
     }
     hosts.extend([owner, greedy, balancer]);
     hosts

@@ -22,7 +22,7 @@ const SLOWDOWN_MAX: u64 = 7;
 pub(super) async fn generate_load(context: Context, scenario: Scenario) {
     let is_judged = scenario.faults.is_empty()
         && context.pass.is_none()
-        && !Scenario::has_greedy_reader(scenario.seed);
+        && !Scenario::has_overloading_client(scenario.seed);
     if !is_judged && scenario.lowered_bounds().all(|(name, _)| name != "ANSWER_BYTES_TARGET") {
         return;
     }
@@ -31,9 +31,12 @@ pub(super) async fn generate_load(context: Context, scenario: Scenario) {
     let node = Stream::new(context.seed, "crowd").between(1, context.machines);
     let receivers = if is_judged { RECEIVERS } else { RECEIVERS_WITHOUT_LATENCY_CHECK };
     // A connection error ends the measurement, but is no violation.
-    let Ok((alone_us, crowd_us)) = measure(&context, node, receivers).await else { return };
+    let Ok((alone_us, crowd_us)) = measure_receive_latencies(&context, node, receivers).await
+    else {
+        return;
+    };
     if is_judged
-        && context.conditions().calm_until_us == NEVER
+        && context.fault_summary().calm_until_us == NEVER
         && crowd_us > SLOWDOWN_MAX * alone_us
     {
         let what = format!(
@@ -45,7 +48,11 @@ pub(super) async fn generate_load(context: Context, scenario: Scenario) {
 }
 
 /// How long the slowest of a few single receives takes, and how long all receivers take at once, in microseconds.
-async fn measure(context: &Context, node: u64, receivers: usize) -> io::Result<(u64, u64)> {
+async fn measure_receive_latencies(
+    context: &Context,
+    node: u64,
+    receivers: usize,
+) -> io::Result<(u64, u64)> {
     let request = |method, path: &str, body| {
         let request = Request::new(method, format!("/queues/crowd{path}"), body);
         request.with_host_of(node).with_bearer_token(context.pass.as_deref())

@@ -19,7 +19,7 @@ const STALL_US: u64 = 3_000_000;
 /// In some seeds, overloads one node once with large reads or stalled uploads.
 pub(super) async fn generate_load(context: Context) {
     let stream = &mut Stream::new(context.seed, "greedy caller");
-    let (reads, stalls) = (Scenario::has_greedy_reader(context.seed), stream.one_in(6));
+    let (reads, stalls) = (Scenario::has_overloading_client(context.seed), stream.one_in(6));
     if !reads && !stalls {
         return;
     }
@@ -31,7 +31,7 @@ pub(super) async fn generate_load(context: Context) {
         let _ = browse(&context, node, stream).await;
     }
     if stalls {
-        let _ = stall(&context, node, stream).await;
+        let _ = stall_uploads(&context, node, stream).await;
     }
 }
 
@@ -74,7 +74,7 @@ async fn browse(context: &Context, node: u64, stream: &mut Stream) -> io::Result
 }
 
 /// Begins uploads, and stalls each at a random byte.
-async fn stall(context: &Context, node: u64, stream: &mut Stream) -> io::Result<()> {
+async fn stall_uploads(context: &Context, node: u64, stream: &mut Stream) -> io::Result<()> {
     let mut connections = open(context, node, STALLED_UPLOADS).await?;
     let upload = request(context, node, "POST", "/messages", "x".repeat(20_000)).encode();
     for connection in &mut connections {

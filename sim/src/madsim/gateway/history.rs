@@ -152,7 +152,7 @@ pub(super) enum Reply {
     Received(Vec<Delivery>),
     /// Whether each entry succeeded.
     Settled(Vec<bool>),
-    Described(Description),
+    Described(QueueDescription),
     Done,
     NoQueue,
     /// The call has no effect, since its invocation id was used before.
@@ -160,7 +160,7 @@ pub(super) enum Reply {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Description {
+pub(super) struct QueueDescription {
     pub(super) available: u64,
     pub(super) in_flight: u64,
     pub(super) delayed: u64,
@@ -168,7 +168,7 @@ pub(super) struct Description {
     pub(super) attribute: Option<u64>,
 }
 
-impl Description {
+impl QueueDescription {
     pub(super) const fn total(self) -> u64 {
         self.available + self.in_flight + self.delayed
     }
@@ -226,7 +226,7 @@ pub(super) struct Call {
 
 /// One readiness check of a node (a request for `/readyz`), and its result.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Probe {
+pub(super) struct ReadinessProbe {
     pub(super) node: u64,
     pub(super) began_us: u64,
     pub(super) ended_us: u64,
@@ -264,7 +264,7 @@ pub(super) struct History {
     /// Sorted by the time at which they ended.
     pub(super) calls: Vec<Call>,
     /// Sorted by the time at which they ended.
-    pub(super) probes: Vec<Probe>,
+    pub(super) probes: Vec<ReadinessProbe>,
 }
 
 impl fmt::Display for Action {

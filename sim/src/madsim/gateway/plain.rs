@@ -1,7 +1,8 @@
 //! Encodes actions as requests of the gateway's plain (non-SQS) HTTP API, and parses the responses.
 
 use super::history::{
-    Action, Content, Delivery, Description, Entry, Invocation, Limits, Queue, Reply, Settlement,
+    Action, Content, Delivery, Entry, Invocation, Limits, Queue, QueueDescription, Reply,
+    Settlement,
 };
 use super::http::{Request, Response};
 use client::GROUP_HEADER;
@@ -77,7 +78,7 @@ pub(super) fn reply(action: &Action, response: &Response) -> Option<Reply> {
             let results = Vec::from_iter(items("results")?.map(|result| result == "done"));
             (results.len() == deliveries.len()).then_some(Reply::Settled(results))?
         }
-        (Action::Describe, 200) => Reply::Described(Description {
+        (Action::Describe, 200) => Reply::Described(QueueDescription {
             available: output["available"].as_u64()?,
             in_flight: output["leased"].as_u64()?,
             delayed: output["delayed"].as_u64()?,

@@ -22,16 +22,16 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Longest pause before the first retry, in microseconds. It doubles with each further retry.
 const BACKOFF_US: u64 = 50_000;
 /// Longest delay until a node sees that the client has closed the connection, in microseconds.
-const LINGER_US_MAX: u64 = 4 * SECOND_US;
+const CLOSE_DELAY_US_MAX: u64 = 4 * SECOND_US;
 /// Longest timeout of an attempt that is pinned to one node by [`Sdk::aim`], in microseconds.
-const DIRECTED_TIMEOUT_US_MAX: u64 = 300_000;
+const PINNED_NODE_TIMEOUT_US_MAX: u64 = 300_000;
 /// Longest pause in the middle of a request, in microseconds.
 const UPLOAD_PAUSE_US_MAX: u64 = 700_000;
 /// On a rate-limited link, a request is written in pieces of this many bytes.
 const WRITE_CHUNK_BYTES: usize = 256;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Dialect {
+pub(super) enum HttpApi {
     Sqs(Protocol),
     Plain,
 }
@@ -39,7 +39,7 @@ pub(super) enum Dialect {
 /// How a client behaves. Probabilities are for each attempt, in parts per million.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClientBehaviour {
-    pub(super) dialect: Dialect,
+    pub(super) dialect: HttpApi,
     /// Whether the client asks the load balancer for a node, instead of picking one at random.
     pub(super) uses_balancer: bool,
     pub(super) keeps_alive: bool,
@@ -55,7 +55,7 @@ pub(super) struct ClientBehaviour {
 
 impl ClientBehaviour {
     /// A client that uses the load balancer, has a long timeout, and injects no faults of its own.
-    pub(super) const fn well_behaved(dialect: Dialect) -> Self {
+    pub(super) const fn well_behaved(dialect: HttpApi) -> Self {
         Self {
             dialect,
             uses_balancer: true,
@@ -130,12 +130,12 @@ impl Sdk {
         let aim = self.aim.take();
         let node = match aim {
             Some(node) => node,
-            None if uses_balancer => balancer::choose(context, stream),
+            None if uses_balancer => balancer::pick_ready_node(context, stream),
             None => stream.between(1, context.machines),
         };
         let wait_us = call.wait_us();
         let patience_us = match stream.chance(self.habits.hang_up_ppm) {
-            _ if aim.is_some() => stream.between(10_000, DIRECTED_TIMEOUT_US_MAX),
+            _ if aim.is_some() => stream.between(10_000, PINNED_NODE_TIMEOUT_US_MAX),
             true if wait_us > 0 && stream.one_in(2) => stream.between(0, wait_us),
             true => stream.between(0, 15_000),
             false => timeout_us + wait_us + context.slowness_us,
@@ -203,7 +203,7 @@ impl Sdk {
         if !self.stream.chance(self.habits.linger_ppm) {
             return 0;
         }
-        let linger_us = self.stream.between(1, LINGER_US_MAX);
+        let linger_us = self.stream.between(1, CLOSE_DELAY_US_MAX);
         madsim_tokio::spawn(async move {
             pause_us(linger_us).await;
             drop(connection);
@@ -214,7 +214,7 @@ impl Sdk {
     /// The request for the next attempt of a call.
     fn request(&self, call: &Call, node: u64) -> Request {
         let Context { limits, ref pass, .. } = self.context;
-        let Dialect::Sqs(protocol) = self.habits.dialect else {
+        let HttpApi::Sqs(protocol) = self.habits.dialect else {
             let request = plain::request(call.queue, &call.action, call.invocation, limits);
             return request.with_host_of(node).with_bearer_token(pass.as_deref());
         };
@@ -241,8 +241,8 @@ impl Sdk {
 
     fn reply(&self, call: &Call, response: &Response) -> Option<Reply> {
         let reply = match self.habits.dialect {
-            Dialect::Sqs(protocol) => sqs::reply(protocol, &call.action, response),
-            Dialect::Plain => plain::reply(&call.action, response),
+            HttpApi::Sqs(protocol) => sqs::reply(protocol, &call.action, response),
+            HttpApi::Plain => plain::reply(&call.action, response),
         };
         if reply.is_none() {
             let what =
@@ -255,14 +255,18 @@ impl Sdk {
     /// Traces an attempt. A failed attempt is checked at once, because simulating a stuck gateway to the end is slow.
     fn report(&self, call: &Call, attempt: Attempt, response: Option<&Response>) {
         let hash = response.map_or(0, |response| xxh3_64(response.body.as_bytes()));
-        self.context.shared.lock().hash_event(kind::ANSWER, self.client, [call.number as u64, hash]);
+        self.context.shared.lock().hash_event(
+            kind::ANSWER,
+            self.client,
+            [call.number as u64, hash],
+        );
         let failure = response.filter(|response| is_transient(response.status));
         self.trace(|| {
             let said = failure.map_or("", |response| response.body.trim());
             What::Words(format!("call {}: {attempt:?} {said}", call.number))
         });
         if response.is_none() || failure.is_some() {
-            let conditions = self.context.conditions();
+            let conditions = self.context.fault_summary();
             let probes = &self.context.lock().history.probes;
             let result = judge::check_served(&conditions, probes, call, &attempt);
             self.context.shared.lock().record_if_violation(result);

@@ -3,7 +3,7 @@
 //! Both protocols are handled as JSON internally: Query forms are generated from JSON, and XML is parsed into JSON.
 
 use super::history::{
-    Action, Content, Delivery, Description, Entry, Limits, Queue, Reply, Settlement,
+    Action, Content, Delivery, Entry, Limits, Queue, QueueDescription, Reply, Settlement,
 };
 use super::http::{Request, Response};
 use serde_json::{Map, Value, json};
@@ -23,7 +23,7 @@ pub(super) fn request(
     action: &Action,
     limits: Limits,
 ) -> Request {
-    let (name, mut input) = input(queue, action, limits);
+    let (name, mut input) = action_and_parameters(queue, action, limits);
     if *action != Action::CreateQueue {
         input["QueueUrl"] = format!("http://sqs.test/{ACCOUNT}/{}", queue.name()).into();
     }
@@ -39,7 +39,7 @@ pub(super) fn request(
 }
 
 /// The SQS action name and the request parameters for `action`.
-fn input(queue: Queue, action: &Action, limits: Limits) -> (String, Value) {
+fn action_and_parameters(queue: Queue, action: &Action, limits: Limits) -> (String, Value) {
     let (name, input) = match action {
         Action::Send(entries) => return batch("SendMessage", entries.iter().map(message)),
         Action::Settle(settlement, deliveries) => {
@@ -189,7 +189,7 @@ pub(super) fn reply(protocol: Protocol, action: &Action, response: &Response) ->
         }
         Action::Describe => {
             let attribute = |name: &str| number(&output["Attributes"][name]);
-            Reply::Described(Description {
+            Reply::Described(QueueDescription {
                 available: attribute("ApproximateNumberOfMessages")?,
                 in_flight: attribute("ApproximateNumberOfMessagesNotVisible")?,
                 delayed: attribute("ApproximateNumberOfMessagesDelayed")?,

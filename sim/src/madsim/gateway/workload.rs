@@ -7,7 +7,7 @@ use super::context::{Context, Phase};
 use super::history::{
     Action, Content, Delivery, Entry, Invocation, Queue, Reply, SECOND_US, Settlement,
 };
-use super::sdk::{ClientBehaviour, Dialect, Sdk};
+use super::sdk::{ClientBehaviour, HttpApi, Sdk};
 use super::sqs::Protocol;
 use crate::real_nodes::lock;
 use crate::real_nodes::pause::pause_us;
@@ -20,7 +20,7 @@ const UNSETTLED_DELIVERIES_MAX: usize = 8;
 /// Pause between two rounds of the final drain, which waits for invisible messages, in microseconds.
 const DRAIN_PAUSE_US: u64 = 300_000;
 /// The lowest `MaximumMessageSize` that clients set, far above the size of any message.
-const ATTRIBUTE_MIN: u64 = 10_000;
+const MESSAGE_SIZE_LIMIT_MIN: u64 = 10_000;
 
 /// The workload settings and state that all HTTP clients of a run share.
 #[derive(Clone, Debug)]
@@ -101,7 +101,7 @@ impl Workload {
         for queue in self.queues.iter().rev().copied() {
             let is_plain = queue == Queue::Aging;
             sdk.habits.dialect =
-                if is_plain { Dialect::Plain } else { Dialect::Sqs(Protocol::Json) };
+                if is_plain { HttpApi::Plain } else { HttpApi::Sqs(Protocol::Json) };
             while sdk.call(queue, Action::CreateQueue, None).await.is_none() {}
         }
         self.context.enter(Phase::Working);
@@ -109,7 +109,7 @@ impl Workload {
 
     /// Receives and deletes messages until each queue reports that it is empty.
     pub(super) async fn drain(&self, sdk: &mut Sdk) {
-        sdk.habits.dialect = Dialect::Sqs(Protocol::Json);
+        sdk.habits.dialect = HttpApi::Sqs(Protocol::Json);
         for queue in self.queues.iter().copied() {
             loop {
                 match sdk.call(queue, Action::Describe, None).await {
@@ -131,7 +131,7 @@ impl Workload {
     }
 
     /// The main loop of a client.
-    pub(super) async fn work(self, client: u64) {
+    pub(super) async fn run_client(self, client: u64) {
         self.context.wait_for_phase(Phase::Working).await;
         let mut worker = Worker::new(self, client);
         while worker.workload.context.phase() == Phase::Working {
@@ -155,8 +155,8 @@ struct Worker {
 impl Worker {
     fn new(workload: Workload, client: u64) -> Self {
         let mut stream = Stream::of(workload.context.seed, "http client", client);
-        let (json, query) = (Dialect::Sqs(Protocol::Json), Dialect::Sqs(Protocol::Query));
-        let dialect = stream.pick(&[json, json, json, query, Dialect::Plain]);
+        let (json, query) = (HttpApi::Sqs(Protocol::Json), HttpApi::Sqs(Protocol::Query));
+        let dialect = stream.pick(&[json, json, json, query, HttpApi::Plain]);
         let habits = ClientBehaviour {
             dialect: if workload.queues == [Queue::Recreated] { json } else { dialect },
             uses_balancer: stream.one_in(2),
@@ -172,12 +172,12 @@ impl Worker {
         Self { workload, client, sdk, stream, sends_id, numbers_attempts, held: Vec::new() }
     }
 
-    fn is_plain(&self) -> bool {
-        self.sdk.habits.dialect == Dialect::Plain
+    fn uses_plain_http(&self) -> bool {
+        self.sdk.habits.dialect == HttpApi::Plain
     }
 
     async fn step(&mut self) {
-        if !self.is_plain()
+        if !self.uses_plain_http()
             && let Some(node) = self.workload.newly_isolated_node()
         {
             return self.change_queue_via(node).await;
@@ -191,7 +191,7 @@ impl Worker {
             return self.settle(queue, vec![delivery]).await;
         }
         let queue = self.stream.pick(&self.workload.queues);
-        if self.is_plain() && queue == Queue::Recreated {
+        if self.uses_plain_http() && queue == Queue::Recreated {
             return;
         }
         match (self.stream.weighted(&self.workload.weights), queue) {
@@ -200,7 +200,7 @@ impl Worker {
                 self.call(queue.source_queue(), Action::Send(entries)).await;
             }
             (1, _) => self.receive(queue).await,
-            (3, _) if !self.is_plain() => self.set_attribute(queue).await,
+            (3, _) if !self.uses_plain_http() => self.set_attribute(queue).await,
             (4, Queue::Purged | Queue::Recreated) if self.workload.may_purge_or_delete() => {
                 self.purge_or_delete(queue).await;
             }
@@ -227,7 +227,7 @@ impl Worker {
     }
 
     async fn set_attribute(&mut self, queue: Queue) {
-        let value = ATTRIBUTE_MIN + self.workload.next_number();
+        let value = MESSAGE_SIZE_LIMIT_MIN + self.workload.next_number();
         self.call(queue, Action::SetAttribute(value)).await;
     }
 
@@ -241,11 +241,12 @@ impl Worker {
     }
 
     async fn call(&mut self, queue: Queue, action: Action) -> Option<Reply> {
-        let has_id = self.sends_id && (!self.is_plain() || matches!(action, Action::Send(_)));
-        let is_numbered = self.numbers_attempts && !self.is_plain();
+        let has_id =
+            self.sends_id && (!self.uses_plain_http() || matches!(action, Action::Send(_)));
+        let is_numbered = self.numbers_attempts && !self.uses_plain_http();
         let invocation =
             has_id.then(|| Invocation { id: self.workload.next_number(), is_numbered });
-        if let Some(invocation) = invocation.filter(|_| !self.is_plain()) {
+        if let Some(invocation) = invocation.filter(|_| !self.uses_plain_http()) {
             lock(&self.workload.latest).call =
                 Some((self.client, invocation, queue, action.clone()));
         }
@@ -255,7 +256,7 @@ impl Worker {
     /// Sometimes copies another client's last call with its invocation id, as a forked process would. The copy is
     /// identical, or has other attributes or groups.
     fn copy_other_clients_call(&mut self) -> Option<(Invocation, Queue, Action)> {
-        if self.is_plain() || !self.stream.chance(self.workload.fork_ppm) {
+        if self.uses_plain_http() || !self.stream.chance(self.workload.fork_ppm) {
             return None;
         }
         let latest = lock(&self.workload.latest).call.clone();
@@ -270,7 +271,7 @@ impl Worker {
                     *group += 1;
                 }
             }
-            (Action::SetAttribute(value), _) => *value = ATTRIBUTE_MIN + other,
+            (Action::SetAttribute(value), _) => *value = MESSAGE_SIZE_LIMIT_MIN + other,
             (Action::Settle(..), _) => return None,
             _ => {}
         }
@@ -314,7 +315,7 @@ impl Worker {
     async fn settle(&mut self, queue: Queue, deliveries: Vec<Delivery>) {
         let settlement = match self.stream.weighted(&[6, 2, 1]) {
             0 => Settlement::Delete,
-            2 if self.is_plain() => Settlement::Nack { delay_s: self.draw_delay_s(queue) },
+            2 if self.uses_plain_http() => Settlement::Nack { delay_s: self.draw_delay_s(queue) },
             _ => Settlement::ChangeVisibility { timeout_s: self.stream.pick(&[0, 0, 1, 3]) },
         };
         if settlement != Settlement::Delete {

@@ -20,7 +20,7 @@ fn check_script(level: u16, script: &str) -> Result<(), String> {
     agreement.level = level;
     model.agree(&agreement);
     model.take_journal();
-    ledger.has_calls = true;
+    ledger.level_supports_idempotent_calls = true;
     (1..)
         .zip(script.split("; "))
         .try_for_each(|(step, line)| {

@@ -28,7 +28,9 @@ impl QueueModel {
             let message = &queue.messages[&place];
             (message.arrival.max(message.age_from), place)
         };
-        let oldest = if !self.has_calls() || queue.settings.grouped && is_too_full {
+        let oldest = if !self.level_supports_idempotent_calls()
+            || queue.settings.grouped && is_too_full
+        {
             birth(first)
         } else if queue.settings.grouped {
             queue.ready.iter().map(|(_, place)| birth(*place)).min()?
@@ -48,19 +50,19 @@ impl QueueModel {
         if since < self.leaps.ages_from {
             (since, place) = (self.leaps.ages_from, *queue.messages.keys().next()?);
         }
-        let is_aging = !(self.has_calls() && queue.settings.paused);
+        let is_aging = !(self.level_supports_idempotent_calls() && queue.settings.paused);
         is_aging.then_some(((since.after_millis(max_age_millis?), place), oldest.1))
     }
 
     /// Call before a message is leased, delayed or made available. May reset the age that retention limits use, both
     /// for this message and for the next message in its group.
-    pub(super) fn update_ages_for_holder(
+    pub(super) fn update_ages_on_availability_change(
         &mut self,
         queue: QueueNumber,
         position: Position,
         new: Holder,
     ) {
-        if !self.has_calls() {
+        if !self.level_supports_idempotent_calls() {
             return;
         }
         let (now, max_age) = (self.now, self.queues[queue].settings.retention.max_age_millis);
@@ -73,17 +75,17 @@ impl QueueModel {
             message.age_from = now;
         }
         if new == Holder::Nobody {
-            self.restart_age_of_next(queue, position);
+            self.restart_age_of_next_in_group(queue, position);
         }
     }
 
     /// Call before a message is removed or released. The next message of its group was blocked by it, so that message's
     /// age is counted from no earlier than when the block ended.
-    pub(super) fn restart_age_of_next(&mut self, queue: QueueNumber, position: Position) {
-        if !self.has_calls() || !self.queues[queue].settings.grouped {
+    pub(super) fn restart_age_of_next_in_group(&mut self, queue: QueueNumber, position: Position) {
+        if !self.level_supports_idempotent_calls() || !self.queues[queue].settings.grouped {
             return;
         }
-        let place = self.place(position);
+        let place = self.sort_key(position);
         let mut messages = self.queues[queue].messages.range_mut(place..).map(|(_, it)| it);
         let message = messages.next().expect("the caller found the message");
         let at = if message.holder == Holder::Nobody { message.age_from } else { self.now };

@@ -5,7 +5,7 @@ use super::QueueModel;
 use super::queue::{Holder, QueueNumber, QueuedMessage};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
-use engine::limits::RECEIVE_REPEAT_MILLIS;
+use engine::limits::RECEIVE_RETRY_WINDOW_MILLIS;
 use engine::queue::{
     Action, CallId, Delivered, DeliveryInfo, Detail, Outcome, ReceiveMode, Refusal, Settled,
 };
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A call's queue and id.
-type Name = (String, CallId);
+type CallKey = (String, CallId);
 
 /// Recent call ids and queue deletions, kept to recognise retried and outdated calls.
 #[derive(Clone, Default, Debug)]
@@ -23,9 +23,9 @@ pub(super) struct Calls {
     /// treated as changed by this entry.
     pub(super) since: LogIndex,
     /// Completed calls, each with the time until which it is remembered, and its result.
-    done: BTreeMap<Name, (Hlc, u64)>,
+    done: BTreeMap<CallKey, (Hlc, u64)>,
     /// Receives with a call id, each with the time until which it is remembered, its lease token and its messages.
-    receives: BTreeMap<Name, (Hlc, LeaseToken, Vec<Position>)>,
+    receives: BTreeMap<CallKey, (Hlc, LeaseToken, Vec<Position>)>,
     /// For each hash bucket of queue names, the log index of the latest deletion of a queue in that bucket.
     deletions: BTreeMap<u8, LogIndex>,
 }
@@ -35,9 +35,9 @@ fn bucket(name: &str) -> u8 {
 }
 
 impl QueueModel {
-    pub(super) fn refuse_repeated(&self, name: &str, call: CallId) -> Result<(), Refusal> {
+    pub(super) fn refuse_repeated_call(&self, name: &str, call: CallId) -> Result<(), Refusal> {
         match self.calls.done.get(&(name.to_owned(), call)) {
-            Some(&(until, result)) if self.retry_time() < until => {
+            Some(&(until, result)) if self.dedup_expiry_time() < until => {
                 Err(Refusal::Repeated { result })
             }
             _ => Ok(()),
@@ -59,14 +59,14 @@ impl QueueModel {
         };
         let until = self.now.after_millis(self.window_millis);
         self.calls.done.insert((name.to_owned(), call), (until, result));
-        self.pools.calls.add((until, at), (name.to_owned(), call), 1, self.retry_time());
+        self.pools.calls.add((until, at), (name.to_owned(), call), 1, self.dedup_expiry_time());
     }
 
     pub(super) fn note_deletion(&mut self, name: &str) {
         self.calls.deletions.insert(bucket(name), self.index);
     }
 
-    pub(super) fn refuse_outdated(
+    pub(super) fn refuse_outdated_call(
         &self,
         name: &str,
         action: &Action,
@@ -136,7 +136,7 @@ impl QueueModel {
             repeated.unwrap_or_else(|| self.receive(name, max, mode, true));
         let positions: Vec<Position> = handouts.iter().map(|it| it.delivered.position).collect();
         if let Some(call) = call.filter(|_| details.is_empty() && token != LeaseToken::ZERO) {
-            let until = self.now.after_millis(RECEIVE_REPEAT_MILLIS);
+            let until = self.now.after_millis(RECEIVE_RETRY_WINDOW_MILLIS);
             let (end, count) = ((until, self.place_next), positions.len() as u64);
             self.pools.receives.add(end, call.clone(), count, self.now);
             self.calls.receives.insert(call, (until, token, positions.clone()));
@@ -163,7 +163,7 @@ impl QueueModel {
     fn redeliver_for_retry(
         &mut self,
         queue: QueueNumber,
-        call: &Name,
+        call: &CallKey,
         mode: ReceiveMode,
     ) -> Option<(LeaseToken, Hlc, Vec<DeliveryInfo>)> {
         let ReceiveMode::Lease { millis } = mode else { return None };

@@ -2,7 +2,7 @@
 //! purges.
 
 use super::queue::{Holder, QueueNumber, QueuedMessage};
-use super::{KnownId, QueueModel};
+use super::{QueueModel, RememberedMessageId};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
 use engine::limits::bounds::DELIVERY_BYTES_TARGET;
@@ -94,7 +94,7 @@ impl QueueModel {
             Command::Configure { queue, retention } => {
                 let mut named = retention.dead_letter.iter().chain([queue]);
                 if named.any(|name| !self.numbers.contains_key(name))
-                    && let Err(full) = self.admit_growth()
+                    && let Err(full) = self.check_state_size_limit()
                 {
                     return Outcome::Full(Box::new(full)).to_reply();
                 }
@@ -136,8 +136,9 @@ impl QueueModel {
         len: u32,
         options: &SendOptions,
     ) -> Sent {
-        let own = self.number_of(&message.to).and_then(|to| self.ids.get(&(message.id, Some(to))));
-        if let Some(&KnownId { receipt, .. }) = own {
+        let own =
+            self.queue_number(&message.to).and_then(|to| self.ids.get(&(message.id, Some(to))));
+        if let Some(&RememberedMessageId { receipt, .. }) = own {
             self.find_or_create(&message.to);
             return Sent { receipt, duplicate: true };
         }
@@ -151,8 +152,12 @@ impl QueueModel {
         let room = self.rooms.get(&queue).copied().filter(has_window);
         let room = room.filter(|_| options.delay_millis == 0);
         self.queues[queue].touch(self.now);
-        let known =
-            KnownId { receipt, queue: room.unwrap_or(queue), is_waiting: true, is_in_window: true };
+        let known = RememberedMessageId {
+            receipt,
+            queue: room.unwrap_or(queue),
+            is_waiting: true,
+            is_in_window: true,
+        };
         self.ids.insert(name, known);
         self.window.push_back((receipt.stamp, name));
         let waiting = QueuedMessage {
@@ -175,9 +180,9 @@ impl QueueModel {
         let at = room.unwrap_or(queue);
         self.queues[at].sent_total += 1;
         self.queues[at].insert(receipt.position, waiting);
-        self.note_arrival(at, receipt.position);
+        self.journal_arrival(at, receipt.position);
         if room.is_some() {
-            self.hold_for_reordering(at, &receipt, message.sent_at);
+            self.delay_for_reordering(at, &receipt, message.sent_at);
         } else if options.delay_millis > 0 {
             let until = self.now.after_millis(options.delay_millis);
             self.set_holder(at, receipt.position, Holder::Delay { until });
@@ -186,7 +191,7 @@ impl QueueModel {
     }
 
     /// Delays a message in its queue's reorder buffer, so that messages with an earlier `sent_at` can still arrive.
-    fn hold_for_reordering(&mut self, room: QueueNumber, receipt: &Receipt, sent_at: Hlc) {
+    fn delay_for_reordering(&mut self, room: QueueNumber, receipt: &Receipt, sent_at: Hlc) {
         let window =
             self.queues[room].settings.retention.max_age_millis.expect("rooms have a window");
         let earliest = Hlc::from_millis(receipt.stamp.millis().saturating_sub(window));
@@ -198,7 +203,10 @@ impl QueueModel {
 
     /// Looks for an earlier message with the same id among those sent while ids were cluster-wide. Once ids are scoped
     /// per queue, such a message does not count if it is known to have been sent to another queue and is still there.
-    pub(super) fn find_duplicate_by_global_id(&self, message: &Message) -> Option<&KnownId> {
+    pub(super) fn find_duplicate_by_global_id(
+        &self,
+        message: &Message,
+    ) -> Option<&RememberedMessageId> {
         let known = self.ids.get(&(message.id, None))?;
         let is_elsewhere = known.is_waiting
             && Some(&known.queue) != self.numbers.get(&message.to)
@@ -207,14 +215,14 @@ impl QueueModel {
     }
 
     /// The first message with this id in a queue, even if it was originally sent to another queue.
-    pub(super) fn find(&self, queue: QueueNumber, id: &MessageId) -> Option<KnownId> {
+    pub(super) fn find(&self, queue: QueueNumber, id: &MessageId) -> Option<RememberedMessageId> {
         let sent_to = (0..self.queues.len()).map(Some).chain([None]);
         let known = sent_to.filter_map(|sent_to| self.ids.get(&(*id, sent_to)));
         let room = self.rooms.get(&queue);
         let here = known.filter(|known| {
             known.is_waiting && (known.queue == queue || Some(&known.queue) == room)
         });
-        here.min_by_key(|known| self.place(known.receipt.position)).copied()
+        here.min_by_key(|known| self.sort_key(known.receipt.position)).copied()
     }
 
     /// Performs a receive. Returns the lease token, the leases' expiry time and the messages. With `notes_time` the
@@ -249,9 +257,10 @@ impl QueueModel {
         self.token_last = self.token_last.next();
         let (token, until) = (self.token_last, self.now.after_millis(millis));
         for DeliveryInfo { delivered, first_delivered, .. } in &handouts {
-            let has_calls = self.has_calls();
+            let level_supports_idempotent_calls = self.level_supports_idempotent_calls();
             let message = self.message_mut(queue, delivered.position);
-            (message.previous, message.is_seen) = (message.lapsed.filter(|_| has_calls), false);
+            (message.previous, message.is_seen) =
+                (message.lapsed.filter(|_| level_supports_idempotent_calls), false);
             message.attempts = delivered.attempt;
             if notes_time {
                 message.first_delivered = Some(*first_delivered);
@@ -291,7 +300,7 @@ impl QueueModel {
                 Some(Holder::Nobody | Holder::Delay { .. }) | None => false,
             };
             if is_held {
-                self.touch_by_settling(queue);
+                self.record_settlement_as_use(queue);
                 then(self, queue, held);
             }
             is_held

@@ -18,12 +18,12 @@ pub(crate) enum MessageChange {
     Delayed,
     /// The message's lease or delay has ended.
     Freed,
-    Departed(Box<Departure>),
+    Departed(Box<RemovedMessage>),
 }
 
 /// A message that is removed for good, and the state of its queue just before the removal.
 #[derive(Clone, Debug)]
-pub(crate) struct Departure {
+pub(crate) struct RemovedMessage {
     pub(crate) id: MessageId,
     pub(crate) queue: String,
     pub(crate) limits: Retention,
@@ -45,34 +45,34 @@ impl QueueModel {
         &self.queues[queue].settings
     }
 
-    fn note(&mut self, position: Position, fact: impl FnOnce(&Self) -> MessageChange) {
+    fn journal_change(&mut self, position: Position, fact: impl FnOnce(&Self) -> MessageChange) {
         if let Some(mut journal) = self.journal.take() {
             journal.push((position, fact(self)));
             self.journal = Some(journal);
         }
     }
 
-    pub(super) fn note_arrival(&mut self, queue: QueueNumber, position: Position) {
-        self.note(position, |model| {
+    pub(super) fn journal_arrival(&mut self, queue: QueueNumber, position: Position) {
+        self.journal_change(position, |model| {
             let group = model.message(queue, position).and_then(|message| message.group.clone());
             MessageChange::Arrived { queue, group }
         });
     }
 
-    pub(super) fn note_holder(&mut self, position: Position, holder: Holder) {
-        self.note(position, |_| match holder {
+    pub(super) fn journal_availability_change(&mut self, position: Position, holder: Holder) {
+        self.journal_change(position, |_| match holder {
             Holder::Nobody => MessageChange::Freed,
             Holder::Receiver { .. } => MessageChange::Leased,
             Holder::Delay { .. } => MessageChange::Delayed,
         });
     }
 
-    pub(super) fn note_departure(&mut self, queue: QueueNumber, position: Position) {
-        self.note(position, |model| {
+    pub(super) fn journal_removal(&mut self, queue: QueueNumber, position: Position) {
+        self.journal_change(position, |model| {
             let message = model.message(queue, position).expect("the caller found the message");
             let queue = &model.queues[queue];
             let Counts { available, bytes, .. } = queue.counts;
-            MessageChange::Departed(Box::new(Departure {
+            MessageChange::Departed(Box::new(RemovedMessage {
                 id: message.name.0,
                 queue: queue.name.clone(),
                 limits: queue.settings.retention.clone(),

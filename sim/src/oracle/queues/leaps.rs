@@ -9,7 +9,7 @@ use engine::record::EntryKind;
 use engine::timekeeping::TimeChange;
 
 #[derive(Clone, Default, Debug)]
-pub(super) struct Leaps {
+pub(super) struct LogTimeJumps {
     /// The timestamps before and after the latest large forward jump of log time.
     latest: Option<(Hlc, Hlc)>,
     is_held: bool,
@@ -31,7 +31,7 @@ pub(crate) struct Expiry {
     pub(crate) millis: u64,
 }
 
-impl Leaps {
+impl LogTimeJumps {
     /// Whether an expiry of a message or queue that is due at `deadline` is postponed, because expiry is suspended
     /// after a large jump of log time.
     pub(super) fn postpones_expiry(&self, deadline: Hlc) -> bool {
@@ -40,11 +40,11 @@ impl Leaps {
 
     /// Whether a lease's expiry time `until` is no later than the end of the latest jump of log time. Its receiver then
     /// had no chance to reach the cluster before the lease expired.
-    pub(super) fn is_lease_ended_by_leap(&self, until: Hlc) -> bool {
+    pub(super) fn is_lease_ended_by_time_jump(&self, until: Hlc) -> bool {
         self.latest.is_some_and(|(_, to)| until <= to)
     }
 
-    fn restart_ages_after_leap(&mut self) {
+    fn restart_ages_after_time_jump(&mut self) {
         if let Some((_, to)) = self.latest.filter(|_| self.is_held) {
             (self.ages_from, self.is_held) = (to, false);
         }
@@ -54,7 +54,7 @@ impl Leaps {
 impl QueueModel {
     /// Records any large jump of log time in this entry, or an operator's decision on how to resume expiry after a
     /// jump. Call this before [`advance`](Self::advance).
-    pub(crate) fn note_time(&mut self, entry: &CommittedEntry) {
+    pub(crate) fn track_time_jumps(&mut self, entry: &CommittedEntry) {
         let leaps = &mut self.leaps;
         let is_large = entry.stamp.millis() > self.now.millis() + LEAP_MILLIS_MAX.get();
         let mut begins_hold = false;
@@ -62,14 +62,14 @@ impl QueueModel {
             None => begins_hold = is_large && entry.kind == EntryKind::Noop,
             Some(TimeChange::Step { ahead_millis }) => {
                 match ahead_millis > leaps.ahead_millis {
-                    true => leaps.restart_ages_after_leap(),
+                    true => leaps.restart_ages_after_time_jump(),
                     false => begins_hold = is_large,
                 }
                 leaps.ahead_millis = ahead_millis;
             }
             Some(TimeChange::Restored) => begins_hold = true,
             Some(TimeChange::Release) => leaps.is_held = false,
-            Some(TimeChange::Keep) => leaps.restart_ages_after_leap(),
+            Some(TimeChange::Keep) => leaps.restart_ages_after_time_jump(),
             Some(other) => unimplemented!("the model does not know {other:?}"),
         }
         if begins_hold && self.level >= LEVEL_TIMELINE {
@@ -80,7 +80,7 @@ impl QueueModel {
 
     /// The time used to expire sessions and ids. After a large jump of log time it stays at the time before the jump
     /// for one deduplication window, so that retries are still recognised.
-    pub(crate) fn retry_time(&self) -> Hlc {
+    pub(crate) fn dedup_expiry_time(&self) -> Hlc {
         match self.leaps.latest {
             Some((from, to)) if self.now < to.after_millis(self.window_millis) => from,
             Some(_) | None => self.now,

@@ -8,7 +8,7 @@ use engine::limits::bounds::{ENDINGS_PER_ENTRY_MAX, MOVES_PER_ENTRY_MAX, REDRIVE
 use engine::queue::{Outcome, QueueSettings, Redrive, RedriveState, Refusal, Retention, Skipped};
 
 /// The minimum delay before an unused queue that still has messages is checked for expiry again.
-const RECHECK_MILLIS_MIN: u64 = 1_000;
+const EXPIRY_RECHECK_MILLIS_MIN: u64 = 1_000;
 
 impl QueueModel {
     /// The earliest time at which a redrive moves more messages or an unused queue expires.
@@ -31,7 +31,10 @@ impl QueueModel {
         {
             self.find_or_create(dead_letter);
         }
-        if self.has_calls() && self.queues[queue].settings.paused && !settings.paused {
+        if self.level_supports_idempotent_calls()
+            && self.queues[queue].settings.paused
+            && !settings.paused
+        {
             self.queues[queue].resumed = (self.now, self.place_next);
         }
         self.queues[queue].settings = settings.clone();
@@ -47,7 +50,7 @@ impl QueueModel {
             self.limited.push(number);
         }
         self.find_reorder_buffers();
-        if self.has_operations() {
+        if self.level_supports_operations() {
             self.serial_last += 1;
             let queue = &mut self.queues[number];
             (queue.revision, queue.modified) = (self.serial_last, self.now);
@@ -80,8 +83,8 @@ impl QueueModel {
     }
 
     /// Counts the settling of a lease (such as an acknowledgement) as a use of this queue, which postpones its expiry.
-    pub(super) fn touch_by_settling(&mut self, queue: QueueNumber) {
-        if self.has_calls() {
+    pub(super) fn record_settlement_as_use(&mut self, queue: QueueNumber) {
+        if self.level_supports_idempotent_calls() {
             self.queues[queue].touch(self.now);
         }
     }
@@ -115,8 +118,10 @@ impl QueueModel {
                     continue;
                 }
                 it.touch(self.now);
-                it.ends_at = it.ends_at.max(Some(self.now.after_millis(RECHECK_MILLIS_MIN)));
-                if self.is_empty(queue) && !(self.has_calls() && self.is_exempt_from_expiry(queue))
+                it.ends_at = it.ends_at.max(Some(self.now.after_millis(EXPIRY_RECHECK_MILLIS_MIN)));
+                if self.is_empty(queue)
+                    && !(self.level_supports_idempotent_calls()
+                        && self.is_exempt_from_expiry(queue))
                 {
                     self.note_expiry(queue, at, millis);
                     self.delete(queue);
@@ -184,7 +189,7 @@ impl QueueModel {
         let skipped = queue.skipped.iter().find(|it| it.redrive == id).map_or(0, |it| it.count);
         let later = queue
             .available()
-            .filter(|it| Some(self.place(it.receipt.position)) > queue.skipped_last);
+            .filter(|it| Some(self.sort_key(it.receipt.position)) > queue.skipped_last);
         let left = later.take((total - moved - skipped) as usize);
         let left: Vec<_> = left.map(|it| (it.receipt.position, it.source.or(it.name.1))).collect();
         let count =
@@ -196,7 +201,7 @@ impl QueueModel {
                 (message.attempts, message.first_delivered) = (0, None);
                 self.move_to_end(from, position, to);
                 self.queues[from].redrives[0].moved += 1;
-            } else if to.is_none() && self.has_calls() {
+            } else if to.is_none() && self.level_supports_idempotent_calls() {
                 self.skip_in_redrive(
                     from,
                     position,
@@ -219,7 +224,7 @@ impl QueueModel {
 
     /// Records that the running redrive skips a message. `gone` names its source queue if that was deleted.
     fn skip_in_redrive(&mut self, from: QueueNumber, position: Position, gone: Option<String>) {
-        let place = self.place(position);
+        let place = self.sort_key(position);
         let queue = &mut self.queues[from];
         if queue.skipped_last.replace(place).is_none() {
             queue.skipped.insert(0, Skipped::new(queue.redrives[0].id));

@@ -24,13 +24,13 @@ fn options_len(options: &SendOptions) -> u32 {
     (varint_len(options.delay_millis) + 1 + group + 1 + key) as u32
 }
 
-fn needs_level_calls(operation: &Operation) -> bool {
+fn needs_idempotent_calls_level(operation: &Operation) -> bool {
     let is_new = |(_, how): &(LeaseRef, Settlement)| {
         matches!(how, Settlement::Return | Settlement::Remove | Settlement::Hide { .. })
     };
     operation.options != CallOptions::default()
         || operation.action == Action::Touch
-        || matches!(&operation.action, Action::Create(it) | Action::Update(it) if it.set_tags() != 0)
+        || matches!(&operation.action, Action::Create(it) | Action::Update(it) if it.non_default_settings_mask() != 0)
         || matches!(&operation.action, Action::Settle(all) if all.iter().any(is_new))
 }
 
@@ -52,13 +52,15 @@ impl From<Full> for Refused {
 impl QueueModel {
     pub(super) fn perform(&mut self, context: CommandContext, operation: &Operation) -> Reply {
         let Operation { action, queue: name, options, .. } = operation;
-        if !self.has_operations() || !self.has_calls() && needs_level_calls(operation) {
+        if !self.level_supports_operations()
+            || !self.level_supports_idempotent_calls() && needs_idempotent_calls_level(operation)
+        {
             return Reply::Invalid(Invalid::Undecodable);
         }
         let mut details = Vec::new();
         let call = options.once.filter(|_| !matches!(action, Action::Receive { .. }));
         let outcome = call
-            .map_or(Ok(()), |call| self.refuse_repeated(name, call))
+            .map_or(Ok(()), |call| self.refuse_repeated_call(name, call))
             .map_err(Refused::from)
             .and_then(|()| self.try_perform(context, operation, &mut details));
         if let (Some(call), Ok(outcome)) = (call, &outcome) {
@@ -77,7 +79,7 @@ impl QueueModel {
     ) -> Result<Outcome, Refused> {
         let Operation { action, queue: name, precondition, options, .. } = operation;
         let as_of = options.as_of.filter(|as_of| *as_of < context.index);
-        as_of.map_or(Ok(()), |as_of| self.refuse_outdated(name, action, as_of))?;
+        as_of.map_or(Ok(()), |as_of| self.refuse_outdated_call(name, action, as_of))?;
         if name.starts_with(REORDER_PREFIX) {
             return Err(Refusal::Reserved.into());
         }
@@ -118,7 +120,7 @@ impl QueueModel {
             }),
             Action::Create(_) if queue.is_ok() => return Err(Refusal::Exists.into()),
             Action::Create(settings) => {
-                self.admit_growth()?;
+                self.check_state_size_limit()?;
                 let queue = self.find_or_create(name);
                 self.update(queue, settings)?
             }
@@ -127,8 +129,9 @@ impl QueueModel {
                 let mut settings = settings.clone();
                 let old = &self.queues[queue?].settings;
                 // Keep the old value of each optional (tagged) setting that the update neither sets nor resets.
-                let named = settings.set_tags() | options.resets;
-                let tags = (0..u32::BITS).filter(|tag| old.set_tags() >> tag & 1 == 1);
+                let named = settings.non_default_settings_mask() | options.resets;
+                let tags =
+                    (0..u32::BITS).filter(|tag| old.non_default_settings_mask() >> tag & 1 == 1);
                 let kept = tags.zip(old.tagged()).filter(|(tag, _)| named >> tag & 1 == 0);
                 kept.for_each(|(_, setting)| settings.set(setting));
                 self.update(queue?, &settings)?
@@ -212,7 +215,7 @@ impl QueueModel {
             }
             other => panic!("the reference model does not know {other:?}"),
         }
-        self.touch_by_settling(queue);
+        self.record_settlement_as_use(queue);
         Settled::Done
     }
 }

@@ -14,19 +14,19 @@ use engine::usage::{Full, Pool, PoolUse, QueueUse, weight};
 use std::collections::BTreeMap;
 
 /// The minimum number of calls that can be remembered, however low the limit on the state's size is.
-const CALLS_MIN: u64 = 1_024;
+const REMEMBERED_CALLS_MIN: u64 = 1_024;
 
 /// Deduplication records ordered by expiry time, each with its key and the amount that it counts towards a limit.
 #[derive(Clone, Debug)]
-pub(super) struct Table<N>(BTreeMap<(Hlc, Position), (N, u64)>);
+pub(super) struct ExpiringRecords<N>(BTreeMap<(Hlc, Position), (N, u64)>);
 
-impl<N> Default for Table<N> {
+impl<N> Default for ExpiringRecords<N> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<N: PartialEq> Table<N> {
+impl<N: PartialEq> ExpiringRecords<N> {
     /// Adds a record. It replaces the record with the same name, or else the oldest expired one, if any.
     pub(super) fn add(&mut self, end: (Hlc, Position), name: N, weight: u64, now: Hlc) {
         let same = self.0.iter().find(|(_, (other, _))| *other == name).map(|(end, _)| end);
@@ -53,10 +53,10 @@ impl<N: PartialEq> Table<N> {
 pub(super) struct Pools {
     /// The deduplication keys, each with its queue's scope (a generation number). A queue gets a new scope when it
     /// stores its first key, and loses the scope when it is purged or deleted.
-    keys: Table<(u64, String)>,
+    keys: ExpiringRecords<(u64, String)>,
     scope_last: u64,
-    pub(super) calls: Table<(String, CallId)>,
-    pub(super) receives: Table<(String, CallId)>,
+    pub(super) calls: ExpiringRecords<(String, CallId)>,
+    pub(super) receives: ExpiringRecords<(String, CallId)>,
     pub(super) state_bytes_max: u64,
     pub(super) ids_max: u64,
     sessions_bytes: u64,
@@ -71,7 +71,8 @@ fn bytes_without_keys(queue: &Queue) -> u64 {
     let count = queue.messages.len() as u64;
     let grouped = if queue.settings.grouped { count } else { 0 };
     let held = queue.counts.leased + queue.counts.delayed + queue.returned;
-    let messages = count * weight::MESSAGE + grouped * weight::GROUPED + held * weight::HOLD;
+    let messages =
+        count * weight::MESSAGE + grouped * weight::GROUPED + held * weight::LEASED_OR_DELAYED;
     weight::QUEUE + queue.name.len() as u64 + labels_bytes(&queue.settings) + messages
 }
 
@@ -105,13 +106,15 @@ impl QueueModel {
     fn scoped_keys(&self) -> impl Iterator<Item = (u64, Position, Hlc)> {
         let all =
             self.pools.keys.0.iter().map(|((until, at), ((scope, _), _))| (*scope, *at, *until));
-        all.filter(|(_, position, _)| self.has_calls() && position.index > self.calls.since)
+        all.filter(|(_, position, _)| {
+            self.level_supports_idempotent_calls() && position.index > self.calls.since
+        })
     }
 
     /// Frees the deduplication records that have expired or were purged, up to the limit per log entry for each kind.
-    pub(super) fn free_records(&mut self) {
+    pub(super) fn free_expired_dedup_records(&mut self) {
         self.pools.keys.free_expired(self.now);
-        self.pools.calls.free_expired(self.retry_time());
+        self.pools.calls.free_expired(self.dedup_expiry_time());
         self.pools.receives.free_expired(self.now);
         let is_purged = |(scope, position, _): &(u64, Position, Hlc)| {
             let owner = self.queues.iter().find(|queue| queue.key_scope == *scope);
@@ -126,7 +129,7 @@ impl QueueModel {
 
     /// Caps each queue's `returned` count (available messages that are still charged as leased or delayed) at its
     /// number of available messages. Runs after each command and each advance of time.
-    pub(super) fn cap_returned_counts(&mut self) {
+    pub(super) fn cap_requeued_message_counts(&mut self) {
         self.queues.iter_mut().for_each(|it| it.returned = it.returned.min(it.counts.available));
     }
 
@@ -173,15 +176,15 @@ impl QueueModel {
     }
 
     fn calls_max(&self) -> u64 {
-        CALLS_MAX.get().min(CALLS_MIN.max(self.pools.state_bytes_max / 4 / weight::CALL))
+        CALLS_MAX.get().min(REMEMBERED_CALLS_MIN.max(self.pools.state_bytes_max / 4 / weight::CALL))
     }
 
     fn check(&self, usage: PoolUse, named: impl Fn() -> Option<QueueUse>) -> Result<(), Full> {
-        let is_full = self.has_calls() && usage.used >= usage.max;
+        let is_full = self.level_supports_idempotent_calls() && usage.used >= usage.max;
         if is_full { Err(Full::new(usage, named())) } else { Ok(()) }
     }
 
-    pub(super) fn admit_growth(&self) -> Result<(), Full> {
+    pub(super) fn check_state_size_limit(&self) -> Result<(), Full> {
         self.check(self.state_usage(), || self.largest_queue())
     }
 
@@ -194,7 +197,7 @@ impl QueueModel {
         let queue = self.numbers.get(&message.to).copied();
         let key = options.key.as_ref().map(|(key, _)| key);
         let mut keys = queue.into_iter().flat_map(|queue| &self.queues[queue].keys);
-        let own_id = self.number_of(&message.to).map(|to| (message.id, Some(to)));
+        let own_id = self.queue_number(&message.to).map(|to| (message.id, Some(to)));
         if keys.any(|(known, until, ..)| Some(known) == key && self.now < *until)
             || own_id.is_some_and(|name| self.ids.contains_key(&name))
             || self.find_duplicate_by_global_id(message).is_some()
@@ -207,7 +210,7 @@ impl QueueModel {
         {
             self.check(PoolUse::new(Pool::Share, self.queue_use(queue).bytes, max), own)?;
         }
-        self.admit_growth()?;
+        self.check_state_size_limit()?;
         let ids_max = self.pools.ids_max.min(REMEMBERED_IDS_MAX.get());
         self.check(PoolUse::new(Pool::Ids, self.removed_id_count(), ids_max), || None)?;
         if key.is_some() {
@@ -226,7 +229,11 @@ impl QueueModel {
         let named = new.retention.dead_letter.as_ref();
         let creates = named != old.retention.dead_letter.as_ref()
             && named.is_some_and(|name| !self.numbers.contains_key(name));
-        if creates || labels_bytes(new) > labels_bytes(old) { self.admit_growth() } else { Ok(()) }
+        if creates || labels_bytes(new) > labels_bytes(old) {
+            self.check_state_size_limit()
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn admit_call(&self, action: &Action) -> Result<(), Full> {

@@ -6,9 +6,9 @@ use engine::queue::{QueueSettings, Receipt, Redrive, Skipped};
 use std::collections::BTreeMap;
 
 /// Name prefix of an ordered queue's reorder buffer. A listing shows reorder buffers only if it starts at or after
-/// `BEFORE_REORDER_BUFFERS`.
+/// `REORDER_BUFFER_LIST_CURSOR`.
 pub(crate) const REORDER_PREFIX: &str = "\0sent at\0";
-pub(super) const BEFORE_REORDER_BUFFERS: &str = "\0sent at";
+pub(super) const REORDER_BUFFER_LIST_CURSOR: &str = "\0sent at";
 
 /// What makes a message unavailable, if anything: a receiver's lease or a delay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,11 +28,11 @@ impl Holder {
 }
 
 /// A message's dedup key: its id and, if ids are per queue, the queue that it was sent to.
-pub(super) type Name = (MessageId, Option<QueueNumber>);
+pub(super) type DedupKey = (MessageId, Option<QueueNumber>);
 
 #[derive(Clone, Debug)]
 pub(super) struct QueuedMessage {
-    pub(super) name: Name,
+    pub(super) name: DedupKey,
     pub(super) receipt: Receipt,
     pub(super) len: u32,
     pub(super) attempts: u32,

@@ -2,7 +2,7 @@
 
 use super::QueueModel;
 use super::queue::{
-    BEFORE_REORDER_BUFFERS, Counts, Queue, QueueNumber, QueuedMessage, REORDER_PREFIX,
+    Counts, Queue, QueueNumber, QueuedMessage, REORDER_BUFFER_LIST_CURSOR, REORDER_PREFIX,
 };
 use crate::envelope;
 use engine::ids::Position;
@@ -16,15 +16,15 @@ impl QueueModel {
     #[must_use]
     pub fn query(&self, query: &Query) -> Reply {
         if let Some(queue) = envelope::described(query) {
-            return self.describe(queue, envelope::is_detailed(query));
+            return self.describe(queue, envelope::is_detailed_describe(query));
         }
         match query {
             Query::Get { queue, id } => {
                 let queue = self.numbers.get(queue);
                 let found = queue.and_then(|queue| self.find(*queue, id)).map(|known| {
-                    let place = self.place(known.receipt.position);
+                    let place = self.sort_key(known.receipt.position);
                     let queue = &self.queues[known.queue];
-                    browsed(queue, place, &queue.messages[&place])
+                    to_browsed_message(queue, place, &queue.messages[&place])
                 });
                 Reply::Got(found.map(Box::new))
             }
@@ -41,13 +41,13 @@ impl QueueModel {
                     if is_full || found.len() == *max as usize {
                         break;
                     }
-                    found.push(browsed(queue, *place, message));
+                    found.push(to_browsed_message(queue, *place, message));
                 }
                 Reply::Browsed(found)
             }
             Query::List { after, max } => {
                 let shows_rooms =
-                    after.as_deref().is_some_and(|after| after >= BEFORE_REORDER_BUFFERS);
+                    after.as_deref().is_some_and(|after| after >= REORDER_BUFFER_LIST_CURSOR);
                 let later = self.numbers.iter().filter(|(name, _)| Some(*name) > after.as_ref());
                 let later =
                     later.filter(|(name, _)| shows_rooms || !name.starts_with(REORDER_PREFIX));
@@ -62,7 +62,9 @@ impl QueueModel {
     }
 
     fn describe(&self, name: &str, is_detailed: bool) -> Reply {
-        if !self.has_operations() || is_detailed && !self.has_calls() {
+        if !self.level_supports_operations()
+            || is_detailed && !self.level_supports_idempotent_calls()
+        {
             return Reply::Invalid(Invalid::Undecodable);
         }
         let Some(&number) = self.numbers.get(name).filter(|_| !name.starts_with(REORDER_PREFIX))
@@ -114,7 +116,7 @@ impl QueueModel {
     }
 }
 
-fn browsed(queue: &Queue, place: Position, message: &QueuedMessage) -> Browsed {
+fn to_browsed_message(queue: &Queue, place: Position, message: &QueuedMessage) -> Browsed {
     Browsed {
         receipt: message.receipt,
         len: message.len,

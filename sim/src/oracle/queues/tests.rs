@@ -1,7 +1,7 @@
 //! The model and the real queues give the same replies.
 
 use super::commands::encoded_len;
-use super::queue::BEFORE_REORDER_BUFFERS;
+use super::queue::REORDER_BUFFER_LIST_CURSOR;
 use super::*;
 use crate::fixtures::{id, message};
 use crate::streams::Stream;
@@ -82,7 +82,7 @@ impl QueuesAndModel {
             (0..5).map(move |number| Query::Get { queue: queue.clone(), id: id(number) })
         };
         let browse = |queue: &String| Query::Browse { queue: queue.clone(), after: None, max: 99 };
-        let list = [None, Some(BEFORE_REORDER_BUFFERS.to_owned())];
+        let list = [None, Some(REORDER_BUFFER_LIST_CURSOR.to_owned())];
         let list = list.map(|after| Query::List { after, max: 99 });
         for query in
             queues.iter().flat_map(get).chain(queues.iter().chain([&room]).map(browse)).chain(list)

@@ -4,9 +4,9 @@
 //! two thirds of the real bandwidth. After a restart or an election, the ideal member first receives the whole log. If
 //! the write rate exceeds that bandwidth, the ideal member falls behind too, so the deadline is always achievable.
 
-use super::slot;
+use super::member_index;
 use crate::oracle::{Rule, Violation};
-use crate::scenario::Physics;
+use crate::scenario::PerformanceModel;
 use crate::wire::{Wire, busy_us};
 use engine::ids::{LogIndex, NodeId};
 
@@ -24,7 +24,7 @@ struct IdealMember {
 
 #[derive(Debug)]
 pub(super) struct CatchUp {
-    physics: Physics,
+    physics: PerformanceModel,
     patience_us: u64,
     /// For each log entry: when it was committed, and how many bytes it takes to replicate it.
     entries: Vec<(u64, u64)>,
@@ -33,7 +33,7 @@ pub(super) struct CatchUp {
 }
 
 impl CatchUp {
-    pub(super) fn new(members: usize, physics: Physics, patience_us: u64) -> Self {
+    pub(super) fn new(members: usize, physics: PerformanceModel, patience_us: u64) -> Self {
         let (applied, twins) = (vec![LogIndex::ZERO; members], vec![None; members]);
         Self { physics, patience_us, entries: Vec::new(), applied, twins }
     }
@@ -48,40 +48,43 @@ impl CatchUp {
     }
 
     /// Starts tracking a member, on the assumption that it lacks the whole log.
-    pub(super) fn begin(&mut self, at_us: u64, node: NodeId) {
+    pub(super) fn start_tracking(&mut self, at_us: u64, node: NodeId) {
         let bytes = self.entries.iter().map(|(_, bytes)| bytes).sum();
         let mut wire = Wire::default();
-        let next = (self.last_index(), wire.carry(at_us, cost_us(&self.physics, bytes)).end);
-        self.twins[slot(node)] = Some(IdealMember { since_us: at_us, wire, next });
+        let next = (
+            self.last_index(),
+            wire.enqueue_transfer(at_us, transfer_time_us(&self.physics, bytes)).end,
+        );
+        self.twins[member_index(node)] = Some(IdealMember { since_us: at_us, wire, next });
     }
 
     /// Restarts the tracking of every running member, because there is a new leader.
     pub(super) fn restart_tracking_of_all(&mut self, at_us: u64) {
         for node in (1..=self.twins.len() as u64).map(NodeId) {
-            if self.twins[slot(node)].is_some() {
-                self.begin(at_us, node);
+            if self.twins[member_index(node)].is_some() {
+                self.start_tracking(at_us, node);
             }
         }
     }
 
-    pub(super) fn end(&mut self, node: NodeId) {
-        self.twins[slot(node)] = None;
+    pub(super) fn stop_tracking(&mut self, node: NodeId) {
+        self.twins[member_index(node)] = None;
     }
 
-    pub(super) fn allow_for_snapshot(&mut self, at_us: u64, node: NodeId, bytes: u64) {
-        let cost_us = cost_us(&self.physics, bytes);
-        if let Some(twin) = &mut self.twins[slot(node)] {
-            twin.wire.carry(at_us.saturating_sub(self.patience_us), cost_us);
-            twin.next.1 += cost_us;
+    pub(super) fn extend_deadline_for_snapshot(&mut self, at_us: u64, node: NodeId, bytes: u64) {
+        let transfer_time_us = transfer_time_us(&self.physics, bytes);
+        if let Some(twin) = &mut self.twins[member_index(node)] {
+            twin.wire.enqueue_transfer(at_us.saturating_sub(self.patience_us), transfer_time_us);
+            twin.next.1 += transfer_time_us;
         }
     }
 
     /// Records that a member has applied up to `index`, in a turn that took `work_us`. Its catch-up deadline is
     /// extended by that processing time.
     pub(super) fn applied(&mut self, node: NodeId, index: LogIndex, work_us: u64) {
-        self.applied[slot(node)] = index;
-        if let Some(twin) = &mut self.twins[slot(node)] {
-            twin.wire.carry(0, work_us);
+        self.applied[member_index(node)] = index;
+        if let Some(twin) = &mut self.twins[member_index(node)] {
+            twin.wire.enqueue_transfer(0, work_us);
         }
     }
 
@@ -107,7 +110,8 @@ impl CatchUp {
                     break;
                 };
                 *index = index.next();
-                *due_us = wire.carry(committed_us, cost_us(&self.physics, bytes)).end;
+                *due_us =
+                    wire.enqueue_transfer(committed_us, transfer_time_us(&self.physics, bytes)).end;
             }
         }
         Ok(())
@@ -115,7 +119,7 @@ impl CatchUp {
 }
 
 /// The time allowed for reading `bytes` from disk and sending them to a lagging member, in microseconds.
-fn cost_us(physics: &Physics, bytes: u64) -> u64 {
+fn transfer_time_us(physics: &PerformanceModel, bytes: u64) -> u64 {
     let link_us = physics.peers.map_or(0, |link| link.busy_us(bytes));
     (link_us + busy_us(bytes, physics.read_bytes_per_second)) * 3 / 2
 }
@@ -130,10 +134,10 @@ mod tests {
     /// The first second at which a member that applies one entry every `every_s` seconds misses its catch-up deadline.
     /// An entry is committed each second, and occupies the link for `takes_ms`.
     fn late_at_s(takes_ms: u64, every_s: u64) -> Option<u64> {
-        let mut physics = Physics::default();
+        let mut physics = PerformanceModel::default();
         physics.peers = Some(Link { round_trip_us: 0, bytes_per_second: 1_000_000 });
         let mut catch_up = CatchUp::new(1, physics, 3 * SECOND_US);
-        catch_up.begin(0, NodeId(1));
+        catch_up.start_tracking(0, NodeId(1));
         (1..100).find(|second| {
             catch_up.committed(second * SECOND_US, takes_ms * 1_000);
             catch_up.applied(NodeId(1), LogIndex(second / every_s), 0);

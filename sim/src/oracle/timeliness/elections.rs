@@ -1,13 +1,13 @@
 //! No election without a fault: a leader whom all running members follow stays leader for as long as it runs and has a
 //! majority, and a cluster without such a leader soon has one.
 
-use super::slot;
+use super::member_index;
 use crate::oracle::{Rule, Violation};
 use engine::ids::{NodeId, Term};
 
 /// A member's view of the current term and leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct View {
+pub(super) struct LeaderView {
     pub(super) term: Term,
     pub(super) leader: Option<NodeId>,
 }
@@ -16,7 +16,7 @@ pub(super) struct View {
 struct Member {
     is_up: bool,
     /// The term and the leader that the member last knew. A restart keeps the term and clears the leader.
-    view: View,
+    view: LeaderView,
 }
 
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(super) struct Elections {
     members: Vec<Member>,
     patience_us: u64,
     /// The term and the leader on which all running members agree, if they do.
-    settled: Option<View>,
+    settled: Option<LeaderView>,
     /// When the members agreed on the current leader; without such a leader, when the time limit for an election
     /// started.
     since_us: u64,
@@ -34,11 +34,11 @@ pub(super) struct Elections {
 
 impl Elections {
     pub(super) fn new(members: usize, patience_us: u64) -> Self {
-        let member = Member { is_up: false, view: View { term: Term::ZERO, leader: None } };
+        let member = Member { is_up: false, view: LeaderView { term: Term::ZERO, leader: None } };
         Self { members: vec![member; members], patience_us, settled: None, since_us: 0, count: 0 }
     }
 
-    pub(super) const fn is_settled(&self) -> bool {
+    pub(super) const fn has_agreed_leader(&self) -> bool {
         self.settled.is_some()
     }
 
@@ -48,9 +48,9 @@ impl Elections {
 
     /// Records that a member's process has stopped, or was asked to stop.
     pub(super) fn note_stopped(&mut self, at_us: u64, node: NodeId) {
-        let member = &mut self.members[slot(node)];
+        let member = &mut self.members[member_index(node)];
         (member.is_up, member.view.leader) = (false, None);
-        let is_unharmed = |view: View| {
+        let is_unharmed = |view: LeaderView| {
             view.leader != Some(node) && self.is_majority(|member| member.view == view)
         };
         if !self.settled.is_some_and(is_unharmed) {
@@ -67,7 +67,7 @@ impl Elections {
     }
 
     pub(super) fn started(&mut self, at_us: u64, node: NodeId) {
-        let member = &mut self.members[slot(node)];
+        let member = &mut self.members[member_index(node)];
         member.is_up = true;
         // A member that crashed as a candidate restarts with a higher term, which forces the leader to step down.
         if self.settled.is_none_or(|view| member.view.term > view.term) {
@@ -81,9 +81,9 @@ impl Elections {
         &mut self,
         at_us: u64,
         node: NodeId,
-        view: View,
+        view: LeaderView,
     ) -> Result<bool, Violation> {
-        self.members[slot(node)].view = view;
+        self.members[member_index(node)].view = view;
         if let Some(settled) = self.settled {
             return self.check_leader_stays(at_us, node, settled).map(|()| false);
         }
@@ -91,7 +91,7 @@ impl Elections {
             self.since_us = at_us;
             return Ok(false);
         }
-        let leads = view.leader.is_some_and(|leader| self.members[slot(leader)].is_up);
+        let leads = view.leader.is_some_and(|leader| self.members[member_index(leader)].is_up);
         if leads && self.members.iter().all(|member| !member.is_up || member.view == view) {
             (self.settled, self.since_us, self.count) = (Some(view), at_us, self.count + 1);
             return Ok(true);
@@ -99,8 +99,13 @@ impl Elections {
         self.check_election_deadline(at_us).map(|()| false)
     }
 
-    fn check_leader_stays(&self, at_us: u64, node: NodeId, settled: View) -> Result<(), Violation> {
-        let view = self.members[slot(node)].view;
+    fn check_leader_stays(
+        &self,
+        at_us: u64,
+        node: NodeId,
+        settled: LeaderView,
+    ) -> Result<(), Violation> {
+        let view = self.members[member_index(node)].view;
         let what = match settled.leader {
             Some(leader) if view.term > settled.term => {
                 format!("node {node} enters term {}, and node {leader}", view.term)
@@ -147,8 +152,8 @@ mod tests {
 
     const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-    fn view(term: u64, leader: Option<u64>) -> View {
-        View { term: Term(term), leader: leader.map(NodeId) }
+    fn view(term: u64, leader: Option<u64>) -> LeaderView {
+        LeaderView { term: Term(term), leader: leader.map(NodeId) }
     }
 
     /// A cluster in which all members follow node 1 in term 1.

@@ -13,14 +13,14 @@ use crate::streams::Stream;
 use std::ops::Range;
 
 /// A range in which every seed simulates link speeds, disk read rates or processing time.
-pub const PHYSICS_SEEDS: Range<u64> = 1_000_000_000..2_000_000_000;
+pub const PERFORMANCE_MODEL_SEEDS: Range<u64> = 1_000_000_000..2_000_000_000;
 
 /// The lowest bandwidth of a link. Heartbeats take a tenth of it.
 const BYTES_PER_SECOND_MIN: u64 = 32_000;
 /// Bytes on a link per message besides its body, including its share of other commands and of framing.
 const MESSAGE_OVERHEAD_BYTES: u64 = 500;
 /// Extra time to converge after the fault phase, because links stay slow.
-const HEALING_MS: u64 = 60_000;
+const EXTRA_CONVERGENCE_MS: u64 = 60_000;
 /// How long a unit of work takes on a real processor, in nanoseconds.
 const REAL_WORK_UNIT_NS: u64 = 150;
 /// The names of the limits on the work done in one event-loop iteration.
@@ -46,8 +46,8 @@ const WORK_LIMIT_NAMES: &[&str] = &[
 
 /// Whether a seed simulates link speeds, disk read rates or processing time. Seeds up to 32 never do, because many
 /// tests modify their scenarios.
-pub(in crate::scenario) fn has_physics(seed: u64) -> bool {
-    PHYSICS_SEEDS.contains(&seed) || seed > 32 && seed % 6 == 3
+pub(in crate::scenario) fn has_performance_model(seed: u64) -> bool {
+    PERFORMANCE_MODEL_SEEDS.contains(&seed) || seed > 32 && seed % 6 == 3
 }
 
 fn draw_round_trip_ms(stream: &mut Stream) -> u64 {
@@ -55,25 +55,25 @@ fn draw_round_trip_ms(stream: &mut Stream) -> u64 {
 }
 
 impl Scenario {
-    /// Adds link speeds, disk read rates or processing time to a drawn scenario, if [`has_physics`] selects
+    /// Adds link speeds, disk read rates or processing time to a drawn scenario, if [`has_performance_model`] selects
     /// its seed.
-    pub(in crate::scenario) fn with_physics(mut self) -> Self {
-        if !has_physics(self.seed) {
+    pub(in crate::scenario) fn with_performance_model(mut self) -> Self {
+        if !has_performance_model(self.seed) {
             return self;
         }
         let stream = &mut Stream::new(self.seed, "physics");
         match stream.weighted(&[3, 2, 2, 2, 3]) {
             0 => self.draw_large_messages(stream),
             1 => self.draw_fail_overs(stream),
-            2 => self.draw_late_member(stream),
+            2 => self.draw_lagging_member(stream),
             3 => self.draw_backlogs(stream),
             _ => self.draw_links_keeping_faults(stream),
         }
         if stream.one_in(2) {
             let bytes_per_second = stream.pick(&[4, 20, 200]) * 1_000_000;
-            self.add_condition(Fault::DiskReads { bytes_per_second });
+            self.add_whole_run_setting(Fault::DiskReads { bytes_per_second });
         }
-        self.healing_ms += HEALING_MS;
+        self.healing_ms += EXTRA_CONVERGENCE_MS;
         self.raise_limits_for_workload();
         self
     }
@@ -90,7 +90,7 @@ impl Scenario {
         }
         if is_to_clients {
             let round_trip_ms = draw_round_trip_ms(stream);
-            self.add_condition(Fault::ClientLinks { round_trip_ms, bytes_per_second });
+            self.add_whole_run_setting(Fault::ClientLinks { round_trip_ms, bytes_per_second });
         }
         let workload = &mut self.workload;
         workload.body_bytes_max =
@@ -98,7 +98,7 @@ impl Scenario {
         (workload.send_messages_max, workload.receive_max) = (1, stream.pick(&[1, 3]));
         (workload.window, workload.block_commands_max) = (stream.pick(&[1, 4]), 2);
         workload.request_timeout_ms = 15_000;
-        workload.pause_us = workload.pause_us_at(bytes_per_second / 3).max(50_000);
+        workload.pause_us = workload.pause_us_for_rate(bytes_per_second / 3).max(50_000);
     }
 
     /// Generates a fail-over scenario: leaders fail, and their successors are elected over high-latency links.
@@ -119,11 +119,15 @@ impl Scenario {
 
     /// Generates a scenario in which a member with a low-bandwidth link restarts and needs a snapshot, while the
     /// message backlog keeps growing.
-    fn draw_late_member(&mut self, stream: &mut Stream) {
+    fn draw_lagging_member(&mut self, stream: &mut Stream) {
         self.remove_faults(stream);
         let (node, back_ms) = (stream.between(1, self.nodes), stream.between(4_000, 8_000));
         let (round_trip_ms, bytes_per_second) = (draw_round_trip_ms(stream), BYTES_PER_SECOND_MIN);
-        self.add_condition(Fault::PeerLinks { round_trip_ms, bytes_per_second, node: Some(node) });
+        self.add_whole_run_setting(Fault::PeerLinks {
+            round_trip_ms,
+            bytes_per_second,
+            node: Some(node),
+        });
         self.faults.push(TimedFault { at_ms: 1, fault: Fault::Kill { node } });
         self.faults.push(TimedFault { at_ms: back_ms, fault: Fault::Restart { node } });
         self.faults_ms = back_ms + stream.pick(&[4_000, 15_000]);
@@ -167,15 +171,15 @@ impl Scenario {
         let workload = &mut self.workload;
         workload.request_timeout_ms = workload.request_timeout_ms.max(1_000);
         workload.pause_us = workload.pause_us.max(10_000 * workload.clients);
-        let offered = workload.pause_us_at(1_000_000) * 1_000_000 / workload.pause_us;
+        let offered = workload.pause_us_for_rate(1_000_000) * 1_000_000 / workload.pause_us;
         let largest = workload.body_bytes_max * workload.send_messages_max.min(4);
         let bytes_per_second = (4 * offered).max(2 * largest).max(BYTES_PER_SECOND_MIN);
         let round_trip_ms = draw_round_trip_ms(stream).min(round_trip_ms_max);
         let node = stream.one_in(3).then(|| stream.between(1, self.nodes));
-        self.add_condition(Fault::PeerLinks { round_trip_ms, bytes_per_second, node });
+        self.add_whole_run_setting(Fault::PeerLinks { round_trip_ms, bytes_per_second, node });
         if stream.one_in(2) {
             let round_trip_ms = stream.pick(&[0, 20, 60]);
-            self.add_condition(Fault::ClientLinks { round_trip_ms, bytes_per_second });
+            self.add_whole_run_setting(Fault::ClientLinks { round_trip_ms, bytes_per_second });
         }
         if stream.one_in(3) {
             self.slow_down_processing(30);
@@ -198,7 +202,7 @@ impl Scenario {
             lease_drift_ppm: self.engine.lease_drift_ppm,
             ..EngineSettings::default()
         };
-        self.healing_ms = crate::scenario::draw::healing_ms(&self.engine);
+        self.healing_ms = crate::scenario::draw::convergence_timeout_ms(&self.engine);
         let Workload { read_here_ppm, read_stale_ppm, .. } = self.workload;
         let (clients, percent) = (stream.between(1, 4), self.workload.mix.operations_percent());
         self.workload = Workload { clients, read_here_ppm, read_stale_ppm, ..Workload::default() };
@@ -209,20 +213,20 @@ impl Scenario {
     fn add_peer_links(&mut self, stream: &mut Stream, bytes_per_second: u64) {
         let round_trip_ms = draw_round_trip_ms(stream);
         let node = stream.one_in(3).then(|| stream.between(1, self.nodes));
-        self.add_condition(Fault::PeerLinks { round_trip_ms, bytes_per_second, node });
+        self.add_whole_run_setting(Fault::PeerLinks { round_trip_ms, bytes_per_second, node });
     }
 
     /// Makes processing `factor` times slower than on a real processor, and divides the work limits per loop iteration
     /// by it.
     fn slow_down_processing(&mut self, factor: u64) {
-        self.add_condition(Fault::WorkPrice { unit_ns: factor * REAL_WORK_UNIT_NS });
+        self.add_whole_run_setting(Fault::WorkPrice { unit_ns: factor * REAL_WORK_UNIT_NS });
         for name in WORK_LIMIT_NAMES {
             let bound = bounds::named(name).expect("each ration is a bound");
-            self.lower(name, (bound.default / factor).max(bound.lowest));
+            self.lower_bound_to(name, (bound.default / factor).max(bound.lowest));
         }
     }
 
-    fn add_condition(&mut self, fault: Fault) {
+    fn add_whole_run_setting(&mut self, fault: Fault) {
         self.faults.insert(0, TimedFault { at_ms: 0, fault });
     }
 }
@@ -230,7 +234,7 @@ impl Scenario {
 impl Workload {
     /// The pause between requests, in microseconds, at which all clients together send at most about
     /// `bytes_per_second`.
-    fn pause_us_at(&self, bytes_per_second: u64) -> u64 {
+    fn pause_us_for_rate(&self, bytes_per_second: u64) -> u64 {
         // Sizes and counts are log-uniform, and at most every second operation is a send.
         let body_bytes = self.body_bytes_max / 8 * self.send_messages_max.div_ceil(3) / 2;
         self.clients * (body_bytes + MESSAGE_OVERHEAD_BYTES) * 1_000_000 / bytes_per_second
@@ -243,9 +247,9 @@ mod tests {
 
     #[test]
     fn seeds_draw_physics_without_faults_with_restarts_and_with_all_faults() {
-        let scenarios = Vec::from_iter(PHYSICS_SEEDS.take(300).map(Scenario::from_seed));
+        let scenarios = Vec::from_iter(PERFORMANCE_MODEL_SEEDS.take(300).map(Scenario::from_seed));
         for scenario in &scenarios {
-            assert!(scenario.physics().is_on(), "seed {}", scenario.seed);
+            assert!(scenario.performance_model().is_on(), "seed {}", scenario.seed);
             assert_eq!(&Scenario::parse(&scenario.to_text()).expect("it can be run"), scenario);
         }
         let faultless = scenarios.iter().filter(|it| it.is_faultless()).count();

@@ -12,14 +12,14 @@ use engine::queue::{SendOptions, Settlement};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Task {
     pub(crate) queue: u64,
-    pub(crate) guard: Guard,
-    pub(crate) call: Call,
-    pub(crate) verb: Verb,
+    pub(crate) guard: TaskPrecondition,
+    pub(crate) call: TaskOptions,
+    pub(crate) verb: TaskAction,
 }
 
 /// The options of a task's operation.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Call {
+pub(crate) struct TaskOptions {
     /// A number from which the call's idempotency id is derived. Equal numbers give equal ids, even at different
     /// clients.
     pub(crate) once: Option<u8>,
@@ -31,7 +31,7 @@ pub(crate) struct Call {
 
 /// The precondition of a scripted queue operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Guard {
+pub(crate) enum TaskPrecondition {
     None,
     Exists,
     /// The queue has the revision that the client saw last.
@@ -39,7 +39,7 @@ pub(crate) enum Guard {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Verb {
+pub(crate) enum TaskAction {
     Send(Vec<SendSpec>),
     Receive {
         max: u32,
@@ -87,38 +87,38 @@ impl Task {
         let guard = PRECONDITION_KEYWORDS
             .iter()
             .find(|(word, _)| words.takes(word))
-            .map_or(Guard::None, |it| it.1);
-        let call = Call {
+            .map_or(TaskPrecondition::None, |it| it.1);
+        let call = TaskOptions {
             once: words.takes("once").then(|| words.number("")).transpose()?,
             as_of: words.takes("as-of").then(|| words.number("")).transpose()?,
             is_detailed: words.takes("detailed"),
         };
         let verb = match words.word("what is done")? {
-            "send" => Verb::Send(list(words, SendSpec::read)?),
-            "receive" => Verb::Receive {
+            "send" => TaskAction::Send(list(words, SendSpec::read)?),
+            "receive" => TaskAction::Receive {
                 max: words.number("")?,
                 lease_ms: maybe_millis(words, "for")?,
                 watch_ms: maybe_millis(words, "within")?,
             },
-            "settle" => Verb::Settle(list(words, read_settlement)?),
-            "purge" => Verb::Purge,
-            "create" => Verb::Create(Settings::read(words)?),
-            "update" => Verb::Update(Settings::read(words)?),
-            "delete" => Verb::Delete,
-            "redrive" => Verb::Redrive {
+            "settle" => TaskAction::Settle(list(words, read_settlement)?),
+            "purge" => TaskAction::Purge,
+            "create" => TaskAction::Create(Settings::read(words)?),
+            "update" => TaskAction::Update(Settings::read(words)?),
+            "delete" => TaskAction::Delete,
+            "redrive" => TaskAction::Redrive {
                 to: words.takes("to").then(|| words.number("q")).transpose()?,
                 per_second: words.takes("rate").then(|| words.number("")).transpose()?,
             },
-            "cancel" => Verb::Cancel,
-            "describe" => Verb::Describe,
+            "cancel" => TaskAction::Cancel,
+            "describe" => TaskAction::Describe,
             word => return Err(words.wrong(&format!("no client knows how to {word:?} a queue"))),
         };
         Ok(Self { queue, guard, call, verb })
     }
 }
 
-const PRECONDITION_KEYWORDS: [(&str, Guard); 2] =
-    [("if-exists", Guard::Exists), ("if-unchanged", Guard::Unchanged)];
+const PRECONDITION_KEYWORDS: [(&str, TaskPrecondition); 2] =
+    [("if-exists", TaskPrecondition::Exists), ("if-unchanged", TaskPrecondition::Unchanged)];
 
 fn list<T>(
     words: &mut Words<'_>,
@@ -227,34 +227,34 @@ impl fmt::Display for Task {
         {
             write!(f, "{word} ")?;
         }
-        let Call { once, as_of, is_detailed } = self.call;
+        let TaskOptions { once, as_of, is_detailed } = self.call;
         once.map_or(Ok(()), |number| write!(f, "once {number} "))?;
         as_of.map_or(Ok(()), |back| write!(f, "as-of {back} "))?;
         f.write_str(if is_detailed { "detailed " } else { "" })?;
         let joined = |all: Vec<String>| all.join(" and ");
         match &self.verb {
-            Verb::Send(all) => {
+            TaskAction::Send(all) => {
                 write!(f, "send {}", joined(all.iter().map(SendSpec::text).collect()))
             }
-            Verb::Receive { max, lease_ms, watch_ms } => {
+            TaskAction::Receive { max, lease_ms, watch_ms } => {
                 write!(f, "receive {max}")?;
                 lease_ms.map_or(Ok(()), |ms| write!(f, " for {ms} ms"))?;
                 watch_ms.map_or(Ok(()), |ms| write!(f, " within {ms} ms"))
             }
-            Verb::Settle(all) => {
+            TaskAction::Settle(all) => {
                 write!(f, "settle {}", joined(all.iter().map(settlement_text).collect()))
             }
-            Verb::Purge => f.write_str("purge"),
-            Verb::Create(settings) => write!(f, "create{settings}"),
-            Verb::Update(settings) => write!(f, "update{settings}"),
-            Verb::Delete => f.write_str("delete"),
-            Verb::Redrive { to, per_second } => {
+            TaskAction::Purge => f.write_str("purge"),
+            TaskAction::Create(settings) => write!(f, "create{settings}"),
+            TaskAction::Update(settings) => write!(f, "update{settings}"),
+            TaskAction::Delete => f.write_str("delete"),
+            TaskAction::Redrive { to, per_second } => {
                 f.write_str("redrive")?;
                 to.map_or(Ok(()), |to| write!(f, " to q{to}"))?;
                 per_second.map_or(Ok(()), |rate| write!(f, " rate {rate}"))
             }
-            Verb::Cancel => f.write_str("cancel"),
-            Verb::Describe => f.write_str("describe"),
+            TaskAction::Cancel => f.write_str("cancel"),
+            TaskAction::Describe => f.write_str("describe"),
         }
     }
 }

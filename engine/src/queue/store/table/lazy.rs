@@ -14,7 +14,7 @@ use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
 /// The number of hash tags (control bytes) that a lookup reads at once.
-const GROUP_LEN: usize = 16;
+const CONTROL_GROUP_LEN: usize = 16;
 /// When a full shard is rebuilt, this many adjacent shards (which have similar sizes) are considered for rebuilding
 /// too.
 const NEIGHBOUR_SHARDS_SWEPT: usize = 32;
@@ -54,7 +54,7 @@ impl LazyTable {
         let is_full = |shard: &HashTable<u32>, at| usize::from(shard.get_bucket(at).is_some());
         let tags = buckets
             .iter()
-            .map(|(shard, at)| is_full(shard, *at) + is_full(shard, at + GROUP_LEN - 1));
+            .map(|(shard, at)| is_full(shard, *at) + is_full(shard, at + CONTROL_GROUP_LEN - 1));
         core::hint::black_box(tags.sum::<usize>());
         // An empty bucket cannot be read, so read an adjacent one to prefetch the same cache line.
         let mut values = [&0; PREFETCH_MAX];
@@ -74,14 +74,14 @@ impl LazyTable {
     ) -> Entry<'_, u32> {
         if let Some(from) = self.table.before_insert() {
             self.sweep(from, hash_of);
-            self.table.split(from, live_hasher(hash_of));
+            self.table.split(from, hasher_without_stale_values(hash_of));
             self.stale.push(0);
         }
         let at = self.table.shard(hash);
         if self.table.shards[at].len() == self.table.shards[at].capacity() {
             self.grow(at, hash_of);
         }
-        self.table.shards[at].entry(hash, is_it, live_hasher(hash_of))
+        self.table.shards[at].entry(hash, is_it, hasher_without_stale_values(hash_of))
     }
 
     /// Removes a number that was just freed, and whose key had this hash.
@@ -96,7 +96,11 @@ impl LazyTable {
         let (len, stale) = (self.table.shards[at].len(), &mut self.stale[at]);
         // In a shard with stale values the number may occur twice, and only a sweep can tell which copy is stale.
         if *stale == 0 && !IDS_PER_SMALL_SHARD_MAX.is_exceeded_by(len) {
-            let removed = self.table.remove(hash, |other| *other == number, live_hasher(hash_of));
+            let removed = self.table.remove(
+                hash,
+                |other| *other == number,
+                hasher_without_stale_values(hash_of),
+            );
             assert!(removed.is_some(), "the number is in the table");
             return;
         }
@@ -134,9 +138,11 @@ impl LazyTable {
         for (hash, number) in with_hashes(old, hash_of) {
             let Some(hash) = hash else { continue };
             if stale == 0 {
-                shard.insert_unique(hash, number, live_hasher(hash_of));
+                shard.insert_unique(hash, number, hasher_without_stale_values(hash_of));
             } else if self.table.shard(hash) == at {
-                shard.entry(hash, |other| *other == number, live_hasher(hash_of)).or_insert(number);
+                shard
+                    .entry(hash, |other| *other == number, hasher_without_stale_values(hash_of))
+                    .or_insert(number);
             }
         }
         assert!(shard.len() == live, "each_slot_is_found_by_its_id");
@@ -154,7 +160,9 @@ impl LazyTable {
 }
 
 /// The hasher for a shard without stale values.
-fn live_hasher(hash_of: impl Fn(&u32) -> Option<u64> + Copy) -> impl Fn(&u32) -> u64 {
+fn hasher_without_stale_values(
+    hash_of: impl Fn(&u32) -> Option<u64> + Copy,
+) -> impl Fn(&u32) -> u64 {
     move |number| hash_of(number).expect("the shard has no stale value")
 }
 

@@ -13,7 +13,7 @@ use ratatui::text::Line;
 use ratatui::widgets::{Paragraph, Wrap};
 
 pub(super) fn draw(frame: &mut Frame<'_>, view: &mut View) {
-    let (area, lines) = (frame.area(), health(view));
+    let (area, lines) = (frame.area(), health_summary_lines(view));
     // Word wrapping breaks lines a little before the edge, so estimate with a smaller width.
     let width = usize::from(area.width.saturating_sub(8).max(1));
     let height: usize = lines.iter().map(|line| line.width().div_ceil(width)).sum();
@@ -27,13 +27,13 @@ pub(super) fn draw(frame: &mut Frame<'_>, view: &mut View) {
     frame.render_widget(Paragraph::new(lines).wrap(Wrap { trim: false }), top);
     nodes::draw(frame, &view.state, middle);
     match view.wanted.queue {
-        Some(_) => queues::draw_one(frame, view, rest),
-        None => queues::draw_all(frame, view, rest),
+        Some(_) => queues::draw_queue_details(frame, view, rest),
+        None => queues::draw_queue_list(frame, view, rest),
     }
-    frame.render_widget(keys(view), bottom);
+    frame.render_widget(key_bindings_line(view), bottom);
 }
 
-fn health(View { state, trouble, .. }: &View) -> Vec<Line<'static>> {
+fn health_summary_lines(View { state, trouble, .. }: &View) -> Vec<Line<'static>> {
     if let Some(trouble) = trouble {
         let old = format!("This is what node {} knew at {}.", state.node, time(state.now_millis));
         return vec![escape_for_terminal(trouble).red().bold().into(), old.into()];
@@ -57,7 +57,7 @@ fn health(View { state, trouble, .. }: &View) -> Vec<Line<'static>> {
     well.into_iter().chain(state.findings.iter().map(finding)).collect()
 }
 
-fn keys(View { wanted, state, is_searching, .. }: &View) -> Line<'static> {
+fn key_bindings_line(View { wanted, state, is_searching, .. }: &View) -> Line<'static> {
     let (search, page) = (escape_for_terminal(&wanted.search), &state.queues);
     let keys = match wanted.queue {
         _ if *is_searching => "Enter done  Esc clear",

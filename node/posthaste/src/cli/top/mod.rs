@@ -24,7 +24,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use view::View;
 
-const PAUSE: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn top(client: &Client, pass: Option<Pass>, printer: Printer) -> Outcome {
     if !printer.is_json() && !io::stdout().is_terminal() {
@@ -62,7 +62,7 @@ async fn run(mut terminal: DefaultTerminal, mut source: Source, mut view: View) 
             tokio::select! {
                 read = &mut reading => {
                     view.show(read);
-                    break PAUSE;
+                    break REFRESH_INTERVAL;
                 }
                 Some(event) = events.recv() => {
                     if let Event::Key(key) = event? && view.on_key(key).is_break() {

@@ -16,7 +16,7 @@ use serde_json::Value;
 const TITLES: [&str; SORTS.len()] =
     ["QUEUE", "WAITING", "HELD", "DELAYED", "OLDEST", "DEAD", "IN/s", "OUT/s"];
 
-pub(super) fn draw_all(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
+pub(super) fn draw_queue_list(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
     view.request_page_at_cursor(area.height.saturating_sub(2).into());
     let page = &view.state.queues;
     let all = page.sampled_millis.map_or("counting".to_owned(), |_| format!("all {}", page.total));
@@ -24,7 +24,7 @@ pub(super) fn draw_all(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
     for (at, queue) in page.rows.iter().enumerate() {
         let is_selected = view.row() == Some(at);
         let row = row(
-            format!("{}{}", if is_selected { '>' } else { ' ' }, name(queue)),
+            format!("{}{}", if is_selected { '>' } else { ' ' }, queue_label(queue)),
             queue,
             view,
             area,
@@ -34,9 +34,10 @@ pub(super) fn draw_all(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
     frame.render_widget(table(rows, view, area), area);
 }
 
-pub(super) fn draw_one(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
+pub(super) fn draw_queue_details(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
     let [top, rest] = Layout::vertical([Length(2), Fill(1)]).areas(area);
-    let rows = view.state.selected.iter().map(|queue| row(name(queue), queue, view, area).bold());
+    let rows =
+        view.state.selected.iter().map(|queue| row(queue_label(queue), queue, view, area).bold());
     frame.render_widget(table(rows.collect(), view, area), top);
     let mut lines = match &view.messages {
         None => Vec::new(),
@@ -47,7 +48,11 @@ pub(super) fn draw_one(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
             } else {
                 "`posthaste browse` shows the rest"
             };
-            items(&page["messages"]).iter().flat_map(message).chain([end.dim().into()]).collect()
+            json_array_items(&page["messages"])
+                .iter()
+                .flat_map(message)
+                .chain([end.dim().into()])
+                .collect()
         }
     };
     view.scroll = view.scroll.min(lines.len().saturating_sub(1));
@@ -57,15 +62,15 @@ pub(super) fn draw_one(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
     );
 }
 
-fn name(queue: &Figures) -> String {
+fn queue_label(queue: &Figures) -> String {
     format!("{}{}", if queue.paused { "(paused) " } else { "" }, escape_for_terminal(&queue.queue))
 }
 
-fn curve_width(area: Rect) -> u16 {
+fn sparkline_width(area: Rect) -> u16 {
     (area.width.saturating_sub(70) / 4).clamp(3, 30)
 }
 
-fn aligned(cells: impl Iterator<Item = String>) -> Row<'static> {
+fn right_aligned_row(cells: impl Iterator<Item = String>) -> Row<'static> {
     let lines = cells.map(Line::from).enumerate();
     Row::new(lines.map(|(at, line)| if at == 0 { line } else { line.right_aligned() }))
 }
@@ -73,13 +78,13 @@ fn aligned(cells: impl Iterator<Item = String>) -> Row<'static> {
 fn table(rows: Vec<Row<'static>>, View { wanted, .. }: &View, area: Rect) -> Table<'static> {
     let mut titles = TITLES.map(str::to_owned);
     titles[wanted.sort].push(if (wanted.sort == 0) == wanted.reverse { '↓' } else { '↑' });
-    let flow = curve_width(area) + 6;
+    let flow = sparkline_width(area) + 6;
     let widths = [Fill(1)].into_iter().chain([8, 5, 8, 7, 5, flow, flow].map(Length));
-    Table::new(rows, widths).header(aligned(titles.into_iter()).reversed())
+    Table::new(rows, widths).header(right_aligned_row(titles.into_iter()).reversed())
 }
 
 fn row(name: String, it: &Figures, view: &View, area: Rect) -> Row<'static> {
-    let (top, width) = (peak(&it.curve_in).max(peak(&it.curve_out)), curve_width(area).into());
+    let (top, width) = (peak(&it.curve_in).max(peak(&it.curve_out)), sparkline_width(area).into());
     let cells = [
         name,
         count(it.available),
@@ -90,10 +95,10 @@ fn row(name: String, it: &Figures, view: &View, area: Rect) -> Row<'static> {
         format!("{}{:>6}", sparkline(&it.curve_in, top, width), rate(it.rate_in)),
         format!("{}{:>6}", sparkline(&it.curve_out, top, width), rate(it.rate_out)),
     ];
-    aligned(cells.into_iter())
+    right_aligned_row(cells.into_iter())
 }
 
-fn items(list: &Value) -> &[Value] {
+fn json_array_items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
@@ -108,7 +113,7 @@ fn message(it: &Value) -> Vec<Line<'static>> {
     let facts =
         format!("  {}, {} bytes, attempts {}", text(&it["id"]), it["body_bytes"], it["attempts"]);
     let mut lines = vec![Line::from(vec![state.cyan(), facts.dim()])];
-    for header in items(&it["headers"]) {
+    for header in json_array_items(&it["headers"]) {
         lines.push(format!("  {}: {}", text(&header[0]), text(&header[1])).dim().into());
     }
     let body = match it["body_base64"].as_str().and_then(|body| STANDARD.decode(body).ok()) {

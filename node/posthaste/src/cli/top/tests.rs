@@ -68,7 +68,7 @@ fn keys_search_sort_and_turn_pages() {
 }
 
 #[test]
-fn messages_cannot_command_the_terminal_and_stay_when_no_node_answers() {
+fn messages_are_escaped_and_stay_on_screen_when_no_node_answers() {
     let view = &mut view();
     assert_shows(view, &[Enter], &["Esc back"]);
     view.messages = Some(Ok(json!({"messages": [

@@ -51,12 +51,12 @@ impl View {
             KeyCode::Char('/') => (self.is_searching, self.wanted.queue) = (true, None),
             KeyCode::Char('s') => self.change_query().sort = (self.wanted.sort + 1) % SORTS.len(),
             KeyCode::Char('r') => self.change_query().reverse ^= true,
-            KeyCode::Up | KeyCode::Char('k') => self.step(-1),
-            KeyCode::Down | KeyCode::Char('j') => self.step(1),
-            KeyCode::PageUp => self.step(-page),
-            KeyCode::PageDown => self.step(page),
-            KeyCode::Home => self.step(isize::MIN),
-            KeyCode::End => self.step(isize::MAX),
+            KeyCode::Up | KeyCode::Char('k') => self.move_cursor_or_scroll(-1),
+            KeyCode::Down | KeyCode::Char('j') => self.move_cursor_or_scroll(1),
+            KeyCode::PageUp => self.move_cursor_or_scroll(-page),
+            KeyCode::PageDown => self.move_cursor_or_scroll(page),
+            KeyCode::Home => self.move_cursor_or_scroll(isize::MIN),
+            KeyCode::End => self.move_cursor_or_scroll(isize::MAX),
             KeyCode::Enter | KeyCode::Esc if self.wanted.queue.is_some() => {
                 self.wanted.queue = None
             }
@@ -78,7 +78,7 @@ impl View {
         &mut self.wanted
     }
 
-    fn step(&mut self, rows: isize) {
+    fn move_cursor_or_scroll(&mut self, rows: isize) {
         let at = if self.wanted.queue.is_some() { &mut self.scroll } else { &mut self.cursor };
         *at = at.saturating_add_signed(rows);
     }

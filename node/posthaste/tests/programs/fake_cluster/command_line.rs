@@ -7,7 +7,7 @@ use engine::ids::NodeId;
 use engine::raft::{Change, ChangeError, Step};
 
 /// Adds node 4 as a member that has yet to join.
-fn reserve(cluster: &FakeCluster) {
+fn reserve_node_4(cluster: &FakeCluster) {
     let step = Step::Add { address: "n4:1".to_owned(), claim: None, is_joining: false };
     let mut world = cluster.shared_state();
     let change = Change { steps: vec![step], ..Change::default() };
@@ -17,7 +17,7 @@ fn reserve(cluster: &FakeCluster) {
 #[tokio::test]
 async fn members_are_shown_with_their_roles_for_people_and_for_programs() {
     let cluster = FakeCluster::start().await;
-    reserve(&cluster);
+    reserve_node_4(&cluster);
     let shown = run(&cluster, "posthaste members").await;
     let lines: Vec<&str> = shown.out.lines().collect();
     assert_eq!(lines.len(), 7, "{lines:?}");
@@ -47,7 +47,7 @@ async fn status_shows_the_counts_of_disk_damage_and_repairs() {
 }
 
 #[tokio::test]
-async fn a_backup_that_no_member_can_give_leaves_no_file_and_says_why() {
+async fn a_backup_that_fails_on_every_member_leaves_no_file_and_reports_why() {
     let cluster = FakeCluster::start().await;
     let home = std::env::temp_dir().join(format!("posthaste-backup-{}", std::process::id()));
     let line = format!("posthaste backup {} --timeout 5s", home.display());
@@ -69,7 +69,7 @@ async fn a_backup_that_no_member_can_give_leaves_no_file_and_says_why() {
 }
 
 #[tokio::test]
-async fn adding_a_node_reserves_its_place_and_says_how_it_joins() {
+async fn adding_a_node_reserves_its_id_and_prints_the_join_command() {
     let cluster = FakeCluster::start().await;
     for _ in 0..2 {
         let added = run(&cluster, "posthaste members add n4:1").await;
@@ -85,7 +85,7 @@ async fn adding_a_node_reserves_its_place_and_says_how_it_joins() {
 #[tokio::test]
 async fn a_replacement_waits_for_the_newcomer_and_says_so() {
     let cluster = FakeCluster::start().await;
-    reserve(&cluster);
+    reserve_node_4(&cluster);
     let lag = ChangeError::NotCaughtUp { node: NodeId(4), matched: 1, last: 10 };
     cluster.shared_state().refusals = [lag.clone(), lag].into();
     let replaced = run(&cluster, "posthaste members replace 3 n4:1").await.expect_code(0);
@@ -95,9 +95,9 @@ async fn a_replacement_waits_for_the_newcomer_and_says_so() {
 }
 
 #[tokio::test]
-async fn a_wait_ends_at_its_timeout_with_the_reason() {
+async fn a_pending_membership_change_times_out_with_the_reason() {
     let cluster = FakeCluster::start().await;
-    reserve(&cluster);
+    reserve_node_4(&cluster);
     let lag = ChangeError::NotCaughtUp { node: NodeId(4), matched: 1, last: 10 };
     cluster.shared_state().refusals = std::iter::repeat_n(lag, 1_000).collect();
     let given_up =

@@ -8,7 +8,7 @@ use engine::queue::Invalid;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-fn numbered(count: usize) -> Vec<String> {
+fn numbered_bodies(count: usize) -> Vec<String> {
     (0..count).map(|number| format!("message {number}")).collect()
 }
 
@@ -46,7 +46,7 @@ async fn what_a_killed_leader_applied_without_answering_is_stored_once_and_in_or
     let cluster = FakeCluster::start().await;
     let client = cluster.client(2, Options { window: 64, ..Options::default() }).await;
     let mut pending = VecDeque::new();
-    for (number, body) in numbered(600).into_iter().enumerate() {
+    for (number, body) in numbered_bodies(600).into_iter().enumerate() {
         pending.push_back(client.enqueue(NewMessage::to("q").body(body)).await.unwrap());
         if number == 200 {
             cluster.shared_state().mood = LeaderBehavior::AppliesAndHangsUp;
@@ -62,11 +62,11 @@ async fn what_a_killed_leader_applied_without_answering_is_stored_once_and_in_or
     for answer in pending {
         assert!(!answer.await.unwrap().duplicate);
     }
-    assert_eq!(cluster.shared_state().bodies("q"), numbered(600));
+    assert_eq!(cluster.shared_state().bodies("q"), numbered_bodies(600));
 }
 
 #[tokio::test]
-async fn a_leader_that_stays_silent_is_left_as_soon_as_another_is_known() {
+async fn the_client_leaves_an_unresponsive_leader_as_soon_as_a_new_one_is_known() {
     let (cluster, client) = FakeCluster::with_client(3).await;
     client.send(NewMessage::to("q").body("message 0")).await.unwrap();
     cluster.shared_state().mood = LeaderBehavior::Ignores;
@@ -75,13 +75,14 @@ async fn a_leader_that_stays_silent_is_left_as_soon_as_another_is_known() {
     assert_eq!(read[0].available, 1);
     cluster.elect_healthy_leader(2);
     stuck.await.unwrap();
-    assert_eq!(cluster.shared_state().bodies("q"), numbered(2));
+    assert_eq!(cluster.shared_state().bodies("q"), numbered_bodies(2));
 }
 
 #[tokio::test]
 async fn many_receives_at_once_get_each_message_once() {
     let (_cluster, client) = FakeCluster::with_client(11).await;
-    let messages = numbered(60).into_iter().map(|body| NewMessage::to("q").body(body)).collect();
+    let messages =
+        numbered_bodies(60).into_iter().map(|body| NewMessage::to("q").body(body)).collect();
     assert_eq!(client.send_many(messages).await.unwrap().len(), 60);
     let mut receivers = tokio::task::JoinSet::new();
     for _ in 0..20 {
@@ -92,7 +93,8 @@ async fn many_receives_at_once_get_each_message_once() {
     let mut bodies: Vec<Vec<u8>> =
         receivers.join_all().await.into_iter().flatten().map(|d| d.message.body).collect();
     bodies.sort_unstable();
-    let mut wanted: Vec<Vec<u8>> = numbered(60).into_iter().map(String::into_bytes).collect();
+    let mut wanted: Vec<Vec<u8>> =
+        numbered_bodies(60).into_iter().map(String::into_bytes).collect();
     wanted.sort_unstable();
     assert_eq!(bodies, wanted);
 }
@@ -103,13 +105,13 @@ async fn overload_refusals_delay_messages_and_keep_their_order() {
     let client = cluster.client(4, Options { window: 8, ..Options::default() }).await;
     cluster.shared_state().mood = LeaderBehavior::Full(5);
     let mut pending = Vec::new();
-    for body in numbered(100) {
+    for body in numbered_bodies(100) {
         pending.push(client.enqueue(NewMessage::to("q").body(body)).await.unwrap());
     }
     for answer in pending {
         answer.await.unwrap();
     }
-    assert_eq!(cluster.shared_state().bodies("q"), numbered(100));
+    assert_eq!(cluster.shared_state().bodies("q"), numbered_bodies(100));
 }
 
 #[tokio::test]
@@ -118,7 +120,7 @@ async fn an_invalid_message_is_rejected_and_its_neighbours_are_stored() {
     let cluster = FakeCluster::with_limits(limits).await;
     let client = cluster.client(5, Options::default()).await;
     let mut pending = Vec::new();
-    for (number, body) in numbered(30).into_iter().enumerate() {
+    for (number, body) in numbered_bodies(30).into_iter().enumerate() {
         let body = if number % 10 == 7 { "x".repeat(21) } else { body };
         pending.push(client.enqueue(NewMessage::to("q").body(body)).await.unwrap());
     }
@@ -131,8 +133,12 @@ async fn an_invalid_message_is_rejected_and_its_neighbours_are_stored() {
             Err(other) => panic!("message {number}: {other}"),
         }
     }
-    let wanted: Vec<String> =
-        numbered(30).into_iter().enumerate().filter(|(n, _)| n % 10 != 7).map(|(_, b)| b).collect();
+    let wanted: Vec<String> = numbered_bodies(30)
+        .into_iter()
+        .enumerate()
+        .filter(|(n, _)| n % 10 != 7)
+        .map(|(_, b)| b)
+        .collect();
     assert_eq!(cluster.shared_state().bodies("q"), wanted);
 }
 
@@ -146,7 +152,7 @@ async fn a_session_that_expired_while_idle_is_replaced_without_the_caller_notici
     cluster.shared_state().sessions.open(engine::hlc::Hlc::ZERO);
     cluster.shared_state().sessions.close(engine::ids::SessionId(1));
     client.send(NewMessage::to("q").body("message 1")).await.unwrap();
-    assert_eq!(cluster.shared_state().bodies("q"), numbered(2));
+    assert_eq!(cluster.shared_state().bodies("q"), numbered_bodies(2));
 }
 
 #[tokio::test]
@@ -158,11 +164,11 @@ async fn a_call_that_reached_no_leader_is_rejected_at_its_deadline() {
     assert!(matches!(error, CallError::Rejected(Rejected::Deadline { .. })), "{error}");
     cluster.elect(Some(2));
     client.send(NewMessage::to("q").body("message 0")).await.unwrap();
-    assert_eq!(cluster.shared_state().bodies("q"), numbered(1));
+    assert_eq!(cluster.shared_state().bodies("q"), numbered_bodies(1));
 }
 
 #[tokio::test]
-async fn a_call_that_was_given_up_is_not_carried_out_by_the_next_leader() {
+async fn a_timed_out_call_is_not_applied_by_the_next_leader() {
     let (cluster, client) = FakeCluster::with_client(8).await;
     client.send(NewMessage::to("q").body("message 0")).await.unwrap();
     cluster.shared_state().mood = LeaderBehavior::Ignores;
@@ -171,7 +177,7 @@ async fn a_call_that_was_given_up_is_not_carried_out_by_the_next_leader() {
     assert!(matches!(error, CallError::Unknown(Unknown::Deadline { .. })), "{error}");
     cluster.elect_healthy_leader(3);
     client.send(NewMessage::to("q").body("message 1")).await.unwrap();
-    assert_eq!(cluster.shared_state().bodies("q"), numbered(2));
+    assert_eq!(cluster.shared_state().bodies("q"), numbered_bodies(2));
 }
 
 #[tokio::test]
@@ -196,7 +202,7 @@ async fn a_node_that_freezes_with_its_connections_open_is_noticed_by_its_silence
     wait_for_view(&client, |view| !view.nodes[0].connected).await;
     cluster.elect(Some(2));
     stuck.await.unwrap();
-    assert_eq!(cluster.shared_state().bodies("q"), numbered(1));
+    assert_eq!(cluster.shared_state().bodies("q"), numbered_bodies(1));
 }
 
 #[tokio::test]
@@ -242,5 +248,5 @@ async fn a_host_name_is_tried_at_all_of_its_addresses() {
     let by_name = cluster.addresses[0].replace("127.0.0.1", "localhost");
     let client = client::Client::connect(&[by_name], Options::default()).await.unwrap();
     client.send(NewMessage::to("q").body("message 0")).await.unwrap();
-    assert_eq!(cluster.shared_state().bodies("q"), numbered(1));
+    assert_eq!(cluster.shared_state().bodies("q"), numbered_bodies(1));
 }

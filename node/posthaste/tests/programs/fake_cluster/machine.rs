@@ -38,7 +38,7 @@ fn send(body: &str) -> Vec<u8> {
 }
 
 /// A command that removes one message. It is not idempotent, so applying it twice is detectable.
-fn take_one() -> Vec<u8> {
+fn take_one_message_command() -> Vec<u8> {
     encode(&Command::Receive { queue: "q".to_owned(), max: 1, mode: ReceiveMode::Take })
 }
 
@@ -63,7 +63,7 @@ async fn what_a_killed_leader_applied_without_answering_takes_effect_once_and_ke
         cluster.kill(1);
         cluster.elect_healthy_leader(3);
     };
-    let take = take_one();
+    let take = take_one_message_command();
     let (taken, ()) = tokio::join!(client.command(&take), change_leader);
     let taken = taken.unwrap();
     assert!(matches!(&taken.reply, Reply::Received { deliveries, .. } if deliveries.len() == 1));
@@ -91,7 +91,7 @@ async fn an_unanswered_call_has_an_unknown_outcome_and_the_next_is_not_mistaken_
     client.commands(&[send("1"), send("22")]).await.unwrap();
     cluster.shared_state().mood = LeaderBehavior::AppliesAndHangsUp;
     client.set_timeout(SHORT_TIMEOUT);
-    let error = client.command(&take_one()).await.unwrap_err();
+    let error = client.command(&take_one_message_command()).await.unwrap_err();
     client.set_timeout(TEST_TIMEOUT);
     assert!(matches!(error, MachineError::Unknown { .. }) && !error.has_no_effect(), "{error}");
     cluster.shared_state().mood = LeaderBehavior::Serves;
@@ -99,11 +99,11 @@ async fn an_unanswered_call_has_an_unknown_outcome_and_the_next_is_not_mistaken_
 }
 
 #[tokio::test]
-async fn the_answer_to_a_call_that_was_dropped_goes_to_no_other() {
+async fn the_response_to_a_dropped_call_is_not_given_to_a_later_call() {
     let (cluster, mut client) = start().await;
     client.commands(&[send("1"), send("22")]).await.unwrap();
     cluster.shared_state().mood = LeaderBehavior::AppliesAndHangsUp;
-    let take = take_one();
+    let take = take_one_message_command();
     tokio::select! {
         _ = client.command(&take) => panic!("nobody answers"),
         () = wait_for_message_count(&cluster, 1) => {}

@@ -33,7 +33,7 @@ use tokio::task::JoinHandle;
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 /// The log timestamp that the fake cluster reports for every stale read.
-pub(crate) const STALE_TIME: Hlc = Hlc::from_millis(77);
+pub(crate) const STALE_READ_TIMESTAMP: Hlc = Hlc::from_millis(77);
 
 /// How the fake leader handles the next requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -201,7 +201,9 @@ impl ClusterState {
             Call::Query if self.mood == LeaderBehavior::LacksBodies => {
                 Response::BodyMissing { entry: LogIndex(9), is_lost: false }
             }
-            Call::QueryStale => Response::Stale { at, log_time: STALE_TIME, reply, bodies },
+            Call::QueryStale => {
+                Response::Stale { at, log_time: STALE_READ_TIMESTAMP, reply, bodies }
+            }
             _ => Response::Answer { at, reply, bodies },
         }
     }

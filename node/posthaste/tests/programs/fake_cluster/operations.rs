@@ -1,16 +1,17 @@
 //! Operator requests, and reads that followers answer.
 
-use super::{FakeCluster, LeaderBehavior, STALE_TIME};
+use super::{FakeCluster, LeaderBehavior, STALE_READ_TIMESTAMP};
 use crate::support::wait_for_view;
 use client::{CallError, Client, MemberRole, NewMessage, ReadFrom, Rejected, Unknown};
 use engine::ids::NodeId;
 use engine::raft::{Change, ChangeError, ChangeRequest, Claim, Step};
 use std::time::Duration;
 
-const CLAIM: Claim = Claim([9; 16]);
+const DIRECTORY_ID: Claim = Claim([9; 16]);
 
 fn join() -> ChangeRequest {
-    let step = Step::Add { address: "n4:1".to_owned(), claim: Some(CLAIM), is_joining: true };
+    let step =
+        Step::Add { address: "n4:1".to_owned(), claim: Some(DIRECTORY_ID), is_joining: true };
     ChangeRequest::Change(Change { steps: vec![step], ..Change::default() })
 }
 
@@ -24,7 +25,7 @@ async fn connect_to_all(client: &Client) {
 }
 
 #[tokio::test]
-async fn a_change_whose_answer_is_lost_is_asked_of_the_next_leader_and_made_once() {
+async fn a_membership_change_with_a_lost_response_is_retried_and_applied_once() {
     let (cluster, client) = FakeCluster::with_client(1).await;
     cluster.shared_state().mood = LeaderBehavior::AppliesAndHangsUp;
     let request = client.clone();
@@ -34,7 +35,7 @@ async fn a_change_whose_answer_is_lost_is_asked_of_the_next_leader_and_made_once
     }
     cluster.elect_healthy_leader(2);
     let changed = changing.await.unwrap().unwrap();
-    assert_eq!(changed.claimed_by(CLAIM).unwrap().node, NodeId(4));
+    assert_eq!(changed.claimed_by(DIRECTORY_ID).unwrap().node, NodeId(4));
     assert_eq!(changed.membership.members().len(), 4);
     wait_for_view(&client, |view| view.leader == Some(NodeId(2))).await;
     let members = client.members().await.unwrap();
@@ -43,7 +44,7 @@ async fn a_change_whose_answer_is_lost_is_asked_of_the_next_leader_and_made_once
 }
 
 #[tokio::test]
-async fn a_change_that_a_leader_cannot_make_yet_is_asked_for_again() {
+async fn a_temporarily_refused_membership_change_is_retried() {
     let (cluster, client) = FakeCluster::with_client(2).await;
     cluster.shared_state().refusals = [ChangeError::LeaderTooNew, ChangeError::LeaderTooNew].into();
     client.change_membership(remove(3)).await.unwrap();
@@ -51,7 +52,7 @@ async fn a_change_that_a_leader_cannot_make_yet_is_asked_for_again() {
 }
 
 #[tokio::test]
-async fn a_change_under_way_is_waited_for_only_if_it_may_be_the_same() {
+async fn a_change_in_progress_is_awaited_only_if_it_may_be_the_clients_own() {
     let (cluster, client) = FakeCluster::with_client(3).await;
     cluster.shared_state().refusals = [ChangeError::Joint].into();
     let error = client.change_membership(remove(3)).await.unwrap_err();
@@ -73,7 +74,7 @@ async fn a_change_under_way_is_waited_for_only_if_it_may_be_the_same() {
 }
 
 #[tokio::test]
-async fn a_change_that_makes_no_sense_is_rejected_with_the_reason() {
+async fn an_invalid_membership_change_is_rejected_with_the_reason() {
     let (cluster, client) = FakeCluster::with_client(4).await;
     let error = client.change_membership(remove(9)).await.unwrap_err();
     assert!(error.to_string().contains("node 9 is not a member"), "{error}");
@@ -81,7 +82,7 @@ async fn a_change_that_makes_no_sense_is_rejected_with_the_reason() {
 }
 
 #[tokio::test]
-async fn a_change_that_reached_a_leader_and_is_not_answered_is_unknown_and_otherwise_rejected() {
+async fn a_timed_out_change_has_an_unknown_outcome_only_if_it_reached_a_leader() {
     let (cluster, client) = FakeCluster::with_client(5).await;
     let hasty = client.with_timeout(Duration::from_millis(100));
     cluster.shared_state().mood = LeaderBehavior::Ignores;
@@ -116,7 +117,7 @@ async fn follower_reads_bypass_the_leader_and_stale_reads_work_without_one() {
     cluster.elect(None);
     let read = client.reader(ReadFrom::Stale).browse("q", None, 10).await.unwrap();
     assert_eq!(read.value[0].message.body, b"hello");
-    assert_eq!(read.log_time, Some(STALE_TIME));
+    assert_eq!(read.log_time, Some(STALE_READ_TIMESTAMP));
 }
 
 #[tokio::test]

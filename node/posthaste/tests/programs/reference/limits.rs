@@ -19,7 +19,7 @@ fn bytes(value: impl TryInto<u64, Error: std::fmt::Debug>) -> String {
     format_with_unit(value.try_into().unwrap(), &[(1 << 20, "MiB"), (1 << 10, "KiB"), (1, "bytes")])
 }
 
-fn span(millis: u64) -> String {
+fn format_duration(millis: u64) -> String {
     format_with_unit(
         millis,
         &[(86_400_000, "days"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")],
@@ -55,12 +55,12 @@ pub(super) fn page() -> String {
         ("unanswered commands of one client", count(SESSION_WINDOW), "Further ones wait in the client."),
     ])
     + &section("Times", [
-        ("delay of a send", span(DELAY_MILLIS_MAX), ""),
-        ("window of a deduplication key", span(DELAY_MILLIS_MAX), ""),
-        ("lease, or delay of a nack", span(LEASE_MILLIS_MAX), "A lease can be extended any number of times."),
-        ("lease, by default", span(LEASE_MILLIS_DEFAULT), ""),
-        ("age limit of a queue", span(RETENTION_MILLIS_MAX), "Without one, a message waits for ever."),
-        ("window in which an id is known, by default", span(DEDUP_WINDOW_MILLIS_DEFAULT), "The setting `dedup_window` changes it. A later repetition is stored anew."),
+        ("delay of a send", format_duration(DELAY_MILLIS_MAX), ""),
+        ("window of a deduplication key", format_duration(DELAY_MILLIS_MAX), ""),
+        ("lease, or delay of a nack", format_duration(LEASE_MILLIS_MAX), "A lease can be extended any number of times."),
+        ("lease, by default", format_duration(LEASE_MILLIS_DEFAULT), ""),
+        ("age limit of a queue", format_duration(RETENTION_MILLIS_MAX), "Without one, a message waits for ever."),
+        ("window in which an id is known, by default", format_duration(DEDUP_WINDOW_MILLIS_DEFAULT), "The setting `dedup_window` changes it. A later repetition is stored anew."),
     ])
     + &section("A cluster", [
         ("voters", count(VOTERS_MAX), ""),

@@ -71,7 +71,7 @@ fn assert_refuses_to_start(node: &mut Process) {
 }
 
 #[tokio::test]
-async fn one_command_line_makes_the_directories_first_and_starts_the_nodes_ever_after() {
+async fn one_command_line_initialises_nodes_on_first_start_and_restarts_them_later() {
     let machines = Machines::new();
     let mut first = machines.start(1);
     first.wait_for_line("waiting for node 2");
@@ -87,7 +87,7 @@ async fn one_command_line_makes_the_directories_first_and_starts_the_nodes_ever_
 }
 
 #[tokio::test]
-async fn a_founder_that_lost_its_directory_is_not_made_anew_and_comes_back_as_a_new_node() {
+async fn a_wiped_founder_is_not_reinitialised_and_rejoins_as_a_new_node() {
     let machines = Machines::new();
     let mut nodes = machines.start_all();
     machines.connect().await.send(NewMessage::to(QUEUE).body("boots")).await.unwrap();
@@ -145,7 +145,7 @@ fn a_wiped_majority_of_founders_waits_for_the_intact_one_instead_of_founding_a_n
 /// A data directory that contains only the `claim` file (the directory id) has two possible causes: an interrupted
 /// first start, or an established node that lost its other files.
 #[test]
-fn a_first_start_goes_on_where_it_was_interrupted_and_a_node_without_identity_is_not_made_anew() {
+fn an_interrupted_first_start_resumes_but_a_node_that_lost_its_identity_is_not_reinitialised() {
     let machines = Machines::new();
     let claim = Path::new(&machines.data(1)).join("claim");
     let mut first = machines.start(1);
@@ -172,7 +172,7 @@ fn a_first_start_goes_on_where_it_was_interrupted_and_a_node_without_identity_is
 }
 
 #[test]
-fn a_first_start_that_cannot_be_right_is_refused_with_what_to_do() {
+fn a_misconfigured_first_start_is_refused_with_a_remedy() {
     let machines = Machines::new();
     let refusal = |arguments: &[&str]| {
         let data = machines.data(9);

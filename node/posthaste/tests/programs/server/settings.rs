@@ -17,7 +17,7 @@ fn check(text: &str, variables: &[(&str, &str)]) -> Output {
 }
 
 #[test]
-fn a_check_tells_everything_that_is_wrong_and_starts_nothing() {
+fn a_configuration_check_reports_all_errors_without_starting_the_node() {
     let text = "data = \"/nowhere\"\npriority = 300\nbody_bytes_max = 4194304\nlistne = \"a:1\"\n";
     let variables = [("POSTHASTE_DEDUP_WINDOW", "30d"), ("POSTHASTE_HEARTBAET_INTERVAL", "1s")];
     let told = stderr_of_failure(1, &check(text, &variables));

@@ -20,12 +20,12 @@ async fn a_refused_connection_is_reported_at_once_with_a_remedy() {
 }
 
 #[tokio::test]
-async fn an_empty_variable_is_one_that_is_not_set() {
+async fn an_empty_environment_variable_counts_as_unset() {
     sh(&[], "posthaste version").await.expect_code(0);
 }
 
 #[tokio::test]
-async fn a_cluster_that_is_just_starting_is_waited_for_by_whoever_asks() {
+async fn the_connect_timeout_flag_waits_for_a_starting_cluster() {
     let mut cluster = Cluster::init(1);
     let nodes = cluster.addresses.clone();
     let asking = tokio::spawn(async move {
@@ -52,7 +52,7 @@ async fn the_metrics_port_is_recognised_as_not_being_a_node_port() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_down_is_a_row_of_the_status() {
+async fn the_status_table_has_a_row_for_a_node_that_is_down() {
     let cluster = FakeCluster::start().await;
     cluster.kill(3);
     let shown = run(&cluster, "posthaste status").await.expect_code(0);
@@ -124,7 +124,7 @@ async fn a_usage_error_is_printed_as_json_with_the_json_flag() {
 }
 
 #[tokio::test]
-async fn numbers_and_times_can_be_read_by_every_language() {
+async fn json_numbers_and_times_use_portable_formats() {
     let cluster = FakeCluster::start().await;
     let sent = parse_json_lines(&run(&cluster, "posthaste send q hi --json").await.out).remove(0);
     assert_eq!(sent["stamp_text"], sent["stamp"].to_string());

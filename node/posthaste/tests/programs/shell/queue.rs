@@ -79,7 +79,7 @@ async fn a_redrive_reports_its_progress() {
 }
 
 #[tokio::test]
-async fn a_queue_that_ends_when_unused_stays_while_a_receiver_waits() {
+async fn an_auto_delete_queue_is_kept_while_a_receiver_waits() {
     let cluster = start().await;
     let wait = "posthaste receive q --wait 8s";
     run(&cluster, 5, &format!("queue create q --max-unused 4s --tag a=1 && {wait}")).await;

@@ -23,7 +23,7 @@ async fn unread_messages_are_given_back_when_the_reader_exits() {
 }
 
 #[tokio::test]
-async fn a_slow_worker_leaves_the_rest_to_others() {
+async fn a_slow_consumer_leaves_the_remaining_messages_to_other_consumers() {
     let cluster = cluster_with_messages(100).await;
     let other = "posthaste receive q --max 200 --take";
     let line = format!("posthaste receive q --follow --ack | (read line; {other})");

@@ -5,7 +5,7 @@ use crate::fake_cluster::{FakeCluster, LeaderBehavior};
 use crate::support::assert_contains;
 
 #[tokio::test]
-async fn what_is_piped_in_is_one_message_without_the_line_end_of_echo() {
+async fn piped_input_is_sent_as_one_message_without_its_trailing_newline() {
     let cluster = FakeCluster::start().await;
     for line in [
         "echo hello | posthaste send q",
@@ -76,7 +76,7 @@ async fn all_lines_are_sent_though_nobody_reads_the_receipts() {
 }
 
 #[tokio::test]
-async fn a_send_whose_outcome_is_unknown_can_be_repeated_under_the_id_that_it_tells() {
+async fn a_send_with_an_unknown_outcome_can_be_retried_with_the_printed_id() {
     let cluster = FakeCluster::start().await;
     cluster.shared_state().mood = LeaderBehavior::AppliesAndHangsUp;
     let unknown = run(&cluster, "posthaste send q boots --timeout 500ms").await.expect_code(3);

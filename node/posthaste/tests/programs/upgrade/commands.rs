@@ -9,13 +9,13 @@ use std::process::{Command, Stdio};
 const ID: &str = "8590d130-3b5b-4025-9360-d9fcb5734fc5";
 
 #[test]
-fn posthaste_of_the_release_does_everything_with_new_nodes() {
+fn the_released_cli_works_with_new_nodes() {
     let Some(released) = Build::released() else { return };
     exercise_commands(&released, &Build::new());
 }
 
 #[test]
-fn posthaste_does_everything_with_nodes_of_the_release() {
+fn the_new_cli_works_with_released_nodes() {
     let Some(released) = Build::released() else { return };
     exercise_commands(&Build::new(), &released);
 }

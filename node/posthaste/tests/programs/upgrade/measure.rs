@@ -5,7 +5,7 @@
 //! ```
 
 use super::builds::Build;
-use super::replace;
+use super::restart_node_with_build;
 use super::traffic::{ClientKind, Traffic};
 use crate::block_on;
 use crate::support::{Cluster, free_addresses};
@@ -61,7 +61,7 @@ async fn upgrade(released: &Build) -> UpgradeStats {
     let probe = Traffic::begin(&cluster, &[(ClientKind::Library, ClientKind::Library)]);
     let start = Instant::now();
     for node in 1..=3 {
-        replace(&mut cluster, &client, node, &new, FLAGS).await;
+        restart_node_with_build(&mut cluster, &client, node, &new, FLAGS).await;
     }
     let elapsed = start.elapsed();
     let gap_max = probe.finish(&client).await;

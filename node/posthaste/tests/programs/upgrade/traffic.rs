@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 /// The longest allowed gap in service, and the timeout of calls. A fail-over takes a fraction of a second; the rest is
 /// a margin for a busy machine.
-const GAP_MAX: Duration = TEST_TIMEOUT;
+const SERVICE_GAP_MAX: Duration = TEST_TIMEOUT;
 /// How many sends the client library keeps in flight.
 const WINDOW: usize = 32;
 /// Message numbers are padded to this many digits, so that bodies have a realistic size and trigger snapshots.
@@ -34,14 +34,14 @@ pub(super) enum ClientKind {
 }
 
 /// The message count and the longest gap in service of one sender or receiver.
-struct Tally {
+struct TrafficStats {
     messages: u64,
     /// Longest time without an answer, or without a message.
     gap_max: Duration,
     latest: Instant,
 }
 
-impl Tally {
+impl TrafficStats {
     fn begin() -> Self {
         Self { messages: 0, gap_max: Duration::ZERO, latest: Instant::now() }
     }
@@ -56,8 +56,8 @@ impl Tally {
 /// One queue with its sender and its receiver.
 struct QueueWorkers {
     queue: String,
-    sender: JoinHandle<Tally>,
-    receiver: JoinHandle<Tally>,
+    sender: JoinHandle<TrafficStats>,
+    receiver: JoinHandle<TrafficStats>,
 }
 
 pub(super) struct Traffic {
@@ -87,7 +87,7 @@ impl Traffic {
     }
 
     /// Stops the traffic. Asserts that every message was received once and in order, with no gap in service over
-    /// `GAP_MAX`, and returns the longest gap.
+    /// `SERVICE_GAP_MAX`, and returns the longest gap.
     pub(super) async fn finish(self, client: &Client) -> Duration {
         self.is_over.store(true, Ordering::Relaxed);
         let mut gap_max = Duration::ZERO;
@@ -103,7 +103,7 @@ impl Traffic {
             println!("{queue}: {} messages, longest gap {gap:.1?}", sent.messages);
             gap_max = gap_max.max(gap);
         }
-        assert!(gap_max < GAP_MAX, "no service for {gap_max:?}");
+        assert!(gap_max < SERVICE_GAP_MAX, "no service for {gap_max:?}");
         gap_max
     }
 }
@@ -120,23 +120,23 @@ struct QueueClient {
 }
 
 impl QueueClient {
-    fn send(&self, is_over: &AtomicBool) -> Tally {
+    fn send(&self, is_over: &AtomicBool) -> TrafficStats {
         match &self.via {
             ClientKind::Library => block_on(self.send_by_library(is_over)),
             ClientKind::Posthaste(program) => self.send_by_program(program, is_over),
         }
     }
 
-    fn receive(&self) -> Tally {
+    fn receive(&self) -> TrafficStats {
         match &self.via {
             ClientKind::Library => block_on(self.receive_by_library()),
             ClientKind::Posthaste(program) => self.receive_by_program(program),
         }
     }
 
-    async fn send_by_library(&self, is_over: &AtomicBool) -> Tally {
+    async fn send_by_library(&self, is_over: &AtomicBool) -> TrafficStats {
         let client = connect_to(&self.nodes, None).await;
-        let (mut tally, mut underway, mut next) = (Tally::begin(), VecDeque::new(), 0);
+        let (mut tally, mut underway, mut next) = (TrafficStats::begin(), VecDeque::new(), 0);
         loop {
             while underway.len() < WINDOW && !is_over.load(Ordering::Relaxed) {
                 let message = NewMessage::to(&self.queue).body(body(next));
@@ -151,10 +151,11 @@ impl QueueClient {
         tally
     }
 
-    async fn receive_by_library(&self) -> Tally {
+    async fn receive_by_library(&self) -> TrafficStats {
         let client = connect_to(&self.nodes, None).await;
-        let mut tally = Tally::begin();
-        let options = ReceiveOptions { max: 100, wait: GAP_MAX, ..ReceiveOptions::default() };
+        let mut tally = TrafficStats::begin();
+        let options =
+            ReceiveOptions { max: 100, wait: SERVICE_GAP_MAX, ..ReceiveOptions::default() };
         loop {
             let deliveries = client.receive(&self.queue, options.clone()).await.unwrap();
             let handles: Vec<_> = deliveries.iter().map(|delivery| delivery.handle).collect();
@@ -168,10 +169,10 @@ impl QueueClient {
         }
     }
 
-    fn send_by_program(&self, program: &Path, is_over: &AtomicBool) -> Tally {
+    fn send_by_program(&self, program: &Path, is_over: &AtomicBool) -> TrafficStats {
         let mut posthaste = RunningCli::start(program, &["send", &self.queue, "-"], &self.nodes);
         let mut input = posthaste.child.0.stdin.take().unwrap();
-        let mut tally = Tally::begin();
+        let mut tally = TrafficStats::begin();
         while !is_over.load(Ordering::Relaxed) {
             writeln!(input, "{}", body(tally.messages)).unwrap();
             assert_eq!(posthaste.next()["duplicate"], false);
@@ -183,16 +184,16 @@ impl QueueClient {
         tally
     }
 
-    fn receive_by_program(&self, program: &Path) -> Tally {
+    fn receive_by_program(&self, program: &Path) -> TrafficStats {
         let arguments = ["receive", &self.queue, "--follow", "--ack"];
         let posthaste = RunningCli::start(program, &arguments, &self.nodes);
-        let mut tally = Tally::begin();
+        let mut tally = TrafficStats::begin();
         while self.check_next_message(&mut tally, posthaste.next()["body"].as_str().unwrap()) {}
         tally
     }
 
     /// Checks that a message has the next number, and counts it. Returns false for the end marker.
-    fn check_next_message(&self, tally: &mut Tally, found: &str) -> bool {
+    fn check_next_message(&self, tally: &mut TrafficStats, found: &str) -> bool {
         if found == LAST_MESSAGE_BODY {
             return false;
         }
@@ -211,7 +212,7 @@ struct RunningCli {
 
 impl RunningCli {
     fn start(program: &Path, arguments: &[&str], nodes: &[String]) -> Self {
-        let timeout = format!("--timeout={}s", GAP_MAX.as_secs());
+        let timeout = format!("--timeout={}s", SERVICE_GAP_MAX.as_secs());
         let mut command = Command::new(program);
         command.args(arguments).args(["--json", &timeout, "--nodes", &nodes.join(",")]);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -224,7 +225,8 @@ impl RunningCli {
     }
 
     fn next(&self) -> serde_json::Value {
-        let line = self.lines.recv_timeout(2 * GAP_MAX).expect("`posthaste` prints another line");
+        let line =
+            self.lines.recv_timeout(2 * SERVICE_GAP_MAX).expect("`posthaste` prints another line");
         serde_json::from_str(&line).unwrap()
     }
 }

@@ -4,7 +4,7 @@
 //! The final drain shows which messages are still queued. A message with an age limit has expired by then, so its
 //! earlier availability is checked against the queue counts and empty receives observed during the run.
 
-use super::super::history::{Action, Call, Description, Queue, Reply};
+use super::super::history::{Action, Call, Queue, QueueDescription, Reply};
 use super::model::{Message, Model};
 use super::sends::copies_max;
 use crate::oracle::{Rule, Violation};
@@ -40,10 +40,10 @@ fn loss_violation(
     at_us: u64,
     witness: &str,
 ) -> Violation {
-    let (stored_us, delay_us) = (message.stored_us(), message.delay_us);
+    let (stored_us, delay_us) = (message.stored_by_us(), message.delay_us);
     let what =
         format!("{message} was stored by {stored_us} us with a delay of {delay_us} us; {witness}");
-    match model.late_removal(message.queue, message.sent_us) {
+    match model.possible_delayed_removal(message.queue, message.sent_us) {
         Some(late) => {
             let what =
                 format!("{what}; {} had ended before the send, and may have run late", late.call());
@@ -58,14 +58,15 @@ fn last_seen_us(message: &Message<'_>) -> u64 {
     message.seen.iter().map(|seen| seen.until_us).fold(0, u64::max)
 }
 
-fn check_counts(model: &Model<'_>, call: &Call, told: Description) -> Result<(), Violation> {
+fn check_counts(model: &Model<'_>, call: &Call, told: QueueDescription) -> Result<(), Violation> {
     let (from_us, until_us) = (call.last().began_us, call.ended_us());
     let messages = || model.messages.values().filter(|it| it.queue == call.queue);
     let fail = |rule, what| {
         Err(Violation::new(rule, until_us, format!("{call} is told {told:?}, {what}")))
     };
 
-    let present = Vec::from_iter(messages().filter(|it| model.is_present(it, from_us, until_us)));
+    let present =
+        Vec::from_iter(messages().filter(|it| model.is_surely_present(it, from_us, until_us)));
     if told.total() < present.len() as u64 {
         let count = present.len();
         let Some(lost) = present.into_iter().rfind(|it| last_seen_us(it) < from_us) else {
@@ -75,7 +76,8 @@ fn check_counts(model: &Model<'_>, call: &Call, told: Description) -> Result<(),
             format!("it is one of {count} that must be there when {call} is told {told:?}");
         return Err(loss_violation(model, lost, until_us, &witness));
     }
-    let available = present.iter().filter(|it| model.is_available(it, from_us, until_us)).count();
+    let available =
+        present.iter().filter(|it| model.is_surely_available(it, from_us, until_us)).count();
     if told.available < available as u64 {
         return fail(Rule::Counts, format!("and {available} messages are available"));
     }
@@ -109,7 +111,7 @@ fn check_empty_receive(model: &Model<'_>, call: &Call) -> Result<(), Violation> 
         attempt.began_us
     };
     let mut messages = model.messages.values().filter(|it| it.queue == call.queue);
-    let Some(message) = messages.find(|it| model.is_available(it, from_us, until_us)) else {
+    let Some(message) = messages.find(|it| model.is_surely_available(it, from_us, until_us)) else {
         return Ok(());
     };
     let witness = format!("it must be available when {call} gets nothing");

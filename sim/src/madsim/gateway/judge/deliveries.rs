@@ -21,13 +21,13 @@ pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
 }
 
 /// The rule that a delivery breaks, and how.
-type Finding = Option<(Rule, String)>;
+type BrokenRule = Option<(Rule, String)>;
 
 fn check_not_removed<'a>(
     model: &Model<'a>,
     message: &Message<'a>,
     seen: &ObservedDelivery<'_>,
-) -> Finding {
+) -> BrokenRule {
     if let Some(remover) = model.removing_call(message, seen.receive.queue, seen.from_us) {
         return Some((Rule::Linearizability, format!("after {} has succeeded", remover.call())));
     }
@@ -40,7 +40,7 @@ fn check_receive_count(
     model: &Model<'_>,
     message: &Message<'_>,
     seen: &ObservedDelivery<'_>,
-) -> Finding {
+) -> BrokenRule {
     let (queue, count) = (seen.receive.queue, seen.delivery.receive_count);
     let (max, limit) = (model.deliveries_max(message, seen.until_us), model.limits.receives_max);
     let is_other = |other: &&ObservedDelivery<'_>| !std::ptr::eq(other.delivery, seen.delivery);
@@ -66,7 +66,7 @@ fn check_visibility(
     model: &Model<'_>,
     message: &Message<'_>,
     seen: &ObservedDelivery<'_>,
-) -> Finding {
+) -> BrokenRule {
     let due_us = message.sent_us + message.delay_us;
     if model.is_timer_surely_running(seen.until_us, due_us) {
         return Some((Rule::Visibility, format!("which is delayed until {due_us} us")));
@@ -113,7 +113,7 @@ fn check_group_order(
     model: &Model<'_>,
     message: &Message<'_>,
     seen: &ObservedDelivery<'_>,
-) -> Finding {
+) -> BrokenRule {
     let group = message.key.0.group?;
     let Some(Reply::Received(answer)) = &seen.receive.reply else { return None };
     let ahead = answer.iter().take_while(|it| !std::ptr::eq(*it, seen.delivery));
@@ -128,7 +128,7 @@ fn check_group_order(
     let is_overtaken = |other: &&Message<'_>| {
         let content = other.key.0;
         content.group == Some(group)
-            && (other.stored_us() < message.sent_us || batch.contains(&content))
+            && (other.stored_by_us() < message.sent_us || batch.contains(&content))
             && !ahead.contains(&content)
             && !model.may_be_removed(other, seen.until_us)
     };

@@ -50,7 +50,7 @@ impl<'a> Effect<'a> {
     pub(super) fn effects_max(&self) -> usize {
         let written = self.unanswered_attempts().count() + usize::from(self.is_acknowledged());
         match self.invocation {
-            Some(_) => written.min(1 + usize::from(self.is_first_hang_up_delayed())),
+            Some(_) => written.min(1 + usize::from(self.is_first_disconnect_delayed())),
             None => written,
         }
     }
@@ -59,7 +59,7 @@ impl<'a> Effect<'a> {
     fn is_final_once_answered(&self) -> bool {
         self.invocation.is_some()
             && self.is_acknowledged()
-            && !self.is_first_hang_up_delayed()
+            && !self.is_first_disconnect_delayed()
             && !(self.has_twin && matches!(self.action, Action::Send(_)))
     }
 
@@ -143,7 +143,7 @@ impl Call {
         self.attempts.iter().map(|attempt| attempt.closed_us).fold(0, u64::max)
     }
 
-    fn is_first_hang_up_delayed(&self) -> bool {
+    fn is_first_disconnect_delayed(&self) -> bool {
         let first = &self.attempts[0];
         matches!(self.action, Action::Send(_))
             && self.invocation.is_some_and(|it| it.is_numbered)

@@ -248,21 +248,33 @@ impl<'a> Model<'a> {
     }
 
     /// Whether a message must be in the queue to which it was sent, throughout the interval.
-    pub(super) fn is_present(&self, message: &Message<'_>, from_us: u64, until_us: u64) -> bool {
+    pub(super) fn is_surely_present(
+        &self,
+        message: &Message<'_>,
+        from_us: u64,
+        until_us: u64,
+    ) -> bool {
         let may_be_dead = message.queue == Queue::Redriven
             && self.deliveries_max(message, until_us) >= self.limits.receives_max;
-        message.stored_us() <= from_us && !may_be_dead && !self.may_be_removed(message, until_us)
+        message.stored_by_us() <= from_us && !may_be_dead && !self.may_be_removed(message, until_us)
     }
 
     /// Whether a message must be available throughout the interval. Always false in a FIFO queue, where earlier
     /// messages of its group may block it.
-    pub(super) fn is_available(&self, message: &Message<'_>, from_us: u64, until_us: u64) -> bool {
+    pub(super) fn is_surely_available(
+        &self,
+        message: &Message<'_>,
+        from_us: u64,
+        until_us: u64,
+    ) -> bool {
         let is_clear = |began_us: u64, hides_until_us: u64| {
             until_us < began_us || self.is_surely_expired(from_us, hides_until_us)
         };
         let is_due = message.delay_us == 0
-            || self
-                .is_surely_expired(from_us, message.stored_us().saturating_add(message.delay_us));
+            || self.is_surely_expired(
+                from_us,
+                message.stored_by_us().saturating_add(message.delay_us),
+            );
         let is_settlement_clear = |it: &PossibleSettlement<'_>| {
             is_clear(
                 it.effect.began_us(),
@@ -272,7 +284,7 @@ impl<'a> Model<'a> {
         let mut lost = self.lost_receives.iter().filter(|lost| lost.queue == message.queue);
         message.queue != Queue::Fifo
             && is_due
-            && self.is_present(message, from_us, until_us)
+            && self.is_surely_present(message, from_us, until_us)
             && message.seen.iter().all(|it| is_clear(it.from_us, it.until_us + it.visibility_us))
             && message.settlements.iter().all(is_settlement_clear)
             && lost.all(|it| {
@@ -289,14 +301,18 @@ impl<'a> Model<'a> {
     ) -> Option<Effect<'a>> {
         let deletes = message.settlements.iter().filter(|it| it.is_sure && it.hides_us.is_none());
         let removals = self.removals.iter().copied();
-        let removals =
-            removals.filter(|it| it.surely_took_effect() && message.stored_us() <= it.began_us());
+        let removals = removals
+            .filter(|it| it.surely_took_effect() && message.stored_by_us() <= it.began_us());
         let mut all = deletes.map(|it| it.effect).chain(removals);
         all.find(|it| it.queue == queue && it.ended_us() <= at_us)
     }
 
     /// A purge or queue deletion that ended before `sent_us`, but has an unanswered attempt that may have run later.
-    pub(super) fn late_removal(&self, queue: Queue, sent_us: u64) -> Option<Effect<'a>> {
+    pub(super) fn possible_delayed_removal(
+        &self,
+        queue: Queue,
+        sent_us: u64,
+    ) -> Option<Effect<'a>> {
         let is_suspect =
             |it: &&Effect<'_>| it.queue == queue && it.unanswered_attempts().next().is_some();
         self.removals
@@ -309,7 +325,7 @@ impl<'a> Model<'a> {
 
 impl<'a> Message<'a> {
     /// The time by which the message must have been stored.
-    pub(super) fn stored_us(&self) -> u64 {
+    pub(super) fn stored_by_us(&self) -> u64 {
         self.seen.iter().map(|seen| seen.until_us).fold(self.acknowledged_us, u64::min)
     }
 

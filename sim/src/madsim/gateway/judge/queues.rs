@@ -9,11 +9,11 @@ use super::model::Model;
 use crate::oracle::{Rule, Violation};
 
 /// The `MaximumMessageSize` of a new queue.
-const ATTRIBUTE_DEFAULT: u64 = 1 << 20;
+const MESSAGE_SIZE_LIMIT_DEFAULT: u64 = 1 << 20;
 
 /// What a call does to a register: the value that it may write, and the value that its response shows the register to
 /// have had.
-type Access = (Option<u64>, Option<u64>);
+type RegisterAccess = (Option<u64>, Option<u64>);
 
 pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
     if let Some(call) =
@@ -31,7 +31,7 @@ pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
     Ok(())
 }
 
-fn existence_access(call: &Effect<'_>) -> Access {
+fn existence_access(call: &Effect<'_>) -> RegisterAccess {
     let written = match call.action {
         Action::CreateQueue => Some(1),
         Action::DeleteQueue => Some(0),
@@ -46,9 +46,9 @@ fn existence_access(call: &Effect<'_>) -> Access {
     (written, proved)
 }
 
-fn attribute_access(call: &Effect<'_>) -> Access {
+fn attribute_access(call: &Effect<'_>) -> RegisterAccess {
     match (&call.action, &call.reply) {
-        (Action::CreateQueue, _) => (Some(ATTRIBUTE_DEFAULT), None),
+        (Action::CreateQueue, _) => (Some(MESSAGE_SIZE_LIMIT_DEFAULT), None),
         (Action::SetAttribute(value), _) => {
             (Some(*value), call.surely_took_effect().then_some(*value))
         }
@@ -60,7 +60,7 @@ fn attribute_access(call: &Effect<'_>) -> Access {
 fn check_register(
     name: &str,
     calls: &[&Effect<'_>],
-    access: fn(&Effect<'_>) -> Access,
+    access: fn(&Effect<'_>) -> RegisterAccess,
 ) -> Result<(), Violation> {
     let possible = calls.iter().filter(|call| call.may_have_taken_effect());
     let writes = Vec::from_iter(possible.filter_map(|call| Some((*call, access(call).0?))));

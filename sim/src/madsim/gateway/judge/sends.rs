@@ -67,7 +67,7 @@ fn check_copies(model: &Model<'_>) -> Result<(), Violation> {
     for message in model.messages.values() {
         let (ids, at_us) = copies.entry(message.key.0).or_default();
         ids.extend(message.key.1.into_iter().chain(message.seen.iter().map(|it| &*it.delivery.id)));
-        *at_us = message.stored_us().max(*at_us);
+        *at_us = message.stored_by_us().max(*at_us);
     }
     for (content, (ids, at_us)) in copies {
         let max = copies_max(model, content, u64::MAX);

@@ -5,7 +5,8 @@
 //! met.
 
 use super::super::history::{
-    Attempt, AttemptResult, Call, FaultSummary, History, NEVER, Probe, SECOND_US, GracefulShutdown,
+    Attempt, AttemptResult, Call, FaultSummary, GracefulShutdown, History, NEVER, ReadinessProbe,
+    SECOND_US,
 };
 use crate::oracle::{Rule, Violation};
 
@@ -42,7 +43,7 @@ fn is_unserved(call: &Call, attempt: &Attempt, limit_us: u64) -> bool {
 }
 
 /// When a node first reported ready after its process started at `life_us`.
-fn ready_us(probes: &[Probe], node: u64, life_us: u64) -> u64 {
+fn first_ready_us(probes: &[ReadinessProbe], node: u64, life_us: u64) -> u64 {
     let mut ready =
         probes.iter().filter(|it| it.node == node && it.is_ready && it.ended_us >= life_us);
     ready.next().map_or(NEVER, |probe| probe.ended_us)
@@ -52,7 +53,7 @@ fn ready_us(probes: &[Probe], node: u64, life_us: u64) -> u64 {
 /// Uses no event after the attempt, so it can be called during the run.
 pub(in super::super) fn check_served(
     conditions: &FaultSummary,
-    probes: &[Probe],
+    probes: &[ReadinessProbe],
     call: &Call,
     attempt: &Attempt,
 ) -> Result<(), Violation> {
@@ -64,13 +65,14 @@ pub(in super::super) fn check_served(
     let is_accepting = own_stop
         .is_none_or(|stop| began_us + conditions.slowness_us <= stop.asked_us + STOP_GRACE_US);
     let is_out = |stop: &&GracefulShutdown| {
-        stop.asked_us <= ended_us && began_us <= ready_us(probes, stop.node, stop.restarted_us)
+        stop.asked_us <= ended_us
+            && began_us <= first_ready_us(probes, stop.node, stop.restarted_us)
     };
     let out = conditions.stops.iter().filter(is_out).count() as u64;
     let has_majority = 2 * out < conditions.nodes;
     let is_promised = ended_us < conditions.calm_until_us
         && connected_us >= life_us
-        && began_us >= ready_us(probes, node, life_us)
+        && began_us >= first_ready_us(probes, node, life_us)
         && is_accepting
         && (has_majority || attempt.end == AttemptResult::Broken);
     let limit_us =
@@ -89,7 +91,7 @@ pub(in super::super) fn check_served(
 /// Checks that, while links between nodes stay cut, a node either serves a request or stops reporting ready.
 fn check_ready(
     conditions: &FaultSummary,
-    probes: &[Probe],
+    probes: &[ReadinessProbe],
     call: &Call,
     attempt: &Attempt,
 ) -> Result<(), Violation> {

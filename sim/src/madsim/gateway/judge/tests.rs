@@ -5,7 +5,7 @@ use super::check;
 use crate::oracle::Rule;
 
 const ANSWERED: AttemptResult = AttemptResult::Answered { status: 200, closes: false };
-const NUMBERED: Option<Invocation> = Some(Invocation { id: 7, is_numbered: true });
+const NUMBERED_INVOCATION: Option<Invocation> = Some(Invocation { id: 7, is_numbered: true });
 
 /// Builds a test history for a fault-free cluster of three nodes that have reported ready.
 struct Run {
@@ -42,7 +42,7 @@ impl Call {
 impl Run {
     fn on(queue: Queue) -> Self {
         let limits = Limits { receives_max: 2, age_us: 2 * SECOND_US };
-        let probes = vec![Probe { node: 1, began_us: 0, ended_us: 0, is_ready: true }];
+        let probes = vec![ReadinessProbe { node: 1, began_us: 0, ended_us: 0, is_ready: true }];
         let conditions = FaultSummary {
             slowness_us: 0,
             nodes: 3,
@@ -92,13 +92,18 @@ impl Run {
     }
 
     fn describe(&mut self, at_ms: u64, available: u64, attribute: Option<u64>) {
-        let description = Description { available, in_flight: 0, delayed: 0, attribute };
+        let description = QueueDescription { available, in_flight: 0, delayed: 0, attribute };
         self.call(at_ms, Action::Describe, Reply::Described(description));
     }
 
     fn probe(&mut self, at_ms: u64, is_ready: bool) {
         let at_us = at_ms * 1_000;
-        self.history.probes.push(Probe { node: 1, began_us: at_us, ended_us: at_us, is_ready });
+        self.history.probes.push(ReadinessProbe {
+            node: 1,
+            began_us: at_us,
+            ended_us: at_us,
+            is_ready,
+        });
     }
 
     /// Adds a call whose only attempt ends with `end`.
@@ -109,7 +114,11 @@ impl Run {
     }
 
     fn stop(&mut self, at_ms: u64) {
-        self.conditions.stops.push(GracefulShutdown { node: 1, asked_us: at_ms * 1_000, restarted_us: NEVER });
+        self.conditions.stops.push(GracefulShutdown {
+            node: 1,
+            asked_us: at_ms * 1_000,
+            restarted_us: NEVER,
+        });
     }
 }
 
@@ -126,7 +135,7 @@ fn assert_detects(queue: Queue, rule: Rule, story: impl Fn(&mut Run, bool)) {
 }
 
 #[test]
-fn an_acknowledged_message_must_come_out() {
+fn an_acknowledged_message_must_be_delivered() {
     assert_detects(Queue::Standard, Rule::Conservation, |run, is_doctored| {
         run.send(100, 1, 0);
         if !is_doctored {
@@ -136,8 +145,8 @@ fn an_acknowledged_message_must_come_out() {
 }
 
 #[test]
-fn a_purge_takes_nothing_that_is_sent_after_its_answer() {
-    for invocation in [NUMBERED, None] {
+fn a_purge_removes_no_message_sent_after_its_response() {
+    for invocation in [NUMBERED_INVOCATION, None] {
         assert_detects(Queue::Purged, Rule::NoLateEffect, |run, is_doctored| {
             run.call(500, Action::Purge, Reply::Done)
                 .after_hang_up(100)
@@ -148,10 +157,11 @@ fn a_purge_takes_nothing_that_is_sent_after_its_answer() {
 }
 
 #[test]
-fn a_purge_without_an_id_reaches_as_far_as_its_hang_up_is_held_back() {
+fn a_purge_without_an_invocation_id_may_apply_until_its_disconnect_is_seen() {
     assert_detects(Queue::Purged, Rule::NoLateEffect, |run, is_doctored| {
         let purge = run.call(500, Action::Purge, Reply::Done).after_hang_up(100);
-        purge.with_invocation(NUMBERED.filter(|_| is_doctored)).attempts[0].closed_us = SECOND_US;
+        purge.with_invocation(NUMBERED_INVOCATION.filter(|_| is_doctored)).attempts[0].closed_us =
+            SECOND_US;
         run.send(600, 1, 0);
     });
 }
@@ -166,7 +176,7 @@ fn a_purge_leaves_nothing_that_was_stored_before() {
 }
 
 #[test]
-fn a_deletion_does_not_take_the_next_queue_of_that_name() {
+fn a_queue_deletion_does_not_affect_a_recreated_queue() {
     assert_detects(Queue::Recreated, Rule::NoLateEffect, |run, is_doctored| {
         run.call(500, Action::DeleteQueue, Reply::Done).after_hang_up(100);
         run.call(600, Action::CreateQueue, Reply::Done);
@@ -175,20 +185,20 @@ fn a_deletion_does_not_take_the_next_queue_of_that_name() {
 }
 
 #[test]
-fn a_late_copy_does_not_set_an_attribute_back() {
+fn a_delayed_attempt_does_not_revert_an_attribute() {
     assert_detects(Queue::Standard, Rule::NoLateEffect, |run, is_doctored| {
         let set = run.call(500, Action::SetAttribute(1), Reply::Done).after_hang_up(100);
-        set.with_invocation(NUMBERED.filter(|_| is_doctored));
+        set.with_invocation(NUMBERED_INVOCATION.filter(|_| is_doctored));
         run.call(600, Action::SetAttribute(2), Reply::Done);
         run.describe(700, 0, Some(1));
     });
 }
 
 #[test]
-fn equal_sends_under_a_forked_id_merge_only_if_one_was_repeated() {
+fn equal_sends_with_one_invocation_id_merge_only_if_one_was_retried() {
     assert_detects(Queue::Standard, Rule::DistinctCalls, |run, is_doctored| {
-        run.send(100, 1, 0).with_invocation(NUMBERED);
-        let second = run.send(300, 1, 0).with_invocation(NUMBERED);
+        run.send(100, 1, 0).with_invocation(NUMBERED_INVOCATION);
+        let second = run.send(300, 1, 0).with_invocation(NUMBERED_INVOCATION);
         if !is_doctored {
             second.after_hang_up(200);
         }
@@ -199,8 +209,8 @@ fn equal_sends_under_a_forked_id_merge_only_if_one_was_repeated() {
 #[test]
 fn sends_with_different_attributes_never_merge() {
     assert_detects(Queue::Standard, Rule::DistinctCalls, |run, is_doctored| {
-        run.send(100, 1, 0).with_invocation(NUMBERED);
-        let second = run.send(300, 1, 0).with_invocation(NUMBERED).after_hang_up(200);
+        run.send(100, 1, 0).with_invocation(NUMBERED_INVOCATION);
+        let second = run.send(300, 1, 0).with_invocation(NUMBERED_INVOCATION).after_hang_up(200);
         if let Action::Send(entries) = &mut second.action {
             entries[0].content.customer = is_doctored.into();
         }
@@ -209,19 +219,19 @@ fn sends_with_different_attributes_never_merge() {
 }
 
 #[test]
-fn only_a_call_with_a_twin_is_refused_as_a_repetition() {
+fn a_call_is_refused_as_a_duplicate_only_if_an_identical_call_exists() {
     assert_detects(Queue::Purged, Rule::DistinctCalls, |run, is_doctored| {
         run.call(100, Action::Purge, Reply::Done)
-            .with_invocation(NUMBERED.filter(|_| !is_doctored));
-        run.call(200, Action::Purge, Reply::Refused).with_invocation(NUMBERED);
+            .with_invocation(NUMBERED_INVOCATION.filter(|_| !is_doctored));
+        run.call(200, Action::Purge, Reply::Refused).with_invocation(NUMBERED_INVOCATION);
     });
 }
 
 #[test]
-fn a_repeated_send_is_stored_twice_only_without_an_id_or_behind_a_hidden_hang_up() {
-    for (invocation, closed_us) in [(None, 110_000), (NUMBERED, SECOND_US)] {
+fn a_retried_send_is_stored_twice_only_without_an_id_or_after_a_delayed_disconnect() {
+    for (invocation, closed_us) in [(None, 110_000), (NUMBERED_INVOCATION, SECOND_US)] {
         assert_detects(Queue::Standard, Rule::ExactlyOnce, |run, is_doctored| {
-            let send = run.send(200, 1, 0).after_hang_up(100).with_invocation(NUMBERED);
+            let send = run.send(200, 1, 0).after_hang_up(100).with_invocation(NUMBERED_INVOCATION);
             if !is_doctored {
                 send.with_invocation(invocation).attempts[0].closed_us = closed_us;
             }
@@ -238,7 +248,7 @@ fn a_repeated_send_is_stored_twice_only_without_an_id_or_behind_a_hidden_hang_up
 }
 
 #[test]
-fn nothing_comes_out_that_was_not_sent() {
+fn only_sent_messages_are_delivered() {
     assert_detects(Queue::Standard, Rule::Integrity, |run, is_doctored| {
         run.send(if is_doctored { 300 } else { 100 }, 1, 0);
         run.consume(200, 1, 1);
@@ -246,7 +256,7 @@ fn nothing_comes_out_that_was_not_sent() {
 }
 
 #[test]
-fn a_delayed_message_is_available_before_it_leaves_by_its_age() {
+fn a_delayed_message_becomes_available_before_it_expires() {
     assert_detects(Queue::Aging, Rule::Conservation, |run, is_doctored| {
         run.send(100, 1, 4);
         run.receive(if is_doctored { 5_000 } else { 6_500 }, &[]);
@@ -254,7 +264,7 @@ fn a_delayed_message_is_available_before_it_leaves_by_its_age() {
 }
 
 #[test]
-fn a_nacked_message_is_available_before_it_leaves_by_its_age() {
+fn a_nacked_message_becomes_available_before_it_expires() {
     assert_detects(Queue::Aging, Rule::Conservation, |run, is_doctored| {
         run.send(100, 1, 0);
         run.deliver(200, 1, 1);
@@ -264,7 +274,7 @@ fn a_nacked_message_is_available_before_it_leaves_by_its_age() {
 }
 
 #[test]
-fn counts_have_bounds_on_both_sides() {
+fn message_counts_have_lower_and_upper_bounds() {
     for wrong in [0, 2] {
         assert_detects(Queue::Standard, Rule::Counts, |run, is_doctored| {
             run.send(100, 1, 0);
@@ -275,7 +285,7 @@ fn counts_have_bounds_on_both_sides() {
 }
 
 #[test]
-fn a_receive_finds_what_is_available_unless_a_lost_one_hides_it() {
+fn a_receive_gets_available_messages_unless_an_unanswered_receive_leased_them() {
     assert_detects(Queue::Standard, Rule::Visibility, |run, is_doctored| {
         run.send(100, 1, 0);
         let receive = run.receive(300, &[]);
@@ -322,7 +332,7 @@ fn a_receive_that_hung_up_before_a_send_does_not_count_as_its_delivery() {
 }
 
 #[test]
-fn a_dead_letter_has_had_its_deliveries() {
+fn a_message_is_dead_lettered_only_after_its_maximum_deliveries() {
     assert_detects(Queue::Redriven, Rule::Counts, |run, is_doctored| {
         run.send(100, 1, 0);
         run.deliver(200, 1, 1);
@@ -346,7 +356,7 @@ fn a_fifo_group_delivers_in_order() {
 }
 
 #[test]
-fn an_orderly_stop_answers_what_was_written_before_it_stopped_accepting() {
+fn a_graceful_shutdown_answers_requests_sent_before_it_stopped_accepting() {
     assert_detects(Queue::Standard, Rule::OrderlyStop, |run, is_doctored| {
         run.stop(1_000);
         run.fail(if is_doctored { 900 } else { 4_000 }, 200, AttemptResult::Broken);
@@ -376,7 +386,7 @@ fn a_node_that_is_cut_off_does_not_go_on_saying_ready() {
 }
 
 #[test]
-fn a_greedy_caller_holds_up_no_other() {
+fn an_overloading_client_does_not_delay_other_clients() {
     assert_detects(Queue::Standard, Rule::Isolation, |run, is_doctored| {
         run.conditions.has_greedy_caller = true;
         run.fail(100, if is_doctored { 1_200 } else { 300 }, AttemptResult::GaveUp);
