@@ -49,6 +49,10 @@ const WATCH_MS_MAX: u64 = 3_000;
 /// Ids that a client remembers in order to send, get and delete them again.
 const REMEMBERED_IDS_MAX: usize = 64;
 
+/// Message ids from this ordinal on are single-use: no client sends one of them in a second command, as with the ids
+/// that the client library generates.
+const SINGLE_USE_ORDINAL_MIN: u64 = 1_000_000_000;
+
 /// Draws one client's operations.
 #[derive(Clone, Debug)]
 pub struct Generator {
@@ -93,6 +97,12 @@ pub fn is_intact(id: MessageId, body: &[u8]) -> bool {
         Some(rest) => *rest == body[..rest.len()],
         None => body.len() < pattern.len() && pattern.starts_with(body),
     }
+}
+
+/// Whether `command` is a send that has only single-use ids, and so may mark them as transient.
+pub(crate) fn has_single_use_ids(command: &Command) -> bool {
+    let is_single_use = |id: MessageId| id.0[8..] >= SINGLE_USE_ORDINAL_MIN.to_be_bytes()[..];
+    matches!(command, Command::Send { messages } if messages.iter().all(|it| is_single_use(it.id)))
 }
 
 /// The request for the next page, if `reply` is a full page of queues.
@@ -338,7 +348,21 @@ impl Generator {
 
     fn send(&mut self) -> Ask {
         let count = self.stream.skewed(1, self.workload.send_messages_max.max(1));
-        Ask::Send((0..count).map(|_| self.draw_message()).collect())
+        let is_single_use = Stream::new(self.seed, "single-use ids").one_in(3)
+            && Stream::decision(self.seed, "single use", [self.client, self.operations]).one_in(2);
+        let mut draw = || match is_single_use {
+            true => self.draw_single_use_message(),
+            false => self.draw_message(),
+        };
+        Ask::Send((0..count).map(|_| draw()).collect())
+    }
+
+    fn draw_single_use_message(&mut self) -> Letter {
+        let (queue, bytes) = (self.queue(), self.stream.skewed(0, self.workload.body_bytes_max));
+        self.minted += 1;
+        let id = Id { client: self.client, ordinal: SINGLE_USE_ORDINAL_MIN + self.minted };
+        self.remember_id(queue, id);
+        Letter { queue, id, bytes }
     }
 
     fn draw_message(&mut self) -> Letter {
@@ -357,11 +381,15 @@ impl Generator {
             self.minted += 1;
             Id { client: self.client, ordinal: self.minted }
         };
+        self.remember_id(queue, id);
+        Letter { queue, id, bytes }
+    }
+
+    fn remember_id(&mut self, queue: u64, id: Id) {
         self.sent.push_back((queue, id));
         if self.sent.len() > REMEMBERED_IDS_MAX {
             self.sent.pop_front();
         }
-        Letter { queue, id, bytes }
     }
 
     fn message(&self, letter: &Letter) -> Message {

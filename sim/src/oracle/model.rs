@@ -195,7 +195,7 @@ impl Model {
         self.walk_block(context, block, |queues, effective| {
             let (session, sequence) = effective.name;
             let command = envelope::decode(effective.bytes)?;
-            let reply = queues.apply(effective.context, &command);
+            let reply = queues.apply_logged(effective.context, &command, effective.bytes);
             effects.push(Effect { session, sequence, command, reply: reply.clone() });
             Ok(reply)
         })

@@ -38,6 +38,18 @@ use engine::state_machine::CommandContext;
 use queue::{DedupKey, Holder, Queue, QueueNumber, QueuedMessage};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
+/// The first byte of an encoded send with transient ids.
+const TAG_SEND_TRANSIENT_IDS: u8 = 10;
+
+/// How long the ids of a send are remembered.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum IdRetention {
+    /// Until the message is removed and the deduplication window has passed.
+    DedupWindow,
+    /// Until the message is removed; for transient ids.
+    WhileQueued,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct RememberedMessageId {
     receipt: Receipt,
@@ -345,11 +357,32 @@ impl QueueModel {
 
     /// Applies a command, or the operation in an [`envelope`], and returns the expected reply.
     pub fn apply(&mut self, context: CommandContext, command: &Command) -> Reply {
+        self.apply_with(context, command, IdRetention::DedupWindow)
+    }
+
+    /// Like [`apply`](Self::apply), for a command that the log holds as `bytes`. Only these show transient ids.
+    pub(crate) fn apply_logged(
+        &mut self,
+        context: CommandContext,
+        command: &Command,
+        bytes: &[u8],
+    ) -> Reply {
+        let is_transient = bytes.first() == Some(&TAG_SEND_TRANSIENT_IDS);
+        let ids = if is_transient { IdRetention::WhileQueued } else { IdRetention::DedupWindow };
+        self.apply_with(context, command, ids)
+    }
+
+    fn apply_with(
+        &mut self,
+        context: CommandContext,
+        command: &Command,
+        ids: IdRetention,
+    ) -> Reply {
         (self.index, self.now) = (context.index, context.log_time);
         self.place_next = Position { index: context.index, offset: context.offset };
         let reply = match envelope::open(command) {
             Some(operation) => self.perform(context, &operation),
-            None => self.apply_plain_command(context, command),
+            None => self.apply_plain_command(context, command, ids),
         };
         self.drop_messages_over_limits(context.log_time);
         self.cap_requeued_message_counts();

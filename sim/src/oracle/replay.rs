@@ -131,7 +131,7 @@ impl State {
             let entry = log.entry(self.last.next()).expect("`last` is in the log");
             let apply = |queues: &mut QueueModel, effective: Effective<'_>| {
                 let command = history.command(replay.took_effect[effective.reply]);
-                Ok(queues.apply(effective.context, command))
+                Ok(queues.apply_logged(effective.context, command, effective.bytes))
             };
             self.take(entry, apply, |_, _, _| ())?;
         }
@@ -330,7 +330,7 @@ impl Replay {
             match effects[id].replace(AppliedCommand { index: entry.index, reply }) {
                 None => {
                     ledger.record_changes(queues, None)?;
-                    let reply = queues.apply(context, command);
+                    let reply = queues.apply_logged(context, command, bytes);
                     ledger.record_changes(queues, Some((command, &reply))).map(|()| reply)
                 }
                 Some(before) => Err(took_effect_twice(history, id, [before.index, entry.index])),

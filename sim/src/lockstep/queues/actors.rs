@@ -55,13 +55,17 @@ impl World<'_, QueueTest> {
         }
         self.own.wakes.remove(&actor);
         self.hash(kind::WAKE, actor, [0, 0]);
-        let QueueTest { admin, users, clients, history, wishes, .. } = &mut self.own;
+        let QueueTest { admin, users, clients, history, wishes, judge, .. } = &mut self.own;
         match actor {
             OPERATOR_CLIENT_ID => {
                 admin.wake(now_us, self.committed.memberships().newest().1, wishes)
             }
             USERS_CLIENT_ID => users.wake(now_us, history, wishes),
-            client => clients[client as usize].wake(&mut ClientContext { now_us, history, wishes }),
+            client => {
+                let accepts_transient_ids = judge.accepts_transient_ids();
+                let mut around = ClientContext { now_us, accepts_transient_ids, history, wishes };
+                clients[client as usize].wake(&mut around);
+            }
         }
         self.perform_outputs(actor);
     }
@@ -86,7 +90,8 @@ impl World<'_, QueueTest> {
                 users.handle_response(now_us, node, number, &response, access, history)?;
             }
             client => {
-                let mut around = ClientContext { now_us, history, wishes };
+                let accepts_transient_ids = judge.accepts_transient_ids();
+                let mut around = ClientContext { now_us, accepts_transient_ids, history, wishes };
                 clients[client as usize].handle_response(number, life, response, &mut around)?;
                 judge.check_new_entries(now_us, history, self.committed.log())?;
             }

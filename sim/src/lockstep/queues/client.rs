@@ -15,7 +15,7 @@ use crate::scenario::Scenario;
 use crate::scenario::tape::task::{Task, TaskAction};
 use crate::scenario::tape::{Operation, Place, Recorder};
 use crate::streams::Stream;
-use crate::workload::{Ask, Generator, Intent, is_intact, next_page};
+use crate::workload::{Ask, Generator, Intent, has_single_use_ids, is_intact, next_page};
 use bytes::Bytes;
 use engine::api::{CommandError, Rejection, Response};
 use engine::block::BlockBuilder;
@@ -99,6 +99,8 @@ pub(super) struct Client {
 pub(super) struct ClientContext<'a> {
     /// Simulated time, microseconds.
     pub(super) now_us: u64,
+    /// Whether the cluster has committed a feature level that accepts transient message ids.
+    pub(super) accepts_transient_ids: bool,
     /// The history in which operations are recorded.
     pub(super) history: &'a mut History,
     /// Collects the sends and disconnects that the client asks the simulator to perform.
@@ -250,7 +252,8 @@ impl Client {
                         self.script.push_front((Intent::Command(command), place));
                         break;
                     };
-                    session.invoke(self.id, around.now_us, command, around.history);
+                    let is_transient = around.accepts_transient_ids && has_single_use_ids(&command);
+                    session.invoke(self.id, around.now_us, command, is_transient, around.history);
                 }
                 Intent::Query(query) => self.send_query(query, place, around),
                 Intent::Watch { queue, timeout_ms, then } => {
@@ -522,13 +525,14 @@ impl Client {
     }
 
     /// Queues the sends that were in flight when a session was lost, to be retried in the next session. They keep their
-    /// message ids, which makes the retry safe. The outcome of other commands stays unknown.
+    /// message ids, which makes the retry safe. The outcome of other commands, and of sends with single-use ids, stays
+    /// unknown.
     fn send_in_next_session(&mut self, lost: &[OperationId], history: &History) {
         if !self.is_generating {
             return;
         }
         let commands = lost.iter().rev().map(|operation| history.command(*operation));
-        for command in commands.filter(|command| envelope::is_send(command)) {
+        for command in commands.filter(|it| envelope::is_send(it) && !has_single_use_ids(it)) {
             self.script.push_front((Intent::Command(command.clone()), Place::Leader));
         }
     }

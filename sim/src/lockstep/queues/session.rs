@@ -18,6 +18,8 @@ use std::collections::VecDeque;
 struct PendingCommand {
     operation: OperationId,
     is_answered: bool,
+    /// Whether this is a send whose ids the cluster may forget as soon as their messages are removed.
+    has_transient_ids: bool,
 }
 
 /// An open session.
@@ -67,12 +69,13 @@ impl Session {
         client: u64,
         now_us: u64,
         command: Command,
+        has_transient_ids: bool,
         history: &mut History,
     ) {
         let sequence = Sequence(self.first.0 + self.pending.len() as u64);
         let action = Action::Command(command);
         let operation = history.invoke(client, now_us, Some((self.id, sequence)), action);
-        self.pending.push_back(PendingCommand { operation, is_answered: false });
+        self.pending.push_back(PendingCommand { operation, is_answered: false, has_transient_ids });
     }
 
     /// Marks all commands from the oldest unanswered one on as unsent, so that they are resent.
@@ -89,8 +92,12 @@ impl Session {
         let first = Sequence(self.first.0 + self.sent as u64);
         let mut block = BlockBuilder::commands(self.id, first, self.first);
         for pending in self.pending.iter().skip(self.sent).take(commands_max) {
-            let command = history.command(pending.operation);
-            block.push_with(|out| envelope::encode_into(command, out));
+            block.push_with(|out| match history.command(pending.operation) {
+                Command::Send { messages } if pending.has_transient_ids => {
+                    Command::encode_send_with_transient_ids(messages, out);
+                }
+                command => envelope::encode_into(command, out),
+            });
         }
         if block.is_empty() {
             return None;

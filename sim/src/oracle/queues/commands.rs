@@ -2,7 +2,7 @@
 //! purges.
 
 use super::queue::{Holder, QueueNumber, QueuedMessage};
-use super::{QueueModel, RememberedMessageId};
+use super::{IdRetention, QueueModel, RememberedMessageId};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
 use engine::limits::bounds::DELIVERY_BYTES_TARGET;
@@ -53,10 +53,11 @@ impl QueueModel {
         &mut self,
         context: CommandContext,
         command: &Command,
+        ids: IdRetention,
     ) -> Reply {
         let now = context.log_time;
         match command {
-            Command::Send { messages } => self.send(context, messages),
+            Command::Send { messages } => self.send(context, messages, ids),
             Command::Receive { queue, max, mode } => {
                 let (token, until, handouts) = self.receive(queue, *max, *mode, false);
                 let deliveries = handouts.iter().map(|handout| handout.delivered).collect();
@@ -109,9 +110,9 @@ impl QueueModel {
         }
     }
 
-    fn send(&mut self, context: CommandContext, messages: &[Message]) -> Reply {
+    fn send(&mut self, context: CommandContext, messages: &[Message], ids: IdRetention) -> Reply {
         let plain = SendOptions::default();
-        if let Err(full) = messages.iter().try_for_each(|it| self.admit_message(it, &plain)) {
+        if let Err(full) = messages.iter().try_for_each(|it| self.admit_message(it, &plain, ids)) {
             return Outcome::Full(Box::new(full)).to_reply();
         }
         let mut offset = context.offset + SEND_HEADER_BYTES;
@@ -121,7 +122,7 @@ impl QueueModel {
             let position = Position { index: context.index, offset };
             let receipt = Receipt { position, term: context.term, stamp: context.log_time };
             offset += len;
-            self.send_one(message, receipt, len, &SendOptions::default())
+            self.send_one(message, receipt, len, &plain, ids)
         };
         match messages {
             [message] => Reply::SentOne(send(message)),
@@ -135,6 +136,7 @@ impl QueueModel {
         receipt: Receipt,
         len: u32,
         options: &SendOptions,
+        ids: IdRetention,
     ) -> Sent {
         let own =
             self.queue_number(&message.to).and_then(|to| self.ids.get(&(message.id, Some(to))));
@@ -156,10 +158,12 @@ impl QueueModel {
             receipt,
             queue: room.unwrap_or(queue),
             is_waiting: true,
-            is_in_window: true,
+            is_in_window: ids == IdRetention::DedupWindow,
         };
         self.ids.insert(name, known);
-        self.window.push_back((receipt.stamp, name));
+        if known.is_in_window {
+            self.window.push_back((receipt.stamp, name));
+        }
         let waiting = QueuedMessage {
             name,
             receipt,

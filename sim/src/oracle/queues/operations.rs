@@ -1,8 +1,8 @@
 //! What each operation does to the reference model. Next: `lifecycle` for operations on whole queues.
 
-use super::QueueModel;
 use super::commands::{encoded_len, length_prefixed_len, varint_len};
 use super::queue::{Holder, QueueNumber, REORDER_PREFIX};
+use super::{IdRetention, QueueModel};
 use engine::ids::Position;
 use engine::queue::{
     Accepted, Action, CallOptions, Detail, Invalid, LeaseRef, Message, Operation, Outcome,
@@ -99,8 +99,9 @@ impl QueueModel {
                 if !is_grouped && all.iter().any(|(_, options)| options.group.is_some()) {
                     return Err(Refusal::NotGrouped.into());
                 }
-                all.iter()
-                    .try_for_each(|(message, options)| self.admit_message(message, options))?;
+                all.iter().try_for_each(|(message, options)| {
+                    self.admit_message(message, options, IdRetention::DedupWindow)
+                })?;
                 Outcome::Sent(self.send_with_options(context, all))
             }
             Action::Receive { max, mode } => {
@@ -170,7 +171,7 @@ impl QueueModel {
                 return Accepted { id, sent: Sent { receipt, duplicate: true } };
             }
             let receipt = Receipt { position, term: context.term, stamp: self.now };
-            let sent = self.send_one(message, receipt, len, options);
+            let sent = self.send_one(message, receipt, len, options, IdRetention::DedupWindow);
             if let (Some((key, millis)), false) = (options.key.clone(), sent.duplicate) {
                 let until = self.now.after_millis(millis);
                 self.count_key(queue, &key, (until, position));

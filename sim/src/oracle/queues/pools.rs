@@ -4,8 +4,8 @@
 //! Recomputes all totals on every use. The keys and calls used for deduplication are stored elsewhere, for their whole
 //! window; the tables here only count the records that are not freed yet.
 
-use super::QueueModel;
 use super::queue::{Queue, QueueNumber, REORDER_PREFIX};
+use super::{IdRetention, QueueModel};
 use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::limits::bounds::{CALLS_MAX, FORGOTTEN_PER_ENTRY_MAX, KEYS_MAX, REMEMBERED_IDS_MAX};
@@ -193,6 +193,7 @@ impl QueueModel {
         &self,
         message: &Message,
         options: &SendOptions,
+        ids: IdRetention,
     ) -> Result<(), Full> {
         let queue = self.numbers.get(&message.to).copied();
         let key = options.key.as_ref().map(|(key, _)| key);
@@ -212,7 +213,9 @@ impl QueueModel {
         }
         self.check_state_size_limit()?;
         let ids_max = self.pools.ids_max.min(REMEMBERED_IDS_MAX.get());
-        self.check(PoolUse::new(Pool::Ids, self.removed_id_count(), ids_max), || None)?;
+        if ids == IdRetention::DedupWindow {
+            self.check(PoolUse::new(Pool::Ids, self.removed_id_count(), ids_max), || None)?;
+        }
         if key.is_some() {
             let (used, max) = (queue.map_or(0, |queue| self.key_count(queue)), KEYS_MAX.get());
             self.check(PoolUse::new(Pool::QueueKeys, used, seven_eighths(max)), own)?;
