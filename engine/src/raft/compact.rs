@@ -14,21 +14,21 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The leader stops retaining log entries and a snapshot for a follower that has not responded for this long.
+/// Nothing is kept for a follower that has been silent for this long.
 const JOINER_PATIENCE: Micros = Micros::from_secs(60);
 
-/// The log entries and the snapshot that the leader must retain for a follower that is catching up.
+/// What a follower needs until it has caught up.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Joiner {
-    /// The follower needs all entries after this index.
+    /// The entries after this one.
     pub(crate) needs_after: LogIndex,
-    /// The last index of the snapshot being sent to the follower, if any.
+    /// The snapshot that it is getting.
     pub(crate) snapshot: Option<LogIndex>,
 }
 
 impl Raft {
-    /// Builds a snapshot of the state as of entry `last`. The log is retained from the previous snapshot on, so that
-    /// recovery can fall back on that one if the new one is damaged.
+    /// A snapshot of the state that has applied everything up to `last`. The log is kept from the previous snapshot on,
+    /// so that there is always a fallback.
     ///
     /// # Panics
     /// If `last` is not in the log.
@@ -55,7 +55,7 @@ impl Raft {
         Snapshot { meta, bytes: Bytes::from(bytes) }
     }
 
-    /// The metadata for a snapshot of the state as of entry `last`, with size and checksum left at 0.
+    /// The description of such a snapshot, without size and checksum.
     pub(crate) fn describe_snapshot(&self, last: LogIndex, stamp: Hlc) -> SnapshotMeta {
         let before = self.snapshot.as_ref().map_or(self.log.base().index, |own| own.last.index);
         let base = self.position(before.min(last));
@@ -70,14 +70,13 @@ impl Raft {
         }
     }
 
-    /// Called when a local snapshot is durable: purges the log up to the previous snapshot, and returns the log's new
-    /// first index.
+    /// A local snapshot is durable: purges the log up to the previous snapshot, and returns its new first index.
     pub fn on_snapshot_saved(&mut self, meta: SnapshotMeta) -> LogIndex {
         self.adopt_snapshot(meta);
         self.purge(None)
     }
 
-    /// Records a durable local snapshot as the newest one. The caller should [purge](Self::purge) the log next.
+    /// A local snapshot is durable. The log is to be [purged](Self::purge) next.
     pub(crate) fn adopt_snapshot(&mut self, meta: SnapshotMeta) {
         if self.snapshot.as_ref().is_none_or(|own| own.last < meta.last) {
             self.deferred_base = Some(meta.base.index);
@@ -85,8 +84,7 @@ impl Raft {
         }
     }
 
-    /// Purges the log up to the previous snapshot, but keeps the entries after `kept_after`. Returns the log's new
-    /// first index.
+    /// Purges the log up to the previous snapshot, but keeps the entries after `kept_after`. Returns its first index.
     pub(crate) fn purge(&mut self, kept_after: Option<LogIndex>) -> LogIndex {
         if let Some(base) = self.deferred_base {
             self.log.purge(kept_after.map_or(base, |kept| kept.min(base)).next());
@@ -95,12 +93,12 @@ impl Raft {
         self.log.base().index.next()
     }
 
-    /// The index up to which the log is due to be purged, while that purge is postponed for a lagging follower.
+    /// Where the log would begin if no entries had been kept for a follower.
     pub(crate) fn deferred_base(&self) -> Option<LogIndex> {
         self.deferred_base
     }
 
-    /// The followers that are catching up from a snapshot, or from the entries after one, and have responded recently.
+    /// The followers that are getting a snapshot or the entries after one, and have not fallen silent.
     pub(crate) fn joiners(&self, now: Micros) -> impl Iterator<Item = Joiner> {
         let followers = match &self.role {
             Role::Leader(role) => &role.followers[..],

@@ -12,7 +12,7 @@ use crate::time::Micros;
 use alloc::vec::Vec;
 
 impl Raft {
-    /// Handles an election timeout: no leader was heard from, and no election was won.
+    /// The election timeout passed without a message from a leader and without a won election.
     #[cold]
     pub(super) fn on_election_timeout(&mut self, now: Micros, out: &mut Vec<Output>) {
         // A candidate must persist its vote at once; with a stalled disk it would only disrupt the others.
@@ -23,14 +23,13 @@ impl Raft {
         }
     }
 
-    /// Called when the connection from `node` closes. If `node` is the leader, its process has probably died, so this
-    /// follower starts an election early unless it hears from the leader again.
+    /// The connection from `node` has ended. If that is the leader, its process has probably died, and this follower
+    /// campaigns early unless it hears from it again.
     ///
-    /// Deviates from §5.2, where only a timeout starts an election. A false alarm is harmless: a live leader has two
-    /// heartbeat intervals to respond, and members that still hear it refuse the pre-vote. All voters notice the
-    /// disconnect at once and would split the vote, so they campaign one after another, in order of node id. They are
-    /// at least a round trip apart, so that one voter's vote request arrives before the next voter has won its
-    /// pre-vote.
+    /// Deviates from §5.2, where only silence starts an election. A false alarm deposes nobody: a live leader has two
+    /// heartbeats' time, and members that still hear it refuse the pre-vote. The voters take turns in the order of their
+    /// numbers, as they all notice at the same moment and would split the vote. A turn lasts at least a round trip, so
+    /// that one's request for votes arrives before the next has won its pre-vote.
     #[cold]
     pub fn on_disconnected(&mut self, node: NodeId, now: Micros) {
         let Settings { node: me, heartbeat_interval, election_timeout, .. } = self.settings;
@@ -43,8 +42,7 @@ impl Raft {
         };
         let mut first_at = now + heartbeat_interval + heartbeat_interval;
         if self.settings.lease_drift_ppm.is_some() {
-            // Thesis §6.4.1: the leader may be alive and serving reads under its lease, which relies on this member not
-            // voting for an election timeout.
+            // Thesis §6.4.1: the leader may be alive, and reading under this member's promise.
             first_at = first_at.max(heard_at + election_timeout);
         } else {
             role.leader_heard_at = None;
@@ -55,7 +53,7 @@ impl Raft {
         }
     }
 
-    /// Whether this member may campaign: it is a voter and has every entry that it ever acknowledged.
+    /// Whether this member may campaign: it is a voter and has every entry that it ever vouched for.
     ///
     /// It counts as a voter until its demotion or removal is committed (thesis §4.2.2): it may be the only member with
     /// that entry, so that the others need its vote and cannot get it.
@@ -68,7 +66,7 @@ impl Raft {
             && self.receiving.has_state()
     }
 
-    /// The other voters, copied so that the caller may change `self` while it sends them vote requests.
+    /// The other voters, copied so that the caller may change `self` while it asks them.
     fn other_voters(&self) -> Vec<NodeId> {
         self.membership().voters().filter(|node| *node != self.settings.node).collect()
     }
@@ -102,9 +100,8 @@ impl Raft {
             election_at,
             own_vote_io: self.hard_state_io,
         });
-        // The vote request contains our last log position, so it is sent only after the write of the new term, which
-        // also makes all those entries durable. Winning with entries that a crash then loses would break leader
-        // completeness (§5.4).
+        // The request states the end of our log, so it waits for the new term's persist, which carries or follows all
+        // those entries. Winning with entries that a crash then takes away would break leader completeness (§5.4).
         let last = self.log.last();
         for to in self.other_voters() {
             self.send_after_hard_state(to, Body::VoteRequest { last, is_transfer }, out);
@@ -135,8 +132,7 @@ impl Raft {
         is_removed
     }
 
-    /// Handles another member's report that entry `at` removed this member. Node ids are never reused, so a removal is
-    /// final.
+    /// Another member reports the entry that removed this member. Ids are never reused, so that is final.
     pub(super) fn on_removed(&mut self, at: LogIndex, now: Micros, out: &mut Vec<Output>) {
         // A newer membership overrides the report only if it is committed here. An uncommitted one may be an earlier
         // leader's entry that the removal replaced.
@@ -211,7 +207,7 @@ impl Raft {
             match &mut self.role {
                 Role::Follower(role) => role.election_at = election_at,
                 Role::PreCandidate(role) => role.election_at = election_at,
-                // Not reached: a candidate or a leader has voted for itself, and grants no other vote.
+                // These roles have voted for themselves.
                 Role::Candidate(_) | Role::Leader(_) => {}
             }
         }
@@ -230,7 +226,7 @@ impl Raft {
         self.count_votes(now, out);
     }
 
-    /// Counts this candidate's vote for itself, once that vote is durable.
+    /// Our own vote counts like any other: when it is durable.
     pub(super) fn count_own_vote(&mut self, now: Micros, out: &mut Vec<Output>) {
         let durable_io = self.log.durable_io();
         let me = self.settings.node;
@@ -247,8 +243,8 @@ impl Raft {
             Tally::Won if role.votes.of(self.settings.node) == Some(true) => {
                 self.become_leader(now);
             }
-            // If the others elect us before our own vote is durable, wait for the disk: after a crash, a leader must
-            // remember that it was a candidate in this term.
+            // Elected by the others before our own vote is durable: wait for the disk, since a
+            // leader of a term must remember that it stood in it.
             Tally::Won | Tally::Open => {}
             Tally::Lost => self.become_follower(self.term, None, now, out),
         }

@@ -25,7 +25,7 @@ impl Raft {
             let outcome = AppendOutcome::WantsSnapshot { at_least };
             return self.respond_to_append(from, outcome, out);
         }
-        // Skip entries that this member has already purged: they are committed, so they match the leader's.
+        // Entries up to the base are purged here, and match the leader's because they are committed.
         if previous.index < self.log.base().index {
             previous = self.log.base();
             records.retain(|record| record.index() > previous.index);
@@ -37,8 +37,8 @@ impl Raft {
         let Ok(was_news) = self.take_records(previous, records, out) else { return };
         self.note_growth();
         self.validated_index = self.validated_index.max(last_new);
-        // Commit only up to the last entry that this append validated: later entries in our log may still differ from
-        // the leader's (§5.3, Figure 2, AppendEntries step 5).
+        // Only up to the last entry that this append validated: what follows in our log may still
+        // differ from the leader's (§5.3, Figure 2, AppendEntries step 5).
         self.commit_index = self.commit_index.max(commit.min(last_new));
         if !was_news {
             self.answer_append(from, out);
@@ -86,8 +86,7 @@ impl Raft {
                 continue;
             }
             if index <= self.log.last_index() {
-                // §5.3: an existing entry conflicts with a new one, and is truncated. A correct leader never conflicts
-                // with a committed entry.
+                // §5.3: an existing entry conflicts with a new one. A committed one cannot.
                 if index <= self.commit_index {
                     return Err(Implausible);
                 }
@@ -110,8 +109,7 @@ impl Raft {
 
     fn reject_append(&mut self, from: NodeId, previous: LogPosition, out: &mut Vec<Output>) {
         let hint = self.log.last_not_after(previous.index, previous.term);
-        // Purged entries are committed, and so match the leader's: the hint never needs to point before the log's
-        // start.
+        // Entries before the base are committed, so they match whatever their term.
         let hint = if hint.index < self.log.base().index { self.log.base() } else { hint };
         let previous_index = previous.index;
         let outcome = if self.is_whole() {
@@ -133,7 +131,7 @@ impl Raft {
         self.send_after_hard_state(to, Body::AppendResponse { round, standing, outcome }, out);
     }
 
-    /// Sends the leader our match index: the last entry that both matches the leader's log and is durable here.
+    /// Tells the leader how far our log is both equal to its own and durable.
     pub(super) fn answer_append(&mut self, leader: NodeId, out: &mut Vec<Output>) {
         let durable_index = self.log.durable_index();
         let Role::Follower(role) = &mut self.role else { return };
@@ -153,8 +151,7 @@ impl Raft {
     }
 }
 
-/// The error for an append message that no correct leader would send. The message is dropped as if the network had lost
-/// it.
+/// An append that no correct leader sends. It is dropped as if the network had lost it.
 struct Implausible;
 
 /// Checks that the records are consecutive, that their terms neither decrease nor exceed the leader's, and that they

@@ -51,14 +51,14 @@ impl Raft {
         self.respond_to_append(from, AppendOutcome::WantsSnapshot { at_least }, out);
     }
 
-    /// Acknowledges the received snapshot chunks, unless too many of them still wait to be written to the disk.
+    /// Acknowledges the chunks that have arrived, unless the disk is behind.
     fn answer_chunks(&mut self, out: &mut Vec<Output>) {
         let Receiving { incoming: Some(incoming), is_disk_behind: false, .. } = &mut self.receiving
         else {
             return;
         };
         let (last, next_offset) = (incoming.meta.last, incoming.received);
-        // A read round (the leader's heartbeat sequence number) is valid only in the term in which it was sent.
+        // A round counts only in its own term.
         if let Some((_, round)) = incoming.unanswered.take().filter(|(term, _)| *term == self.term)
             && let Some(leader) = self.leader()
         {
@@ -73,8 +73,8 @@ impl Raft {
         if let Some(at_least) = self.promises.damaged_to() {
             return meta.last.index >= at_least;
         }
-        // Do not reset the log to an earlier position: that would drop entries that this member has acknowledged in
-        // this term, and that the leader relies on.
+        // Acknowledgements of this term must stay true: resetting the log to an earlier position would drop entries
+        // that the leader counts on.
         if self.validated_index >= meta.base.index && self.log.last_index() >= meta.base.index {
             return false;
         }
@@ -84,8 +84,7 @@ impl Raft {
         (is_newer || bridges_a_gap) && !self.log.matches(meta.last)
     }
 
-    /// §7: responds to a snapshot that this member does not need. If the log holds the snapshot's last entry, marks
-    /// that entry as committed.
+    /// §7: answers a snapshot that is not needed. If the log holds its last entry, that entry is committed.
     fn catch_up_with(&mut self, from: NodeId, meta: &SnapshotMeta, out: &mut Vec<Output>) {
         if self.promises.damaged_to().is_none() && self.log.matches(meta.last) {
             self.commit_index = self.commit_index.max(meta.last.index);
@@ -120,16 +119,15 @@ impl Raft {
     }
 }
 
-/// The interface for a caller that streams received snapshots to files.
+/// For a caller that streams snapshots to files.
 impl Raft {
-    /// Switches to streaming: received snapshot chunks are returned by [`take_received`](Self::take_received) instead
-    /// of being collected in memory.
+    /// From now on chunks come out of [`take_received`](Self::take_received).
     pub(crate) fn stream_snapshots(&mut self) {
         self.receiving.sink = Sink::File(Vec::new());
     }
 
-    /// Takes the snapshot file writes queued since the last call. After a `Finish`, the caller restores the state from
-    /// that snapshot, and then calls `on_restored` or `on_restore_failed`.
+    /// The writes since the last call. After a `Finish` the caller restores the state of the newest snapshot, and
+    /// reports how that ended.
     #[inline]
     pub(crate) fn take_received(&mut self) -> Option<Vec<SnapshotWrite>> {
         match &mut self.receiving.sink {
@@ -138,13 +136,13 @@ impl Raft {
         }
     }
 
-    /// Whether a snapshot from the leader is partly received.
+    /// Whether a part of a snapshot has arrived.
     pub(crate) fn is_receiving(&self) -> bool {
         self.receiving.incoming.is_some()
     }
 
-    /// Called once per event loop turn: sends the chunk acknowledgements that were delayed by a slow disk, and abandons
-    /// an incoming snapshot that is no longer needed, as after a leader change.
+    /// Once a turn: acknowledges what has waited for the disk, and gives up a snapshot that a later leader has made
+    /// needless.
     pub(crate) fn continue_receiving(&mut self, is_disk_behind: bool, out: &mut Vec<Output>) {
         self.receiving.is_disk_behind = is_disk_behind;
         let Some(incoming) = &self.receiving.incoming else { return };
@@ -154,13 +152,12 @@ impl Raft {
         self.answer_chunks(out);
     }
 
-    /// Called when the caller has restored its state from the newest snapshot.
+    /// The state of the newest snapshot is restored.
     pub(crate) fn on_restored(&mut self) {
         self.receiving.state = State::Present;
     }
 
-    /// Called when the newest snapshot cannot be read back from its file. The previous state is already discarded, so
-    /// this requests a snapshot that is at least as new.
+    /// The newest snapshot cannot be read back, and the state before it is gone: asks for one that is no older.
     pub(crate) fn on_restore_failed(&mut self) {
         self.receiving.state = State::Lost;
         self.request_snapshot();

@@ -37,8 +37,8 @@ impl Raft {
         self.log.last_index().next()
     }
 
-    /// Whether this member is the leader and has yet to append the first entry of its term, which must precede all
-    /// others (§5.4.2, §8).
+    /// Whether this member leads and has not yet appended the first entry of its term, which it
+    /// must before anything else (§5.4.2, §8).
     #[must_use]
     pub fn wants_first_entry(&self) -> bool {
         matches!(&self.role, Role::Leader(role) if role.first_index > self.log.last_index())
@@ -50,7 +50,7 @@ impl Raft {
         matches!(&self.role, Role::Leader(role) if role.first_index <= self.commit_index)
     }
 
-    /// Appends a new entry on the leader. It is sent to the followers in the next event loop turn.
+    /// Appends the leader's own entry; it goes out at the next turn.
     ///
     /// # Panics
     /// If this member does not lead, or the record is not the next one of its term.
@@ -60,7 +60,7 @@ impl Raft {
         self.log.append(record);
     }
 
-    /// Does a leader's work for one event loop turn: heartbeats, replication, reads and leadership transfers.
+    /// A leader's turn.
     pub(super) fn lead(&mut self, now: Micros, out: &mut Vec<Output>) {
         self.follow_membership(now);
         let Role::Leader(role) = &mut self.role else { return };
@@ -100,15 +100,14 @@ impl Raft {
         role.followers.get(at).map(|(node, _)| *node)
     }
 
-    /// Whether a quorum has responded within the timeout (check-quorum, thesis §6.2). If not, this leader is deposed or
-    /// partitioned, and must step down so that its clients do not wait.
+    /// Thesis §6.2: a leader that has not heard a quorum for an election timeout is deposed or cut
+    /// off, and must not let its clients wait.
     fn hears_quorum(&self, now: Micros) -> bool {
         let heard_at = self.quorum_of(now, Micros::ZERO, |progress| progress.responded_at);
         now.since(heard_at) <= self.quorum_timeout(now)
     }
 
-    /// The greatest value, such as a match index, that a quorum has reached. `own` is this member's value, and
-    /// `value_of` gives each follower's.
+    /// The greatest value that a quorum has reached, where this member has reached `own`.
     pub(super) fn quorum_of<V: Ord + Copy>(
         &self,
         own: V,
@@ -188,9 +187,8 @@ impl Raft {
         }
     }
 
-    /// Handles a follower that has lost entries which it acknowledged in this term, so that they are resent. Commits
-    /// that relied on its acknowledgement stay valid: until it is repaired, it votes for no candidate that lacks those
-    /// entries.
+    /// A follower is missing entries that it matched in this term, so they are resent. Commits that counted it stay
+    /// valid: until it is repaired, it votes for no candidate that lacks them.
     fn on_lost(&mut self, from: NodeId, hint: LogPosition) {
         let agreement = self.log.last_not_after(hint.index, hint.term).index;
         let Role::Leader(role) = &mut self.role else { return };
@@ -240,8 +238,8 @@ impl Raft {
         let quorum_index =
             self.quorum_of(durable_index, LogIndex::ZERO, |progress| progress.match_index);
         assert!(quorum_index <= self.log.last_index());
-        // §5.4.2, Figure 8: an entry of an older term may be on a quorum and still be overwritten, so only entries of
-        // this term are committed by counting replicas.
+        // §5.4.2, Figure 8: an entry of an older term may be on a quorum and still be overwritten,
+        // so only entries of this term commit by counting.
         if quorum_index > self.commit_index && self.log.term_at(quorum_index) == Some(self.term) {
             self.commit_index = quorum_index;
         }

@@ -25,20 +25,19 @@ pub(super) struct Log {
     /// strictly.
     term_runs: Vec<(LogIndex, Term)>,
     memberships: MembershipHistory,
-    /// A pending reset of the log to a snapshot, to be included in the next `Persist`.
+    /// To be carried by the next persist.
     reset: Option<Box<Reset>>,
     last_index: LogIndex,
     last_stamp: Hlc,
     /// The newest entries, without gaps up to the last.
     cache: VecDeque<Record>,
-    /// Entries that a purge took from the cache. They are freed a limited number at a time, because there may be a
-    /// million.
+    /// Entries that a purge took from the cache. They are freed in rations, because there may be a million.
     purged: Vec<Record>,
     /// The bytes in `cache` and `purged`.
     cache_bytes: usize,
-    /// The first entry not yet handed to the store in a `Persist`.
+    /// First entry that no persist has carried yet.
     persist_from: LogIndex,
-    /// The writes handed to the store that are not yet durable, oldest first.
+    /// Persists that are under way, oldest first.
     in_flight: VecDeque<InFlight>,
     last_io: IoId,
     durable_io: IoId,
@@ -49,8 +48,8 @@ pub(super) struct Log {
 struct InFlight {
     io: IoId,
     issued_at: Micros,
-    /// The last entry that this write makes durable. Lowered when entries are truncated, so that a write that completes
-    /// late never marks the entries that replaced them as durable.
+    /// The last entry that this persist makes durable. Lowered when entries are truncated, so that a late completion
+    /// never counts for their replacements.
     last_index: LogIndex,
 }
 
@@ -127,7 +126,7 @@ impl Log {
         LogPosition { term: self.term_runs[run].1, index: run_end.min(index) }
     }
 
-    /// The first index and term of each run of same-term entries from `base` to `last`, for a snapshot's metadata.
+    /// The term runs that cover `base` to `last`, as a snapshot records them.
     pub(super) fn term_runs_between(
         &self,
         base: LogIndex,
@@ -238,7 +237,7 @@ impl Log {
         bytes_max: usize,
     ) -> Vec<Record> {
         let Some(offset) = first.0.checked_sub(self.cache_first().0) else { return Vec::new() };
-        // Fast path for the common case in which only the newest entry is requested.
+        // With one entry in flight, all that is wanted is the last.
         if first == self.last_index
             && let Some(last) = self.cache.back()
         {
@@ -262,8 +261,7 @@ impl Log {
         if !self.purged.is_empty() {
             self.free_purged();
         }
-        // `cache_first` computes the index instead of reading it from the oldest record, which would be a CPU cache
-        // miss.
+        // The index is counted, not read: the oldest record has long left the processor's cache.
         while bounds::LOG_CACHE_BYTES_MAX.note_if(self.cache_bytes > bytes_max)
             && self.cache_first() <= self.durable_index
         {
@@ -272,12 +270,12 @@ impl Log {
         }
     }
 
-    /// Whether any entries, or a log reset, have yet to be handed to the store.
+    /// Whether entries wait for a persist to carry them.
     pub(super) fn has_unissued(&self) -> bool {
         self.persist_from <= self.last_index || self.reset.is_some()
     }
 
-    /// Builds the next write for the store, with all entries not yet handed to it.
+    /// Builds the next persist from all entries not yet issued.
     pub(super) fn issue(&mut self, hard_state: HardState, now: Micros) -> Persist {
         let records = self.cached_run(self.persist_from, usize::MAX, usize::MAX);
         self.persist_from = self.last_index.next();
@@ -287,17 +285,17 @@ impl Log {
         Persist { io, hard_state, reset: self.reset.take(), records }
     }
 
-    /// When the oldest write that is not yet durable was handed to the store.
+    /// When the oldest persist that is still under way was issued.
     pub(super) fn oldest_issue(&self) -> Option<Micros> {
         self.in_flight.front().map(|persist| persist.issued_at)
     }
 
-    /// The id that the next `Persist` will get.
+    /// The persist that is issued next.
     pub(super) fn next_io(&self) -> IoId {
         IoId(self.last_io.0 + 1)
     }
 
-    /// The id of the most recently issued `Persist`.
+    /// The persist that was issued last.
     pub(super) fn last_io(&self) -> IoId {
         self.last_io
     }
@@ -306,13 +304,13 @@ impl Log {
         self.durable_io
     }
 
-    /// Records that all writes up to `io` are durable. Has no effect if none of them was still in flight.
+    /// All persists up to `io` are durable. A completion that covers no persist in flight has no effect.
     pub(super) fn on_persisted(&mut self, io: IoId) {
         while self.in_flight.front().is_some_and(|persist| persist.io <= io) {
             let persist = self.in_flight.pop_front().expect("checked by the loop");
             self.durable_io = persist.io;
-            // After a truncation, this write may end before the entries that were durable until then. Taking the
-            // maximum is still correct, because `truncate_from` has already lowered `durable_index`.
+            // A persist that replaces a longer durable tail covers less than that tail. `max` is right all the same,
+            // because `truncate_from` has already lowered `durable_index`.
             self.durable_index = self.durable_index.max(persist.last_index);
         }
     }

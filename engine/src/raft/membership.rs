@@ -18,40 +18,39 @@ use bincode::{Decode, Encode};
 pub struct Claim(pub [u8; 16]);
 
 impl Claim {
-    /// The all-zero value used for founding members, which need no proof of identity.
+    /// The claim of founding members, which need no proof.
     pub const FOUNDER: Self = Self([0; 16]);
 }
 
-/// A member of the group: a voter or a learner to which the log is replicated.
+/// A node that gets the log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub struct Member {
     /// The member's id.
     pub node: NodeId,
     /// Where peers and clients reach the member; opaque to the engine, and unique.
     pub address: String,
-    /// The random identity token of the node that joined as this member; `None` until one has joined.
+    /// The claim of the node that joined as this member; `None` until one has.
     pub claim: Option<Claim>,
-    /// Whether this is a learner that the leader will promote to voter as soon as it has caught up.
+    /// A learner that the leader makes a voter as soon as it has caught up.
     pub is_joining: bool,
 }
 
-/// Whether the joint-consensus phase of a membership change ends automatically or on an operator's request.
+/// Who ends the joint phase of a change.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 pub enum Leave {
-    /// The leader ends the joint phase as soon as the joint membership is committed.
+    /// The leader, as soon as the joint membership is committed.
     #[default]
     Automatic,
-    /// The operator ends the joint phase, with [`ChangeRequest::Leave`] or [`ChangeRequest::Cancel`].
+    /// The operator, with [`ChangeRequest::Leave`] or [`ChangeRequest::Cancel`].
     Explicit,
 }
 
-/// The members of a group. During joint consensus, elections and commits need a majority of both the old and the new
-/// voters.
+/// The members of a group. While it is joint, everything needs a majority of both voter sets.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 pub struct Membership {
     members: Vec<Member>,
     voters: Vec<NodeId>,
-    /// The old voters during joint consensus; otherwise empty.
+    /// Empty unless the membership is joint.
     outgoing: Vec<NodeId>,
     /// Members that are removed when the joint phase ends with the new voters.
     departing: Vec<NodeId>,
@@ -67,7 +66,7 @@ pub enum Step {
     Add {
         /// The new member's address.
         address: String,
-        /// The joining node's random identity token, if already known.
+        /// The joining node's claim, if already known.
         claim: Option<Claim>,
         /// Whether it becomes a voter as soon as it has caught up.
         is_joining: bool,
@@ -85,7 +84,7 @@ pub enum Step {
 pub struct Change {
     /// The steps, applied in order.
     pub steps: Vec<Step>,
-    /// Whether the joint-consensus phase, if there is one, ends automatically or on an operator's request.
+    /// Who ends the joint phase, if there is one.
     pub leave: Leave,
 }
 
@@ -112,10 +111,10 @@ pub enum ChangeError {
     /// The leader has not committed an entry of its term yet.
     #[error("the leader has not committed an entry of its term yet; retry in a moment")]
     LeaderTooNew,
-    /// An earlier change is still in its joint-consensus phase.
+    /// The membership is joint.
     #[error("the membership is joint; leave or cancel the change under way first")]
     Joint,
-    /// There is no joint-consensus phase to end or cancel.
+    /// The membership is not joint.
     #[error("no membership change is under way; nothing to leave or cancel")]
     NotJoint,
     /// Another request ended the change.
@@ -170,7 +169,7 @@ pub enum ChangeError {
 }
 
 impl Membership {
-    /// Creates a membership of these voters, without addresses: for tests, and for transports that route by node id.
+    /// Voters without addresses: for tests, and for transports that route by node id.
     ///
     /// # Panics
     /// If there are more than [`VOTERS_MAX`].
@@ -247,7 +246,7 @@ impl Membership {
         &self.outgoing
     }
 
-    /// All voters, old and new during joint consensus, without duplicates.
+    /// Every voter of either set, once.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         let only_outgoing = self.outgoing.iter().filter(|node| !self.voters.contains(node));
         self.voters.iter().chain(only_outgoing).copied()
@@ -258,13 +257,13 @@ impl Membership {
         self.members.iter().map(|member| member.node).filter(|node| !self.is_voter(*node))
     }
 
-    /// Whether `node` is a member: a voter or a learner.
+    /// Whether `node` gets the log.
     #[must_use]
     pub fn contains(&self, node: NodeId) -> bool {
         self.members.iter().any(|member| member.node == node)
     }
 
-    /// Whether `node` is a voter. During joint consensus, both old and new voters count.
+    /// Whether `node` votes, in either set.
     #[must_use]
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.outgoing.contains(&node)
@@ -276,7 +275,7 @@ impl Membership {
         !self.outgoing.is_empty()
     }
 
-    /// Whether the joint-consensus phase ends automatically or on an operator's request.
+    /// Who ends the joint phase.
     #[must_use]
     pub fn leave(&self) -> Leave {
         self.leave
@@ -361,8 +360,8 @@ impl Membership {
         }
     }
 
-    /// Adds a learner. Idempotent for the same address and identity token (`claim`). A member that has no token yet
-    /// takes the first one presented for its address.
+    /// Adds a learner. Idempotent for the same address and claim; an unclaimed member takes the first claim presented
+    /// for its address.
     fn add(
         &mut self,
         address: &str,
@@ -414,12 +413,12 @@ impl Membership {
         Ok(next)
     }
 
-    /// Whether `other` has the same voters and, during joint consensus, the same outgoing voters.
+    /// Whether the same nodes vote, in the same sets.
     pub(super) fn has_voters_of(&self, other: &Self) -> bool {
         self.voters == other.voters && self.outgoing == other.outgoing
     }
 
-    /// The membership after leaving joint consensus: only the new voters vote, and departing members are removed.
+    /// The end of the joint phase with the new voters.
     ///
     /// # Errors
     /// [`ChangeError::NotJoint`].
@@ -430,8 +429,8 @@ impl Membership {
         Ok(next)
     }
 
-    /// The membership after aborting a change: only the old voters vote. Safe only while the joint entry is uncommitted
-    /// and its author still leads: then no member can have switched to the new voters.
+    /// The old voters alone, as before the change. Safe only while the joint entry is uncommitted and its author still
+    /// leads: then no member can have switched to the new voters.
     ///
     /// # Errors
     /// [`ChangeError::NotJoint`].
@@ -449,8 +448,7 @@ impl Membership {
         Ok(Self { voters: next.outgoing, outgoing: next.voters, ..next })
     }
 
-    /// The first step in completing or cancelling joint consensus: a copy with no departing members, whose joint phase
-    /// ends automatically.
+    /// What all ends of a joint phase have in common: nobody is left to depart, and no operator is waited for.
     fn ending(&self) -> Result<Self, ChangeError> {
         let next = Self { departing: Vec::new(), leave: Leave::Automatic, ..self.clone() };
         self.is_joint().then_some(next).ok_or(ChangeError::NotJoint)

@@ -39,8 +39,7 @@ impl MembershipHistory {
         self.version += 1;
     }
 
-    /// Whether the leader may have to append a further membership: to end joint consensus, or to promote a joining
-    /// learner.
+    /// Whether the leader may have to follow the newest membership with another change.
     pub(super) fn is_unsettled(&self) -> bool {
         self.is_unsettled
     }
@@ -69,8 +68,7 @@ impl MembershipHistory {
     }
 
     pub(super) fn push(&mut self, index: LogIndex, membership: Membership) {
-        // After a snapshot is installed, entries that it already covers are replicated again. They must not override
-        // its membership.
+        // Entries that an installed snapshot covers arrive after it, and must not override its membership.
         if index > self.newest().0 {
             self.history.push((index, membership));
             self.note_change();

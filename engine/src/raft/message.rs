@@ -34,7 +34,7 @@ pub enum Body {
         /// Whether the sender would vote for the candidate.
         granted: bool,
     },
-    /// Requests the receiver's vote (§5.2).
+    /// Vote for me (§5.2).
     VoteRequest {
         /// Term and index of the sender's last entry (§5.4.1).
         last: LogPosition,
@@ -52,16 +52,14 @@ pub enum Body {
         previous: LogPosition,
         /// The leader's commit index.
         commit: LogIndex,
-        /// The leader's latest read round, a sequence number for confirming its leadership. A response to this message
-        /// confirms the reads of all rounds up to this one.
+        /// The leader's latest read round: a response to this message confirms all reads up to it.
         round: u64,
         /// Consecutive entries.
         records: Vec<Record>,
     },
     /// The answer to an append.
     AppendResponse {
-        /// The read round (leadership confirmation number) of the append being answered, or the latest one received in
-        /// this term.
+        /// The round of the append that is answered, or the latest one heard in this term.
         round: u64,
         /// The follower's health and priority.
         standing: Standing,
@@ -70,16 +68,16 @@ pub enum Body {
     },
     /// A snapshot chunk, for a follower that needs purged entries (§7).
     Snapshot {
-        /// The leader's latest read round, a sequence number for confirming its leadership.
+        /// The leader's latest read round, as in an append.
         round: u64,
         /// Identifies the snapshot, and where the log continues.
         meta: Box<SnapshotMeta>,
         /// The chunk's byte offset in the snapshot.
         offset: u64,
-        /// The chunk's data; empty if the leader is only probing how much of the snapshot has arrived.
+        /// The data; empty if the leader only asks what has arrived.
         chunk: Bytes,
     },
-    /// Acknowledges snapshot chunks. Once the snapshot is complete, the follower sends an `AppendResponse` instead.
+    /// The answer to a chunk. A complete snapshot is answered like an append.
     SnapshotResponse {
         /// The read round of the chunk that is answered.
         round: u64,
@@ -90,15 +88,14 @@ pub enum Body {
         /// The first byte that the follower lacks.
         next_offset: u64,
     },
-    /// Tells the target of a leadership transfer to start an election immediately (thesis §3.10).
+    /// Campaign at once: the leader hands over to you (thesis §3.10).
     TimeoutNow,
     /// A follower requests a read index, so that it can answer a read itself (thesis §6.4).
     ReadRequest {
         /// The follower's id for the request, never reused.
         id: u64,
     },
-    /// Answers a `ReadRequest`, once a quorum has confirmed that the sender was still the leader when the request
-    /// arrived.
+    /// The answer, once a quorum has confirmed that the sender led when it was asked.
     ReadResponse {
         /// The id of the request.
         id: u64,
@@ -116,25 +113,23 @@ pub enum Body {
         /// Ascending; at most [`RECORDS_REQUEST_MAX`](crate::limits::RECORDS_REQUEST_MAX).
         indices: Vec<LogIndex>,
     },
-    /// Answers a `RecordsRequest` with as many of the requested records as fit, in order.
+    /// The requested records, from the first on, as many as fit.
     Records {
         /// The records, by ascending index.
         records: Vec<Record>,
-        /// The requested entries that the sender lacks, ascending. If a requested entry precedes the last of these and
-        /// is in neither `records` nor `absent`, the sender has it.
+        /// Requested entries that the sender lacks, ascending. It has every requested entry below the last
+        /// of these that is in neither list.
         absent: Vec<LogIndex>,
-        /// The sender's applied index. If the sender has deleted an entry as unneeded, no state from this index on
-        /// refers to it.
+        /// The sender's applied index. No later state refers to an entry that the sender has released.
         applied: LogIndex,
     },
-    /// Tells a follower that it keeps rejecting an entry that it once acknowledged as durable. If its log really lacks
-    /// the entry, it is running on an outdated copy of its data directory.
+    /// The receiver rejects an entry that it once acknowledged as durable. If its log lacks the entry, it runs on an
+    /// older copy of its data directory.
     OlderCopy {
         /// The acknowledged entry.
         matched: LogPosition,
     },
-    /// Broadcasts how far each member has acknowledged the log, so that any later leader can detect a member that has
-    /// lost data; see `raft::promises`.
+    /// How far each member has acknowledged the log, for all to remember; see `raft::promises`.
     Vouched {
         /// For each member, the last committed entry known to have been on its disk.
         by: BTreeMap<NodeId, LogPosition>,
@@ -145,7 +140,7 @@ pub enum Body {
 /// read lease.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 pub struct Standing {
-    /// The follower's election priority. Leadership goes to the healthy member with the highest value.
+    /// Leadership goes to the fit member with the highest priority.
     pub priority: u8,
     /// Whether its disk, clock and state machine keep up, and no record is missing.
     pub is_fit: bool,
@@ -153,8 +148,8 @@ pub struct Standing {
     pub is_complete: bool,
     /// Whether its disk is short of space.
     pub is_short: bool,
-    /// For how many milliseconds after hearing from a leader the follower refuses to vote for another, even across a
-    /// restart; 0 without read leases (thesis §6.4.1).
+    /// For how many milliseconds after hearing a leader it votes for no other, even across a restart; 0 without leases
+    /// (thesis §6.4.1).
     pub promise_ms: u32,
 }
 
@@ -163,7 +158,7 @@ pub struct Standing {
 pub enum AppendOutcome {
     /// The follower's log equals the leader's up to `match_index`, durably.
     Matched {
-        /// The last entry that is durable on the follower and known to match this leader's log.
+        /// Durable and validated against this leader.
         match_index: LogIndex,
     },
     /// The follower has no entry that matches `previous`.
@@ -177,19 +172,18 @@ pub enum AppendOutcome {
     /// The append's term is older than the response's, so the logs were not compared. The leader of the response's term
     /// must not mistake this for a rejection of its own append.
     StaleTerm,
-    /// The follower requests a snapshot: one that covers all entries that it ever acknowledged, because its log is
-    /// damaged; or a newer one, because the snapshot that it received is damaged.
+    /// The follower requests a snapshot: one that covers all it ever vouched for, because its log is damaged; or a
+    /// newer one, because the snapshot that it received is damaged.
     WantsSnapshot {
         /// The last entry that the snapshot must have.
         at_least: LogIndex,
     },
-    /// A rejection that also retracts the follower's earlier acknowledgements, even those of this term: its disk has
-    /// damaged the entries, or its log was reset and has not reached the end of the snapshot.
+    /// A rejection that also withdraws the follower's earlier matches, even those of this term: its disk has damaged
+    /// the entries, or its log was reset and has not reached the end of the snapshot.
     Lost {
         /// The index of the append's `previous`.
         previous_index: LogIndex,
-        /// The last position at which the logs may match, so that the leader can skip back to it; see
-        /// [`AppendOutcome::Rejected`].
+        /// The back-off hint, as in a rejection.
         hint: LogPosition,
     },
 }

@@ -6,9 +6,9 @@
 //! here until the write is durable.
 //!
 //! Read `role` for the states, then `election`, `follower` with `install`, and `leader` with `replicate`, `reads`,
-//! `reconfigure` and `transfer`; `log`, `membership_history`, `progress` and `quorum` are their bookkeeping. `promises`
-//! has what a member must never forget, and what waits for the disk. `timeout` and `liveness` adapt the timeouts to
-//! links with high latency or low bandwidth.
+//! `reconfigure` and `transfer`; `log`, `membership_history`, `progress` and `quorum` are their bookkeeping.
+//! `promises` has what a member must never forget, and what waits for the disk. `timeout` and `liveness` fit the
+//! timers to far and slow links.
 
 mod compact;
 mod election;
@@ -65,8 +65,8 @@ use receiving::Receiving;
 use role::{Follower, Role};
 use timing::Timing;
 
-/// The largest valid term; even one election per microsecond would take 36,000 years to reach it. A message with a
-/// greater term is damaged or malicious, and adopting that term could leave none for further elections.
+/// A term that no cluster reaches: an election every microsecond takes 36,000 years to get there.
+/// A message with a greater one is damaged or malicious, and believing it would end all elections.
 const TERM_MAX: Term = Term(1 << 60);
 
 /// How a member is set up.
@@ -76,16 +76,16 @@ pub struct Settings {
     pub node: NodeId,
     /// The members that the group began with; empty on a member that joined later.
     pub founding: Membership,
-    /// The minimum election timeout. Actual timeouts are random, between this and twice this.
+    /// Shortest election timeout; each is drawn from this to twice this.
     pub election_timeout: Micros,
     /// Heartbeat interval.
     pub heartbeat_interval: Micros,
-    /// Election priority: leadership goes to the healthy, up-to-date member with the highest value.
+    /// Leadership goes to the member with the highest priority that is fit and has caught up.
     pub priority: u8,
     /// If set, the leader answers reads without a quorum round while no other leader can have been elected. The value
     /// bounds the drift between any two members' clocks, in parts per million.
     pub lease_drift_ppm: Option<u32>,
-    /// Limits on replication windows and message sizes.
+    /// Bounds of windows and messages.
     pub limits: Limits,
     /// The only source of randomness.
     pub seed: u64,
@@ -96,7 +96,7 @@ pub struct Settings {
 pub enum RoleName {
     /// Follows a leader or waits for one.
     Follower,
-    /// Runs a pre-vote: asks whether it could win an election, without raising its term.
+    /// Asks whether it could win.
     PreCandidate,
     /// Asks for votes.
     Candidate,
@@ -107,34 +107,34 @@ pub enum RoleName {
 /// One member of a group.
 #[derive(Clone, Debug)]
 pub struct Raft {
-    /// The configured settings, except that `election_timeout` holds the current value, adapted to round-trip times.
+    /// As given, except that the election timeout is the one in force.
     settings: Settings,
     timing: Timing,
-    /// The leader last heard from, with its term. Kept outside `role`, because it must survive an election timeout.
+    /// The leader that was heard last, and its term. Not part of the role, because it outlasts a timeout.
     last_leader: Option<(Term, NodeId)>,
     rng: Xoshiro256PlusPlus,
     term: Term,
     voted_for: Option<NodeId>,
-    /// The id of the write that makes the current term and vote durable, if they have changed since startup.
+    /// The persist that carries the present term and vote, if they changed since the start.
     hard_state_io: IoId,
     log: Log,
     commit_index: LogIndex,
-    /// Our log matches that of this term's leader up to here, not necessarily durably. Kept outside `role`, because an
-    /// acknowledgement must stay valid for the whole term, across role changes.
+    /// Our log matches that of this term's leader up to here, not necessarily durably. Not part of the role, because
+    /// acknowledgements bind for the whole term.
     validated_index: LogIndex,
-    /// The newest snapshot. It is durable here, or will become durable before any later write.
+    /// The newest snapshot that is saved here, or will be before any later write.
     snapshot: Option<SnapshotMeta>,
-    /// The index up to which the log is due to be purged, while that purge is postponed for a lagging follower.
+    /// Where the log would begin if no follower needed earlier entries.
     deferred_base: Option<LogIndex>,
     receiving: Receiving,
     promises: Promises,
     /// The entry that removed this member, as reported by another.
     removed_at: Option<LogIndex>,
-    /// The index of the entry from which all members use the same replicated settings; 0 if they do not yet.
+    /// The entry since which the members agree on settings; 0 if they do not yet.
     agreed_at: LogIndex,
-    /// Health problems detected outside Raft that make this member unsuitable as leader.
+    /// What keeps this member from leading, besides its disk.
     handicap: HealthFlags,
-    /// Whether this member is healthy enough to lead, as of the last event loop turn.
+    /// Whether this member may lead, as of the last turn.
     is_fit: bool,
     /// Whether its disk is short of space.
     is_short: bool,
@@ -143,7 +143,7 @@ pub struct Raft {
     role: Role,
 }
 
-// `Handicap` is the name of `HealthFlags` in earlier releases, kept for compatibility.
+// Its name in earlier releases.
 #[doc(hidden)]
 pub use HealthFlags as Handicap;
 
@@ -160,8 +160,7 @@ pub struct HealthFlags {
     pub is_disk_full: bool,
 }
 
-/// Hashes all state that affects a member's behaviour, except the random generator and the measurements of its network
-/// links.
+/// Hashes all state that affects a member's behaviour, except the random generator and what is known of links.
 impl Hash for Raft {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self { settings, rng: _, term, voted_for, hard_state_io, log, commit_index, .. } = self;
@@ -218,8 +217,8 @@ impl Raft {
         raft
     }
 
-    /// Records the index of the entry from which all members use the same replicated settings. Earlier entries were
-    /// applied with each member's local settings, so a member that joins later cannot replay them.
+    /// Records the entry since which the members agree on settings. Each applied earlier entries with its own settings,
+    /// which a member that joins later cannot know.
     pub fn note_agreement(&mut self, at: LogIndex) {
         self.agreed_at = at;
     }
@@ -229,7 +228,7 @@ impl Raft {
         self.rng.random()
     }
 
-    /// Handles a message from another member.
+    /// Takes a message from another member.
     pub fn on_message(
         &mut self,
         from: NodeId,
@@ -333,8 +332,8 @@ impl Raft {
             return true;
         }
         match message.body {
-            // After a failed election this member's term may be higher than that of a working leader. The response
-            // tells the leader that term, so that it steps down and can be re-elected in a higher one.
+            // A candidate that failed may be in a higher term than a leader that works; its answer
+            // is how the leader learns of the term, steps down and is elected anew.
             Body::Append { .. } | Body::Snapshot { .. } => {
                 let (round, standing, outcome) = (0, self.standing(), AppendOutcome::StaleTerm);
                 let body = Body::AppendResponse { round, standing, outcome };
@@ -379,7 +378,7 @@ impl Raft {
         self.follow_voters(now);
     }
 
-    /// Called when all writes up to `io` are durable.
+    /// Everything up to the persist `io` is durable.
     pub fn on_persisted(&mut self, io: IoId, now: Micros, out: &mut Vec<Output>) {
         self.log.on_persisted(io);
         self.release_withheld(out);
@@ -409,7 +408,8 @@ impl Raft {
         }
     }
 
-    /// Becomes a follower in `term`, of `leader` if known. If the term is unchanged, the vote cast in it is kept.
+    /// Follows `leader`, or waits for one, in `term`. In the same term the vote stays: it was given
+    /// for the whole term.
     #[cold]
     fn become_follower(
         &mut self,
@@ -439,11 +439,11 @@ impl Raft {
         });
     }
 
-    /// Picks the next election deadline. It is randomised so that split votes are rare and do not repeat (§5.2).
+    /// §5.2: randomised, so that split votes are rare and do not repeat.
     fn draw_election_deadline(&mut self, now: Micros) -> Micros {
         let shortest = self.settings.election_timeout.0;
         let drawn = self.rng.random_range(shortest..shortest * 2);
-        // An unhealthy member waits longer, so that the others campaign first.
+        // An unfit member lets the others campaign first.
         now + Micros(if self.is_fit { drawn } else { drawn + shortest })
     }
 

@@ -1,6 +1,6 @@
 //! What a leader knows of one follower, and how much it may send it.
 //!
-//! Only tracks state. Next: `leader`, which sends the messages.
+//! Pure bookkeeping; sends nothing. Next: `leader`, which does.
 
 use super::message::Standing;
 use super::sending::Sending;
@@ -24,10 +24,9 @@ pub struct FollowerStatus {
     pub next_index: LogIndex,
     /// Its replication mode.
     pub flow: FlowStatus,
-    /// When the follower last responded, on the leader's monotonic clock; the start of the term if it has not
-    /// responded.
+    /// When it last answered, on the leader's monotonic clock; when the term began if never.
     pub responded_at: Micros,
-    /// Whether the follower reports that it is healthy enough to lead.
+    /// Whether it reports that it is fit to lead.
     pub is_fit: bool,
     /// The priority that it reports.
     pub priority: u8,
@@ -40,7 +39,7 @@ pub struct FollowerStatus {
 /// A follower's replication mode.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub enum FlowStatus {
-    /// The leader is probing for the last entry at which the two logs match.
+    /// The leader finds out where the logs agree.
     Probe,
     /// Appends are pipelined.
     Replicate,
@@ -61,27 +60,24 @@ pub(super) struct Progress {
     /// The next entry to send (Figure 2: nextIndex).
     pub(super) next_index: LogIndex,
     pub(super) flow: Flow,
-    /// How many appends may be unanswered. A rejection halves it and each acknowledged append adds one, as in TCP: on a
-    /// transport that reorders, each rejection would otherwise resend a whole window, and so cause many more
-    /// rejections.
+    /// How many appends may be unanswered. A rejection halves it and each acknowledged append adds one, as in TCP:
+    /// on a transport that reorders, each rejection would otherwise send a whole window, and so cause many more.
     congestion_window: usize,
     /// When it last answered anything in this term.
     pub(super) responded_at: Micros,
     /// Whether it has answered at all in this term.
     pub(super) has_responded: bool,
-    /// The latest read round (leadership confirmation number) that the follower has acknowledged.
+    /// The latest read round that it confirmed.
     pub(super) confirmed_round: u64,
-    /// Responses from read rounds before this one are ignored, because the follower has since lost entries that it had
-    /// acknowledged.
+    /// Responses from earlier rounds are outdated: entries that it had matched have gone missing since.
     pub(super) trusted_from_round: u64,
     /// Whether entries for it are being read from the disk.
     pub(super) is_fetching: bool,
-    /// Whether the follower is catching up from a snapshot, or from the entries after one. The log is retained for it
-    /// meanwhile.
+    /// Whether it is getting a snapshot, or the entries after one. The log is kept for it meanwhile.
     pub(super) is_joining: bool,
-    /// When the follower began to reject entries that it had already acknowledged; `None` if it does not.
+    /// Since when it has kept rejecting entries that it had matched.
     contradicts_since: Option<Micros>,
-    /// The health and priority that the follower last reported.
+    /// Its latest report on itself.
     pub(super) standing: Standing,
     catch_up: CatchUp,
     /// After its removal the follower still gets entries until this time, so that it learns of it.
@@ -94,7 +90,7 @@ pub(super) struct Progress {
 struct CatchUp {
     goal: LogIndex,
     began_at: Micros,
-    /// When the follower last completed a catch-up round within an election timeout.
+    /// When a round last ended in time.
     succeeded_at: Option<Micros>,
 }
 
@@ -112,13 +108,13 @@ pub(super) enum Flow {
 /// Appends that are not answered yet.
 #[derive(Clone, Hash, Debug, Default)]
 pub(super) struct Window {
-    /// For each unacknowledged append: the index of its last entry, and its size in bytes.
+    /// Last index and bytes of each.
     sent: VecDeque<(LogIndex, usize)>,
     bytes: usize,
 }
 
 impl Window {
-    /// Removes the appends acknowledged up to `match_index` from the window, and returns their number.
+    /// Returns the number of appends released.
     fn release(&mut self, match_index: LogIndex) -> usize {
         let before = self.sent.len();
         while self.sent.front().is_some_and(|(last_index, _)| *last_index <= match_index) {
@@ -189,14 +185,14 @@ impl Progress {
         }
     }
 
-    /// How many more entries may be sent before the limit on unacknowledged entries is reached.
+    /// How many entries may still go out.
     pub(super) fn room_entries(&self, limits: &Limits) -> usize {
         let unanswered = self.next_index.0 - self.match_index.next().0;
         usize::try_from(limits.inflight_entries_max.saturating_sub(unanswered))
             .unwrap_or(usize::MAX)
     }
 
-    /// Records that the entries up to `last_index` were sent to the follower.
+    /// Entries up to `last_index` were sent.
     pub(super) fn on_sent(&mut self, last_index: LogIndex, bytes: usize) {
         assert!(last_index >= self.next_index);
         self.next_index = last_index.next();
@@ -206,7 +202,7 @@ impl Progress {
         }
     }
 
-    /// Records a response from the follower: its time, its read round and the reported health.
+    /// The follower answered.
     pub(super) fn on_response(&mut self, round: u64, standing: Standing, now: Micros) {
         self.responded_at = now;
         self.has_responded = true;
@@ -214,8 +210,7 @@ impl Progress {
         self.standing = standing;
     }
 
-    /// Records that the follower has acknowledged all entries up to `match_index`. The leader's log begins after
-    /// `base`.
+    /// The follower has everything up to `match_index`; our log begins after `base`.
     pub(super) fn on_matched(&mut self, match_index: LogIndex, base: LogIndex) {
         self.match_index = self.match_index.max(match_index);
         self.contradicts_since = None;
@@ -234,14 +229,14 @@ impl Progress {
                 self.next_index = self.match_index.next();
                 self.flow = Flow::Replicate(Window::default());
             }
-            // The follower has advanced, but still needs entries that the leader has purged.
+            // The follower has advanced, but not yet to the base of our log.
             Flow::Snapshot(_) => self.next_index = self.next_index.max(self.match_index.next()),
         }
     }
 
-    /// Whether the follower has, for `timeout`, kept rejecting an entry that it had acknowledged, without reporting
-    /// damage. A single rejection may just be delayed. The follower is then notified, and stops if its log really lacks
-    /// the entry; a false alarm is harmless.
+    /// Whether the follower has kept rejecting an entry that it had matched for `timeout`, without reporting damage. A
+    /// single rejection may just be delayed. The follower is then notified, and stops if its log really lacks the
+    /// entry; a false alarm is harmless.
     pub(super) fn contradicts_itself(
         &mut self,
         previous_index: LogIndex,
@@ -255,8 +250,8 @@ impl Progress {
         now.since(since) >= timeout
     }
 
-    /// Handles a rejected append: the follower lacks the entry at `previous_index`, and the logs match at most up to
-    /// `agreement`. Returns false if the rejection is stale.
+    /// The follower lacks the entry at `previous_index`; the logs match at most up to `agreement`. Returns false if the
+    /// rejection is stale.
     pub(super) fn on_rejected(&mut self, previous_index: LogIndex, agreement: LogIndex) -> bool {
         let is_stale = match self.flow {
             Flow::Probe => previous_index != self.next_index.previous(),
@@ -277,8 +272,8 @@ impl Progress {
         true
     }
 
-    /// Records that the follower has lost our entries after `agreement`. Delayed responses may still acknowledge them,
-    /// so only responses from the new read round `round` on count.
+    /// The follower no longer has our entries after `agreement`. Delayed responses may still claim them, so only
+    /// responses from the new `round` on count.
     pub(super) fn on_lost(&mut self, agreement: LogIndex, round: u64) {
         self.match_index = agreement;
         self.trusted_from_round = round;
@@ -287,8 +282,7 @@ impl Progress {
         }
     }
 
-    /// Once the follower has completed its catch-up round (thesis §4.2.1), starts the next, whose goal is `last_index`,
-    /// the end of the leader's log.
+    /// Begins and ends rounds of catching up; `last_index` is the end of our log.
     pub(super) fn note_catch_up(&mut self, last_index: LogIndex, timeout: Micros, now: Micros) {
         if self.match_index < self.catch_up.goal || !matches!(self.flow, Flow::Replicate(_)) {
             return;

@@ -50,15 +50,14 @@ struct Withheld {
     message: Message,
 }
 
-/// Messages delayed until a write is durable, and the log positions that members have acknowledged.
+/// The messages that wait for a persist, and what members have vouched for.
 #[derive(Clone, Hash, Default, Debug)]
 pub(super) struct Promises {
-    /// Messages delayed until a write is durable, sorted by the id of that write.
+    /// Sorted by the persist that each waits for.
     withheld: VecDeque<Withheld>,
     /// Set while this member knows its log to be damaged: it needs a snapshot of at least this entry.
     damaged_to: Option<LogIndex>,
-    /// The log position that this member had acknowledged, while its log ends earlier because of disk damage; 0
-    /// otherwise.
+    /// The position that this member vouched for, while disk damage leaves its log short of it; 0 otherwise.
     vouched: LogPosition,
     /// For each member, this one included, the last committed entry known to have been on its disk.
     vouched_by: BTreeMap<NodeId, LogPosition>,
@@ -74,7 +73,7 @@ impl Promises {
         self.damaged_to
     }
 
-    /// Called when a snapshot has replaced the log, which is then no longer damaged.
+    /// A snapshot has replaced the log.
     pub(super) fn on_installed(&mut self) {
         self.damaged_to = None;
     }
@@ -89,7 +88,7 @@ impl Promises {
     }
 }
 
-/// Methods that change the term and the vote, and make them durable.
+/// Term and vote.
 impl Raft {
     /// Begins a later term, without a vote.
     pub(super) fn enter_term(&mut self, term: Term) {
@@ -105,7 +104,7 @@ impl Raft {
         self.hard_state_io = self.log.next_io();
     }
 
-    /// Issues one write to the store with all changes to the entries, the term and the vote since the previous write.
+    /// Issues one persist for all entries, terms and votes since the last one.
     #[inline]
     pub(super) fn issue_persist(&mut self, now: Micros, out: &mut Vec<Output>) {
         if self.log.has_unissued() || self.hard_state_io > self.log.last_io() {
@@ -124,8 +123,8 @@ impl Raft {
         out.push(Output::Send { to, message: Message { term: self.term, body } });
     }
 
-    /// Sends a message once the current term and vote are durable. Every entry that was in the log when they changed is
-    /// then durable too.
+    /// Sends a message once the current term and vote are durable. Their persist also carries, or follows, every entry
+    /// that was in the log when they changed.
     pub(super) fn send_after_hard_state(&mut self, to: NodeId, body: Body, out: &mut Vec<Output>) {
         let until = self.hard_state_io;
         let message = Message { term: self.term, body };
@@ -144,7 +143,7 @@ impl Raft {
         self.promises.withheld.insert(at, Withheld { until, to, message });
     }
 
-    /// Sends the delayed messages whose write has become durable.
+    /// Sends the messages whose persist has become durable.
     #[inline]
     pub(super) fn release_withheld(&mut self, out: &mut Vec<Output>) {
         if self.promises.withheld.is_empty() {
@@ -158,21 +157,21 @@ impl Raft {
     }
 }
 
-/// Methods that track which entries this member has acknowledged, and recover them after disk damage.
+/// This member's acknowledgements.
 impl Raft {
-    /// Whether the log is undamaged and extends to the last position that this member ever acknowledged.
+    /// Whether the log reaches as far as this member ever vouched for.
     pub(super) fn is_whole(&self) -> bool {
         self.promises.damaged_to.is_none() && self.log.last() >= self.vouched_position()
     }
 
-    /// The furthest log position that this member may have acknowledged: the end of its log, of an installed snapshot
-    /// that the log has not reached yet, or of its log before the disk was damaged.
+    /// The furthest position that this member has vouched for: the end of its log, of an installed snapshot that the
+    /// log has not reached yet, or of its log before the disk was damaged.
     pub(super) fn vouched_position(&self) -> LogPosition {
         let snapshot = self.snapshot.as_ref().map_or(LogPosition::default(), |meta| meta.last);
         self.log.last().max(snapshot).max(self.promises.vouched)
     }
 
-    /// Whether entries that this member acknowledged are still missing after disk damage.
+    /// Whether entries that this member vouched for are still missing after disk damage.
     ///
     /// A healing member accepts entries like any follower, votes as if its log were intact, and does not campaign.
     #[must_use]
@@ -180,43 +179,41 @@ impl Raft {
         self.promises.vouched > LogPosition::default()
     }
 
-    /// After disk damage: the acknowledged position that the log must reach again; 0 if no acknowledged entry is
-    /// missing.
+    /// The position that the log must reach to finish healing; 0 if this member is not healing.
     #[must_use]
     pub fn vouched(&self) -> LogPosition {
         self.promises.vouched
     }
 
-    /// Ends the recovery from disk damage (*healing*) once the log is as up to date (§5.4.1) as before the damage. No
-    /// committed entry is missing then: the last entry came from the leader of its term, and so, by log matching, did
-    /// all of that leader's earlier entries. If the old log ended in the same term, this log is no shorter; if in an
-    /// earlier term, that leader was elected with every entry committed by then.
+    /// Ends healing once the log is as up to date (§5.4.1) as before the damage. No committed entry is missing then:
+    /// the last entry came from the leader of its term, and so, by log matching, did all of that leader's earlier
+    /// entries. If the old log ended in the same term, this log is no shorter; if in an earlier term, that leader was
+    /// elected with every entry committed by then.
     pub(super) fn note_growth(&mut self) {
         if self.log.last() >= self.promises.vouched {
             self.promises.vouched = LogPosition::default();
         }
     }
 
-    /// Marks the log as damaged. This member requests a snapshot that covers all entries that it acknowledged, and
-    /// neither leads nor accepts entries until it is installed.
+    /// Marks the log as damaged. This member requests a snapshot that covers all it vouched for, and neither leads nor
+    /// accepts entries until it is installed.
     pub fn request_snapshot(&mut self) {
         let snapshot = self.snapshot.as_ref().filter(|_| !self.receiving.has_state());
         let restored = snapshot.map_or(LogIndex::ZERO, |meta| meta.last.index);
         self.promises.damaged_to = Some(self.log.last_index().max(restored));
     }
 
-    /// Starts recovering the log up to an acknowledged entry that is missing because the log's end was damaged. A vote
-    /// may have been forgotten too, so this member grants no new vote in this term.
+    /// Starts healing up to an acknowledged entry that is missing because the log's end was damaged. A vote may have
+    /// been forgotten too, so this member grants no new vote in this term.
     pub fn heal_up_to(&mut self, acknowledged: LogPosition) {
         self.promises.vouched = self.promises.vouched.max(acknowledged);
         self.vote_for(self.voted_for.unwrap_or(self.settings.node));
     }
 }
 
-/// Methods that track how far each member has acknowledged the log, to detect one that has lost data.
+/// The acknowledgements of all members.
 impl Raft {
-    /// Once per `VOUCHED_INTERVAL`, at its last heartbeat: records the last committed entry that each member has
-    /// acknowledged, and sends these positions to all followers.
+    /// With the last heartbeat of every interval, records each member's position and broadcasts them all.
     pub(super) fn broadcast_vouched(&mut self, now: Micros, out: &mut Vec<Output>) {
         let next_heartbeat_at = now + self.settings.heartbeat_interval;
         let Role::Leader(role) = &self.role else { return };
@@ -227,7 +224,7 @@ impl Raft {
         let others = role.followers.iter().map(|(node, progress)| (*node, progress.match_index));
         let positions = others.chain([own]).filter_map(|(node, index)| {
             let index = index.min(self.commit_index);
-            // Skip a member whose last acknowledged entry is already purged here: its position was recorded earlier.
+            // Skip a member that is behind the log's base: its position was recorded earlier.
             let term = self.log.term_at(index)?;
             Some((node, LogPosition { term, index }))
         });
@@ -261,8 +258,7 @@ impl Raft {
         self.note_vouched(by);
     }
 
-    /// Merges in reported acknowledged positions, keeping the highest for each member, so that late reports are
-    /// harmless.
+    /// Merges positions by maximum: a report stays true, however late it arrives.
     pub(crate) fn note_vouched(&mut self, by: BTreeMap<NodeId, LogPosition>) {
         for (node, position) in by {
             let known = self.promises.vouched_by.entry(node).or_default();
@@ -272,8 +268,8 @@ impl Raft {
         self.promises.vouched_by.retain(|node, _| membership.contains(*node));
     }
 
-    /// Handles the leader's report that this member once acknowledged `matched`. If the log lacks that entry and is not
-    /// known to be damaged, the data directory was replaced by an outdated copy.
+    /// The leader reports that this member once had an entry. If the log lacks it and is not known to be damaged, the
+    /// directory is an older copy.
     pub(super) fn on_older_copy(&self, from: NodeId, matched: LogPosition, out: &mut Vec<Output>) {
         if self.leader() == Some(from) && self.is_whole() && !self.log.has_had(matched) {
             out.push(Output::Forgotten { acknowledged: matched });

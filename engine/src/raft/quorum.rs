@@ -33,8 +33,7 @@ impl Membership {
     /// Counts the votes; `vote_of` gives each voter's answer, if any.
     #[must_use]
     pub fn tally(&self, vote_of: impl Fn(NodeId) -> Option<bool>) -> Tally {
-        // Rank the answers as no < unanswered < yes. The highest rank that a quorum reaches is then the election's
-        // result.
+        // With the order no < unanswered < yes, the quorum value is the result.
         let rank = |node| match vote_of(node) {
             Some(false) => 0,
             None => 1,
@@ -79,7 +78,7 @@ mod tests {
         Membership::new((1..=voters).map(NodeId).collect())
     }
 
-    /// A reference implementation of the quorum value: the greatest value that more than half of `values` reach.
+    /// The definition, without sorting: the greatest value such that more than half have it.
     fn brute_force(values: &[u64]) -> u64 {
         let reached =
             |value: u64| values.iter().filter(|v| **v >= value).count() * 2 > values.len();
@@ -137,13 +136,13 @@ mod tests {
     fn joint_votes_are_what_brute_force_finds_for_all_small_pairs_of_sets() {
         for (new, old) in all_joint() {
             let membership = joint(&new, &old);
-            // Each voter's answer is encoded as 0 (none), 1 (no) or 2 (yes).
+            // No answer, no, or yes.
             for answers in all_values(3) {
                 let count = |set: &[u64], answer| {
                     set.iter().filter(|node| of(&answers, **node) == answer).count()
                 };
                 let is_won = |set: &[u64]| count(set, 2) * 2 > set.len();
-                // The election is lost if there is no majority even when all remaining voters say yes.
+                // Lost even if all remaining voters said yes.
                 let is_lost = |set: &[u64]| (count(set, 2) + count(set, 0)) * 2 <= set.len();
                 let expected = match (is_won(&new) && is_won(&old), is_lost(&new) || is_lost(&old))
                 {

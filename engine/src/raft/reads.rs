@@ -15,7 +15,8 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 impl Raft {
-    /// Requests a linearizable read; the token comes back in [`Output::ReadsReady`] or [`Output::ReadsFailed`].
+    /// Asks to read linearizably; the token comes back in [`Output::ReadsReady`] or
+    /// [`Output::ReadsFailed`].
     ///
     /// # Panics
     /// If this member does not lead.
@@ -59,8 +60,8 @@ impl Raft {
     /// moment. With leases every heartbeat starts a round. Returns whether a round must be sent now.
     pub(super) fn begin_read_round(&mut self, is_heartbeat_due: bool, now: Micros) -> bool {
         let commit_index = self.commit_index;
-        // Before the first entry of the term is committed, the commit index may lag behind entries that an earlier
-        // leader has already committed (§8).
+        // Before the first entry of the term is committed, the commit index may lag behind what an
+        // earlier leader has answered for (§8).
         let is_current = self.has_committed_in_term();
         let has_leases = self.settings.lease_drift_ppm.is_some();
         let Role::Leader(role) = &mut self.role else { return false };
@@ -85,8 +86,7 @@ impl Raft {
         is_wanted
     }
 
-    /// Marks reads as ready once a quorum has confirmed leadership for their round. While the leader holds a lease, all
-    /// reads are ready.
+    /// Releases the reads whose round a quorum has confirmed; under a lease, all reads.
     pub(super) fn release_reads(&mut self, now: Micros, out: &mut Vec<Output>) {
         let Role::Leader(role) = &self.role else { return };
         if role.reads.under_way.is_empty() && role.reads.waiting.is_empty() {
@@ -137,10 +137,9 @@ impl Raft {
             || role.has_told_to_campaign
             || self.handicap.is_clock_bad
             || !self.has_committed_in_term();
-        // Use the configured timeout, not the adaptive one: a follower's adaptive timeout may shrink, and is reset by a
-        // restart.
+        // Not the timeout in force: a follower's may shrink, and a restart forgets it.
         let timeout = self.timing.configured;
-        // Count only followers that promise not to vote for at least as long as this leader's lease assumes.
+        // Count only followers whose promise lasts at least as long as this leader assumes.
         let confirmed = self.quorum_of(role.reads.round, 0, |progress| {
             let promise = Micros::from_millis(progress.standing.promise_ms.into());
             if promise >= timeout { progress.confirmed_round } else { 0 }
@@ -151,8 +150,7 @@ impl Raft {
         now.since(*began_at) < Micros(timeout.0.saturating_sub(margin))
     }
 
-    /// On a follower, once per event loop turn: requests a read index for the waiting reads, or retries an unanswered
-    /// request.
+    /// A follower's turn: requests a read index for the waiting reads, or retries an unanswered request.
     pub(super) fn forward_reads(&mut self, now: Micros, out: &mut Vec<Output>) {
         let repeat_at = now + self.settings.heartbeat_interval;
         let Role::Follower(role) = &mut self.role else { return };

@@ -1,4 +1,4 @@
-//! A follower's state while it receives a snapshot. Next: `install`, which handles the chunks.
+//! What a follower has of the snapshot that it receives. Next: `install`, which handles the chunks.
 
 use super::output::Output;
 use super::snapshot::{Snapshot, SnapshotMeta, SnapshotWrite};
@@ -8,21 +8,21 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// The follower's state for receiving snapshots from the leader.
+/// The follower's side of transfers.
 #[derive(Clone, Hash, Default, Debug)]
 pub(super) struct Receiving {
     pub(super) incoming: Option<Incoming>,
     pub(super) sink: Sink,
-    /// Whether too many chunks wait for the disk. They are not acknowledged meanwhile, so the leader stops sending.
+    /// Whether too many chunks wait for the disk. They are not acknowledged meanwhile, which stops the leader.
     pub(super) is_disk_behind: bool,
     pub(super) state: State,
 }
 
-/// The destination of received snapshot chunks.
+/// Where chunks go.
 #[derive(Clone, Hash, Debug)]
 pub(super) enum Sink {
     Memory(Vec<u8>),
-    /// Queued as file writes, which the caller takes after each message.
+    /// To the caller, who takes the writes after each message.
     File(Vec<SnapshotWrite>),
 }
 
@@ -32,7 +32,7 @@ impl Default for Sink {
     }
 }
 
-/// The caller's progress in restoring its state machine from the newest snapshot.
+/// Whether the caller has the state of the newest snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub(super) enum State {
     #[default]
@@ -45,7 +45,7 @@ pub(super) enum State {
 /// A partly received snapshot.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Incoming {
-    /// The snapshot's metadata from the latest chunk. Its `base` may change when a new leader resumes the transfer.
+    /// As of the latest chunk: the base may differ between leaders.
     pub(super) meta: SnapshotMeta,
     pub(super) received: u64,
     pub(super) checksum: RunningChecksum,
@@ -59,8 +59,7 @@ impl Receiving {
         self.state == State::Present
     }
 
-    /// Accepts a chunk if it is the next one expected. A chunk of a different snapshot abandons the current one and
-    /// starts over.
+    /// Takes a chunk if it is the next one. A chunk of another snapshot begins that one.
     pub(super) fn take(
         &mut self,
         meta: &SnapshotMeta,

@@ -22,7 +22,7 @@ const DEPARTURE_TIMEOUTS: u64 = 10;
 pub enum Planned {
     /// An entry with this membership is to be appended.
     Append(Membership),
-    /// Nothing to do: the requested membership has been in effect since this entry.
+    /// The membership has been as requested since this entry.
     Done(LogIndex),
 }
 
@@ -102,8 +102,7 @@ impl Raft {
             }
             ChangeRequest::Change(change) => self.plan_steps(change, now),
             ChangeRequest::Leave => self.membership().left().map(Planned::Append),
-            // Check whether the entry that began joint consensus is committed, not the newest membership entry, which
-            // may be a later address change.
+            // The joint entry decides, not the newest one: an address change may have followed it.
             ChangeRequest::Cancel if self.voters_since() <= self.commit_index => {
                 self.membership().reversed().map(Planned::Append)
             }
@@ -155,8 +154,7 @@ impl Raft {
         let Role::Leader(role) = &self.role else { return Ok(()) };
         let progress = role.progress(node);
         let timeout = self.timeout_for(node);
-        // Do not promote a learner with missing records: the voters would hold fewer copies of them than their number
-        // suggests.
+        // A voter with missing records would leave the voters with one copy fewer.
         let is_ready = |p: &Progress| p.is_caught_up(timeout, now) && p.standing.is_complete;
         if progress.is_some_and(is_ready) {
             return Ok(());
@@ -165,8 +163,8 @@ impl Raft {
         Err(ChangeError::NotCaughtUp { node, matched, last: self.log.last_index().0 })
     }
 
-    /// The membership that the leader should append without a request: to end an automatic joint phase, or to promote a
-    /// joining learner that has caught up.
+    /// The membership that the leader should append unasked: to end an automatic joint phase, or to promote a joining
+    /// learner that has caught up.
     #[must_use]
     pub fn wants_membership(&self, now: Micros) -> Option<Membership> {
         let Role::Leader(role) = &self.role else { return None };
@@ -195,7 +193,7 @@ impl Raft {
         if role.membership_version != version {
             role.membership_version = version;
             self.update_followers(now);
-            // Under the new membership, a quorum may already store further entries, which can then be committed.
+            // The new quorum may already store more entries.
             self.advance_commit();
         }
     }
@@ -204,8 +202,7 @@ impl Raft {
         let (me, next_index) = (self.settings.node, self.log.last_index().next());
         let departs_by = now + Micros(self.settings.election_timeout.0 * DEPARTURE_TIMEOUTS);
         let membership = &self.log.memberships().newest().1;
-        // Use a member's acknowledged position only if this leader has that entry, which it does unless its own disk
-        // dropped a synced write.
+        // A leader lacks an entry that a member has vouched for only if its own disk dropped a synced write.
         let vouched = |node| self.promises.vouched_by(node).filter(|last| self.log.has_had(**last));
         let Role::Leader(role) = &mut self.role else { return };
         for (node, progress) in &mut role.followers {

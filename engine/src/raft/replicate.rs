@@ -1,4 +1,4 @@
-//! Sends entries, heartbeats and snapshots to followers (§5.3, §7), paced by each follower's acknowledgements.
+//! How entries, heartbeats and snapshots go to followers (§5.3, §7), each at the pace of its answers.
 //!
 //! Entries are sent before they are durable here. Entries evicted from the cache are read from the disk asynchronously.
 //! Next: `progress` for flow control.
@@ -18,17 +18,16 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 impl Raft {
-    /// Sends an empty append whose `previous` is the entry before the follower's next index. As a heartbeat it also
-    /// detects a lost append; as a probe it finds where the logs match.
+    /// An empty append just before the next entry to send: as a heartbeat it also finds out that an
+    /// earlier append was lost, as a probe it finds out where the logs agree.
     pub(super) fn send_heartbeat(&mut self, to: NodeId, now: Micros, out: &mut Vec<Output>) {
         self.begin_snapshot_if_needed(to, now);
         self.probe_transfer(to, now, out);
         let Some(progress) = self.progress_mut(to) else { return };
         let previous_index = progress.next_index.previous();
         if let Flow::Snapshot(_) = progress.flow {
-            // Heartbeats to a follower that waits for a snapshot use index 0, which always matches. No rejection can
-            // then reveal that it runs on an outdated copy of its data directory, so send it the acknowledged positions
-            // to check for itself.
+            // A follower that waits for a snapshot matches only at index 0. It therefore sends no rejection that could
+            // reveal an older copy of its directory, and must check for that itself.
             self.send_append(to, LogPosition::default(), Vec::new(), out);
             if self.vouched_by().contains_key(&to) {
                 self.send_vouched(to, out);
@@ -43,7 +42,7 @@ impl Raft {
         LogPosition { term: self.log.term_at(index).expect("the entry is in the log"), index }
     }
 
-    /// Sends as many entries, or snapshot chunks, as the follower's flow-control window allows.
+    /// Sends what the follower's window has room for.
     pub(super) fn send_entries(&mut self, to: NodeId, now: Micros, out: &mut Vec<Output>) {
         let (base, last_index) = (self.log.base().index, self.log.last_index());
         let cache_first = self.log.cache_first();
@@ -118,19 +117,18 @@ impl Raft {
     ) {
         let Role::Leader(role) = &self.role else { return };
         let (commit, round) = (self.commit_index, role.reads.round);
-        // Sending entries before they are durable here is safe: the term is durable, and a follower's acknowledgement
-        // counts only its own copy.
+        // Safe before our own flush: the term is durable, and a follower's acknowledgement counts
+        // for the follower alone.
         self.send_now(to, Body::Append { previous, commit, round, records }, out);
     }
 
-    /// Whether `node` must start from a snapshot. That is so if it joined after settings became replicated: it cannot
-    /// replay the earlier entries, which were applied with local settings.
+    /// Whether `node` joined after the members agreed on settings, and so cannot replay earlier entries.
     fn needs_state(&self, node: NodeId) -> bool {
         self.agreed_at > LogIndex::ZERO && !self.membership_at(self.agreed_at).1.contains(node)
     }
 
-    /// Starts sending the newest snapshot if the leader has purged entries that the follower needs: its next entry, or
-    /// those that it will need after the snapshot that it is receiving.
+    /// Starts sending the newest snapshot if the follower's next entry is purged, or the entries after the base of the
+    /// snapshot that it is receiving are.
     fn begin_snapshot_if_needed(&mut self, to: NodeId, now: Micros) {
         let base = self.log.base().index;
         let Some(progress) = self.progress_mut(to) else { return };
@@ -156,7 +154,7 @@ impl Raft {
         progress.flow = Flow::Snapshot(Sending::new(meta, now));
     }
 
-    /// Handles a follower's need for a snapshot that covers `at_least`: sends the newest one, or requests a new one.
+    /// A follower needs a snapshot that covers `at_least`.
     pub(super) fn on_wants_snapshot(
         &mut self,
         from: NodeId,
@@ -172,8 +170,8 @@ impl Raft {
         let Some(progress) = role.progress_mut(from) else { return };
         if !matches!(&progress.flow, Flow::Snapshot(sending) if sending.meta.last.index >= at_least)
         {
-            // The follower has lost entries that it acknowledged. Delayed responses may still acknowledge them, so only
-            // responses from a new read round on count.
+            // The follower no longer has what it matched. Delayed responses may still claim it, so only responses from
+            // a new round on count.
             progress.match_index = LogIndex::ZERO;
             progress.trusted_from_round = next_round;
             role.reads.round = next_round;
@@ -186,8 +184,7 @@ impl Raft {
         let Role::Leader(role) = &mut self.role else { return };
         let Some(progress) = role.progress_mut(to) else { return };
         let Flow::Snapshot(sending) = &mut progress.flow else { return };
-        // Send chunks only once the follower has responded: if it is down, the snapshot would be outdated by its
-        // return.
+        // For a follower that is away, the snapshot would be outdated by its return.
         progress.is_joining |= progress.has_responded && progress.responded_at >= sending.chosen_at;
         if progress.is_joining
             && let Some((offset, len)) = sending.next_chunk(&self.settings.limits)
@@ -198,8 +195,7 @@ impl Raft {
         }
     }
 
-    /// If a snapshot transfer has stalled, sends an empty chunk to learn how much the follower has received; see
-    /// `sending`.
+    /// Asks a follower whose transfer has stalled what it lacks; see `sending`.
     fn probe_transfer(&mut self, to: NodeId, now: Micros, out: &mut Vec<Output>) {
         let silence = self.timeout_for(to);
         let Role::Leader(role) = &mut self.role else { return };

@@ -26,7 +26,7 @@ pub(super) struct Follower {
     pub(super) election_at: Micros,
     /// The match index last reported to the leader.
     pub(super) reported_index: LogIndex,
-    /// The latest read round (leadership confirmation number) received from the leader.
+    /// The leader's latest read round.
     pub(super) round_heard: u64,
     /// Reads of this member's clients that need a read index from the leader.
     pub(super) reads: ForwardedReads,
@@ -35,7 +35,7 @@ pub(super) struct Follower {
 /// Linearizable reads on a follower. Reads that arrive during a request share the next request.
 #[derive(Clone, Hash, Default, Debug)]
 pub(super) struct ForwardedReads {
-    /// Reads that are not yet included in a read index request to the leader.
+    /// Not yet part of a request.
     pub(super) waiting: Vec<Token>,
     pub(super) under_way: Option<ReadRequest>,
 }
@@ -56,12 +56,12 @@ impl ForwardedReads {
     }
 }
 
-/// The votes granted or refused in an election, including this member's own.
+/// Answers to an election, our own among them.
 #[derive(Clone, Hash, Default, Debug)]
 pub(super) struct Votes(Vec<(NodeId, bool)>);
 
 impl Votes {
-    /// Records a vote. Only the first response of each voter counts.
+    /// Notes an answer; the first one of each voter counts.
     pub(super) fn note(&mut self, voter: NodeId, is_granted: bool) {
         if self.of(voter).is_none() {
             self.0.push((voter, is_granted));
@@ -83,7 +83,7 @@ pub(super) struct PreCandidate {
 pub(super) struct Candidate {
     pub(super) votes: Votes,
     pub(super) election_at: Micros,
-    /// The write that stores this candidate's vote for itself. The vote counts once that write is durable.
+    /// Our own vote counts once this is durable.
     pub(super) own_vote_io: IoId,
 }
 
@@ -104,7 +104,7 @@ pub(super) struct Leader {
     pub(super) no_transfer_before: Micros,
 }
 
-/// A leadership transfer in progress (thesis §3.10).
+/// Leadership is being handed over (thesis §3.10).
 #[derive(Clone, Copy, Hash, Debug)]
 pub(super) struct Transfer {
     pub(super) to: NodeId,
@@ -127,11 +127,11 @@ impl Leader {
 /// round share the next round.
 #[derive(Clone, Hash, Default, Debug)]
 pub(super) struct Reads {
-    /// The number of the latest heartbeat round that confirms leadership for reads. Valid only in this term.
+    /// The latest round. Valid only in this term, so it never confirms another leader.
     pub(super) round: u64,
-    /// Reads for which no round of leadership confirmation has started yet.
+    /// Not yet part of a round.
     pub(super) waiting: Vec<Reader>,
-    /// The rounds that wait for a quorum's confirmation, oldest first.
+    /// Oldest first.
     pub(super) under_way: VecDeque<ReadRound>,
     /// With leases: the most recent rounds and their start times, oldest first.
     pub(super) begun: VecDeque<(u64, Micros)>,
@@ -146,7 +146,7 @@ pub(super) enum Reader {
     At(NodeId, u64),
 }
 
-/// The reads that wait for one round of heartbeats to confirm leadership.
+/// The reads that one round confirms.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct ReadRound {
     pub(super) round: u64,

@@ -1,11 +1,10 @@
-//! Tracks the transfer of one snapshot to one follower: which chunk is next, and which were lost.
+//! One snapshot on its way to one follower: which chunk is next, and which were lost.
 //!
-//! A missing acknowledgement does not mean that a chunk was lost, as it may take long on a slow link. So after a
-//! timeout the leader sends a *probe*: an empty chunk with a new read round number, which queues behind the other
-//! chunks. Only the chunks that the follower still lacks when it answers the probe are resent, so none is sent twice
-//! over a working connection.
+//! Silence proves nothing, as a chunk may take long on a slow link. After a silence the leader sends a *probe*, an
+//! empty chunk in a new round, which queues behind the others. Only the chunks that the follower still lacks when it
+//! answers that round are sent again. So nothing crosses a live connection twice.
 //!
-//! Only tracks state. Next: `replicate`, which sends the messages.
+//! Pure bookkeeping; sends nothing. Next: `replicate`, which does.
 
 use super::snapshot::SnapshotMeta;
 use crate::limits::Limits;
@@ -16,7 +15,7 @@ use alloc::boxed::Box;
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Sending {
     pub(super) meta: Box<SnapshotMeta>,
-    /// When the leader selected this snapshot for the follower.
+    /// When this snapshot was chosen.
     pub(super) chosen_at: Micros,
     /// Bytes acknowledged.
     pub(super) acked: u64,
@@ -35,7 +34,7 @@ pub(super) struct Sending {
 #[derive(Clone, Copy, Hash, Debug)]
 struct Probe {
     round: u64,
-    /// The number of snapshot bytes sent before this probe.
+    /// Bytes sent before it.
     sent: u64,
 }
 
@@ -64,8 +63,7 @@ impl Sending {
         Some((self.sent, usize::try_from(len).expect("a chunk fits in memory")))
     }
 
-    /// Handles the follower's response to a chunk of read round `round`: it has received the bytes before
-    /// `next_offset`.
+    /// The follower lacked everything from `next_offset` on when a chunk of `round` had arrived.
     pub(super) fn on_response(&mut self, round: u64, next_offset: u64, now: Micros) {
         let heard = next_offset.min(self.meta.bytes);
         if heard > self.acked {

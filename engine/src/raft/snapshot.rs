@@ -21,14 +21,14 @@ use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 
-/// A snapshot's metadata: the last entry that it includes, and the position after which the log is retained.
+/// Which state a snapshot holds, and where the log continues.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub struct SnapshotMeta {
     /// The last entry that the state has applied.
     pub last: LogPosition,
-    /// The timestamp of the snapshot's last entry.
+    /// That entry's stamp.
     pub stamp: Hlc,
-    /// The position after which log entries must be retained; at or before `last`.
+    /// The log is needed from the entry after this one on; at or before `last`.
     pub base: LogPosition,
     /// First index and term of each run of entries with equal terms, covering `base` to `last`.
     pub term_runs: Vec<(LogIndex, Term)>,
@@ -88,15 +88,14 @@ pub struct Reset {
     /// The last index of the snapshot that replaces the log. That snapshot was submitted for saving earlier, and
     /// becomes durable first.
     pub snapshot: LogIndex,
-    /// The position after which the emptied log continues.
+    /// The log is empty, and its next entry is the one after this.
     pub base: LogPosition,
 }
 
 /// A step in writing a snapshot's file, whether the state is this member's own or comes from the leader.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum SnapshotWrite {
-    /// Starts a new snapshot file; any previous one is already finished or abandoned. The size and checksum in the
-    /// metadata are ignored.
+    /// Begins a file; none is unfinished. Size and checksum of the description do not count.
     Begin(Box<SnapshotMeta>),
     /// The next bytes of the state.
     Append(Bytes),

@@ -1,7 +1,7 @@
 //! Which members are short of disk space, and whether a quorum needs them.
 //!
-//! Does not affect the Raft protocol: a member that is short of space votes and acknowledges like any other. Next:
-//! `engine::space` for the consequences.
+//! Owns no rule of Raft: a short member votes and acknowledges as any other. Next: `engine::space` for
+//! what follows.
 
 use super::Raft;
 use super::role::Role;
@@ -10,7 +10,7 @@ use crate::time::Micros;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-/// A cluster-wide lack of disk space: every quorum includes a voter that is short of space.
+/// Every quorum includes a voter that is short of disk space.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub struct Shortage {
     /// The voters that are short of space.
@@ -77,7 +77,7 @@ impl Raft {
     /// is reachable.
     #[must_use]
     pub fn is_quorum_short(&self, now: Micros) -> Option<bool> {
-        // Rank the voters as unreachable < short of space < has space, and take the highest rank that a quorum reaches.
+        // Take the quorum value in the order unreachable < short < has space.
         let rank = |voter| match self.is_voter_short(voter, now) {
             None => 0,
             Some(true) => 1,

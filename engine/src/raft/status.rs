@@ -1,6 +1,6 @@
 //! Accessors for a member's state, and its invariants.
 //!
-//! Read-only, except for trimming the entry cache and setting the health flags.
+//! Changes nothing except the cache and the handicap.
 
 use super::progress::FollowerStatus;
 use super::role::Role;
@@ -69,7 +69,7 @@ impl Raft {
         self.log.last_index()
     }
 
-    /// The last entry's timestamp.
+    /// The last entry's stamp.
     #[must_use]
     pub fn last_stamp(&self) -> Hlc {
         self.log.last_stamp()
@@ -102,13 +102,13 @@ impl Raft {
         }
     }
 
-    /// The position just before the log's first entry.
+    /// The log's first entry is the one after this.
     #[must_use]
     pub fn base(&self) -> LogPosition {
         self.log.base()
     }
 
-    /// The newest snapshot. It is durable, or will become durable before any later write.
+    /// The newest snapshot that is saved, or will be before any later write.
     #[must_use]
     pub fn snapshot(&self) -> Option<&SnapshotMeta> {
         self.snapshot.as_ref()
@@ -130,7 +130,7 @@ impl Raft {
         self.log.trim_cache(self.settings.limits.log_cache_bytes_max);
     }
 
-    /// Checks the invariants that must hold between any two calls.
+    /// Checks what must hold between any two calls.
     ///
     /// # Panics
     /// With the name of the invariant that does not hold.

@@ -1,5 +1,4 @@
-//! The effective election timeout, which adapts to the round-trip times to the other voters unless it was set
-//! explicitly.
+//! The election timeout in force, which follows the round trips to the other voters unless somebody has set it.
 //!
 //! §5.6 needs a broadcast time well below the election timeout, and only a measurement can tell what that is. Each
 //! member decides for itself, and never goes below the configured timeout. Read leases count on the configured one
@@ -14,19 +13,19 @@ use crate::ids::NodeId;
 use crate::time::Micros;
 
 impl Raft {
-    /// The current minimum election timeout, including the allowance for round-trip times.
+    /// The shortest election timeout in force.
     #[must_use]
     pub fn election_timeout(&self) -> Micros {
         self.settings.election_timeout
     }
 
-    /// The time added to the configured election timeout to allow for the round trips to the other voters.
+    /// What the distance to the other voters adds to the configured election timeout.
     #[must_use]
     pub fn distance_allowance(&self) -> Micros {
         self.settings.election_timeout - self.timing.configured
     }
 
-    /// The current election timeout and the measured round-trip times, for status reports.
+    /// The election timeout and the round trips.
     #[must_use]
     pub fn timeout_status(&self) -> TimeoutStatus {
         TimeoutStatus {
@@ -42,7 +41,7 @@ impl Raft {
         self.settings.election_timeout = stretched(self.timing.configured, self.distance());
     }
 
-    /// Records a measured round-trip time to a member, and adapts the election timeout.
+    /// Takes a sample of the round trip to a member.
     pub fn on_round_trip(&mut self, node: NodeId, round_trip: Micros, now: Micros) {
         if !self.membership().contains(node) {
             return;
@@ -55,7 +54,7 @@ impl Raft {
         self.adapt_timeout(now);
     }
 
-    /// Adapts the timeout to a new membership, which may have gained or lost a high-latency voter.
+    /// Adapts the timeout to a new membership, which may have gained or lost a far voter.
     pub(super) fn follow_voters(&mut self, now: Micros) {
         let (version, membership) = (self.membership_version(), &self.log.memberships().newest().1);
         if core::mem::replace(&mut self.timing.membership_version, version) != version {
@@ -64,17 +63,15 @@ impl Raft {
         }
     }
 
-    /// The timeout for one member's responses. A high-latency learner gets a longer one, without slowing failover among
-    /// the voters.
+    /// The timeout for one member's answers. A far learner gets its time without slowing the voters' fail-over.
     pub(super) fn timeout_for(&self, node: NodeId) -> Micros {
         let round_trip = self.timing.round_trip(node).filter(|_| self.timing.is_adaptive);
         let own = stretched(self.timing.configured, round_trip.unwrap_or_default());
         own.max(self.settings.election_timeout)
     }
 
-    /// How long a leader goes without responses from a quorum before it steps down. Longer on lossy links, where all
-    /// followers occasionally stall at the same time. The followers' election timeouts are unaffected, so a dead leader
-    /// is replaced just as quickly.
+    /// How long a leader stays without a quorum. On lossy links all followers are bound to stall at once some time.
+    /// Their own timers stay as they are, so a dead leader is replaced as quickly as ever.
     pub(super) fn quorum_timeout(&self, now: Micros) -> Micros {
         let is_lossy = self.timing.stalled_at.is_some_and(|at| now.since(at) < STALL_MEMORY);
         self.settings.election_timeout + if is_lossy { STALL_ALLOWANCE } else { Micros::ZERO }
@@ -84,10 +81,9 @@ impl Raft {
         self.timing.round_trip(node)
     }
 
-    /// The round-trip time that timeouts must allow for; 0 if the election timeout is not adaptive.
+    /// The round trip that timers allow for; 0 if the timeout is set.
     ///
-    /// Uses the slowest voter rather than the fastest quorum, because after the leader fails a quorum may need that
-    /// voter.
+    /// That of the farthest voter, not of a quorum: after the leader's death the quorum may need that voter.
     pub(super) fn distance(&self) -> Micros {
         let longest = self.round_trips().map(|(_, round_trip)| round_trip).max();
         counted(longest.filter(|_| self.timing.is_adaptive).unwrap_or_default())
@@ -103,8 +99,7 @@ impl Raft {
         if timeout >= before {
             return;
         }
-        // The timeout has shrunk, so redraw the deadline: an earlier slow sample, such as a handshake, must not delay
-        // the next election by seconds.
+        // One slow handshake must not delay the next election by seconds.
         let drawn = self.draw_election_deadline(now);
         let election_at = match &mut self.role {
             Role::Follower(role) => &mut role.election_at,

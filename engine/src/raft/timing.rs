@@ -1,6 +1,6 @@
-//! Round-trip time measurements, and the calculation of timeouts from them.
+//! What a member has measured of its links, and the arithmetic from round trips to timeouts.
 //!
-//! Only tracks state. Next: `timeout`, which sets the timers.
+//! Pure bookkeeping; sets no timer. Next: `timeout`, which does.
 
 use crate::ids::NodeId;
 use crate::limits::{ELECTION_TIMEOUT_DEFAULT, ROUND_TRIP_MAX};
@@ -9,31 +9,28 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-/// How many round-trip times are added to the configured election timeout: enough for TCP to retransmit a segment
-/// twice.
+/// Round trips that are added to the configured timeout: enough for TCP to resend a segment twice.
 const ROUND_TRIPS_ADDED: u64 = 5;
-/// The minimum election timeout, in round trips: a candidate needs 1.5 to win and announce itself as leader, and
-/// retransmitting a lost TCP segment takes another 1.5.
+/// A timeout of fewer round trips is too short: a candidate needs one and a half to be heard of as the leader, and a
+/// lost segment takes another one and a half.
 const ROUND_TRIPS_MIN: u64 = 3;
-/// Round-trip times are rounded down to a multiple of this, so that a fast link adds nothing to timeouts and jitter
-/// changes them little.
+/// Round trips count in whole steps, so that a near link adds nothing and jitter changes little.
 const ROUND_TRIP_STEP: Micros = Micros::from_millis(10);
-/// The round-trip time is estimated as the minimum of this many recent samples, because queueing and load can only
-/// increase a sample.
+/// A round trip is the least of this many samples, as queues and busy nodes only ever add to it.
 pub(super) const SAMPLES_KEPT: usize = 8;
-/// How much longer a leader waits for its quorum while packets are lost. Even on a low-latency link, Linux retransmits
-/// a segment after 200 ms, and again 400 ms later.
+/// How much longer a leader waits for its quorum while packets are lost. However near the peer, Linux resends a segment
+/// after 200 ms, and again 400 ms later.
 pub(super) const STALL_ALLOWANCE: Micros = Micros::from_millis(500);
-/// For how long the links are treated as lossy after a follower's responses have briefly stalled.
+/// For how long after a stall the links count as lossy.
 pub(super) const STALL_MEMORY: Micros = Micros::from_secs(60);
 
 /// A member's election timeout, and the round trips that it has to cover.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct TimeoutStatus {
-    /// The current minimum election timeout, including the allowance for round-trip times.
+    /// The shortest election timeout in force.
     pub election_timeout: Micros,
-    /// Whether the timeout adapts to round-trip times; false if it was set explicitly.
+    /// Whether it follows the round trip; otherwise somebody has set it.
     pub is_adaptive: bool,
     /// The measured round trip to each other voter.
     pub round_trips: Vec<(NodeId, Micros)>,
@@ -46,7 +43,7 @@ impl TimeoutStatus {
         self.round_trips.iter().copied().max_by_key(|(_, round_trip)| *round_trip)
     }
 
-    /// A sufficient election timeout, if the explicitly set one is too short for the slowest voter's round trip.
+    /// If the timeout was set and is too short for the farthest voter: one that would do.
     #[must_use]
     pub fn needed(&self) -> Option<Micros> {
         let (_, round_trip) = self.farthest().filter(|_| !self.is_adaptive)?;
@@ -55,17 +52,17 @@ impl TimeoutStatus {
     }
 }
 
-/// The inputs from which the effective election timeout is computed.
+/// What the timeout in force is made from.
 #[derive(Clone, Debug)]
 pub(super) struct Timing {
-    /// The configured election timeout, without the allowance for round-trip times.
+    /// The election timeout of the settings as they were given.
     pub(super) configured: Micros,
     pub(super) is_adaptive: bool,
     /// The latest round trips to each member, oldest first.
     pub(super) samples: BTreeMap<NodeId, VecDeque<Micros>>,
     /// When a follower last answered again after a stall.
     pub(super) stalled_at: Option<Micros>,
-    /// The version of the membership for which the effective election timeout was computed.
+    /// The version of the membership that the timeout in force reflects.
     pub(super) membership_version: u64,
 }
 
@@ -85,8 +82,7 @@ impl Timing {
         self.samples.get(&node)?.iter().copied().min()
     }
 
-    /// Records that a follower responded after a gap of `silence`. A gap slightly longer than `timeout` indicates
-    /// packet loss.
+    /// A follower answers after `silence`. If that outlasted `timeout` just a little, packets were lost.
     pub(super) fn note_answer(&mut self, silence: Micros, timeout: Micros, now: Micros) {
         if self.is_adaptive && silence > timeout && silence <= timeout + STALL_ALLOWANCE {
             self.stalled_at = Some(now);
@@ -94,8 +90,7 @@ impl Timing {
     }
 }
 
-/// A round-trip time as used for timeouts: capped at `ROUND_TRIP_MAX`, and rounded down to a multiple of
-/// `ROUND_TRIP_STEP`.
+/// As much of a round trip as counts for timeouts.
 pub(super) fn counted(round_trip: Micros) -> Micros {
     Micros(round_trip.min(ROUND_TRIP_MAX).0 / ROUND_TRIP_STEP.0 * ROUND_TRIP_STEP.0)
 }

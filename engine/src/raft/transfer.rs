@@ -1,8 +1,8 @@
-//! Leadership transfer (thesis §3.10): on request, or because the leader is unhealthy, is being removed, has a healthy
-//! follower of higher priority, or is short of disk space while a follower is not.
+//! Leadership transfer (thesis §3.10): on request, or because the leader is unfit, is being removed, has a fit follower
+//! of higher priority, or is short of disk space while a follower is not.
 //!
-//! The target first gets all entries and is then told to campaign at once. It may become leader shortly before this
-//! member learns of that. Next: `election` for the target's side.
+//! The target first gets all entries and is then told to campaign at once. It may lead a moment before this member
+//! knows. Next: `election` for the target's side.
 
 use super::message::Body;
 use super::progress::Progress;
@@ -12,7 +12,7 @@ use crate::ids::NodeId;
 use crate::time::Micros;
 use alloc::vec::Vec;
 
-/// The pause between two automatic leadership transfer attempts, in election timeouts.
+/// Election timeouts between two automatic transfer attempts.
 const PAUSE_TIMEOUTS: u64 = 10;
 
 impl Raft {
@@ -55,8 +55,7 @@ impl Raft {
         role.transfer.map(|transfer| transfer.to)
     }
 
-    /// The best transfer target among the healthy, reachable voters: ranked by disk space, then priority, then match
-    /// index.
+    /// The best fit and reachable voter: ranked by disk space, then priority, then match index.
     fn successor(&self, now: Micros) -> Option<NodeId> {
         let Role::Leader(role) = &self.role else { return None };
         let timeout = self.settings.election_timeout;
@@ -70,7 +69,7 @@ impl Raft {
         able.max_by_key(|(_, progress)| rank(progress)).map(|(node, _)| *node)
     }
 
-    /// Tells the target to campaign once it has all entries; gives up after an election timeout.
+    /// Tells the target to campaign once it has everything; gives up after an election timeout.
     pub(super) fn continue_transfer(&mut self, now: Micros, out: &mut Vec<Output>) {
         let last_index = self.log.last_index();
         let again_at = now + self.settings.heartbeat_interval;
@@ -93,8 +92,7 @@ impl Raft {
         out.push(Output::TransferEnded(error));
     }
 
-    /// Starts an automatic transfer if this leader is unhealthy, or a healthy follower ranks higher by disk space or
-    /// priority.
+    /// Starts an automatic transfer if this leader is unfit, or a fit follower ranks higher by disk space or priority.
     pub(super) fn hand_over_if_better(&mut self, now: Micros, out: &mut Vec<Output>) {
         let pause = Micros(self.settings.election_timeout.0 * PAUSE_TIMEOUTS);
         let Role::Leader(role) = &self.role else { return };
@@ -144,7 +142,7 @@ impl Raft {
         true
     }
 
-    /// Handles `TimeoutNow`: the leader is transferring leadership to this member, which campaigns at once.
+    /// The leader hands over to this member.
     pub(super) fn on_timeout_now(&mut self, from: NodeId, now: Micros, out: &mut Vec<Output>) {
         if self.leader() == Some(from) && self.may_campaign() && !self.is_disk_stalled(now) {
             self.become_candidate(true, now, out);

@@ -49,8 +49,8 @@ impl Files {
         })
     }
 
-    /// The range of segment numbers on disk, from first to last. Earlier segments may have been deleted after a
-    /// snapshot. If segments are missing in between, replay works out which entries they held.
+    /// The numbers from the log's first segment to its last. Earlier ones may have been deleted after a snapshot. For
+    /// segments that are missing in between, replay works out which entries they held.
     pub(super) fn log_segments(&self) -> Result<RangeInclusive<u64>, StorageError> {
         let missing = |number| StorageError::MissingSegment { file: FileName::Segment(number) };
         let mut numbers = self.segments().map(|(number, _)| number);
@@ -66,8 +66,8 @@ impl Files {
     }
 }
 
-/// Creates the first segment and the vote file in a directory that holds at most the leftovers of an interrupted
-/// attempt. Their names are durable with the next sync of the directory.
+/// Makes the first segment and the vote in a directory that holds nothing but leftovers. Their names are durable with
+/// the next sync of the directory.
 pub(super) fn create_log(
     disk: &mut impl Disk,
     owner: &Owner,
@@ -82,13 +82,13 @@ pub(super) fn create_log(
     perform_all(disk, &Vote::default().write_ops(owner))
 }
 
-/// Writes the directory's identity file. This is the last step of initialising a directory.
+/// Gives a directory its identity, after everything else in it.
 pub(super) fn write_identity(
     disk: &mut impl Disk,
     identity: &Identity,
 ) -> Result<(), StorageError> {
     let file = FileName::IdentityTemporary;
-    // Delete any leftover file first: if it were longer, its end would remain after the new bytes.
+    // Otherwise the end of a longer leftover would remain after the new bytes.
     disk.perform(&DiskOp::Delete { file })?;
     perform_all(disk, &DiskOp::write_synced(file, 0, format::encode_identity(identity)))?;
     let rename = DiskOp::Rename { from: file, to: FileName::Identity };
@@ -118,7 +118,7 @@ pub(super) fn read_file(
     Ok(disk.perform(&DiskOp::Read { file, offset: 0, len })?)
 }
 
-/// Performs writes that are optional at start-up. Returns false if the disk is full.
+/// Performs writes that a start can do without. Returns false if the disk is full.
 pub(super) fn perform_unless_full(
     disk: &mut impl Disk,
     ops: &[DiskOp],
@@ -129,8 +129,7 @@ pub(super) fn perform_unless_full(
     }
 }
 
-/// Reads a file whose contents recovery can get elsewhere. A medium error (such as a bad sector) returns no bytes, so
-/// the file counts as damaged.
+/// Reads a file for which recovery has a substitute. A medium error yields no bytes, and so counts as damage.
 pub(super) fn read_replaceable(
     disk: &mut impl Disk,
     file: FileName,

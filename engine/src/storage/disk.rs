@@ -16,16 +16,16 @@ pub enum DiskOp {
     Read {
         /// The file to read.
         file: FileName,
-        /// The offset in the file, in bytes.
+        /// Bytes from its start.
         offset: u64,
-        /// The number of bytes to read.
+        /// Bytes wanted.
         len: usize,
     },
     /// Write the parts one after another at `offset`, creating the file if there is none.
     Write {
         /// The file to write.
         file: FileName,
-        /// The offset in the file, in bytes.
+        /// Bytes from its start.
         offset: u64,
         /// The data, written without gaps.
         parts: Vec<Bytes>,
@@ -81,13 +81,13 @@ impl DiskOp {
     }
 }
 
-/// Encodes a number of free bytes as the result of [`DiskOp::Space`].
+/// The answer to [`DiskOp::Space`].
 #[must_use]
 pub fn free_bytes_answer(free_bytes: u64) -> Bytes {
     Bytes::copy_from_slice(&free_bytes.to_le_bytes())
 }
 
-/// Decodes the number of free bytes from the result of [`DiskOp::Space`]; `None` if it is malformed.
+/// The number of bytes in an answer to [`DiskOp::Space`], if it is one.
 #[must_use]
 pub fn free_bytes_in(answer: &[u8]) -> Option<u64> {
     Some(u64::from_le_bytes(answer.try_into().ok()?))
@@ -97,7 +97,7 @@ pub fn free_bytes_in(answer: &[u8]) -> Option<u64> {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{operation} of {file} failed: {reason}")]
 pub struct DiskError {
-    /// The name of the failed operation, such as `read`, `write` or `sync`.
+    /// `read`, `write`, `sync`, ...
     pub operation: &'static str,
     /// The file, or the directory.
     pub file: String,
@@ -145,12 +145,12 @@ pub trait Disk {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct JobId(pub u64);
 
-/// The disk queue, for writes or for reads, that a job is submitted to.
+/// Which queue a job waits in.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Lane {
-    /// Write jobs, performed in order. The store never has more than one in progress.
+    /// One writer, in order: the store never has more than one of these under way.
     Write,
-    /// Read jobs, of which any number may run at a time, in any order.
+    /// Any number at a time, in any order.
     Read,
 }
 

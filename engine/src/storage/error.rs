@@ -8,7 +8,7 @@ use crate::ids::{ClusterId, GroupId, LogIndex, NodeId};
 use alloc::boxed::Box;
 use core::fmt;
 
-/// The cluster, group and node that a file or directory belongs to.
+/// The owner of a file or directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Whose {
     /// The owner's cluster.
@@ -31,7 +31,7 @@ pub enum StorageError {
     /// The disk failed.
     #[error("{0}; mend the disk, then start the node again")]
     Disk(#[from] DiskError),
-    /// The directory to be initialised already holds a node's files.
+    /// A directory to be initialised is in use.
     #[error(
         "the data directory already holds {file}: it belongs to a node; choose an empty directory"
     )]
@@ -58,7 +58,7 @@ pub enum StorageError {
         file: FileName,
         /// The owner named in the file.
         found: Box<Whose>,
-        /// The cluster, group and node that tried to open the directory.
+        /// The owner that tried to open it.
         expected: Box<Whose>,
     },
     /// Written by a build with another disk format.
@@ -69,7 +69,7 @@ pub enum StorageError {
     UnknownVersion {
         /// The file with the unknown version.
         file: FileName,
-        /// The offset of the header in the file, in bytes.
+        /// Bytes from its start.
         offset: u64,
         /// The version found.
         version: u8,
@@ -125,7 +125,7 @@ pub enum StorageError {
     Damaged {
         /// The damaged file.
         file: FileName,
-        /// The offset in the file at which the damage was detected, in bytes.
+        /// Bytes from its start to where the damage was noticed.
         offset: u64,
         /// What is wrong.
         damage: Damage,
@@ -140,7 +140,7 @@ pub enum StorageError {
         index: LogIndex,
         /// The segment that holds it.
         file: FileName,
-        /// The offset of the record in the file, in bytes.
+        /// Bytes from its start.
         offset: u64,
     },
 }

@@ -1,8 +1,7 @@
-//! Reading parts of entries: the pages that hold the wanted message bodies, with their checksums and the record's
-//! header.
+//! Reading parts of entries: the pages that hold the wanted bodies, with their sums and the record's header.
 //!
-//! Owns the read plan while its job is in progress. Never judges damage: an entry that fails here is read whole, and
-//! `read` decides. Next: `record::pages` for the format, `engine::excerpts` for when a partial read is worthwhile.
+//! Owns the plan from the moment the job goes out until its bytes come back. Never judges damage: an entry that fails
+//! here is read whole, and `read` decides. Next: `record::pages` for the format, `engine::excerpts` for when this pays.
 
 use super::disk::{DiskOp, FileName, Job, JobId};
 use super::log::Slot;
@@ -23,8 +22,7 @@ pub(crate) struct Pages {
 }
 
 impl Pages {
-    /// Selects the pages that hold these byte ranges of a payload; `None` if there are none, or if the record's length
-    /// rules out a page table.
+    /// The pages that hold these parts of a payload; `None` if there are none, or the record cannot have them.
     pub(super) fn of(
         index: LogIndex,
         slot: Slot,
@@ -35,7 +33,7 @@ impl Pages {
         Some(Self { index, slot, layout, runs })
     }
 
-    /// The byte ranges of the record to read: its header, then each run of consecutive pages and their checksums.
+    /// The bytes of the record to read: its header, and then each run and its sums.
     fn places(&self) -> impl Iterator<Item = Range<usize>> {
         let runs = self.runs.iter().flat_map(|run| self.layout.places(run));
         core::iter::once(0..RECORD_HEADER_BYTES).chain(runs)
@@ -58,7 +56,7 @@ impl ExcerptPlan {
         Self { entries: Vec::from([first]) }
     }
 
-    /// Adds the next entry, unless it is in another segment file. Returns whether it was added.
+    /// Adds the next entry, unless it lies in another file.
     pub(crate) fn extend(&mut self, next: Pages) -> bool {
         let fits = FileName::Segment(next.slot.segment()) == self.file();
         if fits {
@@ -82,8 +80,8 @@ impl ExcerptPlan {
         Job::read(id, ops)
     }
 
-    /// Decodes the entry parts that the job has read, in order. Stops at the first record that is damaged, belongs to a
-    /// different entry, has no page table, or that `is_outdated` recognises as stale data from an earlier write.
+    /// The excerpts in the job's result, in order, up to the first entry that is damaged, is another one, has no page
+    /// table, or that `is_outdated` recognises as stale data from an earlier write.
     pub(crate) fn decode(
         &self,
         seed: ChecksumSeed,

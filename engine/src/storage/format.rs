@@ -19,9 +19,9 @@
 //!  +--------+-----+---+-------+---------+-------+---------+-----------+--------------+
 //! ```
 //!
-//! `first index` is one more than the log's last entry when the segment was begun, and `first sequence` is the sequence
-//! number of its first flush: segments chain, so none can go missing unnoticed. The checksum is unseeded XXH3-64, so
-//! that a foreign segment can be distinguished from a damaged one.
+//! `first index` is one more than the log's last entry when the segment was begun, and `first
+//! sequence` that of its first flush: segments chain, so none can go missing unnoticed. The checksum
+//! is unseeded XXH3-64, so that a foreign segment can be distinguished from a damaged one.
 //!
 //! A segment that resets the log has "PHR" instead of "PHS", and a longer header. Once its first flush is complete, the
 //! snapshot up to entry `snapshot` replaces the earlier log. `base term` is the term of the entry before `first index`,
@@ -35,9 +35,10 @@
 //!  +--------+----------+-----------+------+
 //! ```
 //!
-//! A flush is what one fdatasync made durable: the hard state, and the records of all the write requests (`Persist`)
-//! that it coalesces, exactly as the leader encoded them, zero padded to a multiple of 64. After those that extend the
-//! log may come *archived* ones: copies of older, committed entries, which do not move the log's end:
+//! A flush is what one fdatasync made durable: the hard state, and the records of all the persists
+//! that it coalesces, exactly as the leader encoded them, zero padded to a multiple of 64. After those
+//! that extend the log may come *archived* ones: copies of older, committed entries, which say nothing
+//! about where the log ends:
 //!
 //! ```text
 //!  0        8     11  12      16     20       24       32       40      48     56       64
@@ -53,11 +54,12 @@
 //!  +-----------+----------+-------+--------+---------+---------+------+---------+----------+----+
 //! ```
 //!
-//! `sequence` counts flushes from 1 over all segments. `voted for` is 0 for nobody. The checksum covers the fields
-//! after it and the header's place (segment and offset), and is seeded with cluster, node and group: a flush of another
-//! node, or a copy of one of ours that somebody sent as a message, never passes. `record digest` chains the records'
-//! checksums, so that a flush that mixes records from different writes is detected. `count` is of all records, and the
-//! last `archived count` of them are the archived ones.
+//! `sequence` counts flushes from 1 over all segments. `voted for` is 0 for nobody. The checksum
+//! covers the fields after it and the header's place (segment and offset), and is seeded with
+//! cluster, node and group: a flush of another node, or a copy of one of ours that somebody sent as
+//! a message, never passes. `record digest` chains the records' checksums, so that a whole flush is
+//! exactly what was once written and no mixture. `count` is of all records, and the last `archived
+//! count` of them are the archived ones.
 //!
 //! `first index` and `entries` are the [`EntrySpan`] that the flush leaves at the end of the log. The previous flush's
 //! span is repeated, so that the entries of a destroyed flush are known from the next header. `vouched` is the position
@@ -119,9 +121,9 @@ const FLUSH_FIELDS_END: usize = 104;
 /// Alignment of a flush and of its first record, bytes. Copies then move whole cache lines, and a search for the next
 /// flush has few offsets to try.
 pub const FLUSH_ALIGNMENT: usize = 64;
-/// The format version of segments, flushes and snapshots. Version 3 aligns flushes to cache lines.
+/// The version of the layouts of segments, flushes and snapshots; 3 has flushes that begin at cache lines.
 pub const FORMAT_VERSION: u8 = 3;
-/// The format version of the identity file. Version 2 adds the node's own address.
+/// The version of the identity's layout; 2 has the node's own address.
 pub const IDENTITY_VERSION: u8 = 2;
 
 const SEGMENT: Prefix = Prefix(*b"PHS", FORMAT_VERSION);
@@ -150,7 +152,7 @@ pub struct Owner {
 }
 
 impl Owner {
-    /// Creates the `Owner` for the log that `node` keeps for `group`.
+    /// The owner of a node's log of a group.
     #[must_use]
     pub fn new(cluster: ClusterId, group: GroupId, node: NodeId) -> Self {
         let record_seed = ChecksumSeed::of(cluster, group);
@@ -166,7 +168,7 @@ impl Owner {
         Whose { cluster: self.cluster, group: self.group, node: self.node }
     }
 
-    /// Returns an error if the owner `found` in `file` is not this one.
+    /// Refuses a `file` that names another owner.
     pub(super) fn require_own(&self, file: FileName, found: Whose) -> Result<(), StorageError> {
         if found == self.whose() {
             return Ok(());
@@ -187,7 +189,7 @@ impl Owner {
     }
 }
 
-/// The header fields of a segment that resets the log, replacing all earlier entries with a snapshot.
+/// Marks a segment that resets the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ResetMark {
     /// The last entry in the snapshot that replaces the earlier log.
@@ -205,11 +207,11 @@ pub struct SegmentHeader {
     pub group: GroupId,
     /// The node that wrote the segment.
     pub node: NodeId,
-    /// The segment's number, as in its file name.
+    /// Its number, as in the file's name.
     pub segment: u64,
     /// One more than the log's last index when the segment was created; after a reset, the log's first index.
     pub first_index: LogIndex,
-    /// The sequence number of the segment's first flush.
+    /// The sequence of its first flush.
     pub first_sequence: u64,
     /// Set if this segment resets the log.
     pub reset: Option<ResetMark>,
@@ -297,11 +299,11 @@ pub struct SnapshotHeader {
     pub group: GroupId,
     /// The node that wrote the file.
     pub node: NodeId,
-    /// The index of the last entry that the snapshot covers, as in its file name.
+    /// The last entry in it, as in the file's name.
     pub last_index: LogIndex,
-    /// The length of the description (the encoded `SnapshotMeta`), in bytes.
+    /// Bytes of the description.
     pub description_bytes: u32,
-    /// The XXH3-64 checksum of the description (the encoded `SnapshotMeta`).
+    /// XXH3-64 of the description.
     pub description_checksum: u64,
 }
 
@@ -352,9 +354,8 @@ pub fn encode_snapshot_head(owner: &Owner, meta: &SnapshotMeta) -> Vec<u8> {
     head_of(owner, meta, &wire::encode(meta))
 }
 
-/// Like [`encode_snapshot_head`], but the length does not depend on the state's size and checksum, so that the state
-/// can be written first. These two fields come last in the description, and are encoded here as varints of maximum
-/// length.
+/// Like [`encode_snapshot_head`], with a length that does not depend on the state's size and checksum, so that the state
+/// can be written first. Both end the description, and take the longest form of a varint here.
 pub(super) fn encode_wide_snapshot_head(owner: &Owner, meta: &SnapshotMeta) -> Vec<u8> {
     let widest = SnapshotMeta { bytes: u64::MAX, checksum: u64::MAX, ..meta.clone() };
     let mut description = wire::encode(&widest);
@@ -385,8 +386,7 @@ pub(super) fn is_snapshot_head(owner: &Owner, index: LogIndex, bytes: &[u8]) -> 
     })
 }
 
-/// Verifies the snapshot `file` with this `header`, and returns its metadata and its state, which shares the memory of
-/// `file`.
+/// The description and the state in the file of a snapshot with this `header`, sharing its memory.
 ///
 /// # Errors
 /// The description or the state is damaged.
@@ -404,7 +404,7 @@ pub fn decode_snapshot(header: &SnapshotHeader, file: &Bytes) -> Result<Snapshot
     Ok(Snapshot { meta, bytes })
 }
 
-/// Decodes the description (`SnapshotMeta`) that follows a snapshot's `header`.
+/// The description that follows a snapshot's `header`.
 pub(super) fn decode_description(
     header: &SnapshotHeader,
     description: &[u8],
@@ -421,11 +421,11 @@ pub(super) fn decode_description(
 pub struct Place {
     /// The segment's number.
     pub segment: u64,
-    /// The offset in the segment, in bytes.
+    /// Bytes from the segment's start.
     pub offset: u64,
 }
 
-/// The range of log entries that a flush appends. The log ends with them after that flush.
+/// The entries that a flush leaves at the end of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct EntrySpan {
     /// The first entry; for an empty span, the index after the log's last.
@@ -435,13 +435,13 @@ pub struct EntrySpan {
 }
 
 impl EntrySpan {
-    /// An empty span at `end`, for a flush that appends nothing to a log whose next index is `end`.
+    /// The empty span of a log that ends before `end`.
     #[must_use]
     pub fn none_before(end: LogIndex) -> Self {
         Self { first: end, count: 0 }
     }
 
-    /// The exclusive end of the span: the index after its last entry.
+    /// The index after the last: the log ends before it.
     #[must_use]
     pub fn end(&self) -> LogIndex {
         LogIndex(self.first.0 + u64::from(self.count))
@@ -457,18 +457,17 @@ pub struct FlushHeader {
     pub record_count: u32,
     /// The number of records at the end of the flush that are copies of older entries.
     pub archived_count: u32,
-    /// The flush's sequence number. Flushes are numbered consecutively from 1, across all segments.
+    /// The flush's number, from 1 and without gaps over all segments.
     pub sequence: u64,
-    /// Raft's term, vote and commit index as of this flush.
+    /// The hard state from here on.
     pub hard_state: HardState,
-    /// The combined checksum of the flush's records; see [`chain_digest`].
+    /// See [`chain_digest`].
     pub record_digest: u64,
-    /// The range of log entries that this flush appends.
+    /// The entries that this flush leaves at the end of the log.
     pub entries: EntrySpan,
     /// The previous flush's `entries`; in the first flush, the empty span at the log's beginning.
     pub previous: EntrySpan,
-    /// The log position up to which this node may have acknowledged entries; see
-    /// [`Recovered::vouched`](super::Recovered::vouched).
+    /// What this node vouches for: see [`Recovered::vouched`](super::Recovered::vouched).
     pub vouched: LogPosition,
 }
 
@@ -485,7 +484,7 @@ impl FlushHeader {
             && is_in_range(&self.previous)
     }
 
-    /// Encodes the header for writing at `place` in `owner`'s log.
+    /// The header's bytes at `place` of `owner`'s log.
     #[must_use]
     pub fn encode(&self, owner: &Owner, place: Place) -> [u8; FLUSH_HEADER_BYTES] {
         let voted_for = self.hard_state.voted_for.unwrap_or(NodeId::ZERO);

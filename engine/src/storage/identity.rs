@@ -1,4 +1,4 @@
-//! The identity of a data directory's node, and the binding of a cluster id to the founding members.
+//! Whose data directory this is, and which founders a cluster id stands for.
 //!
 //! Owns the value in the identity file and the binding of a cluster id to its founders: eight random
 //! bytes, and a checksum of these, the group and every founder with its address. Nodes that were
@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Bytes of a cluster id that are random; the rest is their checksum.
 const RANDOM_BYTES: usize = 8;
 
-/// The cluster and node that a data directory belongs to. Written once by `init` or `join`, checked at every start.
+/// Written once by `init` or `join`, checked at every start.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Identity {
     /// The cluster that the directory belongs to.
@@ -25,14 +25,14 @@ pub struct Identity {
     pub group: GroupId,
     /// The node that owns it.
     pub node: NodeId,
-    /// The address at which peers and clients reach this node, `host:port`.
+    /// Where the others and the clients reach this node, `host:port`.
     pub address: String,
-    /// The members that the cluster began with, including this node, each with its address, ordered by node; empty on a
-    /// node that joined later, which learns them from the log.
+    /// The members that the cluster began with, this one too, each with its address, ordered by
+    /// node; empty on a node that joined later, which learns them from the log.
     pub members: Vec<(NodeId, String)>,
 }
 
-/// The error for a cluster id that was not generated for the given founding members.
+/// A cluster id does not belong to the founders that it is given with.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "cluster {cluster} was not made for the members {founders}; give the same numbers and addresses \
@@ -97,7 +97,7 @@ impl ClusterId {
         Self(id)
     }
 
-    /// Whether this id was generated for these founding members. Their order does not matter.
+    /// Whether this id was minted for these founders. Their order does not matter.
     #[must_use]
     pub fn is_of(&self, group: GroupId, founders: &[(NodeId, String)]) -> bool {
         let random = self.0[..RANDOM_BYTES].try_into().expect("eight of sixteen bytes");

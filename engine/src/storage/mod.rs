@@ -1,5 +1,4 @@
-//! The log store, which does no IO itself. The log is a series of segment files; a segment holds flushes, and a flush
-//! is a batch of records that one sync makes durable.
+//! The log store: segments of flushes of records in a directory of files, without doing any IO itself.
 //!
 //! Owns what is durable: the log, Raft's hard state and the directory's identity. Never performs an
 //! operation: a [`Store`] makes jobs of a few disk operations, a driver performs them on a
@@ -22,7 +21,7 @@
 //!
 //! | module | owns |
 //! |---|---|
-//! | `store` | the entry point: combines `log`, `archive`, `snapshots` and `scrub` |
+//! | `store` | the door: composes the next four |
 //! | `log` | the queue of persists, flushes and segments; `log::writer` plans the writes and syncs of term and vote, which `node::disk` performs |
 //! | `archive` | live entries before the log, repairs, cleaning |
 //! | `snapshots` | the snapshot files |

@@ -1,4 +1,4 @@
-//! The 12-byte prefix of every header and file format in a data directory: checksum, magic and version.
+//! The twelve bytes with which every layout in a data directory begins: checksum, magic and version.
 //!
 //! Owns the order of their checks. The version counts only if the checksum is right, so damage is never taken for the
 //! data of a newer build. Next: `format` for the layouts.
@@ -17,13 +17,12 @@ pub enum HeaderError {
     Version(u8),
 }
 
-/// The magic bytes and the version of an on-disk format.
+/// The magic and the version of a layout.
 #[derive(Clone, Copy)]
 pub(super) struct Prefix(pub(super) [u8; 3], pub(super) u8);
 
 impl Prefix {
-    /// Writes checksum, magic and version to the start of `bytes`. `checksum` is called with everything after the
-    /// checksum field.
+    /// Fills in the prefix of `bytes`. `checksum` gets all that follows the checksum's own field.
     #[inline]
     pub(super) fn write(self, bytes: &mut [u8], checksum: impl FnOnce(&[u8]) -> u64) {
         bytes[8..11].copy_from_slice(&self.0);
@@ -39,8 +38,7 @@ impl Prefix {
         bytes: &[u8],
         checksum: impl FnOnce(&[u8]) -> u64,
     ) -> Result<(), HeaderError> {
-        // The magic is compared before the checksum, for speed: a search for the next flush calls this at every aligned
-        // offset.
+        // The magic is compared first because a search for the next flush tries every place.
         let has_magic = bytes.len() >= PREFIX_BYTES && bytes[8..11] == self.0;
         if !has_magic || u64_at(bytes, 0) != checksum(&bytes[8..]) {
             return Err(HeaderError::Broken);
@@ -49,8 +47,7 @@ impl Prefix {
     }
 }
 
-/// Converts the result of decoding a header at `offset` of `file`: `None` if it is torn or damaged, an error if its
-/// version is unknown.
+/// What was decoded at `offset` of `file`; `None` if it is torn or damaged. An unknown version is an error.
 pub(super) fn if_intact<T>(
     decoded: Result<T, HeaderError>,
     file: FileName,

@@ -1,7 +1,7 @@
 //! Reading entries back: one read for a run of entries, every byte of it verified.
 //!
-//! Owns the read plan while its job is in progress. Never trusts the disk. Next: `archive`, which finds the disk
-//! locations.
+//! Owns the plan from the moment the job goes out until its bytes come back. Never trusts the disk.
+//! Next: `archive`, which finds the slots.
 
 use super::disk::{DiskOp, FileName};
 use super::error::StorageError;
@@ -12,8 +12,7 @@ use crate::record::{ChecksumSeed, Record};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Whether the record at `slot` is close enough after offset `end` to be fetched by the same read. An archived entry
-/// may be stored before its predecessor.
+/// Whether a read that ends at offset `end` can go on to `slot`. An archived entry may lie before its predecessor.
 pub(super) fn is_within_reach(end: u64, slot: Slot) -> bool {
     slot.offset().checked_sub(end).is_some_and(|gap| !READ_GAP_BYTES_MAX.is_exceeded_by(gap))
 }
@@ -41,7 +40,7 @@ impl ReadPlan {
         *self.slots.last().expect("a plan begins with an entry")
     }
 
-    /// Adds the next entry, unless it is not stored close after the previous one or makes the read too long.
+    /// Adds the next entry, unless it lies elsewhere or makes the read too long.
     fn extend(&mut self, slot: Slot, bytes_max: usize) -> bool {
         let last = self.last_slot();
         let fits = slot.segment() == last.segment()
@@ -65,13 +64,13 @@ impl ReadPlan {
         FileName::Segment(self.slots[0].segment())
     }
 
-    /// The index of the first entry to read.
+    /// The first index asked for.
     #[must_use]
     pub fn first(&self) -> LogIndex {
         self.first
     }
 
-    /// The disk location of an entry, if the plan includes it.
+    /// The slot of an entry, if the plan includes it.
     pub(super) fn slot(&self, index: LogIndex) -> Option<Slot> {
         let at = index.0.checked_sub(self.first.0)?;
         self.slots.get(usize::try_from(at).ok()?).copied()
@@ -88,7 +87,7 @@ impl ReadPlan {
         (entries > 0).then_some(LogIndex(self.first.0 + entries))
     }
 
-    /// The index after the last entry to read.
+    /// The index after the last that is asked for.
     #[must_use]
     pub fn end(&self) -> LogIndex {
         LogIndex(self.first.0 + self.slots.len() as u64)

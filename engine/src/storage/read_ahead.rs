@@ -1,19 +1,19 @@
 //! Detects sequential reads, and chooses the range that the kernel should prefetch.
 //!
-//! A consumer with a backlog reads the log in order, one batch of messages at a time, and each read would wait for the
-//! disk. The kernel reads ahead only while a file stays open, and a node's reader thread closes its files. Owns the
-//! prediction, but no data: that is in the page cache. Never prefetches more than a reader has read in sequence, so
+//! A receiver that works off a backlog reads the log in order, one delivery at a time, and each would wait
+//! for the disk. The kernel reads ahead only while a file stays open, and a node's reader thread closes its files. Owns
+//! the prediction, but no data: that is in the page cache. Never prefetches more than a reader has read in sequence, so
 //! scattered reads stay small. Next: `server::disk`, which asks the kernel.
 
 use super::disk::FileName;
 use alloc::collections::VecDeque;
 use core::ops::Range;
 
-/// The maximum number of bytes to prefetch past the last read: two batches of messages.
+/// How far to prefetch past the last read at most: two deliveries.
 const AHEAD_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// Prefetching starts once a reader has read this many bytes sequentially.
+/// What a reader has read in sequence before anything is prefetched for it.
 const STREAK_BYTES_MIN: u64 = 32 * 1024;
-/// The maximum number of sequential readers that are tracked. Consumers of different queues read at different offsets.
+/// Receivers of different queues read at different places.
 const CURSORS_MAX: usize = 16;
 
 /// The position of one sequential reader.
@@ -24,7 +24,7 @@ struct Cursor {
     end: u64,
     /// The end of the range already prefetched.
     asked_to: u64,
-    /// The length of the reader's sequential run: the bytes read, minus the bytes skipped.
+    /// Bytes that it has read, less those that it has skipped.
     streak_bytes: u64,
 }
 
@@ -38,7 +38,7 @@ impl ReadAhead {
     /// Records a read, and returns the range to prefetch, if any. The first read at a position prefetches nothing: most
     /// such reads fetch a single message.
     pub fn after(&mut self, file: FileName, read: Range<u64>) -> Option<Range<u64>> {
-        // A read still counts as sequential after a gap, which may hold headers and other consumers' messages.
+        // Gaps allow for headers and other receivers' messages.
         let goes_on = |cursor: &Cursor| {
             let reach = cursor.end + cursor.streak_bytes;
             cursor.file == file && (cursor.end..=reach).contains(&read.start)
@@ -48,7 +48,7 @@ impl ReadAhead {
         let before = known.as_ref().map_or(0, |it| it.streak_bytes - (read.start - it.end));
         let streak_bytes = (before + read.end - read.start).min(AHEAD_BYTES_MAX);
         let wanted_to = read.end + streak_bytes;
-        // Prefetch again only once half of the prefetched range is consumed, to save a system call on most reads.
+        // Refill only once half is used, to save a system call on most reads.
         let asks = before >= STREAK_BYTES_MIN && asked_to < wanted_to - streak_bytes / 2;
         if self.cursors.len() == CURSORS_MAX {
             self.cursors.pop_front();

@@ -4,12 +4,11 @@
 //! `recovery::replay`, which builds the log from the results.
 //!
 //! A flush starts only after the previous one was synced. So a bad flush with a valid one anywhere after it was once
-//! durable and is now damaged: it leaves a *hole* in the log, and truncating it would forget acknowledged entries. A
-//! bad flush with nothing after it is either torn (never acknowledged) or damaged. A torn write lacks sectors: the file
-//! ends early, or they read as zeros or as `filler`. So a bad flush that has all its sectors is damaged, and leaves a
-//! hole too. If sectors may be absent, one log alone cannot distinguish the two cases (Alagappan et al.,
-//! "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018), and the whole flush is truncated, since a flush
-//! is atomic.
+//! durable and is now damaged: it is a *hole*, and truncating it would forget acknowledged entries. A bad flush with
+//! nothing after it is either torn (never acknowledged) or damaged. A torn write lacks sectors: the file ends early, or
+//! they read as zeros or as `filler`. So a bad flush that has all its sectors is damaged, and a hole. If sectors may be
+//! absent, one log alone cannot distinguish the two cases (Alagappan et al., "Protocol-Aware Recovery for
+//! Consensus-Based Storage", FAST 2018), and the whole flush is truncated, since a flush is atomic.
 //!
 //! After a hole the scan resumes at the next valid flush. A header's checksum covers its location, so no header is
 //! mistaken for another. Each header repeats the previous flush's span of entries.
@@ -39,7 +38,7 @@ const BLANK_BYTES: usize = 32;
 pub struct Expected {
     /// The segment's number.
     pub segment: u64,
-    /// The sequence number of the segment's first flush; `None` if the earlier segments are gone.
+    /// The sequence of its first flush; `None` if the log before it is gone.
     pub sequence: Option<u64>,
     /// Whether no later segment exists: only then can its end be torn.
     pub is_last: bool,
@@ -51,17 +50,17 @@ pub struct Expected {
 /// An intact record found by a scan.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ScannedRecord {
-    /// The entry's log index. Unless the record is an archived copy, it replaces all log entries from this index on.
+    /// Its index; unless it is archived, it replaces whatever the log holds from there on.
     pub index: LogIndex,
     /// The term of the leader that created the entry.
     pub term: Term,
-    /// The timestamp that the leader gave the entry.
+    /// The leader's stamp on the entry.
     pub hlc: Hlc,
-    /// Whether the record is a rewritten copy of a committed entry. Such a copy does not move the log's end.
+    /// Whether it is a copy of a committed entry: it says nothing about where the log ends.
     pub is_archived: bool,
-    /// The offset in the segment, in bytes.
+    /// Bytes from the segment's start.
     pub offset: u64,
-    /// The record's size in bytes, including its header.
+    /// Bytes, header included.
     pub len: usize,
 }
 
@@ -70,13 +69,13 @@ pub struct ScannedRecord {
 pub struct ScannedFlush {
     /// The verified header.
     pub header: FlushHeader,
-    /// The offset of the flush's header in the segment, in bytes.
+    /// Bytes from the segment's start to the header.
     pub offset: u64,
     /// Its intact records, in file order.
     pub records: Vec<ScannedRecord>,
     /// The offset and payload of each membership record.
     pub memberships: Vec<(u64, Bytes)>,
-    /// The offset and the kind of the damage, if the flush is damaged.
+    /// Where and how it is damaged, if it is.
     pub damage: Option<(u64, Damage)>,
 }
 
@@ -112,7 +111,7 @@ pub enum Found<'a> {
     Flush(&'a ScannedFlush),
     /// An unknown number of damaged flushes, up to the next valid one or the segment's end.
     Gap {
-        /// The offset in the segment, in bytes.
+        /// Bytes from the segment's start.
         offset: u64,
         /// What is wrong.
         damage: Damage,
@@ -127,7 +126,7 @@ struct Window<'a, D: Disk> {
     file: FileName,
     /// Bytes of the file.
     len: usize,
-    /// The file offset at which the buffered `bytes` begin.
+    /// Where `bytes` begin.
     offset: usize,
     bytes: Bytes,
 }
@@ -155,7 +154,7 @@ impl<'a, D: Disk> Window<'a, D> {
     }
 }
 
-/// A scan result that is queued and has not been returned yet.
+/// A result that has not been returned yet.
 #[derive(Clone, Copy, Debug)]
 enum Next {
     /// The flush that was scanned last.
@@ -175,10 +174,10 @@ pub struct Scan<'a, D: Disk> {
     flush: ScannedFlush,
     next: VecDeque<Next>,
     is_after_gap: bool,
-    /// The offset and the sequence number at which the next flush is expected.
+    /// The offset and sequence at which the next flush is expected.
     start: usize,
     due: u64,
-    /// The end of the valid data. Later bytes are a torn write or preallocated filler.
+    /// Bytes from this offset on are torn, or filler.
     end: usize,
     last_flush_offset: u64,
 }
@@ -240,9 +239,8 @@ impl<'a, D: Disk> Scan<'a, D> {
         }
     }
 
-    /// Decides whether a last segment without an intact header or flush is torn or damaged. A header is synced before
-    /// the segment's first flush is written, and the first segment's header before the directory gets its identity
-    /// file.
+    /// Judges a last segment in which neither the header nor any flush is whole. The header is synced
+    /// before the first flush is written; the first segment's before the directory gets its identity.
     fn without_header(mut self, damage: Damage) -> Result<Self, StorageError> {
         let is_first = self.expected.segment == SEGMENT_FIRST;
         let is_lost =
@@ -330,7 +328,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         self.end as u64
     }
 
-    /// The number of bytes after the durable ones, excluding preallocated filler. Valid once the scan is finished.
+    /// The bytes after the durable ones that are no filler, valid once the scan is finished.
     pub(super) fn torn_bytes(&mut self) -> Result<u64, StorageError> {
         let mut torn = 0;
         for start in (self.end..self.window.len).step_by(FLUSH_ALIGNMENT) {
@@ -340,8 +338,8 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(torn)
     }
 
-    /// Ends the scan at `from` if only preallocated filler follows. Even a closed segment may have filler, if recovery
-    /// began the next segment and the power failed before the filler was truncated.
+    /// Ends the scan at `from` if only filler follows. A segment after which recovery began another may still have
+    /// some, if the power failed before it was cut off.
     fn end_at_filler(&mut self, from: usize) -> Result<(), StorageError> {
         for start in (from..self.end).step_by(FLUSH_ALIGNMENT) {
             if !filler::is_unit(self.window.at(start, FLUSH_ALIGNMENT)?) {
@@ -356,7 +354,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         if self.next.is_empty() { self.find_next() } else { Ok(()) }
     }
 
-    /// Scans the next flush, if any, and queues it as a result, along with any unreadable regions around it.
+    /// Scans the next flush, if any, and queues it with the gaps around it.
     fn find_next(&mut self) -> Result<(), StorageError> {
         self.end_at_filler(self.start)?;
         if self.start >= self.end {
@@ -430,7 +428,7 @@ impl<'a, D: Disk> Scan<'a, D> {
     }
 
     /// Reads the flush at `start` into `self.flush`, noting any damage. The inner error means that there is no valid
-    /// header with a sequence number of at least `due`.
+    /// header with a sequence of at least `due`.
     fn scan_flush(&mut self, start: usize, due: u64) -> Result<Result<(), Damage>, StorageError> {
         let Some(header) = self.flush_header(start)? else {
             return Ok(Err(Damage::FlushHeader { sequence: due }));
@@ -465,7 +463,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(if_intact(header, self.window.file, place.offset)?.filter(FlushHeader::is_sound))
     }
 
-    /// The offset of the first flush at or after `from` whose sequence number is at least `sequence`.
+    /// The offset of the first flush at or after `from` whose sequence is at least `sequence`.
     fn next_flush(&mut self, from: usize, sequence: u64) -> Result<Option<usize>, StorageError> {
         let first = from.next_multiple_of(FLUSH_ALIGNMENT);
         for start in (first..self.window.len).step_by(FLUSH_ALIGNMENT) {
@@ -477,8 +475,8 @@ impl<'a, D: Disk> Scan<'a, D> {
     }
 }
 
-/// Verifies the records in `bytes` and adds them to `flush`. If the flush is damaged, keeps only the records that are
-/// known to be either log entries or copies.
+/// Verifies the records in `bytes` and adds them to `flush`. If the flush is damaged, keeps only the records whose role
+/// is certain.
 fn take_records(
     owner: &Owner,
     segment: u64,
@@ -526,7 +524,7 @@ fn take_records(
     }
     if flush.damage.is_none() && (digest != header.record_digest || at != bytes.len()) {
         flush.damage = Some((flush.offset, Damage::Digest { sequence }));
-        // The digest does not show which record is wrong, so all records of the flush are dropped.
+        // The wrong record cannot be identified, so none is trusted.
         flush.records.clear();
     }
     if flush.damage.is_some() {
@@ -535,8 +533,8 @@ fn take_records(
     Ok(())
 }
 
-/// Keeps the records of a damaged flush whose role (log entry or copy) is certain. Keeps none if one write request
-/// replaced entries of another within the flush, since a record could belong to either.
+/// Keeps the records of a damaged flush whose role (log entry or copy) is certain. Keeps none if one persist replaced
+/// entries of another within the flush, since a record could belong to either.
 fn keep_certain(flush: &mut ScannedFlush) {
     let span = flush.header.entries;
     let log_count = flush.header.record_count.saturating_sub(flush.header.archived_count);

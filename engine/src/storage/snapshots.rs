@@ -2,10 +2,10 @@
 //!
 //! Owns the saved snapshots and the one being written. Never decides when a snapshot is made. A snapshot is written to
 //! a temporary file in pieces, each synced, so that no commit waits for more than one piece. The file is renamed once
-//! all log writes queued before it are durable, so the log is never shorter than a snapshot made from it. Two
-//! generations are kept, in case the newer one is damaged, and an older one while it is being sent to a follower.
+//! all persists queued before it are durable, so the log is never shorter than a snapshot made from it. Two generations
+//! are kept, in case the newer one is damaged, and an older one while a follower is getting it.
 //!
-//! The state is streamed to disk, so a large one is never entirely in memory. Next: `recovery::choose_snapshot`.
+//! The state is written as it comes, so a large one is never whole in memory. Next: `recovery::choose_snapshot`.
 
 use super::disk::{DiskOp, FileName};
 use super::format::{self, Owner};
@@ -16,14 +16,14 @@ use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// A snapshot that is durable under its final file name.
+/// A snapshot that is durable under its name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Saved {
-    /// The index of the last entry that the snapshot covers.
+    /// The last entry in it.
     pub(super) index: LogIndex,
-    /// The term of the last entry that the snapshot covers.
+    /// The term of that entry.
     pub(super) term: Term,
-    /// The offset of the snapshot's state in its file, in bytes.
+    /// Where its state begins, bytes from the file's start.
     pub(super) state_offset: u64,
     /// Bytes of the state.
     pub(super) state_bytes: u64,
@@ -41,16 +41,15 @@ impl Saved {
 /// A snapshot that is not durable yet.
 #[derive(Debug)]
 struct Unsaved {
-    /// The snapshot's metadata. Its size field counts the state received so far.
+    /// Its size is that of the state so far.
     meta: SnapshotMeta,
-    /// The pieces of the state that are not written yet.
+    /// What is not written yet.
     pieces: VecDeque<Bytes>,
-    /// Set once the state is complete: the log write that must be durable before this snapshot.
+    /// Once the state is complete: it becomes durable after this persist.
     after: Option<IoId>,
-    /// The size of the file's header and metadata; 0 until writing has begun.
+    /// Bytes of header and description; 0 until the file is begun.
     head_bytes: u64,
-    /// Whether the header and metadata are still to be written. Space is reserved for them if the state's size and
-    /// checksum were not known at first.
+    /// Whether the file begins with room for its head, because size and checksum were not known.
     lacks_head: bool,
     written: u64,
 }
@@ -59,15 +58,14 @@ struct Unsaved {
 #[derive(Debug)]
 pub(super) struct Snapshots {
     piece_bytes_max: usize,
-    /// The durable snapshots, oldest first; at most two.
+    /// Oldest first; at most two.
     saved: Vec<Saved>,
-    /// The snapshots that are being sent to followers. `retained` keeps those of them that are outdated.
+    /// The snapshots that followers are getting, and the outdated ones that stay for that reason.
     pinned: Vec<LogIndex>,
     retained: Vec<Saved>,
     /// Damaged snapshots and leftovers of a crash. They are deleted when the next snapshot is saved.
     others: Vec<LogIndex>,
-    /// The snapshots that are not durable yet. The first is being written to the temporary file; only the last may be
-    /// incomplete.
+    /// The first has the temporary file; only the last may be incomplete.
     unsaved: VecDeque<Unsaved>,
     /// Whether the temporary file holds an abandoned snapshot.
     has_leftover: bool,
@@ -86,8 +84,8 @@ impl Snapshots {
         }
     }
 
-    /// Queues one step of writing a snapshot. A finished snapshot becomes durable after the log write `after`. It
-    /// replaces the snapshot queued before it, unless `is_counted_on` returns true for that one.
+    /// Queues a step. A finished snapshot becomes durable after the persist `after`. It replaces the snapshot that
+    /// waits before it, unless `is_counted_on` returns true for that one.
     pub(super) fn write(
         &mut self,
         write: SnapshotWrite,
@@ -119,7 +117,7 @@ impl Snapshots {
         }
     }
 
-    /// The bytes of snapshots that are buffered in memory and not yet passed to a write job.
+    /// Bytes that wait in memory for a job.
     pub(super) fn unwritten_bytes(&self) -> u64 {
         self.unsaved.iter().map(|it| it.head_bytes + it.meta.bytes - it.written).sum()
     }
@@ -171,8 +169,8 @@ impl Snapshots {
         self.saved.last().map_or(LogIndex::ZERO, |saved| saved.index)
     }
 
-    /// Adds the next piece of a snapshot to a write job. `durable` is the last log write that is durable when the piece
-    /// is written. Returns the snapshot that the job makes durable, if any.
+    /// Adds the next piece to a job. `durable` is the last persist that is durable when the piece is written. Returns
+    /// the snapshot that the job makes durable, if any.
     #[inline]
     pub(super) fn next_piece(
         &mut self,
@@ -242,8 +240,7 @@ impl Snapshots {
         Some((next.index, next.state_bytes))
     }
 
-    /// Plans a read of `len` bytes of a snapshot's state at `offset`, fewer at its end; `None` if the snapshot was
-    /// deleted.
+    /// A read of `len` bytes of a snapshot's state at `offset`, fewer at its end; none if it is gone.
     pub(super) fn read(&self, index: LogIndex, offset: u64, len: usize) -> Option<DiskOp> {
         let saved = self.saved.iter().chain(&self.retained).find(|saved| saved.index == index)?;
         let offset = offset.min(saved.state_bytes);

@@ -1,6 +1,6 @@
-//! The store: the single entry point to log, archive, snapshots and scrub.
+//! The store: the one door to log, archive, snapshots and scrub.
 //!
-//! Owns the current write job, and the order in which the parts add to it. Never performs an operation of a running
+//! Owns the job of the write lane, and the order in which the parts add to it. Never performs an operation of a running
 //! node: it issues jobs and handles their results. Next: `log`.
 
 use super::archive::{Archive, CleaningPlan, Places};
@@ -40,22 +40,22 @@ pub struct Store {
     under_way: Option<UnderWay>,
 }
 
-/// The write job that is in progress.
+/// The job of the write lane that is being performed.
 #[derive(Clone, Copy, Debug)]
 struct UnderWay {
     has_flush: bool,
-    /// The last index of the snapshot that this job makes durable, if any.
+    /// The snapshot that it makes durable.
     snapshot: Option<LogIndex>,
 }
 
-/// What a write job has made durable.
+/// What a job of the write lane made durable.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Written {
-    /// The id of the last write request (`Persist`) that became durable, if any. All earlier ones are durable too.
+    /// Every persist up to this one, if there was one.
     pub io: Option<IoId>,
-    /// The last index of the snapshot that became durable, if any.
+    /// The snapshot up to this entry.
     pub snapshot: Option<LogIndex>,
-    /// Entries whose repair is now durable, or was cancelled because they are no longer needed.
+    /// Entries whose repair is durable, or was cancelled because they were released.
     pub archived: Vec<LogIndex>,
 }
 
@@ -128,8 +128,8 @@ impl Store {
     /// they are durable. A reset waits until its snapshot is durable.
     ///
     /// # Panics
-    /// If `persist` is not newer than the previous one, its records are not consecutive or leave a gap, or the snapshot
-    /// of its reset was never passed to the store.
+    /// If the persist is not newer than the last, its records are not consecutive or leave a gap, or
+    /// the snapshot of its reset was never handed over.
     pub fn persist(&mut self, persist: Persist) {
         if let Some(reset) = &persist.reset {
             assert!(self.snapshots.is_known(reset.snapshot), "the snapshot comes before the reset");
@@ -138,7 +138,7 @@ impl Store {
         self.log.persist(persist);
     }
 
-    /// Queues a snapshot. It is written in pieces between flushes, and becomes durable after every log write queued
+    /// Queues a snapshot. It is written in pieces between flushes, and becomes durable after every persist queued
     /// before it. It replaces a snapshot that is still queued, unless a queued reset refers to that one.
     ///
     /// # Panics
@@ -152,26 +152,26 @@ impl Store {
         self.write_snapshot(SnapshotWrite::Finish { checksum });
     }
 
-    /// Like [`save_snapshot`](Self::save_snapshot), but one piece at a time. The caller must limit the [buffered
-    /// bytes](Self::unwritten_snapshot_bytes).
+    /// Like [`save_snapshot`](Self::save_snapshot), a step at a time. The caller bounds the
+    /// [bytes that wait](Self::unwritten_snapshot_bytes).
     pub(crate) fn write_snapshot(&mut self, write: SnapshotWrite) {
         let is_named = |index| self.log.queued_resets().any(|reset| reset.snapshot == index);
         self.snapshots.write(write, self.log.last_io(), is_named);
     }
 
-    /// The bytes of snapshots that are buffered in memory and not yet passed to a write job.
+    /// Bytes of snapshots that wait in memory for a job.
     pub(crate) fn unwritten_snapshot_bytes(&self) -> u64 {
         self.snapshots.unwritten_bytes()
     }
 
-    /// Protects these snapshots, which are being sent to followers, from deletion until a later call omits them.
+    /// Keeps the files of these snapshots, which followers are getting, until they are left out of a later call.
     pub(crate) fn pin_snapshots(&mut self, indices: impl Iterator<Item = LogIndex>) {
         self.snapshots.pin(indices);
     }
 
-    /// The next write job; `None` if there is nothing to do, or while one is in progress. It makes queued changes
-    /// durable, all of them unless they exceed a whole segment; besides, it writes at most one piece of a snapshot and
-    /// deletes at most one segment.
+    /// A job for the write lane; none if there is nothing to do, or while one is under way. It makes
+    /// queued changes durable, all of them unless they exceed a whole segment; besides, it writes at
+    /// most one piece of a snapshot and deletes at most one segment.
     pub fn next_write(&mut self, id: JobId) -> Option<Job> {
         if self.under_way.is_some() {
             return None;
@@ -188,7 +188,7 @@ impl Store {
         Some(Job { id, lane: Lane::Write, ops })
     }
 
-    /// Adds a flush with the queued log writes and record copies to `ops`. Returns false if there is nothing to write.
+    /// Adds a flush of the log's persists and the archive's copies. Returns false if there is nothing to write.
     fn write_flush(&mut self, ops: &mut Vec<DiskOp>) -> bool {
         let Self { log, archive, snapshots, .. } = self;
         let batch = log.next_batch(snapshots);
@@ -218,10 +218,10 @@ impl Store {
         while self.delete_oldest(ops) {}
     }
 
-    /// Records that the current write job has succeeded, and returns what it made durable.
+    /// The job of the write lane has succeeded: what it carried is durable.
     ///
     /// # Panics
-    /// If no write job is in progress.
+    /// If none is under way.
     pub fn write_done(&mut self) -> Written {
         let done = self.under_way.take().expect("a job of the write lane was under way");
         if done.snapshot.is_some() {
@@ -232,9 +232,9 @@ impl Store {
         Written { io, snapshot: done.snapshot, archived }
     }
 
-    /// Sets whether space is preallocated in the open segment, which speeds up the syncs of small flushes. Off by
-    /// default. The preallocated filler takes up to 256 KiB that [`disk_bytes`](Self::disk_bytes) leaves out, so switch
-    /// it off when space runs short.
+    /// Sets whether the open segment is filled ahead of small flushes, which makes their syncs quicker. Off at first.
+    /// The filler takes up to 256 KiB that [`disk_bytes`](Self::disk_bytes) leaves out, so switch it off when space
+    /// runs short.
     pub fn fill_ahead(&mut self, is_on: bool) {
         self.log.fill_ahead(is_on);
     }
@@ -268,8 +268,8 @@ impl Store {
         Some((Job::read(id, [plan.op()]), plan))
     }
 
-    /// The length of an entry's record and, if it can be read partially, the pages that hold these parts of its
-    /// payload. `None` whenever [`plan_read`](Self::plan_read) would return `None`.
+    /// The length of an entry's record, and the pages that hold these parts of its payload if it can have any. `None`
+    /// where [`plan_read`](Self::plan_read) has no plan.
     pub(crate) fn locate(
         &self,
         index: LogIndex,
@@ -279,14 +279,14 @@ impl Store {
         Some((slot.len(), Pages::of(index, slot, parts)))
     }
 
-    /// Plans a read job that fetches one entry; see [`plan_read`](Self::plan_read).
+    /// A job for the read lane that fetches one entry; see [`plan_read`](Self::plan_read).
     #[must_use]
     pub fn plan_read_one(&self, index: LogIndex, id: JobId) -> Option<(Job, ReadPlan)> {
         self.plan_read(index, index.next(), 0, id)
     }
 
-    /// Plans a read job that fetches `len` bytes of a snapshot's state at `offset`, fewer at its end; `None` if that
-    /// snapshot is not saved yet or was deleted.
+    /// A job for the read lane that fetches `len` bytes of a snapshot's state at `offset`, fewer at
+    /// its end; `None` if that snapshot is not saved yet or was deleted.
     #[must_use]
     pub fn plan_snapshot_read(
         &self,
@@ -339,7 +339,7 @@ impl Store {
     /// Drops the archived entries before the log's first that are not in `live`. Returns, in order, the entries that
     /// need repair: live ones that the archive lacks, and damaged ones in the log.
     ///
-    /// Call this after opening the store and after a log write that resets the log. Cleaning waits for the first call.
+    /// Call this after opening the store and after a persist that resets the log. Cleaning waits for the first call.
     ///
     /// # Panics
     /// If `live` is not in ascending order.
@@ -347,13 +347,12 @@ impl Store {
         self.settle_range(LogIndex::ZERO..LogIndex(u64::MAX), live)
     }
 
-    /// The index of the archived entry at position `count`, counting from 0, among those at or after `from`.
+    /// The archived entry that comes `count` after the first one from `from` on.
     pub(crate) fn nth_archived(&self, from: LogIndex, count: usize) -> Option<LogIndex> {
         self.archive.places().indices_from(from).nth(count)
     }
 
-    /// Like [`settle`](Self::settle), but only for the entries in `range`. Call it for consecutive ranges, the last of
-    /// which ends at the greatest index.
+    /// [`settle`](Self::settle) for one of consecutive ranges, of which the last ends at the greatest index.
     pub(crate) fn settle_range(
         &mut self,
         range: Range<LogIndex>,
@@ -382,8 +381,8 @@ impl Store {
         self.archive.mark_unreadable(&mut self.log, plan, index)
     }
 
-    /// Finds mostly dead records among the given archived entries, each paired with its live bytes. Returns those of
-    /// which less than `1 / parts` is live, each with its dead bytes.
+    /// Takes archived entries with their live bytes. Returns the entries of which less than `1 / parts` is live, each
+    /// with its dead bytes.
     #[must_use]
     pub fn sparse(&self, entries: &[(LogIndex, u32)], parts: u64) -> Vec<(LogIndex, u64)> {
         self.archive.sparse(entries, parts)
@@ -408,7 +407,7 @@ impl Store {
         self.archive.take_uncleaned(&mut self.log, plan)
     }
 
-    /// Plans the next read job of the background scrub; `None` if there is nothing to read.
+    /// Plans the next scrub job for the read lane; `None` if there is nothing to read.
     /// [`take_scrubbed`](Self::take_scrubbed) must follow.
     pub fn plan_scrub(&mut self, id: JobId) -> Option<(Job, ScrubPlan)> {
         let Self { log, archive, snapshots, .. } = self;
@@ -434,7 +433,7 @@ impl Store {
         self.scrub.take_failed(Stored { log, archive, snapshots }, plan)
     }
 
-    /// The bytes that one complete scrub pass reads.
+    /// Bytes that a round reads.
     #[must_use]
     pub fn scrubbed_bytes(&self) -> u64 {
         // With small flushes, checking the headers means reading the whole segments.
@@ -496,7 +495,7 @@ impl Store {
         self.log.owner().record_seed()
     }
 
-    /// Whether a write job is in progress.
+    /// Whether a job of the write lane is under way.
     #[must_use]
     pub fn is_writing(&self) -> bool {
         self.under_way.is_some()
@@ -508,7 +507,7 @@ impl Store {
         self.log.segments().count()
     }
 
-    /// The total size of all segments, including the flush that is being written.
+    /// Bytes in all segments, with the flush under way.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.log.segments().bytes()

@@ -1,7 +1,7 @@
-//! Error bounds of the log entries' timestamps (*stamps*), relative to true time.
+//! Error bounds of the stamps in the log, relative to true time.
 //!
-//! The leader knows the bound when it timestamps an entry, and logs a wider bound before the first entry that needs it.
-//! So every member knows the bound of every message, across leaders, at a few bytes per change and none per message.
+//! The leader knows the bound as it stamps, and logs a wider bound before the first entry that needs it. So every
+//! member knows the bound of every message, across leaders, at a few bytes per change and none per message.
 //! Next: `engine::stamping` for when a leader logs a bound.
 
 use super::ClusterTime;
@@ -14,14 +14,14 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-/// How many changes of the error bound are kept. Older ones are merged into a single bound, the widest of them.
+/// The number of changes kept; older changes are merged into their widest bound.
 const REMEMBERED: usize = 64;
 /// Bounds are powers of two in milliseconds, up to this exponent. A wider bound counts as unknown.
 const EXPONENT_MAX: u8 = 10;
-/// The resolution of entry timestamps.
+/// Stamps are whole milliseconds.
 const RESOLUTION: Micros = Micros::from_millis(1);
 
-/// The maximum error of entry timestamps, from a given entry on.
+/// The error bound of stamps, starting at an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct StampBound {
@@ -34,7 +34,7 @@ pub struct StampBound {
 }
 
 impl StampBound {
-    /// The error bound that covers a timestamp of `log`, issued when cluster time is `time`.
+    /// The bound needed for a stamp of log time `log`, made at cluster time `time`.
     pub(crate) fn needed(log: Micros, time: Option<ClusterTime>) -> Self {
         let Some(ClusterTime { claim, is_known, .. }) = time else { return Self::default() };
         let off = claim.latest.since(log).max(log.since(claim.earliest)) + RESOLUTION;
@@ -44,8 +44,7 @@ impl StampBound {
         Self { from: LogIndex::ZERO, within_millis, is_known: is_known && within_millis.is_some() }
     }
 
-    /// Whether this bound is stricter than `other`: it allows a smaller error, or it is based on time servers and
-    /// `other` is not.
+    /// Whether a stamp within `other` may violate this bound.
     pub(crate) fn promises_more_than(&self, other: &Self) -> bool {
         let is_nearer = match (self.within_millis, other.within_millis) {
             (None, _) => false,
@@ -55,7 +54,7 @@ impl StampBound {
         is_nearer || self.is_known && !other.is_known
     }
 
-    /// The tightest error bound that is implied by both `self` and `other`, that is, the looser of the two.
+    /// The tightest bound that covers both.
     pub(crate) fn or(&self, other: &Self) -> Self {
         Self {
             from: self.from,
@@ -84,17 +83,17 @@ impl StampBound {
     }
 }
 
-/// The history of the timestamp error bounds recorded in the log.
+/// The history of the bounds in the log.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 pub struct StampBounds {
-    /// The widest of the bounds evicted from `changes`, applying from the first entry that any of them covered.
+    /// One bound that covers all evicted changes, starting at the first of them.
     older: Option<StampBound>,
     /// In ascending order of `from`.
     changes: VecDeque<StampBound>,
 }
 
 impl StampBounds {
-    /// The error bound of an entry's timestamp.
+    /// The error bound of an entry's stamp.
     #[must_use]
     pub fn of(&self, index: LogIndex) -> StampBound {
         let later = self.changes.partition_point(|bound| bound.from <= index);
@@ -105,7 +104,7 @@ impl StampBounds {
         known.unwrap_or_default()
     }
 
-    /// The error bound of the latest entries' timestamps.
+    /// The bound of the latest entries.
     #[must_use]
     pub fn latest(&self) -> StampBound {
         self.changes.back().copied().unwrap_or_default()

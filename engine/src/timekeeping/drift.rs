@@ -1,35 +1,34 @@
 //! The drift of a node's steady clock, measured against its time servers.
 //!
-//! Two time readings (`Claim`s) taken far enough apart give the clock's rate, to within their errors. Next:
-//! `time_claim` for how a rate is used.
+//! Two claims far enough apart give the rate, to within their errors. Next: `time_claim` for how a rate is used.
 
 use crate::time::Micros;
 use crate::time_claim::{Claim, Rate};
 use alloc::collections::VecDeque;
 
-/// The minimum interval between stored time readings.
+/// The minimum interval between stored claims.
 const APART: Micros = Micros::from_secs(15 * 60);
-/// The number of stored time readings; together they span an hour.
+/// The number of stored claims: they span an hour.
 const REMEMBERED: usize = 5;
-/// A drift measurement is discarded if its error is at least this many parts per billion.
+/// A measurement with this error or more is discarded.
 const ERROR_PPB_MAX: u32 = 50_000;
-/// Extra error, in parts per billion, that allows for the clock's rate changing with temperature.
+/// Allowance for changes of the rate with temperature.
 const WANDER_PPB: u32 = 20_000;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Drift {
-    /// The time servers' readings, each with the local steady clock's value when it was taken, oldest first.
+    /// Claims and when they were true, on the steady clock, oldest first.
     claims: VecDeque<(Micros, Claim)>,
     measured: Option<Rate>,
 }
 
 impl Drift {
-    /// The steady clock's measured drift; `None` until the measurement is accurate enough.
+    /// The rate, once it is known well enough.
     pub(super) fn measured(&self) -> Option<Rate> {
         self.measured
     }
 
-    /// Records the time servers' current combined reading, and updates the drift measurement.
+    /// Records the time servers' current combined claim.
     pub(super) fn note(&mut self, steady: Micros, claim: Claim) {
         let Some((oldest_at, oldest)) = self.claims.front().copied() else {
             return self.claims.push_back((steady, claim));
@@ -52,7 +51,7 @@ impl Drift {
     }
 }
 
-/// The clock drift between two time readings taken `span` apart, if their errors are small enough relative to `span`.
+/// The rate between two claims, if their errors are small enough relative to `span`.
 fn measure(span: Micros, then: &Claim, now: &Claim) -> Option<Rate> {
     let parts = |micros: u64| u128::from(micros) * 1_000_000_000 / u128::from(span.0);
     let error = u32::try_from(parts(then.error().0 + now.error().0)).ok()?;

@@ -1,5 +1,4 @@
-//! Time with error bounds. A *claim* is an interval that should contain true time. This module computes each member's
-//! own claim, combines the voters' claims into cluster time, and detects wrong clocks.
+//! Time with error bounds: each member's own claim, the voters' combined claim, and which clocks are wrong.
 //!
 //! Owns the exchange of claims between members, the requests to time servers, and cluster time. Order, elections and
 //! exactly-once depend on none of it. Sets no clock. Next: `time_claim` for the intervals, `bounds` for how the log
@@ -34,27 +33,26 @@ use rand::{Rng, SeedableRng};
 use servers::Servers;
 use source::Source;
 
-/// The maximum drift of an uncorrected clock. Quartz oscillators stay within half of this; virtual machines drift
-/// somewhat more.
+/// The maximum drift of an uncorrected clock. Crystals stay within half of it; virtual machines add some.
 pub const DRIFT_PPM: u32 = 200;
-/// The interval at which each other voter is polled for its time.
+/// The interval at which each member is polled.
 const ASK_EVERY: Micros = Micros::from_secs(1);
 /// The first retry delay for a member that has not answered yet; it doubles each time.
 const ASK_AGAIN_AFTER: Micros = Micros::from_millis(50);
-/// The longest delay before a time request is retried, while client commands wait for cluster time to be known.
+/// The longest retry delay while commands wait for the time.
 const ASK_AGAIN_MAX: Micros = Micros::from_millis(400);
-/// Time readings from another member are ignored once they are older than this.
+/// A member's claims expire after this time.
 const MEMBER_AGE_MAX: Micros = Micros::from_secs(10);
-/// Cluster time is recomputed at this interval, and extrapolated with the steady clock in between.
+/// Cluster time is recomputed at this interval, and aged in between.
 const AGREE_EVERY: Micros = Micros::from_millis(50);
 
 /// A member's report on its clocks.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct Report {
-    /// The member's own estimate of the time, as an interval, independent of other members.
+    /// The member's own claim, independent of other members.
     pub claim: Claim,
-    /// Whether `claim` comes from time servers, and not from the assumed accuracy of the wall clock.
+    /// Whether the claim comes from time servers, and not from the assumed accuracy of the wall clock.
     pub is_known: bool,
     /// The wall clock's reading, with its assumed maximum error.
     pub wall: Claim,
@@ -62,7 +60,7 @@ pub struct Report {
     pub servers: u8,
     /// The number of time servers that answer.
     pub servers_answering: u8,
-    /// A bitmask of the servers that contradict the combined estimate of all servers; bit 0 is the first server.
+    /// A bitmask of the servers that contradict the combined claim; bit 0 is the first server.
     pub servers_wrong: u8,
     /// How much faster true time passes than the steady clock, in parts per billion, if measured.
     pub drift_ppb: Option<i32>,
@@ -77,9 +75,9 @@ pub enum TimeMessage {
         /// A nonce that the answer must echo.
         id: u64,
     },
-    /// Responds to a `Question` with the sender's report on its clocks.
+    /// Answers a question with the sender's report.
     Answer {
-        /// The nonce from the request.
+        /// The nonce of the question.
         id: u64,
         /// The sender's clocks at the time of answering.
         report: Report,
@@ -94,7 +92,7 @@ pub enum TimeEffect {
     Send {
         /// The receiving member.
         to: NodeId,
-        /// The request or response to send.
+        /// The question or answer to send.
         message: TimeMessage,
     },
     /// Send a request to a time server, from a dedicated socket. Pass replies to
@@ -111,47 +109,45 @@ pub enum TimeEffect {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct ClusterTime {
-    /// An interval that contains true time, provided that fewer than half of the voters' clocks are wrong.
+    /// Contains true time, if fewer than half of the voters are wrong.
     pub claim: Claim,
-    /// Whether a majority of the voters has its time from time servers. Otherwise the estimate relies on the assumed
+    /// Whether a majority of the voters has its time from time servers. Otherwise the claim relies on the assumed
     /// accuracy of wall clocks.
     pub is_known: bool,
-    /// The number of voters whose time estimates were used.
+    /// The number of voters whose claims were used.
     pub claims: u32,
     /// The total number of voters.
     pub voters: u32,
 }
 
-/// The polling state and recent time readings of another member.
+/// Another member.
 #[derive(Clone, Debug, Default)]
 struct Member {
     source: Source,
-    /// The outstanding time request: its nonce, and when it was sent, on the steady clock.
+    /// The latest question: its number, and when it was sent, on the steady clock.
     asked: Option<(u64, Micros)>,
     ask_at: Micros,
     pause: Micros,
-    /// The member's latest report on its clocks, and the local steady clock's readings when it was requested and
-    /// received.
+    /// Its latest report, and the steady-clock interval within which it was made.
     last_report: Option<([Micros; 2], Report)>,
 }
 
-/// One member's clock synchronisation: polls the other voters and the time servers, and computes cluster time.
+/// Keeps the time of one member.
 #[derive(Clone, Debug)]
 pub(crate) struct Timekeeper {
     node: NodeId,
     /// The steady clock minus the monotonic clock; `None` until the first reading.
     steady_ahead: Option<i64>,
-    /// The members whose time estimates are combined into cluster time.
+    /// The members whose claims make up cluster time.
     voters: Vec<NodeId>,
     members: BTreeMap<NodeId, Member>,
     servers: Servers,
     drift: Drift,
-    /// The steady clock's reading when cluster time was last computed, and the result.
+    /// The cluster's time, and when it was made, on the steady clock.
     agreed: (Micros, Option<ClusterTime>),
-    /// The time according to the voters' wall clocks when `agreed` was computed, if they all contradicted the only time
-    /// server.
+    /// What the wall clocks said then, if they all contradicted the only time server.
     dissent: Option<Claim>,
-    /// When `on_turn` first ran, on the monotonic clock.
+    /// The first turn, on the monotonic clock.
     started_at: Option<Micros>,
     /// Whether `agreed` must be recomputed because its inputs changed.
     is_stale: bool,
@@ -172,7 +168,7 @@ impl Timekeeper {
             dissent: None,
             started_at: None,
             is_stale: true,
-            // Alter the seed, so that these random numbers differ from those used for election timeouts.
+            // Not the stream that elections draw from.
             rng: Xoshiro256PlusPlus::seed_from_u64(seed ^ 0x7469_6d65),
             effects: Vec::new(),
         }
@@ -202,12 +198,11 @@ impl Timekeeper {
         self.drift.measured().unwrap_or(Rate::unknown(DRIFT_PPM))
     }
 
-    /// This member's own estimate of the time, and whether it comes from time servers.
+    /// This member's own claim, and whether it comes from time servers.
     fn own_claim(&self, now: Now) -> (Claim, bool) {
         let wall = self.servers.widen_near_leap(Claim::around(now.wall, now.wall_error));
         match self.servers.claim(self.steady(now), &self.rate()) {
-            // While the servers do not answer, the error of their last reading grows, until the wall clock is more
-            // accurate.
+            // The claim of silent servers widens with age, until the wall clock is more accurate.
             Some(claim) if claim.error() <= wall.error() => (claim, true),
             _ => (wall, false),
         }
@@ -227,8 +222,8 @@ impl Timekeeper {
         }
     }
 
-    /// Sends the requests that are due, and recomputes cluster time if needed. `voters` is empty until the cluster
-    /// level supports timekeeping.
+    /// Sends the requests that are due, and recomputes cluster time if needed. `voters` is empty until the members
+    /// agree on a level with timekeeping.
     pub(crate) fn on_turn(&mut self, now: Now, voters: &[NodeId]) {
         if self.steady_ahead.is_none() {
             return;
@@ -260,8 +255,7 @@ impl Timekeeper {
         }
     }
 
-    /// Polls the voters sooner, because client commands wait for cluster time. A voter with an outstanding request gets
-    /// longer to respond.
+    /// Asks the voters again soon, because commands wait for the time. An open question keeps its time to be answered.
     pub(crate) fn hurry(&mut self, now: Now) {
         for member in self.members.values_mut() {
             let pause = if member.asked.is_some() { ASK_AGAIN_MAX } else { ASK_AGAIN_AFTER };
@@ -280,8 +274,7 @@ impl Timekeeper {
         members.into_iter().chain(self.servers.next_deadline()).min()
     }
 
-    /// Handles a timekeeping message from another member. Returns the round-trip time if it is the response to the
-    /// outstanding request.
+    /// Handles a timekeeping message from another member. Returns the round trip, if the message ends one.
     pub(crate) fn on_message(
         &mut self,
         now: Now,
@@ -301,8 +294,7 @@ impl Timekeeper {
     fn on_answer(&mut self, now: Now, from: NodeId, id: u64, report: &Report) -> Option<Micros> {
         let (steady, rate) = (self.steady(now), self.rate());
         let member = self.members.get_mut(&from)?;
-        // Ignore responses to earlier requests: their round-trip time would be measured from the latest request, and be
-        // too short.
+        // Ignore answers to earlier questions: their round trip would be measured from the latest question.
         let (_, asked_at) = member.asked.take_if(|(asked, _)| *asked == id)?;
         let [_, on_the_way] = rate.true_span(steady.since(asked_at));
         let Claim { earliest, latest } = report.claim;
@@ -320,7 +312,7 @@ impl Timekeeper {
         let (steady, rate) = (self.steady(now), self.rate());
         let wall = self.servers.widen_near_leap(Claim::around(now.wall, now.wall_error));
         if self.servers.on_packet(server, packet, steady, &wall, &rate) {
-            // Restart the drift measurement: across a leap second it would show a drift that does not exist.
+            // Measured across a leap second, the clock would seem to be slow.
             self.drift.forget();
         }
         if let Some(claim) = self.servers.claim(steady, &rate) {
@@ -329,8 +321,7 @@ impl Timekeeper {
         self.is_stale = true;
     }
 
-    /// Combines the voters' time estimates into cluster time. Each voter reports only its own estimate: a relayed one
-    /// would wrongly count as an independent source.
+    /// Combines the voters' claims. Each reports only its own: a relayed claim would count as an independent source.
     fn agree(&self, now: Now, voters: &[NodeId]) -> Option<ClusterTime> {
         let (steady, rate) = (self.steady(now), self.rate());
         let claim_of = |voter: &NodeId| {

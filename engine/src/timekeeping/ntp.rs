@@ -1,7 +1,7 @@
 //! NTP requests and replies: RFC 5905, figure 8, without extensions.
 //!
-//! Encodes and parses the 48-byte packets. A request is almost empty, with a random nonce as its transmit timestamp:
-//! the nonce reveals nothing, and the reply must echo it. Next: `servers` for when requests are sent.
+//! Owns the 48 bytes. A request is almost empty, with a random nonce as its transmit timestamp: the nonce reveals
+//! nothing, and the reply must echo it. Next: `servers` for when requests are sent.
 
 use crate::time::Micros;
 use crate::time_claim::{Claim, Rate};
@@ -9,14 +9,14 @@ use crate::time_claim::{Claim, Rate};
 /// Bytes of an NTP request or reply.
 pub const PACKET_BYTES: usize = 48;
 
-/// The first byte of a request: leap indicator 0, version 4, mode 3 (client).
+/// Leap indicator 0, version 4, mode 3: a client.
 const QUESTION: u8 = 0x23;
 const MODE_SERVER: u8 = 4;
-/// The leap indicator value by which a server reports that its clock is unsynchronised.
+/// The clock of a server with this leap indicator is not set.
 const LEAP_UNKNOWN: u8 = 3;
 /// Servers at this stratum or above are unsynchronised.
 const STRATUM_NONE: u8 = 16;
-/// Seconds from the NTP epoch (1900) to the Unix epoch (1970).
+/// From 1900, where NTP begins, to 1970.
 const UNIX_EPOCH_SECONDS: u64 = 2_208_988_800;
 const ERA_SECONDS: u64 = 1 << 32;
 
@@ -33,7 +33,7 @@ pub(super) fn question(nonce: u64) -> [u8; PACKET_BYTES] {
 pub(super) enum Answer {
     /// The time, and whether a leap second ends this month. `is_local` if the server follows only its own clock.
     Time { claim: Claim, has_leap: bool, is_local: bool },
-    /// A Kiss-o'-Death packet, by which the server refuses service, with its code (RFC 5905, section 7.4).
+    /// A refusal, with its code (RFC 5905, section 7.4).
     Refusal([u8; 4]),
     /// The server is unsynchronised, or its timestamps are implausible.
     Unset,
@@ -99,8 +99,7 @@ fn short_at(packet: &[u8; PACKET_BYTES], at: usize) -> u64 {
     (u64::from(word) * 1_000_000).div_ceil(1 << 16)
 }
 
-/// Converts the packet's precision field (the base-2 logarithm of the server clock's resolution in seconds) to
-/// microseconds, rounded up.
+/// The resolution of the server's clock: 2 to the power of this byte, seconds; in microseconds, rounded up.
 fn precision(log2: u8) -> u64 {
     match i8::from_be_bytes([log2]) {
         power @ 0..=16 => 1_000_000 << power,
@@ -153,8 +152,7 @@ pub(super) mod tests {
         else {
             panic!("it tells the time")
         };
-        // The server's error is half the root delay of 15.6 ms, plus 15.6 ms of dispersion and 1 us of precision. Up to
-        // 20 ms of network delay extend the upper end.
+        // Half of 15.6 ms, 15.6 ms, and 1 us of precision; then 20 ms on the way, there or back.
         assert!(claim.allows(sent) && claim.allows(sent + Micros(20_000)), "{claim:?}");
         assert_eq!(claim.earliest, sent - Micros(23_439));
         assert!(claim.latest <= sent + Micros(20_000 + 23_450), "{claim:?}");
@@ -162,7 +160,7 @@ pub(super) mod tests {
 
     #[test]
     fn the_next_era_of_the_protocol_is_read_as_what_it_is() {
-        // Five seconds after the NTP seconds counter wraps, at 2036-02-07 06:28:16.
+        // 2036-02-07 06:28:16, and a little.
         let sent = Micros::from_secs(ERA_SECONDS - UNIX_EPOCH_SECONDS) + Micros::from_secs(5);
         for wall in [sent - Micros::from_secs(86_400), sent + Micros::from_secs(86_400)] {
             let found = read(&answer(NONCE, sent), NONCE, Micros(20_000), wall, &RATE);

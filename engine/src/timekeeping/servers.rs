@@ -1,4 +1,4 @@
-//! The time servers of a node: when each is polled, and their combined estimate of the time.
+//! The time servers of a node: when each is polled, and their combined claim.
 //!
 //! Polls rarely and backs off when a server does not answer, as the standard and the operators of public servers
 //! require. Never opens a socket. Next: `ntp` for the packets.
@@ -20,22 +20,21 @@ const PAUSE_MAX: Micros = Micros::from_secs(1_024);
 const REFUSED_PAUSE_MAX: Micros = Micros::from_secs(7_200);
 /// The reply timeout, measured from the latest request.
 const ANSWER_MAX: Micros = Micros::from_secs(5);
-/// Extra error around a leap second: a clock may or may not have applied it, and readings from before it are a second
-/// off.
+/// Extra error around a leap second: a clock may or may not have applied it, and earlier claims are a second off.
 const LEAP_MARGIN: Micros = Micros::from_secs(1);
 const LEAP_BEFORE: Micros = Micros::from_secs(60);
 
-/// Why a reachable time server is unusable.
+/// Why a time server that answers is of no use.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode, thiserror::Error)]
 #[non_exhaustive]
 pub enum ServerFault {
-    /// The server has refused access, with the NTP code `DENY` or `RSTR`.
+    /// It has answered `DENY` or `RSTR`.
     #[error("denies access, and is not asked again before a restart")]
     Denied,
-    /// The server reports that it is unsynchronised, or its reply is implausible.
+    /// It says that it does not know the time, or its answer is implausible.
     #[error("is not synchronised")]
     Unsynchronised,
-    /// The server has no upstream source and serves its local clock, which contradicts this node's wall clock.
+    /// It serves its own clock, which contradicts the wall clock here.
     #[error("serves its own undisciplined clock, which the node's clock contradicts")]
     Undisciplined,
 }
@@ -48,7 +47,7 @@ struct Server {
     pause: Micros,
     /// The next poll, on the monotonic clock; `None` after a permanent refusal.
     ask_at: Option<Micros>,
-    /// The outstanding request: its nonce, and when it was sent, on the steady clock.
+    /// The latest question: its nonce, and when it was sent, on the steady clock.
     asked: Option<(u64, Micros)>,
     unanswered: u32,
     /// The time of an announced leap second; cleared by the first reply after it.
@@ -66,12 +65,12 @@ impl Server {
         Some(if self.is_leaping(claim.latest) { widened(&claim) } else { claim })
     }
 
-    /// Whether the server's reading may be a second off at `time`, because a leap second is near or just past.
+    /// Whether the server's claim may be a second off at `time`, because a leap second is near or just past.
     fn is_leaping(&self, time: Micros) -> bool {
         self.leap_at.is_some_and(|at| time >= at - LEAP_BEFORE)
     }
 
-    /// If `claim` is the first reading after a leap second, discards the earlier readings and returns true.
+    /// If `claim` is the first after a leap second, discards the earlier claims and returns true.
     fn leap(&mut self, claim: &Claim) -> bool {
         let has_leapt = self.leap_at.take_if(|at| claim.earliest > *at + LEAP_MARGIN).is_some();
         if has_leapt {
@@ -119,7 +118,7 @@ impl Servers {
         self.servers.iter().map(|server| server.fault).collect()
     }
 
-    /// The number of servers with no known fault, including those that have not replied yet.
+    /// How many servers have not yet shown that they are of no use.
     pub(super) fn usable(&self) -> usize {
         self.servers.iter().filter(|server| server.fault.is_none()).count()
     }
@@ -175,8 +174,7 @@ impl Servers {
         };
         server.asked = None;
         match answer {
-            // A server that serves only its local clock is no more reliable than this node's wall clock, so ignore it
-            // if the two disagree.
+            // Such a server is one more wall clock, and knows no better than this one.
             Answer::Time { claim, is_local: true, .. } if claim.meet(wall).is_none() => {
                 (server.unanswered, server.fault) = (1, Some(ServerFault::Undisciplined));
                 server.source.forget();
@@ -211,13 +209,13 @@ impl Servers {
         false
     }
 
-    /// Adds a second to the error of a wall clock reading while a leap second is near.
+    /// Widens a wall clock's claim by a second while a leap second is near.
     pub(super) fn widen_near_leap(&self, wall: Claim) -> Claim {
         let is_leaping = self.servers.iter().any(|server| server.is_leaping(wall.latest));
         if is_leaping { widened(&wall) } else { wall }
     }
 
-    /// The time interval that results from combining the readings of all servers.
+    /// The combined claim of all servers.
     pub(super) fn claim(&self, steady: Micros, rate: &Rate) -> Option<Claim> {
         if self.servers.is_empty() {
             return None;
@@ -226,7 +224,7 @@ impl Servers {
         agree(&claims.collect::<Vec<_>>(), self.servers.len())
     }
 
-    /// A bitmask of the servers that contradict the combined estimate of all servers; bit 0 is the first server.
+    /// A bitmask of the servers that contradict the combined claim; bit 0 is the first server.
     pub(super) fn wrong(&self, steady: Micros, rate: &Rate) -> u8 {
         let Some(all) = self.claim(steady, rate) else { return 0 };
         let is_wrong = |server: &Server| {
@@ -345,7 +343,7 @@ mod tests {
         asked.say(0, &packet);
         let claim = |asked: &Asked| asked.servers.claim(asked.now, &RATE).expect("it has answered");
         asked.wait();
-        // Meanwhile the leap second has repeated the last second of the year.
+        // The last second of the year has come twice meanwhile.
         let truth = NEW_YEARS_EVE + asked.now - SECOND;
         assert!(claim(&asked).allows(truth) && claim(&asked).error() >= SECOND);
         let nonce = asked.ask()[0].1;

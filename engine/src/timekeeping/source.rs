@@ -1,25 +1,23 @@
-//! The recent readings of one time source: another member, or a time server. Each is a `Claim`, an interval that should
-//! contain true time.
+//! The recent claims of one time source: another member, or a time server.
 
 use crate::time::Micros;
 use crate::time_claim::{Claim, Rate};
 use alloc::collections::VecDeque;
 
-/// The number of readings kept per time source. The fastest replies give the narrowest intervals, so intersecting
-/// several filters out network delay.
+/// Claims kept per source. The fastest replies give the narrowest claims, so intersecting a few acts as a filter.
 const REMEMBERED: usize = 8;
 
-/// A time source's latest readings, each with its arrival time on the local steady clock.
+/// A source's latest claims, each with its arrival time on the local steady clock.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Source {
     claims: VecDeque<(Micros, Claim)>,
-    /// Whether the readings come from time servers, and not just the source's wall clock.
+    /// Whether the claims come from time servers, and not just the source's wall clock.
     is_known: bool,
 }
 
 impl Source {
-    /// Records a time reading, and drops older ones that contradict it, as happens when a clock is set or a server is
-    /// fixed. An interval that ends before it begins is dropped too, so it never reaches `agree`.
+    /// Records a claim. Drops older claims that contradict it: a clock was set, or a server was fixed. A claim that
+    /// ends before it begins contradicts itself too, so it never reaches `agree`.
     pub(super) fn record(&mut self, at: Micros, claim: Claim, is_known: bool, rate: &Rate) {
         if is_known != self.is_known {
             self.claims.clear();
@@ -38,11 +36,11 @@ impl Source {
         self.claims.drain(..contradicting);
     }
 
-    /// The intersection of the time intervals received within the last `age_max`, each extrapolated to `now`.
+    /// The intersection of the claims no older than `age_max`, aged to `now`.
     pub(super) fn claim(&self, now: Micros, age_max: Micros, rate: &Rate) -> Option<Claim> {
         let lately = self.claims.iter().rev().take_while(|(at, _)| now.since(*at) <= age_max);
         let aged = lately.map(|(at, claim)| claim.aged(now.since(*at), rate));
-        // Rounding may separate two intervals that only just overlapped.
+        // Rounding may separate two claims that only just touched.
         aged.reduce(|all, claim| all.meet(&claim).unwrap_or(all))
     }
 

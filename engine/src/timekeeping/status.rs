@@ -15,23 +15,23 @@ pub struct MemberTime {
     pub node: NodeId,
     /// The member's latest report; `None` if there is none yet.
     pub report: Option<Report>,
-    /// How many microseconds the member's wall clock is ahead of cluster time; negative if it is behind.
+    /// How far its wall clock is ahead of the cluster's time, microseconds; behind if negative.
     pub wall_ahead_micros: Option<i64>,
     /// Whether its wall clock contradicts cluster time, which points to faulty clock synchronisation.
     pub is_wall_wrong: bool,
-    /// Whether the member's own time estimate contradicts cluster time. If it has time servers, they are wrong.
+    /// Whether its own claim contradicts cluster time: its time servers are wrong, if it has any.
     pub is_claim_wrong: bool,
 }
 
-/// A member's view of cluster time, the accuracy of entry timestamps, and the voters' clocks.
+/// A member's view of cluster time, stamps and clocks.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct TimeStatus {
     /// Cluster time when this status was made; `None` if the voters do not agree.
     pub cluster: Option<ClusterTime>,
-    /// The error bound of current entry timestamps.
+    /// The error bound of current stamps.
     pub stamps: StampBound,
-    /// The error bounds of earlier entry timestamps.
+    /// The error bounds of earlier stamps.
     pub bounds: StampBounds,
     /// The clock of each voter.
     pub members: Vec<MemberTime>,
@@ -41,17 +41,14 @@ pub struct TimeStatus {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct TimelineStatus {
-    /// The latest large jump of log time, whether expiry is paused because of it, and log time's offset from UTC, as of
-    /// the member's last applied entry.
+    /// Leaps, the hold and the offset, as far as the member has applied them.
     pub timeline: Timeline,
-    /// How many microseconds log time, minus its offset from UTC, is ahead of cluster time. Negative if it is behind,
-    /// and 0 if the difference is within cluster time's error plus one second. `None` except on a leader that knows
-    /// cluster time.
+    /// How far log time, less its offset, is ahead of the cluster's time, microseconds: behind if negative, and 0 if it
+    /// is within a second of what may be right. Only from a leader that knows the time.
     pub log_ahead_micros: Option<i64>,
-    /// If all voters' wall clocks contradict the only time server: how many microseconds the server is ahead of them.
+    /// If all wall clocks contradict the only time server: how far it is ahead of them, microseconds.
     pub lone_server_ahead_micros: Option<i64>,
-    /// For each of the member's time servers, in configuration order: why it is unusable, or `None` if it has no known
-    /// fault.
+    /// Why each of the member's time servers is of no use, in the order of its settings.
     pub server_faults: Vec<Option<ServerFault>>,
 }
 
@@ -73,7 +70,7 @@ impl Timekeeper {
         voters.iter().map(member).collect()
     }
 
-    /// A member's latest report, with its time estimate and its wall clock reading extrapolated to `now`.
+    /// A member's latest report, with its claim and its wall clock aged to `now`.
     pub(super) fn last_report(&self, now: Now, node: NodeId) -> Option<(Report, [Claim; 2])> {
         if node == self.node {
             let report = self.report(now);
@@ -90,7 +87,7 @@ impl Timekeeper {
     }
 }
 
-/// How many microseconds the midpoint of the time interval `one` is ahead of that of `other`.
+/// How far the middle of a claim is ahead of another's.
 pub(crate) fn ahead(one: &Claim, other: &Claim) -> i64 {
     let [one, other]: [Micros; 2] = [one.middle(), other.middle()];
     one.0.cast_signed().saturating_sub(other.0.cast_signed())

@@ -1,5 +1,4 @@
-//! Tests with drifting clocks and an unreliable network: cluster time must contain true time as long as fewer than half
-//! of the members have a wrong clock.
+//! Members with drifting clocks on a bad network: cluster time contains true time if fewer than half of them lie.
 
 use super::*;
 use proptest::prelude::*;
@@ -33,7 +32,7 @@ impl Machine {
     }
 }
 
-/// Simulates `steps` steps. Returns the mean error bound of cluster time in microseconds, and the number of samples.
+/// Simulates `steps` steps. Returns the mean error of the claims in microseconds, and their number.
 fn run(seed: u64, members: u64, steps: usize) -> (u64, u64) {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let liars = rng.random_range(0..=(members - 1) / 2);
@@ -93,7 +92,7 @@ fn run(seed: u64, members: u64, steps: usize) -> (u64, u64) {
 }
 
 proptest! {
-    // 100 cases of 10,000 steps each.
+    // A million steps.
     #![proptest_config(ProptestConfig { cases: 100, ..ProptestConfig::default() })]
     #[test]
     fn true_time_is_in_what_members_agree_on_if_fewer_than_half_lie(seed: u64, pairs in 0_u64..3) {

@@ -1,10 +1,8 @@
-//! The replicated history of log time: its large forward jumps (*leaps*), the pause of expiry that follows one (the
-//! *hold*), and its offset from UTC.
+//! What the log records of its own time: large leaps, the hold that follows one, and the offset from UTC.
 //!
-//! A long outage cannot be distinguished from all clocks being wrong. So after a large jump, irreversible actions such
-//! as expiry are paused until an operator has decided. Log time never goes back; if it is ahead of UTC, the log records
-//! by how much. Owns the replicated values and how an entry changes them. Next: `engine::leaps` for who appends those
-//! entries.
+//! Nobody can tell a long outage from clocks that are all wrong. So after a large leap, whatever cannot be undone is
+//! held back until an operator has decided. Log time never goes back; if it is in the future, the log records by how much.
+//! Owns the replicated values and how an entry changes them. Next: `engine::leaps` for who appends those entries.
 
 use crate::encoding::{self, WireError};
 use crate::hlc::Hlc;
@@ -14,21 +12,21 @@ use crate::record::compat::Control;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-/// How many of log time's offsets from UTC are kept. Timestamps older than the oldest offset are treated as UTC.
+/// The number of offsets kept. Stamps from before the oldest are taken for UTC.
 const OFFSETS: usize = 4;
 
-/// A large forward jump of log time between two consecutive entries.
+/// A large step of log time between two entries.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct Leap {
-    /// The last timestamp before the jump.
+    /// The last stamp before it.
     pub from: Hlc,
-    /// The first timestamp after the jump.
+    /// The first stamp after it.
     pub to: Hlc,
 }
 
 impl Leap {
-    /// The size of the jump in milliseconds.
+    /// Its length in milliseconds.
     #[must_use]
     pub const fn millis(&self) -> u64 {
         self.to.millis().saturating_sub(self.from.millis())
@@ -39,28 +37,24 @@ impl Leap {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum TimeRequest {
-    /// Resume the expiry that a time jump paused, and count the jump as elapsed time: items that are now too old are
-    /// dropped.
+    /// End the hold, and count the leap: what is too old is dropped.
     Release,
-    /// Resume the expiry that a time jump paused, but do not count the jump as elapsed time: ages restart at the end of
-    /// the jump.
+    /// End the hold, and do not count the leap: ages begin anew at its end.
     Keep,
-    /// Correct log time to cluster time at once: by a forward jump if it is behind, or by recording an offset from UTC
-    /// if it is ahead.
+    /// Set log time to the cluster's time at once: forward by a leap, or back by an offset.
     Step,
 }
 
-/// A log entry that corrects log time, or pauses or resumes expiry. It takes effect before log time advances to the
-/// entry's timestamp.
+/// An entry about log time. It takes effect before log time advances to its stamp.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum TimeChange {
-    /// The leader has stepped its log time, so this entry's timestamp may have jumped forward.
+    /// The leader has set its clock, so this entry's stamp may have leapt.
     Step {
         /// How far log time is ahead of UTC from now on, in milliseconds.
         ahead_millis: u64,
     },
-    /// The first correction of log time after the cluster was restored. It pauses expiry, however small the jump is.
+    /// The first step of a cluster that was restored. It begins a hold, however short it is.
     Restored,
     /// See [`TimeRequest::Release`].
     Release,
@@ -88,44 +82,42 @@ impl TimeChange {
 /// [`LEVEL_TIMELINE`](crate::agreement::LEVEL_TIMELINE).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 pub struct Timeline {
-    /// The latest large jump of log time. A further jump while expiry is paused is merged into it.
+    /// The latest large leap. One that comes during a hold extends it.
     leap: Option<Leap>,
     is_held: bool,
     ages_from: Hlc,
-    /// The recent offsets from UTC, newest first: the timestamp from which each applies, and how many milliseconds log
-    /// time is ahead.
+    /// From which stamp on log time is ahead of UTC by how many milliseconds, the newest first.
     offsets: [(Hlc, u64); OFFSETS],
 }
 
 impl Timeline {
-    /// The latest large forward jump of log time.
+    /// The latest large leap.
     #[must_use]
     pub const fn leap(&self) -> Option<Leap> {
         self.leap
     }
 
-    /// While age-based expiry is paused: the jump of log time that caused the pause.
+    /// The leap since which nothing may expire for its age, while that hold lasts.
     #[must_use]
     pub fn hold(&self) -> Option<Leap> {
         self.leap.filter(|_| self.is_held)
     }
 
-    /// The earliest timestamp from which ages are measured: the end of the latest time jump that was not counted as
-    /// elapsed time.
+    /// No age counts from before this stamp, the end of the latest leap that was not counted.
     #[must_use]
     pub const fn ages_from(&self) -> Hlc {
         self.ages_from
     }
 
-    /// Whether an irreversible action due at `deadline`, such as an expiry, is paused because of a jump of log time.
+    /// Whether something that cannot be undone, and is due at `deadline`, is held back.
     #[must_use]
     #[inline]
     pub fn holds_back(&self, deadline: Hlc) -> bool {
         self.hold().is_some_and(|leap| deadline > leap.from)
     }
 
-    /// The time used to expire deduplication state when log time is `now`. After a time jump it stays at the jump's
-    /// start for one deduplication window, because clients could not retry during the jump.
+    /// The time by which retries are forgotten at log time `now`. It stands still for one window after a leap, because
+    /// nobody could retry during the leap.
     #[must_use]
     #[inline]
     pub fn retry_time(&self, now: Hlc, window_millis: u64) -> Hlc {
@@ -146,15 +138,15 @@ impl Timeline {
         self.offsets[0].1
     }
 
-    /// Converts a log timestamp or deadline to UTC. The two are equal unless an operator has corrected a log time that
-    /// was ahead. Unlike log timestamps, the results may decrease along the log.
+    /// The UTC of a stamp or deadline. It equals the stamp unless an operator has stepped log time back. Only the stamps
+    /// themselves are sure to rise with the log.
     #[must_use]
     pub fn utc(&self, stamp: Hlc) -> Hlc {
         let offset = self.offsets.iter().find(|(from, _)| *from <= stamp);
         Hlc(stamp.0.saturating_sub(offset.map_or(0, |(_, millis)| Hlc::from_millis(*millis).0)))
     }
 
-    /// Records a jump of log time from `from` to `to`, and pauses expiry if the jump is large.
+    /// Log time goes from `from` to `to` in one step: begins a hold if that is large.
     #[doc(hidden)]
     pub fn note_step(&mut self, from: Hlc, to: Hlc) {
         if LEAP_MILLIS_MAX.is_exceeded_by(Leap { from, to }.millis()) {
@@ -162,7 +154,7 @@ impl Timeline {
         }
     }
 
-    /// Applies `change` from an entry with the timestamp `to`; `from` is the previous entry's timestamp.
+    /// Applies the entry with the stamp `to`, which follows one with the stamp `from`.
     #[doc(hidden)]
     pub fn apply(&mut self, change: TimeChange, from: Hlc, to: Hlc) {
         match change {
@@ -190,8 +182,7 @@ impl Timeline {
         }
     }
 
-    /// Records that log time is `ahead_millis` ahead of UTC. If the latest time jump explains the error, the offset
-    /// also applies to all timestamps since that jump.
+    /// If the latest leap explains the error, the stamps since then are corrected too.
     fn step_back(&mut self, ahead_millis: u64, now: Hlc) {
         let error_millis = ahead_millis - self.ahead_millis();
         let is_cause = |leap: &Leap| leap.to > self.offsets[0].0 && leap.millis() >= error_millis;

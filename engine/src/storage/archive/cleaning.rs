@@ -1,7 +1,6 @@
-//! Cleaning (log compaction): reads the live records of the oldest segment, so that they can be moved and the segment
-//! deleted.
+//! Cleaning: reads the live records of the oldest segment, so that they can be moved and the segment deleted.
 //!
-//! Owns the decision when to clean, and the read position. Next: `copies`, which queues the records for rewriting.
+//! Owns the decision when to clean, and the read position. Next: `copies`, which has the records written.
 //!
 //! Only the oldest segment is ever deleted, as in a log-structured file system whose log is a ring (Rosenblum and
 //! Ousterhout, "The Design and Implementation of a Log-Structured File System", SOSP 1991). A live record is read,
@@ -20,7 +19,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::iter::repeat_n;
 
-/// A plan for a job that reads the live records of the oldest segment, so that they can be moved.
+/// Live records of the oldest segment that a job reads.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CleaningPlan {
     segment: u64,
@@ -65,8 +64,7 @@ impl CleaningPlan {
         plan
     }
 
-    /// Decodes the bytes in `reads`. Yields each planned entry with its disk location, and its record if that is
-    /// intact.
+    /// Each entry with its slot and, if that is intact in `reads`, its record.
     pub(crate) fn decode(
         &self,
         seed: ChecksumSeed,
@@ -95,11 +93,10 @@ impl CleaningPlan {
     }
 }
 
-/// The progress of cleaning, which moves live records out of the oldest segment so that it can be deleted.
+/// The progress of cleaning.
 #[derive(Debug, Default)]
 pub(super) struct Cleaning {
-    /// The garbage that is tolerated: cleaning keeps disk usage within the size of the log, plus twice that of the
-    /// archived entries, plus this many bytes.
+    /// Bytes that segments may hold beyond the log plus twice the archive.
     slack_bytes: u64,
     is_reading: bool,
     /// The segment that is being cleaned, and up to where its entries have been read.
@@ -107,8 +104,7 @@ pub(super) struct Cleaning {
     next: LogIndex,
     /// Limit on the entries of the next read, set after a larger read failed.
     entries_max: Option<usize>,
-    /// The cached decision whether cleaning is due. Valid while the first and the last segment's numbers equal
-    /// `judged`.
+    /// Cached result of the peak estimate, valid while `judged` holds the first and the last segment's numbers.
     was_due: bool,
     judged: (u64, u64),
 }
@@ -118,7 +114,7 @@ impl Cleaning {
         Self { slack_bytes, ..Self::default() }
     }
 
-    /// Plans the next read of live records; `None` if cleaning is not due, not possible, or already reading.
+    /// The next read; `None` if cleaning is not due, not possible, or already reading.
     pub(super) fn plan(
         &mut self,
         log: &Log,
@@ -142,8 +138,7 @@ impl Cleaning {
         let bytes_max = bounds::CLEANING_READ_BYTES_MAX.get();
         let mut found = places.in_segment(segment, self.next, bytes_max);
         if found.is_empty() && waiting_bytes == 0 && is_idle {
-            // All records that were read have moved. The remaining ones were archived later, with indices before the
-            // read position, so start over.
+            // All records that were read have moved, so the remaining ones were archived behind the read position.
             found = places.in_segment(segment, LogIndex::ZERO, bytes_max);
         }
         found.truncate(self.entries_max.take().unwrap_or(usize::MAX));
@@ -158,8 +153,7 @@ impl Cleaning {
         self.is_reading = false;
     }
 
-    /// After a failed read, limits the next read to the first half of its records. Returns false if it had only one
-    /// record.
+    /// Has the first half of a failed read tried again. Returns false for a single record.
     pub(super) fn retry_half(&mut self, plan: &CleaningPlan) -> bool {
         let half = plan.entries.len() / 2;
         if half > 0 {
@@ -190,8 +184,8 @@ impl Cleaning {
 
 /// Peak disk usage if cleaning starts now and does not pause.
 ///
-/// By the time a segment is deleted, the live records in it and in all older segments have been rewritten, along with
-/// half as many bytes of new entries (two bytes are moved per new byte):
+/// By the time a segment is deleted, the live records in it and in all older segments have been rewritten, along
+/// with half as many bytes of new entries (the pace is two to one):
 ///
 /// ```text
 /// peak(segment) = bytes after it + live bytes up to it * (1 + 1/2)

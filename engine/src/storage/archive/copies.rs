@@ -1,6 +1,6 @@
 //! Records that wait to be written again: repairs, and live records that cleaning moves.
 //!
-//! Owns their queues and their share of each flush. Writing a copy neither moves the log's end nor replaces an entry.
+//! Owns their queues and their share of each flush. A copy says nothing about where the log ends and replaces no entry.
 //! Next: `cleaning` for which records move.
 
 use super::places::Places;
@@ -19,7 +19,7 @@ pub(super) const MOVED_PER_OWN_BYTE: u64 = 2;
 #[derive(Debug)]
 pub(crate) struct PendingCopy {
     pub(crate) record: Record,
-    /// The current disk location of a record that is being moved; `None` if the copy repairs a damaged record.
+    /// Its current slot in the archive; `None` for a repair.
     from: Option<Slot>,
 }
 
@@ -31,15 +31,15 @@ struct CopyInFlight {
     to: Slot,
 }
 
-/// The rewritten records (repairs, and moves by cleaning) that are not durable yet.
+/// The copies that are not durable yet.
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     repairs: VecDeque<Record>,
     moves: VecDeque<(Record, Slot)>,
     moves_bytes: u64,
-    /// The copies in the flush that is being written.
+    /// The copies in the flush under way.
     under_way: Vec<CopyInFlight>,
-    /// The indices of cancelled repairs. They are reported to the engine together with the completed repairs.
+    /// Cancelled repairs. They are reported together with the written ones.
     forgotten: Vec<LogIndex>,
 }
 
@@ -53,7 +53,7 @@ impl Copies {
         self.moves.push_back((record, from));
     }
 
-    /// The total size of the queued records that cleaning moves, in bytes.
+    /// Bytes of the queued moves.
     pub(super) fn moves_bytes(&self) -> u64 {
         self.moves_bytes
     }
@@ -86,7 +86,7 @@ impl Copies {
         self.forgotten.extend(gone.map(|copy| copy.index));
     }
 
-    /// Dequeues the record copies to add to a flush that has `records_bytes` of new entries and `room` bytes to spare.
+    /// Dequeues the copies for a flush that has `records_bytes` of new entries and `room` for more.
     #[inline(never)]
     pub(super) fn dequeue(
         &mut self,
@@ -118,19 +118,19 @@ impl Copies {
         copies
     }
 
-    /// Passes a record copy to `write`, and records the disk location that `write` returns.
+    /// Notes the slot that `write` gives to a copy.
     pub(super) fn begin(&mut self, copy: PendingCopy, write: impl FnOnce(Record) -> Slot) {
         let PendingCopy { record, from } = copy;
         self.under_way.push(CopyInFlight { index: record.index(), from, to: write(record) });
     }
 
-    /// Records the new locations of the copies that were being written, now that they are durable. Returns the indices
-    /// of the finished and cancelled repairs.
+    /// Puts the copies under way into the archive, now that they are durable. Returns the finished and cancelled
+    /// repairs.
     pub(super) fn take_copied(&mut self, places: &mut Places, entries: &Entries) -> Vec<LogIndex> {
         let mut archived = core::mem::take(&mut self.forgotten);
         for copy in core::mem::take(&mut self.under_way) {
             match copy.from {
-                // The entry may have been released (no longer live) or found damaged while its copy was being written.
+                // The entry may have been released or found damaged meanwhile.
                 Some(from) if places.slot(copy.index) == Some(from) => {
                     places.insert(copy.index, copy.to);
                 }

@@ -1,9 +1,8 @@
-//! The archive: entries that were purged from the Raft log but are still needed (live), and copies that replace damaged
-//! entries of the log.
+//! The archive: live entries that have left the log, and copies that repair holes in it.
 //!
-//! Owns their disk locations, the copies that wait to be written, and cleaning. Never decides what is live: the engine
-//! does. An entry may lie in the log or here, so looking one up and marking it as damaged are done here for both. The
-//! methods of `Store` with the same names document the contracts. Next: `places` for the map, `copies`, `cleaning`.
+//! Owns their places, the copies that wait to be written, and cleaning. Never decides what is live: the engine does. An
+//! entry may lie in the log or here, so looking one up and marking it as damaged are done here for both. The methods of
+//! `Store` with the same names state the contracts. Next: `places` for the map, `copies`, `cleaning`.
 
 mod cleaning;
 mod copies;
@@ -32,7 +31,7 @@ pub(super) struct Archive {
     places: Places,
     copies: Copies,
     cleaning: Cleaning,
-    /// Whether `settle` has dropped the archived entries that are no longer live. Cleaning waits until then.
+    /// Whether `settle` has reduced the archive to the live entries.
     is_settled: bool,
     /// Number of records found damaged.
     damaged: u64,
@@ -51,7 +50,7 @@ impl Archive {
         self.damaged
     }
 
-    /// The disk location of an entry, if it is durable and not about to be overwritten.
+    /// Where an entry lies, if it is durable and not replaced.
     pub(super) fn slot(&self, log: &Log, index: LogIndex) -> Option<Slot> {
         self.places.locate(log.entries(), index)
     }
@@ -66,7 +65,7 @@ impl Archive {
         ReadPlan::of(range.start, slots, bytes_max)
     }
 
-    /// Archives the committed entries before `end` from a log that is about to be reset to a snapshot.
+    /// Takes over the committed entries before `end` from a log that is about to be reset.
     pub(super) fn take_committed(&mut self, log: &Log, end: LogIndex) {
         self.places.take_committed(log.entries(), log.commit(), end);
     }
@@ -79,7 +78,7 @@ impl Archive {
         self.copies.forget_repairs(|index| release.binary_search(&index).is_ok());
     }
 
-    /// Archives the entries in `keep` from a log that is about to be purged up to `first`.
+    /// Takes over the entries in `keep` from a log that is about to be purged up to `first`.
     pub(super) fn keep(&mut self, log: &Log, first: LogIndex, keep: &[LogIndex]) {
         let log_first = log.entries().first();
         for index in keep.iter().copied().filter(|index| (log_first..first).contains(index)) {
@@ -87,7 +86,7 @@ impl Archive {
                 self.places.insert(index, slot);
             }
         }
-        // Drop the repair copies of purged entries, unless those entries are in `keep`.
+        // The copy that repaired a damaged entry is kept only if the entry is.
         self.places.retain(log_first, first, |index| keep.binary_search(&index).is_ok());
     }
 
@@ -149,7 +148,7 @@ impl Archive {
         self.copies.queue_repairs(records);
     }
 
-    /// Dequeues the record copies that fit into a flush beside `records_bytes` of new entries.
+    /// Dequeues the copies for a flush that has `records_bytes` of new entries.
     #[inline]
     pub(super) fn copies_that_fit(&mut self, log: &Log, records_bytes: u64) -> Vec<PendingCopy> {
         if self.copies.peek().is_none() {
@@ -158,19 +157,18 @@ impl Archive {
         self.copies.dequeue(&self.places, records_bytes, log.room_beside(records_bytes))
     }
 
-    /// Calls `write` to add a record copy to the flush. The entry is read from its old location until that flush is
-    /// durable.
+    /// Has `write` add a copy to the flush. The entry's old slot counts until that flush is durable.
     #[inline(never)]
     pub(super) fn write_copy(&mut self, copy: PendingCopy, write: impl FnOnce(Record) -> Slot) {
         self.copies.begin(copy, write);
     }
 
-    /// Called when a flush has become durable. Returns the indices of the finished and cancelled repairs.
+    /// The flush is durable. Returns the finished and cancelled repairs.
     pub(super) fn flush_done(&mut self, log: &Log) -> Vec<LogIndex> {
         self.copies.take_copied(&mut self.places, log.entries())
     }
 
-    /// Plans the next read of live records from the oldest segment. `is_idle` means that no write is in progress.
+    /// `is_idle` says that no write is under way.
     pub(super) fn plan_cleaning(&mut self, log: &Log, is_idle: bool) -> Option<CleaningPlan> {
         if !self.is_settled {
             return None;

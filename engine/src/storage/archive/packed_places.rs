@@ -1,4 +1,4 @@
-//! The disk locations (slots) of one chunk of archived entries, packed into eight bytes each where possible.
+//! The slots of one chunk of the archive, packed into eight bytes each where possible.
 //!
 //! Owns the packing. Neighbouring entries are usually short and close together on disk. While any item does not fit the
 //! layout below, all items of its chunk take 16 bytes. Next: `places`, which holds the chunks.
@@ -13,10 +13,10 @@
 use crate::storage::log::Slot;
 use alloc::vec::Vec;
 
-/// An archived entry and its disk location.
+/// An archived entry and its slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Item {
-    /// The entry's log index, relative to the first index of its chunk.
+    /// The entry's index, relative to the chunk's first.
     pub(super) delta: u32,
     pub(super) slot: Slot,
 }
@@ -27,15 +27,15 @@ const SEGMENT_BITS: u32 = 6;
 const DELTA_BITS: u32 = 12;
 const _: () = assert!(LEN_BITS + OFFSET_BITS + SEGMENT_BITS + DELTA_BITS == u64::BITS);
 
-/// The archived entries of one chunk, sorted by log index.
+/// Items in the order of their deltas.
 #[derive(Clone, Debug)]
 pub(super) enum Items {
-    /// The packed form: a base segment number, and 8-byte items whose segment numbers are relative to it.
+    /// A base segment, and packed items whose segments are relative to it.
     Narrow(u64, Vec<u64>),
     Wide(Vec<Item>),
 }
 
-/// Packs an item into 64 bits, if it fits.
+/// Packs an item into a word, if it fits.
 fn pack(oldest: u64, Item { delta, slot }: Item) -> Option<u64> {
     let segment = slot.segment().checked_sub(oldest)?;
     let parts = [
@@ -100,7 +100,7 @@ impl Items {
         (0..self.len()).map(|at| self.get(at))
     }
 
-    /// Binary search by relative log index: the item's position, or else the position at which to insert it.
+    /// Where the item with this delta is, or else where it would be.
     pub(super) fn find(&self, delta: u32) -> Result<usize, usize> {
         match self {
             Self::Narrow(_, words) => words
@@ -161,7 +161,7 @@ impl Items {
         }
     }
 
-    /// The heap memory that the items use, in bytes.
+    /// Bytes of memory.
     #[cfg(test)]
     pub(super) fn memory(&self) -> usize {
         match self {

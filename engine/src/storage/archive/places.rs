@@ -14,14 +14,14 @@ use crate::storage::log::{Entries, Slot};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// A run of archived entries, sorted by log index.
+/// Entries that are neighbours in the order of their indices.
 #[derive(Clone, Debug)]
 struct Chunk {
-    /// A lower bound on the log indices of the chunk's entries.
+    /// No item has a lower index.
     first: LogIndex,
-    /// A lower bound on the segment numbers of the chunk's entries.
+    /// No item lies in an earlier segment.
     segment_min: u64,
-    /// The chunk's entries; never empty.
+    /// Never empty.
     items: Items,
 }
 
@@ -67,7 +67,7 @@ impl Chunk {
     }
 }
 
-/// A map from the log index of each archived entry to its disk location.
+/// The slots of archived entries.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Places {
     chunks: Vec<Chunk>,
@@ -92,7 +92,7 @@ impl Places {
         self.by_segment.keys().next().copied()
     }
 
-    /// For each segment that holds archived entries, in order: its number, and the bytes of those entries.
+    /// Number and archived bytes of each segment that holds archived entries, in order.
     pub(super) fn by_segment(&self) -> impl Iterator<Item = (u64, u64)> {
         self.by_segment.iter().map(|(segment, bytes)| (*segment, *bytes))
     }
@@ -107,7 +107,7 @@ impl Places {
         Some(chunk.items.get(chunk.find(index)?).slot)
     }
 
-    /// The disk location of an entry, in the log or in the archive, if it is durable and not about to be overwritten.
+    /// Where an entry lies, in the log or here, if it is durable and not replaced.
     pub(crate) fn locate(&self, log: &Entries, index: LogIndex) -> Option<Slot> {
         if index >= log.end() {
             return None;
@@ -115,7 +115,7 @@ impl Places {
         log.slot(index).or_else(|| self.slot(index))
     }
 
-    /// The index of the first archived entry at or after `index`.
+    /// The first entry that is not before `index`.
     pub(crate) fn next_from(&self, index: LogIndex) -> Option<LogIndex> {
         self.indices_from(index).next()
     }
@@ -169,8 +169,7 @@ impl Places {
                 chunk.items.insert(place, Item { delta, slot });
                 chunk.segment_min = chunk.segment_min.min(slot.segment());
             }
-            // Appending to a full chunk starts a new one instead of splitting it, so that inserting in order leaves
-            // full chunks.
+            // No split at the end, so that inserting in order leaves full chunks.
             Err(place) if place == chunk.items.len() => {
                 self.chunks.insert(at + 1, Chunk::of(index, slot))
             }

@@ -6,7 +6,7 @@
 use crate::ids::LogIndex;
 use alloc::collections::VecDeque;
 
-/// The disk location of one record: segment, offset and length.
+/// Where one record's bytes are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Slot {
     segment: u32,
@@ -47,12 +47,12 @@ impl Slot {
     }
 }
 
-/// The disk locations of consecutive log entries from `first` on. A missing (damaged) entry leaves a hole.
+/// The slots of consecutive entries from `first` on. A missing entry leaves a hole.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Entries {
     first: LogIndex,
     slots: VecDeque<Slot>,
-    /// The total size of the entries' records, in bytes.
+    /// Bytes of their records.
     bytes: u64,
 }
 
@@ -67,12 +67,12 @@ impl Entries {
         self.first
     }
 
-    /// The index after the log's last entry.
+    /// The index after the last.
     pub(crate) fn end(&self) -> LogIndex {
         LogIndex(self.first.0 + self.slots.len() as u64)
     }
 
-    /// The total size of the entries' records, in bytes.
+    /// Bytes of the records.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -85,27 +85,27 @@ impl Entries {
         self.slots.get(self.at(index)?).copied().filter(|slot| !slot.is_hole())
     }
 
-    /// Marks the entry at `index` as missing.
+    /// Makes a hole where an entry was.
     pub(crate) fn make_hole(&mut self, index: LogIndex) {
         let at = self.at(index).expect("it is not before the first");
         let lost = core::mem::replace(&mut self.slots[at], Slot::HOLE);
         self.bytes -= lost.len() as u64;
     }
 
-    /// The indices of the missing entries (holes), in order.
+    /// The indices of the holes, in order.
     pub(crate) fn holes(&self) -> impl Iterator<Item = LogIndex> + '_ {
         let indexed = (self.first.0..).map(LogIndex).zip(&self.slots);
         indexed.filter(|(_, slot)| slot.is_hole()).map(|(index, _)| index)
     }
 
-    /// Appends placeholders for missing entries until the log reaches `end`, exclusive.
+    /// Appends holes until the log reaches `end`, exclusive.
     pub(crate) fn append_holes(&mut self, end: LogIndex) {
         while self.end() < end {
             self.slots.push_back(Slot::HOLE);
         }
     }
 
-    /// Sets the location of the missing entry at `index`. Returns false if that entry is not missing.
+    /// Fills the hole at `index`. Returns false if there is none.
     pub(crate) fn fill(&mut self, index: LogIndex, slot: Slot) -> bool {
         let hole = self.at(index).and_then(|at| self.slots.get_mut(at));
         let Some(hole) = hole.filter(|hole| hole.is_hole()) else { return false };
@@ -114,7 +114,7 @@ impl Entries {
         true
     }
 
-    /// The first missing entry at or after `index`.
+    /// The first hole from `index` on.
     pub(crate) fn first_hole(&self, index: LogIndex) -> Option<LogIndex> {
         let first = index.max(self.first);
         (first.0..self.end().0).map(LogIndex).find(|index| self.slot(*index).is_none())
@@ -131,7 +131,7 @@ impl Entries {
         self.bytes -= gone.map(|slot| slot.len() as u64).sum::<u64>();
     }
 
-    /// Drops the entries before `first`, which must not be beyond the index after the last entry.
+    /// Forgets the entries before `first`, which is at most one more than the last.
     pub(super) fn forget_before(&mut self, first: LogIndex) {
         assert!(first <= self.end());
         let gone = first.0.saturating_sub(self.first.0);
@@ -160,7 +160,7 @@ impl Entries {
         self.bytes += slot.len() as u64;
     }
 
-    /// The disk locations of the entries in order, skipping missing entries.
+    /// The slots in order, without the holes.
     pub(crate) fn slots(&self) -> impl DoubleEndedIterator<Item = Slot> + '_ {
         self.slots.iter().copied().filter(|slot| !slot.is_hole())
     }

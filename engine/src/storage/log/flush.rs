@@ -11,7 +11,7 @@ use crate::storage::format::{self, FLUSH_HEADER_BYTES, FlushHeader, Owner, Place
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// A source of zero bytes for padding.
+/// Padding is cut from this.
 static ZEROS: [u8; format::FLUSH_ALIGNMENT] = [0; format::FLUSH_ALIGNMENT];
 
 /// A flush whose records are being gathered.
@@ -36,7 +36,7 @@ impl Draft {
         Self { place, offset, record_count: 0, archived_count: 0, digest: 0, parts }
     }
 
-    /// Adds a record and returns its disk location.
+    /// Adds a record and returns its slot.
     #[inline]
     pub(super) fn push(&mut self, record: Record, is_archived: bool) -> Slot {
         let len = record.bytes().len();
@@ -62,7 +62,7 @@ impl Draft {
         }
     }
 
-    /// Adds the flush's write and sync to `ops`. The same write preallocates `filler_bytes` after the flush.
+    /// Adds the flush's write and sync to `ops`. The same write puts `filler_bytes` behind the flush.
     #[inline]
     pub(super) fn finish(
         mut self,
@@ -73,7 +73,7 @@ impl Draft {
     ) {
         let place = self.place;
         let header_bytes = Bytes::copy_from_slice(&header.encode(owner, place));
-        // The placeholder owns no memory, so forget it: dropping it would cost a function call.
+        // The placeholder owns no memory, and dropping it would cost a call.
         core::mem::forget(core::mem::replace(&mut self.parts[0], header_bytes));
         let padding = place.offset + header.flush_bytes() - self.offset;
         if padding > 0 {

@@ -5,10 +5,10 @@
 //! `recovery::replay`, which does.
 //!
 //! An index is used only if its checksum is valid, it matches the segment's length, header and last flush, the next
-//! segment continues with the following flush, and nothing before it is missing or damaged. Otherwise the segment is
-//! read, and its index written again. An index is durable before the next segment has a header, so a damaged one is
-//! reported as damage. The last segment has no index: one left over from a power failure is deleted before anything is
-//! appended.
+//! segment continues with the following flush, and nothing before it is missing or damaged.
+//! Otherwise the segment is read, and its index written again. An index is durable before the next segment has a
+//! header, so a damaged one is reported as damage. The last segment has none: one that a power failure left there is
+//! deleted before anything is appended.
 //!
 //! ```text
 //!  index
@@ -31,7 +31,7 @@
 //! ```text
 //!  record         32 x bytes + bits; [1: index] [2: term] [4: it is archived] [8: payload of a membership]
 //!  end of flush   0; bits; [1: commit] [2: term] [4: vote] [8: first of the entries] [16: their count]
-//!                 [32: first and count of the flush before] [64: term and index of `vouched`]
+//!                 [32: first and count of the flush before] [64: term and index of what is vouched for]
 //! ```
 
 use crate::hlc::Hlc;
@@ -46,7 +46,7 @@ use crate::storage::scan::{ScannedFlush, ScannedRecord};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// The size of the index file's header, which precedes the encoded records.
+/// Bytes before the tokens.
 const INDEX_HEADER_BYTES: usize = 80;
 const INDEX: Prefix = Prefix(*b"PHX", FORMAT_VERSION);
 
@@ -54,7 +54,7 @@ const HAS_INDEX: u64 = 1;
 const HAS_TERM: u64 = 2;
 const IS_ARCHIVED: u64 = 4;
 const IS_MEMBERSHIP: u64 = 8;
-/// A record is encoded as one number: its length times this, plus its flag bits.
+/// A record's token is its length times this, plus its flag bits.
 const RECORD_BITS: u64 = 32;
 
 const HAS_COMMIT: u64 = 1;
@@ -64,15 +64,14 @@ const HAS_FIRST: u64 = 8;
 const HAS_COUNT: u64 = 16;
 const HAS_PREVIOUS: u64 = 32;
 const HAS_VOUCHED: u64 = 64;
-// The flag bits of an end-of-flush marker must fit into one LEB128 byte.
+// The bits of a flush's end are one byte of LEB128.
 const _: () = assert!(HAS_VOUCHED << 1 <= 0x80);
 
-/// Predicts the next record and flush header from the previous ones. Each array has one value for log entries and one
-/// for archived copies.
+/// Predicts the next record and flush header from the previous ones. Each array is `[log, archived]`.
 #[derive(Clone, Debug)]
 struct Predictor {
     last: FlushHeader,
-    /// The predicted log index of the next record: one more than that of the previous record.
+    /// The index after that of the last record.
     next: [u64; 2],
     /// The term of the last record.
     term: [u64; 2],
@@ -123,8 +122,7 @@ impl Predictor {
         }
     }
 
-    /// Predicts a flush's `vouched` field (the highest position possibly acknowledged), assuming that no entry is
-    /// missing.
+    /// The predicted `vouched` of a flush: its value if no entry is missing.
     fn likely_vouched(&self, header: &FlushHeader) -> LogPosition {
         match self.counts[0] {
             0 => self.last.vouched,
@@ -155,7 +153,7 @@ fn put_difference(tokens: &mut Vec<u8>, likely: u64, number: u64) {
     put(tokens, ((difference << 1) ^ (difference >> 63)) as u64);
 }
 
-/// A segment's index file, built in memory while the segment is written or scanned.
+/// An index that is built while its segment is written or scanned.
 #[derive(Clone, Debug)]
 pub(crate) struct IndexDraft {
     first_index: LogIndex,
@@ -165,7 +163,7 @@ pub(crate) struct IndexDraft {
     /// Where the last flush begins; 0 if there is none.
     last_offset: u64,
     log_end: LogIndex,
-    /// Whether every flush of the segment was seen and is intact.
+    /// Whether everything in the segment is known and whole.
     is_whole: bool,
 }
 
@@ -194,7 +192,7 @@ impl IndexDraft {
         self.push(record.index(), record.term(), record.bytes().len(), is_archived, membership);
     }
 
-    /// Adds a record to the index. For a membership entry, the payload is stored too.
+    /// Adds a record; with its payload if it is a membership.
     fn push(
         &mut self,
         index: LogIndex,
@@ -286,7 +284,7 @@ impl IndexDraft {
         self.end_flush(&flush.header, flush.offset);
     }
 
-    /// Encodes the index; `None` if it is incomplete or the segment has no flush.
+    /// Encodes the index; `None` if the draft was given up or the segment has no flush.
     pub(crate) fn finish(&self, owner: &Owner, segment: u64) -> Option<Bytes> {
         if !self.is_whole || self.last_offset == 0 {
             return None;
@@ -321,10 +319,10 @@ pub(crate) struct Index {
     segment: u64,
     /// Bytes of the segment's file.
     pub(crate) segment_bytes: u64,
-    /// The `first_index` field of the segment's header.
+    /// As in the segment's header.
     pub(crate) first_index: LogIndex,
     pub(crate) first_sequence: u64,
-    /// The sequence number of the segment's last flush.
+    /// The segment's last flush.
     pub(crate) last_sequence: u64,
     pub(crate) last_offset: u64,
     last_checksum: u64,
@@ -379,11 +377,10 @@ impl Index {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Contradiction;
 
-/// An iterator over the flushes in an index file. Yields what a scan of the segment would, except for timestamps and
-/// digests.
+/// The flushes in an index, as a scan would find them, but without stamps and digests.
 pub(crate) struct Flushes<'a> {
     index: &'a Index,
-    /// The part of the index file that has not been decoded yet.
+    /// The tokens not yet decoded.
     tokens: &'a [u8],
     predictor: Predictor,
     offset: u64,

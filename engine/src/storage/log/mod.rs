@@ -1,9 +1,8 @@
-//! The log: batches Raft's write requests (`Persist`) into flushes (a write and a sync), one at a time, and knows where
-//! its durable entries lie.
+//! The log: turns persists into flushes, one under way at a time, and knows where its durable entries lie.
 //!
-//! Owns the queue of persists, the disk locations of the entries, and the segments. Never knows what is archived. Group
-//! commit: everything queued during one fdatasync is written with the next (Hagmann, "Reimplementing the Cedar File
-//! System Using Logging and Group Commit", SOSP 1987). Next: `writer`, where entries, term and vote become durable.
+//! Owns the queue of persists, the slots of the entries and the segments. Never knows what is archived. Group commit:
+//! everything queued during one fdatasync is written with the next (Hagmann, "Reimplementing the Cedar File System
+//! Using Logging and Group Commit", SOSP 1987). Next: `writer`, where entries, term and vote become durable.
 
 mod entries;
 mod flush;
@@ -35,40 +34,39 @@ use writer::Writer;
 
 /// Disk operations of an ordinary flush: a write and a sync.
 const FLUSH_OPS: usize = 2;
-/// How many of the newest entries [`Log::check_latest`] checks: more than most steps add, and few enough to check after
-/// every step.
+/// Entries looked at by [`Log::check_latest`], so that it can run after every step: more than most steps add.
 const ENTRIES_CHECKED_MAX: usize = 16;
 
-/// The on-disk Raft log, from its first unpurged entry on, and Raft's hard state.
+/// The entries after the base, and Raft's hard state.
 #[derive(Debug)]
 pub(super) struct Log {
     owner: Owner,
     segment_bytes_max: u64,
-    /// The disk locations of the durable entries that no queued write will overwrite.
+    /// Durable entries that no queued persist replaces.
     entries: Entries,
     segments: Segments,
     writer: Writer,
-    /// Whether the last flush is empty. If so, recovery loses no data by truncating it as a torn write.
+    /// True if the last flush is empty: losing it loses nothing.
     is_sealed: bool,
     /// Whether to write a flush even if it is empty.
     wants_flush: bool,
-    /// The commit index in the last write request (`Persist`).
+    /// The commit index of the last persist.
     commit: LogIndex,
-    /// The log's last index, including queued entries that are not written yet.
+    /// The log's last index with everything that is queued.
     last_index: LogIndex,
     queue: VecDeque<Persist>,
-    /// The ids of the last write request that was queued, and of the last that was added to a flush.
+    /// The last persist that was queued, and the last that was put into a flush.
     last_io: IoId,
     flushed_io: IoId,
     under_way: Option<Batch>,
 }
 
-/// The write requests (`Persist`) at the front of the queue that are written together in one flush.
+/// The persists at the front of the queue that make up one flush.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Batch {
     persists: usize,
     pub(super) records_bytes: u64,
-    /// The log reset that the batch's first write request asks for, if any.
+    /// The reset in the first of them.
     reset: Option<Reset>,
 }
 
@@ -147,7 +145,7 @@ impl Log {
         self.is_sealed
     }
 
-    /// Queues a write of entries and hard state.
+    /// Queues a change.
     pub(super) fn persist(&mut self, persist: Persist) {
         assert!(persist.io > self.last_io, "persists come in the order of their ids");
         self.last_io = persist.io;
@@ -185,19 +183,19 @@ impl Log {
         self.wants_flush = is_wanted;
     }
 
-    /// Sets whether small flushes preallocate space (filler) after them.
+    /// Sets whether small flushes write filler behind them.
     pub(super) fn fill_ahead(&mut self, is_on: bool) {
         self.writer.fill_up_to(if is_on { self.segment_bytes_max } else { 0 });
     }
 
-    /// Makes the next write job rewrite the vote file.
+    /// Has the next job rewrite the vote file.
     pub(super) fn rewrite_vote(&mut self) {
         self.writer.distrust_vote_file();
         self.wants_flush = true;
     }
 
-    /// Selects as many queued write requests as fit into one segment, at least one. A request that resets the log
-    /// starts a new flush; it and all later requests wait until its snapshot is durable.
+    /// As many whole persists as fit into one segment, at least one. A reset begins a flush of its own; it and all
+    /// later persists wait until its snapshot is durable.
     #[inline]
     pub(super) fn next_batch(&self, snapshots: &Snapshots) -> Batch {
         let reset = self.queue.front().and_then(|persist| persist.reset.as_deref().copied());
@@ -217,7 +215,7 @@ impl Log {
         batch
     }
 
-    /// How many bytes of record copies fit into one segment together with `records_bytes` of new entries.
+    /// Bytes of copies that fit into one segment together with `records_bytes` of new entries.
     pub(super) fn room_beside(&self, records_bytes: u64) -> u64 {
         let around = (RESET_HEADER_BYTES + FLUSH_ALIGNMENT) as u64;
         self.segment_bytes_max.saturating_sub(around + format::flush_bytes(records_bytes))
@@ -270,15 +268,14 @@ impl Log {
         self.writer.finish_flush(draft, &self.owner, &mut self.segments, ops);
     }
 
-    /// Makes the entries of the flush readable, now that it is durable. Returns the id of its last write request, if it
-    /// has any.
+    /// Makes the entries of the flush readable, now that it is durable. Returns its last persist, if it has any.
     pub(super) fn flush_done(&mut self) -> Option<IoId> {
         let batch = self.under_way.take().expect("a flush was under way");
         self.segments.flushed(self.segments.last());
         if batch.reset.is_some() {
             self.segments.need_from(self.segments.last());
         }
-        // Skip the entries that queued writes will overwrite. A queued log reset replaces all entries.
+        // Skip the entries that queued persists replace; a queued reset replaces all.
         let replaced = self.queue.iter().filter_map(|persist| match persist.reset {
             Some(_) => Some(LogIndex::ZERO),
             None => persist.records.first().map(Record::index),
@@ -293,7 +290,7 @@ impl Log {
         self.segments.purge(self.entries.first());
     }
 
-    /// Whether the oldest segment can be deleted without losing anything that the log needs, even after a crash.
+    /// Whether the log can do without its oldest segment, even after a crash.
     pub(super) fn can_spare_oldest(&self) -> bool {
         self.segments.is_deletable(self.segments.first()) && !self.is_reset_pending()
     }
@@ -307,7 +304,7 @@ impl Log {
         self.entries.make_hole(index);
     }
 
-    /// Records that a segment has no usable index file, because it is damaged.
+    /// Stops counting on a segment's damaged index.
     pub(super) fn forget_index(&mut self, segment: u64) {
         self.segments.note_index(segment, 0);
     }

@@ -10,12 +10,12 @@ use crate::storage::format::SEGMENT_HEADER_BYTES;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-/// A closed segment: nothing more is appended to it.
+/// A segment that takes no more flushes.
 #[derive(Clone, Copy, Debug)]
 struct Closed {
     first_index: LogIndex,
     bytes: u64,
-    /// The size of the segment's index file; 0 if it has none.
+    /// Bytes of its index; 0 if it has none.
     index_bytes: u64,
 }
 
@@ -23,14 +23,14 @@ struct Closed {
 #[derive(Debug)]
 pub(crate) struct Segments {
     first: u64,
-    /// All segments except the last, which is still open.
+    /// All but the last one.
     closed: VecDeque<Closed>,
     closed_bytes: u64,
     index_bytes: u64,
-    /// The number of the open segment, to which the next flush is appended if it fits.
+    /// The open segment, which takes the next flush if it fits.
     last: u64,
     last_first_index: LogIndex,
-    /// The size of the open segment, including the flush that is being written.
+    /// Bytes of the open segment, including the flush under way.
     tail_bytes: u64,
     /// The segment with the last durable flush.
     durable: u64,
@@ -91,7 +91,7 @@ impl Segments {
         closed.chain(last).find(|(at, bytes)| *at >= number && *bytes > 0)
     }
 
-    /// The total size of the segments' index files, in bytes.
+    /// Bytes of all indices.
     pub(crate) fn index_bytes(&self) -> u64 {
         self.index_bytes
     }
@@ -101,7 +101,7 @@ impl Segments {
         self.tail_bytes += bytes;
     }
 
-    /// Records that a flush in segment `number` has become durable.
+    /// A flush in segment `number` is durable.
     pub(crate) fn flushed(&mut self, number: u64) {
         assert!(number >= self.durable);
         self.durable = number;
@@ -113,8 +113,8 @@ impl Segments {
         self.needed = self.needed.max(number);
     }
 
-    /// Records that the entries before `first` were purged. Once `first` reaches a segment's first index, all earlier
-    /// segments are no longer needed, because their valid entries all have lower indices.
+    /// Notes that the entries before `first` have left the log. All valid entries in earlier segments are below a
+    /// segment's first index, so those segments are not needed once `first` reaches it.
     pub(crate) fn purge(&mut self, first: LogIndex) {
         while self.needed < self.last && self.first_index(self.needed + 1) <= first {
             self.needed += 1;

@@ -23,7 +23,7 @@ use crate::storage::error::StorageError;
 use crate::storage::format::Owner;
 use crate::storage::prefix::{Prefix, if_intact, u64_at};
 
-/// The size of the vote file, in bytes.
+/// Bytes of the file.
 const VOTE_BYTES: usize = 32;
 const VOTE: Prefix = Prefix(*b"PHV", 1);
 
@@ -35,7 +35,7 @@ pub(crate) struct Vote {
 }
 
 impl Vote {
-    /// The finding that is reported if the vote file is damaged.
+    /// How damage to the file is reported.
     pub(crate) const DAMAGED: Damaged =
         Damaged { file: FileName::Vote, offset: 0, damage: Damage::Vote };
 

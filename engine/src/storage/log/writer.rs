@@ -1,8 +1,7 @@
-//! Appends to the log on disk, and so makes entries, term and vote durable: see [`Writer::finish_flush`].
+//! The end of the log on disk, where entries, term and vote become durable: see [`Writer::finish_flush`].
 //!
-//! Owns the fields that each flush header carries over from the previous one, the index and filler of the open segment,
-//! and the vote file. Never decides what is written or when: `log` does. Next: `flush` for one flush, `vote` for the
-//! vote file.
+//! Owns what each flush header takes over from the previous one, the index and filler of the open segment, and the vote
+//! file. Never decides what is written or when: `log` does. Next: `flush` for one flush, `vote` for the vote file.
 
 use super::entries::{Entries, Slot};
 use super::flush::Draft;
@@ -18,7 +17,7 @@ use crate::storage::format::{EntrySpan, FlushHeader, Owner, ResetMark, SegmentHe
 use crate::storage::snapshots::Snapshots;
 use alloc::vec::Vec;
 
-/// The largest capacity of the `slots` buffer that is kept between flushes; any excess is freed.
+/// Capacity for more slots than this is freed after each flush.
 const SLOTS_KEPT_MAX: usize = 1_024;
 
 /// The state of the files as of the last flush that was begun.
@@ -28,14 +27,14 @@ pub(crate) struct LogEnd {
     pub(crate) hard_state: HardState,
     /// The vote in the vote file; `None` if the file must be rewritten.
     pub(crate) vote_written: Option<Vote>,
-    /// The range of log entries that the latest flush appends.
+    /// That flush's span of entries.
     pub(crate) span: EntrySpan,
     /// The log's last entry.
     pub(crate) last: LogPosition,
-    /// If damage has shortened the log: the later position up to which this node may have acknowledged entries. See
+    /// The position that this node has vouched for, while the log ends before it; see
     /// [`Recovered::vouched`](crate::raft::Recovered::vouched).
     pub(crate) vouched: LogPosition,
-    /// The index file under construction for the last segment, covering what is written so far.
+    /// The index of the last segment, as far as that is written.
     pub(crate) index: IndexDraft,
 }
 
@@ -43,11 +42,11 @@ pub(crate) struct LogEnd {
 #[derive(Debug)]
 pub(super) struct Writer {
     end: LogEnd,
-    /// The disk locations of the log entries in the flush that is being written, in order.
+    /// The places of the entries that the flush under way leaves in the log, in order.
     slots: Vec<(LogIndex, Slot)>,
-    /// The length of the open segment's file, including preallocated filler; 0 before this writer's first flush in it.
+    /// The length of the open segment's file, with its filler; 0 before this writer's first flush in it.
     filled_to: u64,
-    /// The offset up to which a segment may be preallocated with filler.
+    /// The offset up to which filler may be written.
     fill_limit: u64,
 }
 
@@ -56,18 +55,18 @@ impl Writer {
         Self { end, slots: Vec::new(), filled_to: 0, fill_limit: 0 }
     }
 
-    /// Allows preallocation (filler) in the first `bytes` of a segment.
+    /// Allows filler in the first `bytes` of a segment.
     pub(super) fn fill_up_to(&mut self, bytes: u64) {
         self.fill_limit = bytes;
     }
 
-    /// Adds the hard state and the entries of a write request to a flush.
+    /// Adds a persist's hard state and entries to a flush.
     #[inline]
     pub(super) fn push_persist(&mut self, draft: &mut Draft, persist: Persist) {
         self.end.hard_state = persist.hard_state;
         for record in persist.records {
             let index = record.index();
-            // A write request may overwrite entries of an earlier request in the same flush.
+            // A persist may replace entries of an earlier persist in the same flush.
             while self.slots.last().is_some_and(|(last, _)| *last >= index) {
                 self.slots.pop();
             }
@@ -77,7 +76,7 @@ impl Writer {
         }
     }
 
-    /// Reserves capacity for the disk locations of this many entries.
+    /// Makes room for the slots of so many entries.
     pub(super) fn reserve(&mut self, entries: usize) {
         self.slots.reserve(entries);
     }
@@ -131,8 +130,7 @@ impl Writer {
         end.span = entries;
     }
 
-    /// Moves the disk locations of the flush's entries into `entries`, now that the flush is durable. Skips the entries
-    /// from index `replaced` on.
+    /// Moves the slots of the flush, which is durable now, to `entries`; but not those from `replaced` on.
     pub(super) fn take_slots(&mut self, entries: &mut Entries, replaced: LogIndex) {
         for (index, slot) in self.slots.drain(..).filter(|(index, _)| *index < replaced) {
             entries.put(index, slot);
@@ -140,13 +138,12 @@ impl Writer {
         self.slots.shrink_to(SLOTS_KEPT_MAX);
     }
 
-    /// Makes the next flush rewrite the vote file.
+    /// Has the next flush rewrite the vote file.
     pub(super) fn distrust_vote_file(&mut self) {
         self.end.vote_written = None;
     }
 
-    /// Restarts the log after the reset's base entry. Returns the reset fields for the header of the new segment that
-    /// must begin now.
+    /// Restarts the log after the reset's base. Returns the mark for the segment that must begin now.
     pub(super) fn reset(&mut self, reset: Reset, snapshots: &Snapshots) -> ResetMark {
         self.end.last = reset.base;
         // The snapshot may cover entries that the log has not reached yet.
@@ -167,8 +164,7 @@ impl Writer {
         ops: &mut Vec<DiskOp>,
     ) {
         let closed = segments.last();
-        // Truncate the preallocated filler. A closed segment must end with its last flush: its index records that
-        // length, and older builds without filler support require it.
+        // A closed segment ends with its last flush: its index says so, and builds that know no filler require it.
         if core::mem::take(&mut self.filled_to) > segments.tail_bytes() {
             let (file, len) = (FileName::Segment(closed), segments.tail_bytes());
             ops.extend([DiskOp::Truncate { file, len }, DiskOp::Sync { file }]);

@@ -1,4 +1,4 @@
-//! Reads the cluster's latest agreed protocol level and settings from a data directory.
+//! Reads the members' newest agreement from a data directory.
 //!
 //! Never writes. Next: `crate::agreement` for the values.
 
@@ -17,8 +17,7 @@ use crate::storage::store::Store;
 /// Bytes that are read at a time.
 const PIECE_BYTES: usize = 4 * 1024 * 1024;
 
-/// The latest agreed protocol level and settings in a stopped node's snapshot and log. An entry at the end of the log
-/// may not be committed.
+/// The newest agreement in a stopped node's snapshot and log. An entry at the end of the log may not be committed.
 ///
 /// # Errors
 /// The node would not start with this directory, or the disk failed.
@@ -42,8 +41,7 @@ pub fn read_agreement(disk: &mut impl Disk) -> Result<Agreement, StorageError> {
     Ok(newest)
 }
 
-/// Reads the agreed protocol level and settings from a snapshot. Skips the state machine's data before them, and most
-/// of the sessions after them.
+/// The agreement in a snapshot, read without the state machine before it and without most of the sessions after it.
 fn agreement_in(
     disk: &mut impl Disk,
     store: &Store,

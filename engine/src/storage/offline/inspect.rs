@@ -28,17 +28,17 @@ pub struct SegmentFindings {
     pub bytes: u64,
     /// Whether the segment resets the log.
     pub is_reset: bool,
-    /// The number of flushes with an intact header.
+    /// Flushes with a whole header.
     pub flushes: u64,
-    /// The number of intact log entries in this segment, including those that were overwritten later.
+    /// Whole records that were appended to the log here, replaced ones too.
     pub entries: u64,
-    /// The first and the last index of the segment's log entries, if it has any.
+    /// The first and the last index among them, if there are any.
     pub range: Option<(LogIndex, LogIndex)>,
-    /// The number of intact records that are copies of older entries.
+    /// Whole records that are copies of older entries.
     pub archived: u64,
-    /// The size of an incomplete (torn) write at the segment's end, in bytes.
+    /// Bytes of a torn tail.
     pub torn_bytes: u64,
-    /// The size of the segment's index file, intact or damaged, if the segment is closed and has one.
+    /// Bytes of its index, if it is closed and has one, whole or damaged.
     pub index_bytes: Option<u64>,
 }
 
@@ -68,16 +68,16 @@ pub struct SnapshotFindings {
     pub is_whole: bool,
 }
 
-/// The state that a node would recover from this directory.
+/// What a node would start with.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Start {
     /// Term, vote and known commit index.
     pub hard_state: HardState,
     /// The last entry in the snapshot that recovery chooses; 0 without one.
     pub snapshot: LogIndex,
-    /// The index of the entry just before the log's first.
+    /// The log begins after this.
     pub base: LogIndex,
-    /// The index of the log's last entry; the log ends before the first missing entry.
+    /// The log ends here, before the first entry that is missing.
     pub last_index: LogIndex,
     /// The position up to which the log must be repaired before the node may lead; 0 if nothing is missing.
     pub vouched: LogPosition,
@@ -85,21 +85,20 @@ pub struct Start {
     pub live_bytes: u64,
 }
 
-/// The result of inspecting a data directory.
+/// Everything that was found.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Inspection {
-    /// The identity of the directory's node, or why it cannot be read.
+    /// Whose directory it is, or why that is not known.
     pub identity: Result<Identity, StorageError>,
     /// The segments, in order.
     pub segments: Vec<SegmentFindings>,
     /// The snapshots, in order.
     pub snapshots: Vec<SnapshotFindings>,
-    /// The state that a node would recover, or why it would refuse to start.
+    /// What a node would start with, or why it would refuse.
     pub start: Result<Start, StorageError>,
-    /// The location and kind of all damage that was found.
+    /// Everything that is damaged, where and how.
     pub damaged: Vec<Damaged>,
-    /// Files that cannot be checked, because they belong to another node or have a version that this build does not
-    /// know.
+    /// Files that cannot be judged: of another node, or of a version that this build does not know.
     pub unreadable: Vec<StorageError>,
 }
 
@@ -156,8 +155,7 @@ impl Inspection {
             || !self.unreadable.is_empty()
     }
 
-    /// Records an error about a file's contents as a finding, and continues. Only a disk failure is returned as an
-    /// error.
+    /// Turns the refusal of a file into a finding. Only a failure of the disk stays an error.
     fn unless_refused<T>(&mut self, read: Result<T, StorageError>) -> Result<Option<T>, DiskError> {
         match read {
             Ok(read) => return Ok(Some(read)),
@@ -170,8 +168,7 @@ impl Inspection {
         Ok(None)
     }
 
-    /// Inspects a segment whose first flush should have the sequence number `due`. Returns the sequence number expected
-    /// in the next segment.
+    /// Inspects a segment whose first flush should have the sequence `due`. Returns the sequence due after it.
     fn inspect_segment(
         &mut self,
         disk: &mut impl Disk,
@@ -198,14 +195,14 @@ impl Inspection {
             archived: 0,
             torn_bytes: 0,
         };
-        // Whether the node could start without this segment is reported separately, in `Inspection::start`.
+        // `start` reports whether the node could start without this segment.
         let expected = Expected { segment, sequence, is_last, may_be_lost: false };
         let next = self.inspect_flushes(disk, owner, expected, &mut findings);
         self.segments.push(findings);
         Ok(self.unless_refused(next)?.flatten())
     }
 
-    /// Reads a segment's index file, if it exists and is intact.
+    /// The index of a segment, if there is one that is whole.
     fn read_index(
         &mut self,
         disk: &mut impl Disk,
@@ -226,7 +223,7 @@ impl Inspection {
         self.damaged.push(Damaged { file, offset: 0, damage: Damage::Index });
     }
 
-    /// Counts a segment's contents. Returns the sequence number expected after its last flush, if it has a flush.
+    /// Counts a segment's contents. Returns the sequence expected after its last flush, if it has a flush.
     fn inspect_flushes(
         &mut self,
         disk: &mut impl Disk,
@@ -244,7 +241,7 @@ impl Inspection {
         while let Some(found) = scan.next_found()? {
             let damage = match found {
                 Found::Gap { offset, damage } => {
-                    // After unreadable flushes, the index file can no longer be compared with the scan.
+                    // The index cannot be compared across a gap.
                     indexed = None;
                     Some((offset, damage))
                 }

@@ -16,7 +16,7 @@ use crate::storage::store::Store;
 /// The role of an intact record in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Standing {
-    /// A log entry in its original location. A later entry may have overwritten it in the log.
+    /// An entry, as it was appended; a later one may have replaced it.
     Appended,
     /// A copy of an older entry.
     Archived,
@@ -29,10 +29,9 @@ pub enum Standing {
 pub struct ListedRecord {
     /// The segment's number.
     pub segment: u64,
-    /// The offset in the segment, in bytes.
+    /// Bytes from the segment's start.
     pub offset: u64,
-    /// The record's size in bytes, including its header. For a damaged record, the length in its unverified header, if
-    /// it has one.
+    /// Bytes, header included. For a damaged record, the length in its unverified header, if it has one.
     pub len: Option<usize>,
     /// The record's header and role, or the damage.
     pub content: Result<(RecordHead, Standing), Damage>,
@@ -137,7 +136,7 @@ fn list_flush<E>(
             Err(error) => Err(Damage::Record { sequence, error }),
         };
         tell(ListedRecord { segment, offset, len, content })?;
-        // Without this record's length, the next record cannot be located.
+        // Only the length can locate the next record.
         let Some(len) = len else { break };
         at += len;
     }

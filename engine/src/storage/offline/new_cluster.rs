@@ -1,8 +1,8 @@
 //! Writes one cluster's log into the directory of a new cluster: the part that `rescue` and `backup::restore` share.
 //!
-//! Owns the order of the writes. Every record gets a new checksum, computed with the new cluster's checksum seed, and
-//! the last entry makes the new node the only member. The identity is written last, so that no node starts from an
-//! interrupted copy. Never reads the source. Next: `recovery` for how the result is opened.
+//! Owns the order of the writes. Every record is resealed with the new cluster's checksum seed, and the last entry
+//! makes the new node the only member. The identity is written last, so that no node starts from an interrupted copy.
+//! Never reads the source. Next: `recovery` for how the result is opened.
 
 use crate::hlc::Hlc;
 use crate::ids::LogIndex;
@@ -31,7 +31,7 @@ pub(crate) struct LogWriter<'a, D: Disk> {
 }
 
 impl<'a, D: Disk> LogWriter<'a, D> {
-    /// Starts writing a log in an empty directory.
+    /// Begins in an empty directory.
     pub(crate) fn begin(
         target: &'a mut D,
         identity: &'a Identity,
@@ -56,7 +56,7 @@ impl<'a, D: Disk> LogWriter<'a, D> {
         self.reset(index, base)
     }
 
-    /// Writes one part of the snapshot. Call [`reset`](Self::reset) after the last part.
+    /// Writes a part of the snapshot, for a [`reset`](Self::reset) to follow the last.
     pub(crate) fn write_snapshot_step(&mut self, write: SnapshotWrite) -> Result<(), StorageError> {
         self.store.write_snapshot(write);
         self.perform_all()
@@ -77,13 +77,13 @@ impl<'a, D: Disk> LogWriter<'a, D> {
         self.persist(None, records)
     }
 
-    /// Writes archived entries: older entries that precede the log's first and are still needed.
+    /// Writes entries from before the log's first.
     pub(crate) fn archive(&mut self, records: &[Record]) -> Result<(), StorageError> {
         self.store.archive(records.iter().map(|record| self.reseal(record)).collect());
         self.perform_all()
     }
 
-    /// Appends the entry that makes the new node the only member, with a later term and timestamp than all others. Then
+    /// Appends the entry that makes the new node the only member, with a later term and stamp than all others. Then
     /// writes the snapshot, unless it is already saved, and the identity.
     pub(crate) fn finish(
         mut self,

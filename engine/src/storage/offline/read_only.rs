@@ -35,7 +35,7 @@ impl<D: Disk> Disk for ReadOnly<'_, D> {
 }
 
 impl<D: Disk> ReadOnly<'_, D> {
-    /// Runs recovery without writing, and returns the state that the node would start with.
+    /// What the node would start with.
     pub(super) fn open(
         &mut self,
         identity: &Identity,

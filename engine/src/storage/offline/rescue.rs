@@ -74,9 +74,9 @@ pub struct Findings {
     pub identity: Identity,
     /// Term, vote and known commit index.
     pub hard_state: HardState,
-    /// The position of the log's last entry. Rescue from the member for which this is greatest.
+    /// The last entry: among several members, take the one with the greatest.
     pub last: LogPosition,
-    /// The timestamp of the last entry, or that of the snapshot if it is later.
+    /// The last entry's stamp; that of the snapshot if it is later.
     pub last_stamp: Hlc,
     /// The entry before the log's first.
     pub base: LogIndex,
@@ -208,7 +208,7 @@ impl<'a, D: Disk> Rescue<'a, D> {
         Ok(())
     }
 
-    /// Copies the archived entries, including those that are no longer live, unless `keep_only` has dropped them.
+    /// Copies the archived entries: dead ones too, unless `keep_only` has dropped them.
     fn copy_archive<T: Disk>(
         &mut self,
         copy: &mut LogWriter<'_, T>,

@@ -16,8 +16,9 @@
 //! If records that the snapshot covers are missing, the log begins after the snapshot, and the intact earlier records
 //! are read from the archive. After the snapshot, the log ends before the first missing record. If the log neither
 //! continues a snapshot nor begins at entry 1, recovery takes the newest intact snapshot alone, or starts empty. The
-//! last flush records up to where this node may have acknowledged entries, and the node waits for the other members to
-//! repair its log up to there. Next: `raft::snapshot` for what the log before a snapshot's end is kept for.
+//! last flush records how far this node has vouched, and the node waits for the other members to repair its log up to
+//! there.
+//! Next: `raft::snapshot` for what the log before a snapshot's end is kept for.
 
 use super::rebuilt_log::RebuiltLog;
 use super::snapshot_file::{Load, read_snapshot};
@@ -31,17 +32,16 @@ use crate::storage::format::{Owner, SEGMENT_FIRST};
 use crate::storage::snapshots::Saved;
 use alloc::vec::Vec;
 
-/// The snapshot and the part of the log that recovery has chosen to start from.
+/// What a recovery starts from.
 pub(super) struct Chosen {
     pub(super) snapshot: Option<Snapshot>,
     pub(super) saved: Option<Saved>,
     /// The snapshot files that were not chosen.
     pub(super) others: Vec<LogIndex>,
     pub(super) base: LogPosition,
-    /// The first index and the term of each run of entries with the same term, starting with the run that contains
-    /// `base`.
+    /// Starts with the run that contains `base`.
     pub(super) term_runs: Vec<(LogIndex, Term)>,
-    /// The index of the last usable entry. The log ends before the first missing record.
+    /// The log ends here; after it, records are missing.
     pub(super) last_index: LogIndex,
     /// Snapshots that are damaged.
     pub(super) damaged: Vec<Damaged>,
@@ -51,7 +51,7 @@ pub(super) struct Chosen {
 pub(super) struct Candidates {
     /// Last index and file size of each snapshot, oldest first.
     all: Vec<(LogIndex, u64)>,
-    /// How many of the snapshots in `all` have not been read yet.
+    /// How many of them have not been read.
     unread: usize,
     load: Load,
     newest: Option<(Snapshot, Saved)>,
@@ -93,7 +93,7 @@ impl Candidates {
         Ok(None)
     }
 
-    /// The index of the last entry that the newest intact snapshot covers.
+    /// The last entry in the newest whole snapshot.
     pub(super) fn newest_last(&self) -> Option<LogIndex> {
         self.newest.as_ref().map(|(_, saved)| saved.index)
     }
@@ -143,8 +143,8 @@ fn log_continues(meta: &SnapshotMeta, log: &RebuiltLog) -> bool {
     let began_with = log.reset().map(|mark| mark.snapshot);
     let is_missing = (first..=log.last_index()).contains(&last.index)
         && log.entries().slot(last.index).is_none();
-    // The snapshot's last entry may have been purged from the log, but the entry after it must not have been. Terms
-    // never decrease: a next entry with a lower term belongs to a log that was replaced.
+    // `last` itself may be gone from the log already, but only if nothing after it is.
+    // Terms never decrease: a next entry with a lower term belongs to a log that was replaced.
     let is_next = first == last.index.next()
         && log.term_at(first).is_none_or(|first_term| first_term >= last.term);
     let has_last = match log.term_at(last.index) {
@@ -152,15 +152,14 @@ fn log_continues(meta: &SnapshotMeta, log: &RebuiltLog) -> bool {
         None => is_next || is_missing,
     };
     let is_connected = first <= last.index.next();
-    // After a reset the node may have acknowledged all entries up to the reset's snapshot, so the recovered state must
-    // reach that index.
+    // After a reset the node vouches for the entries up to the reset's snapshot, so it must reach that index.
     let reaches = last.index.max(log.last_index());
     is_connected
         && (has_last || began_with == Some(last.index))
         && began_with.is_none_or(|index| reaches >= index)
 }
 
-/// Whether the log can be replayed from entry 1, without any snapshot.
+/// Whether the log can be replayed from its very beginning.
 fn is_whole_without(log: &RebuiltLog) -> bool {
     log.entries().first() == LogIndex(1) && log.reset().is_none()
 }
@@ -181,8 +180,8 @@ fn refusal(
     }
 }
 
-/// Joins the log to a snapshot. Returns the entry before the usable log, the log's terms, and its last index. Entries
-/// before the snapshot's own base are left out: their terms are not known, and they are not needed.
+/// Where the usable log begins, the terms from there on, and where it ends. Entries before the
+/// snapshot's own base are left out: their terms are not known, and nobody needs them.
 fn join(
     meta: Option<&SnapshotMeta>,
     log: &RebuiltLog,

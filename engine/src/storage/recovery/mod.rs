@@ -9,16 +9,16 @@
 //!
 //! | a start finds | this means | it does |
 //! |---|---|---|
-//! | intact flushes to the end, or to filler | a clean log | cuts the filler off, starts |
+//! | whole flushes to the end, or to filler | a clean log | cuts the filler off, starts |
 //! | a bad flush at the end of the last segment, and no valid one after it | torn: the power failed during a write | cuts the flush off as a whole, starts |
 //! | a last segment without a valid header, not longer than one, and not the first | torn: the power failed while the segment was created | recreates it, starts |
 //! | a bad flush with a valid one after it or in an earlier segment; a bad header of a segment; a segment missing between others | damaged: these bytes were durable | starts without the entries in it, and gets them from other members |
-//! | a last segment that resets the log and has no intact flush | the power failed while a leader's snapshot was installed | continues with the old log and its snapshot |
-//! | a snapshot that the log does not continue | the power failed after a leader's snapshot was saved, before the log was reset | leaves the snapshot alone; it is deleted with the next one |
+//! | a last segment that resets the log and has no whole flush | the power failed while a leader's snapshot was installed | continues with the old log and its snapshot |
+//! | a snapshot that the log does not continue | the same, a little earlier | leaves the snapshot alone; it is deleted with the next one |
 //! | a damaged or renamed snapshot, and an older one that the log continues, or a log from its first entry | nothing is lost | starts from the older one |
-//! | a damaged or missing snapshot, and no other usable one | the state before the log is missing | starts with another intact snapshot alone, or with nothing, and is sent what it lacks |
-//! | nothing intact in a last segment that is longer than its header, or no flush in any segment | the log's end is gone, with its term and vote | starts with what is left and with what `vote` says; without an intact `vote` it refuses, as it could vote twice |
-//! | no valid flush after damage in an earlier segment | the log's end is gone, and with it the record of which entries this node may have acknowledged | refuses to start |
+//! | a damaged or missing snapshot, and no other usable one | the state before the log is missing | starts with another whole snapshot alone, or with nothing, and is sent what it lacks |
+//! | nothing intact in a last segment that is longer than its header, or no flush in any segment | the log's end is gone, with its term and vote | starts with what is left and with what `vote` says; without a whole `vote` it refuses, as it could vote twice |
+//! | no valid flush after damage in an earlier segment | the log's end is gone, and how far this node had vouched for entries | refuses to start |
 //! | a damaged or missing `vote` | the log holds term and vote too | writes the file again, starts |
 //! | a membership entry or a version that this build cannot read | the data of a newer build | refuses to start |
 //! | no identity, or that of another cluster, group or node | the wrong directory | refuses to start |
@@ -48,7 +48,7 @@ use choose_snapshot::{Candidates, Chosen};
 use rebuilt_log::Kept;
 use replay::{Replay, Replayed, SideFiles};
 
-/// The result of recovery: the components of a store, and the initial state for Raft and the engine.
+/// The parts of a store, and what Raft and the engine start with.
 pub(super) struct Opened {
     pub(super) log: Log,
     pub(super) archive: Archive,
@@ -73,7 +73,7 @@ pub(super) fn recover(
     let chosen = candidates.choose(disk, owner, replay.log(), first_segment)?;
     let Replayed { log, segments, index, next_sequence, last_span: span, torn_bytes, mut damaged } =
         replay.finish(disk, chosen.last_index)?;
-    // Delete an unfinished snapshot. If the next one were shorter, old bytes would remain at the end of its file.
+    // An unfinished snapshot. If the next one were shorter, old bytes would remain at the end of its file.
     if files.bytes(FileName::SnapshotTemporary).is_some() {
         disk.perform(&DiskOp::Delete { file: FileName::SnapshotTemporary })?;
     }
@@ -155,13 +155,13 @@ fn renew_vote(
     let ops = match found {
         Some(known) if known == vote => vec![sync],
         Some(_) => vec![write, sync],
-        // The vote file may be new, so sync the directory too.
+        // It may be a new file.
         None => vec![write, sync, DiskOp::SyncDirectory],
     };
     Ok(perform_unless_full(disk, &ops)?.then_some(vote))
 }
 
-/// The timestamp of the log's last entry.
+/// The stamp of the log's last entry.
 fn last_stamp(
     disk: &mut impl Disk,
     owner: &Owner,

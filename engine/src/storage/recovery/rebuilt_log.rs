@@ -1,7 +1,7 @@
-//! The log as recovery has rebuilt it from the flushes replayed so far.
+//! The log as the flushes that were replayed so far leave it.
 //!
-//! Owns the entries' disk locations, missing entries (holes), terms, memberships and the last hard state. Never knows
-//! of files or of the order of flushes: `replay` does. Next: `choose_snapshot`, which joins the log to a snapshot.
+//! Owns slots, holes, terms, memberships and the last hard state. Never knows of files or of the order of flushes:
+//! `replay` does. Next: `choose_snapshot`, which joins the log to a snapshot.
 
 use crate::damage::Damage;
 use crate::hlc::Hlc;
@@ -17,16 +17,16 @@ use crate::storage::scan::{ScannedFlush, ScannedRecord};
 use alloc::vec::Vec;
 
 pub(super) struct RebuiltLog {
-    /// The disk locations of the log's entries, with holes where records are missing.
+    /// With holes where records are missing.
     entries: Entries,
-    /// The disk locations of rewritten records, and of committed entries from before a log reset.
+    /// Copies, and the committed entries of discarded logs.
     archive: Places,
-    /// The first index and the term of each run of entries with the same term, from the log's first entry on.
+    /// From the log's first entry on.
     term_runs: Vec<(LogIndex, Term)>,
     memberships: Vec<(LogIndex, Membership)>,
-    /// The last entry's timestamp, if it was read.
+    /// The last entry's stamp, if it was read.
     last_stamp: Option<Hlc>,
-    /// The header fields of the last segment that reset the log to a snapshot.
+    /// The mark of the log's last reset.
     reset: Option<ResetMark>,
     last_flush: Option<FlushHeader>,
 }
@@ -96,7 +96,7 @@ impl RebuiltLog {
         // The log ends before the first missing record, until the leader resends it.
         entries.truncate(last.next());
         entries.forget_until(base.next());
-        // Within the log's range, keep only the copies that replace a missing entry.
+        // Within the log's range, keep only the copies that fill a hole.
         let is_filled = |(index, slot): &(LogIndex, Slot)| entries.slot(*index) == Some(*slot);
         let filled: Vec<(LogIndex, Slot)> = archive.iter().filter(is_filled).collect();
         archive.retain(entries.first(), LogIndex(u64::MAX), |_| false);
@@ -153,7 +153,7 @@ impl RebuiltLog {
         Ok(())
     }
 
-    /// Makes `span` the end of the log, and marks its entries as missing.
+    /// Ends the log with `span`, whose entries become holes.
     pub(super) fn end_with_holes(&mut self, span: EntrySpan) {
         self.truncate(span.first);
         if span.first < self.entries.first()
@@ -163,8 +163,7 @@ impl RebuiltLog {
             self.restart(span.first, None);
         }
         if self.entries.end() < span.end() {
-            // The known timestamp belongs to an earlier entry, and would be wrong if a copy later restored the missing
-            // last entry.
+            // The known stamp is of an earlier entry, and would be wrong if a copy filled the last hole.
             self.last_stamp = None;
         }
         self.entries.append_holes(span.end());
@@ -219,8 +218,8 @@ impl RebuiltLog {
         Ok(())
     }
 
-    /// If an earlier copy has already restored this missing entry, replaces it and returns true. The newest copy wins
-    /// because the segment with the older one may be deleted.
+    /// If an earlier copy already fills the entry's hole, replaces it and returns true. The newest copy wins because
+    /// the segment with the older one may be deleted.
     fn fill_again(&mut self, record: &ScannedRecord, slot: Slot) -> bool {
         let before = self.archive.slot(record.index).filter(|_| record.is_archived);
         let is_filled = before.is_some() && self.entries.slot(record.index) == before;
@@ -231,7 +230,7 @@ impl RebuiltLog {
         is_filled
     }
 
-    /// If the record's entry is missing from the log, restores it, and inserts its term and membership in index order.
+    /// Fills the record's hole, if there is one, and inserts its term and membership in index order.
     fn fill(
         &mut self,
         segment: u64,

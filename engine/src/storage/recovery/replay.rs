@@ -1,7 +1,7 @@
 //! Rebuilds the log from its segments, in order.
 //!
 //! Owns the chain of flushes with its gaps, and the choice of the segments that are loaded from their indices instead
-//! of scanned. Never verifies bytes: `scan` does. Next: `rebuilt_log` for what each flush does to the log.
+//! of scanned. Never judges bytes: `scan` does. Next: `rebuilt_log` for what each flush does to the log.
 //!
 //! Each flush records its own span of entries and that of the previous flush. So one destroyed flush leaves holes at
 //! known indices. If several in a row are destroyed, only the last one's span is known. They may have replaced any
@@ -22,12 +22,12 @@ use crate::storage::log::{Contradiction, Index, IndexDraft, Segments};
 use crate::storage::scan::{Expected, Found, Scan, ScannedFlush};
 use alloc::vec::Vec;
 
-/// What replay needs to know from the vote file and the snapshot files.
+/// What the vote file and the snapshots say.
 #[derive(Clone, Copy)]
 pub(super) struct SideFiles {
     /// Whether the vote file is intact, so that the node cannot vote twice if the log's end is destroyed.
     pub(super) has_vote: bool,
-    /// The index of the last entry that the newest intact snapshot covers.
+    /// The last entry in the newest whole snapshot.
     pub(super) snapshot: Option<LogIndex>,
 }
 
@@ -39,11 +39,11 @@ impl SideFiles {
     }
 }
 
-/// What replay expects of the next flush, used to detect missing flushes.
+/// What the next flush is expected to continue.
 #[derive(Default)]
 struct Chain {
     next_sequence: u64,
-    /// The range of log entries that the last flush appended.
+    /// The last flush's span of entries.
     last_span: EntrySpan,
     /// Whether `next_sequence` is known to be right.
     knows_next_sequence: bool,
@@ -51,16 +51,16 @@ struct Chain {
     may_miss_flushes: bool,
     /// Whether a segment header before the next flush is damaged or missing: it may have reset the log.
     is_header_missing: bool,
-    /// The sequence number of the first flush, according to the last intact segment header.
+    /// The first sequence in the last intact segment header.
     header_sequence: u64,
 }
 
-/// Tracks which index files a replay has used, rebuilt or found damaged.
+/// What a replay does with index files.
 #[derive(Default)]
 struct Indices {
     /// Whether to build an index while the current segment is scanned.
     is_wanted: bool,
-    /// Whether any segment was loaded from its index file instead of being scanned.
+    /// Whether any segment was taken from its index, and not read.
     is_any_used: bool,
     /// Segment number and size of each index that was rebuilt.
     written: Vec<(u64, u64)>,
@@ -72,14 +72,14 @@ struct Indices {
 pub(super) struct Replay<'a> {
     owner: &'a Owner,
     files: &'a Files,
-    /// The number of the last segment file, which may have no header.
+    /// The last segment's file, which may have no header.
     segment_last: u64,
     log: RebuiltLog,
     chain: Chain,
     segments: Segments,
     tail: Tail,
     torn_bytes: u64,
-    /// The index file under construction for the last segment, covering what was read so far.
+    /// The index of the tail, as far as that was read.
     index: IndexDraft,
     indices: Indices,
     /// Where damage was found, in the order of the log.
@@ -144,8 +144,7 @@ impl<'a> Replay<'a> {
             replay.torn_bytes += replay.take_segment(number, scan)?;
             if lacks_index {
                 replay.write_index(disk, number)?;
-                // Apply the rule that the next recovery will apply to this new index, so that both scan the same
-                // segments.
+                // Decide as the next recovery will with this index, so that both get the same result.
                 end = end.filter(|before| replay.index.log_end() <= *before);
             }
         }
@@ -165,8 +164,7 @@ impl<'a> Replay<'a> {
         self.indices.is_any_used
     }
 
-    /// Prepares the files for appending after entry `last`: keeps only the indices of closed segments, and repairs the
-    /// end of the log.
+    /// Readies the files for entries after `last`: keeps only the indices of closed segments, and mends the tail.
     pub(super) fn finish(
         mut self,
         disk: &mut impl Disk,
@@ -240,7 +238,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Discards a last segment in which nothing is intact. Its contents count as never written, until another member
-    /// reports otherwise. The replacement segment skips a sequence number, so that later recoveries still see the gap.
+    /// reports otherwise. The replacement segment skips a sequence, so that later recoveries still see the gap.
     fn discard_segment(&mut self, number: u64, snapshot: Option<LogIndex>) {
         self.note_damage(number, 0, Damage::SegmentHeader);
         self.tail.is_damaged = true;
@@ -250,8 +248,8 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Whether the last segment replaced a discarded one, and so skips a sequence number: see `discard_segment`. Its
-    /// first flush may be torn.
+    /// Whether the last segment replaced a discarded one, and so skips a sequence: see `discard_segment`. Its first
+    /// flush may be torn.
     fn ends_with_replacement(&self) -> bool {
         let last = self.damaged.last().map(|damaged| damaged.damage);
         matches!(last, Some(Damage::Chain { sequence, .. }) if sequence >= self.chain.next_sequence)
@@ -349,7 +347,7 @@ impl<'a> Replay<'a> {
         {
             self.take_flush(segment, flush)?;
         }
-        // An index file holds no timestamps.
+        // An index holds no stamps.
         self.log.forget_stamp();
         self.segments.grow(index.segment_bytes - header_bytes);
         (self.tail.bytes, self.tail.last_flush_offset) = (index.segment_bytes, index.last_offset);
@@ -357,13 +355,13 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Writes the index of a segment that was scanned and is intact, so that the next start need not read it.
+    /// Writes the index of a segment that was read and is whole, so that the next start need not read it.
     fn write_index(&mut self, disk: &mut impl Disk, segment: u64) -> Result<(), StorageError> {
         let Some(index) = self.index.finish(self.owner, segment) else { return Ok(()) };
         let (file, len) = (FileName::Index(segment), index.len() as u64);
         let ops = [
             DiskOp::Write { file, offset: 0, parts: Vec::from([index]) },
-            // Truncate, because the damaged index file that this one overwrites may have been longer.
+            // A damaged index may have been longer.
             DiskOp::Truncate { file, len },
             DiskOp::Sync { file },
         ];
@@ -463,8 +461,7 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Resumes replay at the flush numbered `sequence`, after missing flushes. `previous` is the range of entries that
-    /// the flush before it appended.
+    /// Resumes at flush `sequence` after a gap. `previous` is the span of the flush before it.
     fn resume_after_gap(&mut self, previous: EntrySpan, sequence: u64) {
         self.chain.may_miss_flushes = false;
         let missing = sequence.saturating_sub(self.chain.next_sequence);

@@ -18,9 +18,9 @@ use bytes::Bytes;
 /// How much of a verified snapshot stays in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Load {
-    /// Both the metadata and the state are kept in memory.
+    /// Description and state.
     Whole,
-    /// Only the metadata is kept in memory. The state is read later, through the store.
+    /// The state is left out, and read through the store.
     Description,
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn read_snapshot(
     Ok(state.map(|bytes| (Snapshot { meta, bytes }, saved)))
 }
 
-/// Reads and verifies the snapshot's state, and returns the part that `load` keeps in memory; `None` if it is damaged.
+/// What `load` keeps of the state; `None` if it is damaged.
 fn read_state(
     disk: &mut impl Disk,
     meta: &SnapshotMeta,
@@ -82,8 +82,7 @@ fn read_state(
     Ok((checksum.value() == meta.checksum).then(|| kept.into()))
 }
 
-/// Reads a byte range of the snapshot file. A medium error (such as a bad sector) returns no bytes, so the file counts
-/// as damaged.
+/// A medium error yields no bytes, and so counts as damage.
 fn read(
     disk: &mut impl Disk,
     file: FileName,

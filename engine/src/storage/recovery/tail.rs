@@ -1,4 +1,4 @@
-//! Repairs the end of the log so that it can be appended to, after a torn write or damage.
+//! Makes the end of the log fit to be appended to, after a torn write or damage.
 //!
 //! Owns the order of these writes, each of which may be interrupted. Next: `replay`, which finds the tail.
 
@@ -11,11 +11,11 @@ use crate::storage::format::SegmentHeader;
 #[derive(Default)]
 pub(super) struct Tail {
     pub(super) segment: u64,
-    /// The segment's length up to the end of its last intact flush.
+    /// Bytes up to the end of its last whole flush.
     pub(super) bytes: u64,
     pub(super) last_flush_offset: u64,
-    /// Whether the segment's last flush is damaged rather than torn. The only evidence for that may be the torn data
-    /// after it, which is about to be truncated.
+    /// Whether its last flush is damaged. The only proof that it was durable may be the torn data that is about to be
+    /// truncated.
     pub(super) is_damaged: bool,
 }
 
@@ -40,7 +40,7 @@ pub(super) fn close_damaged_tail(
     Ok(())
 }
 
-/// Truncates the torn tail and the preallocated filler, and makes what is left durable.
+/// Cuts the torn tail and the filler off, and makes what is left durable.
 ///
 /// The writes of a killed process may be only in the page cache, yet the node is about to rely on them. After a failed
 /// sync the cache may even mark those pages clean, so that another sync does nothing (Rebello et al., ATC 2020). The

@@ -19,7 +19,7 @@ use crate::storage::format::{
 use crate::storage::log::{Log, Slot};
 use alloc::collections::{BTreeSet, VecDeque};
 
-/// After a flush of at least this many bytes, the scrub reads only the next flush's header instead of a larger block.
+/// After a flush of at least this many bytes, only the header of the next one is read.
 const FLUSH_BYTES_LARGE: u64 = 64 * 1024;
 
 /// The progress of the header scrub.
@@ -28,14 +28,14 @@ pub(super) struct Headers {
     /// The segment being scrubbed, and the offset at which the next header is expected.
     segment: u64,
     offset: u64,
-    /// The sequence number expected in the next flush header, if known.
+    /// The sequence expected in that header, if known.
     due: Option<u64>,
-    /// Whether the next read fetches only one header.
+    /// Whether only that header is to be read.
     is_short: bool,
     /// The offset of a damaged header, during the search for the next intact one; and whether the damage is new.
     damaged_at: Option<u64>,
     is_new_damage: bool,
-    /// Entries that the next recovery would miss because their flush header is damaged. They are queued for rewriting.
+    /// Entries of the log and of the archive that the next start would miss.
     exposed: VecDeque<LogIndex>,
     /// Damage already reported, by segment and offset.
     known: BTreeSet<(u64, u64)>,
@@ -51,7 +51,7 @@ impl Headers {
         Self { known: damaged.iter().filter_map(place).collect(), ..Self::default() }
     }
 
-    /// Restarts the header scrub from the first segment, for the next pass.
+    /// The next round begins.
     pub(super) fn begin_again(&mut self) {
         let (known, exposed) =
             (core::mem::take(&mut self.known), core::mem::take(&mut self.exposed));
@@ -75,7 +75,7 @@ impl Headers {
         self.exposed.pop_front()
     }
 
-    /// Plans a read of the next headers, limited to durable data.
+    /// A read of the next headers, up to the end of what is durable.
     pub(super) fn plan(&mut self, log: &Log, is_idle: bool) -> Option<(DiskOp, ScrubPlan)> {
         let (segment, bytes) = log.segments().next_durable(self.segment, is_idle)?;
         if segment != self.segment {

@@ -1,10 +1,9 @@
 //! Scrubbing: rereads stored data in the background, to find damage while other members still have intact copies
 //! (Schwarz et al., "Disk Scrubbing in Large Archival Storage Systems", MASCOTS 2004).
 //!
-//! Owns the position in a round (one pass over all data): the live entries in index order, then segment indices,
-//! headers, the identity, the vote and the snapshots. Never repairs a record: it marks the entry as missing, and the
-//! engine fetches it from another member. Next: `headers` for segment and flush headers, `replica`, which sets the
-//! pace.
+//! Owns the position in a round: the live entries in index order, then segment indices, headers, the identity, the vote
+//! and the snapshots. Never repairs a record: it marks the entry as missing, and the engine fetches it from another
+//! member. Next: `headers` for segment and flush headers, `replica`, which sets the pace.
 
 mod headers;
 mod plan;
@@ -26,7 +25,7 @@ use core::mem::replace;
 use headers::Headers;
 use snapshots::SnapshotScrub;
 
-/// An upper bound on the size of the identity file, which lists a few members with their addresses.
+/// More than any identity file has: a few members, each with an address.
 const IDENTITY_BYTES_MAX: usize = 64 * 1024;
 
 /// The parts of the store that a scrub checks, and in which it marks the damage.
@@ -47,7 +46,7 @@ pub(super) struct Scrub {
     damaged: u64,
 }
 
-/// The progress of the current scrub pass over all stored data.
+/// The progress of the current round.
 #[derive(Default, Debug)]
 struct Round {
     /// The next entry to check.
@@ -72,7 +71,7 @@ impl Scrub {
         self.damaged
     }
 
-    /// Plans the next scrub read; `None` at the end of a pass. `is_idle` means that no write is in progress.
+    /// The next job; `None` at the end of a round. `is_idle` says that no write is under way.
     pub(super) fn plan(
         &mut self,
         stored: &Stored<'_>,
@@ -98,8 +97,7 @@ impl Scrub {
             let op = DiskOp::Read { file: FileName::Index(segment), offset: 0, len: read_len };
             return Some((Job::read(id, [op]), ScrubPlan::Index { segment, len }));
         }
-        // Skip an empty log. Its one header would be all that a pass reads, and rate limiting would stretch that pass
-        // to a day.
+        // Skip an empty log: its one header would make up the whole round, and be paced to take a day.
         if log.entries().bytes() + archive.places().bytes() > 0
             && let Some((op, plan)) = self.headers.plan(log, is_idle).or_else(|| self.plan_file())
         {
@@ -113,7 +111,7 @@ impl Scrub {
         self.round.snapshots.plan(snapshots, id)
     }
 
-    /// Plans the read of the identity file, and next time that of the vote file; each is read once per pass.
+    /// The read of the identity, then that of the vote, each once per round.
     fn plan_file(&mut self) -> Option<(DiskOp, ScrubPlan)> {
         if !replace(&mut self.round.has_identity, true) {
             let op = DiskOp::Read { file: FileName::Identity, offset: 0, len: IDENTITY_BYTES_MAX };
@@ -146,7 +144,7 @@ impl Scrub {
             }
             ScrubPlan::Snapshot { index, len, .. } => {
                 let piece: &[u8] = match reads {
-                    // If the snapshot's header or metadata is damaged, treat its state as unreadable too.
+                    // The state is useless without an intact header and description.
                     [head, _] if !format::is_snapshot_head(&owner, *index, head) => &[],
                     _ => &read,
                 };
@@ -159,7 +157,7 @@ impl Scrub {
                 let Some(index) = damaged else { return Scrubbed::Whole };
                 // The entries after the damaged one have not been checked.
                 self.round.next = self.round.next.min(index.next());
-                // The entry may have been released (no longer live) during the read.
+                // The entry may have been released meanwhile.
                 let kept = archive.slot(log, index).map(|_| index);
                 kept.filter(|_| archive.mark_unreadable(log, plan, index)).map(Scrubbed::Record)
             }
@@ -196,7 +194,7 @@ impl Scrub {
         }
     }
 
-    /// Counts a damaged header or file. Schedules a rewrite of term and vote, or drops a damaged index, as needed.
+    /// Counts a damaged header or file, and has the log make up for it.
     fn act_on(&mut self, found: Scrubbed, log: &mut Log) -> Scrubbed {
         match found {
             Scrubbed::Whole | Scrubbed::Record(_) | Scrubbed::Snapshot(_) => return found,
@@ -211,7 +209,7 @@ impl Scrub {
     }
 }
 
-/// The first entry at or after `index` that is stored, in the log or in the archive.
+/// The first entry from `index` on that is kept.
 fn next_kept(log: &Log, archive: &Archive, index: LogIndex) -> Option<LogIndex> {
     let mut in_log = (index.max(log.entries().first()).0..log.entries().end().0).map(LogIndex);
     let in_log = in_log.find(|index| archive.slot(log, *index).is_some());

@@ -14,18 +14,18 @@ pub enum ScrubPlan {
     Index {
         /// The segment's number.
         segment: u64,
-        /// The size of the index file, in bytes.
+        /// Bytes of the index.
         len: u64,
     },
     /// Headers of a segment and its flushes.
     Headers {
         /// The segment's number.
         segment: u64,
-        /// The offset in the segment, in bytes.
+        /// Bytes from its start.
         offset: u64,
-        /// The number of bytes to read.
+        /// Bytes that are read.
         len: u64,
-        /// The size of the whole segment, in bytes.
+        /// Bytes of the segment.
         bytes: u64,
     },
     /// A record whose flush header is damaged. It is read in order to be rewritten.
@@ -38,7 +38,7 @@ pub enum ScrubPlan {
     Snapshot {
         /// The snapshot's last entry.
         index: LogIndex,
-        /// The offset of the piece in the snapshot's state, in bytes.
+        /// Bytes from the beginning of its state.
         offset: u64,
         /// Bytes of the piece.
         len: u64,
@@ -60,8 +60,7 @@ impl ScrubPlan {
         }
     }
 
-    /// The bytes that count towards the scrub's rate limit, without gaps between records; 0 for reads that are not
-    /// rate-limited.
+    /// Bytes that count towards the scrub's pace, without gaps between records; 0 for reads that are not paced.
     #[must_use]
     pub fn kept_bytes(&self) -> u64 {
         match self {

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::Xxh3;
 pub(super) struct SnapshotScrub {
     /// The snapshot that is being read, or was read last in this round; 0 if none was.
     snapshot: LogIndex,
-    /// How many bytes of the snapshot have been read, and their checksum so far.
+    /// Bytes of it that have been read, and their checksum so far.
     read: u64,
     digest: Option<Box<Xxh3>>,
 }
@@ -50,8 +50,7 @@ impl SnapshotScrub {
         Some((job, ScrubPlan::Snapshot { index, offset, len }))
     }
 
-    /// Adds a piece of the snapshot to the running checksum; `len` is the length that was requested. After the last
-    /// piece, verifies the checksum.
+    /// Adds a piece of which `len` bytes were planned. After the last piece, compares the checksum.
     pub(super) fn take(&mut self, snapshots: &Snapshots, len: u64, piece: &[u8]) -> Scrubbed {
         let Some(saved) = snapshots.find(self.snapshot) else {
             // A newer snapshot has replaced this one meanwhile.
