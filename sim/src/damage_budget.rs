@@ -29,8 +29,8 @@ impl Copy {
         Self::open(disk, config, &Fate::Lost)
     }
 
-    /// Opens a replica on all written data, which survives a kill of the process and includes every entry that it may
-    /// have acknowledged; `None` if entries are missing or lost.
+    /// Opens a replica on the disk as a killed process leaves it, unsynced writes included. That covers every entry
+    /// the node may have acknowledged. Returns `None` if its log is damaged.
     #[must_use]
     pub fn claimed(disk: &SimDisk, config: Config) -> Option<Self> {
         Self::open(disk, config, &Fate::Kept)

@@ -130,7 +130,7 @@ pub fn write_message(out: &mut BytesMut, group: GroupId, message: &Message) {
     write_frame(out, &PeerHead { group, term: message.term, body }, &tail, check);
 }
 
-/// Decodes a message of Raft and verifies every record in it.
+/// Decodes a Raft message and verifies every record in it.
 ///
 /// # Errors
 /// As for [`read_said`], or the frame is not a Raft message.

@@ -60,7 +60,7 @@ pub(crate) enum Inbound {
     HeldBack { connection: ConnectionId },
     /// The client is gone.
     Closed { connection: ConnectionId },
-    /// Messages of another node.
+    /// Messages from another node.
     Messages { from: NodeId, messages: Vec<PeerMessage>, room: InboxPermit },
     /// The transfer of a long message to or from a peer has made progress.
     BytesMoving { node: NodeId },

@@ -218,7 +218,7 @@ impl RaftGroupModel {
             .chain(crashes.map(Event::Crash))
     }
 
-    /// Adds the transitions for an event: one for each subset of the resulting messages that may escape loss.
+    /// Adds the transitions for an event: one for each subset of the resulting messages that may be delivered.
     fn add_actions(
         &self,
         state: &State,

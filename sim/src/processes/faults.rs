@@ -80,7 +80,7 @@ impl Faults {
                 self.note_approximated("ambush, by cutting off whoever leads at that time");
                 self.links.repair_where(|_, _| true);
                 if let Some(leader) = self.leader().await {
-                    self.cut(&Fault::Partition { group: vec![leader] });
+                    self.cut_links(&Fault::Partition { group: vec![leader] });
                 }
             }
             Fault::Crash { node } => {
@@ -107,7 +107,7 @@ impl Faults {
             | Fault::Chain { .. }
             | Fault::Deafen { .. }
             | Fault::Mute { .. }
-            | Fault::HideFromClients { .. } => self.cut(fault),
+            | Fault::HideFromClients { .. } => self.cut_links(fault),
             Fault::Lag { node, by_ms, for_ms } => {
                 let lasts = Duration::from_millis(for_ms).min(LAG_MAX);
                 self.links.lag(node, Duration::from_millis(by_ms), lasts);
@@ -144,7 +144,7 @@ impl Faults {
         Ok(Vec::new())
     }
 
-    fn cut(&mut self, fault: &Fault) {
+    fn cut_links(&mut self, fault: &Fault) {
         for Cut { from, to, is_mutual } in cuts(fault, self.node_count(), self.clients) {
             self.links.cut(from, to);
             if is_mutual {

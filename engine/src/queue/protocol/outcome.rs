@@ -65,7 +65,7 @@ pub enum Detail {
         /// The queue's [`Description::state_bytes`].
         bytes: u64,
     },
-    /// One of a described queue's newer settings, which are encoded by tag; see [`Setting`].
+    /// In a queue's description: a setting that was added after level 7; see [`Setting`].
     Setting(Setting),
 }
 

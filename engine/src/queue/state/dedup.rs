@@ -100,7 +100,11 @@ impl Dedup {
     }
 
     /// Indexes up to [`PREFETCH_MAX`] restored messages. Returns whether all their keys are new.
-    pub(crate) fn index(&mut self, messages: &Messages, numbers: Range<Slot>) -> bool {
+    pub(crate) fn insert_restored_ids(
+        &mut self,
+        messages: &Messages,
+        numbers: Range<Slot>,
+    ) -> bool {
         let key = |slot| messages.key(slot);
         let mut hashes = [0; PREFETCH_MAX];
         hashes.iter_mut().zip(numbers.clone()).for_each(|(hash, slot)| *hash = key(slot).hash());

@@ -38,7 +38,7 @@ const SPLIT_SHIFT: u32 = 24;
 
 /// `hash`, changed so that it falls into the shard of `neighbour`. Values that are used together then share cache lines.
 #[inline]
-pub(crate) fn hash_in_shard_of(neighbour: u64, hash: u64) -> u64 {
+pub(crate) fn with_shard_bits_of(neighbour: u64, hash: u64) -> u64 {
     neighbour & SHARD_BITS | hash & !SHARD_BITS
 }
 
