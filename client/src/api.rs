@@ -7,11 +7,11 @@ use crate::connection::TIMEOUT_EXTRA_ROUND_TRIPS;
 use crate::driver::{Driver, DriverChannels, DriverStatus};
 use crate::entropy::Entropy;
 use crate::error::{
-    CallError, ConnectError, Rejected, closed, entropy_unavailable_error, full_or_unexpected_error,
-    invalid,
+    CallError, ConnectError, Rejected, client_closed_error, entropy_unavailable_error,
+    full_or_unexpected_error, invalid,
 };
 use crate::handover::{
-    Caller, CommandCall, IdempotentRequest, Payload, ReplySize, ReplyWithBodies,
+    CommandCall, IdempotentRequest, Payload, ReplySize, ReplyWithBodies, WaitingCaller,
 };
 use crate::members::{Changed, Members};
 use crate::message::{NewMessage, check_count, encoded_bytes_max};
@@ -123,7 +123,7 @@ impl Client {
             biased;
             is_up = wait_for(published, |news| news.cluster.cluster.is_some()) => is_up,
             _ = wait_for(published, |news| news.denial.is_some()) => false,
-            () = connect_timed_out(published, connect_timeout) => false,
+            () = wait_for_connect_timeout(published, connect_timeout) => false,
             () = all_addresses_failed(published, patience) => false,
         };
         if !is_up {
@@ -157,7 +157,7 @@ impl Client {
     /// A handle on this client whose calls are cancelled through the cancellation token `withdrawal`.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_withdrawal(&self, withdrawal: &Withdrawal) -> Self {
+    pub fn with_cancellation(&self, withdrawal: &Withdrawal) -> Self {
         withdrawal.register(&self.ports.withdrawals);
         Self { withdrawal: Some(withdrawal.clone()), ..self.clone() }
     }
@@ -179,12 +179,12 @@ impl Client {
         let _in_time = tokio::time::timeout(timeout, ended).await;
     }
 
-    pub(crate) fn pass(&self) -> Option<&Pass> {
+    pub(crate) fn credentials(&self) -> Option<&Pass> {
         self.pass.as_deref()
     }
 
     /// Validates and converts a message. In a secured cluster the sender defaults to this client's user.
-    pub(crate) fn message(&self, message: NewMessage) -> Result<Message, CallError> {
+    pub(crate) fn prepare_message(&self, message: NewMessage) -> Result<Message, CallError> {
         let mut message = message.into_message(|| self.mint_id()).map_err(invalid)?;
         if let Some(pass) = self.pass.as_ref().filter(|_| message.from.is_empty()) {
             message.from.clone_from(&pass.user);
@@ -207,8 +207,9 @@ impl Client {
         check_count(messages.len(), limits::MESSAGES_PER_SEND_MAX).map_err(invalid)?;
         let are_minted = messages.iter().all(|message| message.id.is_none());
         let messages: Result<Vec<Message>, CallError> =
-            messages.into_iter().map(|message| self.message(message)).collect();
-        match self.submit_send(messages?, are_minted).await?.await.map_err(closed)??.0 {
+            messages.into_iter().map(|message| self.prepare_message(message)).collect();
+        match self.submit_send(messages?, are_minted).await?.await.map_err(client_closed_error)??.0
+        {
             Reply::SentOne(sent) => Ok(vec![sent]),
             Reply::SentMany(sent) => Ok(sent),
             other => Err(full_or_unexpected_error(&other)),
@@ -222,13 +223,14 @@ impl Client {
         // If the future of a watch (a long poll for messages) is dropped, a later receive may take over its request.
         // This does not apply to calls with a cancellation token.
         let is_resumable = self.withdrawal.is_none();
-        if let Some(asked) = watches.take(now, |asked| is_resumable && fits(asked)) {
-            return watches.answer(asked).await;
+        if let Some(asked) = watches.take_oldest_matching(now, |asked| is_resumable && fits(asked))
+        {
+            return watches.await_answer(asked).await;
         }
         let queue = queue.to_owned();
         let query = Query::Available { queue: queue.clone() };
         let timeout = until.saturating_duration_since(now) + self.timeout;
-        let (caller, answer) = Caller::new(timeout, self.withdrawal.clone());
+        let (caller, answer) = WaitingCaller::new(timeout, self.withdrawal.clone());
         send_to_driver(
             &self.ports.asks,
             IdempotentRequest::Watch { query, until, caller },
@@ -236,11 +238,17 @@ impl Client {
         )
         .await?;
         if !is_resumable {
-            return answer.await.map_err(closed)?;
+            return answer.await.map_err(client_closed_error)?;
         }
         let deadline = until + self.timeout;
         watches
-            .answer(InFlightRequest { queue, what: None, until: Some(until), deadline, answer })
+            .await_answer(InFlightRequest {
+                queue,
+                what: None,
+                until: Some(until),
+                deadline,
+                answer,
+            })
             .await
     }
 
@@ -249,8 +257,10 @@ impl Client {
     /// # Errors
     /// As [`list`](Self::list).
     pub async fn members(&self) -> Result<Members, CallError> {
-        let status = self.ask(|caller| IdempotentRequest::Status { node: None, caller }).await?;
-        Ok(Members::of(&status))
+        let status = self
+            .send_sessionless_request(|caller| IdempotentRequest::Status { node: None, caller })
+            .await?;
+        Ok(Members::from_status(&status))
     }
 
     /// Changes the membership, and waits until the change is committed. Changes are idempotent, so the request is
@@ -260,7 +270,12 @@ impl Client {
     /// See [`CallError`]. A change that cannot be made, or not now, is rejected with
     /// [`Rejected::Change`].
     pub async fn change_membership(&self, change: ChangeRequest) -> Result<Changed, CallError> {
-        self.ask(|caller| IdempotentRequest::Change { change, unanswered: 0, caller }).await
+        self.send_sessionless_request(|caller| IdempotentRequest::Change {
+            change,
+            unanswered: 0,
+            caller,
+        })
+        .await
     }
 
     /// Transfers leadership to the voter `to`, or to the best voter, and returns the new leader.
@@ -268,8 +283,13 @@ impl Client {
     /// # Errors
     /// See [`CallError`]. Leadership that cannot be handed over is rejected with [`Rejected::Transfer`].
     pub async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, CallError> {
-        self.ask(|caller| IdempotentRequest::Transfer { to, asked: None, unanswered: 0, caller })
-            .await
+        self.send_sessionless_request(|caller| IdempotentRequest::Transfer {
+            to,
+            asked: None,
+            unanswered: 0,
+            caller,
+        })
+        .await
     }
 
     /// The client's current view of the cluster: its members and leader.
@@ -298,7 +318,11 @@ impl Client {
             let known: Vec<String> = cluster.nodes.iter().map(|n| n.node.to_string()).collect();
             return Err(Rejected::NoSuchNode { node: node.0, known: known.join(", ") }.into());
         }
-        self.ask(|caller| IdempotentRequest::Status { node: Some(node), caller }).await
+        self.send_sessionless_request(|caller| IdempotentRequest::Status {
+            node: Some(node),
+            caller,
+        })
+        .await
     }
 
     pub(crate) fn timeout(&self) -> Duration {
@@ -306,13 +330,13 @@ impl Client {
     }
 
     /// Passes a request that needs no session to the background task, and waits for the answer.
-    pub(crate) async fn ask<R>(
+    pub(crate) async fn send_sessionless_request<R>(
         &self,
-        ask: impl FnOnce(Caller<R>) -> IdempotentRequest,
+        ask: impl FnOnce(WaitingCaller<R>) -> IdempotentRequest,
     ) -> Result<R, CallError> {
-        let (caller, answer) = Caller::new(self.timeout, self.withdrawal.clone());
+        let (caller, answer) = WaitingCaller::new(self.timeout, self.withdrawal.clone());
         send_to_driver(&self.ports.asks, ask(caller), self.timeout).await?;
-        answer.await.map_err(closed)?
+        answer.await.map_err(client_closed_error)?
     }
 
     /// Passes a send command to the background task; `are_minted` means that the client generated all message ids.
@@ -341,7 +365,7 @@ impl Client {
         if bytes > limits::BLOCK_BYTES_MAX {
             return Err(Rejected::TooLarge { bytes, max: limits::BLOCK_BYTES_MAX }.into());
         }
-        let (mut caller, answer) = Caller::new(self.timeout, self.withdrawal.clone());
+        let (mut caller, answer) = WaitingCaller::new(self.timeout, self.withdrawal.clone());
         caller.is_receiver = matches!(reply, ReplySize::Deliveries(_));
         let (ReplySize::Items(reply_items) | ReplySize::Deliveries(reply_items)) = reply;
         let bytes_max = LENGTH_BYTES + COMMAND_FIXED_BYTES + bytes_max;
@@ -361,7 +385,7 @@ async fn wait_for(
 
 /// Completes when the connect timeout expires. A pending DNS lookup extends the timeout, as does connecting to the
 /// addresses that it returns.
-async fn connect_timed_out(news: &watch::Receiver<DriverStatus>, connect_timeout: Duration) {
+async fn wait_for_connect_timeout(news: &watch::Receiver<DriverStatus>, connect_timeout: Duration) {
     tokio::time::sleep(connect_timeout).await;
     if news.borrow().is_resolving {
         let resolved = wait_for(news, |news| !news.is_resolving);
@@ -410,7 +434,9 @@ impl<T> Future for Pending<T> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let read = self.read;
-        Pin::new(&mut self.answer).poll(cx).map(|answer| read(answer.map_err(closed)??.0))
+        Pin::new(&mut self.answer)
+            .poll(cx)
+            .map(|answer| read(answer.map_err(client_closed_error)??.0))
     }
 }
 

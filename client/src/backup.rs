@@ -122,7 +122,11 @@ impl Client {
     ) -> Result<Header, BackupError> {
         let query = Query::List { after: None, max: 1 }.encode().into();
         let wanted = self
-            .ask(|caller| IdempotentRequest::Query { query, from: ReadFrom::Leader, caller })
+            .send_sessionless_request(|caller| IdempotentRequest::Query {
+                query,
+                from: ReadFrom::Leader,
+                caller,
+            })
             .await?;
         let name = self.mint_id().0[..8].try_into().expect("eight bytes of sixteen");
         let pull = BackupDownload { client: self, node, backup: u64::from_le_bytes(name) };
@@ -255,7 +259,11 @@ impl BackupDownload<'_> {
     async fn ask(&self, request: BackupRequest) -> Result<(BackupAnswer, Vec<Bytes>), BackupError> {
         Ok(self
             .client
-            .ask(|caller| IdempotentRequest::Backup { node: self.node, request, caller })
+            .send_sessionless_request(|caller| IdempotentRequest::Backup {
+                node: self.node,
+                request,
+                caller,
+            })
             .await?)
     }
 

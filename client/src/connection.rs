@@ -5,7 +5,7 @@
 //! ends the connection. Next: `peers` for who dials again and when.
 
 use crate::pass::Pass;
-use crate::tls::{MIN_BYTES_PROVING_LIVENESS, Watched, Wire};
+use crate::tls::{MIN_BYTES_PROVING_LIVENESS, ProgressReportingStream, Wire};
 use bytes::{Buf, Bytes, BytesMut};
 use engine::ids::ClusterId;
 use engine::limits::bounds::network as bounds;
@@ -32,7 +32,7 @@ pub(crate) const TIMEOUT_EXTRA_ROUND_TRIPS: u32 = 4;
 
 /// A connection after its handshake.
 #[derive(Debug)]
-pub(crate) struct Connection<S = Watched> {
+pub(crate) struct Connection<S = ProgressReportingStream> {
     stream: S,
     inbound: BytesMut,
     /// The size of the next read buffer.
@@ -314,7 +314,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 fn read_proves_liveness(before: usize, inbound: &[u8]) -> bool {
     let has_stepped =
         inbound.len() / MIN_BYTES_PROVING_LIVENESS > before / MIN_BYTES_PROVING_LIVENESS;
-    has_stepped || inbound.len() > before && wire::has_head(inbound)
+    has_stepped || inbound.len() > before && wire::has_complete_frame_head(inbound)
 }
 
 #[cfg(test)]

@@ -12,12 +12,12 @@ mod sequenced;
 mod unsequenced;
 
 use crate::entropy::Entropy;
-use crate::handover::{Caller, CommandCall, IdempotentRequest, Route, micros};
+use crate::handover::{CommandCall, IdempotentRequest, Route, WaitingCaller, micros};
 use crate::leadership::{Leadership, REDIRECT_RETRY_DELAY};
 use crate::options::{Cluster, Node, Options};
 use crate::pass::Pass;
 use crate::peers::{LinkId, PeerEvent, Peers};
-use crate::sending_clock::SendingClock;
+use crate::sending_clock::SendTimestampClock;
 use crate::session::Window;
 use bytes::Bytes;
 use engine::api::{AskError, Rejection, Response};
@@ -70,7 +70,7 @@ enum Session {
     /// No session is open. `opening` is the id of the open-session request, while one is in flight.
     Closed { opening: Option<u64> },
     /// The session is open; its sliding window tracks the unanswered commands.
-    Open(Window<Caller>),
+    Open(Window<WaitingCaller>),
     /// The close request is being written; `until` is its deadline.
     Closing { until: Instant },
 }
@@ -93,7 +93,7 @@ pub(crate) struct Driver {
     /// The expected body bytes of one receive, estimated from recent receives.
     receive_bytes: usize,
     asks: UnsequencedRequests,
-    clock: SendingClock,
+    clock: SendTimestampClock,
     /// The origin of monotonic time for `clock`.
     started_at: Instant,
     requests: u64,
@@ -148,7 +148,7 @@ impl Driver {
             session: Session::Closed { opening: None },
             receive_bytes: 0,
             asks: UnsequencedRequests::default(),
-            clock: SendingClock::default(),
+            clock: SendTimestampClock::default(),
             started_at: Instant::now(),
             requests: 0,
             paused_until: None,
@@ -197,9 +197,9 @@ impl Driver {
                 self.on_view(now, welcome.view);
             }
             PeerEvent::Down { link } => self.on_connection_closed(now, link),
-            PeerEvent::Frame { node, frame, .. } if operator::is_told(&frame) => {
+            PeerEvent::Frame { node, frame, .. } if operator::is_admin_response(&frame) => {
                 // An unreadable answer is ignored; its request stays pending.
-                if let Ok((request, told)) = operator::read_told(&frame) {
+                if let Ok((request, told)) = operator::read_admin_response(&frame) {
                     let time = if let AdminResponse::Now(time) = &told { *time } else { None };
                     if self.clock.on_admin_response(
                         self.now(),
@@ -325,7 +325,7 @@ impl Driver {
             }
         }
         let mut asks_gone = false;
-        while self.asks.waiting() < self.options.max_commands_in_flight() {
+        while self.asks.waiting_request_count() < self.options.max_commands_in_flight() {
             match self.asks_intake.poll_recv(cx) {
                 Poll::Pending => break,
                 Poll::Ready(None) => {
@@ -363,11 +363,11 @@ impl Driver {
         let waiting = self.waiting.iter().map(|call| call.caller.deadline);
         let mut next = waiting.chain(self.asks.deadlines()).min();
         if let Session::Open(window) = &mut self.session {
-            let is_over = |caller: &Caller| {
+            let is_over = |caller: &WaitingCaller| {
                 caller.deadline <= now || caller.is_withdrawn() && !caller.is_receiver
             };
             window.remove_callers(is_over, |caller| caller.fail_with_unknown_outcome(&trouble));
-            window.withdraw(Caller::is_withdrawn);
+            window.withdraw(WaitingCaller::is_withdrawn);
             next = window.callers().map(|caller| caller.deadline).chain(next).min();
         }
         self.next_overdue = next;
@@ -408,7 +408,7 @@ impl Driver {
             if guess_at <= now {
                 self.guess_at = None;
                 if let Some(node) = self.peers.next_round_robin() {
-                    self.leadership.guess(node);
+                    self.leadership.set_leader_guess(node);
                 }
             }
         } else {

@@ -17,7 +17,7 @@ const SPLITMIX64_INCREMENT: u64 = 0x9e37_79b9_7f4a_7c15;
 /// How long the generator uses its random keys before it fetches new ones from the operating system. A fetch takes up
 /// to a microsecond, which would be half of a busy client's CPU time per message. A mostly idle client fetches keys for
 /// every id.
-const KEYS_LIFETIME: Duration = Duration::from_millis(1);
+const RNG_RESEED_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A source of ids and jitter. One per client.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ struct OsKeys {
 }
 
 impl OsKeys {
-    fn now() -> Result<Self, getrandom::Error> {
+    fn generate() -> Result<Self, getrandom::Error> {
         let mut keys = [[0; 8]; 2];
         getrandom::fill(keys.as_flattened_mut())?;
         Ok(Self { keys: keys.map(u64::from_le_bytes), at: Instant::now() })
@@ -48,11 +48,11 @@ impl OsKeys {
 
     /// Returns the random keys, refreshed if they have expired, and their age in nanoseconds. Until the next refresh,
     /// only the age makes two clones of a process (from a virtual machine snapshot) generate different ids.
-    fn refreshed(&mut self) -> ([u64; 2], u64) {
+    fn fresh_keys_and_age(&mut self) -> ([u64; 2], u64) {
         let age = self.at.elapsed();
-        if age >= KEYS_LIFETIME {
+        if age >= RNG_RESEED_INTERVAL {
             // Reading the system's entropy should not fail after it has succeeded once; if it does, keep the old keys.
-            *self = Self::now().unwrap_or(*self);
+            *self = Self::generate().unwrap_or(*self);
         }
         (self.keys, u64::try_from(age.as_nanos()).unwrap_or(u64::MAX))
     }
@@ -68,17 +68,17 @@ impl Entropy {
             Some(seed) => {
                 Source::Seeded([splitmix64_mix(seed), splitmix64_mix(seed ^ SPLITMIX64_INCREMENT)])
             }
-            None => Source::System(Mutex::new(OsKeys::now()?)),
+            None => Source::System(Mutex::new(OsKeys::generate()?)),
         };
         Ok(Self { source, counter: AtomicU64::new(0) })
     }
 
     /// The generator's current keys, and their age in nanoseconds, which is always 0 with a seed.
-    fn keys(&self) -> ([u64; 2], u64) {
+    fn keys_and_age_ns(&self) -> ([u64; 2], u64) {
         match &self.source {
             Source::Seeded(keys) => (*keys, 0),
             Source::System(drawn) => {
-                drawn.lock().unwrap_or_else(PoisonError::into_inner).refreshed()
+                drawn.lock().unwrap_or_else(PoisonError::into_inner).fresh_keys_and_age()
             }
         }
     }
@@ -87,7 +87,7 @@ impl Entropy {
     /// counter, so one client never generates the same id twice.
     pub(crate) fn message_id(&self) -> MessageId {
         let count = self.counter.fetch_add(1, Ordering::Relaxed);
-        let (keys, moment) = self.keys();
+        let (keys, moment) = self.keys_and_age_ns();
         let high = splitmix64_mix(keys[0].wrapping_add(count.wrapping_mul(SPLITMIX64_INCREMENT)));
         let low = splitmix64_mix(keys[1] ^ splitmix64_mix(count.wrapping_add(keys[0])) ^ moment);
         let mut bytes = [0; 16];
@@ -100,7 +100,7 @@ impl Entropy {
     /// together.
     pub(crate) fn jittered(&self, span: Duration) -> Duration {
         let count = self.counter.fetch_add(1, Ordering::Relaxed);
-        let ([_, key], _) = self.keys();
+        let ([_, key], _) = self.keys_and_age_ns();
         let share = (splitmix64_mix(key.wrapping_add(count)) >> 40) as u32;
         span / 2 + (span / 2).mul_f64(f64::from(share) / f64::from(1 << 24))
     }
@@ -138,10 +138,10 @@ mod tests {
 
     #[test]
     fn keys_of_the_operating_system_do_not_last() {
-        let mut drawn = OsKeys::now().unwrap();
-        drawn.at = drawn.at.checked_sub(KEYS_LIFETIME).unwrap();
+        let mut drawn = OsKeys::generate().unwrap();
+        drawn.at = drawn.at.checked_sub(RNG_RESEED_INTERVAL).unwrap();
         let before = drawn.keys;
-        assert_ne!(drawn.refreshed().0, before);
+        assert_ne!(drawn.fresh_keys_and_age().0, before);
     }
 
     #[test]

@@ -192,7 +192,7 @@ pub(crate) fn entropy_unavailable_error(error: getrandom::Error) -> ConnectError
     ConnectError { waited: Duration::ZERO, attempts }
 }
 
-pub(crate) fn closed(_: oneshot::error::RecvError) -> CallError {
+pub(crate) fn client_closed_error(_: oneshot::error::RecvError) -> CallError {
     Unknown::Closed.into()
 }
 

@@ -22,7 +22,7 @@ pub(crate) type ReplyWithBodies = (Reply, Vec<Bytes>);
 
 /// A waiting caller: its answer channel and deadline.
 #[derive(Debug)]
-pub(crate) struct Caller<R = ReplyWithBodies> {
+pub(crate) struct WaitingCaller<R = ReplyWithBodies> {
     done: oneshot::Sender<Result<R, CallError>>,
     pub(crate) deadline: Instant,
     timeout: Duration,
@@ -31,7 +31,7 @@ pub(crate) struct Caller<R = ReplyWithBodies> {
     pub(crate) is_receiver: bool,
 }
 
-impl<R> Caller<R> {
+impl<R> WaitingCaller<R> {
     /// Creates a caller that times out after `timeout`, and the receiving end of its answer channel.
     pub(crate) fn new(
         timeout: Duration,
@@ -93,7 +93,7 @@ pub(crate) struct CommandCall {
     /// The maximum number of items in the command's reply. An item is one element of a result list, and counts towards
     /// the size limit of the response frame's header; see `BLOCK_ITEMS_MAX`.
     pub(crate) reply_items: usize,
-    pub(crate) caller: Caller,
+    pub(crate) caller: WaitingCaller,
 }
 
 /// An upper bound on the size of a command's reply, in items (list elements). An item takes less than 40 bytes, not
@@ -122,25 +122,34 @@ pub(crate) enum Payload {
 #[derive(Debug)]
 pub(crate) enum IdempotentRequest {
     /// A read-only query, answered by a node that `from` selects.
-    Query { query: Bytes, from: ReadFrom, caller: Caller<Read<ReplyWithBodies>> },
+    Query { query: Bytes, from: ReadFrom, caller: WaitingCaller<Read<ReplyWithBodies>> },
     /// A long poll, answered by the leader: true once a message is available, false at `until`.
-    Watch { query: Query, until: Instant, caller: Caller<bool> },
+    Watch { query: Query, until: Instant, caller: WaitingCaller<bool> },
     /// A status request, answered from local state by `node`, or by the leader if `None`.
-    Status { node: Option<NodeId>, caller: Caller<NodeStatus> },
+    Status { node: Option<NodeId>, caller: WaitingCaller<NodeStatus> },
     /// One request of a backup download, answered by `node`.
-    Backup { node: NodeId, request: BackupRequest, caller: Caller<(BackupAnswer, Vec<Bytes>)> },
+    Backup {
+        node: NodeId,
+        request: BackupRequest,
+        caller: WaitingCaller<(BackupAnswer, Vec<Bytes>)>,
+    },
     /// A membership change, answered by the leader once it is committed.
-    Change { change: ChangeRequest, unanswered: u32, caller: Caller<Changed> },
+    Change { change: ChangeRequest, unanswered: u32, caller: WaitingCaller<Changed> },
     /// An admin request that needs a cluster feature level above 1. Goes to `node`, or to the leader if `None`.
     Operate {
         question: AdminRequest,
         node: Option<NodeId>,
         unanswered: u32,
-        caller: Caller<AdminOutcome>,
+        caller: WaitingCaller<AdminOutcome>,
     },
     /// A leadership transfer. Completes when the leader answers, or when leadership is seen to have moved away from the
     /// node `asked`.
-    Transfer { to: Option<NodeId>, asked: Option<NodeId>, unanswered: u32, caller: Caller<NodeId> },
+    Transfer {
+        to: Option<NodeId>,
+        asked: Option<NodeId>,
+        unanswered: u32,
+        caller: WaitingCaller<NodeId>,
+    },
 }
 
 /// Evaluates `$then` with the `caller` field of any request variant. A macro, because the field's type differs between

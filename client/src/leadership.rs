@@ -75,7 +75,7 @@ impl Leadership {
 
     /// Selects `node` as the target of requests while no leader is known: any node knows at least as much about the
     /// leader as this client.
-    pub(crate) fn guess(&mut self, node: NodeId) {
+    pub(crate) fn set_leader_guess(&mut self, node: NodeId) {
         self.guess = Some(node);
     }
 }
@@ -123,11 +123,11 @@ mod tests {
     #[test]
     fn a_guess_is_asked_and_never_told_until_it_refuses_or_somebody_is_known() {
         let mut belief = Leadership::default();
-        belief.guess(NodeId(1));
+        belief.set_leader_guess(NodeId(1));
         assert_eq!((belief.presumed_leader(), belief.leader()), (Some(NodeId(1)), None));
         belief.on_not_leader(NodeId(1), None);
         assert_eq!(belief.presumed_leader(), None);
-        belief.guess(NodeId(1));
+        belief.set_leader_guess(NodeId(1));
         belief.on_view(&view(0, Some(2)));
         assert_eq!(belief.presumed_leader(), Some(NodeId(2)));
     }

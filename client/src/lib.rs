@@ -72,8 +72,10 @@ pub use engine::access::{AccessError, Rights, TokenHash, User, VerifiedSenders};
 pub use engine::agreement::{
     Agreement, AgreementStatus, MemberLevel, OutOfRange, ReplicatedSettings, SettingsChange,
 };
+#[doc(hidden)]
+pub use engine::api::Bounded;
 pub use engine::api::{
-    AskError, Bounded, DamageStats, DiskSpace, Rejection, Shortage, TransferError,
+    AskError, DamageStats, DiskSpace, LimitedResource, Rejection, Shortage, TransferError,
 };
 pub use engine::backup::Header;
 pub use engine::hlc::Hlc;
@@ -83,8 +85,8 @@ pub use engine::ids::{
 };
 pub use engine::queue::{
     Accepted, Description, GROUP_HEADER, Invalid, Lease, LeaseRef, Message, Precondition,
-    QueueInfo, QueueSettings, Receipt, ReceiveMode, Redrive, RedriveState, Refusal, Retention,
-    SendOptions, Sent, Settled, Settlement, Skipped,
+    QueueInfo, QueueSettings, Receipt, ReceiveMode, Redrive, RedriveSkippedMessages, RedriveState,
+    Refusal, Retention, SendOptions, Sent, Settled, Settlement,
 };
 #[doc(hidden)]
 pub use engine::queue::{CallId, Held};
@@ -97,7 +99,7 @@ pub use engine::timekeeping::{
     Claim as TimeClaim, ClusterTime, MemberTime, Report as TimeReport, ServerFault, StampBound,
     StampBounds, TimeRequest, TimeStatus, Timeline, TimelineStatus,
 };
-pub use engine::usage::{Full, Pool, PoolUse, QueueUse, Usage};
+pub use engine::usage::{LimitReached, Pool, PoolUse, QueueUsage, Usage};
 pub use engine::wire::WireError;
 pub use engine::wire::access::SecurityStatus;
 pub use engine::wire::client::{Health, NodeStatus};

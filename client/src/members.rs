@@ -96,7 +96,7 @@ pub struct MemberStatus {
 }
 
 impl MemberRole {
-    fn of(membership: &Membership, member: &Member) -> Self {
+    fn from_membership(membership: &Membership, member: &Member) -> Self {
         if membership.incoming().contains(&member.node) {
             Self::Voter
         } else if membership.outgoing().contains(&member.node) {
@@ -121,7 +121,7 @@ impl MemberRole {
 }
 
 impl Members {
-    pub(crate) fn of(status: &NodeStatus) -> Self {
+    pub(crate) fn from_status(status: &NodeStatus) -> Self {
         let list =
             status.membership.members().iter().map(|member| MemberStatus::of(status, member));
         Self {
@@ -225,7 +225,7 @@ impl MemberStatus {
         Self {
             node: member.node,
             address: member.address.clone(),
-            role: MemberRole::of(&status.membership, member),
+            role: MemberRole::from_membership(&status.membership, member),
             is_taken: member.claim.is_some() || is_founder,
             silent_for: follower.map_or(Duration::ZERO, silent_for),
             match_index: follower.map_or(status.durable_index, |f| f.match_index),
@@ -344,7 +344,7 @@ mod tests {
         let steps = vec![add(Some(Claim([1; 16]))), Step::Demote(NodeId(3))];
         let joint = changed(steps, Leave::Automatic);
         let followers = vec![follower(2, 9_995, 100), follower(3, 1, 90), follower(4, 4_500, 100)];
-        let members = Members::of(&status(joint, followers));
+        let members = Members::from_status(&status(joint, followers));
         let roles: Vec<&str> = members.list.iter().map(|member| member.role.name()).collect();
         assert_eq!(roles, ["voter", "voter", "outgoing", "joining"]);
         assert_eq!(members.leader, NodeId(1));
@@ -355,17 +355,17 @@ mod tests {
 
     #[test]
     fn a_change_that_waits_says_for_what() {
-        assert_eq!(Members::of(&status(founders(), Vec::new())).under_way(), None);
+        assert_eq!(Members::from_status(&status(founders(), Vec::new())).under_way(), None);
         let remove = |leave| changed(vec![Step::Remove(NodeId(3))], leave);
         let followers = vec![follower(2, 1, 10), follower(3, 1, 100)];
         let mut waiting = status(remove(Leave::Automatic), followers);
         waiting.membership_index = LogIndex(9_999);
         assert_eq!(
-            Members::of(&waiting).under_way().unwrap(),
+            Members::from_status(&waiting).under_way().unwrap(),
             "the voters change from 1, 2, 3 to 1, 2; entry 9999 waits for a majority to store it, \
              and node 2 is silent"
         );
-        let explicit = Members::of(&status(remove(Leave::Explicit), Vec::new()));
+        let explicit = Members::from_status(&status(remove(Leave::Explicit), Vec::new()));
         assert_eq!(
             explicit.under_way().unwrap(),
             "the voters change from 1, 2, 3 to 1, 2; waits for `posthaste members leave` or `cancel`"
@@ -375,20 +375,20 @@ mod tests {
     #[test]
     fn a_joining_node_shows_how_far_it_is() {
         let taken = changed(vec![add(Some(Claim([1; 16])))], Leave::Automatic);
-        let members = Members::of(&status(taken.clone(), vec![follower(4, 4_500, 100)]));
+        let members = Members::from_status(&status(taken.clone(), vec![follower(4, 4_500, 100)]));
         let words = "45% of the log (entries 4,500 of 10,000)";
         assert_eq!(members.progress_of(NodeId(4)), Some((0.45, words.to_owned())));
         assert_eq!(members.under_way().unwrap(), format!("node 4 joins; {words}"));
 
         let flow = FlowStatus::Snapshot { received: 999, total: 1_000 };
         let follower = FollowerStatus { flow, ..follower(4, 0, 97) };
-        let members = Members::of(&status(taken, vec![follower]));
+        let members = Members::from_status(&status(taken, vec![follower]));
         assert_eq!(
             members.progress_of(NodeId(4)).unwrap().1,
             "99% of the log (bytes of a snapshot 999 of 1,000), and it has not answered at n4:1 for 3 s"
         );
         let open = changed(vec![add(None)], Leave::Automatic);
-        let members = Members::of(&status(open, Vec::new()));
+        let members = Members::from_status(&status(open, Vec::new()));
         assert!(members.under_way().unwrap().contains("posthasted join --address n4:1"));
     }
 }

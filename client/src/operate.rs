@@ -75,7 +75,7 @@ impl Client {
     /// # Errors
     /// As [`change_settings`](Self::change_settings).
     pub async fn set_state_bytes_max(&self, bytes: Option<u64>) -> Result<Changed, OperateError> {
-        self.admin_change(AdminRequest::Ask(Ask::StateBytesMax(bytes))).await
+        self.request_admin_change(AdminRequest::Ask(Ask::StateBytesMax(bytes))).await
     }
 
     /// The cluster time, its error bound, the interval in which each member estimates the true time to lie, and the
@@ -95,7 +95,10 @@ impl Client {
     ///
     /// # Errors
     /// See [`CallError`]. Also, the node's release may be too old.
-    pub async fn timeline(&self, node: Option<NodeId>) -> Result<TimelineStatus, OperateError> {
+    pub async fn timeline_status(
+        &self,
+        node: Option<NodeId>,
+    ) -> Result<TimelineStatus, OperateError> {
         match self.admin_query(AdminRequest::Timeline, node).await? {
             AdminResponse::Timeline(status) => Ok(*status),
             other => Err(OperateError::unexpected(&other)),
@@ -109,7 +112,7 @@ impl Client {
     /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or for
     /// setting the clock while the nodes do not agree on the time.
     pub async fn change_time(&self, request: TimeRequest) -> Result<Changed, OperateError> {
-        self.admin_change(AdminRequest::Ask(Ask::Time(request))).await
+        self.request_admin_change(AdminRequest::Ask(Ask::Time(request))).await
     }
 
     /// For each delivery, in order: when its message was stored, in cluster time. `None` for a message that is no
@@ -169,7 +172,7 @@ impl Client {
     /// See [`CallError`]. [`Unknown::Deadline`] if the cluster does not know the time: the message is stored all the same.
     pub async fn wait_until_past(&self, receipt: &Receipt) -> Result<(), OperateError> {
         let (start, timeout) = (Instant::now(), self.timeout());
-        let stamp = match self.timeline(None).await {
+        let stamp = match self.timeline_status(None).await {
             Ok(status) => status.timeline.utc(receipt.stamp),
             Err(OperateError::TooOld { .. }) => receipt.stamp,
             Err(error) => return Err(error),
@@ -197,7 +200,7 @@ impl Client {
     /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or if a value
     /// is outside its range.
     pub async fn change_settings(&self, change: SettingsChange) -> Result<Changed, OperateError> {
-        self.admin_change(AdminRequest::Ask(Ask::Settings(change))).await
+        self.request_admin_change(AdminRequest::Ask(Ask::Settings(change))).await
     }
 
     /// Sets a member's address. A node started with a new address announces it itself; use this if it cannot, or to set
@@ -211,7 +214,7 @@ impl Client {
         address: impl Into<String>,
     ) -> Result<Changed, OperateError> {
         let address = address.into();
-        self.admin_change(AdminRequest::Ask(Ask::Move { node, address })).await
+        self.request_admin_change(AdminRequest::Ask(Ask::Move { node, address })).await
     }
 
     /// Sends a read-only request to `node`, or to the leader if `None`.
@@ -220,30 +223,35 @@ impl Client {
         question: AdminRequest,
         node: Option<NodeId>,
     ) -> Result<AdminResponse, OperateError> {
-        match self.operate(question, node).await? {
+        match self.send_admin_request(question, node).await? {
             AdminOutcome::Told(told) => Ok(told),
             other => Err(OperateError::unexpected(&other)),
         }
     }
 
     /// Asks the leader for a change and returns the result.
-    pub(crate) async fn admin_change(
+    pub(crate) async fn request_admin_change(
         &self,
         question: AdminRequest,
     ) -> Result<Changed, OperateError> {
-        match self.operate(question, None).await? {
+        match self.send_admin_request(question, None).await? {
             AdminOutcome::Done(changed) => Ok(changed),
             other => Err(OperateError::unexpected(&other)),
         }
     }
 
-    async fn operate(
+    async fn send_admin_request(
         &self,
         question: AdminRequest,
         node: Option<NodeId>,
     ) -> Result<AdminOutcome, OperateError> {
         match self
-            .ask(|caller| IdempotentRequest::Operate { question, node, unanswered: 0, caller })
+            .send_sessionless_request(|caller| IdempotentRequest::Operate {
+                question,
+                node,
+                unanswered: 0,
+                caller,
+            })
             .await?
         {
             AdminOutcome::Refused(error) => Err(OperateError::Refused(error)),

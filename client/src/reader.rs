@@ -133,7 +133,13 @@ impl Reader {
 
     async fn query(&self, query: Query) -> Result<Read<ReplyWithBodies>, CallError> {
         let query = query.encode().into();
-        self.client.ask(|caller| IdempotentRequest::Query { query, from: self.from, caller }).await
+        self.client
+            .send_sessionless_request(|caller| IdempotentRequest::Query {
+                query,
+                from: self.from,
+                caller,
+            })
+            .await
     }
 }
 

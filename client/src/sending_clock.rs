@@ -24,7 +24,7 @@ struct ClusterTimeSample {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct SendingClock {
+pub(crate) struct SendTimestampClock {
     own: Clock,
     told: Option<ClusterTimeSample>,
     /// The number of the latest time request, and when it was sent.
@@ -34,7 +34,7 @@ pub(crate) struct SendingClock {
     last: Hlc,
 }
 
-impl SendingClock {
+impl SendTimestampClock {
     /// Whether a new request for the cluster time is due.
     pub(crate) fn is_refresh_due(&self, now: Now) -> bool {
         now.monotonic >= self.ask_at
@@ -95,8 +95,8 @@ mod tests {
         Now { monotonic: Micros::from_millis(millis), wall, wall_error: Micros::ZERO }
     }
 
-    fn told() -> SendingClock {
-        let mut clock = SendingClock::default();
+    fn told() -> SendTimestampClock {
+        let mut clock = SendTimestampClock::default();
         assert!(clock.is_refresh_due(at(0)));
         assert_eq!(clock.stamp(at(0)).millis(), 1_003_600_000);
         clock.on_time_requested(at(0), 7);
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_node_that_does_not_know_the_time_is_asked_again_soon() {
-        let mut clock = SendingClock::default();
+        let mut clock = SendTimestampClock::default();
         clock.on_time_requested(at(0), 7);
         assert!(clock.on_admin_response(at(10), 7, None));
         assert!(!clock.is_refresh_due(at(999)) && clock.is_refresh_due(at(1_000)));
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn stamps_rise_though_the_local_clock_is_set_back() {
-        let mut clock = SendingClock { own: Clock::default(), ..told() };
+        let mut clock = SendTimestampClock { own: Clock::default(), ..told() };
         let set_back = Now { wall: Micros::from_secs(1), ..at(5_000) };
         let (first, second) = (clock.stamp(at(5_000)), clock.stamp(set_back));
         assert!(first < second, "{first}, {second}");

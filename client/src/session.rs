@@ -124,7 +124,7 @@ impl<T> Window<T> {
 
     /// The count of sequence numbers from the lowest unanswered to the newest. This span is limited, because the node
     /// caches a reply for each.
-    pub(crate) fn span(&self) -> usize {
+    pub(crate) fn sequence_window_len(&self) -> usize {
         usize::try_from(self.next.0 - self.acked_below().0).expect("bounded by the window")
     }
 
@@ -244,19 +244,20 @@ impl<T> Window<T> {
         if self.blocks[at].count == 1 {
             ResponseEffect::Contradiction
         } else {
-            self.split(at, parts.max(2))
+            self.split_block(at, parts.max(2))
         }
     }
 
     /// The block of `request` was applied, but a body of its answer cannot be read. Splits the block in two; repeated
     /// bisection isolates the command that needs this body, so that the others can complete.
     pub(crate) fn on_body_missing(&mut self, request: u64) -> ResponseEffect {
-        self.block_index_of_request(request).map_or(ResponseEffect::Stale, |at| self.split(at, 2))
+        self.block_index_of_request(request)
+            .map_or(ResponseEffect::Stale, |at| self.split_block(at, 2))
     }
 
     /// Splits an already applied block into smaller ones, which are resent to fetch its replies. Later blocks stay as
     /// they are.
-    fn split(&mut self, at: usize, parts: usize) -> ResponseEffect {
+    fn split_block(&mut self, at: usize, parts: usize) -> ResponseEffect {
         if self.blocks[at].slots.iter().all(|slot| slot.caller.is_none()) {
             return self.mark_block_answered(at);
         }
@@ -345,7 +346,7 @@ impl<T> Window<T> {
         }
         slot.placeholder = true;
         slot.refusal = Some(Box::new(refusal));
-        block.rebuild(&self.placeholder);
+        block.rebuild_with_placeholders(&self.placeholder);
         self.rewind_to(self.blocks[at].first);
         ResponseEffect::Rewound
     }
@@ -370,7 +371,7 @@ impl<T> Window<T> {
                 }
             }
             if !block.is_answered() {
-                block.rebuild(&self.placeholder);
+                block.rebuild_with_placeholders(&self.placeholder);
             }
         }
         self.rewind_to(first);
@@ -453,11 +454,11 @@ impl<T> InFlightBlock<T> {
             }
         }
         if changed {
-            self.rebuild(placeholder);
+            self.rebuild_with_placeholders(placeholder);
         }
     }
 
-    fn rebuild(&mut self, placeholder: &[u8]) {
+    fn rebuild_with_placeholders(&mut self, placeholder: &[u8]) {
         let block = Block::parse(&self.bytes).expect("built by a block builder");
         let mut builder = BlockBuilder::commands(block.session, self.first, block.acked_below);
         for (slot, (_, command)) in self.slots.iter().zip(block.commands()) {

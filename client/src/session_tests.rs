@@ -225,7 +225,7 @@ impl SimulatedSession {
     /// Runs without faults until every command is answered.
     fn run_until_all_answered(&mut self) {
         let mut turns = 0;
-        while self.window.span() > 0 {
+        while self.window.sequence_window_len() > 0 {
             turns += 1;
             assert!(turns < 100_000, "the window never empties");
             self.send();
@@ -317,7 +317,7 @@ fn a_block_that_was_answered_before_the_leader_was_lost_is_not_sent_again() {
     assert_eq!(window.transmit(3), Some(blocks[0].clone()));
     assert_eq!(answer(&mut window, 3, first, &mut ended), ResponseEffect::Answered);
     assert_eq!(window.transmit(4), None);
-    assert_eq!(window.span(), 0);
+    assert_eq!(window.sequence_window_len(), 0);
 }
 
 #[test]
@@ -333,7 +333,7 @@ fn the_ack_watermark_tracks_the_lowest_unanswered_command() {
     assert_eq!(window.acked_below(), Sequence(1), "the first block still holds the window");
     assert_eq!(answer(&mut window, 1, first, &mut ended), ResponseEffect::Answered);
     assert_eq!(window.acked_below(), Sequence(6));
-    assert_eq!(window.span(), 0);
+    assert_eq!(window.sequence_window_len(), 0);
     let next = window.start_block().finish();
     assert_eq!(&next[12..28], [6_u64.to_le_bytes(), 6_u64.to_le_bytes()].concat());
 }
@@ -391,7 +391,7 @@ fn an_answer_that_is_too_large_is_fetched_in_parts_and_later_blocks_are_not_sent
         "it has only one command"
     );
     assert_eq!(answer(&mut window, 2, later, &mut Vec::new()), ResponseEffect::Answered);
-    assert_eq!((log.applied.len(), window.span()), (6, 0));
+    assert_eq!((log.applied.len(), window.sequence_window_len()), (6, 0));
 }
 
 #[test]
@@ -405,7 +405,10 @@ fn a_missing_body_holds_up_only_its_own_command_and_only_while_its_caller_waits(
     assert_eq!(window.on_body_missing(2), ResponseEffect::Rewound);
     window.transmit(4);
     window.remove_callers(|_| true, drop);
-    assert_eq!((window.on_body_missing(4), window.span()), (ResponseEffect::Answered, 0));
+    assert_eq!(
+        (window.on_body_missing(4), window.sequence_window_len()),
+        (ResponseEffect::Answered, 0)
+    );
 }
 
 #[test]

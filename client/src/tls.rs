@@ -9,7 +9,7 @@ mod simulated;
 mod watched;
 
 pub(crate) use watched::MIN_BYTES_PROVING_LIVENESS;
-pub use watched::Watched;
+pub use watched::ProgressReportingStream;
 
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;

@@ -5,7 +5,7 @@
 //! its level never decreases.
 
 use crate::error::CallError;
-use crate::handover::{AdminOutcome, Caller, IdempotentRequest};
+use crate::handover::{AdminOutcome, IdempotentRequest, WaitingCaller};
 use engine::agreement::LEVEL_IDEMPOTENT_CALLS;
 use engine::wire::operator::{AdminRequest, AdminResponse};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -56,7 +56,7 @@ impl TransientIdSupport {
             }
             asking.answer = None;
         } else if asking.minted >= IDS_BETWEEN_FEATURE_LEVEL_CHECKS {
-            let (caller, answer) = Caller::new(timeout, None);
+            let (caller, answer) = WaitingCaller::new(timeout, None);
             let ask = IdempotentRequest::Operate {
                 question: AdminRequest::Agreement,
                 node: None,

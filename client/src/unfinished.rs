@@ -3,7 +3,7 @@
 //! Such a request may still be answered: with messages, which would be stuck until their lease ends, or with a wake-up,
 //! which other waiters would miss. So the client's next `receive` resumes it. Next: `api` for `receive`.
 
-use crate::error::{CallError, closed};
+use crate::error::{CallError, client_closed_error};
 use crate::handover::ReplyWithBodies;
 use engine::queue::ReceiveMode;
 use std::future::{Future, poll_fn};
@@ -48,7 +48,7 @@ impl<T> Default for AbandonedRequests<T> {
 
 impl<T> AbandonedRequests<T> {
     /// Removes and returns the oldest unexpired request that matches.
-    pub(crate) fn take(
+    pub(crate) fn take_oldest_matching(
         &self,
         now: Instant,
         fits: impl Fn(&InFlightRequest<T>) -> bool,
@@ -60,7 +60,7 @@ impl<T> AbandonedRequests<T> {
     }
 
     /// Waits for the answer. If this future is dropped first, the request is kept for a later receive.
-    pub(crate) async fn answer(&self, asked: InFlightRequest<T>) -> Result<T, CallError> {
+    pub(crate) async fn await_answer(&self, asked: InFlightRequest<T>) -> Result<T, CallError> {
         let mut waiting = KeepOnDropGuard { shelf: self, asked: Some(asked) };
         let answer = poll_fn(|cx| {
             let asked = waiting.asked.as_mut().expect("cleared only after the answer or on drop");
@@ -68,7 +68,7 @@ impl<T> AbandonedRequests<T> {
         });
         let answer = answer.await;
         waiting.asked = None;
-        answer.map_err(closed)?
+        answer.map_err(client_closed_error)?
     }
 }
 

@@ -111,7 +111,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub async fn verified_senders(&self) -> Result<VerifiedSenders, OperateError> {
-        if self.pass().is_none() {
+        if self.credentials().is_none() {
             return Ok(VerifiedSenders::default());
         }
         match self.admin_query(AdminRequest::Senders, None).await? {
@@ -168,14 +168,14 @@ impl Client {
     /// # Errors
     /// See [`CallError`](crate::CallError); also [`OperateError::Refused`] without a pass that has a token.
     pub async fn aws_keys(&self) -> Result<(String, Zeroizing<String>), OperateError> {
-        let secret = match self.pass() {
+        let secret = match self.credentials() {
             Some(pass) if pass.user == ADMINISTRATOR => pass.token(),
             Some(_) | None => match self.admin_query(AdminRequest::SecretKey, None).await? {
                 AdminResponse::SecretKey(key) => Zeroizing::new(hex::encode(key.0)),
                 other => return Err(OperateError::unexpected(&other)),
             },
         };
-        let user = self.pass().map_or("", |pass| &pass.user);
+        let user = self.credentials().map_or("", |pass| &pass.user);
         Ok((format!("{ACCESS_KEY_PREFIX}{user}"), secret))
     }
 
@@ -185,12 +185,12 @@ impl Client {
     }
 
     async fn change_access(&self, change: AccessChange) -> Result<Changed, OperateError> {
-        self.admin_change(AdminRequest::Ask(Ask::Access(change))).await
+        self.request_admin_change(AdminRequest::Ask(Ask::Access(change))).await
     }
 
     fn generate_token(&self) -> Result<(Zeroizing<[u8; 32]>, TokenHash), OperateError> {
         let refused = |why: String| OperateError::Refused(AskError::Denied(why));
-        if self.pass().is_none() {
+        if self.credentials().is_none() {
             let why = "only an administrator makes passes: connect with one, as that in admin.pass";
             return Err(refused(why.to_owned()));
         }
@@ -207,7 +207,7 @@ impl Client {
         name: &str,
         token: Zeroizing<[u8; 32]>,
     ) -> Result<Pass, OperateError> {
-        let own = self.pass().expect("`generate_token` checked that there is a pass");
+        let own = self.credentials().expect("`generate_token` checked that there is a pass");
         let nodes = self.addresses();
         let nodes = if nodes.is_empty() { own.nodes.clone() } else { nodes };
         let pass = Pass::new(nodes, name.to_owned(), token, own.authority().to_owned());

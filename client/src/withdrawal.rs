@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 
 /// A cancellation token that ends calls before their deadline; see
-/// [`Client::with_withdrawal`](crate::Client::with_withdrawal).
+/// [`Client::with_cancellation`](crate::Client::with_cancellation).
 #[derive(Clone, Debug, Default)]
 pub struct Withdrawal(Arc<WithdrawalState>);
 
@@ -24,7 +24,7 @@ impl Withdrawal {
     /// Cancels all current and future calls that use this token.
     pub fn withdraw(&self) {
         self.0.is_withdrawn.store(true, Ordering::Release);
-        for driver in self.drivers().drain(..) {
+        for driver in self.lock_drivers().drain(..) {
             // Errors are harmless: a full channel already holds a wake-up, and a closed one means that the driver has
             // ended.
             let _ = driver.try_send(());
@@ -38,13 +38,13 @@ impl Withdrawal {
     }
 
     pub(crate) fn register(&self, driver: &mpsc::Sender<()>) {
-        let mut drivers = self.drivers();
+        let mut drivers = self.lock_drivers();
         if !drivers.iter().any(|known| known.same_channel(driver)) {
             drivers.push(driver.clone());
         }
     }
 
-    fn drivers(&self) -> MutexGuard<'_, Vec<mpsc::Sender<()>>> {
+    fn lock_drivers(&self) -> MutexGuard<'_, Vec<mpsc::Sender<()>>> {
         self.0.drivers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -18,7 +18,7 @@ use engine::storage::Recovered;
 use engine::time::{Micros, Now};
 use std::collections::VecDeque;
 
-const MEMBERS: u64 = 3;
+const MEMBER_COUNT: u64 = 3;
 const MESSAGES: usize = 65_536;
 
 fn main() {
@@ -37,13 +37,13 @@ struct Group {
 impl Group {
     fn new() -> Self {
         let engine = |node| {
-            let config = host::config(&host::founder(node, MEMBERS), &Limits::default());
+            let config = host::config(&host::founder(node, MEMBER_COUNT), &Limits::default());
             let machine = Queues::new(&config.limits);
             Engine::new(config, machine, &Recovered::default(), Now::default())
                 .expect("no snapshot to read")
         };
         let mut group = Self {
-            engines: (1..=MEMBERS).map(engine).collect(),
+            engines: (1..=MEMBER_COUNT).map(engine).collect(),
             inputs: VecDeque::new(),
             effects: Vec::new(),
             answered: Vec::new(),

@@ -40,7 +40,7 @@ struct LoadDriver {
 
 impl LoadDriver {
     fn new() -> Self {
-        Self { feeder: queues::feeder(), sent: 0, changes: BodyChanges::default() }
+        Self { feeder: queues::empty_queues_feeder(), sent: 0, changes: BodyChanges::default() }
     }
 
     fn apply(&mut self, command: &[u8]) -> Reply {

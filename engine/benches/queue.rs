@@ -28,7 +28,7 @@ struct LoadDriver {
 
 impl LoadDriver {
     fn new() -> Self {
-        Self { feeder: queues::feeder(), commands: 0 }
+        Self { feeder: queues::empty_queues_feeder(), commands: 0 }
     }
 
     fn apply(&mut self, command: &[u8]) -> Reply {

@@ -14,7 +14,9 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
-pub use change::{AccessChange, AccessError, Decided};
+#[doc(hidden)]
+pub use change::Decided;
+pub use change::{AccessChange, AccessError, ResolvedAccessChange};
 
 /// The maximum number of users in a cluster.
 pub const USERS_MAX: usize = 4_096;

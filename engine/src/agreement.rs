@@ -40,14 +40,26 @@ pub const LEVEL_MAX: u16 = 8;
 /// The first cluster level (feature version) with replicated settings and per-queue message ids.
 pub const LEVEL_SETTINGS: u16 = 2;
 /// The first cluster level at which members exchange their estimates of the current time.
-pub const LEVEL_TIME: u16 = 3;
+pub const LEVEL_WITH_TIME_EXCHANGE: u16 = 3;
+
+#[doc(hidden)]
+pub use LEVEL_WITH_TIME_EXCHANGE as LEVEL_TIME;
 /// The first cluster level (feature version) with user accounts; see [`access`](crate::access).
-pub const LEVEL_ACCESS: u16 = 4;
+pub const LEVEL_USER_ACCOUNTS: u16 = 4;
+
+#[doc(hidden)]
+pub use LEVEL_USER_ACCOUNTS as LEVEL_ACCESS;
 /// The first cluster level (feature version) that records [`VerifiedSenders`](crate::access::VerifiedSenders).
-pub const LEVEL_SENDERS: u16 = 5;
+pub const LEVEL_VERIFIED_SENDERS: u16 = 5;
+
+#[doc(hidden)]
+pub use LEVEL_VERIFIED_SENDERS as LEVEL_SENDERS;
 /// From this cluster level on, purge, delete, get and list also see the messages left in a queue's reorder buffer after
 /// ordering by send time was turned off; see [`order_by_sent_at`](crate::queue::order_by_sent_at).
-pub const LEVEL_LASTING_ROOMS: u16 = 6;
+pub const LEVEL_LEFTOVER_REORDER_BUFFERS: u16 = 6;
+
+#[doc(hidden)]
+pub use LEVEL_LEFTOVER_REORDER_BUFFERS as LEVEL_LASTING_ROOMS;
 /// The first cluster level that supports [`Operation`](crate::queue::Operation) commands.
 pub const LEVEL_OPERATIONS: u16 = 7;
 /// The first cluster level at which an operation is safe to repeat or to arrive late: it can carry a call id, and the
@@ -55,7 +67,7 @@ pub const LEVEL_OPERATIONS: u16 = 7;
 pub const LEVEL_IDEMPOTENT_CALLS: u16 = 8;
 /// The first cluster level (feature version) that records jumps of log time, in a
 /// [`Timeline`](crate::timekeeping::Timeline).
-pub const LEVEL_TIMELINE: u16 = 8;
+pub const LEVEL_WITH_TIME_JUMPS: u16 = 8;
 /// The first cluster level (feature version) at which long log records have a checksum for each page; see
 /// [`record`](crate::record).
 pub const LEVEL_PAGE_CHECKSUMS: u16 = 8;
@@ -157,7 +169,7 @@ pub struct StateSizeLimit {
 
 impl StateSizeLimit {
     /// No limit on the state's size, as on cluster levels below [`LEVEL_IDEMPOTENT_CALLS`].
-    const NONE: Self = Self { bytes_max: u64::MAX, is_set: false };
+    const UNLIMITED: Self = Self { bytes_max: u64::MAX, is_set: false };
 }
 
 /// The cluster level and the replicated settings, as of one log entry.
@@ -180,15 +192,15 @@ pub struct Agreement {
 }
 
 /// The fields of an [`Agreement`] that are encoded at every cluster level. Clients receive only these.
-type BaseFields = (u16, LogIndex, ReplicatedSettings, u64);
+type AgreementBaseFields = (u16, LogIndex, ReplicatedSettings, u64);
 
 impl Agreement {
-    fn base_fields(&self) -> BaseFields {
+    fn base_fields(&self) -> AgreementBaseFields {
         (self.level, self.since, self.settings, self.id_secret)
     }
 
-    fn from_base_fields((level, since, settings, id_secret): BaseFields) -> Self {
-        Self { level, since, settings, id_secret, state: StateSizeLimit::NONE }
+    fn from_base_fields((level, since, settings, id_secret): AgreementBaseFields) -> Self {
+        Self { level, since, settings, id_secret, state: StateSizeLimit::UNLIMITED }
     }
 }
 

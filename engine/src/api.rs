@@ -128,7 +128,7 @@ fn level_error_text(level: u16, needed: u16, held_back_by: &[NodeId]) -> String 
 }
 
 /// A step of a backup; see [`crate::backup`]. A member serves one backup at a time, and retains its data until the
-/// backup ends or has been idle for [`BACKUP_PATIENCE`](crate::limits::BACKUP_PATIENCE).
+/// backup ends or has been idle for [`BACKUP_IDLE_TIMEOUT`](crate::limits::BACKUP_IDLE_TIMEOUT).
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub enum BackupRequest {
     /// Prepare a snapshot that includes the entry `at_least`. Repeat the request until the snapshot is ready.
@@ -335,7 +335,7 @@ pub enum Rejection {
     #[error("the leader has {used} of {max} {what} in use; retry after a pause")]
     Full {
         /// The exhausted resource.
-        what: Bounded,
+        what: LimitedResource,
         /// The amount in use.
         used: u64,
         /// The limit, in the same unit.
@@ -403,7 +403,7 @@ pub struct DamageStats {
 
 /// A resource with a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
-pub enum Bounded {
+pub enum LimitedResource {
     /// Bytes that are proposed and not yet committed.
     UncommittedBytes,
     /// Requests that wait for their answer.
@@ -412,7 +412,10 @@ pub enum Bounded {
     WaitingBytes,
 }
 
-impl core::fmt::Display for Bounded {
+#[doc(hidden)]
+pub use LimitedResource as Bounded;
+
+impl core::fmt::Display for LimitedResource {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.write_str(match self {
             Self::UncommittedBytes => "uncommitted bytes",

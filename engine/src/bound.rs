@@ -1,6 +1,6 @@
 //! Limits that the simulator can lower, so that even small simulations exercise the code that handles reaching them.
 //!
-//! In a real build a [`Bound`] is its constant and costs nothing. With the feature `lowered-bounds`, a simulated run
+//! In a real build a [`TunableLimit`] is its constant and costs nothing. With the feature `lowered-bounds`, a simulated run
 //! may lower some for its thread, and learns which ones were reached. All nodes of a run see the same values.
 //!
 //! Next: `limits::bounds` for the engine's table, `sim::bounds` for how values are chosen from a seed.
@@ -10,7 +10,7 @@ pub mod lowered;
 
 /// A size limit or per-turn work budget that simulations can lower, declared with [`bounds!`](crate::bounds).
 #[derive(Clone, Copy, Debug)]
-pub struct Bound<T> {
+pub struct TunableLimit<T> {
     #[cfg_attr(not(feature = "lowered-bounds"), expect(dead_code))]
     name: &'static str,
     default: T,
@@ -28,7 +28,7 @@ pub struct BoundDeclaration {
     pub lowest: u64,
 }
 
-impl<T: Copy + Ord + TryFrom<u64>> Bound<T> {
+impl<T: Copy + Ord + TryFrom<u64>> TunableLimit<T> {
     /// The constructor that [`bounds!`](crate::bounds) uses.
     pub const fn new(name: &'static str, default: T) -> Self {
         Self { name, default }
@@ -82,7 +82,7 @@ impl<T: Copy + Ord + TryFrom<u64>> Bound<T> {
     }
 }
 
-/// Declares a crate's bounds as `NAME: type = default, lowest value;`, and `DECLARED`, which lists them. A bound
+/// Declares a crate's bounds as `NAME: type = default, lowest value;`, and `DECLARED_BOUNDS`, which lists them. A bound
 /// without `lowest` is a configurable setting: scenarios lower it through the configuration, and the code uses the
 /// bound only to report, with `note_if`, that it was reached.
 #[doc(hidden)]
@@ -91,12 +91,12 @@ macro_rules! bounds {
     ($($(#[$doc:meta])* $name:ident: $type:ty = $default:expr $(, lowest $lowest:expr)?;)*) => {
         $(
             $(#[$doc])*
-            pub const $name: $crate::bound::Bound<$type> =
-                $crate::bound::Bound::new(stringify!($name), $default);
+            pub const $name: $crate::bound::TunableLimit<$type> =
+                $crate::bound::TunableLimit::new(stringify!($name), $default);
         )*
 
         /// All bounds that this macro invocation declares.
-        pub const DECLARED: &[$crate::bound::BoundDeclaration] = &[$(
+        pub const DECLARED_BOUNDS: &[$crate::bound::BoundDeclaration] = &[$(
             $crate::bound::BoundDeclaration {
                 name: stringify!($name),
                 default: { let default: $type = $default; default as u64 },

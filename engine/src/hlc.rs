@@ -110,7 +110,7 @@ const REFERENCE_AGE_MAX: Micros = Micros::from_millis(10);
 /// The time source towards which log time is gradually corrected (slewed).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
-pub enum Guide {
+pub enum SlewTarget {
     /// A wall clock. Log time speeds up to catch up with it, but never slows down for it.
     Wall(Micros),
     /// The interval that the voters agree contains the true time. Log time speeds up or slows down to match it.
@@ -120,10 +120,13 @@ pub enum Guide {
     Pace(Micros),
 }
 
+#[doc(hidden)]
+pub use SlewTarget as Guide;
+
 /// Issues strictly increasing timestamps, even if the wall clock jumps.
 ///
 /// Between two timestamps, log time advances as measured by a monotonic clock, and is slewed towards its time source, a
-/// [`Guide`]. It is stepped to that source only after startup, while the process has seen no timestamps other than
+/// [`SlewTarget`]. It is stepped to that source only after startup, while the process has seen no timestamps other than
 /// those recovered from disk.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Clock {
@@ -158,7 +161,7 @@ impl Clock {
     /// The timestamp, in milliseconds, that a log entry created now would get.
     #[must_use]
     pub fn log_millis(&self, now: Now) -> u64 {
-        self.log_time(now.monotonic, &Guide::Wall(now.wall)).as_millis()
+        self.log_time(now.monotonic, &SlewTarget::Wall(now.wall)).as_millis()
     }
 
     /// Whether log time has been initialised since the process started, from a time source or from another member's
@@ -170,51 +173,51 @@ impl Clock {
 
     /// The log time at the monotonic clock reading `clock`, slewed towards the time source `guide`.
     #[must_use]
-    pub fn log_time(&self, clock: Micros, guide: &Guide) -> Micros {
+    pub fn log_time(&self, clock: Micros, guide: &SlewTarget) -> Micros {
         let last = Micros::from_millis(self.last.millis());
         let wall_max = Micros::from_millis(WALL_MILLIS_MAX);
         let Some(ReferencePoint { clock: since, log, is_guess }) = self.reference else {
             return match guide {
-                Guide::Wall(wall) => last.max((*wall).min(wall_max)),
-                Guide::Time(claim) => last.max(claim.middle().min(wall_max)),
-                Guide::Pace(wall) if self.last == Hlc::ZERO => (*wall).min(wall_max),
-                Guide::Pace(_) => last,
+                SlewTarget::Wall(wall) => last.max((*wall).min(wall_max)),
+                SlewTarget::Time(claim) => last.max(claim.middle().min(wall_max)),
+                SlewTarget::Pace(wall) if self.last == Hlc::ZERO => (*wall).min(wall_max),
+                SlewTarget::Pace(_) => last,
             };
         };
         let elapsed = clock.since(since);
         let measured = log + elapsed;
         match guide {
-            Guide::Wall(wall) => {
+            SlewTarget::Wall(wall) => {
                 let fastest = measured + Micros(elapsed.0 / FAST_SLEW_DIVISOR);
                 (*wall).min(wall_max).clamp(measured, fastest)
             }
-            Guide::Time(claim) if is_guess => measured.max(claim.middle().min(wall_max)),
-            Guide::Time(claim) => {
+            SlewTarget::Time(claim) if is_guess => measured.max(claim.middle().min(wall_max)),
+            SlewTarget::Time(claim) => {
                 let share =
                     if claim.allows(measured) { SLOW_SLEW_DIVISOR } else { FAST_SLEW_DIVISOR };
                 let change = Micros(elapsed.0 / share);
                 claim.middle().min(wall_max).clamp(measured - change, measured + change)
             }
-            Guide::Pace(_) => measured,
+            SlewTarget::Pace(_) => measured,
         }
     }
 
     /// Issues a timestamp greater than all earlier ones.
     pub fn stamp(&mut self, now: Now) -> Hlc {
-        self.stamp_led(now.monotonic, &Guide::Wall(now.wall))
+        self.stamp_led(now.monotonic, &SlewTarget::Wall(now.wall))
     }
 
     /// Like [`stamp`](Self::stamp), but follows the time source `guide`. The monotonic reading `clock` must never
     /// decrease.
-    pub fn stamp_led(&mut self, clock: Micros, guide: &Guide) -> Hlc {
+    pub fn stamp_led(&mut self, clock: Micros, guide: &SlewTarget) -> Hlc {
         let log = self.log_time(clock, guide);
         self.last = self.last.next().max(Hlc::from_millis(log.as_millis()));
         // A counter overflow carries into the timestamp's milliseconds, and log time must not fall behind those.
         let carried = Micros::from_millis(self.last.millis());
         let is_guess = match (guide, self.reference) {
-            (Guide::Pace(_), None) => true,
-            (Guide::Pace(_), Some(reference)) => reference.is_guess,
-            (Guide::Wall(_) | Guide::Time(_), _) => false,
+            (SlewTarget::Pace(_), None) => true,
+            (SlewTarget::Pace(_), Some(reference)) => reference.is_guess,
+            (SlewTarget::Wall(_) | SlewTarget::Time(_), _) => false,
         };
         let is_due = self.reference.is_none_or(|reference| {
             clock.since(reference.clock) >= REFERENCE_AGE_MAX || reference.is_guess != is_guess
@@ -245,7 +248,12 @@ impl Clock {
     }
 
     /// Like [`observe_at`](Self::observe_at), but a timestamp that was delayed in transit does not set log time back.
-    pub(crate) fn observe_without_going_back(&mut self, stamp: Hlc, clock: Micros, guide: &Guide) {
+    pub(crate) fn observe_without_going_back(
+        &mut self,
+        stamp: Hlc,
+        clock: Micros,
+        guide: &SlewTarget,
+    ) {
         let (before, own) = (self.reference, self.log_time(clock, guide));
         self.observe_at(stamp, clock);
         let (Some(before), Some(reference)) = (before, &mut self.reference) else { return };
@@ -253,9 +261,9 @@ impl Clock {
         // the leader's.
         let own = own - Micros(clock.since(before.clock).0.div_ceil(SLOW_SLEW_DIVISOR));
         let own = match guide {
-            Guide::Wall(_) => return,
-            Guide::Time(claim) => own.min(claim.latest),
-            Guide::Pace(_) => own,
+            SlewTarget::Wall(_) => return,
+            SlewTarget::Time(claim) => own.min(claim.latest),
+            SlewTarget::Pace(_) => own,
         };
         if reference.clock == clock {
             reference.log = reference.log.max(own);
@@ -263,7 +271,7 @@ impl Clock {
     }
 
     /// Steps log time to `log` at the monotonic reading `clock`. Afterwards it is only corrected gradually (slewed).
-    pub(crate) fn set(&mut self, clock: Micros, log: Micros) {
+    pub(crate) fn step_log_time(&mut self, clock: Micros, log: Micros) {
         let log = log.min(Micros::from_millis(WALL_MILLIS_MAX));
         let log = log.max(Micros::from_millis(self.last.millis()));
         self.reference = Some(ReferencePoint { clock, log, is_guess: false });
@@ -354,7 +362,7 @@ mod tests {
         for millis in (0..minutes * 60_000).step_by(3) {
             truth = start + millis * 1_000;
             let claim = Claim::around(Micros(truth.wrapping_add_signed(off)), Micros(2_000));
-            last = clock.stamp_led(Micros::from_millis(millis), &Guide::Time(claim));
+            last = clock.stamp_led(Micros::from_millis(millis), &SlewTarget::Time(claim));
         }
         (last.millis(), truth / 1_000)
     }
@@ -378,7 +386,7 @@ mod tests {
     fn log_time_that_may_be_right_is_led_gently() {
         let mut clock = Clock::default();
         clock.observe_at(Hlc::from_millis(1_000_001), Micros::ZERO);
-        let gentle = Guide::Time(Claim::around(Micros(1_000_015_000), Micros(20_000)));
+        let gentle = SlewTarget::Time(Claim::around(Micros(1_000_015_000), Micros(20_000)));
         let log = clock.log_time(Micros::from_millis(8), &gentle);
         assert_eq!(log, Micros(1_000_009_004));
     }
@@ -386,7 +394,7 @@ mod tests {
     #[test]
     fn a_stamp_from_disk_is_set_forward_once_by_the_first_claim() {
         let mut clock = Clock::recovered(Hlc::from_millis(1_000));
-        let pace = Guide::Pace(Micros::from_millis(90_000));
+        let pace = SlewTarget::Pace(Micros::from_millis(90_000));
         assert_eq!(
             clock.stamp_led(Micros::ZERO, &pace).millis(),
             1_000,
@@ -394,23 +402,23 @@ mod tests {
         );
         assert_eq!(clock.stamp_led(Micros::from_millis(50), &pace).millis(), 1_050);
         assert!(!clock.is_settled());
-        let claim = Guide::Time(Claim::around(Micros::from_millis(80_000), Micros(1_000)));
+        let claim = SlewTarget::Time(Claim::around(Micros::from_millis(80_000), Micros(1_000)));
         assert_eq!(clock.stamp_led(Micros::from_millis(60), &claim).millis(), 80_000);
         assert!(clock.is_settled());
-        let claim = Guide::Time(Claim::around(Micros::from_millis(900_000), Micros(1_000)));
+        let claim = SlewTarget::Time(Claim::around(Micros::from_millis(900_000), Micros(1_000)));
         assert_eq!(clock.stamp_led(Micros::from_millis(860), &claim).millis(), 80_900);
     }
 
     #[test]
     fn a_stamp_that_comes_late_is_not_taken_for_the_present() {
-        let (mut clock, pace) = (Clock::default(), Guide::Pace(Micros::ZERO));
+        let (mut clock, pace) = (Clock::default(), SlewTarget::Pace(Micros::ZERO));
         clock.observe_without_going_back(Hlc::from_millis(100_000), Micros::ZERO, &pace);
         let mut wrong = clock;
         let late = Micros::from_secs(5);
         clock.observe_without_going_back(Hlc::from_millis(100_010), late, &pace);
         assert_eq!(clock.log_time(late, &pace).as_millis(), 104_997);
         // Cluster time shows that this member's own clock ran too fast.
-        let time = Guide::Time(Claim::around(Micros::from_millis(100_010), Micros(1_000)));
+        let time = SlewTarget::Time(Claim::around(Micros::from_millis(100_010), Micros(1_000)));
         wrong.observe_without_going_back(Hlc::from_millis(100_010), late, &time);
         assert_eq!(wrong.log_time(late, &pace).as_millis(), 100_011);
     }

@@ -132,7 +132,10 @@ pub const VOUCHED_INTERVAL: Micros = Micros::from_secs(1);
 
 /// After this long without a write, an empty flush is appended. It lets recovery distinguish damage in the previous
 /// flush from a torn write.
-pub const SEAL_AFTER: Micros = Micros::from_secs(1);
+pub const IDLE_SEAL_DELAY: Micros = Micros::from_secs(1);
+
+#[doc(hidden)]
+pub use IDLE_SEAL_DELAY as SEAL_AFTER;
 
 /// Highest scrub rate, bytes per second; 0 turns scrubbing off. The whole store is checked once per [`SCRUB_ROUND`],
 /// unless that would exceed this rate.
@@ -166,9 +169,15 @@ pub const ROUND_TRIP_MAX: Micros = Micros::from_secs(1);
 pub const HEARTBEAT_INTERVAL_DEFAULT: Micros = Micros::from_millis(30);
 /// When a message becomes available, the longest-waiting long poll has this long to fetch it before further long polls
 /// are woken.
-pub const WAKE_UP_TERM: Micros = Micros::from_millis(200);
+pub const LONG_POLL_HEAD_START: Micros = Micros::from_millis(200);
+
+#[doc(hidden)]
+pub use LONG_POLL_HEAD_START as WAKE_UP_TERM;
 /// A member keeps a backup's data for this long after the client's last request.
-pub const BACKUP_PATIENCE: Micros = Micros::from_secs(60);
+pub const BACKUP_IDLE_TIMEOUT: Micros = Micros::from_secs(60);
+
+#[doc(hidden)]
+pub use BACKUP_IDLE_TIMEOUT as BACKUP_PATIENCE;
 /// The maximum number of records in one backup request.
 pub const BACKUP_RECORDS_MAX: usize = 4_096;
 

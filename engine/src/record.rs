@@ -75,7 +75,7 @@ pub enum EntryKind {
 }
 
 impl EntryKind {
-    const fn of(byte: u8) -> Option<Self> {
+    const fn from_byte(byte: u8) -> Option<Self> {
         match byte {
             1 => Some(Self::Noop),
             2 => Some(Self::Commands),
@@ -229,7 +229,7 @@ impl Record {
             || version == pages::VERSION
                 && (1..=len - RECORD_HEADER_BYTES).contains(&table_bytes(bytes))
                 && kind != EntryKind::Membership as u8;
-        let Some(kind) = EntryKind::of(kind).filter(|_| is_known) else {
+        let Some(kind) = EntryKind::from_byte(kind).filter(|_| is_known) else {
             return Err(RecordError::Unknown { version, kind });
         };
         Ok(RecordHead {
@@ -269,7 +269,7 @@ impl Record {
     /// The kind of entry, which determines the payload's format.
     #[must_use]
     pub fn kind(&self) -> EntryKind {
-        EntryKind::of(self.bytes[13]).expect("it was verified")
+        EntryKind::from_byte(self.bytes[13]).expect("it was verified")
     }
 
     /// Whether the record has a table of per-page checksums.
@@ -375,7 +375,7 @@ impl RecordBuilder {
             bytes[12] = pages::VERSION;
             bytes[pages::TABLE_LENGTH_OFFSET..RECORD_HEADER_BYTES]
                 .copy_from_slice(&field(table_len));
-            pages::append_table(seed, &mut bytes);
+            pages::append_checksum_table(seed, &mut bytes);
         }
         let checksum = seed.checksum(&bytes[8..]);
         bytes[..8].copy_from_slice(&checksum.to_le_bytes());

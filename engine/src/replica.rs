@@ -24,7 +24,7 @@ use crate::agreement::{Agreement, AgreementStatus};
 use crate::api::{Ask, AskError, DamageStats, Rejection, Request, Response, Token};
 use crate::engine::{self, Config, Engine, Status, request_bytes};
 use crate::ids::{LogIndex, NodeId, Term};
-use crate::limits::SEAL_AFTER;
+use crate::limits::IDLE_SEAL_DELAY;
 use crate::raft::{Body, LogPosition, Message, Raft};
 use crate::record::Record;
 use crate::state_machine::{RestoreError, StateMachine};
@@ -35,11 +35,11 @@ use crate::time::{Micros, Now};
 use crate::timekeeping::{
     ClusterTime, Report, TimeEffect, TimeMessage, TimeStatus, Timeline, TimelineStatus,
 };
-use crate::work::{BYTES_PER_UNIT, Work};
+use crate::work::{BYTES_PER_UNIT, WorkAmount};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use reads::Read;
+use reads::PendingRead;
 use space::SpaceMonitor;
 
 pub use crate::engine::Event;
@@ -75,7 +75,7 @@ pub enum Input {
 
 impl Input {
     /// The size of the input's variable-length data, in bytes.
-    fn bytes(&self) -> usize {
+    fn payload_bytes(&self) -> usize {
         match self {
             Self::Peer { message, .. } => match &message.body {
                 Body::Append { records, .. } | Body::Records { records, .. } => {
@@ -138,13 +138,13 @@ const SCRUB_START_DELAY: Micros = Micros::from_millis(10);
 /// A driver needs only `open`, `step` and `next_deadline`. All methods, by kind and in the order of their calls:
 ///
 /// 1. **Opening**, once: [`open`](Self::open) or [`open_telling`](Self::open_telling); then, before the first step,
-///    [`remember_vouched`](Self::remember_vouched), [`set_time_servers`](Self::set_time_servers),
+///    [`merge_reported_positions`](Self::merge_reported_positions), [`set_time_servers`](Self::set_time_servers),
 ///    [`set_adaptive_timeout`](Self::set_adaptive_timeout).
 /// 2. **Inputs**, any number in a turn: [`step`](Self::step), and for what [`Input`] has no variant for,
 ///    [`request_of`](Self::request_of), [`ask`](Self::ask), [`on_time_message`](Self::on_time_message),
 ///    [`on_time_server`](Self::on_time_server).
 /// 3. **What the driver knows**: [`note_steady`](Self::note_steady) at the start of a turn,
-///    [`note_level`](Self::note_level) at the start and on every connection, [`note_places`](Self::note_places) while
+///    [`note_level`](Self::note_level) at the start and on every connection, [`set_node_addresses`](Self::set_node_addresses) while
 ///    addresses differ, [`note_disconnected`](Self::note_disconnected) when a connection ends,
 ///    [`note_round_trip`](Self::note_round_trip) when one is made, [`note_long_message_progress`](Self::note_bytes_moving)
 ///    while a long message is on its way.
@@ -160,7 +160,7 @@ pub struct Replica<S: StateMachine> {
     store: Store,
     last_job: JobId,
     write: Option<JobId>,
-    reads: BTreeMap<JobId, Read>,
+    reads: BTreeMap<JobId, PendingRead>,
     /// Queued inputs for the engine, including answers of the store that need no disk access.
     engine_inputs: VecDeque<engine::Input>,
     torn_bytes: u64,
@@ -179,7 +179,7 @@ pub struct Replica<S: StateMachine> {
     scratch: Vec<engine::Effect<S::Reply>>,
     /// Whether no input has arrived since the last [`Input::Turn`] ended an event loop iteration.
     is_turn_over: bool,
-    turn_work: Work,
+    turn_work: WorkAmount,
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -214,9 +214,9 @@ impl<S: StateMachine> Replica<S> {
             Store::open_loading(disk, &owner, &config.limits, Load::Description)?;
         let data_bytes_max = config.limits.data_bytes_max;
         let scrub_bytes_per_second = config.limits.scrub_bytes_per_second;
-        let seal_at = (!store.is_sealed()).then(|| now.monotonic + SEAL_AFTER);
+        let seal_at = (!store.is_sealed()).then(|| now.monotonic + IDLE_SEAL_DELAY);
         let mut engine = Engine::new_without_snapshot(config, machine, &recovered, now);
-        engine.stream_snapshots();
+        engine.enable_snapshot_streaming();
         if let Some(snapshot) = &recovered.snapshot {
             snapshots::load(&mut engine, &store, disk, &snapshot.meta, tell)?;
         }
@@ -237,7 +237,7 @@ impl<S: StateMachine> Replica<S> {
             data_bytes_max,
             scratch: Vec::new(),
             is_turn_over: true,
-            turn_work: Work::default(),
+            turn_work: WorkAmount::default(),
         })
     }
 
@@ -246,7 +246,7 @@ impl<S: StateMachine> Replica<S> {
         if self.engine.failure().is_some() {
             return;
         }
-        self.meter_input_work(input.bytes());
+        self.meter_input_work(input.payload_bytes());
         match input {
             Input::Peer { from, message } => {
                 self.step_engine(now, engine::Input::Peer { from, message }, effects);
@@ -288,13 +288,13 @@ impl<S: StateMachine> Replica<S> {
     /// The work done in the last turn, including the inputs that preceded its [`Input::Turn`].
     #[doc(hidden)]
     #[must_use]
-    pub fn turn_work(&self) -> Work {
+    pub fn last_turn_work(&self) -> WorkAmount {
         self.turn_work
     }
 
-    /// Returns the [`turn_work`](Self::turn_work) and resets it to zero.
+    /// Returns the [`last_turn_work`](Self::last_turn_work) and resets it to zero.
     #[doc(hidden)]
-    pub fn take_work(&mut self) -> Work {
+    pub fn take_work(&mut self) -> WorkAmount {
         core::mem::take(&mut self.turn_work)
     }
 
@@ -444,7 +444,7 @@ impl<S: StateMachine> Replica<S> {
     /// next turn, unless a change is in progress. The report may be dropped, so a driver repeats it while the addresses
     /// differ.
     pub fn note_places(&mut self, places: Vec<(NodeId, String)>) {
-        self.engine.note_places(places);
+        self.engine.set_node_addresses(places);
     }
 
     /// Records a reading, taken at `now`, of a clock that is never adjusted and keeps running during suspend. A driver
@@ -607,7 +607,7 @@ impl<S: StateMachine> Replica<S> {
             self.step_engine(now, engine::Input::Archived(written.archived), effects);
         }
         // Schedule an empty flush, which marks the last write as complete. The next write cancels this timer.
-        self.seal_at = (!self.store.is_sealed()).then(|| now.monotonic + SEAL_AFTER);
+        self.seal_at = (!self.store.is_sealed()).then(|| now.monotonic + IDLE_SEAL_DELAY);
     }
 
     fn fail(&mut self, reason: String, effects: &mut Effects<S>) {
@@ -638,7 +638,7 @@ impl<S: StateMachine> Replica<S> {
     /// Restores the last log position that each member had acknowledged, as saved from [`Raft::vouched_by`] when this
     /// member stopped.
     pub fn remember_vouched(&mut self, by: BTreeMap<NodeId, LogPosition>) {
-        self.engine.remember_vouched(by);
+        self.engine.merge_reported_positions(by);
     }
 
     /// The last entry applied.

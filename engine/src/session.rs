@@ -310,7 +310,7 @@ impl<R: Clone> Sessions<R> {
         };
         let slots = &self.slots;
         self.table.insert_unique(hash(id), number, |number| hash(slots[*number as usize].id));
-        self.link(number);
+        self.link_as_most_recent(number);
         self.update_reply_total();
     }
 
@@ -325,7 +325,8 @@ impl<R: Clone> Sessions<R> {
 
     /// The accounted size of the sessions and their cached replies, which counts towards the limit on the state's size.
     pub(crate) fn state_bytes(&self) -> u64 {
-        self.len() as u64 * weight::SESSION + self.replies_len as u64 * weight::REPLY
+        self.len() as u64 * weight::SESSION_BYTES
+            + self.replies_len as u64 * weight::CACHED_REPLY_BYTES
     }
 
     /// Closes a session and returns whether it was open.
@@ -363,7 +364,7 @@ impl<R: Clone> Sessions<R> {
         self.save_before_change(number);
         if number != self.most_recent {
             self.unlink(number);
-            self.link(number);
+            self.link_as_most_recent(number);
         }
         let session = &mut self.slots[number as usize];
         session.active_at = now;
@@ -550,7 +551,7 @@ impl<R: Clone> Sessions<R> {
     }
 
     /// Links a session into the list as the most recently active.
-    fn link(&mut self, number: SlotIndex) {
+    fn link_as_most_recent(&mut self, number: SlotIndex) {
         let older = core::mem::replace(&mut self.most_recent, number);
         match self.slots.get_mut(older as usize) {
             Some(session) => session.newer = number,

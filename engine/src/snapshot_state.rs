@@ -15,7 +15,8 @@
 
 use crate::access::Access;
 use crate::agreement::{
-    Agreement, LEVEL_ACCESS, LEVEL_MAX, LEVEL_MIN, LEVEL_SENDERS, LEVEL_TIME, LEVEL_TIMELINE,
+    Agreement, LEVEL_MAX, LEVEL_MIN, LEVEL_USER_ACCOUNTS, LEVEL_VERIFIED_SENDERS,
+    LEVEL_WITH_TIME_EXCHANGE, LEVEL_WITH_TIME_JUMPS,
 };
 use crate::api::Shortage;
 use crate::encoding::encode;
@@ -138,10 +139,14 @@ pub(crate) fn encode_agreement_section(
 ) -> Vec<u8> {
     match agreement.level {
         LEVEL_MIN => Vec::new(),
-        ..LEVEL_TIME => encode(&(VERSION_WITH_AGREEMENT, agreement)),
-        LEVEL_TIME..LEVEL_ACCESS => encode(&(VERSION_WITH_TIME_BOUNDS, agreement, bounds)),
-        LEVEL_ACCESS..LEVEL_SENDERS => encode(&(VERSION_WITH_USERS, agreement, bounds, access)),
-        LEVEL_SENDERS..LEVEL_TIMELINE => {
+        ..LEVEL_WITH_TIME_EXCHANGE => encode(&(VERSION_WITH_AGREEMENT, agreement)),
+        LEVEL_WITH_TIME_EXCHANGE..LEVEL_USER_ACCOUNTS => {
+            encode(&(VERSION_WITH_TIME_BOUNDS, agreement, bounds))
+        }
+        LEVEL_USER_ACCOUNTS..LEVEL_VERIFIED_SENDERS => {
+            encode(&(VERSION_WITH_USERS, agreement, bounds, access))
+        }
+        LEVEL_VERIFIED_SENDERS..LEVEL_WITH_TIME_JUMPS => {
             encode(&(VERSION_WITH_VERIFIED_SENDERS, agreement, bounds, access, verified_since))
         }
         _ => encode(&(VERSION_WITH_TIMELINE, agreement, bounds, access, verified_since, timeline)),

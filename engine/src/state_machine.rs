@@ -108,7 +108,7 @@ use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term};
 use crate::timekeeping::Timeline;
 use crate::usage::Usage;
-use crate::work::Work;
+use crate::work::WorkAmount;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use core::fmt::Debug;
@@ -226,8 +226,8 @@ pub trait StateMachine {
 
     /// Starts a long poll: returns whether an item that matches `query` is available now, or else the wake-up key to
     /// wait for.
-    fn watch(&self, query: &[u8]) -> Watched {
-        Watched::Invalid
+    fn watch(&self, query: &[u8]) -> WatchOutcome {
+        WatchOutcome::Invalid
     }
 
     /// Appends the wake-up keys (see [`watch`](Self::watch)) for which items became available since the last call, once
@@ -317,8 +317,8 @@ pub trait StateMachine {
     /// Returns the work metered since the last call, and resets the meter. The engine uses it to limit the length of a
     /// turn.
     #[doc(hidden)]
-    fn take_work(&mut self) -> Work {
-        Work::default()
+    fn take_work(&mut self) -> WorkAmount {
+        WorkAmount::default()
     }
 
     /// Incrementally prepares for [`advance`](Self::advance) to `log_time`, so that that call is short. Does a bounded
@@ -409,7 +409,7 @@ pub struct CommandContext {
 
 /// The result of starting a watch (a long poll).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Watched {
+pub enum WatchOutcome {
     /// An item is already available.
     Ready,
     /// No item is available yet. The watcher is woken when [`StateMachine::take_woken`] yields this key.
@@ -417,6 +417,9 @@ pub enum Watched {
     /// The watch is malformed. It is answered as ready, so that the caller's next call gets the error.
     Invalid,
 }
+
+#[doc(hidden)]
+pub use WatchOutcome as Watched;
 
 /// A part of an entry's payload that a reply refers to instead of holding a copy.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]

@@ -16,26 +16,26 @@ use core::fmt;
 #[doc(hidden)]
 pub mod weight {
     /// The accounted size of a queued message, including its id.
-    pub const MESSAGE: u64 = 96;
+    pub const MESSAGE_BYTES: u64 = 96;
     /// The additional accounted size, in bytes, of a message that is, or has been, leased or delayed.
-    pub const LEASED_OR_DELAYED: u64 = 160;
+    pub const LEASE_OR_DELAY_BYTES: u64 = 160;
     /// The additional accounted size, in bytes, of a message in a queue with message groups.
-    pub const GROUPED: u64 = 160;
+    pub const GROUPED_MESSAGE_EXTRA_BYTES: u64 = 160;
     /// The accounted size of an id that is kept for deduplication after its message has left the queue.
-    pub const ID: u64 = 40;
+    pub const DEDUP_ID_BYTES: u64 = 40;
     /// The accounted size of a deduplication key.
-    pub const KEY: u64 = 352;
+    pub const DEDUP_KEY_BYTES: u64 = 352;
     /// The accounted size of a call id stored to recognise retries, and of each message in a receive result stored for
     /// retries.
-    pub const CALL: u64 = 288;
+    pub const CALL_RECORD_BYTES: u64 = 288;
     /// The accounted size of a queue, not counting the bytes of its name.
-    pub const QUEUE: u64 = 2_048;
+    pub const QUEUE_OVERHEAD_BYTES: u64 = 2_048;
     /// The accounted size of a queue's tag or attribute, not counting the bytes of its name and value.
-    pub const LABEL: u64 = 160;
+    pub const LABEL_OVERHEAD_BYTES: u64 = 160;
     /// The accounted size of a client session.
-    pub const SESSION: u64 = 256;
+    pub const SESSION_BYTES: u64 = 256;
     /// The accounted size of a reply that a session caches for retries.
-    pub const REPLY: u64 = 96;
+    pub const CACHED_REPLY_BYTES: u64 = 96;
 }
 
 /// The default limit on the state's size is the smallest member's memory divided by this. The remaining memory is for
@@ -169,14 +169,14 @@ impl fmt::Display for PoolUse {
 /// The accounted size of one queue in the replicated state.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
-pub struct QueueUse {
+pub struct QueueUsage {
     /// The queue's name.
     pub name: String,
     /// The accounted size of the queue's messages, keys and settings, in bytes.
     pub bytes: u64,
 }
 
-impl QueueUse {
+impl QueueUsage {
     /// Creates the usage report of the queue `name`, whose accounted size is `bytes`.
     #[must_use]
     pub fn new(name: impl Into<String>, bytes: u64) -> Self {
@@ -187,24 +187,24 @@ impl QueueUse {
 /// A call was refused because it needs more of a resource that is at its limit. Nothing has changed.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
-pub struct Full {
+pub struct LimitReached {
     /// The pool that is full, with its usage and limit.
     pub usage: PoolUse,
     /// If a per-queue limit was reached, that queue. If the cluster-wide limit on state size or deduplication keys was
     /// reached, the largest queue (sizes are compared only to within 12.5%).
-    pub queue: Option<QueueUse>,
+    pub queue: Option<QueueUsage>,
 }
 
-impl Full {
+impl LimitReached {
     /// Creates the error for a full pool, optionally naming the queue concerned.
     #[must_use]
-    pub fn new(usage: PoolUse, queue: Option<QueueUse>) -> Self {
+    pub fn new(usage: PoolUse, queue: Option<QueueUsage>) -> Self {
         Self { usage, queue }
     }
 }
 
 /// Says which pool is full, or nearly full when used as a warning. [`Pool::remedy`] says what to do about it.
-impl fmt::Display for Full {
+impl fmt::Display for LimitReached {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let usage = self.usage;
         let full = if usage.is_full() { "full" } else { "nearly full" };
@@ -212,7 +212,7 @@ impl fmt::Display for Full {
             (Some(queue), Pool::Share | Pool::QueueKeys) => {
                 write!(f, "queue `{}` is {full}: it has {usage}", queue.name)
             }
-            (Some(QueueUse { name, bytes }), _) => write!(
+            (Some(QueueUsage { name, bytes }), _) => write!(
                 f,
                 "the cluster is {full}: it has {usage}, and its largest queue is `{name}`, with {bytes} bytes"
             ),
@@ -221,7 +221,7 @@ impl fmt::Display for Full {
     }
 }
 
-impl core::error::Error for Full {}
+impl core::error::Error for LimitReached {}
 
 /// A member's view of all pools, for operators.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
@@ -230,9 +230,9 @@ pub struct Usage {
     /// The pools of the cluster and of this member.
     pub pools: Vec<PoolUse>,
     /// The approximately largest queue: sizes are compared only to within 12.5%.
-    pub largest: Option<QueueUse>,
+    pub largest: Option<QueueUsage>,
     /// Up to 16 queues that have used 80% of their size quota or of the per-queue limit on deduplication keys.
-    pub crowded: Vec<(QueueUse, PoolUse)>,
+    pub crowded: Vec<(QueueUsage, PoolUse)>,
     /// Whether an operator has set the limit on the state's size. Otherwise it is derived from the members' memory.
     pub is_bound_set: bool,
     /// The memory of each member that has reported it, in bytes. Only the leader hears from all.

@@ -18,36 +18,36 @@ const UNITS_PER_ITEM_MAX: u64 = 8;
 /// An amount of work.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
-pub struct Work {
+pub struct WorkAmount {
     /// All work that was charged, in units.
     pub units: u64,
     /// The part of `units` that is known to be bounded, for example by the size of a request.
     pub allowed: u64,
 }
 
-impl Work {
+impl WorkAmount {
     /// Creates an amount of work that is all known to be bounded: `allowed` equals `units`.
     #[must_use]
-    pub fn bounded(units: u64) -> Self {
+    pub fn from_bounded_units(units: u64) -> Self {
         Self { units, allowed: units }
     }
 
     /// The upper limit for `units` in one event loop turn: the work known to be bounded (`allowed`) plus the per-turn
     /// budget.
     #[must_use]
-    pub fn max(self) -> u64 {
+    pub fn units_max(self) -> u64 {
         self.allowed + turn_work_budget()
     }
 }
 
-impl AddAssign for Work {
+impl AddAssign for WorkAmount {
     fn add_assign(&mut self, other: Self) {
         self.units += other.units;
         self.allowed += other.allowed;
     }
 }
 
-/// The work units that one event loop turn may use on top of [`Work::allowed`]: twice `APPLY_WORK_PER_TURN` for
+/// The work units that one event loop turn may use on top of [`WorkAmount::allowed`]: twice `APPLY_WORK_PER_TURN` for
 /// applying entries, and once more for queries.
 #[must_use]
 pub fn turn_work_budget() -> u64 {
@@ -58,12 +58,12 @@ pub fn turn_work_budget() -> u64 {
 // The fields are atomic only to keep the owning type `Sync`. One thread updates them, so a plain load and store
 // suffice.
 #[derive(Default, Debug)]
-pub(crate) struct Meter {
+pub(crate) struct WorkMeter {
     units: AtomicU64,
     allowed: AtomicU64,
 }
 
-impl Meter {
+impl WorkMeter {
     #[inline]
     pub(crate) fn charge(&self, units: u64) {
         self.units.store(self.units.load(Relaxed).wrapping_add(units), Relaxed);
@@ -72,7 +72,7 @@ impl Meter {
     /// Adds the worst-case cost of `items` messages or records to this turn's work limit. `items` itself must be
     /// bounded.
     #[inline]
-    pub(crate) fn allow(&self, items: u64) {
+    pub(crate) fn add_allowance(&self, items: u64) {
         let units = items.saturating_mul(UNITS_PER_ITEM_MAX);
         self.allowed.store(self.allowed.load(Relaxed).saturating_add(units), Relaxed);
     }
@@ -82,12 +82,12 @@ impl Meter {
     #[inline]
     pub(crate) fn charge_with_limit(&self, items: u64, ration: u64) {
         self.charge(items);
-        self.allow(items.min(ration));
+        self.add_allowance(items.min(ration));
     }
 
     #[inline]
-    pub(crate) fn take(&mut self) -> Work {
+    pub(crate) fn take_work(&mut self) -> WorkAmount {
         let units = core::mem::take(self.units.get_mut());
-        Work { units, allowed: core::mem::take(self.allowed.get_mut()).min(units) }
+        WorkAmount { units, allowed: core::mem::take(self.allowed.get_mut()).min(units) }
     }
 }

@@ -18,7 +18,7 @@ fn assert_turns_within_budget(scenario: &str, messages: u64) {
     for phase in recorder.phases {
         assert!(!phase.turns.is_empty(), "{}: no turn", phase.name);
         for (_, work) in phase.turns {
-            assert!(work.units <= work.max(), "{}: {work:?}", phase.name);
+            assert!(work.units <= work.units_max(), "{}: {work:?}", phase.name);
             assert!(work.units < MESSAGES, "{}: {work:?}", phase.name);
         }
     }

@@ -18,7 +18,7 @@ use engine::replica::{Event, Input};
 use engine::state_machine::StateMachine;
 use engine::storage::disk::Lane;
 use engine::time::Micros;
-use sim::disk::{Fate, SimDisk};
+use sim::disk::{SimDisk, UnsyncedOutcome};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The simulated time per round. A round delivers the messages in flight and completes the disk jobs.
@@ -219,7 +219,7 @@ impl Cluster {
     fn deliver(&mut self, packet: Packet) {
         let to = packet.to;
         self.nodes.deliver(packet);
-        self.check(to);
+        self.check_member_outputs(to);
     }
 
     fn request(&mut self, node: u8, request: Request) {
@@ -234,10 +234,10 @@ impl Cluster {
 
     fn crash(&mut self, node: u8, fates: [u8; 4]) {
         let mut fates = fates.into_iter().cycle().map(|fate| match fate % 4 {
-            0 => Fate::Lost,
-            1 => Fate::Kept,
-            2 => Fate::Prefix(fate.into()),
-            _ => Fate::Sectors((0..8).map(|sector| fate >> sector & 1 == 1).collect()),
+            0 => UnsyncedOutcome::Lost,
+            1 => UnsyncedOutcome::Kept,
+            2 => UnsyncedOutcome::Prefix(fate.into()),
+            _ => UnsyncedOutcome::Sectors((0..8).map(|sector| fate >> sector & 1 == 1).collect()),
         });
         self.with_host(node, |host| crash(host, || fates.next().expect("a cycle does not end")));
     }
@@ -245,11 +245,11 @@ impl Cluster {
     /// Runs `act` on a host, then collects and checks its output.
     fn with_host(&mut self, node: u8, act: impl FnOnce(&mut Host)) {
         self.nodes.with(node_id_from_byte(node), act);
-        self.check(node_id_from_byte(node));
+        self.check_member_outputs(node_id_from_byte(node));
     }
 
     /// Checks the responses and events of the member that has just acted.
-    fn check(&mut self, from: NodeId) {
+    fn check_member_outputs(&mut self, from: NodeId) {
         assert_running(self.nodes.host(from));
         for (token, response) in self.nodes.responses.drain(..) {
             let is_first = self.answered.insert(token);

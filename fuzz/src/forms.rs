@@ -18,7 +18,7 @@ pub fn run(bytes: &[u8]) {
 }
 
 fn parse_arbitrary_input(bytes: &[u8]) {
-    ok_or_short_error(fuzzing::form(bytes));
+    ok_or_short_error(fuzzing::parse_form(bytes));
     if let Some(read) = ok_or_short_error(fuzzing::json(bytes)) {
         assert!(bytes.is_empty() || serde_json::from_slice::<Value>(bytes).is_ok());
         assert_eq!(fuzzing::json(read.to_string().as_bytes()), Ok(read));
@@ -44,9 +44,9 @@ fn check_batch_parsing(input: &mut Unstructured<'_>) -> Result<()> {
         pairs.swap(at, input.int_in_range(0..=at)?);
     }
     let (form, expected) = (encode(&pairs), json!({"Entries": entries}));
-    assert_eq!(fuzzing::form(form.as_bytes()).as_ref(), Ok(&expected), "{form}");
+    assert_eq!(fuzzing::parse_form(form.as_bytes()).as_ref(), Ok(&expected), "{form}");
     assert_eq!(
-        fuzzing::form(form.replace("%20", "+").as_bytes()).as_ref(),
+        fuzzing::parse_form(form.replace("%20", "+").as_bytes()).as_ref(),
         Ok(&expected),
         "{form}"
     );

@@ -6,7 +6,7 @@
 
 use crate::http::{damage, text};
 use arbitrary::{Result, Unstructured};
-use gateway::fuzzing::forwarded;
+use gateway::fuzzing::parse_forwarded_headers;
 use gateway::{Network, PublicUrl};
 use hyper::header::{HeaderMap, HeaderValue};
 use std::net::IpAddr;
@@ -51,7 +51,7 @@ fn check_forwarded_headers(input: &mut Unstructured<'_>) -> Result<()> {
             headers.insert(name, value);
         }
     }
-    assert_eq!(forwarded(&headers, caller, &trusted), (None, None, None));
+    assert_eq!(parse_forwarded_headers(&headers, caller, &trusted), (None, None, None));
 
     let is_joined = input.arbitrary()?;
     let inner = std::iter::repeat_n((IpAddr::from([10, 0, 0, 2]), "https", "inner"), inner_proxies);
@@ -76,7 +76,8 @@ fn check_forwarded_headers(input: &mut Unstructured<'_>) -> Result<()> {
             headers.append(name, HeaderValue::from_bytes(&line).expect("its parts were valid"));
         }
     }
-    let (client, is_https, host) = forwarded(&headers, [10, 0, 0, 1].into(), &trusted);
+    let (client, is_https, host) =
+        parse_forwarded_headers(&headers, [10, 0, 0, 1].into(), &trusted);
     // A forged header of a kind that the proxies do not write may leave the client's address, scheme or host unknown,
     // but never wrong.
     let is_true =

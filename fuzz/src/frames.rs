@@ -37,7 +37,7 @@ pub fn run(bytes: &[u8]) {
     }
     wire.extend_from_slice(&stream.garbage);
 
-    let (received, failed) = read(&wire, &stream.cuts);
+    let (received, failed) = read_frames(&wire, &stream.cuts);
     for (ordinal, (received, expected)) in received.iter().zip(&expected).enumerate() {
         assert_eq!(received, expected, "frame {ordinal} came out different from how it went in");
     }
@@ -62,7 +62,7 @@ fn write(sent: &FrameSpec, wire: &mut Vec<u8>) -> Frame {
 
 /// Reads frames from the bytes in `wire`, split as in `cuts`, as a connection would. Returns the frames, and whether
 /// reading ended in an error.
-fn read(wire: &[u8], cuts: &[u8]) -> (Vec<Frame>, bool) {
+fn read_frames(wire: &[u8], cuts: &[u8]) -> (Vec<Frame>, bool) {
     let mut cuts = cuts.iter().map(|cut| usize::from(*cut).max(1)).cycle();
     let mut rest = wire;
     let mut buffer = BytesMut::new();

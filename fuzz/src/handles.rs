@@ -20,7 +20,8 @@ pub fn run(bytes: &[u8]) {
 }
 
 fn parse_arbitrary_input(query: &[u8], body: &[u8]) {
-    let Some(read) = request(query, body).and_then(|it| ok_or_short_error(fuzzing::handles(&it)))
+    let Some(read) =
+        request(query, body).and_then(|it| ok_or_short_error(fuzzing::parse_handles(&it)))
     else {
         return;
     };
@@ -37,7 +38,7 @@ fn check_handle_parsing(input: &mut Unstructured<'_>) -> Result<()> {
     let (query, body) =
         (format!("handle={}", texts[0]), json!({"handles": texts[1..]}).to_string());
     let named = request(query.as_bytes(), body.as_bytes()).expect("digits need no escapes");
-    let handles = fuzzing::handles(&named).expect("they are valid");
+    let handles = fuzzing::parse_handles(&named).expect("they are valid");
     assert_eq!(Vec::from_iter(handles.iter().map(ToString::to_string)), texts);
     parse_arbitrary_input(&damage(input, &query)?, body.as_bytes());
     parse_arbitrary_input(query.as_bytes(), &damage(input, &body)?);

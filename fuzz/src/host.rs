@@ -11,7 +11,7 @@ use engine::queue::Queues;
 use engine::raft::Membership;
 use engine::storage::disk::Lane;
 use engine::time::Micros;
-use sim::disk::{Fate, SimDisk};
+use sim::disk::{SimDisk, UnsyncedOutcome};
 
 pub(crate) use engine::host::{CLUSTER, GROUP};
 
@@ -48,7 +48,7 @@ pub(crate) fn start(node: u64) -> Host {
 }
 
 /// Simulates a power failure and restarts the node. `decide` chooses what happens to each unsynced write.
-pub(crate) fn crash(host: &mut Host, mut decide: impl FnMut() -> Fate) {
+pub(crate) fn crash(host: &mut Host, mut decide: impl FnMut() -> UnsyncedOutcome) {
     host.disk.crash_with(|_, _| decide());
     host.restart(config(host.replica.raft().node().0), Queues::new(&limits()))
         .expect("no crash that a disk allows makes a log unusable");

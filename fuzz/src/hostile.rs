@@ -10,7 +10,7 @@ use arbitrary::{Arbitrary, Unstructured};
 use engine::api::{Request, Token};
 use engine::block::BlockBuilder;
 use engine::hlc::Hlc;
-use engine::host::{CLUSTER, GROUP, STANDING};
+use engine::host::{CLUSTER, GROUP, HEALTHY_FOLLOWER_STATUS};
 use engine::ids::{LogIndex, NodeId, Sequence, SessionId, Term};
 use engine::raft::{AppendOutcome, Body, LogPosition, Message};
 use engine::record::{ChecksumSeed, EntryKind, Record, RecordBuilder};
@@ -149,12 +149,12 @@ fn build_message_body(spec: PeerBody) -> Body {
             records: build_records(previous.index.value(), &records),
         },
         PeerBody::Matched { round, match_index } => Body::AppendResponse {
-            standing: STANDING,
+            standing: HEALTHY_FOLLOWER_STATUS,
             round: round.value(),
             outcome: AppendOutcome::Matched { match_index: LogIndex(match_index.value()) },
         },
         PeerBody::Rejected { round, previous_index, hint } => Body::AppendResponse {
-            standing: STANDING,
+            standing: HEALTHY_FOLLOWER_STATUS,
             round: round.value(),
             outcome: AppendOutcome::Rejected {
                 previous_index: LogIndex(previous_index.value()),

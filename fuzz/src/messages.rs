@@ -73,7 +73,7 @@ pub fn run(bytes: &[u8]) {
     }
 }
 
-fn seed() -> ChecksumSeed {
+fn checksum_seed() -> ChecksumSeed {
     ChecksumSeed::of(ClusterId([7; 16]), GROUP)
 }
 
@@ -131,10 +131,11 @@ fn check_peer_message(head: Vec<u8>, records: &[RecordSpec], garbage: &[u8]) {
     }
     tail.extend_from_slice(garbage);
     let frame = Frame { head: head.into(), tail: tail.into() };
-    let Ok(message) = read_message(seed(), GROUP, &frame) else { return };
+    let Ok(message) = read_message(checksum_seed(), GROUP, &frame) else { return };
     let mut wire = BytesMut::new();
     write_message(&mut wire, GROUP, &message);
-    let again = read_message(seed(), GROUP, &decode_single_frame(wire)).expect("we wrote it");
+    let again =
+        read_message(checksum_seed(), GROUP, &decode_single_frame(wire)).expect("we wrote it");
     assert_eq!(again, message);
 }
 
@@ -150,14 +151,14 @@ fn build_record(entry: &RecordSpec) -> Record {
         _ => EntryKind::Tick,
     };
     let (index, term) = (LogIndex(entry.index), Term(entry.term));
-    builder.seal(seed(), GROUP, index, term, Hlc(entry.hlc), kind)
+    builder.seal(checksum_seed(), GROUP, index, term, Hlc(entry.hlc), kind)
 }
 
 fn check_record(entry: RecordSpec, flipped_bit: u32) {
     let record = build_record(&entry);
     let mut bytes = record.bytes().clone();
     assert_eq!(Record::peek_len(&bytes), Ok(Some(bytes.len())));
-    let taken = Record::take(seed(), &mut bytes).expect("it was just sealed");
+    let taken = Record::take(checksum_seed(), &mut bytes).expect("it was just sealed");
     assert_eq!(taken, record);
     assert!(bytes.is_empty(), "a record left {} bytes of itself", bytes.len());
 
@@ -165,7 +166,7 @@ fn check_record(entry: RecordSpec, flipped_bit: u32) {
     let bit = flipped_bit as usize % (damaged.len() * 8);
     damaged[bit / 8] ^= 1 << (bit % 8);
     let mut damaged = Bytes::from(damaged);
-    Record::take(seed(), &mut damaged).expect_err("a flipped bit went unnoticed");
+    Record::take(checksum_seed(), &mut damaged).expect_err("a flipped bit went unnoticed");
     assert_eq!(damaged.len(), record.bytes().len(), "a refused record lost bytes");
 
     let mut foreign = record.bytes().clone();

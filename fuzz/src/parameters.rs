@@ -25,14 +25,14 @@ pub fn run(bytes: &[u8]) {
 
 fn parse_arbitrary_input(bytes: &[u8]) {
     if let Some(values) = request(bytes, b"")
-        .and_then(|it| ok_or_short_error(fuzzing::parameters(&it, &KNOWN_PARAMETERS)))
+        .and_then(|it| ok_or_short_error(fuzzing::parse_parameters(&it, &KNOWN_PARAMETERS)))
     {
         assert!(values[1].len() <= 1);
     }
     if let Some(shown) = ok_or_short_error(fuzzing::settings(bytes)) {
         assert_eq!(fuzzing::settings(shown.to_string().as_bytes()), Ok(shown));
     }
-    ok_or_short_error(fuzzing::batch(bytes));
+    ok_or_short_error(fuzzing::parse_batch_body(bytes));
 }
 
 fn check_query_parsing(input: &mut Unstructured<'_>) -> Result<()> {
@@ -40,7 +40,7 @@ fn check_query_parsing(input: &mut Unstructured<'_>) -> Result<()> {
         .map(|_| Ok(((*input.choose(&KNOWN_PARAMETERS)?).to_owned(), text(input)?)));
     let mut pairs: Vec<_> = pairs.collect::<Result<_>>()?;
     let read = |pairs: &[_]| {
-        ok_or_short_error(fuzzing::parameters(
+        ok_or_short_error(fuzzing::parse_parameters(
             &request(encode(pairs).as_bytes(), b"")?,
             &KNOWN_PARAMETERS,
         ))
@@ -79,7 +79,7 @@ fn check_batch_parsing(input: &mut Unstructured<'_>) -> Result<()> {
         (text(input)?, vec![(text(input)?, text(input)?); input.int_in_range(0..=66)?]);
     let written =
         json!({"messages": [{"body": body, "headers": headers, "delay": "1s"}]}).to_string();
-    let read = ok_or_short_error(fuzzing::batch(written.as_bytes()))
+    let read = ok_or_short_error(fuzzing::parse_batch_body(written.as_bytes()))
         .map(|mut messages| messages.remove(0));
     assert_eq!(
         read.map(|it| (it.body, it.headers)),

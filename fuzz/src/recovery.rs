@@ -19,7 +19,7 @@ use engine::raft::{LogPosition, Membership, Reset, Snapshot, SnapshotMeta};
 use engine::record::{ChecksumSeed, EntryKind, Record, RecordBuilder};
 use engine::storage::disk::{Disk, DiskOp, FileName, Job, JobId, Lane};
 use engine::storage::{self, HardState, Identity, IoId, Persist, Recovered, StorageError, Store};
-use sim::disk::{Fate, SimDisk};
+use sim::disk::{SimDisk, UnsyncedOutcome};
 use std::collections::VecDeque;
 
 const NODE: NodeId = NodeId(1);
@@ -366,12 +366,14 @@ fn open(disk: &mut SimDisk) -> Result<(Store, Recovered), StorageError> {
     Store::open(disk, CLUSTER, GROUP, NODE, &limits)
 }
 
-fn unsynced_write_fate(byte: u8) -> Fate {
+fn unsynced_write_fate(byte: u8) -> UnsyncedOutcome {
     match byte % 4 {
-        0 => Fate::Lost,
-        1 => Fate::Kept,
-        2 => Fate::Prefix(u64::from(byte)),
-        _ => Fate::Sectors((2..8).cycle().take(64).map(|bit| byte >> bit & 1 == 1).collect()),
+        0 => UnsyncedOutcome::Lost,
+        1 => UnsyncedOutcome::Kept,
+        2 => UnsyncedOutcome::Prefix(u64::from(byte)),
+        _ => UnsyncedOutcome::Sectors(
+            (2..8).cycle().take(64).map(|bit| byte >> bit & 1 == 1).collect(),
+        ),
     }
 }
 

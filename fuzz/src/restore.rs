@@ -90,7 +90,7 @@ fn build_snapshot(steps: &[Step]) -> Vec<u8> {
         queues.check_invariants();
     }
     queues.snapshot(&mut snapshot);
-    assert_eq!(restored(&snapshot).expect("we wrote it").digest(), queues.digest());
+    assert_eq!(restore_and_check(&snapshot).expect("we wrote it").digest(), queues.digest());
     snapshot
 }
 
@@ -100,7 +100,7 @@ fn advance(context: &mut CommandContext, step: &Step) {
     context.log_time = context.log_time.after_millis(u64::from(millis));
 }
 
-fn restored(snapshot: &[u8]) -> Result<Queues, RestoreError> {
+fn restore_and_check(snapshot: &[u8]) -> Result<Queues, RestoreError> {
     let mut queues = Queues::new(&Limits::default());
     queues.restore(snapshot)?;
     queues.check_invariants();
@@ -108,10 +108,10 @@ fn restored(snapshot: &[u8]) -> Result<Queues, RestoreError> {
 }
 
 fn check_queues_restore(snapshot: &[u8], steps: &[Step]) {
-    let Ok(mut queues) = restored(snapshot) else { return };
+    let Ok(mut queues) = restore_and_check(snapshot) else { return };
     let mut written = Vec::new();
     queues.snapshot(&mut written);
-    let mut twin = restored(&written).expect("we wrote it");
+    let mut twin = restore_and_check(&written).expect("we wrote it");
     assert_eq!(twin.digest(), queues.digest(), "a round trip changed the state");
 
     // Use a log index and timestamp later than any that the snapshot may contain.

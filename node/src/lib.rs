@@ -47,13 +47,17 @@ pub mod cli {
 }
 pub mod settings;
 
+#[doc(hidden)]
+pub use server::Wall;
+#[doc(hidden)]
+pub use server::WindowPort;
 #[doc(inline)]
 pub use server::{
-    ClockPort, Credit, DataDirectory, DiskPort, MachinePorts, NodeConfig, NodeError, Observer,
-    Ports, RunOptions, SetupError, Shutdown, Wall, WindowPort, claims, clock, disk, run,
-    run_machine, run_machine_with, run_with, security,
+    ClockPort, DataDirectory, DiskPort, FlowControlPort, MachinePorts, NodeConfig, NodeError,
+    Observer, Ports, RunOptions, SetupError, Shutdown, WallClockReading, WriteCreditFuture, claims,
+    clock, disk, run, run_machine, run_machine_with, run_with, security,
 };
 
-// `Credit` was called `Room` in earlier releases.
+// `WriteCreditFuture` was called `Room` in earlier releases.
 #[doc(hidden)]
-pub use Credit as Room;
+pub use WriteCreditFuture as Room;

@@ -11,7 +11,9 @@ mod ranges;
 mod security;
 mod time;
 
+#[doc(hidden)]
 pub use gathered::Gathered;
+pub use gathered::MergedSettings;
 pub use http::HttpSettings;
 pub use memory::MemorySettings;
 pub use security::SecuritySettings;
@@ -50,7 +52,7 @@ pub struct Settings {
     /// Leadership goes to the node of the highest priority that is well and has caught up, 0 to 255
     /// [default: 0].
     #[arg(long, value_name = "N", help_heading = "Leadership")]
-    #[serde(deserialize_with = "number")]
+    #[serde(deserialize_with = "deserialize_number")]
     pub priority: Option<u8>,
     /// Let the leader answer reads from a lease, which trusts clocks: the maximum drift between any two nodes' clocks,
     /// like 500ppm; the same on every node [default: off, no clock is trusted].
@@ -71,7 +73,7 @@ pub struct Settings {
     pub uncommitted_bytes_max: Option<Size>,
     /// Entries in flight to one follower [default: 256].
     #[arg(long, value_name = "COUNT", help_heading = "Limits")]
-    #[serde(deserialize_with = "number")]
+    #[serde(deserialize_with = "deserialize_number")]
     pub inflight_entries_max: Option<u64>,
     /// Bytes in flight to one follower [default: 16MiB].
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
@@ -84,11 +86,11 @@ pub struct Settings {
     pub segment_bytes_max: Option<Size>,
     /// Sessions before the idlest expires; the same on every node [default: 100000].
     #[arg(long, value_name = "COUNT", help_heading = "Limits")]
-    #[serde(deserialize_with = "number")]
+    #[serde(deserialize_with = "deserialize_number")]
     pub sessions_max: Option<usize>,
     /// Requests that may wait on a leader [default: 65536].
     #[arg(long, value_name = "COUNT", help_heading = "Limits")]
-    #[serde(deserialize_with = "number")]
+    #[serde(deserialize_with = "deserialize_number")]
     pub waiting_requests_max: Option<usize>,
     /// Bytes of reads that may wait on a node [default: 64MiB].
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
@@ -110,7 +112,7 @@ pub struct Settings {
     pub data_bytes_max: Option<Size>,
     /// Clients connected at a time [default: 10000].
     #[arg(long, value_name = "COUNT", help_heading = "Limits")]
-    #[serde(deserialize_with = "number")]
+    #[serde(deserialize_with = "deserialize_number")]
     pub client_connections_max: Option<usize>,
     /// Bytes that may wait for one slow reader before it is cut off [default: 64MiB].
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
@@ -166,12 +168,12 @@ pub enum SettingsError {
 fn suggestion(nearest: Option<&str>) -> String {
     match nearest {
         Some(nearest) => format!("did you mean `{nearest}`?"),
-        None => format!("known keys are {}", Gathered::keys().collect::<Vec<_>>().join(", ")),
+        None => format!("known keys are {}", MergedSettings::keys().collect::<Vec<_>>().join(", ")),
     }
 }
 
 /// Reads a bare or quoted number; the error states the valid range.
-fn number<'de, D, N>(deserializer: D) -> Result<Option<N>, D::Error>
+fn deserialize_number<'de, D, N>(deserializer: D) -> Result<Option<N>, D::Error>
 where
     D: Deserializer<'de>,
     N: TryFrom<u64>,
@@ -181,7 +183,7 @@ where
         u64::MAX => "a whole number".to_owned(),
         largest => format!("a number from 0 to {largest}"),
     };
-    let written = quantities::read_written(deserializer, &expected)?;
+    let written = quantities::deserialize_string_or_number(deserializer, &expected)?;
     let number = written.parse::<u64>().ok().and_then(|number| N::try_from(number).ok());
     let wrong = || serde::de::Error::custom(format!("`{written}` is not {expected}"));
     number.map(Some).ok_or_else(wrong)
@@ -218,12 +220,13 @@ impl Settings {
         with_all_settings!(set).into_iter().filter_map(|(key, is_set)| is_set.then_some(key))
     }
 
-    /// Parses a settings file; `file` is its name for errors. [`Gathered::from_file`] reports all errors.
+    /// Parses a settings file; `file` is its name for errors. [`MergedSettings::from_file`] reports all errors.
     ///
     /// # Errors
     /// It is not TOML, has an unknown key, or a value that cannot be read.
     pub fn from_toml(file: &str, text: &str) -> Result<Self, SettingsError> {
-        let Gathered { settings, errors, .. } = Gathered::from_file(file, text.as_bytes());
+        let MergedSettings { settings, errors, .. } =
+            MergedSettings::from_file(file, text.as_bytes());
         errors.into_iter().next().map_or(Ok(settings), Err)
     }
 
@@ -236,7 +239,7 @@ impl Settings {
         with_all_settings!(first_of)
     }
 
-    /// Applies the settings that have a value to `config`. [`Gathered::check`] reports all errors.
+    /// Applies the settings that have a value to `config`. [`MergedSettings::check`] reports all errors.
     ///
     /// # Errors
     /// A value is outside its range.

@@ -8,7 +8,7 @@ use engine::replica::{Effect, Event};
 use engine::storage::disk::{DiskError, DiskOp, Job, JobDone};
 use engine::storage::{Identity, Store};
 use engine::time::Now;
-use node::claims::Claims;
+use node::claims::DirectoryIdRegistry;
 use node::clock::SystemClock;
 use node::disk::{Directory, FileDisk};
 use node::{DiskPort, NodeConfig, NodeError, Observer, Ports, Shutdown};
@@ -34,7 +34,7 @@ fn run<D: DiskPort>(
     shutdown: Shutdown,
     observer: Option<Box<dyn Observer>>,
 ) -> Result<(), NodeError> {
-    let claims = Claims::default();
+    let claims = DirectoryIdRegistry::default();
     let (clock, window) = (SystemClock, None);
     let ports = Ports { disk, claims, clock, seed: 1, shutdown, window, observer };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

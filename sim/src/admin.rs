@@ -5,7 +5,9 @@
 //! that the node id that the log assigns matches the machine at that address.
 //! Next: `scenario::Admin` for the settings.
 
+#[doc(hidden)]
 pub use crate::scenario::tape::Deed;
+pub use crate::scenario::tape::OperatorAction;
 
 use crate::scenario::Scenario;
 use crate::streams::Stream;
@@ -67,9 +69,9 @@ impl Operator {
     }
 
     /// Draws the next request; `None` if the drawn change is impossible in this membership.
-    pub fn draw(&mut self, membership: &Membership) -> Option<Deed> {
+    pub fn draw(&mut self, membership: &Membership) -> Option<OperatorAction> {
         if membership.is_joint() {
-            return Some(Deed::Change(self.draw_joint_exit()));
+            return Some(OperatorAction::Change(self.draw_leave_or_cancel()));
         }
         let steps = match self.stream.weighted(&[4, 2, 3, 3, 3, 3, 3, 6]) {
             0 => self.add(true),
@@ -79,13 +81,14 @@ impl Operator {
             4 => self.remove(membership),
             5 => self.replace(membership),
             6 => self.add_promote_and_demote(membership),
-            _ => return Some(Deed::Transfer(self.draw_transfer_target(membership))),
+            _ => return Some(OperatorAction::Transfer(self.draw_transfer_target(membership))),
         };
         let leave = if self.stream.one_in(3) { Leave::Explicit } else { Leave::Automatic };
-        (!steps.is_empty()).then_some(Deed::Change(ChangeRequest::Change(Change { steps, leave })))
+        (!steps.is_empty())
+            .then_some(OperatorAction::Change(ChangeRequest::Change(Change { steps, leave })))
     }
 
-    fn draw_joint_exit(&mut self) -> ChangeRequest {
+    fn draw_leave_or_cancel(&mut self) -> ChangeRequest {
         if self.stream.one_in(3) { ChangeRequest::Cancel } else { ChangeRequest::Leave }
     }
 

@@ -17,7 +17,10 @@ use engine::time::{Micros, Now};
 
 /// How far disk usage may exceed twice the live bytes. This covers garbage too small to be worth cleaning, the snapshot
 /// files, and the log since the older of the two retained snapshots while a third is being written.
-pub const BEYOND_TWICE_BYTES_MAX: u64 = SLACK_BYTES + 4 * SNAPSHOT_LOG_BYTES;
+pub const DISK_OVERHEAD_BYTES_MAX: u64 = SLACK_BYTES + 4 * SNAPSHOT_LOG_BYTES;
+
+#[doc(hidden)]
+pub use DISK_OVERHEAD_BYTES_MAX as BEYOND_TWICE_BYTES_MAX;
 
 const QUEUE: &str = "bench";
 const COLD_QUEUE: &str = "cold";
@@ -74,7 +77,7 @@ impl Sample {
 ///
 /// # Panics
 /// If the node gives an unexpected response.
-pub fn space(load: Load, mut tell: impl FnMut(Sample)) {
+pub fn measure_disk_usage(load: Load, mut tell: impl FnMut(Sample)) {
     let mut node = BenchNode::new();
     while node.cold < load.cold {
         node.host.advance(ROUND_INTERVAL);
@@ -82,12 +85,15 @@ pub fn space(load: Load, mut tell: impl FnMut(Sample)) {
         node.cold += u64::from(load.messages_per_s);
     }
     for second in 0..load.hours * 3_600 {
-        node.round(&load);
+        node.run_round(&load);
         if second % 60 == 59 {
             tell(node.sample(second / 60 + 1));
         }
     }
 }
+
+#[doc(hidden)]
+pub use measure_disk_usage as space;
 
 /// The benchmarked node with its disk, and the message counts of its only client.
 struct BenchNode {
@@ -128,12 +134,12 @@ impl BenchNode {
         node
     }
 
-    fn round(&mut self, load: &Load) {
+    fn run_round(&mut self, load: &Load) {
         self.host.advance(ROUND_INTERVAL);
         self.send(QUEUE, load);
         self.waiting += u64::from(load.messages_per_s);
         if self.waiting > load.backlog + self.kept {
-            self.receive(load);
+            self.receive_and_settle(load);
         }
     }
 
@@ -147,7 +153,7 @@ impl BenchNode {
         }
     }
 
-    fn receive(&mut self, load: &Load) {
+    fn receive_and_settle(&mut self, load: &Load) {
         let mode = ReceiveMode::Lease { millis: 30_000 };
         let receive = Command::Receive { queue: QUEUE.to_owned(), max: load.messages_per_s, mode };
         let Reply::Received { token, deliveries, .. } = self.command(&receive) else {

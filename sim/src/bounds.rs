@@ -5,15 +5,15 @@
 
 use engine::bound::BoundDeclaration;
 
-pub(crate) use engine::limits::bounds::DECLARED as OF_ENGINE;
-pub(crate) use engine::limits::bounds::gateway::DECLARED as OF_GATEWAY;
-pub(crate) use engine::limits::bounds::network::DECLARED as OF_NETWORK;
+pub(crate) use engine::limits::bounds::DECLARED_BOUNDS as OF_ENGINE;
+pub(crate) use engine::limits::bounds::gateway::DECLARED_BOUNDS as OF_GATEWAY;
+pub(crate) use engine::limits::bounds::network::DECLARED_BOUNDS as OF_NETWORK;
 
 pub(crate) fn all() -> impl Iterator<Item = &'static BoundDeclaration> {
     [OF_ENGINE, OF_NETWORK, OF_GATEWAY].into_iter().flatten()
 }
 
-pub(crate) fn named(name: &str) -> Option<&'static BoundDeclaration> {
+pub(crate) fn find_by_name(name: &str) -> Option<&'static BoundDeclaration> {
     all().find(|bound| bound.name == name)
 }
 

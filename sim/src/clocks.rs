@@ -7,11 +7,14 @@ const BUCKETS_PER_POWER_OF_TWO: u64 = 8;
 
 /// A histogram of clock errors.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Errors {
+pub struct ClockErrorHistogram {
     buckets: Vec<u64>,
 }
 
-impl Errors {
+#[doc(hidden)]
+pub use ClockErrorHistogram as Errors;
+
+impl ClockErrorHistogram {
     /// Records an error, in microseconds.
     pub fn add(&mut self, micros: u64) {
         let at = bucket(micros);
@@ -56,9 +59,9 @@ fn bucket_max(bucket: u64) -> u64 {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Clocks {
     /// The error bounds that nodes reported for their estimate of the time, sampled after each event-loop turn.
-    pub claims: Errors,
+    pub claims: ClockErrorHistogram,
     /// The differences between the timestamps of messages and true time.
-    pub stamps: Errors,
+    pub stamps: ClockErrorHistogram,
 }
 
 impl Clocks {
@@ -75,7 +78,7 @@ mod tests {
 
     #[test]
     fn a_percentile_is_no_less_than_what_it_stands_for_and_hardly_more() {
-        let mut errors = Errors::default();
+        let mut errors = ClockErrorHistogram::default();
         assert_eq!(errors.percentile(50), None);
         for micros in 0..100_000 {
             assert!(

@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 /// The kind of a message, split by the values that affect the receiver's decision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "the names are those of `engine::raft::Body`, with its values")]
-pub enum Said {
+pub enum RaftMessageKind {
     PreVoteRequest,
     PreVoteGranted,
     PreVoteRefused,
@@ -50,7 +50,10 @@ pub enum Said {
     Vouched,
 }
 
-impl Said {
+#[doc(hidden)]
+pub use RaftMessageKind as Said;
+
+impl RaftMessageKind {
     const ALL: [Self; 24] = [
         Self::PreVoteRequest,
         Self::PreVoteGranted,
@@ -78,7 +81,7 @@ impl Said {
         Self::Vouched,
     ];
 
-    fn of(body: &Body) -> Self {
+    fn from_body(body: &Body) -> Self {
         match body {
             Body::PreVoteRequest { .. } => Self::PreVoteRequest,
             Body::PreVoteResponse { granted: true } => Self::PreVoteGranted,
@@ -113,15 +116,18 @@ impl Said {
 /// The message's term compared with the receiver's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "they say what they are")]
-pub enum TermIs {
+pub enum TermComparison {
     Earlier,
     Same,
     Later,
 }
 
+#[doc(hidden)]
+pub use TermComparison as TermIs;
+
 /// The receiver's log compared with the sender's when the message arrives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LogIs {
+pub enum LogComparison {
     /// The logs are equal.
     Equal,
     /// The receiver's log is a prefix of the sender's.
@@ -132,17 +138,20 @@ pub enum LogIs {
     Forked,
 }
 
+#[doc(hidden)]
+pub use LogComparison as LogIs;
+
 /// A protocol state: a member and the message that it receives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct State {
     /// The member's role.
     pub role: RoleName,
     /// The kind of the message.
-    pub said: Said,
+    pub said: RaftMessageKind,
     /// The message's term compared with the receiver's.
-    pub term: TermIs,
+    pub term: TermComparison,
     /// The receiver's log compared with the sender's.
-    pub log: LogIs,
+    pub log: LogComparison,
     /// Whether a part of the member's log is not durable yet.
     pub has_tail: bool,
     /// Whether the member is in a joint configuration.
@@ -151,11 +160,13 @@ pub struct State {
 
 const ROLES: [RoleName; 4] =
     [RoleName::Follower, RoleName::PreCandidate, RoleName::Candidate, RoleName::Leader];
-const TERM_RELATIONS: [TermIs; 3] = [TermIs::Earlier, TermIs::Same, TermIs::Later];
-const LOG_RELATIONS: [LogIs; 4] = [LogIs::Equal, LogIs::Shorter, LogIs::Longer, LogIs::Forked];
+const TERM_RELATIONS: [TermComparison; 3] =
+    [TermComparison::Earlier, TermComparison::Same, TermComparison::Later];
+const LOG_RELATIONS: [LogComparison; 4] =
+    [LogComparison::Equal, LogComparison::Shorter, LogComparison::Longer, LogComparison::Forked];
 /// The number of protocol states, including impossible ones.
 const STATE_COUNT: usize =
-    Said::ALL.len() * ROLES.len() * TERM_RELATIONS.len() * LOG_RELATIONS.len() * 4;
+    RaftMessageKind::ALL.len() * ROLES.len() * TERM_RELATIONS.len() * LOG_RELATIONS.len() * 4;
 
 impl State {
     /// The state of `receiver` when this message from `sender` arrives.
@@ -166,18 +177,20 @@ impl State {
         let terms = (receiver.term_at(meeting), sender.term_at(meeting));
         Self {
             role: receiver.role(),
-            said: Said::of(&message.body),
+            said: RaftMessageKind::from_body(&message.body),
             term: match message.term.cmp(&receiver.term()) {
-                core::cmp::Ordering::Less => TermIs::Earlier,
-                core::cmp::Ordering::Equal => TermIs::Same,
-                core::cmp::Ordering::Greater => TermIs::Later,
+                core::cmp::Ordering::Less => TermComparison::Earlier,
+                core::cmp::Ordering::Equal => TermComparison::Same,
+                core::cmp::Ordering::Greater => TermComparison::Later,
             },
             // Logs with the same term at an index are equal up to it (§5.3). Entries in a snapshot never conflict.
             log: match (terms, mine.cmp(&others)) {
-                ((Some(my_term), Some(other_term)), _) if my_term != other_term => LogIs::Forked,
-                (_, core::cmp::Ordering::Less) => LogIs::Shorter,
-                (_, core::cmp::Ordering::Equal) => LogIs::Equal,
-                (_, core::cmp::Ordering::Greater) => LogIs::Longer,
+                ((Some(my_term), Some(other_term)), _) if my_term != other_term => {
+                    LogComparison::Forked
+                }
+                (_, core::cmp::Ordering::Less) => LogComparison::Shorter,
+                (_, core::cmp::Ordering::Equal) => LogComparison::Equal,
+                (_, core::cmp::Ordering::Greater) => LogComparison::Longer,
             },
             has_tail: receiver.durable_index() < mine,
             is_joint: receiver.membership().is_joint(),
@@ -199,7 +212,7 @@ impl State {
         let (rest, log) = (rest / LOG_RELATIONS.len(), LOG_RELATIONS[rest % LOG_RELATIONS.len()]);
         let (rest, term) =
             (rest / TERM_RELATIONS.len(), TERM_RELATIONS[rest % TERM_RELATIONS.len()]);
-        let (said, role) = (Said::ALL[rest / ROLES.len()], ROLES[rest % ROLES.len()]);
+        let (said, role) = (RaftMessageKind::ALL[rest / ROLES.len()], ROLES[rest % ROLES.len()]);
         Self { role, said, term, log, has_tail: flags & 2 != 0, is_joint: flags & 1 != 0 }
     }
 
@@ -214,22 +227,25 @@ impl State {
     pub fn is_impossible(self) -> Option<&'static str> {
         let is_of_leader = matches!(
             self.said,
-            Said::Heartbeat
-                | Said::Append
-                | Said::Snapshot
-                | Said::TimeoutNow
-                | Said::ReadResponse
-                | Said::OlderCopy
-                | Said::Vouched
+            RaftMessageKind::Heartbeat
+                | RaftMessageKind::Append
+                | RaftMessageKind::Snapshot
+                | RaftMessageKind::TimeoutNow
+                | RaftMessageKind::ReadResponse
+                | RaftMessageKind::OlderCopy
+                | RaftMessageKind::Vouched
         );
-        if is_of_leader && self.term == TermIs::Same && self.role == RoleName::Leader {
+        if is_of_leader && self.term == TermComparison::Same && self.role == RoleName::Leader {
             return Some("a term has one leader (§5.2)");
         }
         let is_answer_in_term = matches!(
             self.said,
-            Said::VoteGranted | Said::Matched | Said::Rejected | Said::SnapshotResponse
+            RaftMessageKind::VoteGranted
+                | RaftMessageKind::Matched
+                | RaftMessageKind::Rejected
+                | RaftMessageKind::SnapshotResponse
         );
-        if is_answer_in_term && self.term == TermIs::Later {
+        if is_answer_in_term && self.term == TermComparison::Later {
             return Some(
                 "it is an answer in the term of the question, and terms never fall (§5.1)",
             );
@@ -291,7 +307,7 @@ impl Coverage {
 
     /// Adds the declared limits that the run on this thread has hit.
     pub(crate) fn with_reached_bounds(mut self) -> Self {
-        self.bounds.extend(engine::bound::lowered::reached());
+        self.bounds.extend(engine::bound::lowered::reached_limit_names());
         self
     }
 
@@ -385,7 +401,7 @@ mod tests {
         for (ordinal, state) in State::all().enumerate() {
             assert_eq!(state.ordinal(), ordinal, "{state}");
         }
-        for (at, said) in Said::ALL.into_iter().enumerate() {
+        for (at, said) in RaftMessageKind::ALL.into_iter().enumerate() {
             assert_eq!(said as usize, at, "{said:?}");
         }
     }

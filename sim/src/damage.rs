@@ -91,14 +91,17 @@ impl Decay {
 
 /// The cause of damage to stored data: corruption in place, or a misdirected write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Harm {
+pub enum DamageCause {
     /// The bytes are corrupted in place.
     Decay(Decay),
     /// A write that was meant for another place overwrites the bytes.
     Misdirect,
 }
 
-impl Harm {
+#[doc(hidden)]
+pub use DamageCause as Harm;
+
+impl DamageCause {
     fn can_damage(self, file: FileName) -> bool {
         match self {
             Self::Decay(how) => how.can_damage(file),
@@ -150,20 +153,23 @@ fn kind_of(file: FileName) -> &'static str {
 /// A place to damage. The file is identified by counting back from the newest of its kind, which stays valid when older
 /// files are deleted or files of other kinds appear.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Spot {
+pub struct DamageLocation {
     /// The kind of file, one of [`FILE_KINDS`].
     pub kind: &'static str,
     /// How many files of this kind are newer.
     pub newer: u64,
     /// The byte offset; 0 if the whole file vanishes.
     pub at: u64,
-    /// The bit number or the sector count (see [`Harm::detail`]); otherwise 0.
+    /// The bit number or the sector count (see [`DamageCause::detail`]); otherwise 0.
     pub detail: u64,
 }
 
-impl Spot {
+#[doc(hidden)]
+pub use DamageLocation as Spot;
+
+impl DamageLocation {
     /// Picks a random file and offset that `harm` can damage; `None` if there is no suitable file.
-    pub fn draw(disk: &mut SimDisk, harm: Harm, stream: &mut Stream) -> Option<Self> {
+    pub fn draw(disk: &mut SimDisk, harm: DamageCause, stream: &mut Stream) -> Option<Self> {
         let all = disk.list().expect("a simulated directory can be listed");
         let can_be_struck = |(file, len): &&(FileName, u64)| harm.can_damage(*file) && *len > 0;
         let files: Vec<&(FileName, u64)> = all.iter().filter(can_be_struck).collect();
@@ -180,12 +186,12 @@ impl Spot {
         let kind = kind_of(file);
         let is_newer = |(other, _): &&(FileName, u64)| kind_of(*other) == kind && *other > file;
         let newer = all.iter().filter(is_newer).count() as u64;
-        let at = if harm == Harm::Decay(Decay::File) { 0 } else { at };
+        let at = if harm == DamageCause::Decay(Decay::File) { 0 } else { at };
         Some(Self { kind, newer, at, detail })
     }
 
     /// The file and its length, if it exists and contains the offset.
-    fn find(&self, disk: &mut SimDisk, harm: Harm) -> Option<(FileName, u64)> {
+    fn find_target_file(&self, disk: &mut SimDisk, harm: DamageCause) -> Option<(FileName, u64)> {
         let mut files = disk.list().expect("a simulated directory can be listed");
         files.retain(|(file, _)| kind_of(*file) == self.kind && harm.can_damage(*file));
         files.sort_unstable();
@@ -195,7 +201,7 @@ impl Spot {
 
     /// Corrupts the data at this location and returns a description; `None` if the file or offset does not exist.
     pub fn decay(&self, disk: &mut SimDisk, how: Decay) -> Option<String> {
-        let (file, len) = self.find(disk, Harm::Decay(how))?;
+        let (file, len) = self.find_target_file(disk, DamageCause::Decay(how))?;
         let Self { at, detail, .. } = *self;
         match how {
             Decay::Bit
@@ -233,7 +239,7 @@ impl Spot {
     /// Redirects a write to this location, and returns a description. The intended range is filled with zeros.
     pub fn misdirect(&self, disk: &mut SimDisk, op: &DiskOp) -> Option<String> {
         let DiskOp::Write { file, offset, parts } = op else { return None };
-        let (victim, victim_len) = self.find(disk, Harm::Misdirect)?;
+        let (victim, victim_len) = self.find_target_file(disk, DamageCause::Misdirect)?;
         let (at, written) = (self.at, parts.concat());
         // The file grows as if the write had succeeded, but gets none of the data.
         let hole = vec![0; written.len()];
@@ -252,7 +258,7 @@ impl Spot {
 
 /// Corrupts a random location on the disk and returns a description; `None` if there is no suitable file.
 pub fn decay(disk: &mut SimDisk, how: Decay, stream: &mut Stream) -> Option<String> {
-    Spot::draw(disk, Harm::Decay(how), stream)?.decay(disk, how)
+    DamageLocation::draw(disk, DamageCause::Decay(how), stream)?.decay(disk, how)
 }
 
 /// Redirects a write to a random offset in a segment, and returns a description.
@@ -260,7 +266,7 @@ pub fn misdirect(disk: &mut SimDisk, op: &DiskOp, stream: &mut Stream) -> Option
     if !matches!(op, DiskOp::Write { .. }) {
         return None;
     }
-    Spot::draw(disk, Harm::Misdirect, stream)?.misdirect(disk, op)
+    DamageLocation::draw(disk, DamageCause::Misdirect, stream)?.misdirect(disk, op)
 }
 
 #[cfg(test)]
@@ -300,7 +306,7 @@ mod tests {
 
     #[test]
     fn a_spot_is_the_same_whichever_other_files_there_are() {
-        let spot = Spot { kind: "segment", newer: 1, at: 1_200, detail: 3 };
+        let spot = DamageLocation { kind: "segment", newer: 1, at: 1_200, detail: 3 };
         let mut more = disk();
         more.lose_file(FileName::Identity);
         more.set_contents(FileName::Segment(0), vec![1; 3_000]);
@@ -309,7 +315,7 @@ mod tests {
             spot.decay(&mut disk, Decay::Bit).unwrap();
             assert_eq!(disk.contents(FileName::Segment(1)).unwrap()[1_200], 1 ^ 1 << 3);
         }
-        let beyond = [Spot { newer: 2, ..spot }, Spot { at: 10_000, ..spot }];
+        let beyond = [DamageLocation { newer: 2, ..spot }, DamageLocation { at: 10_000, ..spot }];
         assert!(beyond.iter().all(|spot| spot.decay(&mut disk(), Decay::Bit).is_none()));
     }
 

@@ -7,7 +7,7 @@
 //! 2018, §3.2). Reads copies of the disks instead of trusting the running processes. Never damages anything. Next:
 //! [`crate::damage`], which does.
 
-use crate::disk::{Fate, SimDisk};
+use crate::disk::{SimDisk, UnsyncedOutcome};
 use engine::engine::Config;
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::queue::Queues;
@@ -18,25 +18,28 @@ use std::fmt;
 
 /// A replica opened on a copy of a machine's disk, with no entry missing or lost.
 #[derive(Debug)]
-pub struct Copy {
+pub struct RecoveredReplica {
     replica: Replica<Queues>,
 }
 
-impl Copy {
+#[doc(hidden)]
+pub type Copy = RecoveredReplica;
+
+impl RecoveredReplica {
     /// Opens a replica on the synced data, which survives a power failure; `None` if entries are missing or lost.
     #[must_use]
     pub fn durable(disk: &SimDisk, config: Config) -> Option<Self> {
-        Self::open(disk, config, &Fate::Lost)
+        Self::open_if_intact(disk, config, &UnsyncedOutcome::Lost)
     }
 
     /// Opens a replica on the disk as a killed process leaves it, unsynced writes included. That covers every entry
     /// the node may have acknowledged. Returns `None` if its log is damaged.
     #[must_use]
     pub fn claimed(disk: &SimDisk, config: Config) -> Option<Self> {
-        Self::open(disk, config, &Fate::Kept)
+        Self::open_if_intact(disk, config, &UnsyncedOutcome::Kept)
     }
 
-    fn open(disk: &SimDisk, config: Config, fate: &Fate) -> Option<Self> {
+    fn open_if_intact(disk: &SimDisk, config: Config, fate: &UnsyncedOutcome) -> Option<Self> {
         let replica = start_after_crash(disk, config, fate)?;
         let status = replica.status();
         let is_whole = status.missing == 0 && status.lost == 0 && !replica.raft().is_healing();
@@ -60,7 +63,7 @@ impl Copy {
 /// The Raft state that a member must not forget: its vote, so that it does not vote twice in a term, and its last
 /// acknowledged entry, so that it does not vote for a candidate whose log ends earlier.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Promises {
+pub struct RaftHardState {
     /// The latest term.
     pub term: Term,
     /// The candidate that the member voted for in `term`.
@@ -69,14 +72,17 @@ pub struct Promises {
     pub vouched: LogPosition,
 }
 
-impl Promises {
+#[doc(hidden)]
+pub use RaftHardState as Promises;
+
+impl RaftHardState {
     /// Whether a process recovers the same term, vote and acknowledged entry from `damaged` as from `disk`: both after
     /// a power failure and after a kill, which keeps the writes that a lying disk never synced.
     #[must_use]
     pub fn outlive(disk: &SimDisk, damaged: &SimDisk, config: &Config) -> bool {
         // Without unsynced writes, a power failure and a kill leave the same disk.
         let fates = if disk.is_durable() { 1 } else { 2 };
-        [Fate::Lost, Fate::Kept][..fates].iter().all(|fate| {
+        [UnsyncedOutcome::Lost, UnsyncedOutcome::Kept][..fates].iter().all(|fate| {
             let known = Self::recover_from_disk(disk, config, fate);
             known.is_some() && known == Self::recover_from_disk(damaged, config, fate)
         })
@@ -86,10 +92,10 @@ impl Promises {
     /// it has sent; `None` if it could not restart.
     #[must_use]
     pub fn claimed(disk: &SimDisk, config: &Config) -> Option<Self> {
-        Self::recover_from_disk(disk, config, &Fate::Kept)
+        Self::recover_from_disk(disk, config, &UnsyncedOutcome::Kept)
     }
 
-    fn recover_from_disk(disk: &SimDisk, config: &Config, fate: &Fate) -> Option<Self> {
+    fn recover_from_disk(disk: &SimDisk, config: &Config, fate: &UnsyncedOutcome) -> Option<Self> {
         start_after_crash(disk, config.clone(), fate).map(|replica| Self::of(&replica))
     }
 
@@ -103,7 +109,11 @@ impl Promises {
 }
 
 /// Starts a replica on a copy of the disk as a crash would leave it.
-fn start_after_crash(disk: &SimDisk, config: Config, fate: &Fate) -> Option<Replica<Queues>> {
+fn start_after_crash(
+    disk: &SimDisk,
+    config: Config,
+    fate: &UnsyncedOutcome,
+) -> Option<Replica<Queues>> {
     let mut disk = disk.clone();
     disk.crash_with(|_, _| fate.clone());
     let (queues, now) = (Queues::new(&config.limits), Now::default());
@@ -121,7 +131,7 @@ fn last_position(replica: &Replica<Queues>) -> LogPosition {
 
 /// The state that must survive damage to a disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Needs {
+pub struct StateToPreserve {
     /// The last entry that any node knows to be committed.
     pub committed: LogPosition,
     /// The last entry that may have been acknowledged by the node whose disk is to be damaged.
@@ -130,10 +140,13 @@ pub struct Needs {
     pub term: Term,
 }
 
-impl Needs {
+#[doc(hidden)]
+pub use StateToPreserve as Needs;
+
+impl StateToPreserve {
     /// Whether `copy` holds the entries `committed` and `claimed`, and its term is at least `term`.
     #[must_use]
-    pub fn are_met_by(&self, copy: &Copy) -> bool {
+    pub fn are_met_by(&self, copy: &RecoveredReplica) -> bool {
         let mut positions = [self.committed, self.claimed].into_iter();
         copy.term() >= self.term && positions.all(|at| at.index == LogIndex::ZERO || copy.holds(at))
     }
@@ -141,16 +154,19 @@ impl Needs {
 
 /// The facts about one machine that [`may_damage`] needs.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Place {
+pub struct MachineFacts {
     /// The node that runs on the machine.
     pub node: NodeId,
     /// Whether its disk is intact: no entry is missing or lost.
     pub is_whole: bool,
-    /// Whether its synced data has the entries and the term that must survive the damage; see [`Needs`].
+    /// Whether its synced data has the entries and the term that must survive the damage; see [`StateToPreserve`].
     pub has_all: bool,
     /// Whether it is a candidate in an undecided election.
     pub is_campaigning: bool,
 }
+
+#[doc(hidden)]
+pub use MachineFacts as Place;
 
 /// Why a disk may not be damaged now.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -188,16 +204,16 @@ impl fmt::Display for Refusal {
 }
 
 /// Checks whether the disk of `node` may be damaged now. `will_remember` means that the damage leaves the node's
-/// [`Promises`] intact. `membership` is the newest one known to be committed.
+/// [`RaftHardState`] intact. `membership` is the newest one known to be committed.
 ///
 /// # Errors
 /// The reason why the damage would be unsafe.
 pub fn may_damage(
     node: NodeId,
     will_remember: bool,
-    needs: &Needs,
+    needs: &StateToPreserve,
     membership: &Membership,
-    places: &[Place],
+    places: &[MachineFacts],
 ) -> Result<(), Refusal> {
     if membership.is_joint() {
         return Err(Refusal::Joint);
@@ -207,7 +223,7 @@ pub fn may_damage(
     }
     let voters: Vec<NodeId> = membership.voters().collect();
     let quorum = voters.len() / 2 + 1;
-    let is_other_voter = |place: &&Place| place.node != node && voters.contains(&place.node);
+    let is_other_voter = |place: &&MachineFacts| place.node != node && voters.contains(&place.node);
     let others = || places.iter().filter(is_other_voter);
     let holders: Vec<NodeId> =
         others().filter(|place| place.has_all).map(|place| place.node).collect();
@@ -225,10 +241,11 @@ mod tests {
     use super::*;
 
     const NEEDED: LogPosition = LogPosition { term: Term(2), index: LogIndex(9) };
-    const NEEDS: Needs = Needs { committed: NEEDED, claimed: NEEDED, term: Term(2) };
+    const NEEDS: StateToPreserve =
+        StateToPreserve { committed: NEEDED, claimed: NEEDED, term: Term(2) };
 
-    fn place(node: u64, has_all: bool) -> Place {
-        Place { node: NodeId(node), is_whole: true, has_all, is_campaigning: false }
+    fn place(node: u64, has_all: bool) -> MachineFacts {
+        MachineFacts { node: NodeId(node), is_whole: true, has_all, is_campaigning: false }
     }
 
     fn founders(count: u64) -> Membership {
@@ -238,7 +255,7 @@ mod tests {
     #[test]
     fn a_copy_is_given_up_only_if_a_quorum_of_whole_ones_stays() {
         let ask = |count: u64, holders: &[u64]| {
-            let places: Vec<Place> =
+            let places: Vec<MachineFacts> =
                 (1..=count).map(|node| place(node, holders.contains(&node))).collect();
             may_damage(NodeId(count), false, &NEEDS, &founders(count), &places)
         };

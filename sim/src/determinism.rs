@@ -4,7 +4,7 @@
 //! few lines are kept, and no third run is needed, which might differ from both. Next: `trace` for what is compared,
 //! `cli::replay` for a caller.
 
-use crate::trace::{Mark, Step, Trace};
+use crate::trace::{HashedEvent, Step, Trace};
 use core::fmt;
 use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -19,7 +19,7 @@ const LINES_AFTER_DIVERGENCE_MAX: usize = 4;
 
 /// The point where two runs diverge.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Parting {
+pub struct Divergence {
     /// The number of events that both runs have in common.
     pub events: u64,
     /// The last lines that both runs have in common.
@@ -28,9 +28,12 @@ pub struct Parting {
     pub after: [Vec<String>; 2],
 }
 
+#[doc(hidden)]
+pub use Divergence as Parting;
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum TraceItem {
-    Event(Mark),
+    Event(HashedEvent),
     Step(Step),
 }
 
@@ -43,7 +46,7 @@ impl fmt::Display for TraceItem {
     }
 }
 
-impl fmt::Display for Parting {
+impl fmt::Display for Divergence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "the first {} events are the same, the last of them:", self.events)?;
         self.before.iter().try_for_each(|line| writeln!(f, "    {line}"))?;
@@ -64,10 +67,10 @@ impl fmt::Display for Parting {
 ///
 /// # Panics
 /// If a run panics.
-pub fn side_by_side<T: Send>(
+pub fn run_twice_and_compare<T: Send>(
     run: impl Fn(Trace) -> T + Sync,
     mut read: impl FnMut(Step),
-) -> ([T; 2], Option<Parting>) {
+) -> ([T; 2], Option<Divergence>) {
     thread::scope(|scope| {
         let [(one, first), (other, second)] = [trace_channel(), trace_channel()];
         let run = &run;
@@ -76,6 +79,9 @@ pub fn side_by_side<T: Send>(
         (runs.map(|run| run.join().expect("runs are guarded")), parting)
     })
 }
+
+#[doc(hidden)]
+pub use run_twice_and_compare as side_by_side;
 
 /// Creates a trace that sends its events to a channel, and that channel's receiver. Once the receiver is dropped, the
 /// run continues without blocking.
@@ -91,7 +97,7 @@ fn trace_channel() -> (Trace, Receiver<TraceItem>) {
     (trace.marked(marks), told)
 }
 
-fn compare(told: [Receiver<TraceItem>; 2], read: &mut dyn FnMut(Step)) -> Option<Parting> {
+fn compare(told: [Receiver<TraceItem>; 2], read: &mut dyn FnMut(Step)) -> Option<Divergence> {
     let (mut before, mut events) = (VecDeque::new(), 0);
     loop {
         let next = [0, 1].map(|run: usize| told[run].recv().ok());
@@ -105,7 +111,7 @@ fn compare(told: [Receiver<TraceItem>; 2], read: &mut dyn FnMut(Step)) -> Option
                     .map(|told| told.to_string())
                     .collect()
             });
-            return Some(Parting { events, before: before.into(), after });
+            return Some(Divergence { events, before: before.into(), after });
         }
         let [next, _] = next;
         match next? {
@@ -124,7 +130,7 @@ fn compare(told: [Receiver<TraceItem>; 2], read: &mut dyn FnMut(Step)) -> Option
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::trace::{Party, What};
+    use crate::trace::{Party, TraceEventKind};
     use std::sync::atomic::{AtomicU64, Ordering};
 
     /// Emits 10,000 events. With `odd`, one of them depends on the number of earlier calls.
@@ -133,7 +139,7 @@ mod tests {
             let odd =
                 odd.filter(|_| at_us == 7_000).map_or(0, |it| it.fetch_add(1, Ordering::Relaxed));
             trace.event(at_us, 1, 2, [at_us, odd]);
-            let what = What::Words(format!("event {at_us}"));
+            let what = TraceEventKind::Words(format!("event {at_us}"));
             trace.tell(Step { at_us, who: Party::Node(1), role: 'F', what });
         }
         trace.hash()
@@ -142,14 +148,16 @@ mod tests {
     #[test]
     fn equal_runs_do_not_part_and_are_read_once() {
         let mut lines = 0;
-        let ([one, other], parting) = side_by_side(|trace| run(trace, None), |_| lines += 1);
+        let ([one, other], parting) =
+            run_twice_and_compare(|trace| run(trace, None), |_| lines += 1);
         assert_eq!((one, parting, lines), (other, None, 10_000));
     }
 
     #[test]
     fn the_first_event_that_differs_is_found_with_what_came_before_it() {
         let calls = AtomicU64::new(0);
-        let ([one, other], parting) = side_by_side(|trace| run(trace, Some(&calls)), |_| {});
+        let ([one, other], parting) =
+            run_twice_and_compare(|trace| run(trace, Some(&calls)), |_| {});
         assert_ne!(one, other);
         let parting = parting.expect("one event is not the same");
         assert_eq!(parting.events, 7_000);

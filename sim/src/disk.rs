@@ -24,7 +24,10 @@ pub const SECTOR_BYTES: u64 = 512;
 /// [`SimDisk::crash_states`] panics if there are more states than this.
 const CRASH_STATES_MAX: usize = 1 << 16;
 /// [`SimDisk::crash_states`] tries every subset of a write's sectors only up to this many sectors.
-pub const SECTORS_OF_ALL_SETS: usize = 8;
+pub const EXHAUSTIVE_SUBSET_SECTORS_MAX: usize = 8;
+
+#[doc(hidden)]
+pub use EXHAUSTIVE_SUBSET_SECTORS_MAX as SECTORS_OF_ALL_SETS;
 
 /// An operation that a power failure may still undo.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -66,7 +69,7 @@ pub enum Pending {
 
 /// Whether an unsynced ([`Pending`]) operation is kept, lost or torn in a power failure.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Fate {
+pub enum UnsyncedOutcome {
     /// The operation is undone.
     Lost,
     /// The operation survives completely.
@@ -79,12 +82,15 @@ pub enum Fate {
     Sectors(Vec<bool>),
 }
 
+#[doc(hidden)]
+pub use UnsyncedOutcome as Fate;
+
 /// How a simulated power failure treats unsynced operations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CrashMode {
     /// Every unsynced operation is lost.
     LoseAll,
-    /// Each unsynced operation is independently kept, lost or torn at random; see [`Fate`].
+    /// Each unsynced operation is independently kept, lost or torn at random; see [`UnsyncedOutcome`].
     Random,
 }
 
@@ -146,11 +152,13 @@ impl UnsyncedOperation {
     }
 
     /// The files that are damaged, and how, if a crash undoes this operation after a sync has reported it as durable.
-    fn injuries(&self) -> Vec<(FileName, Injury)> {
+    fn damage_if_undone(&self) -> Vec<(FileName, FileDamageKind)> {
         match self.undo {
-            Undo::Write { .. } | Undo::Truncate { .. } => vec![(self.file, Injury::Bytes)],
-            Undo::Create | Undo::Delete => vec![(self.file, Injury::Existence)],
-            Undo::Rename { from, .. } => [from, self.file].map(|f| (f, Injury::Existence)).into(),
+            Undo::Write { .. } | Undo::Truncate { .. } => vec![(self.file, FileDamageKind::Bytes)],
+            Undo::Create | Undo::Delete => vec![(self.file, FileDamageKind::Existence)],
+            Undo::Rename { from, .. } => {
+                [from, self.file].map(|f| (f, FileDamageKind::Existence)).into()
+            }
         }
     }
 
@@ -176,12 +184,15 @@ struct InjectedFailure {
 
 /// A kind of damage to a file whose state had been reported to the process as durable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Injury {
+pub enum FileDamageKind {
     /// Some of the file's bytes are corrupt or unreadable.
     Bytes,
     /// The file has vanished, or has reappeared after its removal.
     Existence,
 }
+
+#[doc(hidden)]
+pub use FileDamageKind as Injury;
 
 /// A simulated disk: one directory, held in memory. A clone is a snapshot that includes the unsynced operations.
 #[derive(Clone, Debug)]
@@ -198,7 +209,7 @@ pub struct SimDisk {
     capacity_bytes: Option<u64>,
     /// Unreadable byte ranges, with their inodes.
     unreadable: Vec<(u64, Range<u64>)>,
-    injuries: BTreeSet<(FileName, Injury)>,
+    injuries: BTreeSet<(FileName, FileDamageKind)>,
     /// The last error injected by [`Self::fail_after`].
     made_to_fail: Option<DiskError>,
 }
@@ -238,7 +249,7 @@ impl SimDisk {
 
     /// All damage since the disk was created, by file. Repaired files stay in the list.
     #[must_use]
-    pub fn injuries(&self) -> &BTreeSet<(FileName, Injury)> {
+    pub fn injuries(&self) -> &BTreeSet<(FileName, FileDamageKind)> {
         &self.injuries
     }
 
@@ -250,7 +261,7 @@ impl SimDisk {
 
     /// Records that a write to this file was silently misdirected.
     pub fn miss_write(&mut self, file: FileName) {
-        self.injuries.insert((file, Injury::Bytes));
+        self.injuries.insert((file, FileDamageKind::Bytes));
     }
 
     /// The bytes of a file as a reader sees them now, if it exists.
@@ -295,7 +306,7 @@ impl SimDisk {
         let at = usize::try_from(offset).unwrap_or(usize::MAX).min(contents.len());
         let Some(byte) = contents.read(at..at + 1).first().copied() else { return false };
         contents.write(at, Contents::from_iter([vec![byte ^ 1 << bit].into()]));
-        self.injuries.insert((file, Injury::Bytes));
+        self.injuries.insert((file, FileDamageKind::Bytes));
         true
     }
 
@@ -307,7 +318,7 @@ impl SimDisk {
         let start = usize::try_from(offset).unwrap_or(usize::MAX).min(held.len());
         let fitting = bytes.len().min(held.len() - start);
         held.write(start, Contents::from_iter([Bytes::copy_from_slice(&bytes[..fitting])]));
-        self.injuries.insert((file, Injury::Bytes));
+        self.injuries.insert((file, FileDamageKind::Bytes));
     }
 
     /// Truncates a file to `len` bytes durably, unknown to the process. Its unsynced operations are no longer pending.
@@ -316,7 +327,7 @@ impl SimDisk {
         bytes.truncate(usize::try_from(len).unwrap_or(usize::MAX));
         self.make_durable(file);
         self.set_contents(file, bytes);
-        self.injuries.insert((file, Injury::Bytes));
+        self.injuries.insert((file, FileDamageKind::Bytes));
     }
 
     /// Removes a file durably.
@@ -325,7 +336,7 @@ impl SimDisk {
         if let Some(inode) = self.names.remove(&file) {
             self.pending.retain(|entry| entry.inode != inode);
             self.free_unreferenced_inodes();
-            self.injuries.insert((file, Injury::Existence));
+            self.injuries.insert((file, FileDamageKind::Existence));
         }
     }
 
@@ -339,7 +350,7 @@ impl SimDisk {
             return false;
         }
         self.unreadable.push((inode, offset..end));
-        self.injuries.insert((file, Injury::Bytes));
+        self.injuries.insert((file, FileDamageKind::Bytes));
         true
     }
 
@@ -379,7 +390,7 @@ impl SimDisk {
     /// Replaces the disk with an empty one.
     pub fn vanish(&mut self) {
         let mut injuries = std::mem::take(&mut self.injuries);
-        injuries.extend(self.names.keys().map(|file| (*file, Injury::Existence)));
+        injuries.extend(self.names.keys().map(|file| (*file, FileDamageKind::Existence)));
         *self = Self { injuries, ..Self::with_sector_bytes(self.sector_bytes) };
     }
 
@@ -462,30 +473,32 @@ impl SimDisk {
 
     /// Chooses for each unsynced operation, in order, whether a power failure keeps, loses or tears it.
     #[must_use]
-    pub fn draw_fates(&self, mode: CrashMode, rng: &mut impl Rng) -> Vec<Fate> {
+    pub fn draw_fates(&self, mode: CrashMode, rng: &mut impl Rng) -> Vec<UnsyncedOutcome> {
         let draw = |operation: &Pending| {
             let choices = if matches!(operation, Pending::Write { .. }) { 4 } else { 2 };
             match (rng.random_range(0..choices), operation) {
-                (0, _) => Fate::Lost,
-                (2, Pending::Write { len, .. }) => Fate::Prefix(rng.random_range(0..=*len)),
-                (3, _) => {
-                    Fate::Sectors((0..self.sectors(operation)).map(|_| rng.random()).collect())
+                (0, _) => UnsyncedOutcome::Lost,
+                (2, Pending::Write { len, .. }) => {
+                    UnsyncedOutcome::Prefix(rng.random_range(0..=*len))
                 }
-                _ => Fate::Kept,
+                (3, _) => UnsyncedOutcome::Sectors(
+                    (0..self.sectors(operation)).map(|_| rng.random()).collect(),
+                ),
+                _ => UnsyncedOutcome::Kept,
             }
         };
         match mode {
-            CrashMode::LoseAll => vec![Fate::Lost; self.pending.len()],
+            CrashMode::LoseAll => vec![UnsyncedOutcome::Lost; self.pending.len()],
             CrashMode::Random => self.pending().iter().map(draw).collect(),
         }
     }
 
     /// Simulates a power failure. `decide` gets each pending operation in order, with its sector count, and chooses
     /// whether it is kept, lost or torn.
-    pub fn crash_with(&mut self, mut decide: impl FnMut(&Pending, usize) -> Fate) {
+    pub fn crash_with(&mut self, mut decide: impl FnMut(&Pending, usize) -> UnsyncedOutcome) {
         self.failure = None;
         let entries = std::mem::take(&mut self.pending);
-        let fates: Vec<Fate> = entries
+        let fates: Vec<UnsyncedOutcome> = entries
             .iter()
             .map(|entry| {
                 let operation = entry.describe();
@@ -495,21 +508,22 @@ impl SimDisk {
         // An operation was falsely reported as durable if syncs are being ignored, or if a failed sync dropped it.
         let is_believed = |entry: &UnsyncedOperation| self.is_sync_lying || entry.is_dropped;
         let broken = entries.iter().zip(&fates);
-        let broken = broken.filter(|(entry, fate)| is_believed(entry) && **fate != Fate::Kept);
-        self.injuries.extend(broken.flat_map(|(entry, _)| entry.injuries()));
+        let broken =
+            broken.filter(|(entry, fate)| is_believed(entry) && **fate != UnsyncedOutcome::Kept);
+        self.injuries.extend(broken.flat_map(|(entry, _)| entry.damage_if_undone()));
         let mut written = Vec::with_capacity(entries.len());
         for entry in entries.iter().rev() {
             written.push(self.undo(entry));
         }
         written.reverse();
         for ((entry, fate), written) in entries.iter().zip(&fates).zip(&written) {
-            self.redo(entry, fate, written);
+            self.reapply_surviving_part(entry, fate, written);
         }
         self.free_unreferenced_inodes();
     }
 
     /// Every disk state that a power failure may leave now: all combinations of each pending operation lost, kept, cut
-    /// at each sector boundary, or torn into each subset of its sectors. Above [`SECTORS_OF_ALL_SETS`] sectors, only
+    /// at each sector boundary, or torn into each subset of its sectors. Above [`EXHAUSTIVE_SUBSET_SECTORS_MAX`] sectors, only
     /// the subsets that keep or lose exactly one sector are used.
     ///
     /// # Panics
@@ -535,7 +549,7 @@ impl SimDisk {
     pub fn crash_state(&self, number: usize) -> Self {
         let mut combination = number;
         let mut disk = self.clone();
-        let chosen: Vec<Fate> = self
+        let chosen: Vec<UnsyncedOutcome> = self
             .pending()
             .iter()
             .map(|operation| {
@@ -550,22 +564,24 @@ impl SimDisk {
         disk
     }
 
-    fn possible_fates(&self, operation: &Pending) -> Vec<Fate> {
-        let mut fates = vec![Fate::Lost, Fate::Kept];
+    fn possible_fates(&self, operation: &Pending) -> Vec<UnsyncedOutcome> {
+        let mut fates = vec![UnsyncedOutcome::Lost, UnsyncedOutcome::Kept];
         if let Pending::Write { offset, len, .. } = operation {
             let sectors = self.sectors(operation);
             let first_end = self.sector_bytes - offset % self.sector_bytes;
             let ends = (0..).map(|sector| first_end + sector * self.sector_bytes);
-            fates.extend(ends.take_while(|end| end < len).map(Fate::Prefix));
-            if sectors <= SECTORS_OF_ALL_SETS {
+            fates.extend(ends.take_while(|end| end < len).map(UnsyncedOutcome::Prefix));
+            if sectors <= EXHAUSTIVE_SUBSET_SECTORS_MAX {
                 for set in 0..(1_u32 << sectors) - 1 {
-                    fates.push(Fate::Sectors((0..sectors).map(|at| set >> at & 1 == 1).collect()));
+                    fates.push(UnsyncedOutcome::Sectors(
+                        (0..sectors).map(|at| set >> at & 1 == 1).collect(),
+                    ));
                 }
             } else {
                 for chosen in 0..sectors {
                     for is_kept in [true, false] {
                         let set = (0..sectors).map(|at| (at == chosen) == is_kept);
-                        fates.push(Fate::Sectors(set.collect()));
+                        fates.push(UnsyncedOutcome::Sectors(set.collect()));
                     }
                 }
             }
@@ -580,8 +596,8 @@ impl SimDisk {
                 let contents = self.contents_mut(entry.inode);
                 // The file may now end before this write does: if a failed sync dropped the write, a later truncation
                 // may already be durable.
-                let written = contents.part(*offset..offset + len);
-                let restored = overwritten.part(0..written.len());
+                let written = contents.subrange(*offset..offset + len);
+                let restored = overwritten.subrange(0..written.len());
                 if restored.len() > 0 {
                     contents.write(*offset, restored);
                 }
@@ -609,10 +625,15 @@ impl SimDisk {
     }
 
     /// Reapplies the part of an undone operation that survives according to `fate`.
-    fn redo(&mut self, entry: &UnsyncedOperation, fate: &Fate, written: &Contents) {
+    fn reapply_surviving_part(
+        &mut self,
+        entry: &UnsyncedOperation,
+        fate: &UnsyncedOutcome,
+        written: &Contents,
+    ) {
         match (&entry.undo, fate) {
-            (_, Fate::Lost) => {}
-            (Undo::Write { offset, .. }, Fate::Sectors(set)) => {
+            (_, UnsyncedOutcome::Lost) => {}
+            (Undo::Write { offset, .. }, UnsyncedOutcome::Sectors(set)) => {
                 let sector_bytes = self.sector_bytes as usize;
                 let contents = self.contents_mut(entry.inode);
                 // Extend the file to the end of the whole write, even if some sectors were lost.
@@ -622,7 +643,8 @@ impl SimDisk {
                 for (sector, _) in set.iter().enumerate().filter(|(_, is_kept)| **is_kept) {
                     let sector = (first + sector) * sector_bytes;
                     let start = sector.saturating_sub(*offset);
-                    let kept = written.part(start..(sector + sector_bytes).saturating_sub(*offset));
+                    let kept =
+                        written.subrange(start..(sector + sector_bytes).saturating_sub(*offset));
                     if kept.len() > 0 {
                         contents.write(offset + start, kept);
                     }
@@ -630,27 +652,29 @@ impl SimDisk {
             }
             (Undo::Write { offset, .. }, fate) => {
                 let kept = match fate {
-                    Fate::Prefix(len) => written.part(0..*len as usize),
-                    Fate::Kept | Fate::Sectors(_) | Fate::Lost => written.clone(),
+                    UnsyncedOutcome::Prefix(len) => written.subrange(0..*len as usize),
+                    UnsyncedOutcome::Kept | UnsyncedOutcome::Sectors(_) | UnsyncedOutcome::Lost => {
+                        written.clone()
+                    }
                 };
                 if kept.len() > 0 {
                     self.contents_mut(entry.inode).write(*offset, kept);
                 }
             }
-            (_, Fate::Prefix(_) | Fate::Sectors(_)) => {}
-            (Undo::Truncate { len, .. }, Fate::Kept) => {
+            (_, UnsyncedOutcome::Prefix(_) | UnsyncedOutcome::Sectors(_)) => {}
+            (Undo::Truncate { len, .. }, UnsyncedOutcome::Kept) => {
                 self.contents_mut(entry.inode).truncate(*len);
             }
-            (Undo::Create, Fate::Kept) => {
+            (Undo::Create, UnsyncedOutcome::Kept) => {
                 self.names.insert(entry.file, entry.inode);
             }
-            (Undo::Rename { from, .. }, Fate::Kept) => {
+            (Undo::Rename { from, .. }, UnsyncedOutcome::Kept) => {
                 if self.names.get(from) == Some(&entry.inode) {
                     self.names.remove(from);
                 }
                 self.names.insert(entry.file, entry.inode);
             }
-            (Undo::Delete, Fate::Kept) => {
+            (Undo::Delete, UnsyncedOutcome::Kept) => {
                 if self.names.get(&entry.file) == Some(&entry.inode) {
                     self.names.remove(&entry.file);
                 }
@@ -703,7 +727,7 @@ impl SimDisk {
         let contents = self.contents_mut(inode);
         let offset = usize::try_from(offset).expect("simulated files fit into memory");
         let old_len = contents.len();
-        let overwritten = contents.part(offset..offset + len);
+        let overwritten = contents.subrange(offset..offset + len);
         let parts = parts.iter().cloned();
         if offset == old_len {
             // Fast path: most writes append.
@@ -718,7 +742,7 @@ impl SimDisk {
         let inode = self.inode("truncate", file)?;
         let contents = self.contents_mut(inode);
         let len = usize::try_from(len).unwrap_or(usize::MAX).min(contents.len());
-        let cut = contents.part(len..usize::MAX);
+        let cut = contents.subrange(len..usize::MAX);
         contents.truncate(len);
         self.make_readable(inode, &(len as u64..u64::MAX));
         self.push_pending(inode, file, Undo::Truncate { cut, len });
@@ -783,8 +807,8 @@ impl SimDisk {
         let inode = self.inode("rename", from)?;
         self.names.remove(&from);
         let replaced = self.names.insert(to, inode);
-        if self.injuries.contains(&(from, Injury::Bytes)) {
-            self.injuries.insert((to, Injury::Bytes));
+        if self.injuries.contains(&(from, FileDamageKind::Bytes)) {
+            self.injuries.insert((to, FileDamageKind::Bytes));
         }
         self.push_pending(inode, to, Undo::Rename { from, replaced });
         Ok(())

@@ -83,7 +83,7 @@ impl fmt::Display for Verdict {
 
 /// Statistics of a run: its numbers of events, operations, leaders and so on.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Counts {
+pub struct RunStats {
     /// Number of simulated events: messages, disk jobs, event-loop turns, wake-ups, faults.
     pub events: u64,
     /// Simulated time, microseconds.
@@ -108,6 +108,9 @@ pub struct Counts {
     pub excused: u64,
 }
 
+#[doc(hidden)]
+pub use RunStats as Counts;
+
 /// A finished run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Outcome {
@@ -118,7 +121,7 @@ pub struct Outcome {
     /// Hash of all events; equal for equal runs. 0 after a panic.
     pub trace_hash: u64,
     /// The run's counts of events, operations, entries and so on.
-    pub counts: Counts,
+    pub counts: RunStats,
     /// The protocol states reached; empty if the runner does not track them.
     pub coverage: Coverage,
 }
@@ -127,12 +130,12 @@ impl Outcome {
     /// The outcome of a run that panicked.
     #[must_use]
     pub fn crashed(seed: u64, message: String) -> Self {
-        Self::of(seed, Verdict::Crash { message })
+        Self::from_verdict(seed, Verdict::Crash { message })
     }
 
     /// An outcome with the given verdict, and with empty statistics and coverage.
-    pub(crate) fn of(seed: u64, verdict: Verdict) -> Self {
-        let (counts, coverage) = (Counts::default(), Coverage::default());
+    pub(crate) fn from_verdict(seed: u64, verdict: Verdict) -> Self {
+        let (counts, coverage) = (RunStats::default(), Coverage::default());
         Self { seed, verdict, trace_hash: 0, counts, coverage }
     }
 }

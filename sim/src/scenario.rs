@@ -23,15 +23,27 @@ pub mod tape;
 
 #[doc(hidden)]
 pub use fault::LeaderFault as Blow;
-pub use fault::{Decision, Fault, LeaderFault, Moment, TimedFault, follow_time_server};
+#[doc(hidden)]
+pub use fault::Moment;
+pub use fault::{
+    Fault, IsolationTrigger, LeaderFault, LogTimeRemedy, TimedFault, follow_time_server,
+};
 pub use mix::Mix;
-pub use network::{Network, PoorLink, Shape};
+#[doc(hidden)]
+pub use network::Shape;
+pub use network::{LatencyDistribution, Network, PoorLink};
 #[cfg(any(test, feature = "sim"))]
 pub(crate) use physics::Link;
 pub use physics::PERFORMANCE_MODEL_SEEDS;
 pub(crate) use physics::PerformanceModel;
-pub use point::{Point, Points};
+#[doc(hidden)]
+pub use point::Point;
+#[doc(hidden)]
+pub use point::Points;
+pub use point::{BuggifyPoint, InjectionPoints};
+#[doc(hidden)]
 pub use streams::Streams;
+pub use streams::TcpFaultSettings;
 
 use crate::streams::MILLION;
 use engine::ids::{ClusterId, GroupId, NodeId};
@@ -72,13 +84,13 @@ pub struct Scenario {
     pub network: Network,
     /// TCP faults in the fault phase; only the madsim runner simulates them.
     #[serde(default)]
-    pub streams: Streams,
+    pub streams: TcpFaultSettings,
     /// The disks in the fault phase.
     #[serde(default)]
     pub disk: DiskSettings,
     /// How the nodes' event loops are scheduled.
     #[serde(default)]
-    pub turns: Turns,
+    pub turns: EventLoopScheduling,
     /// The faults to inject, sorted by time.
     #[serde(default)]
     pub faults: Vec<TimedFault>,
@@ -257,17 +269,20 @@ impl Default for DiskSettings {
 /// How the nodes' event loops are scheduled.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Turns {
+pub struct EventLoopScheduling {
     /// Maximum delay, in microseconds, between the arrival of an input and the event-loop iteration that handles it
     /// together with all other pending inputs.
     pub delay_us_max: u64,
     /// The enabled fault-injection points, which make rare code paths more likely.
-    pub points: Points,
+    pub points: InjectionPoints,
 }
 
-impl Default for Turns {
+#[doc(hidden)]
+pub use EventLoopScheduling as Turns;
+
+impl Default for EventLoopScheduling {
     fn default() -> Self {
-        Self { delay_us_max: 20, points: Points::default() }
+        Self { delay_us_max: 20, points: InjectionPoints::default() }
     }
 }
 

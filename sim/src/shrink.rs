@@ -108,7 +108,7 @@ pub fn events(scenario: &Scenario, outcome: &Outcome) -> u64 {
 /// Runs the scenario and returns it with its events recorded as an explicit list (a tape). `None` if it already has a
 /// tape, or if replaying the tape does not reproduce the `target` failure.
 #[must_use]
-pub fn on_tape(scenario: &Scenario, target: &Target) -> Option<Scenario> {
+pub fn with_recorded_events(scenario: &Scenario, target: &Target) -> Option<Scenario> {
     if scenario.tape.is_some() {
         return None;
     }
@@ -118,17 +118,23 @@ pub fn on_tape(scenario: &Scenario, target: &Target) -> Option<Scenario> {
     is_same.then_some(taped)
 }
 
+#[doc(hidden)]
+pub use with_recorded_events as on_tape;
+
 /// Records in the scenario where disks are damaged and which writes survive each power failure; `None` if it then no
 /// longer reproduces the `target` failure. This is done only after shrinking: during the search the files keep
 /// changing, so these choices are left to the seed.
 #[must_use]
-pub fn with_disks(scenario: &Scenario, target: &Target) -> Option<Scenario> {
+pub fn with_recorded_disk_faults(scenario: &Scenario, target: &Target) -> Option<Scenario> {
     let mut settled = scenario.clone();
     let tape = settled.tape.as_mut()?;
     Tape { damages: tape.damages, crashes: tape.crashes, .. } = lockstep::record(scenario).1;
     let is_same = target.is_hit(&run_guarded(&settled, lockstep::run_scenario).verdict);
     is_same.then_some(settled)
 }
+
+#[doc(hidden)]
+pub use with_recorded_disk_faults as with_disks;
 
 impl<'a> Search<'a> {
     /// A search that starts from a failing scenario and has the deadline `until`.

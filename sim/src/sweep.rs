@@ -28,7 +28,7 @@ thread_local! {
 ///
 /// # Errors
 /// The panic's message and location.
-pub fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+pub fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let previous = std::panic::take_hook();
@@ -47,6 +47,9 @@ pub fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     result.map_err(|_| PANIC.take())
 }
 
+#[doc(hidden)]
+pub use catch_panic as guarded;
+
 /// Runs a scenario with the runner `world`; a panic becomes [`Verdict::Crash`].
 #[must_use]
 pub fn run_guarded(scenario: &Scenario, world: fn(&Scenario) -> Outcome) -> Outcome {
@@ -55,7 +58,7 @@ pub fn run_guarded(scenario: &Scenario, world: fn(&Scenario) -> Outcome) -> Outc
 
 /// Like [`run_guarded`], but takes a closure; `seed` labels the outcome if it panics.
 pub(crate) fn outcome_catching_panic(seed: u64, run: impl FnOnce() -> Outcome) -> Outcome {
-    guarded(run).unwrap_or_else(|message| Outcome::crashed(seed, message))
+    catch_panic(run).unwrap_or_else(|message| Outcome::crashed(seed, message))
 }
 
 /// One machine's share of a multi-seed run: every n-th seed, which balances the load even if later seeds are slower.
@@ -224,7 +227,7 @@ mod tests {
     fn world(scenario: &Scenario) -> Outcome {
         assert!(scenario.seed != 3, "seed 3 is unlucky");
         let verdict = Verdict::Ok;
-        Outcome { trace_hash: 1, ..Outcome::of(scenario.seed, verdict) }
+        Outcome { trace_hash: 1, ..Outcome::from_verdict(scenario.seed, verdict) }
     }
 
     #[test]
@@ -250,10 +253,10 @@ mod tests {
             is_told.borrow_mut().push((seed, trace_for_user_test().is_read()));
             run_guarded(&Scenario::from_seed(seed), world)
         };
-        let message = guarded(|| run_seeds(2..9, None, unlucky)).expect_err("seed 3 fails");
+        let message = catch_panic(|| run_seeds(2..9, None, unlucky)).expect_err("seed 3 fails");
         assert!(message.contains("POSTHASTE_SEED=3 cargo test"), "{message}");
         assert_eq!(is_told.take(), [(2, false), (2, false), (3, false)]);
-        let message = guarded(|| run_seeds(2..9, Some(3), unlucky)).expect_err("seed 3 fails");
+        let message = catch_panic(|| run_seeds(2..9, Some(3), unlucky)).expect_err("seed 3 fails");
         assert!(message.contains("seed 3 is unlucky") && message.contains("above"), "{message}");
         assert_eq!(is_told.take(), [(3, false), (3, true)]);
     }

@@ -12,18 +12,25 @@ pub use self::format as phrase;
 
 use crate::line_parser::Seconds;
 use core::fmt;
-pub use step::{NodeState, Party, Role, Sign, Step, Topic, What};
+#[doc(hidden)]
+pub use step::Sign;
+#[doc(hidden)]
+pub use step::What;
+pub use step::{NodeEventKind, NodeState, Party, Role, Step, Topic, TraceEventKind};
 use xxhash_rust::xxh3::Xxh3;
 
 /// A callback for the lines of a readable trace.
 pub type LineSink = Box<dyn FnMut(&str) + Send>;
 
 /// A callback for the steps of a run.
-pub type Reader = Box<dyn FnMut(Step) + Send>;
+pub type StepCallback = Box<dyn FnMut(Step) + Send>;
+
+#[doc(hidden)]
+pub use StepCallback as Reader;
 
 /// The fields of an event that go into the trace hash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Mark {
+pub struct HashedEvent {
     /// The simulated time of the event, in microseconds.
     pub time_us: u64,
     /// The kind of event; each runner has its own numbering.
@@ -34,7 +41,10 @@ pub struct Mark {
     pub numbers: [u64; 2],
 }
 
-impl fmt::Display for Mark {
+#[doc(hidden)]
+pub use HashedEvent as Mark;
+
+impl fmt::Display for HashedEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { time_us, kind, who, numbers } = self;
         write!(f, "{} event of kind {kind} at {who}: {numbers:?}", Seconds(*time_us))
@@ -42,11 +52,11 @@ impl fmt::Display for Mark {
 }
 
 /// A callback that receives each event as it is added to the trace hash.
-pub type MarkSink = Box<dyn FnMut(Mark) + Send>;
+pub type MarkSink = Box<dyn FnMut(HashedEvent) + Send>;
 
 /// Returns a trace callback that formats each step as a line and passes it to `lines`. Steps without text are skipped.
 #[must_use]
-pub fn in_lines(mut lines: LineSink) -> Reader {
+pub fn line_formatting_reader(mut lines: LineSink) -> StepCallback {
     Box::new(move |step: Step| {
         if step.words().is_some() {
             lines(&step.to_string());
@@ -54,11 +64,14 @@ pub fn in_lines(mut lines: LineSink) -> Reader {
     })
 }
 
+#[doc(hidden)]
+pub use line_formatting_reader as in_lines;
+
 /// Hashes events, and passes steps to an optional reader.
 pub struct Trace {
     hash: Xxh3,
     events: u64,
-    reader: Option<Reader>,
+    reader: Option<StepCallback>,
     marks: Option<MarkSink>,
 }
 
@@ -83,14 +96,14 @@ impl Trace {
 
     /// A trace that passes each step to the callback `reader`.
     #[must_use]
-    pub fn read_by(reader: Reader) -> Self {
+    pub fn read_by(reader: StepCallback) -> Self {
         Self { reader: Some(reader), ..Self::hash_only() }
     }
 
     /// A trace that passes each step to `lines` as text, without a trailing newline.
     #[must_use]
     pub fn readable(lines: LineSink) -> Self {
-        Self::read_by(in_lines(lines))
+        Self::read_by(line_formatting_reader(lines))
     }
 
     /// Also passes every hashed event to `marks`.
@@ -99,7 +112,7 @@ impl Trace {
         Self { marks: Some(marks), ..self }
     }
 
-    /// Counts and hashes an event. The arguments are the fields of a [`Mark`].
+    /// Counts and hashes an event. The arguments are the fields of a [`HashedEvent`].
     pub fn event(&mut self, time_us: u64, kind: u8, who: u64, numbers: [u64; 2]) {
         let mut bytes = [0; 33];
         bytes[..8].copy_from_slice(&time_us.to_le_bytes());
@@ -110,7 +123,7 @@ impl Trace {
         self.hash.update(&bytes);
         self.events += 1;
         if let Some(marks) = &mut self.marks {
-            marks(Mark { time_us, kind, who, numbers });
+            marks(HashedEvent { time_us, kind, who, numbers });
         }
     }
 

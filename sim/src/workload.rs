@@ -3,17 +3,23 @@
 //! Owns one client's view of the queues: the ids it has sent and the leases it holds. Used by the clients of every
 //! runner; knows nothing of sessions, nodes or retries. A body is derived from its message's id, so any receiver can
 //! verify it.
-//! Next: [`Ask`] for the operations, [`Workload`] for the parameters, `lockstep::queues::client` for a caller.
+//! Next: [`ClientOperation`] for the operations, [`Workload`] for the parameters, `lockstep::queues::client` for a caller.
 
 mod tasks;
 
-pub use crate::scenario::tape::ask::{Ask, Id, Letter, Limit, Receive, mint, queue_name};
+#[doc(hidden)]
+pub use crate::scenario::tape::ask::Ask;
+#[doc(hidden)]
+pub use crate::scenario::tape::ask::Letter;
+pub use crate::scenario::tape::ask::{
+    ClientOperation, Id, Limit, MessageToSend, Receive, mint, queue_name,
+};
 
 use crate::envelope;
 use crate::fixed_hash::DeterministicHash;
 use crate::scenario::Workload;
-use crate::scenario::tape::Place;
-use crate::scenario::tape::ask::FIRST_REORDER_BUFFER;
+use crate::scenario::tape::ReadTarget;
+use crate::scenario::tape::ask::REORDER_BUFFER_NUMBER_BASE;
 use crate::scenario::tape::task::Task;
 use crate::streams::Stream;
 use engine::hlc::Hlc;
@@ -156,10 +162,14 @@ impl Generator {
     }
 
     /// Draws whether the client now replaces its session, or crashes and resumes it.
-    pub fn draw_churn(&mut self) -> Option<Ask> {
+    pub fn draw_churn(&mut self) -> Option<ClientOperation> {
         let leaves = self.stream.chance(self.workload.session_churn_ppm);
         let resumes = self.stream.chance(self.workload.session_resume_ppm);
-        if leaves { Some(Ask::Leave) } else { resumes.then_some(Ask::Resume) }
+        if leaves {
+            Some(ClientOperation::Leave)
+        } else {
+            resumes.then_some(ClientOperation::Resume)
+        }
     }
 
     /// Forgets all leases, as a crash of the client does.
@@ -175,39 +185,42 @@ impl Generator {
     }
 
     /// Draws the next operation at random.
-    pub fn draw(&mut self) -> Ask {
-        let queue = self.queue();
+    pub fn draw(&mut self) -> ClientOperation {
+        let queue = self.draw_queue();
         match self.stream.weighted(&self.workload.mix.weights()) {
-            1 => Ask::Receive(self.receive(queue, false)),
-            2 => Ask::Receive(self.receive(queue, true)),
-            3 => self.settle(|max, _| Ask::Acknowledge { max }),
+            1 => ClientOperation::Receive(self.receive(queue, false)),
+            2 => ClientOperation::Receive(self.receive(queue, true)),
+            3 => self.settle(|max, _| ClientOperation::Acknowledge { max }),
             4 => self.settle(|max, stream| {
                 let delay_ms = if stream.one_in(3) { 0 } else { stream.skewed(0, 1_000) };
-                Ask::Nack { max, delay_ms }
+                ClientOperation::Nack { max, delay_ms }
             }),
-            5 => self.settle(|max, stream| Ask::Extend { max, lease_ms: stream.skewed(1, 2_000) }),
+            5 => self.settle(|max, stream| ClientOperation::Extend {
+                max,
+                lease_ms: stream.skewed(1, 2_000),
+            }),
             6 => {
                 let (queue, id) = self.draw_known_id(queue);
-                Ask::Delete { queue, id }
+                ClientOperation::Delete { queue, id }
             }
-            7 => Ask::Purge { queue },
+            7 => ClientOperation::Purge { queue },
             8 => {
                 let (queue, id) = self.draw_known_id(queue);
-                Ask::Get { queue, id }
+                ClientOperation::Get { queue, id }
             }
-            9 => Ask::Browse {
+            9 => ClientOperation::Browse {
                 queue,
                 max: self.draw_message_count(),
                 is_further: self.stream.one_in(3),
             },
-            10 => Ask::List,
+            10 => ClientOperation::List,
             11 => {
                 let timeout_ms = self.draw_watch_timeout_ms();
                 let is_take = self.stream.one_in(3);
-                Ask::Watch { timeout_ms, then: self.receive(queue, is_take) }
+                ClientOperation::Watch { timeout_ms, then: self.receive(queue, is_take) }
             }
             12 if self.orders && self.stream.one_in(2) => {
-                Ask::order(queue, self.stream.pick(&[0, 1, 30, 300, 2_000]))
+                ClientOperation::order(queue, self.stream.pick(&[0, 1, 30, 300, 2_000]))
             }
             12 => self.draw_retention_limit(queue),
             _ => self.send(),
@@ -216,16 +229,16 @@ impl Generator {
 
     /// Draws which of `machines` nodes gets the operation, if it is a read. Some reads start at a random node, to check
     /// that a deposed leader does not answer them.
-    pub fn draw_place(&mut self, machines: u64) -> Place {
+    pub fn draw_place(&mut self, machines: u64) -> ReadTarget {
         let node = self.stream.between(1, machines);
         if self.stream.chance(self.workload.read_stale_ppm) {
-            Place::Stale(node)
+            ReadTarget::Stale(node)
         } else if self.stream.chance(self.workload.read_here_ppm) {
-            Place::Here(node)
+            ReadTarget::Here(node)
         } else if self.stream.one_in(4) {
-            Place::From(node)
+            ReadTarget::From(node)
         } else {
-            Place::Leader
+            ReadTarget::Leader
         }
     }
 
@@ -240,59 +253,59 @@ impl Generator {
 
     /// Converts an operation to a request; `None` for session operations, and for settlements if no lease is held.
     #[must_use]
-    pub fn intent(&self, ask: &Ask) -> Option<Intent> {
+    pub fn intent(&self, ask: &ClientOperation) -> Option<Intent> {
         if let Some(task) = Task::of(ask) {
             return self.request_for_task(&task);
         }
         let command = match *ask {
-            Ask::Send(ref letters) => {
+            ClientOperation::Send(ref letters) => {
                 let messages = letters.iter().map(|letter| self.message(letter)).collect();
                 Command::Send { messages }
             }
-            Ask::Receive(receive) => receive.command(),
-            Ask::Acknowledge { max } => {
+            ClientOperation::Receive(receive) => receive.command(),
+            ClientOperation::Acknowledge { max } => {
                 let (queue, held) = self.oldest_leases(max)?;
                 Command::Acknowledge { queue, held }
             }
-            Ask::Nack { max, delay_ms: delay_millis } => {
+            ClientOperation::Nack { max, delay_ms: delay_millis } => {
                 let (queue, held) = self.oldest_leases(max)?;
                 Command::Nack { queue, held, delay_millis }
             }
-            Ask::Extend { max, lease_ms: lease_millis } => {
+            ClientOperation::Extend { max, lease_ms: lease_millis } => {
                 let (queue, held) = self.oldest_leases(max)?;
                 Command::Extend { queue, held, lease_millis }
             }
-            Ask::Delete { queue, id } => {
+            ClientOperation::Delete { queue, id } => {
                 Command::Delete { queue: queue_name(queue), ids: vec![id.minted()] }
             }
-            Ask::Purge { queue } => Command::Purge { queue: queue_name(queue) },
-            Ask::Limit {
-                queue: room @ FIRST_REORDER_BUFFER..,
+            ClientOperation::Purge { queue } => Command::Purge { queue: queue_name(queue) },
+            ClientOperation::Limit {
+                queue: room @ REORDER_BUFFER_NUMBER_BASE..,
                 limit: Limit::Millis(window_ms),
             } => order_by_sent_at(
-                &queue_name(room - FIRST_REORDER_BUFFER),
+                &queue_name(room - REORDER_BUFFER_NUMBER_BASE),
                 (window_ms > 0).then_some(window_ms),
             ),
-            Ask::Limit { queue, limit } => {
+            ClientOperation::Limit { queue, limit } => {
                 Command::Configure { queue: queue_name(queue), retention: limit.retention() }
             }
-            Ask::Get { queue, id } => {
+            ClientOperation::Get { queue, id } => {
                 let query = Query::Get { queue: queue_name(queue), id: id.minted() };
                 return Some(Intent::Query(query));
             }
-            Ask::Browse { queue, max, is_further } => {
+            ClientOperation::Browse { queue, max, is_further } => {
                 let known = self.held.back().map(|(_, held)| held.position);
                 let after: Option<Position> = known.filter(|_| is_further);
                 return Some(Intent::Query(Query::Browse { queue: queue_name(queue), after, max }));
             }
-            Ask::List => {
+            ClientOperation::List => {
                 return Some(Intent::Query(Query::List { after: None, max: QUEUES_PER_PAGE }));
             }
-            Ask::Watch { timeout_ms, then } => {
+            ClientOperation::Watch { timeout_ms, then } => {
                 let queue = queue_name(then.queue);
                 return Some(Intent::Watch { queue, timeout_ms, then: then.command() });
             }
-            Ask::Leave | Ask::Resume => return None,
+            ClientOperation::Leave | ClientOperation::Resume => return None,
         };
         Some(Intent::Command(command))
     }
@@ -339,14 +352,14 @@ impl Generator {
         }
     }
 
-    fn queue(&mut self) -> u64 {
+    fn draw_queue(&mut self) -> u64 {
         if self.stream.chance(self.workload.hot_queue_ppm) {
             return 0;
         }
         self.stream.between(0, self.workload.queues - 1)
     }
 
-    fn send(&mut self) -> Ask {
+    fn send(&mut self) -> ClientOperation {
         let count = self.stream.skewed(1, self.workload.send_messages_max.max(1));
         let is_single_use = Stream::new(self.seed, "single-use ids").one_in(3)
             && Stream::decision(self.seed, "single use", [self.client, self.operations]).one_in(2);
@@ -354,23 +367,24 @@ impl Generator {
             true => self.draw_single_use_message(),
             false => self.draw_message(),
         };
-        Ask::Send((0..count).map(|_| draw()).collect())
+        ClientOperation::Send((0..count).map(|_| draw()).collect())
     }
 
-    fn draw_single_use_message(&mut self) -> Letter {
-        let (queue, bytes) = (self.queue(), self.stream.skewed(0, self.workload.body_bytes_max));
+    fn draw_single_use_message(&mut self) -> MessageToSend {
+        let (queue, bytes) =
+            (self.draw_queue(), self.stream.skewed(0, self.workload.body_bytes_max));
         self.minted += 1;
         let id = Id { client: self.client, ordinal: SINGLE_USE_ORDINAL_MIN + self.minted };
         self.remember_id(queue, id);
-        Letter { queue, id, bytes }
+        MessageToSend { queue, id, bytes }
     }
 
-    fn draw_message(&mut self) -> Letter {
-        let queue = self.queue();
-        self.draw_message_to(queue)
+    fn draw_message(&mut self) -> MessageToSend {
+        let queue = self.draw_queue();
+        self.draw_message_for_queue(queue)
     }
 
-    fn draw_message_to(&mut self, queue: u64) -> Letter {
+    fn draw_message_for_queue(&mut self, queue: u64) -> MessageToSend {
         let bytes = self.stream.skewed(0, self.workload.body_bytes_max);
         let id = if self.stream.chance(self.workload.duplicate_id_ppm) {
             // Pick a message id that belongs to a random client, possibly this one; that client may not have sent it
@@ -382,7 +396,7 @@ impl Generator {
             Id { client: self.client, ordinal: self.minted }
         };
         self.remember_id(queue, id);
-        Letter { queue, id, bytes }
+        MessageToSend { queue, id, bytes }
     }
 
     fn remember_id(&mut self, queue: u64, id: Id) {
@@ -392,7 +406,7 @@ impl Generator {
         }
     }
 
-    fn message(&self, letter: &Letter) -> Message {
+    fn message(&self, letter: &MessageToSend) -> Message {
         let id = letter.id.minted();
         let headers = if letter.id.ordinal.is_multiple_of(8) {
             vec![("kind".to_owned(), "simulated".to_owned())]
@@ -418,17 +432,17 @@ impl Generator {
 
     /// Draws a retention limit for a queue: usually a maximum number of deliveries, with or without a dead-letter
     /// queue.
-    fn draw_retention_limit(&mut self, queue: u64) -> Ask {
+    fn draw_retention_limit(&mut self, queue: u64) -> ClientOperation {
         let limit = match self.stream.between(0, 7) {
             0 if self.stream.one_in(2) => Limit::Bytes(self.stream.skewed(1, 100_000)),
             0 => Limit::Messages(self.stream.skewed(1, 200)),
             1 => Limit::Millis(self.stream.skewed(1, 10_000)),
             _ => {
-                let then = Some(self.queue()).filter(|other| *other != queue);
+                let then = Some(self.draw_queue()).filter(|other| *other != queue);
                 Limit::Deliveries(self.stream.between(1, 3) as u32, then)
             }
         };
-        Ask::Limit { queue, limit }
+        ClientOperation::Limit { queue, limit }
     }
 
     fn draw_watch_timeout_ms(&mut self) -> u64 {
@@ -450,10 +464,10 @@ impl Generator {
 
     /// Generates a request that acknowledges, nacks or extends some leases in one queue, or a receive if the client
     /// holds no lease.
-    fn settle(&mut self, ask: impl FnOnce(u32, &mut Stream) -> Ask) -> Ask {
+    fn settle(&mut self, ask: impl FnOnce(u32, &mut Stream) -> ClientOperation) -> ClientOperation {
         if self.held.is_empty() {
-            let queue = self.queue();
-            return Ask::Receive(self.receive(queue, false));
+            let queue = self.draw_queue();
+            return ClientOperation::Receive(self.receive(queue, false));
         }
         let max = self.draw_message_count();
         ask(max, &mut self.stream)

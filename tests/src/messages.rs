@@ -1,6 +1,6 @@
 //! Short constructors for the messages that peers send.
 
-use engine::host::STANDING;
+use engine::host::HEALTHY_FOLLOWER_STATUS;
 use engine::ids::{LogIndex, Term};
 use engine::raft::{AppendOutcome, Body, LogPosition, Message, Snapshot, Standing};
 use engine::record::Record;
@@ -56,7 +56,7 @@ pub fn rejected(term: u64, previous: u64, hint: LogPosition) -> Message {
 }
 
 fn append_response(term: u64, outcome: AppendOutcome) -> Message {
-    let body = Body::AppendResponse { round: 0, standing: STANDING, outcome };
+    let body = Body::AppendResponse { round: 0, standing: HEALTHY_FOLLOWER_STATUS, outcome };
     Message { term: Term(term), body }
 }
 
@@ -64,7 +64,7 @@ fn append_response(term: u64, outcome: AppendOutcome) -> Message {
 #[must_use]
 pub fn matched_in_round(term: u64, index: u64, round: u64) -> Message {
     let outcome = AppendOutcome::Matched { match_index: LogIndex(index) };
-    let body = Body::AppendResponse { round, standing: STANDING, outcome };
+    let body = Body::AppendResponse { round, standing: HEALTHY_FOLLOWER_STATUS, outcome };
     Message { term: Term(term), body }
 }
 
@@ -135,7 +135,8 @@ pub fn piece(term: u64, snapshot: &Snapshot, offset: usize, len: usize) -> Messa
 /// The response to a snapshot chunk: the follower needs the bytes from `next_offset` on.
 #[must_use]
 pub fn piece_response(term: u64, last: LogPosition, next_offset: u64) -> Message {
-    let body = Body::SnapshotResponse { round: 0, standing: STANDING, last, next_offset };
+    let body =
+        Body::SnapshotResponse { round: 0, standing: HEALTHY_FOLLOWER_STATUS, last, next_offset };
     Message { term: Term(term), body }
 }
 

@@ -10,7 +10,7 @@ use sim::coverage::Coverage;
 use sim::lockstep::{Run, run_traced};
 use sim::outcome::{Outcome, Verdict};
 use sim::scenario::{Fault, Mix, Scenario, TimedFault};
-use sim::sweep::{guarded, run_guarded};
+use sim::sweep::{catch_panic, run_guarded};
 use sim::trace::Trace;
 use std::path::{Path, PathBuf};
 
@@ -103,7 +103,7 @@ pub fn run_well<R>(
     run: impl FnOnce(&Scenario) -> R,
     verdict: impl Fn(&R) -> &Verdict,
 ) -> R {
-    let run = guarded(|| run(scenario));
+    let run = catch_panic(|| run(scenario));
     let failure = match &run {
         Ok(run) if verdict(run).is_ok() => None,
         Ok(run) => Some(verdict(run).to_string()),

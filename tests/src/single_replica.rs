@@ -3,7 +3,7 @@
 use crate::messages::{matched_by, pre_vote_response, vote_response};
 use engine::api::{Request, Response, Token};
 use engine::engine::Config;
-use engine::host::{self, Host, MemoryDisk, STANDING, Session};
+use engine::host::{self, HEALTHY_FOLLOWER_STATUS, Host, MemoryDisk, Session};
 use engine::ids::{NodeId, SessionId};
 use engine::limits::Limits;
 use engine::queue::{Queues, Reply};
@@ -69,7 +69,7 @@ impl SingleReplica {
 
     /// Every follower acknowledges the leader's whole log.
     pub fn acknowledge_all(&mut self) {
-        (2..=self.members).for_each(|follower| self.acknowledge(follower, STANDING));
+        (2..=self.members).for_each(|follower| self.acknowledge(follower, HEALTHY_FOLLOWER_STATUS));
     }
 
     /// A follower acknowledges the leader's whole log, and reports its health as `standing`.

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use engine::access::{AccessChange, Denied, Rights, TokenHash, Who};
-use engine::agreement::{LEVEL_ACCESS, LEVEL_MAX, LEVEL_TIME};
+use engine::agreement::{LEVEL_MAX, LEVEL_USER_ACCOUNTS, LEVEL_WITH_TIME_EXCHANGE};
 use engine::api::{Ask, AskError, CommandError, Request, Response};
 use engine::block::BlockBuilder;
 use engine::host::{Session, message};
@@ -52,7 +52,7 @@ fn ask(cluster: &mut Cluster, who: Who, request: Request) -> Response<Reply> {
 /// The denial in a response, if access was denied.
 fn denied(response: &Response<Reply>) -> Option<Denied> {
     let Response::Rejected(rejection) = response else { return None };
-    rejection.denied()
+    rejection.as_denial()
 }
 
 fn open(cluster: &mut Cluster, who: Who) -> SessionId {
@@ -167,8 +167,8 @@ fn an_answer_goes_by_the_rights_as_of_its_own_moment() {
 fn there_are_no_users_before_all_members_know_what_they_are() {
     let mut cluster = Cluster::new(5);
     (1..=2).for_each(|node| cluster.speak(node, LEVEL_MAX));
-    cluster.speak(3, LEVEL_TIME);
-    cluster.run_until("they agree", |cluster| cluster.levels() == [LEVEL_TIME; 3]);
+    cluster.speak(3, LEVEL_WITH_TIME_EXCHANGE);
+    cluster.run_until("they agree", |cluster| cluster.levels() == [LEVEL_WITH_TIME_EXCHANGE; 3]);
     cluster.wait(Micros::from_secs(1));
     let remove = Ask::Access(AccessChange::Remove { name: "shop".into() });
     let refused = cluster.agree(&remove).unwrap_err();
@@ -274,7 +274,7 @@ fn since_when_senders_are_known_outlives_snapshots_and_ends_when_strangers_come_
 #[test]
 fn strangers_who_were_sent_away_before_that_was_remembered_are_away_since_it_is() {
     let mut cluster = Cluster::new(9);
-    cluster.raise_level(LEVEL_ACCESS);
+    cluster.raise_level(LEVEL_USER_ACCOUNTS);
     change(&mut cluster, AccessChange::AdmitStrangers(false));
     assert_eq!(verified_since(&cluster), [None; 3]);
     cluster.raise_level(LEVEL_MAX);

@@ -1,7 +1,7 @@
 //! The size of a response is bounded, and an oversized response is reported rather than dropped.
 
 use bytes::BytesMut;
-use engine::api::{Bounded, Rejection, Response, Token};
+use engine::api::{LimitedResource, Rejection, Response, Token};
 use engine::ids::LogIndex;
 use engine::limits::{self, Limits};
 use engine::queue::Reply;
@@ -75,7 +75,7 @@ fn answers_that_wait_for_the_disk_are_bounded_and_nothing_more_is_admitted_meanw
     let Response::Rejected(Rejection::Full { what, used, max }) = refused else {
         panic!("{refused:?}")
     };
-    assert_eq!((what, max), (Bounded::WaitingBytes, waiting_bytes_max as u64));
+    assert_eq!((what, max), (LimitedResource::WaitingBytes, waiting_bytes_max as u64));
     assert!(used >= max);
     assert_eq!(single.read().len(), 2, "both are answered when the disk has read");
     assert_eq!(single.take(MESSAGES + 3, 1), None, "and the next is admitted");

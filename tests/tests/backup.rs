@@ -12,7 +12,7 @@ use engine::raft::SnapshotMeta;
 use engine::storage::{RestoreFileError, StorageError, Store, restore, restored_node};
 use engine::time::Micros;
 use proptest::prelude::*;
-use sim::disk::{Fate, SimDisk};
+use sim::disk::{SimDisk, UnsyncedOutcome};
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::LazyLock;
@@ -155,7 +155,7 @@ fn restored(file: &[u8]) -> SoleVoter {
     let identity = identity(2, node.0);
     let mut disk = SimDisk::new();
     restore(&mut disk, &identity, reader(file), |_| ()).unwrap();
-    disk.crash_with(|_, _| Fate::Lost);
+    disk.crash_with(|_, _| UnsyncedOutcome::Lost);
     assert_eq!(Store::read_identity(&mut disk).unwrap(), identity);
     let refused = restore(&mut disk, &identity, reader(file), |_| ());
     assert!(matches!(refused, Err(RestoreFileError::Storage(StorageError::NotEmpty { .. }))));
@@ -237,12 +237,12 @@ fn a_backup_has_at_least_what_its_client_had_seen() {
 fn a_member_serves_one_backup_at_a_time_and_forgets_one_that_nobody_pulls() {
     let mut node = loaded();
     let meta = begin(&mut node, BACKUP).unwrap();
-    let busy = BackupAnswer::Busy { left: limits::BACKUP_PATIENCE };
+    let busy = BackupAnswer::Busy { left: limits::BACKUP_IDLE_TIMEOUT };
     assert_eq!(begin(&mut node, BACKUP + 1), Err(busy));
     let state = BackupRequest::State { backup: BACKUP, offset: 0, len: 10 };
-    node.wait(Micros(limits::BACKUP_PATIENCE.0 - 1));
+    node.wait(Micros(limits::BACKUP_IDLE_TIMEOUT.0 - 1));
     assert_eq!(backup(&mut node, state.clone()).0, BackupAnswer::State);
-    node.wait(limits::BACKUP_PATIENCE);
+    node.wait(limits::BACKUP_IDLE_TIMEOUT);
     assert_eq!(backup(&mut node, state).0, BackupAnswer::Gone);
     // Log compaction resumes.
     send_each(&mut node, 2_000..2_100);

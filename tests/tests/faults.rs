@@ -6,9 +6,12 @@ use sim::coverage::Coverage;
 use sim::damage::Decay;
 use sim::lockstep::{record, run_scenario, run_traced};
 use sim::outcome::Outcome;
-use sim::scenario::{Fault, LeaderFault, Network, Point, Points, PoorLink, Scenario, Shape};
-use sim::trace::{NodeState, Party, Step, Trace, What};
-use sim::workload::Ask;
+use sim::scenario::{
+    BuggifyPoint, Fault, InjectionPoints, LatencyDistribution, LeaderFault, Network, PoorLink,
+    Scenario,
+};
+use sim::trace::{NodeState, Party, Step, Trace, TraceEventKind};
+use sim::workload::ClientOperation;
 use std::collections::BTreeSet;
 use std::path::Path;
 use tests::scenarios::{calm, run_well};
@@ -81,7 +84,11 @@ fn a_leader_that_is_cut_off_first_and_crashes_then_loses_nothing_acknowledged() 
 
 #[test]
 fn poor_links_and_long_tails_are_borne() {
-    for shape in [Shape::Uniform, Shape::Exponential, Shape::Bimodal] {
+    for shape in [
+        LatencyDistribution::Uniform,
+        LatencyDistribution::Exponential,
+        LatencyDistribution::Bimodal,
+    ] {
         let link = |from, to| PoorLink {
             slower: 100,
             loss_ppm: 300_000,
@@ -100,11 +107,11 @@ fn poor_links_and_long_tails_are_borne() {
 fn every_injection_point_changes_the_run_and_breaks_nothing() {
     let hash = |seed, point, ppm| {
         let mut scenario = calm(seed, Vec::new());
-        scenario.turns.points = Points { ppm, on: vec![point] };
+        scenario.turns.points = InjectionPoints { ppm, on: vec![point] };
         run(&scenario).trace_hash
     };
     let without: Vec<_> = (0..8).map(|seed| run(&calm(seed, Vec::new())).trace_hash).collect();
-    for point in Point::ALL {
+    for point in BuggifyPoint::ALL {
         // Try several seeds: a fault-free run may have no simultaneous inputs whose order affects the trace.
         let differs = |(seed, without): (u64, &u64)| hash(seed, point, 300_000) != *without;
         assert!((0..).zip(&without).any(differs), "{point:?}");
@@ -168,7 +175,8 @@ fn a_disk_is_struck_where_the_tape_says() {
 fn recovered(scenario: &Scenario) -> u64 {
     let (sender, found) = std::sync::mpsc::channel();
     let trace = Trace::read_by(Box::new(move |step: Step| {
-        if let (Party::Node(2), What::State(NodeState { life: 2, log, .. })) = (step.who, step.what)
+        if let (Party::Node(2), TraceEventKind::State(NodeState { life: 2, log, .. })) =
+            (step.who, step.what)
         {
             let _ = sender.send(log.1);
         }
@@ -215,7 +223,7 @@ fn clients_that_die_come_back_in_their_old_sessions() {
     scenario.workload.hot_queue_ppm = 900_000;
     let (outcome, tape) = record(&scenario);
     assert!(outcome.verdict.is_ok() && outcome.counts.answered > 100, "{outcome:?}");
-    let deaths = tape.operations.iter().filter(|one| one.ask == Ask::Resume).count();
+    let deaths = tape.operations.iter().filter(|one| one.ask == ClientOperation::Resume).count();
     let sessions = run_traced(&scenario, Trace::hash_only()).history.sessions.len();
     assert!(deaths > 20 && sessions < 8, "{deaths} deaths, {sessions} sessions");
 }

@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use engine::api::{Rejection, Response, Shortage, Token};
-use engine::host::{self, Host, STANDING, Session};
+use engine::host::{self, HEALTHY_FOLLOWER_STATUS, Host, Session};
 use engine::ids::{LogIndex, NodeId, SessionId};
 use engine::limits::{self, Limits};
 use engine::queue::{Command, LeaseRef, Queues, ReceiveMode, Reply};
@@ -13,7 +13,7 @@ use engine::record::EntryKind;
 use engine::replica::Input;
 use engine::storage::disk::{DiskOp, FileName};
 use engine::time::Micros;
-use sim::disk::{Fate, SimDisk};
+use sim::disk::{SimDisk, UnsyncedOutcome};
 use tests::cluster::{self, Cluster};
 use tests::commands::{self, applied, proposal, take};
 use tests::messages::matched_by;
@@ -92,7 +92,7 @@ impl Node {
 
     /// The number of messages that a restart would find after a power failure now, where `fate` says what happens to
     /// each unsynced disk operation.
-    fn messages_after(&self, fate: &Fate) -> u64 {
+    fn messages_after(&self, fate: &UnsyncedOutcome) -> u64 {
         let mut disk = self.host.disk.clone();
         disk.crash_with(|_, _| fate.clone());
         boot(disk, &identity(1, 1), &small()).replica.machine().message_count()
@@ -149,7 +149,7 @@ fn a_disk_that_fills_up_at_any_byte_holds_a_node_up_and_nothing_more() {
         assert!(status.room.is_short && !status.is_fit, "room for {room} bytes");
 
         // After a power failure now, the node starts and has all acknowledged messages.
-        let left = node.messages_after(&Fate::Lost);
+        let left = node.messages_after(&UnsyncedOutcome::Lost);
         assert!(left >= least_left(acknowledged), "room for {room} bytes");
 
         node.host.disk.set_room(None);
@@ -165,7 +165,11 @@ fn a_disk_that_fills_up_at_any_byte_holds_a_node_up_and_nothing_more() {
             node.host.replica.status().is_fit && !node.host.replica.status().room.is_short,
             "{room}"
         );
-        assert_eq!(node.messages_after(&Fate::Kept), expected.messages(), "room for {room} bytes");
+        assert_eq!(
+            node.messages_after(&UnsyncedOutcome::Kept),
+            expected.messages(),
+            "room for {room} bytes"
+        );
     }
     assert!(held_up > 50, "{held_up} rooms were too small");
     assert!(in_snapshots > 5, "{in_snapshots} of them in the middle of a snapshot");
@@ -190,7 +194,7 @@ fn a_failed_sync_is_never_followed_by_one_that_vouches_for_the_lost_page() {
             let acknowledged = node.answered();
             node.wait(Micros::from_secs(5));
             assert_eq!(node.answered(), acknowledged, "a stopped node sends no responses");
-            let left = node.messages_after(&Fate::Lost);
+            let left = node.messages_after(&UnsyncedOutcome::Lost);
             let least = least_left(acknowledged);
             assert!(left >= least, "{operations}: {left} of {least}");
         }
@@ -203,8 +207,8 @@ fn leading() -> SingleReplica {
     SingleReplica::leading(3, Limits { reserve_bytes: 1_000, ..Limits::default() })
 }
 
-const ROOMY: Standing = STANDING;
-const SHORT: Standing = Standing { is_short: true, ..STANDING };
+const ROOMY: Standing = HEALTHY_FOLLOWER_STATUS;
+const SHORT: Standing = Standing { is_short: true, ..HEALTHY_FOLLOWER_STATUS };
 
 /// For `millis`, both followers acknowledge the whole log and report their health as `standings`.
 fn hear(node: &mut SingleReplica, standings: [Standing; 2], millis: u64) {

@@ -1,7 +1,7 @@
 //! The hybrid logical clock: timestamps increase, and advance at the monotonic clock's rate whatever the wall clock
 //! reads.
 
-use engine::hlc::{Clock, Guide, Hlc};
+use engine::hlc::{Clock, Hlc, SlewTarget};
 use engine::time::{Micros, Now};
 use proptest::prelude::*;
 
@@ -76,7 +76,7 @@ proptest! {
         let mut elapsed_micros = 0;
         for Use { elapsed, wall_millis, .. } in uses {
             elapsed_micros += elapsed;
-            let guide = Guide::Pace(Micros::from_millis(wall_millis));
+            let guide = SlewTarget::Pace(Micros::from_millis(wall_millis));
             let stamp = clock.stamp_led(Micros(elapsed_micros), &guide);
             prop_assert!(stamp.millis() - start <= elapsed_micros / 1_000, "{stamp}");
         }

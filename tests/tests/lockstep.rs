@@ -91,7 +91,7 @@ fn a_failure_comes_down_to_a_few_events() {
     ];
     let outcome = run_guarded(&scenario, run_scenario);
     let target = Target::of(&outcome.verdict, false).expect("acknowledged data is lost");
-    let taped = shrink::on_tape(&scenario, &target).expect("its tape fails as well");
+    let taped = shrink::with_recorded_events(&scenario, &target).expect("its tape fails as well");
     let events_before = shrink::events(&taped, &outcome);
     let until = Instant::now() + Duration::from_secs(20);
     let mut found = None;
@@ -116,13 +116,13 @@ fn what_was_made_short_says_what_becomes_of_disks() {
     scenario.disk.lying_sync = true;
     let outcome = run_guarded(&scenario, run_scenario);
     let target = Target::of(&outcome.verdict, false).expect("two nodes have lost everything");
-    let taped = shrink::on_tape(&scenario, &target).expect("its tape fails as well");
+    let taped = shrink::with_recorded_events(&scenario, &target).expect("its tape fails as well");
     let mut short = taped.clone();
     let tape = short.tape.get_or_insert_default();
     assert!(!tape.damages.is_empty() && !tape.crashes.is_empty());
     tape.damages.clear();
     tape.crashes.clear();
-    assert_eq!(shrink::with_disks(&short, &target), Some(taped));
+    assert_eq!(shrink::with_recorded_disk_faults(&short, &target), Some(taped));
 }
 
 #[test]

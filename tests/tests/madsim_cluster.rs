@@ -11,7 +11,7 @@ use engine::queue::{Command, ReceiveMode, Reply};
 use sim::cli::World;
 use sim::history::{Action, History, Operation};
 use sim::madsim::{Run, run_scenario, run_traced};
-use sim::scenario::{Fault, Mix, PoorLink, Scenario, Streams, Workload};
+use sim::scenario::{Fault, Mix, PoorLink, Scenario, TcpFaultSettings, Workload};
 use sim::trace::Trace;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -88,13 +88,13 @@ fn assert_every_acknowledged_message_came_out_once(run: &Run) {
 #[test]
 fn connections_that_tear_stall_and_fall_silent_lose_and_double_nothing() {
     let mut scenario = scenario(21, Mix { send: 1, ..NOTHING }, Vec::new());
-    scenario.streams = Streams {
+    scenario.streams = TcpFaultSettings {
         cut_ppm: 1_000_000,
         reset_ppm: 1_000,
         stall_ppm: 5_000,
         stall_us_max: 50_000,
         half_open_ppm: 200,
-        ..Streams::default()
+        ..TcpFaultSettings::default()
     };
     assert_every_acknowledged_message_came_out_once(&run(&scenario));
 }
@@ -119,7 +119,7 @@ fn a_killed_leader_is_replaced_sooner_than_any_election_timeout() {
 fn connections_between_nodes_that_fall_half_open_are_made_anew() {
     let mut scenario = scenario(21, Mix { send: 1, ..NOTHING }, Vec::new());
     scenario.faults_ms = 12_000;
-    scenario.streams = Streams { half_open_ppm: 1_000, ..Streams::default() };
+    scenario.streams = TcpFaultSettings { half_open_ppm: 1_000, ..TcpFaultSettings::default() };
     let run = run(&scenario);
     let sends = answered(&run.history, |action| matches!(action, Action::Command(_)));
     assert!(sends > 2_000, "only {sends} sends were answered while connections fell half open");
@@ -129,12 +129,12 @@ fn connections_between_nodes_that_fall_half_open_are_made_anew() {
 #[test]
 fn readers_that_stand_still_or_never_read_hold_up_nobody_else() {
     let mut scenario = scenario(21, Mix { send: 10, get: 1, browse: 1, ..NOTHING }, Vec::new());
-    scenario.streams = Streams {
+    scenario.streams = TcpFaultSettings {
         stall_ppm: 3_000,
         stall_us_max: 1_000_000,
         half_open_ppm: 300,
         window_bytes: 1_024,
-        ..Streams::default()
+        ..TcpFaultSettings::default()
     };
     let waits = Arc::new(AtomicUsize::new(0));
     let counted = waits.clone();
@@ -152,7 +152,7 @@ fn readers_that_stand_still_or_never_read_hold_up_nobody_else() {
 #[test]
 fn bits_that_flip_on_the_way_lose_double_and_change_nothing() {
     let mut scenario = scenario(21, Mix { send: 1, ..NOTHING }, Vec::new());
-    scenario.streams = Streams { flip_ppm: 5_000, ..Streams::default() };
+    scenario.streams = TcpFaultSettings { flip_ppm: 5_000, ..TcpFaultSettings::default() };
     assert_every_acknowledged_message_came_out_once(&run(&scenario));
 }
 

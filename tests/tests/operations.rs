@@ -13,7 +13,7 @@ use engine::queue::{
     Precondition, QueueSettings, Queues, ReceiveMode, RedriveState, Refusal, Reply, SendOptions,
     Settled, Settlement,
 };
-use engine::state_machine::{StateMachine, Watched};
+use engine::state_machine::{StateMachine, WatchOutcome};
 use tests::queues::{CheckedQueues, message};
 
 const LEASE: u64 = 100;
@@ -217,7 +217,7 @@ fn a_paused_queue_delivers_nothing_and_wakes_its_watchers_when_it_resumes() {
     it.send_each([plain(), plain()]);
     assert_eq!((it.queues.woken(), it.receive(9).0), (0, vec![]));
     let watch = engine::queue::Query::Available { queue: "q".into() }.encode();
-    assert!(matches!(it.queues.feeder.machine.watch(&watch), Watched::Wait(_)));
+    assert!(matches!(it.queues.feeder.machine.watch(&watch), WatchOutcome::Wait(_)));
     it.act("q", Action::Update(Box::default()));
     assert_eq!((it.queues.woken(), it.receive(9).0), (2, vec![0, 1]));
 }

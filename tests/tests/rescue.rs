@@ -16,7 +16,7 @@ use engine::storage::disk::{Disk, FileName, JobId};
 use engine::storage::{
     HardState, Identity, IoId, Persist, Rescue, RescueError, StorageError, Store,
 };
-use sim::disk::{Fate, SimDisk};
+use sim::disk::{SimDisk, UnsyncedOutcome};
 use tests::commands::{applied, proposal, send, take};
 use tests::sole_voter::{SoleVoter, identity, small_limits};
 
@@ -146,7 +146,7 @@ fn a_copy_that_was_interrupted_at_any_operation_is_no_nodes_directory() {
         let mut new = SimDisk::new();
         new.fail_after(operations, false);
         let copied = rescue(&mut disk, &mut new, &identity);
-        for fate in [Fate::Lost, Fate::Kept] {
+        for fate in [UnsyncedOutcome::Lost, UnsyncedOutcome::Kept] {
             let mut left = new.clone();
             left.crash_with(|_, _| fate.clone());
             match Store::read_identity(&mut left) {

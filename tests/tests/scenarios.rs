@@ -17,7 +17,7 @@
 use sim::damage::Decay;
 use sim::history::Outcome as Ended;
 use sim::lockstep::Run;
-use sim::scenario::{Fault, LeaderFault, Moment, Scenario, Workload};
+use sim::scenario::{Fault, IsolationTrigger, LeaderFault, Scenario, Workload};
 use std::ops::Range;
 use tests::scenarios::{calm, run_lockstep as run};
 
@@ -70,7 +70,7 @@ fn a_joint_change_outlives_the_leader_that_began_it() {
     let mut changed = 0;
     for seed in 0..10 {
         let ambush = |at_ms| {
-            let moments = vec![Moment::JointEntered; 3];
+            let moments = vec![IsolationTrigger::JointEntered; 3];
             (at_ms, Fault::Ambush { moments, blink: seed % 2 == 0 })
         };
         let heals = (1..6).map(|second| (second * 1_000 + 900, Fault::Heal));

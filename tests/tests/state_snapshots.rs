@@ -5,7 +5,7 @@
 use engine::ids::{LeaseToken, LogIndex, Position, Term};
 use engine::limits::Limits;
 use engine::queue::{Command, LeaseRef, Query, Queues, ReceiveMode, Reply, Retention};
-use engine::state_machine::{BodyRef, RestoreError, StateMachine, Watched};
+use engine::state_machine::{BodyRef, RestoreError, StateMachine, WatchOutcome};
 use tests::commands::take;
 use tests::queues::{CheckedQueues, message};
 
@@ -127,7 +127,7 @@ fn a_restored_machine_replaces_what_it_had_and_wakes_nobody() {
     other.feeder.machine.take_woken(&mut keys);
     assert!(keys.is_empty(), "{keys:?}");
     let watch = Query::Available { queue: "q".into() }.encode();
-    assert_eq!(other.feeder.machine.watch(&watch), Watched::Ready);
+    assert_eq!(other.feeder.machine.watch(&watch), WatchOutcome::Ready);
 }
 
 #[test]
@@ -241,7 +241,7 @@ fn the_snapshot_of_queues_is_pinned() {
 fn the_snapshot_of_queues_with_ids_of_their_own_is_pinned() {
     let mut queues = empty();
     queues.send_all("q", 1..2);
-    queues.agree_on(engine::agreement::LEVEL_LASTING_ROOMS);
+    queues.agree_on(engine::agreement::LEVEL_LEFTOVER_REORDER_BUFFERS);
     queues.send_all("r", 1..2);
     let len = message("q", 1).encode().len() as u8;
     let id = [&[1][..], &[0; 15]].concat();

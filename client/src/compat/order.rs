@@ -7,11 +7,11 @@ use crate::error::{CallError, invalid};
 use crate::freshness::ReadFrom;
 use crate::message::Order;
 use crate::operate::OperateError;
-use engine::agreement::LEVEL_TIME;
+use engine::agreement::LEVEL_WITH_TIME_EXCHANGE;
 use engine::api::AskError;
 use engine::queue::{
     Command, Invalid, ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, order_by_sent_at,
-    ordered_queue, reorder_buffer_list_cursor,
+    queue_and_reorder_window, reorder_buffer_list_cursor,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,9 +31,9 @@ impl Client {
         }
         let status = self.agreement().await?;
         let level = status.agreement.level;
-        if level < LEVEL_TIME {
+        if level < LEVEL_WITH_TIME_EXCHANGE {
             let held_back_by = status.holding_back().map(|member| member.node).collect();
-            let refusal = AskError::Level { level, needed: LEVEL_TIME, held_back_by };
+            let refusal = AskError::Level { level, needed: LEVEL_WITH_TIME_EXCHANGE, held_back_by };
             return Err(OperateError::Refused(refusal));
         }
         let Command::Configure { queue: buffer, retention } = order_by_sent_at(queue, window)
@@ -52,7 +52,7 @@ impl Client {
         // names.
         let queues =
             self.reader(ReadFrom::Leader).list_after(Some(reorder_buffer_list_cursor())).await?;
-        let ordered = queues.value.iter().filter_map(ordered_queue);
+        let ordered = queues.value.iter().filter_map(queue_and_reorder_window);
         let window =
             |(queue, millis): (&str, u64)| (queue.to_owned(), Duration::from_millis(millis));
         Ok(ordered.map(window).collect())

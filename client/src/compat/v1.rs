@@ -2,7 +2,7 @@
 //! `queue::everyday`.
 
 use crate::api::{Answer, Client, Pending, millis};
-use crate::error::{CallError, closed, full_or_unexpected_error, invalid, unexpected};
+use crate::error::{CallError, client_closed_error, full_or_unexpected_error, invalid, unexpected};
 use crate::handover::{Payload, ReplySize, ReplyWithBodies};
 use crate::message::{
     Delivery, Handle, NewMessage, ReceiveOptions, check_count, check_queue, decode,
@@ -31,7 +31,7 @@ impl Client {
     ) -> Result<Pending<Sent>, CallError> {
         let message = message.into();
         let is_minted = message.id.is_none();
-        let answer = self.submit_send(vec![self.message(message)?], is_minted).await?;
+        let answer = self.submit_send(vec![self.prepare_message(message)?], is_minted).await?;
         Ok(Pending { answer, read: decode_send_reply })
     }
 
@@ -68,9 +68,9 @@ impl Client {
             let has_room = |(its_mode, its_max)| its_mode == mode && its_max <= max;
             asked.queue == queue && asked.what.is_some_and(has_room)
         };
-        if let Some(asked) = receives.take(now, fits) {
+        if let Some(asked) = receives.take_oldest_matching(now, fits) {
             let has_ended = asked.deadline <= now;
-            match receives.answer(asked).await.and_then(decode_receive_reply) {
+            match receives.await_answer(asked).await.and_then(decode_receive_reply) {
                 Ok(deliveries) if !deliveries.is_empty() => return Ok(deliveries),
                 Err(error) if !has_ended => return Err(error),
                 // The request taken over from a dropped receive found nothing, or has an outdated error: send a new
@@ -91,7 +91,7 @@ impl Client {
         };
         let (queue, what, deadline) = (queue.to_owned(), Some((mode, max)), now + self.timeout());
         decode_receive_reply(
-            receives.answer(InFlightRequest { queue, what, until, deadline, answer }).await?,
+            receives.await_answer(InFlightRequest { queue, what, until, deadline, answer }).await?,
         )
     }
 
@@ -182,7 +182,7 @@ impl Client {
     }
 
     async fn apply(&self, command: Command, bytes_max: usize) -> Result<Reply, CallError> {
-        Ok(self.submit(command, bytes_max).await?.await.map_err(closed)??.0)
+        Ok(self.submit(command, bytes_max).await?.await.map_err(client_closed_error)??.0)
     }
 
     async fn submit(&self, command: Command, bytes_max: usize) -> Result<Answer, CallError> {

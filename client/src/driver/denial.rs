@@ -5,7 +5,7 @@
 //! outcome. Next: `peers` for denials.
 
 use super::{Driver, Session};
-use crate::handover::{Caller, IdempotentRequest, Route};
+use crate::handover::{IdempotentRequest, Route, WaitingCaller};
 use tokio::time::Instant;
 
 impl Driver {
@@ -18,7 +18,7 @@ impl Driver {
             .and_then(|node| self.peers.access_denial_from_node(node));
         let by_all = self.peers.denial();
         let Some(denial) = by_leader.as_ref().or(by_all.as_ref()) else { return };
-        let is_denied = |caller: &Caller| caller.started_at() <= denial.since;
+        let is_denied = |caller: &WaitingCaller| caller.started_at() <= denial.since;
         while let Some(call) = self.waiting.pop_front() {
             if !is_denied(&call.caller) {
                 self.waiting.push_front(call);

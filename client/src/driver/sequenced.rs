@@ -6,9 +6,9 @@
 //! in parts. Next: `session` for the window, which decides what is sent again.
 
 use super::{Driver, Session};
-use crate::error::compat::rejected_as_denied;
+use crate::error::compat::rejection_for_denial;
 use crate::error::{Rejected, Unknown};
-use crate::handover::{Caller, CommandCall, Payload};
+use crate::handover::{CommandCall, Payload, WaitingCaller};
 use crate::peers::LinkId;
 use crate::session::{CommandOutcome, OutcomeAtExpiry, ResponseEffect, Window};
 use bytes::Bytes;
@@ -58,7 +58,8 @@ impl Driver {
             {
                 self.propose(link, block);
             }
-            let room = self.options.max_commands_in_flight().saturating_sub(window.span());
+            let room =
+                self.options.max_commands_in_flight().saturating_sub(window.sequence_window_len());
             if room == 0
                 || self.waiting.is_empty()
                 || BLOCKS_IN_FLIGHT_MAX.is_reached_by(window.unanswered_block_count())
@@ -71,7 +72,7 @@ impl Driver {
     }
 
     /// Batches queued commands, in order, into one block.
-    fn build_block(&mut self, window: &mut Window<Caller>, count_max: usize) {
+    fn build_block(&mut self, window: &mut Window<WaitingCaller>, count_max: usize) {
         assert!(window.is_all_sent());
         let now = self.now();
         let mut builder = window.start_block();
@@ -172,7 +173,7 @@ impl Driver {
                 window.on_invalid_command(request, command as usize, reply)
             }
             Response::Rejected(ref rejection @ Rejection::Malformed { ref reason }) => {
-                match rejection.denied().filter(|denied| denied.command.is_some()) {
+                match rejection.as_denial().filter(|denied| denied.command.is_some()) {
                     Some(denied) => window.on_denied(request, denied),
                     None => return self.on_malformed_batch_error(request, reason),
                 }
@@ -266,7 +267,7 @@ impl Driver {
     }
 }
 
-fn answer_command(caller: Caller, ended: CommandOutcome) {
+fn answer_command(caller: WaitingCaller, ended: CommandOutcome) {
     let answer = match ended {
         CommandOutcome::Applied(Reply::Invalid(invalid), _)
         | CommandOutcome::Refused(Reply::Invalid(invalid)) => {
@@ -275,7 +276,7 @@ fn answer_command(caller: Caller, ended: CommandOutcome) {
         CommandOutcome::Applied(reply, bodies) => Ok((reply, bodies)),
         CommandOutcome::Refused(_) => Err(Rejected::Invalid(Invalid::Undecodable).into()),
         CommandOutcome::NoSpace(shortage) => Err(Rejected::NoSpace(shortage).into()),
-        CommandOutcome::Denied(denied) => Err(rejected_as_denied(&denied).into()),
+        CommandOutcome::Denied(denied) => Err(rejection_for_denial(&denied).into()),
         CommandOutcome::Withdrawn => return caller.reject_as_timed_out("the call was withdrawn"),
         CommandOutcome::Forgotten => Err(Unknown::ReplyForgotten.into()),
         CommandOutcome::BodiesMissing => {

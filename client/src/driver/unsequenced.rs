@@ -50,12 +50,12 @@ impl UnsequencedRequests {
         self.waiting.push_back(ask);
     }
 
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn waiting_request_count(&self) -> usize {
         self.waiting.len() + self.held.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.waiting() == 0 && self.sent.is_empty()
+        self.waiting_request_count() == 0 && self.sent.is_empty()
     }
 
     pub(super) fn is_sent(&self, request: u64) -> bool {
@@ -130,7 +130,7 @@ impl UnsequencedRequests {
     }
 
     fn requeue(&mut self, is_lost: impl Fn(LinkId, &IdempotentRequest) -> bool) {
-        for ask in self.take_sent(is_lost).into_iter().rev() {
+        for ask in self.take_in_flight_where(is_lost).into_iter().rev() {
             self.waiting.push_front(ask);
         }
     }
@@ -146,7 +146,7 @@ impl UnsequencedRequests {
     }
 
     /// Removes and returns the in-flight requests that match the predicate, oldest first.
-    fn take_sent(
+    fn take_in_flight_where(
         &mut self,
         is_wanted: impl Fn(LinkId, &IdempotentRequest) -> bool,
     ) -> Vec<IdempotentRequest> {
@@ -265,7 +265,9 @@ impl UnsequencedRequests {
                 self.outbound.push((*link, OutgoingFrame::Unwatch(*request)));
             }
         }
-        self.take_sent(|_, ask| ask.is_timed_out_or_cancelled(now)).into_iter().for_each(end);
+        self.take_in_flight_where(|_, ask| ask.is_timed_out_or_cancelled(now))
+            .into_iter()
+            .for_each(end);
     }
 
     pub(super) fn deadlines(&self) -> impl Iterator<Item = Instant> {

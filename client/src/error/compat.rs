@@ -7,7 +7,7 @@
 use super::{CallError, ConnectError, Rejected};
 use engine::access::Denied;
 use engine::queue::Invalid;
-use engine::usage::Full;
+use engine::usage::LimitReached;
 use engine::wire;
 
 const FULL_ERROR_MARKER: &str = " [posthaste:full:";
@@ -28,7 +28,7 @@ impl CallError {
     /// The exhausted resource, if the call was rejected because the cluster or the queue is at capacity. A retry may
     /// succeed later.
     #[must_use]
-    pub fn full(&self) -> Option<Full> {
+    pub fn full(&self) -> Option<LimitReached> {
         let Self::Rejected(Rejected::Malformed { reason }) = self else { return None };
         parse_full_error(reason)
     }
@@ -59,7 +59,7 @@ pub(super) fn remedy_for_malformed_error(reason: &str) -> &'static str {
 }
 
 pub(crate) fn denied(why: &str) -> Rejected {
-    rejected_as_denied(&Denied::new(why.to_owned()))
+    rejection_for_denial(&Denied::new(why.to_owned()))
 }
 
 /// Marks the connection attempts whose error text is `denial`, so that [`ConnectError::denied`] recognises them.
@@ -73,18 +73,18 @@ pub(crate) fn is_unsupported_by_cluster(error: &CallError) -> bool {
     matches!(error, CallError::Rejected(Rejected::Invalid(Invalid::Undecodable)))
 }
 
-pub(crate) fn rejected_as_denied(denied: &Denied) -> Rejected {
+pub(crate) fn rejection_for_denial(denied: &Denied) -> Rejected {
     Rejected::Malformed { reason: denied.to_text() }
 }
 
-pub(crate) fn rejected_as_full(full: &Full) -> Rejected {
+pub(crate) fn rejected_as_full(full: &LimitReached) -> Rejected {
     Rejected::Malformed {
         reason: format!("{full}{FULL_ERROR_MARKER}{}]", hex::encode(wire::encode(full))),
     }
 }
 
-/// Parses the [`Full`] that [`rejected_as_full`] encoded into a rejection's `reason`.
-fn parse_full_error(reason: &str) -> Option<Full> {
+/// Parses the [`LimitReached`] that [`rejected_as_full`] encoded into a rejection's `reason`.
+fn parse_full_error(reason: &str) -> Option<LimitReached> {
     let (_, encoded) = reason.strip_suffix(']')?.rsplit_once(FULL_ERROR_MARKER)?;
     wire::decode("a refusal", &hex::decode(encoded).ok()?).ok()
 }
@@ -92,12 +92,13 @@ fn parse_full_error(reason: &str) -> Option<Full> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::usage::{Pool, PoolUse, QueueUse};
+    use engine::usage::{Pool, PoolUse, QueueUsage};
 
     #[test]
     fn a_full_cluster_is_told_with_its_largest_queue_and_the_way_out_whatever_the_name() {
         let name = format!("orders{FULL_ERROR_MARKER}00]");
-        let full = Full::new(PoolUse::new(Pool::State, 9, 8), Some(QueueUse::new(&name, 7)));
+        let full =
+            LimitReached::new(PoolUse::new(Pool::State, 9, 8), Some(QueueUsage::new(&name, 7)));
         let error = CallError::from(rejected_as_full(&full));
         assert_eq!((error.full(), error.denied()), (Some(full), None));
         let words = "rejected: the cluster is full: it has 9 of 8 bytes of state";

@@ -112,7 +112,7 @@ impl LeaderRequester {
     /// Sends to the leader, or to the nodes round-robin if no leader is known.
     fn send(&mut self, call: &Call, tail: &Bytes) -> Option<InFlightCall> {
         if self.leadership.presumed_leader().is_none() {
-            self.leadership.guess(self.peers.next_round_robin()?);
+            self.leadership.set_leader_guess(self.peers.next_round_robin()?);
         }
         let link = self.peers.link_to(self.leadership.presumed_leader()?)?;
         self.requests += 1;

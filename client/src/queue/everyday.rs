@@ -64,7 +64,7 @@ impl Queue {
     pub async fn purge(&self) -> Result<u64, QueueError> {
         match self.require_no_precondition("purge") {
             Ok(client) => Ok(client.purge_v1(&self.name).await?),
-            Err(_) => self.purge_by_operation().await,
+            Err(_) => self.purge_as_operation().await,
         }
     }
 

@@ -7,7 +7,7 @@ mod everyday;
 
 use crate::api::{Answer, Client, millis};
 use crate::error::compat;
-use crate::error::{CallError, Rejected, closed, invalid, unexpected};
+use crate::error::{CallError, Rejected, client_closed_error, invalid, unexpected};
 use crate::freshness::ReadFrom;
 use crate::handover::{IdempotentRequest, Payload, ReplySize};
 use crate::message::{Delivery, Handle, NewMessage, check_queue, decode, encoded_bytes_max};
@@ -16,11 +16,11 @@ use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Position};
 use engine::limits;
 use engine::queue::{
-    Accepted, Action, CallId, CallOptions, DeliveryInfo, Description, Detail, Inquiry, Lease,
-    LeaseRef, Message, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Redrive,
+    Accepted, Action, CallId, CallOptions, DeliveryInfo, Description, Inquiry, Lease, LeaseRef,
+    Message, Operation, Outcome, OutcomeDetail, Precondition, QueueSettings, ReceiveMode, Redrive,
     Refusal, Reply, SendOptions, Settled, Settlement,
 };
-use engine::usage::Full;
+use engine::usage::LimitReached;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -52,7 +52,7 @@ pub enum QueueError {
     },
     /// The cluster or the queue has no room for what the call would add. Nothing has changed, and it may succeed later.
     #[error("{0}; {remedy}", remedy = .0.usage.pool.remedy())]
-    Full(Box<Full>),
+    Full(Box<LimitReached>),
     /// A value is too long or empty. Nothing has changed.
     #[error("{what}: {found}; it must be 1 to {max}")]
     Bounds {
@@ -152,7 +152,7 @@ impl Queue {
     /// Sends ignore it: their messages have ids.
     #[doc(hidden)]
     #[must_use]
-    pub fn once(mut self, call: CallId) -> Self {
+    pub fn with_idempotency_key(mut self, call: CallId) -> Self {
         self.options.once = Some(call);
         self
     }
@@ -170,7 +170,7 @@ impl Queue {
     /// [`CallOptions::resets`].
     #[doc(hidden)]
     #[must_use]
-    pub fn resetting(mut self, tags: u32) -> Self {
+    pub fn with_settings_reset(mut self, tags: u32) -> Self {
         self.options.resets = tags;
         self
     }
@@ -197,7 +197,7 @@ impl Queue {
     pub async fn read_index(&self) -> Result<LogIndex, QueueError> {
         check_queue(&self.name).map_err(invalid)?;
         let query = Inquiry::Describe { queue: self.name.clone() }.encode().into();
-        let read = self.client.ask(|caller| IdempotentRequest::Query {
+        let read = self.client.send_sessionless_request(|caller| IdempotentRequest::Query {
             query,
             from: ReadFrom::Leader,
             caller,
@@ -212,9 +212,9 @@ impl Queue {
         };
         for detail in details {
             match detail {
-                Detail::Skipped(skipped) => description.redrive_skipped.push(skipped),
-                Detail::Usage { bytes } => description.state_bytes = Some(bytes),
-                Detail::Setting(setting) => description.settings.set(setting),
+                OutcomeDetail::Skipped(skipped) => description.redrive_skipped.push(skipped),
+                OutcomeDetail::Usage { bytes } => description.state_bytes = Some(bytes),
+                OutcomeDetail::Setting(setting) => description.settings.set(setting),
                 _ => {}
             }
         }
@@ -249,12 +249,13 @@ impl Queue {
         loop {
             let Description { mut settings, revision, .. } = self.describe().await?;
             if matches!(self.precondition, Precondition::Revision(own) if own != revision) {
-                return Err(self.refused(Refusal::Changed));
+                return Err(self.refusal_error(Refusal::Changed));
             }
             let set_before = settings.non_default_settings_mask();
             change(&mut settings);
             let unchanged = self.clone().provided(Precondition::Revision(revision));
-            let unchanged = unchanged.resetting(set_before & !settings.non_default_settings_mask());
+            let unchanged =
+                unchanged.with_settings_reset(set_before & !settings.non_default_settings_mask());
             match unchanged.set(settings.clone()).await {
                 Err(QueueError::Refused { refusal: Refusal::Changed, .. })
                     // Retry after a conflict. With `as_of` set, a retry can succeed only if the queue's revision has
@@ -272,7 +273,7 @@ impl Queue {
 
     /// Like [`purge`](Self::purge), but always sent as an [`Operation`].
     #[doc(hidden)]
-    pub async fn purge_by_operation(&self) -> Result<u64, QueueError> {
+    pub async fn purge_as_operation(&self) -> Result<u64, QueueError> {
         self.remove_all(Action::Purge).await
     }
 
@@ -307,7 +308,7 @@ impl Queue {
         let send = Action::Send(each.collect::<Result<_, QueueError>>()?);
         let answer = self.submit(send, CallOptions::default()).await?;
         Ok(async move {
-            match self.decode_outcome(answer.await.map_err(closed)??.0)? {
+            match self.decode_outcome(answer.await.map_err(client_closed_error)??.0)? {
                 (Outcome::Sent(accepted), _) if accepted.len() == count => Ok(accepted),
                 (other, _) => Err(unexpected(&other).into()),
             }
@@ -368,7 +369,7 @@ impl Queue {
         (options.once, options.is_detailed) = (self.options.once, true);
         let receive = |options| async move {
             let answer = self.submit(Action::Receive { max, mode }, options).await?;
-            let (reply, bodies) = answer.await.map_err(closed)??;
+            let (reply, bodies) = answer.await.map_err(client_closed_error)??;
             Ok::<_, QueueError>((self.decode_outcome(reply)?, bodies))
         };
         let ((outcome, details), bodies) = match receive(options).await {
@@ -380,7 +381,7 @@ impl Queue {
         let Outcome::Received { token, until, handouts } = outcome else {
             return Err(unexpected(&outcome).into());
         };
-        let is_repeated = details.contains(&Detail::Repeated);
+        let is_repeated = details.contains(&OutcomeDetail::Repeated);
         let received = |(DeliveryInfo { delivered, stamp, first_delivered }, body): (_, Bytes)| {
             let delivery = Delivery {
                 handle: Handle(LeaseRef { position: delivered.position, token }),
@@ -394,7 +395,7 @@ impl Queue {
             handouts.into_iter().zip(bodies).map(received).collect();
         let mut all = all?;
         for detail in details {
-            let Detail::Source { queue, handouts } = detail else { continue };
+            let OutcomeDetail::Source { queue, handouts } = detail else { continue };
             for at in handouts {
                 if let Some(received) = all.get_mut(at as usize) {
                     received.source = Some(queue.clone());
@@ -457,7 +458,7 @@ impl Queue {
             check_bounds("bytes of a deduplication key", key.len(), limits::KEY_BYTES_MAX)?;
         }
         new.to.clone_from(&self.name);
-        let mut message = Message { headers, ..self.client.message(new)? };
+        let mut message = Message { headers, ..self.client.prepare_message(new)? };
         options.group.iter().for_each(|group| message.set_group(group));
         check_bounds(
             "headers of a message",
@@ -469,10 +470,13 @@ impl Queue {
         Ok(message)
     }
 
-    async fn run_query(&self, inquiry: Inquiry) -> Result<(Outcome, Vec<Detail>), QueueError> {
+    async fn run_query(
+        &self,
+        inquiry: Inquiry,
+    ) -> Result<(Outcome, Vec<OutcomeDetail>), QueueError> {
         check_queue(&self.name).map_err(invalid)?;
         let query = inquiry.encode().into();
-        let read = self.client.ask(|caller| IdempotentRequest::Query {
+        let read = self.client.send_sessionless_request(|caller| IdempotentRequest::Query {
             query,
             from: ReadFrom::Leader,
             caller,
@@ -480,8 +484,10 @@ impl Queue {
         self.decode_outcome(read.await?.value.0)
     }
 
-    async fn perform(&self, action: Action) -> Result<(Outcome, Vec<Detail>), QueueError> {
-        self.decode_outcome(self.submit(action, self.options).await?.await.map_err(closed)??.0)
+    async fn perform(&self, action: Action) -> Result<(Outcome, Vec<OutcomeDetail>), QueueError> {
+        self.decode_outcome(
+            self.submit(action, self.options).await?.await.map_err(client_closed_error)??.0,
+        )
     }
 
     async fn submit(&self, action: Action, options: CallOptions) -> Result<Answer, QueueError> {
@@ -508,9 +514,9 @@ impl Queue {
         Ok(self.client.submit_payload(payload, bytes_max, reply).await?)
     }
 
-    fn decode_outcome(&self, reply: Reply) -> Result<(Outcome, Vec<Detail>), QueueError> {
+    fn decode_outcome(&self, reply: Reply) -> Result<(Outcome, Vec<OutcomeDetail>), QueueError> {
         match (Outcome::from_reply_with_details(&reply), reply) {
-            (Some((Outcome::Refused(refusal), _)), _) => Err(self.refused(refusal)),
+            (Some((Outcome::Refused(refusal), _)), _) => Err(self.refusal_error(refusal)),
             (Some((Outcome::Full(full), _)), _) => Err(QueueError::Full(full)),
             (Some(outcome), _) => Ok(outcome),
             (None, Reply::Invalid(why)) => Err(invalid(why).into()),
@@ -518,7 +524,7 @@ impl Queue {
         }
     }
 
-    fn refused(&self, refusal: Refusal) -> QueueError {
+    fn refusal_error(&self, refusal: Refusal) -> QueueError {
         QueueError::Refused { queue: self.name.clone(), refusal }
     }
 }

@@ -8,7 +8,7 @@ use rustls::{Error, NamedGroup};
 
 /// The TLS group id of the fake key exchange. It is in the private-use range, so that it cannot be mistaken for a real
 /// group.
-const GROUP: NamedGroup = NamedGroup::Unknown(0xFE01);
+const KEY_EXCHANGE_GROUP: NamedGroup = NamedGroup::Unknown(0xFE01);
 const PUBLIC_KEY: [u8; 32] = [1; 32];
 
 /// A random source that returns constant bytes.
@@ -32,7 +32,7 @@ impl SupportedKxGroup for FixedKeyExchange {
     }
 
     fn name(&self) -> NamedGroup {
-        GROUP
+        KEY_EXCHANGE_GROUP
     }
 }
 
@@ -46,6 +46,6 @@ impl ActiveKeyExchange for FixedKeyExchange {
     }
 
     fn group(&self) -> NamedGroup {
-        GROUP
+        KEY_EXCHANGE_GROUP
     }
 }

@@ -15,19 +15,19 @@ pub(crate) const MIN_BYTES_PROVING_LIVENESS: usize = 512;
 /// A connection whose read ends with [`ErrorKind::Interrupted`] when part of a long TLS record has arrived but no
 /// plaintext is available yet. The caller just reads again.
 #[derive(Debug)]
-pub struct Watched {
+pub struct ProgressReportingStream {
     wire: Wire,
     /// Bytes that TLS has consumed since it last yielded plaintext or a partial record was reported.
     hidden_bytes: usize,
 }
 
-impl From<Wire> for Watched {
+impl From<Wire> for ProgressReportingStream {
     fn from(wire: Wire) -> Self {
         Self { wire, hidden_bytes: 0 }
     }
 }
 
-impl AsyncRead for Watched {
+impl AsyncRead for ProgressReportingStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -51,7 +51,7 @@ impl AsyncRead for Watched {
     }
 }
 
-impl AsyncWrite for Watched {
+impl AsyncWrite for ProgressReportingStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

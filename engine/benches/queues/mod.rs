@@ -8,7 +8,7 @@ use engine::queue::{Command, Message, Queues, ReceiveMode};
 use engine::state_machine::StateMachine;
 
 /// A test driver for an empty queue state machine at the newest cluster level.
-pub(crate) fn feeder() -> Feeder<Queues> {
+pub(crate) fn empty_queues_feeder() -> Feeder<Queues> {
     let mut feeder = Feeder::new(Queues::new(&Limits::default()));
     feeder.begin_entry(feeder.context.log_time.next());
     feeder.machine.agree(feeder.context.index, &Agreement::newest(&Limits::default()));

@@ -12,13 +12,13 @@ use engine::limits::Limits;
 use engine::queue::{Queues, Reply};
 use engine::replica::{Input, Replica};
 use engine::time::Micros;
-use engine::work::Work;
+use engine::work::WorkAmount;
 use std::time::Duration;
 
 /// A named part of a scenario, with the duration and work of each event loop turn in it.
 pub(crate) struct Phase {
     pub(crate) name: String,
-    pub(crate) turns: Vec<(Duration, Work)>,
+    pub(crate) turns: Vec<(Duration, WorkAmount)>,
 }
 
 /// Records the turns of all scenarios that run with this recorder.

@@ -28,7 +28,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
 ];
 
 const QUEUE: &str = "q";
-const BATCH: u64 = 1_000;
+const MESSAGES_PER_BATCH: u64 = 1_000;
 const HOUR_MILLIS: u64 = 3_600_000;
 const SECOND: Micros = Micros::from_secs(1);
 
@@ -57,7 +57,10 @@ fn message(queue: &str, number: u64) -> Message {
 }
 
 fn batches(numbers: Range<u64>) -> impl Iterator<Item = Range<u64>> {
-    numbers.clone().step_by(BATCH as usize).map(move |first| first..numbers.end.min(first + BATCH))
+    numbers
+        .clone()
+        .step_by(MESSAGES_PER_BATCH as usize)
+        .map(move |first| first..numbers.end.min(first + MESSAGES_PER_BATCH))
 }
 
 fn receive(max: u32, mode: ReceiveMode) -> Vec<u8> {
@@ -129,7 +132,7 @@ fn backlog_scenario(recorder: &mut Recorder, size: u64, kind: MessageKind) {
     let mut options = CallOptions::default();
     options.as_of = Some(rig.replica().applied_index());
     rig.begin_phase(name("later sends"));
-    rig.send(size..size + BATCH, kind);
+    rig.send(size..size + MESSAGES_PER_BATCH, kind);
     rig.begin_phase(name("purge"));
     rig.remove(&Operation::new(QUEUE, Action::Purge).with(options), size);
     drop(rig);

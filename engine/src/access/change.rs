@@ -110,7 +110,7 @@ pub enum AccessError {
 /// The outcome of a change to the users, as stored in the log.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
-pub enum Decided {
+pub enum ResolvedAccessChange {
     /// Adds or replaces this user.
     User(User),
     /// Removes this user.
@@ -119,7 +119,10 @@ pub enum Decided {
     AdmitStrangers(bool),
 }
 
-impl Decided {
+#[doc(hidden)]
+pub use ResolvedAccessChange as Decided;
+
+impl ResolvedAccessChange {
     pub(crate) fn write(&self, payload: &mut Vec<u8>) {
         payload.push(Control::Users.tag());
         encoding::encode_into(self, payload);
@@ -158,30 +161,33 @@ impl Rights {
 
 impl Access {
     /// Validates a change and computes the outcome to log.
-    pub(crate) fn resolve_change(&self, change: &AccessChange) -> Result<Decided, AccessError> {
+    pub(crate) fn resolve_change(
+        &self,
+        change: &AccessChange,
+    ) -> Result<ResolvedAccessChange, AccessError> {
         let known = |name: &String| {
             self.named(name).cloned().ok_or_else(|| AccessError::NoSuchUser { name: name.clone() })
         };
         Ok(match change {
             AccessChange::Add { name, rights, token } => {
-                Decided::User(self.add(name, rights, *token)?)
+                ResolvedAccessChange::User(self.add(name, rights, *token)?)
             }
             AccessChange::SetRights { name, rights } => {
                 rights.check()?;
-                Decided::User(User { rights: rights.clone(), ..known(name)? })
+                ResolvedAccessChange::User(User { rights: rights.clone(), ..known(name)? })
             }
             AccessChange::Renew { name, token, is_at_once } => {
                 let mut user = known(name)?;
                 user.tokens.retain(|other| other != token);
                 user.tokens.truncate(usize::from(!is_at_once));
                 user.tokens.insert(0, *token);
-                Decided::User(user)
+                ResolvedAccessChange::User(user)
             }
             // No stored user has id 0, so removing an unknown name does nothing.
             AccessChange::Remove { name } => {
-                Decided::Removed(self.named(name).map_or(UserId::ZERO, |user| user.id))
+                ResolvedAccessChange::Removed(self.named(name).map_or(UserId::ZERO, |user| user.id))
             }
-            AccessChange::AdmitStrangers(admits) => Decided::AdmitStrangers(*admits),
+            AccessChange::AdmitStrangers(admits) => ResolvedAccessChange::AdmitStrangers(*admits),
         })
     }
 
@@ -209,15 +215,15 @@ impl Access {
     }
 
     /// Applies the outcome stored in the entry at `index`.
-    pub(crate) fn apply(&mut self, index: LogIndex, decided: Decided) {
+    pub(crate) fn apply(&mut self, index: LogIndex, decided: ResolvedAccessChange) {
         self.changed_at = index;
         match decided {
-            Decided::User(user) => {
+            ResolvedAccessChange::User(user) => {
                 self.last = self.last.max(user.id);
                 self.users.insert(user.id, user);
             }
-            Decided::Removed(id) => drop(self.users.remove(&id)),
-            Decided::AdmitStrangers(admits) => self.admits_strangers = Some(admits),
+            ResolvedAccessChange::Removed(id) => drop(self.users.remove(&id)),
+            ResolvedAccessChange::AdmitStrangers(admits) => self.admits_strangers = Some(admits),
         }
     }
 }
@@ -292,10 +298,10 @@ mod tests {
     #[test]
     fn an_entry_says_what_was_written_into_it_and_others_say_nothing() {
         let mut payload = Vec::new();
-        Decided::Removed(UserId(3)).write(&mut payload);
-        let read = |kind| Decided::read(kind, &payload).unwrap();
-        assert_eq!(read(EntryKind::Space), Some(Decided::Removed(UserId(3))));
+        ResolvedAccessChange::Removed(UserId(3)).write(&mut payload);
+        let read = |kind| ResolvedAccessChange::read(kind, &payload).unwrap();
+        assert_eq!(read(EntryKind::Space), Some(ResolvedAccessChange::Removed(UserId(3))));
         assert_eq!(read(EntryKind::Commands), None);
-        assert!(Decided::read(EntryKind::Space, &[Control::Users.tag()]).is_err());
+        assert!(ResolvedAccessChange::read(EntryKind::Space, &[Control::Users.tag()]).is_err());
     }
 }

@@ -42,7 +42,7 @@ impl From<Denied> for Rejection {
 impl Rejection {
     /// The denial, if the caller lacks a right.
     #[must_use]
-    pub fn denied(&self) -> Option<Denied> {
+    pub fn as_denial(&self) -> Option<Denied> {
         let Self::Malformed { reason } = self else { return None };
         Denied::of_text(reason)
     }

@@ -196,17 +196,18 @@ pub fn check_with_state<E: core::error::Error + 'static>(
             }
             Some(Section::Records(found)) => {
                 if let Some(state) = state.take() {
-                    expected = Some(ExpectedRecords::of(state, at)?);
+                    expected = Some(ExpectedRecords::from_state_reader(state, at)?);
                 }
                 let expected = expected.as_mut().expect("set above");
-                found.iter().try_for_each(|record| expected.take(record, at))?;
+                found.iter().try_for_each(|record| expected.check_next_record(record, at))?;
                 records += found.len() as u64;
                 record_bytes += found.iter().map(|record| record.bytes().len() as u64).sum::<u64>();
             }
             None => break at,
         }
     };
-    let expected = state.map(|state| ExpectedRecords::of(state, end)).transpose()?.or(expected);
+    let expected =
+        state.map(|state| ExpectedRecords::from_state_reader(state, end)).transpose()?.or(expected);
     let state =
         expected.expect("the state is read before the records, or at the end").finish(end)?;
     let (queues, file_bytes) = (state.queues(), reader.at());
@@ -222,7 +223,7 @@ struct ExpectedRecords {
 }
 
 impl ExpectedRecords {
-    fn of(state: StateReader, at: u64) -> Result<Self, FormatError> {
+    fn from_state_reader(state: StateReader, at: u64) -> Result<Self, FormatError> {
         let damaged = |what| FormatError::Damaged { at, what };
         let state = state.finish().map_err(|error| match error {
             RestoreError::Version { version } => FormatError::Version { version },
@@ -232,7 +233,7 @@ impl ExpectedRecords {
         Ok(Self { state, live, found: 0 })
     }
 
-    fn take(&mut self, record: &Record, at: u64) -> Result<(), FormatError> {
+    fn check_next_record(&mut self, record: &Record, at: u64) -> Result<(), FormatError> {
         if self.live.get(self.found) != Some(&record.index()) {
             let what = "a record is missing, or one that the state does not refer to is there";
             return Err(FormatError::Damaged { at, what });

@@ -76,7 +76,7 @@ pub enum SectionKind {
 }
 
 impl SectionKind {
-    const fn of(byte: u8) -> Option<Self> {
+    const fn from_byte(byte: u8) -> Option<Self> {
         match byte {
             1 => Some(Self::State),
             2 => Some(Self::Records),
@@ -160,7 +160,7 @@ impl Encoder {
     #[must_use]
     pub fn state(&mut self, piece: &Bytes) -> [u8; SECTION_HEAD_BYTES] {
         self.counts.state_bytes += piece.len() as u64;
-        self.section(SectionKind::State, core::slice::from_ref(piece))
+        self.next_section_head(SectionKind::State, core::slice::from_ref(piece))
     }
 
     /// Returns the section header for these records. The caller writes the records after it.
@@ -168,18 +168,22 @@ impl Encoder {
     pub fn records(&mut self, records: &[Bytes]) -> [u8; SECTION_HEAD_BYTES] {
         self.counts.records += records.len() as u64;
         self.counts.record_bytes += records.iter().map(|record| record.len() as u64).sum::<u64>();
-        self.section(SectionKind::Records, records)
+        self.next_section_head(SectionKind::Records, records)
     }
 
     /// The trailer, which ends the file.
     #[must_use]
     pub fn finish(mut self) -> Vec<u8> {
         let counts = Bytes::from(wire::encode(&self.counts));
-        let head = self.section(SectionKind::Trailer, core::slice::from_ref(&counts));
+        let head = self.next_section_head(SectionKind::Trailer, core::slice::from_ref(&counts));
         [&head[..], &counts].concat()
     }
 
-    fn section(&mut self, kind: SectionKind, parts: &[Bytes]) -> [u8; SECTION_HEAD_BYTES] {
+    fn next_section_head(
+        &mut self,
+        kind: SectionKind,
+        parts: &[Bytes],
+    ) -> [u8; SECTION_HEAD_BYTES] {
         self.number += 1;
         let len = parts.iter().map(Bytes::len).sum::<usize>();
         assert!(len <= SECTION_BYTES_MAX, "one pull fits into a section");
@@ -297,7 +301,7 @@ impl<E: core::error::Error + 'static, F: FnMut(usize) -> Result<Bytes, E>> Reade
         if head[16..24] != self.number.to_le_bytes() {
             return Err(damaged("a section is not in its place").into());
         }
-        match SectionKind::of(head[12]) {
+        match SectionKind::from_byte(head[12]) {
             Some(SectionKind::State) => {
                 self.counts.state_bytes += bytes.len() as u64;
                 Ok(Some(Section::State(bytes)))

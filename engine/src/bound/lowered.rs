@@ -47,7 +47,7 @@ impl Drop for LoweredBoundsGuard {
 
 /// The names of the limits that the simulation on this thread has hit so far, whether or not they were lowered.
 #[must_use]
-pub fn reached() -> BTreeSet<&'static str> {
+pub fn reached_limit_names() -> BTreeSet<&'static str> {
     RUN.with_borrow(|run| run.as_ref().map(|run| run.reached.clone()).unwrap_or_default())
 }
 

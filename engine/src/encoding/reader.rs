@@ -11,8 +11,8 @@ use crate::hlc::Hlc;
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 /// The marker bytes with which varints longer than one byte begin.
-const U16_FOLLOWS: u8 = 251;
-const U32_FOLLOWS: u8 = 252;
+const VARINT_U16_MARKER: u8 = 251;
+const VARINT_U32_TAG: u8 = 252;
 const U64_FOLLOWS: u8 = 253;
 
 /// Whether all bytes are ASCII. Checks one machine word at a time (the last may overlap the previous one), because most
@@ -52,31 +52,31 @@ impl<'a> Reader<'a> {
     }
 
     #[inline]
-    pub(crate) fn number(&mut self) -> Option<u64> {
+    pub(crate) fn varint(&mut self) -> Option<u64> {
         let [first] = self.array()?;
         match first {
-            0..U16_FOLLOWS => Some(u64::from(first)),
-            U16_FOLLOWS => self.array().map(u16::from_le_bytes).map(u64::from),
-            U32_FOLLOWS => self.array().map(u32::from_le_bytes).map(u64::from),
+            0..VARINT_U16_MARKER => Some(u64::from(first)),
+            VARINT_U16_MARKER => self.array().map(u16::from_le_bytes).map(u64::from),
+            VARINT_U32_TAG => self.array().map(u32::from_le_bytes).map(u64::from),
             U64_FOLLOWS => self.array().map(u64::from_le_bytes),
             _ => None,
         }
     }
 
     #[inline]
-    pub(crate) fn number_u32(&mut self) -> Option<u32> {
-        u32::try_from(self.number()?).ok()
+    pub(crate) fn varint_u32(&mut self) -> Option<u32> {
+        u32::try_from(self.varint()?).ok()
     }
 
     #[inline]
     pub(crate) fn bytes(&mut self) -> Option<&'a [u8]> {
-        let len = self.number()?;
+        let len = self.varint()?;
         self.slice(len)
     }
 
     /// Reads a length-prefixed string and returns its bytes, after checking that they are valid UTF-8.
     #[inline(always)]
-    pub(crate) fn text(&mut self) -> Option<&'a [u8]> {
+    pub(crate) fn utf8_bytes(&mut self) -> Option<&'a [u8]> {
         let bytes = self.bytes()?;
         // Names are short and mostly ASCII, which is faster to check than UTF-8.
         (is_ascii(bytes) || core::str::from_utf8(bytes).is_ok()).then_some(bytes)
@@ -87,7 +87,7 @@ impl<'a> Reader<'a> {
     }
 
     #[inline]
-    pub(crate) fn stamp(&mut self) -> Option<Hlc> {
-        self.number().map(Hlc)
+    pub(crate) fn timestamp(&mut self) -> Option<Hlc> {
+        self.varint().map(Hlc)
     }
 }

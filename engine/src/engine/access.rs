@@ -12,8 +12,10 @@
 //! Next: `crate::access` for the values, `apply` for the entry, `snapshots` for their place in a snapshot.
 
 use super::{Effect, Engine, ServeResult};
-use crate::access::{Access, AccessChange, Decided, Denied, User, VerifiedSenders, Who};
-use crate::agreement::{LEVEL_ACCESS, LEVEL_SENDERS};
+use crate::access::{
+    Access, AccessChange, Denied, ResolvedAccessChange, User, VerifiedSenders, Who,
+};
+use crate::agreement::{LEVEL_USER_ACCOUNTS, LEVEL_VERIFIED_SENDERS};
 use crate::api::{AskError, CommandError, Request, Response, Token};
 use crate::block::{Block, BlockBuilder, BlockKind};
 use crate::ids::{LogIndex, SessionId, UserId};
@@ -211,7 +213,7 @@ impl<S: StateMachine> Engine<S> {
         token: Token,
         change: &AccessChange,
     ) -> Result<(), AskError> {
-        self.check_level(now, LEVEL_ACCESS)?;
+        self.check_level(now, LEVEL_USER_ACCOUNTS)?;
         self.check_may_append_control_entry()?;
         // Commands already accepted without credentials must precede an entry that makes credentials mandatory.
         self.seal_open_batch(now);
@@ -221,15 +223,15 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Applies a committed change to the users.
-    pub(super) fn apply_access(&mut self, index: LogIndex, decided: Decided) {
+    pub(super) fn apply_access_change(&mut self, index: LogIndex, decided: ResolvedAccessChange) {
         self.accessing.access.apply(index, decided);
-        self.update_verified_since(index);
+        self.update_senders_verified_since(index);
     }
 
     /// Updates `verified_since` after entry `index`, which may have changed the level or whether credentials are
     /// mandatory.
-    pub(super) fn update_verified_since(&mut self, index: LogIndex) {
-        let is_known = self.agreement().level >= LEVEL_SENDERS;
+    pub(super) fn update_senders_verified_since(&mut self, index: LogIndex) {
+        let is_known = self.agreement().level >= LEVEL_VERIFIED_SENDERS;
         let are_away = is_known && self.accessing.access.admits_strangers == Some(false);
         let since = self.accessing.verified_since.unwrap_or(index);
         self.accessing.verified_since = are_away.then_some(since);

@@ -5,7 +5,7 @@
 
 use super::{Effect, Effects, Engine};
 use crate::access::Who;
-use crate::api::{Ask, AskError, Bounded, Rejection, Request, Response, Token};
+use crate::api::{Ask, AskError, LimitedResource, Rejection, Request, Response, Token};
 use crate::limits::bounds::{REQUESTS_MAX, WAITING_BYTES_MAX, WATCHES_MAX};
 use crate::state_machine::StateMachine;
 use crate::time::Now;
@@ -128,7 +128,7 @@ impl<S: StateMachine> Engine<S> {
     fn check_waiting_bytes_limit(&self, used: u64) -> Result<(), Rejection> {
         let max = self.limits.waiting_bytes_max as u64;
         if WAITING_BYTES_MAX.note_if(used >= max) {
-            return Err(Rejection::Full { what: Bounded::WaitingBytes, used, max });
+            return Err(Rejection::Full { what: LimitedResource::WaitingBytes, used, max });
         }
         Ok(())
     }
@@ -149,5 +149,5 @@ impl<S: StateMachine> Engine<S> {
 }
 
 fn too_many_requests(PoolUse { used, max, .. }: PoolUse) -> Rejection {
-    Rejection::Full { what: Bounded::WaitingRequests, used, max }
+    Rejection::Full { what: LimitedResource::WaitingRequests, used, max }
 }

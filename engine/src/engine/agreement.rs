@@ -173,7 +173,7 @@ impl<S: StateMachine> Engine<S> {
             return Ok(());
         }
         // A new leader does not know the other members' levels yet, and may raise the level in a moment.
-        let patience = self.double_election_timeout() + self.double_election_timeout();
+        let patience = self.twice_election_timeout() + self.twice_election_timeout();
         if self.agreeing.leads_since.is_none_or(|since| now.monotonic.since(since) < patience) {
             return Err(AskError::Pending);
         }
@@ -209,12 +209,12 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Puts the cluster level and the settings in `agreed` into effect from entry `index` on.
-    pub(super) fn adopt_agreement(&mut self, index: LogIndex, agreed: Agreement) {
+    pub(super) fn apply_level_and_settings(&mut self, index: LogIndex, agreed: Agreement) {
         self.agreeing.agreed = agreed;
         self.raft.note_agreement(agreed.since);
         self.sessions.limit(&agreed.settings);
         self.machine.agree(index, &agreed);
-        self.update_verified_since(index);
+        self.update_senders_verified_since(index);
     }
 
     /// On loss of leadership: tells the client of a pending settings change that its outcome is unknown.

@@ -8,7 +8,7 @@
 
 use super::lookahead::Lookahead;
 use super::{Effect, Effects, Engine, Event};
-use crate::access::Decided;
+use crate::access::ResolvedAccessChange;
 use crate::agreement::Agreement;
 use crate::api::{CommandError, Response};
 use crate::block::{self, Block, BlockKind};
@@ -19,7 +19,7 @@ use crate::session::Verdict;
 use crate::state_machine::{CommandContext, StateMachine};
 use crate::timekeeping::StampBound;
 use crate::timekeeping::TimeChange;
-use crate::work::{BYTES_PER_UNIT, Work};
+use crate::work::{BYTES_PER_UNIT, WorkAmount};
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -88,7 +88,7 @@ impl<S: StateMachine> Engine<S> {
 
     fn apply_and_answer(&mut self, effects: &mut Effects<S>) {
         self.collect_state_machine_work();
-        if self.is_entry_partly_applied() && !self.turn.applying.is_double_budget_spent() {
+        if self.is_entry_partly_applied() && !self.turn.applying.has_spent_twice_budget() {
             let (record, progress) = self.applying.paused.take().expect("an entry is paused");
             self.apply_record(record, progress, effects);
             self.turn.has_resumed = true;
@@ -101,7 +101,7 @@ impl<S: StateMachine> Engine<S> {
         while self.may_apply() && self.turn.may_begin_entry() && self.is_between_entries() {
             let Some(record) = self.next_record().cloned() else {
                 self.applying.fetched.clear();
-                self.fetch_to_apply(self.applied_index.next(), effects);
+                self.fetch_for_apply(self.applied_index.next(), effects);
                 break;
             };
             self.turn.applied_bytes += record.bytes().len();
@@ -152,7 +152,7 @@ impl<S: StateMachine> Engine<S> {
     pub(super) fn can_apply_more(&self) -> bool {
         // If the next entry is not in memory, a turn with work budget left can start reading it from the disk.
         let next = self.applied_index.next();
-        let is_at_hand = || self.next_record().is_some() || self.may_fetch_to_apply(next);
+        let is_at_hand = || self.next_record().is_some() || self.may_fetch_for_apply(next);
         self.is_entry_partly_applied()
             || self.applying.has_responses()
             || self.may_apply() && is_at_hand()
@@ -178,14 +178,14 @@ impl<S: StateMachine> Engine<S> {
         let window_millis = self.agreement().settings.dedup_window_millis;
         let retry_time = self.timeline().retry_time(hlc, window_millis);
         while let Some(replies) = self.sessions.expire_one(retry_time) {
-            self.turn.applying.add(Work::bounded(replies as u64));
-            if self.turn.applying.is_double_budget_spent() {
+            self.turn.applying.add(WorkAmount::from_bounded_units(replies as u64));
+            if self.turn.applying.has_spent_twice_budget() {
                 return false;
             }
         }
         while !self.machine.prepare_advance(hlc) {
             self.turn.applying.add(self.machine.take_work());
-            if self.turn.applying.is_double_budget_spent() {
+            if self.turn.applying.has_spent_twice_budget() {
                 return false;
             }
         }
@@ -240,25 +240,25 @@ impl<S: StateMachine> Engine<S> {
         effects: &mut Effects<S>,
     ) -> Result<(), ApplyError> {
         let (kind, index, payload) = (record.kind(), record.index(), record.payload());
-        match Control::of(payload) {
+        match Control::from_payload(payload) {
             Some(Control::StampBound) => {
                 StampBound::read(kind, index, payload)?
                     .into_iter()
                     .for_each(|it| self.stamping.bounds.push(it));
                 return Ok(());
             }
-            Some(Control::Users) => Decided::read(kind, payload)?
+            Some(Control::Users) => ResolvedAccessChange::read(kind, payload)?
                 .into_iter()
-                .for_each(|it| self.apply_access(index, it)),
+                .for_each(|it| self.apply_access_change(index, it)),
             Some(Control::Agreement) => {
                 let agreed = Agreement::read(kind, payload)?.expect("the tag is its own");
                 self.check_level_supported(agreed.level)?;
-                self.adopt_agreement(index, agreed);
+                self.apply_level_and_settings(index, agreed);
             }
             // Only checks that the change decodes: `apply_to_timeline` has already applied it.
             Some(Control::TimeChange) => drop(TimeChange::read(kind, payload)?),
             Some(Control::Shortage) | None => {
-                effects.push(Effect::Event(self.apply_shortage(payload)?));
+                effects.push(Effect::Event(self.apply_space_shortage(payload)?));
                 return Ok(());
             }
         }
@@ -277,7 +277,7 @@ impl<S: StateMachine> Engine<S> {
         let mut lookahead = Lookahead::new(upcoming);
         for block in block::in_payload(record.payload()).skip(progress.blocks) {
             let (start, block) = block?;
-            if self.turn.applying.is_double_budget_spent() {
+            if self.turn.applying.has_spent_twice_budget() {
                 return Ok(false);
             }
             let response = match block.kind {
@@ -297,7 +297,7 @@ impl<S: StateMachine> Engine<S> {
                 }
             };
             progress.blocks += 1;
-            self.turn.applying.add(Work::default());
+            self.turn.applying.add(WorkAmount::default());
             if self.proposals.is_awaited(index) {
                 self.applying.responses.push_back(response);
             }
@@ -325,7 +325,7 @@ impl<S: StateMachine> Engine<S> {
         let Some(session) = session else {
             (0..block.len()).for_each(|_| lookahead.before_command(&self.machine));
             progress.commands += block.len();
-            self.turn.applying.add(Work::bounded(block.len() as u64));
+            self.turn.applying.add(WorkAmount::from_bounded_units(block.len() as u64));
             results.resize_with(wanted, || Err(CommandError::SessionExpired));
             return Some(results);
         };
@@ -334,7 +334,7 @@ impl<S: StateMachine> Engine<S> {
             let sequence = Sequence(block.first_sequence.0 + done as u64);
             let offset = start.offset + u32::try_from(offset).expect("within a block");
             let result = loop {
-                if self.turn.applying.is_double_budget_spent() {
+                if self.turn.applying.has_spent_twice_budget() {
                     progress.begun = Some((done, results));
                     return None;
                 }
@@ -365,7 +365,7 @@ impl<S: StateMachine> Engine<S> {
     /// Sends the responses to the client requests (blocks) in the last applied entry, until the turn's work budget is
     /// spent.
     fn send_responses(&mut self, effects: &mut Effects<S>) {
-        while !self.turn.applying.is_double_budget_spent()
+        while !self.turn.applying.has_spent_twice_budget()
             && let Some(mut response) = self.applying.responses.pop_front()
         {
             // A deposed leader has no request token left: it has already answered its clients with `Response::Unknown`.
@@ -379,7 +379,7 @@ impl<S: StateMachine> Engine<S> {
                     results.iter_mut().flatten().for_each(S::tell);
                 }
             }
-            self.turn.applying.add(Work::bounded(wanted.len() as u64));
+            self.turn.applying.add(WorkAmount::from_bounded_units(wanted.len() as u64));
             self.respond_with_bodies(token, response, wanted, effects);
         }
     }

@@ -1,7 +1,7 @@
 //! Serves the requests of a client that downloads a backup.
 //!
 //! Owns the pin, which protects the snapshot and the records of a backup: while it is set, no further snapshot is taken
-//! and nothing is purged or released. The pin ends on the client's request, after [`limits::BACKUP_PATIENCE`] without a
+//! and nothing is purged or released. The pin ends on the client's request, after [`limits::BACKUP_IDLE_TIMEOUT`] without a
 //! request, or when a leader's snapshot is installed. Never trusts a client: a read request is bounded in count and
 //! bytes, and a record that is not here is just reported as absent.
 //!
@@ -9,7 +9,7 @@
 
 use super::fetches::{FetchPurpose, take_consecutive_range};
 use super::{Effect, Effects, Engine, ServeResult};
-use crate::api::{BackupAnswer, BackupRequest, Bounded, Rejection, Response, Token};
+use crate::api::{BackupAnswer, BackupRequest, LimitedResource, Rejection, Response, Token};
 use crate::ids::LogIndex;
 use crate::limits;
 use crate::record::{RECORD_HEADER_BYTES, Record};
@@ -94,7 +94,7 @@ impl Backups {
     /// cover.
     fn renew_lease(&mut self, backup: u64, now: Micros) -> Option<LogIndex> {
         let pin = self.pin.as_mut().filter(|pin| pin.backup == backup)?;
-        pin.until = now + limits::BACKUP_PATIENCE;
+        pin.until = now + limits::BACKUP_IDLE_TIMEOUT;
         Some(pin.wanted)
     }
 }
@@ -126,7 +126,7 @@ impl<S: StateMachine> Engine<S> {
                 let index = self.backup_snapshot_index(now, backup).map_err(backup_response)?;
                 let pull = self.begin_backup_read(token, VecDeque::new())?;
                 let len = (len as usize).min(limits::SNAPSHOT_CHUNK_BYTES_MAX);
-                effects.push(self.fetches.chunk(
+                effects.push(self.fetches.read_snapshot_chunk(
                     FetchPurpose::BackupState(pull),
                     index,
                     offset,
@@ -161,7 +161,8 @@ impl<S: StateMachine> Engine<S> {
             return preparing;
         }
         let wanted = self.backups.renew_lease(backup, now).unwrap_or(self.applied_index);
-        self.backups.pin = Some(BackupPin { backup, wanted, until: now + limits::BACKUP_PATIENCE });
+        self.backups.pin =
+            Some(BackupPin { backup, wanted, until: now + limits::BACKUP_IDLE_TIMEOUT });
         match self.raft.snapshot().filter(|meta| meta.last.index >= wanted) {
             Some(meta) => BackupAnswer::Ready { group: self.group, meta: Box::new(meta.clone()) },
             None => preparing,
@@ -181,7 +182,7 @@ impl<S: StateMachine> Engine<S> {
 
     fn begin_backup_read(&mut self, token: Token, left: VecDeque<LogIndex>) -> ServeResult<S, u64> {
         if self.backups.pulls.len() >= BACKUP_READS_MAX {
-            let (what, max) = (Bounded::WaitingRequests, BACKUP_READS_MAX as u64);
+            let (what, max) = (LimitedResource::WaitingRequests, BACKUP_READS_MAX as u64);
             return Err(Response::Rejected(Rejection::Full { what, used: max, max }));
         }
         self.backups.last_pull += 1;
@@ -204,9 +205,11 @@ impl<S: StateMachine> Engine<S> {
         match take_consecutive_range(&mut pull.left.iter().peekable())
             .filter(|_| room > 0 && !is_full)
         {
-            Some(run) => {
-                effects.push(self.fetches.entries(FetchPurpose::Backup(number), run, room))
-            }
+            Some(run) => effects.push(self.fetches.begin_entries_fetch(
+                FetchPurpose::Backup(number),
+                run,
+                room,
+            )),
             None => self.finish_backup_read(number, BackupAnswer::Records, effects),
         }
     }

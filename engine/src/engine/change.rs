@@ -117,8 +117,8 @@ impl<S: StateMachine> Engine<S> {
         Ok(())
     }
 
-    /// See [`Replica::note_places`](crate::replica::Replica::note_places).
-    pub(crate) fn note_places(&mut self, places: Vec<(NodeId, String)>) {
+    /// See [`Replica::set_node_addresses`](crate::replica::Replica::set_node_addresses).
+    pub(crate) fn set_node_addresses(&mut self, places: Vec<(NodeId, String)>) {
         self.changes.places = places;
     }
 
@@ -227,7 +227,7 @@ impl<S: StateMachine> Engine<S> {
         let tokens = self.changes.waiting.take().into_iter().chain(moves);
         respond_all(tokens, &Response::Unknown { leader }, effects);
         if !self.changes.transfers.is_empty() {
-            self.changes.transfers_until = Some(now.monotonic + self.double_election_timeout());
+            self.changes.transfers_until = Some(now.monotonic + self.twice_election_timeout());
         }
     }
 

@@ -17,7 +17,7 @@ use core::ops::Range;
 
 /// How many bytes may be read ahead for each byte delivered. With 2, entries are still read whole when the queue being
 /// consumed holds only half of their bytes.
-const CREDIT_PER_BYTE: usize = 2;
+const READ_AHEAD_FACTOR: usize = 2;
 
 /// The read-ahead budget: bytes that may be read in addition to those that pending responses need.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ impl ReadAheadCredit {
     /// Increases the read-ahead budget after `body_bytes` were delivered from the disk, or from the cache of fetched
     /// entries.
     pub(super) fn add_for_delivery(&mut self, body_bytes: usize) {
-        self.0 = READ_CREDIT_BYTES_MAX.cap(self.0 + CREDIT_PER_BYTE * body_bytes);
+        self.0 = READ_CREDIT_BYTES_MAX.cap(self.0 + READ_AHEAD_FACTOR * body_bytes);
     }
 }
 

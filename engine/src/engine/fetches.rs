@@ -62,7 +62,7 @@ impl Fetches {
     }
 
     /// Begins a read of `entries`, which may stop after `bytes_max`.
-    pub(super) fn entries<R>(
+    pub(super) fn begin_entries_fetch<R>(
         &mut self,
         purpose: FetchPurpose,
         entries: Range<LogIndex>,
@@ -72,8 +72,12 @@ impl Fetches {
         Effect::Fetch(Fetch { id: self.begin(purpose), first, end, bytes_max })
     }
 
-    fn bodies<R>(&mut self, entries: Range<LogIndex>) -> Effect<R> {
-        self.entries(FetchPurpose::Bodies(entries.clone()), entries, limits::DELIVERY_BYTES_TARGET)
+    fn fetch_bodies_effect<R>(&mut self, entries: Range<LogIndex>) -> Effect<R> {
+        self.begin_entries_fetch(
+            FetchPurpose::Bodies(entries.clone()),
+            entries,
+            limits::DELIVERY_BYTES_TARGET,
+        )
     }
 
     pub(super) fn is_for_bodies(&self, id: FetchId) -> bool {
@@ -82,7 +86,7 @@ impl Fetches {
 
     /// Begins a read of a chunk of the snapshot whose last entry is `index`.
     #[cold]
-    pub(super) fn chunk<R>(
+    pub(super) fn read_snapshot_chunk<R>(
         &mut self,
         purpose: FetchPurpose,
         index: LogIndex,
@@ -346,7 +350,7 @@ impl<S: StateMachine> Engine<S> {
         }
         let mut to_fetch = to_fetch.iter().peekable();
         while let Some(run) = take_consecutive_range(&mut to_fetch) {
-            effects.push(self.fetches.bodies(run));
+            effects.push(self.fetches.fetch_bodies_effect(run));
         }
     }
 
@@ -405,20 +409,28 @@ impl<S: StateMachine> Engine<S> {
         let last = LogIndex(first.0 + bounds::APPEND_RECORDS_MAX.get() as u64 - 1);
         let end = last.min(self.raft.durable_index()).next();
         let purpose = FetchPurpose::Follower(follower);
-        effects.push(self.fetches.entries(purpose, first..end, bounds::APPEND_BYTES_TARGET.get()));
+        effects.push(self.fetches.begin_entries_fetch(
+            purpose,
+            first..end,
+            bounds::APPEND_BYTES_TARGET.get(),
+        ));
     }
 
-    pub(super) fn may_fetch_to_apply(&self, first: LogIndex) -> bool {
+    pub(super) fn may_fetch_for_apply(&self, first: LogIndex) -> bool {
         !self.fetches.is_applying && !self.repair.is_missing(first)
     }
 
     #[cold]
-    pub(super) fn fetch_to_apply(&mut self, first: LogIndex, effects: &mut Effects<S>) {
-        if self.may_fetch_to_apply(first) {
+    pub(super) fn fetch_for_apply(&mut self, first: LogIndex, effects: &mut Effects<S>) {
+        if self.may_fetch_for_apply(first) {
             self.fetches.is_applying = true;
             let run = first..self.raft.commit_index().next();
             let bytes_max = bounds::APPLY_BYTES_PER_TURN.get();
-            effects.push(self.fetches.entries(FetchPurpose::Apply(first), run, bytes_max));
+            effects.push(self.fetches.begin_entries_fetch(
+                FetchPurpose::Apply(first),
+                run,
+                bytes_max,
+            ));
         }
     }
 
@@ -438,9 +450,9 @@ impl<S: StateMachine> Engine<S> {
                 self.raft.on_fetched(follower, records, &mut self.outputs);
             }
             FetchPurpose::Member(member) => self.on_fetched_for_member(member, records, effects),
-            FetchPurpose::Apply(first) => self.on_fetched_to_apply(first, records),
+            FetchPurpose::Apply(first) => self.on_fetched_for_apply(first, records),
             FetchPurpose::Bodies(run) => self.on_bodies_fetched(run, &records, effects),
-            FetchPurpose::Relocation => self.on_fetched_to_relocate(&records),
+            FetchPurpose::Relocation => self.on_relocation_records_fetched(&records),
         }
         if self.failure.is_some() {
             return;
@@ -448,7 +460,7 @@ impl<S: StateMachine> Engine<S> {
         self.process_raft_outputs(now, effects);
     }
 
-    fn on_fetched_to_apply(&mut self, first: LogIndex, records: Vec<Record>) {
+    fn on_fetched_for_apply(&mut self, first: LogIndex, records: Vec<Record>) {
         self.fetches.is_applying = false;
         if self.is_installing() {
             return;
@@ -495,7 +507,7 @@ impl<S: StateMachine> Engine<S> {
     /// Starts a read of entry `index` if a pending response needs it.
     pub(super) fn fetch_if_awaited(&mut self, index: LogIndex, effects: &mut Effects<S>) {
         if self.bodies.asked.contains_key(&index) {
-            effects.push(self.fetches.bodies(index..index.next()));
+            effects.push(self.fetches.fetch_bodies_effect(index..index.next()));
         }
     }
 
@@ -523,7 +535,7 @@ impl<S: StateMachine> Engine<S> {
             run.start = index.next();
         }
         if !run.is_empty() {
-            effects.push(self.fetches.bodies(run));
+            effects.push(self.fetches.fetch_bodies_effect(run));
         }
         self.process_raft_outputs(now, effects);
     }
@@ -548,7 +560,7 @@ impl<S: StateMachine> Engine<S> {
             next = next.next();
         }
         if next < run.end {
-            effects.push(self.fetches.bodies(next..run.end));
+            effects.push(self.fetches.fetch_bodies_effect(next..run.end));
         }
     }
 }

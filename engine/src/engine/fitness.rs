@@ -38,7 +38,7 @@ pub(super) struct HealthMonitor {
 
 impl HealthMonitor {
     /// Whether the next check is due.
-    pub(super) fn is_due(&self, now: Now, is_incomplete: bool) -> bool {
+    pub(super) fn is_check_due(&self, now: Now, is_incomplete: bool) -> bool {
         now.monotonic >= self.look_at || is_incomplete != self.is_incomplete
     }
 

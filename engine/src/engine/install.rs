@@ -159,7 +159,12 @@ impl<S: StateMachine> Engine<S> {
                 RESTORE_STEPS_PER_TURN.note_if(!restorer.needs_input());
                 if let Some((offset, len)) = restorer.next_chunk_range().filter(|_| read.is_none())
                 {
-                    effects.push(self.fetches.chunk(FetchPurpose::Install, index, offset, len));
+                    effects.push(self.fetches.read_snapshot_chunk(
+                        FetchPurpose::Install,
+                        index,
+                        offset,
+                        len,
+                    ));
                     *read = Some((self.fetches.last_id(), len));
                 }
             }
@@ -194,7 +199,7 @@ impl<S: StateMachine> Engine<S> {
         self.charge_bounded_work(weighed.len() as u64);
         for index in entries.into_iter().chain(weighed.into_iter().map(|(index, _)| index)) {
             self.live.mark_referenced(index);
-            if index <= self.live.base() {
+            if index <= self.live.log_base_index() {
                 before_log.insert(index);
             }
         }
@@ -210,7 +215,7 @@ impl<S: StateMachine> Engine<S> {
     /// Checks the store for needed entries in the next range of indices, up to `end` at most, like an
     /// [`Effect::Settle`]. The callback `settle` gets the range and its needed entries, and returns those that the
     /// store lacks.
-    pub(crate) fn settle_range(
+    pub(crate) fn check_next_store_range(
         &mut self,
         end: Option<LogIndex>,
         settle: impl FnOnce(Range<LogIndex>, &[LogIndex]) -> Vec<LogIndex>,
@@ -260,7 +265,7 @@ impl<S: StateMachine> Engine<S> {
         sessions: Sessions<S::Reply>,
     ) {
         self.sessions = sessions;
-        self.adopt_agreement(index, agreed.agreement_or_initial(&self.limits));
+        self.apply_level_and_settings(index, agreed.agreement_or_initial(&self.limits));
         self.adopt_timeline(agreed.timeline);
         self.space.shortage = shortage;
         self.stamping.bounds = agreed.stamp_bounds;

@@ -7,7 +7,7 @@
 //! `timekeeping::trust` for how far it may leap.
 
 use super::Engine;
-use crate::agreement::LEVEL_TIMELINE;
+use crate::agreement::LEVEL_WITH_TIME_JUMPS;
 use crate::api::{AskError, Token};
 use crate::hlc::Hlc;
 use crate::limits::bounds::LEAP_MILLIS_MAX;
@@ -35,7 +35,7 @@ pub(super) struct LogTimeJumpState {
     /// Whether this process has initialised its log time since it started.
     is_settled: bool,
     /// Whether the initialisation of log time must be repeated once the cluster supports clock synchronisation
-    /// (`LEVEL_TIME`). Set if log time was initialised, or taken from a peer's timestamps, before then, and this
+    /// (`LEVEL_WITH_TIME_EXCHANGE`). Set if log time was initialised, or taken from a peer's timestamps, before then, and this
     /// process has timestamped no commands.
     is_provisional: bool,
     /// Whether this process has seen a timestamp issued by another member.
@@ -81,11 +81,11 @@ impl<S: StateMachine> Engine<S> {
     }
 
     fn cluster_supports_timeline(&self) -> bool {
-        self.agreement().level >= LEVEL_TIMELINE
+        self.agreement().level >= LEVEL_WITH_TIME_JUMPS
     }
 
     /// Whether this process has initialised its log time. A provisional value stops counting once the cluster reaches
-    /// `LEVEL_TIME`.
+    /// `LEVEL_WITH_TIME_EXCHANGE`.
     #[inline]
     pub(super) fn is_log_time_initialised(&self) -> bool {
         self.leaps.is_settled && !(self.leaps.is_provisional && self.cluster_supports_timekeeping())
@@ -132,7 +132,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     fn set_log_time(&mut self, now: Now, log: Micros) {
-        self.clock.set(self.time.steady(now), log);
+        self.clock.step_log_time(self.time.steady(now), log);
         self.leaps.is_settled = true;
         self.leaps.is_provisional = !self.cluster_supports_timekeeping() && !self.leaps.has_served;
         self.leaps.waits_until = None;
@@ -225,7 +225,7 @@ impl<S: StateMachine> Engine<S> {
         token: Token,
         request: TimeRequest,
     ) -> Result<(), AskError> {
-        self.check_level(now, LEVEL_TIMELINE)?;
+        self.check_level(now, LEVEL_WITH_TIME_JUMPS)?;
         self.check_may_append_control_entry()?;
         if self.is_waiting_for_cluster_time(now) {
             return Err(AskError::Pending);

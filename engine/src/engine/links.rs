@@ -23,7 +23,7 @@ impl<S: StateMachine> Engine<S> {
         let membership = self.raft.membership();
         self.moved_at.insert(node, now.monotonic);
         self.moved_at.retain(|node, _| membership.contains(*node));
-        self.repair.extend_request_timeout(node, now.monotonic + self.double_election_timeout());
+        self.repair.extend_request_timeout(node, now.monotonic + self.twice_election_timeout());
         // Raft's outputs stay queued until the next `Input::Turn` handles them.
         self.raft.on_bytes_moving(node, now.monotonic, &mut self.outputs);
     }
@@ -44,7 +44,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Twice the election timeout: how long applying may stall before this member is unfit to lead. Also the timeout of
     /// other waits for peers, such as a transfer request's wait for the new leader.
-    pub(super) fn double_election_timeout(&self) -> Micros {
+    pub(super) fn twice_election_timeout(&self) -> Micros {
         self.raft.election_timeout() + self.raft.election_timeout()
     }
 }

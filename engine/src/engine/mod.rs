@@ -65,7 +65,7 @@ use crate::session::Sessions;
 use crate::state_machine::{RestoreError, StateMachine};
 use crate::time::{Micros, Now};
 use crate::timekeeping::Timekeeper;
-use crate::work::{Meter, Work};
+use crate::work::{WorkAmount, WorkMeter};
 use access::AccessState;
 use agreement::AgreementState;
 use alloc::boxed::Box;
@@ -85,7 +85,7 @@ use propose::Proposals;
 use read::ReadQueue;
 use reclaim::ReclaimSchedule;
 use referenced::ReferencedEntries;
-use relocation::Relocation;
+use relocation::RelocationPass;
 use repair::Repair;
 use repair_server::RepairServer;
 use snapshots::Snapshots;
@@ -124,15 +124,15 @@ pub struct Engine<S: StateMachine> {
     applying: ApplyState<S::Reply>,
     turn: Turn,
     /// Meters the work that the engine itself does, apart from the state machine.
-    work: Meter,
-    turn_work: Work,
+    work: WorkMeter,
+    turn_work: WorkAmount,
     proposals: Proposals,
     reads: ReadQueue,
     bodies: PendingBodyReads<S::Reply>,
     fetches: Fetches,
     read_credit: ReadAheadCredit,
     live: ReferencedEntries,
-    relocation: Relocation,
+    relocation: RelocationPass,
     repair: Repair,
     serving: RepairServer,
     /// The time of the last `Input::Turn`.
@@ -229,15 +229,15 @@ impl<S: StateMachine> Engine<S> {
             memory: BTreeMap::new(),
             applying: ApplyState::default(),
             turn: Turn::default(),
-            work: Meter::default(),
-            turn_work: Work::default(),
+            work: WorkMeter::default(),
+            turn_work: WorkAmount::default(),
             proposals: Proposals::default(),
             reads: ReadQueue::default(),
             bodies: PendingBodyReads::default(),
             fetches: Fetches::default(),
             read_credit: ReadAheadCredit::default(),
             live: ReferencedEntries::default(),
-            relocation: Relocation::default(),
+            relocation: RelocationPass::default(),
             repair: Repair::default(),
             serving: RepairServer::default(),
             turned_at: now.monotonic,
@@ -274,8 +274,8 @@ impl<S: StateMachine> Engine<S> {
             }
             Input::Missing(indices) => self.on_missing(&indices),
             Input::SnapshotDamaged(index) => self.on_snapshot_damaged(index),
-            Input::Archived(indices) => self.on_archived(&indices, effects),
-            Input::Sparse(entries) => self.on_sparse(&entries),
+            Input::Archived(indices) => self.on_repaired_records_durable(&indices, effects),
+            Input::Sparse(entries) => self.on_sparse_entries(&entries),
             Input::SnapshotSaved(index) => self.on_snapshot_saved(index),
             Input::SnapshotRead { id, bytes } => self.on_snapshot_read(now, id, bytes, effects),
             Input::Fetched { id, records } => self.on_fetched(now, id, records, effects),
@@ -288,7 +288,7 @@ impl<S: StateMachine> Engine<S> {
         match message.body {
             Body::RecordsRequest { indices } => self.on_records_request(from, indices, effects),
             Body::Records { records, absent, applied } => {
-                self.on_records(now.monotonic, from, records, &absent, applied, effects);
+                self.on_repair_response(now.monotonic, from, records, &absent, applied, effects);
             }
             // All messages other than repair messages go to Raft, which matches on them exhaustively.
             _ => {
@@ -384,7 +384,7 @@ impl<S: StateMachine> Engine<S> {
 
     fn check_health(&mut self, now: Now) {
         let is_incomplete = self.repair.missing_count() > 0 || self.is_installing();
-        if !self.fitness.is_due(now, is_incomplete) {
+        if !self.fitness.is_check_due(now, is_incomplete) {
             return;
         }
         let applied = self.applied_index;
@@ -396,7 +396,7 @@ impl<S: StateMachine> Engine<S> {
             now,
             applied,
             commit,
-            self.double_election_timeout(),
+            self.twice_election_timeout(),
             is_incomplete,
             cluster,
         );
@@ -456,7 +456,7 @@ impl<S: StateMachine> Engine<S> {
             }
             Output::ReadSnapshot { follower, index, offset, len } => {
                 let purpose = FetchPurpose::Snapshot(follower, index, offset);
-                effects.push(self.fetches.chunk(purpose, index, offset, len));
+                effects.push(self.fetches.read_snapshot_chunk(purpose, index, offset, len));
             }
             Output::WantSnapshot { at_least } => self.snapshots.request_snapshot_covering(at_least),
             Output::Install(snapshot) => self.install_in_memory_snapshot(*snapshot, effects),
@@ -606,7 +606,7 @@ impl<S: StateMachine> Engine<S> {
         &self.raft
     }
 
-    pub(crate) fn remember_vouched(&mut self, by: BTreeMap<NodeId, LogPosition>) {
+    pub(crate) fn merge_reported_positions(&mut self, by: BTreeMap<NodeId, LogPosition>) {
         self.raft.note_vouched(by);
     }
 
@@ -638,7 +638,7 @@ impl<S: StateMachine> Engine<S> {
     pub fn check_latest(&self) {
         self.raft.check_invariants();
         assert!(self.applied_index <= self.raft.commit_index(), "applied_within_commit");
-        assert!(self.clock.last() >= self.newest_stamp(), "clock_at_or_after_log");
+        assert!(self.clock.last() >= self.newest_entry_timestamp(), "clock_at_or_after_log");
         self.proposals.check_invariants(self.raft.is_leader(), self.raft.last_index());
     }
 }

@@ -4,7 +4,7 @@
 //! Next: `apply` answers them.
 
 use super::{Effects, Engine, ServeResult, not_leader, respond_all};
-use crate::api::{Bounded, Rejection, Response, Token};
+use crate::api::{LimitedResource, Rejection, Response, Token};
 use crate::block::{Block, BlockKind, LENGTH_BYTES};
 use crate::ids::{LogIndex, NodeId, UserId};
 use crate::limits::bounds;
@@ -74,7 +74,7 @@ impl<S: StateMachine> Engine<S> {
         let max = self.limits.uncommitted_bytes_max as u64;
         let used = (self.proposals.uncommitted_bytes + self.proposals.batch.payload_len()) as u64;
         if bounds::UNCOMMITTED_BYTES_MAX.note_if(used >= max) {
-            let what = Bounded::UncommittedBytes;
+            let what = LimitedResource::UncommittedBytes;
             return Err(Response::Rejected(Rejection::Full { what, used, max }));
         }
         self.check_block(now, bytes)?;
@@ -103,7 +103,7 @@ impl<S: StateMachine> Engine<S> {
         let block = Block::parse(bytes).map_err(|error| {
             Response::Rejected(Rejection::Malformed { reason: error.to_string() })
         })?;
-        // Refuse a session for an unknown user. As users exist only from `LEVEL_ACCESS` on, this also keeps owned
+        // Refuse a session for an unknown user. As users exist only from `LEVEL_USER_ACCOUNTS` on, this also keeps owned
         // sessions out of the log while older builds, which cannot apply them, are members.
         if block.kind == BlockKind::OpenSession
             && block.owner() != UserId::ZERO

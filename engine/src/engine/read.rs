@@ -10,8 +10,8 @@ use super::{Effect, Effects, Engine, ServeResult, not_leader};
 use crate::access::Who;
 use crate::api::{Request, Response, Token};
 use crate::ids::{LogIndex, NodeId};
-use crate::limits::WAKE_UP_TERM;
-use crate::state_machine::{StateMachine, Watched};
+use crate::limits::LONG_POLL_HEAD_START;
+use crate::state_machine::{StateMachine, WatchOutcome};
 use crate::time::Micros;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -321,8 +321,8 @@ impl<S: StateMachine> Engine<S> {
         until: Micros,
     ) -> ServeResult<S> {
         match self.machine.watch(query) {
-            Watched::Ready | Watched::Invalid => Err(Response::Ready),
-            Watched::Wait(key) => {
+            WatchOutcome::Ready | WatchOutcome::Invalid => Err(Response::Ready),
+            WatchOutcome::Wait(key) => {
                 // Copy, so that these few bytes do not keep the whole receive buffer alive.
                 let query = Bytes::copy_from_slice(query);
                 self.reads.add_watch(token, Watch { key, until, query });
@@ -343,12 +343,12 @@ impl<S: StateMachine> Engine<S> {
         self.reads.woken = woken;
     }
 
-    /// Checks whether items were taken within `WAKE_UP_TERM` of a wake-up, and wakes more watchers if not.
+    /// Checks whether items were taken within `LONG_POLL_HEAD_START` of a wake-up, and wakes more watchers if not.
     pub(super) fn check_wake_ups(&mut self, now: Micros, effects: &mut Effects<S>) {
         while let Some((key, announced)) = self.reads.take_due_wake_up(now) {
             let Some(first) = self.ready_item_for_watcher(key) else { continue };
             let is_fetched = first.is_some() && first != announced.first;
-            let look_at = now + WAKE_UP_TERM;
+            let look_at = now + LONG_POLL_HEAD_START;
             let next = if is_fetched {
                 WakeUpCheck { look_at, first, log_end: self.raft.last_index(), wake: 1 }
             } else if self.applied_index < announced.log_end {
@@ -369,7 +369,7 @@ impl<S: StateMachine> Engine<S> {
             if !self.reads.announced.contains_key(&key)
                 && let Some(first) = self.ready_item_for_watcher(key)
             {
-                let (look_at, log_end) = (now + WAKE_UP_TERM, self.raft.last_index());
+                let (look_at, log_end) = (now + LONG_POLL_HEAD_START, self.raft.last_index());
                 self.reads
                     .schedule_wake_up_check(key, WakeUpCheck { look_at, first, log_end, wake: 1 });
             }
@@ -381,7 +381,7 @@ impl<S: StateMachine> Engine<S> {
     /// it.
     fn ready_item_for_watcher(&self, key: u64) -> Option<Option<u64>> {
         let (_, query) = self.reads.oldest_watcher(key)?;
-        let is_ready = !matches!(self.machine.watch(query), Watched::Wait(_));
+        let is_ready = !matches!(self.machine.watch(query), WatchOutcome::Wait(_));
         is_ready.then(|| self.machine.first_ready(query))
     }
 }

@@ -6,7 +6,7 @@ use crate::api::{Rejection, Request, Response, Token, TransferError};
 use crate::block::BlockBuilder;
 use crate::engine::{Config, Input};
 use crate::ids::{ClusterId, GroupId, NodeId, Sequence, SessionId};
-use crate::limits::{self, Limits, WAKE_UP_TERM};
+use crate::limits::{self, LONG_POLL_HEAD_START, Limits};
 use crate::queue::tests::message;
 use crate::queue::{Command, Query, Queues, ReceiveMode, Reply};
 use crate::raft::{Membership, Recovered};
@@ -107,7 +107,7 @@ impl SingleNode {
         self.command(&Command::Send { messages: vec![message(self.sent)] });
     }
 
-    fn take(&mut self) {
+    fn receive_and_delete(&mut self) {
         self.command(&Command::Receive { queue: "q".into(), max: 1, mode: ReceiveMode::Take });
     }
 }
@@ -116,7 +116,7 @@ impl SingleNode {
 fn whoever_hangs_keeps_no_message_from_the_next_in_line() {
     let mut alone = SingleNode::with_message_for(3);
     assert_eq!(alone.woken, [1]);
-    alone.wait(Micros(WAKE_UP_TERM.0 - 1));
+    alone.wait(Micros(LONG_POLL_HEAD_START.0 - 1));
     assert_eq!(alone.woken, [1], "the first watcher still has time");
     let deadline = alone.engine.next_deadline().unwrap();
     assert!(deadline <= alone.now.monotonic + Micros(1), "the engine asks to be woken for it");
@@ -127,15 +127,15 @@ fn whoever_hangs_keeps_no_message_from_the_next_in_line() {
 #[test]
 fn a_hundred_that_are_gone_hold_a_message_up_for_seconds_at_most() {
     let mut alone = SingleNode::with_message_for(101);
-    (0..7).for_each(|_| alone.wait(WAKE_UP_TERM));
+    (0..7).for_each(|_| alone.wait(LONG_POLL_HEAD_START));
     assert_eq!(alone.woken, (1..=101).collect::<Vec<_>>());
 }
 
 #[test]
 fn a_message_that_is_fetched_wakes_nobody_else() {
     let mut alone = SingleNode::with_message_for(3);
-    alone.take();
-    (0..5).for_each(|_| alone.wait(WAKE_UP_TERM));
+    alone.receive_and_delete();
+    (0..5).for_each(|_| alone.wait(LONG_POLL_HEAD_START));
     assert_eq!(alone.woken, [1]);
     assert_eq!(alone.engine.reads.looks.len(), 0, "there is nothing to look at again");
 }
@@ -144,9 +144,9 @@ fn a_message_that_is_fetched_wakes_nobody_else() {
 fn a_queue_that_is_never_empty_wakes_one_for_each_message_while_they_are_fetched() {
     let mut alone = SingleNode::with_message_for(100);
     for _ in 0..50 {
-        alone.wait(Micros(WAKE_UP_TERM.0 / 4));
+        alone.wait(Micros(LONG_POLL_HEAD_START.0 / 4));
         alone.send();
-        alone.take();
+        alone.receive_and_delete();
     }
     assert_eq!(alone.woken.len(), 51);
 }
@@ -155,7 +155,7 @@ fn a_queue_that_is_never_empty_wakes_one_for_each_message_while_they_are_fetched
 fn those_who_are_gone_are_not_woken_and_their_bytes_are_free() {
     let mut alone = SingleNode::with_message_for(3);
     alone.step(Input::Forget { token: Token(2) });
-    alone.wait(WAKE_UP_TERM);
+    alone.wait(LONG_POLL_HEAD_START);
     assert_eq!(alone.woken, [1, 3]);
     assert_eq!(
         (alone.engine.reads.pending_request_count(), alone.engine.reads.waiting_bytes()),

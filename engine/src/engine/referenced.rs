@@ -10,7 +10,7 @@ use super::index_set::IndexSet;
 use crate::ids::LogIndex;
 use crate::limits::bounds::{PASSED_PER_TURN_MAX, WEIGHED_AT_ONCE_MAX};
 use crate::state_machine::{BodyChanges, StateMachine};
-use crate::work::Meter;
+use crate::work::WorkMeter;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
@@ -76,7 +76,7 @@ impl ReferencedEntries {
         pinned: &BTreeSet<LogIndex>,
     ) -> Self {
         let mut live = Self { base, first_word: base.next().0 / WORD_BITS, ..Self::default() };
-        entries.iter().filter(|index| **index > base).for_each(|index| live.set(*index, true));
+        entries.iter().filter(|index| **index > base).for_each(|index| live.set_live(*index, true));
         let is_only_pinned = |index: &&LogIndex| entries.binary_search(index).is_err();
         live.ended = pinned.range(..=base).filter(is_only_pinned).copied().collect();
         live
@@ -92,7 +92,7 @@ impl ReferencedEntries {
     /// Marks the entry as referenced by the state machine.
     pub(super) fn mark_referenced(&mut self, index: LogIndex) {
         if index > self.base {
-            self.set(index, true);
+            self.set_live(index, true);
         } else {
             self.ended.remove(&index);
         }
@@ -106,7 +106,7 @@ impl ReferencedEntries {
         self.ended.range(from..).copied()
     }
 
-    fn set(&mut self, index: LogIndex, is_live: bool) {
+    fn set_live(&mut self, index: LogIndex, is_live: bool) {
         let word = usize::try_from(index.0 / WORD_BITS - self.first_word).expect("within the log");
         if word >= self.words.len() {
             self.words.resize(word + 1, 0);
@@ -119,7 +119,7 @@ impl ReferencedEntries {
         }
     }
 
-    fn is_set(&self, index: LogIndex) -> bool {
+    fn is_bit_set(&self, index: LogIndex) -> bool {
         let word = (index.0 / WORD_BITS).checked_sub(self.first_word);
         let word = word.and_then(|word| self.words.get(usize::try_from(word).ok()?));
         word.is_some_and(|word| word >> (index.0 % WORD_BITS) & 1 == 1)
@@ -132,7 +132,7 @@ impl ReferencedEntries {
                 pass.pinned.insert(index);
             }
             if index > self.base {
-                self.set(index, false);
+                self.set_live(index, false);
             } else {
                 self.ended.insert(index);
                 self.unweighed.push(index);
@@ -149,13 +149,13 @@ impl ReferencedEntries {
     }
 
     /// The last index before the log's first entry, as last reported to the store.
-    pub(super) fn base(&self) -> LogIndex {
+    pub(super) fn log_base_index(&self) -> LogIndex {
         self.base
     }
 
     /// Whether the state machine refers to the entry. The entry must be applied, and archived if it precedes the log.
     pub(super) fn is_referenced(&self, index: LogIndex) -> bool {
-        if index > self.base { self.is_set(index) } else { !self.ended.contains(&index) }
+        if index > self.base { self.is_bit_set(index) } else { !self.ended.contains(&index) }
     }
 
     /// Returns the state of the purge that makes `first` the log's first entry, starting it if it is not in progress.
@@ -184,7 +184,7 @@ impl ReferencedEntries {
 
     /// Does one turn's worth of the purge, once the entries that replies refer to are known. The last call ends the
     /// purge.
-    fn run_purge_step(&mut self, work: &Meter) -> ArchiveChanges {
+    fn run_purge_step(&mut self, work: &WorkMeter) -> ArchiveChanges {
         let mut changes = ArchiveChanges::default();
         let Some(mut pass) = self.pass.take() else { return changes };
         let ration = PASSED_PER_TURN_MAX.get();
@@ -200,7 +200,7 @@ impl ReferencedEntries {
         let first = pass.first.min(LogIndex(before.0 + ration as u64));
         work.charge_with_limit(first.0.saturating_sub(before.0), ration as u64);
         for index in (before.0..first.0).map(LogIndex) {
-            if self.is_set(index) {
+            if self.is_bit_set(index) {
                 changes.keep.push(index);
             } else if pass.pinned.contains(index) {
                 changes.keep.push(index);
@@ -223,7 +223,7 @@ impl<S: StateMachine> Engine<S> {
     /// Collects the state machine's changes to the set of referenced entries, if many may have accumulated.
     pub(super) fn update_referenced_entries_if_due(&mut self) {
         let is_busy =
-            !self.machine.is_tidy() || self.turn.applying.units() >= REFERENCE_UPDATE_INTERVAL;
+            !self.machine.is_tidy() || self.turn.applying.work_units() >= REFERENCE_UPDATE_INTERVAL;
         if is_busy || self.applied_index.0 - self.live.noted_index.0 >= REFERENCE_UPDATE_INTERVAL {
             self.update_referenced_entries();
         }
@@ -240,7 +240,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Rebuilds the set after a restore, for a log that begins after `base`. Returns the needed entries up to `base`,
     /// ascending.
-    pub(super) fn rebuild_referenced(&mut self, base: LogIndex) -> Vec<LogIndex> {
+    pub(super) fn rebuild_referenced_entries(&mut self, base: LogIndex) -> Vec<LogIndex> {
         // Drain pending changes, so that only later ones reach the rebuilt set.
         self.update_referenced_entries();
         let mut entries = Vec::new();
@@ -333,7 +333,7 @@ mod tests {
     ) -> ArchiveChanges {
         pinned.iter().for_each(|index| live.begin_or_resume_purge(first).pinned.insert(*index));
         live.begin_or_resume_purge(first);
-        live.run_purge_step(&Meter::default())
+        live.run_purge_step(&WorkMeter::default())
     }
 
     #[test]

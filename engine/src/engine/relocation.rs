@@ -60,7 +60,7 @@ enum Stage {
 
 /// The state of the current relocation pass, which copies live bodies out of mostly unreferenced entries.
 #[derive(Debug, Default)]
-pub(super) struct Relocation {
+pub(super) struct RelocationPass {
     stage: Stage,
     /// The entries to relocate: those in which most bytes are no longer referenced.
     sparse: BTreeSet<LogIndex>,
@@ -76,7 +76,7 @@ pub(super) struct Relocation {
     appended: LogIndex,
 }
 
-impl Relocation {
+impl RelocationPass {
     /// Starts a relocation pass after a log purge, unless one is running.
     pub(super) fn begin(&mut self, budget_bytes: u64) {
         if self.stage == Stage::Resting {
@@ -172,7 +172,7 @@ impl<S: StateMachine> Engine<S> {
             return;
         }
         if !self.raft.is_leader() || self.raft.transferring_to().is_some() {
-            self.relocation = Relocation::default();
+            self.relocation = RelocationPass::default();
             return;
         }
         match self.relocation.stage {
@@ -189,7 +189,7 @@ impl<S: StateMachine> Engine<S> {
             return self.relocation.finish_sparse_scan(self.limits.slack_bytes / 8);
         }
         self.relocation.stage = Stage::Weighing(at + 1);
-        let base = self.live.base();
+        let base = self.live.log_base_index();
         entries.retain(|(index, _)| *index <= base && !self.repair.is_missing(*index));
         let is_short = self.disk_space().is_short;
         let parts = if is_short { SPARSE_DIVISOR_LOW_SPACE } else { SPARSE_DIVISOR };
@@ -199,7 +199,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Records the mostly unreferenced entries that the store found, each with its number of unreferenced bytes.
-    pub(super) fn on_sparse(&mut self, sparse: &[(LogIndex, u64)]) {
+    pub(super) fn on_sparse_entries(&mut self, sparse: &[(LogIndex, u64)]) {
         for (index, dead_bytes) in sparse {
             self.relocation.dead_bytes += dead_bytes;
             self.relocation.sparse.insert(*index);
@@ -211,7 +211,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Whether the relocation pass can make progress in the next turn.
     pub(super) fn is_relocation_ready(&self) -> bool {
-        let Relocation { stage, is_reading, appended, .. } = self.relocation;
+        let RelocationPass { stage, is_reading, appended, .. } = self.relocation;
         match stage {
             Stage::Resting => false,
             Stage::Weighing(_) => true,
@@ -229,7 +229,7 @@ impl<S: StateMachine> Engine<S> {
             let Some(record) = self.record_in_memory(index).cloned() else {
                 self.relocation.is_reading = true;
                 let (run, bytes_max) = (index..index.next(), RECORD_PAYLOAD_BYTES_MAX);
-                return effects.push(self.fetches.entries(
+                return effects.push(self.fetches.begin_entries_fetch(
                     FetchPurpose::Relocation,
                     run,
                     bytes_max,
@@ -247,7 +247,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Completes the read of a sparse entry; `records` is empty if the store lacks it.
-    pub(super) fn on_fetched_to_relocate(&mut self, records: &[Record]) {
+    pub(super) fn on_relocation_records_fetched(&mut self, records: &[Record]) {
         if core::mem::take(&mut self.relocation.is_reading) {
             records.iter().for_each(|record| self.collect_bodies(record));
         }

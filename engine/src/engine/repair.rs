@@ -193,9 +193,9 @@ impl<S: StateMachine> Engine<S> {
         let base = self.raft.base().index;
         // The log's first index can also jump without the state being restored: a received snapshot that is no newer
         // than this member's own only resets the log.
-        let has_jumped = base != self.live.base() && !self.is_purge_due();
+        let has_jumped = base != self.live.log_base_index() && !self.is_purge_due();
         if core::mem::take(&mut self.repair.wants_settling) || has_jumped {
-            let live = self.rebuild_referenced(base);
+            let live = self.rebuild_referenced_entries(base);
             effects.push(Effect::Settle { live });
         }
     }
@@ -209,12 +209,16 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// The repaired records of these entries are durable.
-    pub(super) fn on_archived(&mut self, indices: &[LogIndex], effects: &mut Effects<S>) {
+    pub(super) fn on_repaired_records_durable(
+        &mut self,
+        indices: &[LogIndex],
+        effects: &mut Effects<S>,
+    ) {
         for index in indices {
             if let Some(bytes) = self.repair.archiving.remove(index) {
                 self.repair.archiving_bytes -= bytes;
                 self.repair.forget(*index);
-                self.repair.count.add_entry();
+                self.repair.count.count_repaired_entry();
                 // A response may have started waiting for this entry after the record was evicted from the cache.
                 self.fetch_if_awaited(*index, effects);
             }
@@ -277,7 +281,7 @@ impl<S: StateMachine> Engine<S> {
                     self.repair.absent.clear();
                 }
                 self.repair.turn = turn;
-                let until = now + self.double_election_timeout();
+                let until = now + self.twice_election_timeout();
                 self.repair.asked = Some(InFlightRequest { to, until });
                 let body = Body::RecordsRequest { indices };
                 let message = Message { term: self.raft.term(), body };
@@ -291,7 +295,7 @@ impl<S: StateMachine> Engine<S> {
     /// that still waits for such an entry ran on an earlier state, and must be retried.
     fn forget_unreferenced(&mut self, effects: &mut Effects<S>) {
         self.update_referenced_entries();
-        let base = self.live.base();
+        let base = self.live.log_base_index();
         let before_log = self.repair.missing.iter_from(LogIndex::ZERO);
         let before_log = before_log.take_while(|index| *index <= base);
         let mut ended: Vec<LogIndex> =
@@ -368,7 +372,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Handles the response to a request for records.
-    pub(super) fn on_records(
+    pub(super) fn on_repair_response(
         &mut self,
         now: Micros,
         from: NodeId,

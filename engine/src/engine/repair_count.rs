@@ -54,7 +54,7 @@ impl RepairCount {
     }
 
     /// Counts one repaired entry.
-    pub(super) fn add_entry(&mut self) {
+    pub(super) fn count_repaired_entry(&mut self) {
         self.entries += 1;
     }
 }

@@ -82,7 +82,7 @@ impl<S: StateMachine> Engine<S> {
                 let run = take_consecutive_range(&mut rest).expect("`index` is left");
                 let bytes_max = bounds::APPEND_BYTES_TARGET.get() - serving.bytes;
                 self.serving.under_way.insert(to, serving);
-                return effects.push(self.fetches.entries(
+                return effects.push(self.fetches.begin_entries_fetch(
                     FetchPurpose::Member(to),
                     run,
                     bytes_max,

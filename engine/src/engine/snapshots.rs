@@ -226,9 +226,9 @@ impl<S: StateMachine> Engine<S> {
         if self.applying.has_responses() {
             return;
         }
-        let before = self.live.base().next();
+        let before = self.live.log_base_index().next();
         let Some(ArchiveChanges { keep, release }) = self.continue_purge(goal) else { return };
-        let first = self.live.base().next().min(goal);
+        let first = self.live.log_base_index().next().min(goal);
         self.forget_purged_missing_entries(before..first, &keep, &release);
         effects.push(Effect::Purge { first, keep, release });
         if !self.live.is_purging() {
@@ -335,7 +335,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Switches to streaming: snapshots are output in chunks through
     /// [`take_snapshot_writes`](Self::take_snapshot_writes), and are installed incrementally.
-    pub(crate) fn stream_snapshots(&mut self) {
+    pub(crate) fn enable_snapshot_streaming(&mut self) {
         self.snapshots.sink.is_streaming = true;
         self.raft.stream_snapshots();
     }
@@ -352,7 +352,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// The timestamp of the newest entry that is known here, in the log or in a snapshot.
-    pub(super) fn newest_stamp(&self) -> Hlc {
+    pub(super) fn newest_entry_timestamp(&self) -> Hlc {
         self.raft.last_stamp().max(self.applied_stamp)
     }
 }

@@ -120,7 +120,7 @@ impl<S: StateMachine> Engine<S> {
     /// On a leader: logs the start or the end of a cluster-wide shortage of disk space.
     pub(super) fn append_disk_shortage_change(&mut self, now: Now) {
         let Some(is_short) =
-            self.space.stable_quorum_low_on_space(self.double_election_timeout(), now.monotonic)
+            self.space.stable_quorum_low_on_space(self.twice_election_timeout(), now.monotonic)
         else {
             return;
         };
@@ -135,7 +135,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Applies a committed entry that starts or ends a shortage of disk space.
-    pub(super) fn apply_shortage(&mut self, payload: &[u8]) -> Result<Event, ApplyError> {
+    pub(super) fn apply_space_shortage(&mut self, payload: &[u8]) -> Result<Event, ApplyError> {
         self.space.shortage = match payload {
             [tag, rest @ ..] if *tag == Control::Shortage.tag() => {
                 encoding::decode("a shortage", rest)?
@@ -150,7 +150,7 @@ impl<S: StateMachine> Engine<S> {
     /// they add nothing, and the client needs their outcome.
     pub(super) fn check_space(&self, now: Now, block: &Block<'_>) -> Result<(), Rejection> {
         let opinion =
-            self.space.stable_quorum_low_on_space(self.double_election_timeout(), now.monotonic);
+            self.space.stable_quorum_low_on_space(self.twice_election_timeout(), now.monotonic);
         // Full disks may be unable to commit the entry that declares the shortage, so also refuse on the leader's own
         // assessment.
         if self.space.shortage.is_none() && opinion != Some(true) {

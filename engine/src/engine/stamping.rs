@@ -4,8 +4,8 @@
 //! stamps.
 
 use super::Engine;
-use crate::agreement::LEVEL_TIME;
-use crate::hlc::{Guide, Hlc};
+use crate::agreement::LEVEL_WITH_TIME_EXCHANGE;
+use crate::hlc::{Hlc, SlewTarget};
 use crate::ids::NodeId;
 use crate::record::compat::CONTROL_ENTRY_KIND;
 use crate::state_machine::StateMachine;
@@ -116,7 +116,7 @@ impl<S: StateMachine> Engine<S> {
 
 impl<S: StateMachine> Engine<S> {
     pub(super) fn cluster_supports_timekeeping(&self) -> bool {
-        self.agreement().level >= LEVEL_TIME
+        self.agreement().level >= LEVEL_WITH_TIME_EXCHANGE
     }
 
     pub(super) fn run_timekeeping(&mut self, now: Now) {
@@ -130,13 +130,13 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// The time source that log time follows. Without clock synchronisation it is the leader's wall clock.
-    fn time_source(&self, now: Now) -> Guide {
+    fn time_source(&self, now: Now) -> SlewTarget {
         match (self.time.is_kept(), self.is_log_time_initialised()) {
-            (true, false) => Guide::Pace(now.wall),
+            (true, false) => SlewTarget::Pace(now.wall),
             (true, true) if self.cluster_supports_timekeeping() => {
-                self.expected_log_time(now).map_or(Guide::Pace(now.wall), Guide::Time)
+                self.expected_log_time(now).map_or(SlewTarget::Pace(now.wall), SlewTarget::Time)
             }
-            (true, true) | (false, _) => Guide::Wall(now.wall),
+            (true, true) | (false, _) => SlewTarget::Wall(now.wall),
         }
     }
 
@@ -148,7 +148,8 @@ impl<S: StateMachine> Engine<S> {
     /// The range in which log time should lie now: the trusted estimate of UTC, plus log time's offset from UTC.
     pub(super) fn expected_log_time(&self, now: Now) -> Option<Claim> {
         let offset = self.utc_offset();
-        let own = || self.clock.log_time(self.time.steady(now), &Guide::Pace(now.wall)) - offset;
+        let own =
+            || self.clock.log_time(self.time.steady(now), &SlewTarget::Pace(now.wall)) - offset;
         let Claim { earliest, latest } = self.time.trusted(now, own)?;
         Some(Claim::between(earliest + offset, latest + offset))
     }
@@ -156,7 +157,7 @@ impl<S: StateMachine> Engine<S> {
     /// Advances this member's clock past the newest timestamp received from other members.
     #[inline]
     pub(super) fn observe_peer_stamps(&mut self, now: Now) {
-        let newest = self.newest_stamp();
+        let newest = self.newest_entry_timestamp();
         if newest > self.clock.last() {
             self.note_peer_stamp();
             let guide = self.time_source(now);

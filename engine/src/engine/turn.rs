@@ -7,13 +7,13 @@
 use super::Engine;
 use crate::limits::bounds::{APPLY_BYTES_PER_TURN, APPLY_WORK_PER_TURN};
 use crate::state_machine::StateMachine;
-use crate::work::Work;
+use crate::work::WorkAmount;
 
 /// The work done in this turn for one activity: applying entries, or answering queries.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct TurnStepCounter {
     units: u64,
-    /// The most work that any single step was allowed by a known limit (see `Work::allowed`). This is a maximum and not
+    /// The most work that any single step was allowed by a known limit (see `WorkAmount::allowed`). This is a maximum and not
     /// a sum, because only the last step can overrun the turn's budget.
     allowed_max: u64,
 }
@@ -21,12 +21,12 @@ pub(super) struct TurnStepCounter {
 impl TurnStepCounter {
     /// Counts one step, such as a command or a query, and the `work` that it took.
     #[inline]
-    pub(super) fn add(&mut self, work: Work) {
+    pub(super) fn add(&mut self, work: WorkAmount) {
         self.units += work.units + 1;
         self.allowed_max = self.allowed_max.max(work.allowed + 1);
     }
 
-    pub(super) fn units(&self) -> u64 {
+    pub(super) fn work_units(&self) -> u64 {
         self.units
     }
 
@@ -38,7 +38,7 @@ impl TurnStepCounter {
     /// Whether twice the turn's work budget is spent. An entry in progress may go on until then, so that only expensive
     /// entries are split across turns.
     #[inline]
-    pub(super) fn is_double_budget_spent(&self) -> bool {
+    pub(super) fn has_spent_twice_budget(&self) -> bool {
         APPLY_WORK_PER_TURN.is_reached_by(self.units / 2)
     }
 }
@@ -52,7 +52,7 @@ pub(super) struct Turn {
     pub(super) has_resumed: bool,
     pub(super) applying: TurnStepCounter,
     pub(super) querying: TurnStepCounter,
-    other: Work,
+    other: WorkAmount,
 }
 
 impl Turn {
@@ -72,13 +72,13 @@ impl<S: StateMachine> Engine<S> {
     /// Adds work to this turn's total that is limited by other means, such as by the size of an input.
     #[inline]
     pub(crate) fn charge_bounded_work(&mut self, units: u64) {
-        self.turn.other += Work::bounded(units);
+        self.turn.other += WorkAmount::from_bounded_units(units);
     }
 
     /// Discards the work metered between two turns, such as by a driver that inspects the state machine.
     pub(crate) fn discard_work(&mut self) {
         self.machine.take_work();
-        self.work.take();
+        self.work.take_work();
     }
 
     /// Totals this turn's work and resets the work budgets. Inputs before the next `Input::Turn` count towards that
@@ -87,14 +87,14 @@ impl<S: StateMachine> Engine<S> {
         self.collect_state_machine_work();
         let Turn { applying, querying, mut other, .. } = core::mem::take(&mut self.turn);
         for TurnStepCounter { units, allowed_max } in [applying, querying] {
-            other += Work { units, allowed: allowed_max };
+            other += WorkAmount { units, allowed: allowed_max };
         }
-        other += self.work.take();
+        other += self.work.take_work();
         self.turn_work = other;
     }
 
     /// The work done in the last turn, including the inputs that preceded its `Input::Turn`.
-    pub(crate) fn turn_work(&self) -> Work {
+    pub(crate) fn turn_work(&self) -> WorkAmount {
         self.turn_work
     }
 }

@@ -13,8 +13,11 @@ pub const CLUSTER: ClusterId = ClusterId([7; 16]);
 /// The id of the only Raft group in [`CLUSTER`].
 pub const GROUP: GroupId = GroupId(0);
 /// The status that a healthy follower reports to its leader, for tests that mock a replica's peers.
-pub const STANDING: Standing =
+pub const HEALTHY_FOLLOWER_STATUS: Standing =
     Standing { priority: 0, is_fit: true, is_complete: true, is_short: false, promise_ms: 0 };
+
+#[doc(hidden)]
+pub use HEALTHY_FOLLOWER_STATUS as STANDING;
 
 /// The identity of `node` in a cluster founded by the nodes 1 to `founders`. Node 1 has the address `node1:7000`.
 #[must_use]

@@ -38,7 +38,9 @@ mod requests;
 mod single;
 
 pub use cluster::Cluster;
-pub use defaults::{CLUSTER, GROUP, STANDING, clocks, config, founder};
+#[doc(hidden)]
+pub use defaults::STANDING;
+pub use defaults::{CLUSTER, GROUP, HEALTHY_FOLLOWER_STATUS, clocks, config, founder};
 pub use disk::{MemoryDisk, formatted};
 pub use feeder::Feeder;
 pub use requests::{Session, encode, message, message_id, send};

@@ -1,12 +1,15 @@
 //! The queue features that each cluster level enables. Other modules check these flags instead of comparing levels.
 
-use crate::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_LASTING_ROOMS, LEVEL_OPERATIONS, LEVEL_TIME};
+use crate::agreement::{
+    LEVEL_IDEMPOTENT_CALLS, LEVEL_LEFTOVER_REORDER_BUFFERS, LEVEL_OPERATIONS,
+    LEVEL_WITH_TIME_EXCHANGE,
+};
 
 /// The queue features that are enabled. Restoring a snapshot sets `operations` and `calls`; `reordering` is set only
 /// when the agreed cluster level is applied.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Features {
-    pub(crate) reordering: Reordering,
+    pub(crate) reordering: ReorderBufferLink,
     /// Level 7: delays, groups, deduplication keys, settling expired leases, settings, deletion and redrive.
     pub(crate) operations: bool,
     /// Level 8: idempotent calls, the limit on the state's size, and resetting a message's age.
@@ -15,7 +18,7 @@ pub(crate) struct Features {
 
 /// When a queue is linked to its reorder buffer, the hidden queue that sorts its messages by send time.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) enum Reordering {
+pub(crate) enum ReorderBufferLink {
     #[default]
     Never,
     WhileOrdered,
@@ -28,9 +31,11 @@ impl Features {
     /// The features that are enabled once the members have agreed on the cluster level `level`.
     pub(crate) fn after_agreeing_on_level(self, level: u16) -> Self {
         let reordering = match level {
-            ..LEVEL_TIME => Reordering::Never,
-            LEVEL_TIME..LEVEL_LASTING_ROOMS => Reordering::WhileOrdered,
-            LEVEL_LASTING_ROOMS.. => Reordering::Always,
+            ..LEVEL_WITH_TIME_EXCHANGE => ReorderBufferLink::Never,
+            LEVEL_WITH_TIME_EXCHANGE..LEVEL_LEFTOVER_REORDER_BUFFERS => {
+                ReorderBufferLink::WhileOrdered
+            }
+            LEVEL_LEFTOVER_REORDER_BUFFERS.. => ReorderBufferLink::Always,
         };
         let operations = self.operations || level >= LEVEL_OPERATIONS;
         Self { reordering, operations, calls: self.calls || level >= LEVEL_IDEMPOTENT_CALLS }

@@ -23,11 +23,11 @@ use crate::limits::bounds::{FREED_PER_STEP_MAX, MESSAGES_IN_CACHE_MAX, RESTORE_S
 use crate::limits::{self, Limits};
 use crate::state_machine::{
     BodyChanges, BodyRef, CommandContext, RestoreError, RestoreProgress, SnapshotReader,
-    StateMachine, Watched, read_value,
+    StateMachine, WatchOutcome, read_value,
 };
 use crate::timekeeping::Timeline;
 use crate::usage::Usage;
-use crate::work::Work;
+use crate::work::WorkAmount;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -87,7 +87,7 @@ impl Queues {
         let State { queues, accounts, .. } = &self.state;
         queues
             .find(queue)
-            .map(|queue| (accounts.bytes_of(queues, queue), queues[queue].meta.share_bytes()))
+            .map(|queue| (accounts.bytes_of(queues, queue), queues[queue].meta.quota_bytes()))
     }
 
     /// The timestamp in the receipt of the message at `position`, if it is leased or delayed.
@@ -127,12 +127,14 @@ impl Queues {
         }
         match (self.state.execute(context, request), &request.terms) {
             (Ok(response), None) => v1_codec::reply(response),
-            (Ok(response), Some(terms)) => carrier::reply(response, terms.options.is_detailed),
+            (Ok(response), Some(terms)) => {
+                carrier::response_to_reply(response, terms.options.is_detailed)
+            }
             (Err(refused), _) => carrier::refusal(refused),
         }
     }
 
-    fn answer_inquiry(&self, inquiry: &Inquiry) -> Reply {
+    fn answer_read_query(&self, inquiry: &Inquiry) -> Reply {
         let (queue, is_detailed) = match inquiry {
             Inquiry::Leases { queue, positions } => {
                 return Outcome::Leases(self.state.find_leases(queue, positions)).wrap_in_reply();
@@ -192,11 +194,15 @@ impl StateMachine for Queues {
     }
 
     #[inline]
-    fn take_work(&mut self) -> Work {
-        let Work { units, allowed } = self.state.messages.work.take();
-        let weight =
-            if MESSAGES_IN_CACHE_MAX.is_exceeded_by(self.state.messages.used()) { 2 } else { 1 };
-        Work { units: weight * units, allowed: weight * allowed }
+    fn take_work(&mut self) -> WorkAmount {
+        let WorkAmount { units, allowed } = self.state.messages.work.take_work();
+        let weight = if MESSAGES_IN_CACHE_MAX.is_exceeded_by(self.state.messages.used_slot_count())
+        {
+            2
+        } else {
+            1
+        };
+        WorkAmount { units: weight * units, allowed: weight * allowed }
     }
 
     fn permits(user: &User, command: &[u8]) -> Result<(), Denied> {
@@ -212,7 +218,7 @@ impl StateMachine for Queues {
     }
 
     fn prepare_advance(&mut self, log_time: Hlc) -> bool {
-        self.state.prepare_advance(log_time)
+        self.state.clean_up_before_advance(log_time)
     }
 
     fn advance(&mut self, index: LogIndex, log_time: Hlc) {
@@ -224,7 +230,7 @@ impl StateMachine for Queues {
     }
 
     fn tidy(&mut self) {
-        if !self.state.is_tidy() {
+        if !self.state.is_cleanup_done() {
             self.state.free_detached(FREED_PER_STEP_MAX.get());
             self.state.queues.shrink(&self.state.messages.work);
         }
@@ -232,20 +238,20 @@ impl StateMachine for Queues {
 
     #[inline]
     fn is_tidy(&self) -> bool {
-        self.state.is_tidy()
+        self.state.is_cleanup_done()
     }
 
     fn is_holding_back(&self, part: usize) -> Option<bool> {
-        self.state.is_holding_back(part)
+        self.state.is_postponing_expiry(part)
     }
 
     fn agree(&mut self, index: LogIndex, agreement: &Agreement) {
-        self.state.agree(index, agreement);
+        self.state.apply_agreement(index, agreement);
     }
 
     fn query(&self, query: &[u8]) -> Reply {
         if let Some(inquiry) = Inquiry::decode(query).filter(|_| self.state.features.operations) {
-            return self.answer_inquiry(&inquiry);
+            return self.answer_read_query(&inquiry);
         }
         match Query::decode(query) {
             Err(invalid) => Reply::Invalid(invalid),
@@ -275,14 +281,14 @@ impl StateMachine for Queues {
         reply.strip_relocated();
     }
 
-    fn watch(&self, query: &[u8]) -> Watched {
+    fn watch(&self, query: &[u8]) -> WatchOutcome {
         match Query::decode(query) {
             Ok(Query::Available { queue }) if self.state.find_ready(&queue).is_some() => {
-                Watched::Ready
+                WatchOutcome::Ready
             }
-            Ok(Query::Available { queue }) => Watched::Wait(watch_key(&queue)),
+            Ok(Query::Available { queue }) => WatchOutcome::Wait(watch_key(&queue)),
             Ok(Query::Get { .. } | Query::Browse { .. } | Query::List { .. }) | Err(_) => {
-                Watched::Invalid
+                WatchOutcome::Invalid
             }
         }
     }
@@ -310,7 +316,7 @@ impl StateMachine for Queues {
     }
 
     fn take_body_changes(&mut self, changes: &mut BodyChanges) {
-        self.state.messages.take_changes(changes);
+        self.state.messages.take_body_changes(changes);
     }
 
     fn live_entries(&self, entries: &mut Vec<LogIndex>) {
@@ -351,7 +357,7 @@ impl StateMachine for Queues {
     }
 
     fn take_woken(&mut self, keys: &mut Vec<u64>) {
-        self.state.queues.take_woken(keys);
+        self.state.queues.take_woken_keys(keys);
     }
 
     fn digest(&self) -> u64 {

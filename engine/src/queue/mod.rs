@@ -35,8 +35,10 @@ mod verbs;
 
 pub use crate::limits::DROPS_PER_ENTRY_MAX;
 pub use compat::group_header::GROUP_HEADER;
+#[doc(hidden)]
+pub use compat::reorder::ordered_queue;
 pub use compat::reorder::{
-    ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, order_by_sent_at, ordered_queue,
+    ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, order_by_sent_at, queue_and_reorder_window,
     reorder_buffer_list_cursor,
 };
 pub use compat::v1::{Command, Query, Reply};
@@ -47,8 +49,8 @@ pub use protocol::operation::{
     Action, CallId, CallOptions, Inquiry, Operation, Precondition, SendOptions, Settlement,
 };
 pub use protocol::outcome::{
-    Accepted, DeliveryInfo, Description, Detail, Lease, Outcome, QueueInfo, Redrive, RedriveState,
-    Refusal, Settled, Skipped,
+    Accepted, DeliveryInfo, Description, Lease, Outcome, OutcomeDetail, QueueInfo, Redrive,
+    RedriveSkippedMessages, RedriveState, Refusal, Settled,
 };
 #[doc(hidden)]
 pub use protocol::settings::Setting;

@@ -85,7 +85,7 @@ impl MachinePair {
         self.apply(&host::encode(&Command::Purge { queue: queue.into() }))
     }
 
-    fn check(&self) {
+    fn assert_same_state(&self) {
         let [prompt, late] = [&self.prompt.machine, &self.late.machine].map(|machine| {
             machine.check_invariants();
             let mut bytes = Vec::new();
@@ -97,7 +97,7 @@ impl MachinePair {
 
     fn check_before_purged_are_freed(&self) {
         assert!(!self.late.machine.state.detached.is_empty());
-        self.check();
+        self.assert_same_state();
     }
 }
 
@@ -144,7 +144,7 @@ fn a_purged_lease_cannot_be_settled_and_does_not_come_back() {
     twins.check_before_purged_are_freed();
     twins.wait(1_000);
     assert_eq!(["q", "other"].map(|queue| twins.late.machine.available(queue)), [0, 1]);
-    twins.check();
+    twins.assert_same_state();
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn purged_dead_letters_do_not_keep_queues_or_tombstones_alive() {
         twins.check_before_purged_are_freed();
         twins.wait(5_000);
         assert_eq!(twins.late.machine.queue_count(), 0);
-        twins.check();
+        twins.assert_same_state();
     }
 }
 
@@ -198,9 +198,9 @@ fn a_purge_up_to_an_entry_keeps_the_later_messages_and_their_groups_however_many
             twins.perform(&purge),
             Outcome::Refused(Refusal::Repeated { result: large_message_count() })
         );
-        twins.check();
+        twins.assert_same_state();
         assert_eq!(twins.late.machine.available("q"), later);
         twins.lease("q", 1_000);
-        twins.check();
+        twins.assert_same_state();
     }
 }

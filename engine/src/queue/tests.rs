@@ -9,7 +9,7 @@ use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, MessageId, Position, Term};
 use crate::limits::bounds::EXPIRIES_PER_ADVANCE_MAX;
 use crate::limits::{self, Limits};
-use crate::state_machine::{CommandContext, StateMachine, Watched};
+use crate::state_machine::{CommandContext, StateMachine, WatchOutcome};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec;
@@ -86,7 +86,7 @@ impl TestMachine {
         let mut keys = Vec::new();
         self.machine.take_woken(&mut keys);
         let watch = Query::Available { queue: "q".into() }.encode();
-        if let Watched::Wait(key) = Queues::new(&Limits::default()).watch(&watch) {
+        if let WatchOutcome::Wait(key) = Queues::new(&Limits::default()).watch(&watch) {
             assert!(keys.iter().all(|woken| *woken == key));
         }
         keys.len()
@@ -211,7 +211,7 @@ fn many_expired_ids_are_freed_incrementally_and_their_slots_reused() {
     assert_eq!(known(&fed), 2 * 4_096);
     fed.wait(1);
     fed.wait(1);
-    assert_eq!((known(&fed), fed.machine.state.messages.used()), (0, 0));
+    assert_eq!((known(&fed), fed.machine.state.messages.used_slot_count()), (0, 0));
     let capacity = fed.machine.state.messages.capacity();
     for batch in 0..3 {
         fed.send(batch * 4_096..(batch + 1) * 4_096);
@@ -425,7 +425,7 @@ fn an_unknown_tag_or_version_is_undecodable() {
     bytes.push(0);
     assert_eq!(fed.machine.validate(&bytes), Err(undecodable.clone()));
     assert_eq!(fed.machine.query(&[]), undecodable);
-    assert_eq!(fed.machine.watch(&[9, 9]), Watched::Invalid);
+    assert_eq!(fed.machine.watch(&[9, 9]), WatchOutcome::Invalid);
 }
 
 #[test]
@@ -635,7 +635,7 @@ fn the_oldest_ids_are_forgotten_early_when_too_many_are_remembered() {
     let held = fed.lease(1);
     fed.receive(30, ReceiveMode::Take);
     fed.wait(1);
-    assert_eq!(fed.machine.state.messages.used(), 1 + 10);
+    assert_eq!(fed.machine.state.messages.used_slot_count(), 1 + 10);
     let again = fed.send(0..31);
     let is_known: Vec<u64> =
         (0..).zip(&again).filter(|(_, s)| s.duplicate).map(|(n, _)| n).collect();
@@ -649,13 +649,17 @@ fn removing_messages_frees_their_queue_records_but_keeps_their_ids() {
     for from in (0..40_000).step_by(1_000) {
         fed.send(from..from + 1_000);
     }
-    let waiting = fed.machine.state.messages.queued_chunks();
+    let waiting = fed.machine.state.messages.allocated_chunk_count();
     assert!(waiting >= 39);
     while fed.machine.message_count() > 0 {
         fed.receive(4_000, ReceiveMode::Take);
     }
-    assert_eq!(fed.machine.state.messages.used(), 40_000);
-    assert_eq!(fed.machine.state.messages.queued_chunks(), 1, "only the latest chunk stays");
+    assert_eq!(fed.machine.state.messages.used_slot_count(), 40_000);
+    assert_eq!(
+        fed.machine.state.messages.allocated_chunk_count(),
+        1,
+        "only the latest chunk stays"
+    );
 }
 
 /// The prefetch must use the same id and queue as the later lookup.

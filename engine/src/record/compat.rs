@@ -26,7 +26,7 @@ impl Control {
     }
 
     /// The type of a control entry, from the first byte of its payload; `None` if it is unknown.
-    pub(crate) fn of(payload: &[u8]) -> Option<Self> {
+    pub(crate) fn from_payload(payload: &[u8]) -> Option<Self> {
         let all =
             [Self::Shortage, Self::Agreement, Self::StampBound, Self::Users, Self::TimeChange];
         all.into_iter().find(|control| payload.first() == Some(&control.tag()))

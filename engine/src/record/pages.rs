@@ -46,7 +46,7 @@ pub(crate) fn payload_bytes_max() -> usize {
 }
 
 /// Appends the page checksum table to a record. All header fields except the record's checksum must be filled in.
-pub(super) fn append_table(seed: ChecksumSeed, record: &mut Vec<u8>) {
+pub(super) fn append_checksum_table(seed: ChecksumSeed, record: &mut Vec<u8>) {
     let end = record.len();
     record.resize(end + table_bytes(end - RECORD_HEADER_BYTES), 0);
     let (before, table) = record.split_at_mut(end);

@@ -26,7 +26,7 @@ const SCRUB_ROUND_PAUSE: Micros = Micros::from_secs(60);
 
 /// A read job under way.
 #[derive(Debug)]
-pub(super) enum Read {
+pub(super) enum PendingRead {
     Entries(Fetch, ReadPlan),
     Excerpts(Fetch, ExcerptPlan),
     Snapshot(SnapshotRead),
@@ -34,7 +34,7 @@ pub(super) enum Read {
     Scrub(ScrubPlan),
 }
 
-impl Read {
+impl PendingRead {
     fn file(&self) -> FileName {
         match self {
             Self::Entries(_, plan) => plan.file(),
@@ -61,7 +61,7 @@ impl<S: StateMachine> Replica<S> {
             FetchStrategy::Excerpts(plan) => {
                 let id = self.next_job();
                 effects.push(Effect::Disk(plan.job(id)));
-                self.reads.insert(id, Read::Excerpts(fetch, plan));
+                self.reads.insert(id, PendingRead::Excerpts(fetch, plan));
             }
         }
     }
@@ -71,7 +71,7 @@ impl<S: StateMachine> Replica<S> {
         let id = self.next_job();
         match self.store.plan_read(fetch.first, end, fetch.bytes_max, id) {
             Some((job, plan)) => {
-                self.reads.insert(id, Read::Entries(fetch, plan));
+                self.reads.insert(id, PendingRead::Entries(fetch, plan));
                 effects.push(Effect::Disk(job));
             }
             None => {
@@ -85,7 +85,7 @@ impl<S: StateMachine> Replica<S> {
         let id = self.next_job();
         match self.store.plan_snapshot_read(read.index, read.offset, read.len, id) {
             Some(job) => {
-                self.reads.insert(id, Read::Snapshot(read));
+                self.reads.insert(id, PendingRead::Snapshot(read));
                 effects.push(Effect::Disk(job));
             }
             None => {
@@ -101,7 +101,7 @@ impl<S: StateMachine> Replica<S> {
         }
         let id = self.next_job();
         if let Some((job, plan)) = self.store.plan_cleaning(id) {
-            self.reads.insert(id, Read::Cleaning(plan));
+            self.reads.insert(id, PendingRead::Cleaning(plan));
             effects.push(Effect::Disk(job));
         }
     }
@@ -113,7 +113,7 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         self.scrub_at = Some(now.monotonic + SCRUB_PAUSE_MIN);
-        if self.reads.values().any(|read| matches!(read, Read::Scrub(_))) {
+        if self.reads.values().any(|read| matches!(read, PendingRead::Scrub(_))) {
             return;
         }
         let id = self.next_job();
@@ -130,14 +130,14 @@ impl<S: StateMachine> Replica<S> {
         let read_bytes: u64 = job.ops.iter().map(read_len).sum();
         let by_rate = Micros(read_bytes * 1_000_000 / self.scrub_bytes_per_second);
         self.scrub_at = Some(now.monotonic + by_round.max(by_rate).max(SCRUB_PAUSE_MIN));
-        self.reads.insert(id, Read::Scrub(plan));
+        self.reads.insert(id, PendingRead::Scrub(plan));
         effects.push(Effect::Disk(job));
     }
 
     pub(super) fn on_read(
         &mut self,
         now: Now,
-        read: Read,
+        read: PendingRead,
         result: Result<Vec<Bytes>, DiskError>,
         effects: &mut Effects<S>,
     ) {
@@ -150,27 +150,27 @@ impl<S: StateMachine> Replica<S> {
             Err(error) => return self.fail(error.to_string(), effects),
         };
         match (read, reads) {
-            (Read::Entries(fetch, plan), Some(reads)) => {
+            (PendingRead::Entries(fetch, plan), Some(reads)) => {
                 self.on_entries(fetch, &plan, &reads, effects)
             }
-            (Read::Excerpts(fetch, plan), Some(reads)) => {
+            (PendingRead::Excerpts(fetch, plan), Some(reads)) => {
                 self.on_partial_reads(now, fetch, &plan, &reads, effects)
             }
             // The file's live records have moved; retry at their new location.
-            (Read::Entries(fetch, _) | Read::Excerpts(fetch, _), None) => {
+            (PendingRead::Entries(fetch, _) | PendingRead::Excerpts(fetch, _), None) => {
                 self.begin_read(fetch, effects)
             }
-            (Read::Snapshot(SnapshotRead { id, .. }), reads) => {
+            (PendingRead::Snapshot(SnapshotRead { id, .. }), reads) => {
                 let bytes = reads.and_then(|mut reads| reads.pop()).unwrap_or_default();
                 self.engine_inputs.push_back(engine::Input::SnapshotRead { id, bytes });
             }
-            (Read::Scrub(plan), reads) => {
+            (PendingRead::Scrub(plan), reads) => {
                 let is_outdated = |record: &Record| self.engine.is_outdated(record);
                 let reads = reads.unwrap_or_default();
                 let found = self.store.take_scrubbed(&plan, &reads, is_outdated);
                 self.report_damage(found, effects);
             }
-            (Read::Cleaning(plan), reads) => {
+            (PendingRead::Cleaning(plan), reads) => {
                 let damaged = self.store.take_cleaned(&plan, &reads.unwrap_or_default());
                 self.on_damaged(&damaged, effects);
             }
@@ -180,23 +180,23 @@ impl<S: StateMachine> Replica<S> {
 
     /// Handles a read that failed with a media error. A read of several records is retried in smaller parts; a single
     /// unreadable record counts as damaged, and is fetched from another member.
-    fn on_unreadable(&mut self, now: Now, read: Read, effects: &mut Effects<S>) {
+    fn on_unreadable(&mut self, now: Now, read: PendingRead, effects: &mut Effects<S>) {
         match read {
-            Read::Entries(fetch, plan) => match plan.half() {
+            PendingRead::Entries(fetch, plan) => match plan.half() {
                 Some(end) => self.begin_read_until(fetch, end, effects),
                 None => self.on_entries(fetch, &plan, &[], effects),
             },
-            Read::Excerpts(fetch, _) => self.begin_read_until(fetch, fetch.end, effects),
-            Read::Snapshot(SnapshotRead { id, index, .. }) => {
+            PendingRead::Excerpts(fetch, _) => self.begin_read_until(fetch, fetch.end, effects),
+            PendingRead::Snapshot(SnapshotRead { id, index, .. }) => {
                 self.report_damage(Scrubbed::Snapshot(index), effects);
                 let bytes = Bytes::new();
                 self.engine_inputs.push_back(engine::Input::SnapshotRead { id, bytes });
             }
-            Read::Scrub(plan) => {
+            PendingRead::Scrub(plan) => {
                 let found = self.store.take_unscrubbed(&plan);
                 self.report_damage(found, effects);
             }
-            Read::Cleaning(plan) => {
+            PendingRead::Cleaning(plan) => {
                 let damaged = self.store.take_uncleaned(&plan);
                 self.on_damaged(&damaged, effects);
             }

@@ -46,7 +46,8 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn continue_missing_entry_check(&mut self) {
         if let Some(from) = self.engine.next_install_index_to_check() {
             let end = self.store.nth_archived(from, RESTORE_STEPS_PER_TURN.get());
-            self.engine.settle_range(end, |range, live| self.store.settle_range(range, live));
+            self.engine
+                .check_next_store_range(end, |range, live| self.store.settle_range(range, live));
         }
     }
 }

@@ -104,7 +104,7 @@ impl<'a> SnapshotReader<'a> {
     /// # Errors
     /// [`RestoreError::Damaged`].
     pub fn number(&mut self, max: u64, what: &'static str) -> Result<u64, RestoreError> {
-        let number = self.rest.number().filter(|number| *number <= max);
+        let number = self.rest.varint().filter(|number| *number <= max);
         number.ok_or_else(|| self.damaged(what))
     }
 

@@ -38,7 +38,7 @@ pub fn write_response<M: StateMachine>(
     let mut tail = TailBuilder { given, packed: Vec::new() };
     let mut answer = response_head(
         response,
-        |reply| tail.pack::<M>(&reply),
+        |reply| tail.pack_reply::<M>(&reply),
         |results, mut pack| results.into_iter().map(|it| it.map(&mut pack)).collect(),
     );
     if let Answer::Backup(_) = answer {
@@ -96,7 +96,7 @@ struct TailBuilder {
 impl TailBuilder {
     /// Appends an encoded reply and its bodies to the frame's tail, and returns the placeholder that stands for it in
     /// the frame's head.
-    fn pack<M: StateMachine>(&mut self, reply: &M::Reply) -> Reply {
+    fn pack_reply<M: StateMachine>(&mut self, reply: &M::Reply) -> Reply {
         let mut wanted = Vec::new();
         M::bodies(reply, &mut wanted);
         let own: Vec<Bytes> = self.given.by_ref().take(wanted.len()).collect();

@@ -133,7 +133,7 @@ pub fn take_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, WireError> {
 
 /// Whether `buffer` begins with a frame whose head has arrived, so that [`take_frame`] can verify its lengths.
 #[must_use]
-pub fn has_head(buffer: &[u8]) -> bool {
+pub fn has_complete_frame_head(buffer: &[u8]) -> bool {
     let head_len = buffer.first_chunk().map(|bytes| u32::from_le_bytes(*bytes) as usize);
     head_len.is_some_and(|head_len| buffer.len() >= FRAME_HEADER_BYTES.saturating_add(head_len))
 }
@@ -141,7 +141,7 @@ pub fn has_head(buffer: &[u8]) -> bool {
 /// Whether `buffer` begins with a frame whose head is complete but whose tail is not.
 #[must_use]
 pub fn is_tail_pending(buffer: &[u8]) -> bool {
-    has_head(buffer) && missing_bytes(buffer) > 0
+    has_complete_frame_head(buffer) && missing_bytes(buffer) > 0
 }
 
 /// A lower bound on the bytes that the frame at the front of `buffer` still needs. A reader reserves this much before

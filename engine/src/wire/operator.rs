@@ -24,23 +24,32 @@ use bytes::BytesMut;
 /// The first protocol version that supports administrative requests.
 pub const PROTOCOL: u16 = 2;
 /// The first protocol version with requests for the cluster's time and clock status.
-pub const PROTOCOL_TIME: u16 = 3;
+pub const PROTOCOL_WITH_TIME_REQUESTS: u16 = 3;
+
+#[doc(hidden)]
+pub use PROTOCOL_WITH_TIME_REQUESTS as PROTOCOL_TIME;
 /// The first protocol with requests about users.
 pub const PROTOCOL_ACCESS: u16 = 4;
 /// The first protocol with requests about verified senders.
-pub const PROTOCOL_SENDERS: u16 = 5;
+pub const PROTOCOL_WITH_VERIFIED_SENDERS: u16 = 5;
+
+#[doc(hidden)]
+pub use PROTOCOL_WITH_VERIFIED_SENDERS as PROTOCOL_SENDERS;
 /// The first protocol version with the requests that the web console needs.
 pub const PROTOCOL_CONSOLE: u16 = 7;
 /// The first protocol version with the request for a secret access key for AWS clients.
-pub const PROTOCOL_KEYS: u16 = 7;
+pub const PROTOCOL_WITH_ACCESS_KEYS: u16 = 7;
+
+#[doc(hidden)]
+pub use PROTOCOL_WITH_ACCESS_KEYS as PROTOCOL_KEYS;
 /// The first protocol in which a watch can be cancelled.
-pub const PROTOCOL_UNWATCH: u16 = 8;
+pub const PROTOCOL_WITH_UNWATCH: u16 = 8;
 /// The first protocol with the request for a node's election timeout.
-pub const PROTOCOL_TIMEOUT: u16 = 8;
+pub const PROTOCOL_WITH_TIMEOUT_QUERY: u16 = 8;
 /// The first protocol version with requests about resource usage and the limit on the state's size.
 pub const PROTOCOL_USAGE: u16 = 8;
 /// The first protocol version with requests about large jumps of log time.
-pub const PROTOCOL_TIMELINE: u16 = 8;
+pub const PROTOCOL_WITH_TIME_JUMPS: u16 = 8;
 
 const ADMIN_REQUEST_TAG: u8 = 2;
 const ADMIN_RESPONSE_TAG: u8 = 4;
@@ -58,10 +67,10 @@ pub enum AdminRequest {
     Agreement,
     /// An administrative change; sent to the leader. Success is reported in an ordinary response.
     Ask(Ask),
-    /// Get the cluster's current time; any node answers. Since protocol [`PROTOCOL_TIME`].
+    /// Get the cluster's current time; any node answers. Since protocol [`PROTOCOL_WITH_TIME_REQUESTS`].
     Now,
     /// The cluster time, the members' clocks and the error bounds of entry timestamps. Sent to the leader, which has
-    /// the latest bounds. Since protocol [`PROTOCOL_TIME`].
+    /// the latest bounds. Since protocol [`PROTOCOL_WITH_TIME_REQUESTS`].
     Time,
     /// The list of users; sent to the leader. This request, `Me`, `Security` and `Authority` exist since protocol
     /// [`PROTOCOL_ACCESS`].
@@ -72,10 +81,10 @@ pub enum AdminRequest {
     Security,
     /// The certificate authority that clients of this cluster should trust.
     Authority,
-    /// The range of entries whose senders are verified; any node answers. Since protocol [`PROTOCOL_SENDERS`].
+    /// The range of entries whose senders are verified; any node answers. Since protocol [`PROTOCOL_WITH_VERIFIED_SENDERS`].
     Senders,
     /// The timestamps of the leased messages at these positions; sent to the leader. Since protocol
-    /// [`PROTOCOL_SENDERS`].
+    /// [`PROTOCOL_WITH_VERIFIED_SENDERS`].
     Stamps(Vec<Position>),
     /// The clients that hold these leases; sent to the leader. This request and `Http` exist since protocol
     /// [`PROTOCOL_CONSOLE`].
@@ -83,19 +92,19 @@ pub enum AdminRequest {
     /// The URL of the node's HTTP listener.
     Http,
     /// The secret access key for AWS clients that belongs to the caller's token; any node answers. Since protocol
-    /// [`PROTOCOL_KEYS`].
+    /// [`PROTOCOL_WITH_ACCESS_KEYS`].
     SecretKey,
-    /// Cancels a long poll (watch) that was started on this connection. Since protocol [`PROTOCOL_UNWATCH`].
+    /// Cancels a long poll (watch) that was started on this connection. Since protocol [`PROTOCOL_WITH_UNWATCH`].
     Unwatch {
         /// The client's number for the watch.
         request: u64,
     },
-    /// The node's election timeout and round-trip times; any node answers. Since protocol [`PROTOCOL_TIMEOUT`].
+    /// The node's election timeout and round-trip times; any node answers. Since protocol [`PROTOCOL_WITH_TIMEOUT_QUERY`].
     Timeout,
     /// The usage and the limit of each resource pool; sent to the leader. Since protocol [`PROTOCOL_USAGE`].
     Usage,
     /// The record of log time jumps, and the state of the node's time servers; any node answers. Since protocol
-    /// [`PROTOCOL_TIMELINE`].
+    /// [`PROTOCOL_WITH_TIME_JUMPS`].
     Timeline,
 }
 
@@ -110,14 +119,14 @@ impl AdminRequest {
             | Self::Security
             | Self::Authority => PROTOCOL_ACCESS,
             Self::Usage | Self::Ask(Ask::StateBytesMax(_)) => PROTOCOL_USAGE,
-            Self::Timeline | Self::Ask(Ask::Time(_)) => PROTOCOL_TIMELINE,
+            Self::Timeline | Self::Ask(Ask::Time(_)) => PROTOCOL_WITH_TIME_JUMPS,
             Self::Agreement | Self::Ask(_) => PROTOCOL,
             Self::Holders(_) | Self::Http => PROTOCOL_CONSOLE,
-            Self::Now | Self::Time => PROTOCOL_TIME,
-            Self::Senders | Self::Stamps(_) => PROTOCOL_SENDERS,
-            Self::SecretKey => PROTOCOL_KEYS,
-            Self::Unwatch { .. } => PROTOCOL_UNWATCH,
-            Self::Timeout => PROTOCOL_TIMEOUT,
+            Self::Now | Self::Time => PROTOCOL_WITH_TIME_REQUESTS,
+            Self::Senders | Self::Stamps(_) => PROTOCOL_WITH_VERIFIED_SENDERS,
+            Self::SecretKey => PROTOCOL_WITH_ACCESS_KEYS,
+            Self::Unwatch { .. } => PROTOCOL_WITH_UNWATCH,
+            Self::Timeout => PROTOCOL_WITH_TIMEOUT_QUERY,
         }
     }
 }
@@ -182,38 +191,53 @@ pub fn write_question(out: &mut BytesMut, request: u64, question: &AdminRequest)
 
 /// Whether a client's frame is an [`AdminRequest`].
 #[must_use]
-pub fn is_question(frame: &Frame) -> bool {
+pub fn is_admin_request(frame: &Frame) -> bool {
     frame.head.first() == Some(&ADMIN_REQUEST_TAG)
 }
+
+#[doc(hidden)]
+pub use is_admin_request as is_question;
 
 /// Decodes an [`AdminRequest`] and its number.
 ///
 /// # Errors
 /// The head does not decode as an [`AdminRequest`].
-pub fn read_question(frame: &Frame) -> Result<(u64, AdminRequest), WireError> {
+pub fn read_admin_request(frame: &Frame) -> Result<(u64, AdminRequest), WireError> {
     let (_, request, question): (u8, _, _) = decode("an operator's question", &frame.head)?;
     Ok((request, question))
 }
 
+#[doc(hidden)]
+pub use read_admin_request as read_question;
+
 /// Appends the response to the [`AdminRequest`] with the number `request`.
-pub fn write_told(out: &mut BytesMut, request: u64, told: &AdminResponse) {
+pub fn write_admin_response(out: &mut BytesMut, request: u64, told: &AdminResponse) {
     write_frame(out, &(ADMIN_RESPONSE_TAG, request, told), &[], TailCheck::Frame);
 }
 
+#[doc(hidden)]
+pub use write_admin_response as write_told;
+
 /// Whether a node's frame is an [`AdminResponse`].
 #[must_use]
-pub fn is_told(frame: &Frame) -> bool {
+pub fn is_admin_response(frame: &Frame) -> bool {
     frame.head.first() == Some(&ADMIN_RESPONSE_TAG)
 }
+
+#[doc(hidden)]
+pub use is_admin_response as is_told;
 
 /// Decodes an [`AdminResponse`] and the number of its request.
 ///
 /// # Errors
 /// The head does not decode as an [`AdminResponse`].
-pub fn read_told(frame: &Frame) -> Result<(u64, AdminResponse), WireError> {
+pub fn read_admin_response(frame: &Frame) -> Result<(u64, AdminResponse), WireError> {
     let (_, request, told): (u8, _, _) = decode("an answer to an operator", &frame.head)?;
     Ok((request, told))
 }
+
+#[doc(hidden)]
+pub use read_admin_response as read_told;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
@@ -233,17 +257,21 @@ mod tests {
     #[test]
     fn no_frame_of_the_first_release_is_taken_for_one_of_these_nor_the_other_way_round() {
         let question = framed(|out| write_question(out, 7, &AdminRequest::Agreement));
-        assert!(is_question(&question) && read_client_frame(&question).is_err());
-        assert_eq!(read_question(&question).unwrap(), (7, AdminRequest::Agreement));
+        assert!(is_admin_request(&question) && read_client_frame(&question).is_err());
+        assert_eq!(read_admin_request(&question).unwrap(), (7, AdminRequest::Agreement));
         let told = AdminResponse::Refused(AskError::Pending);
-        let answer = framed(|out| write_told(out, 7, &told));
-        assert!(is_told(&answer) && read_server_frame(&answer).is_err());
-        assert_eq!(read_told(&answer).unwrap(), (7, told));
+        let answer = framed(|out| write_admin_response(out, 7, &told));
+        assert!(is_admin_response(&answer) && read_server_frame(&answer).is_err());
+        assert_eq!(read_admin_response(&answer).unwrap(), (7, told));
 
-        assert!(!is_question(&framed(|out| write_client_frame(out, &ClientFrame::Ping(2), &[]))));
+        assert!(!is_admin_request(&framed(|out| write_client_frame(
+            out,
+            &ClientFrame::Ping(2),
+            &[]
+        ))));
         let pong = |out: &mut BytesMut| {
             write_frame(out, &ServerFrame::Pong(4), &[], TailCheck::Frame);
         };
-        assert!(!is_told(&framed(pong)));
+        assert!(!is_admin_response(&framed(pong)));
     }
 }

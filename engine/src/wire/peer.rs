@@ -21,8 +21,11 @@ use bytes::{Bytes, BytesMut};
 /// The acknowledgement byte that a node sends back on an incoming connection, after the handshake. It means that data
 /// has arrived since the previous acknowledgement. A sender that gets none for too long treats the connection as dead,
 /// whatever TCP reports.
-pub const HEARD: u8 = 0;
-/// An acknowledgement byte like [`HEARD`], which also says that a long message is still arriving. Sent once a heartbeat
+pub const ACK_DATA_RECEIVED: u8 = 0;
+
+#[doc(hidden)]
+pub use ACK_DATA_RECEIVED as HEARD;
+/// An acknowledgement byte like [`ACK_DATA_RECEIVED`], which also says that a long message is still arriving. Sent once a heartbeat
 /// interval, from protocol [`PROTOCOL_LONG_FRAME_KEEPALIVE`](super::PROTOCOL_RECEIVING) on. It is sent in the opposite direction
 /// to the messages, so it is never queued behind one.
 pub const ACK_STILL_RECEIVING: u8 = 1;
@@ -133,13 +136,13 @@ pub fn write_message(out: &mut BytesMut, group: GroupId, message: &Message) {
 /// Decodes a Raft message and verifies every record in it.
 ///
 /// # Errors
-/// As for [`read_said`], or the frame is not a Raft message.
+/// As for [`read_peer_message`], or the frame is not a Raft message.
 pub fn read_message(
     seed: ChecksumSeed,
     group: GroupId,
     frame: &Frame,
 ) -> Result<Message, WireError> {
-    match read_said(seed, group, frame)? {
+    match read_peer_message(seed, group, frame)? {
         PeerMessage::Raft(message) => Ok(message),
         PeerMessage::Time(_) | PeerMessage::Memory(_) => {
             let reason = "it is about the time or memory".to_owned();
@@ -152,7 +155,7 @@ pub fn read_message(
 ///
 /// # Errors
 /// The frame is malformed, has a damaged record, or belongs to another group.
-pub fn read_said(
+pub fn read_peer_message(
     seed: ChecksumSeed,
     group: GroupId,
     frame: &Frame,
@@ -207,6 +210,9 @@ pub fn read_said(
     }
     Ok(PeerMessage::Raft(Message { term: head.term, body }))
 }
+
+#[doc(hidden)]
+pub use read_peer_message as read_said;
 
 /// Takes `count` verified records off the front of a tail.
 fn take_records(

@@ -48,7 +48,7 @@ impl ConnectParams {
 }
 
 /// The cluster connections and caches that all requests of one user share.
-pub(crate) struct Account {
+pub(crate) struct UserConnections {
     pub(crate) client: Client,
     /// `None` for unauthenticated callers and for the administrator; no per-user rights are checked for either.
     pub(crate) user: Option<User>,
@@ -74,7 +74,7 @@ pub(crate) struct CachedQueue {
     pub(crate) filled_at: Cell<Option<Instant>>,
 }
 
-impl Account {
+impl UserConnections {
     pub(crate) async fn connect(
         dial: ConnectParams,
         user: Option<User>,
@@ -150,23 +150,24 @@ impl Account {
     ) -> Result<Rc<CachedQueue>, QueueError> {
         let mut cache = self.cache.borrow_mut();
         let old = cache.remove(queue);
-        self.cache_bytes.update(|bytes| bytes - old.as_ref().map_or(0, |old| old.bytes()));
+        self.cache_bytes
+            .update(|bytes| bytes - old.as_ref().map_or(0, |old| old.estimated_memory_bytes()));
         let filled_at = Cell::new(old.and_then(|old| old.filled_at.get()));
         let known = Rc::new(CachedQueue { description: described?, filled_at });
         if bounds::DESCRIPTION_CACHE_BYTES_MAX
-            .is_exceeded_by(self.cache_bytes.get() + known.bytes())
+            .is_exceeded_by(self.cache_bytes.get() + known.estimated_memory_bytes())
         {
             cache.clear();
             self.cache_bytes.set(0);
         }
-        self.cache_bytes.update(|bytes| bytes + known.bytes());
+        self.cache_bytes.update(|bytes| bytes + known.estimated_memory_bytes());
         cache.insert(queue.to_owned(), known.clone());
         Ok(known)
     }
 }
 
 impl CachedQueue {
-    fn bytes(&self) -> usize {
+    fn estimated_memory_bytes(&self) -> usize {
         let settings = &self.description.settings;
         let pairs = settings.attributes.iter().chain(&settings.tags);
         let each = pairs.map(|(name, value)| size_of::<[String; 2]>() + name.len() + value.len());

@@ -57,7 +57,7 @@ impl Pools {
         Self { small_bytes, small: Pool::new(small), large: Pool::new(large) }
     }
 
-    pub(crate) fn of(&self, bytes: usize) -> &Pool {
+    pub(crate) fn pool_for_size(&self, bytes: usize) -> &Pool {
         if bytes <= self.small_bytes { &self.small } else { &self.large }
     }
 }
@@ -123,7 +123,7 @@ impl Budget {
     }
 
     async fn reserve(&self, bytes: usize) -> Result<MemoryReservation, Rejection> {
-        timeout(CAPACITY_WAIT_TIMEOUT, self.requests.of(bytes).reserve(bytes)).await.map_err(|_| {
+        timeout(CAPACITY_WAIT_TIMEOUT, self.requests.pool_for_size(bytes).reserve(bytes)).await.map_err(|_| {
             let reason = format!(
                 "this node had no room for a body of {bytes} bytes within {CAPACITY_WAIT_TIMEOUT:?}; try again, or try another node"
             );

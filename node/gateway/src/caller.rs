@@ -3,7 +3,7 @@
 //! Next: `account` for what the requests of a user share, `receive` and `fence` for calls that may be applied after
 //! their caller has disconnected.
 
-use crate::account::{Account, CachedQueue};
+use crate::account::{CachedQueue, UserConnections};
 use crate::budget::{Budget, CAPACITY_WAIT_TIMEOUT, SMALL_BODY_BYTES, STALL_TIMEOUT};
 use crate::exchange::Request;
 use crate::lifecycle::Lifecycle;
@@ -24,7 +24,7 @@ use tokio::time::{sleep, timeout};
 const MESSAGE_OVERHEAD_BYTES: usize = 1 << 10;
 
 /// The resources that all requests of a gateway share.
-pub(crate) struct Resources {
+pub(crate) struct SharedResources {
     pub(crate) budget: Budget,
     pub(crate) lifecycle: Lifecycle,
     /// The cluster's agreed protocol level, as last applied on this node.
@@ -37,8 +37,8 @@ pub(crate) struct Resources {
 pub(crate) struct Caller {
     /// The client for this request. Its pending calls are cancelled if the request ends first.
     pub(crate) client: Client,
-    pub(crate) account: Rc<Account>,
-    pub(crate) resources: Rc<Resources>,
+    pub(crate) account: Rc<UserConnections>,
+    pub(crate) resources: Rc<SharedResources>,
     pub(crate) withdrawal: Withdrawal,
     request_bytes: usize,
     /// The memory reserved for the response, until the response is built.
@@ -46,22 +46,22 @@ pub(crate) struct Caller {
 }
 
 impl Deref for Caller {
-    type Target = Account;
+    type Target = UserConnections;
 
-    fn deref(&self) -> &Account {
+    fn deref(&self) -> &UserConnections {
         &self.account
     }
 }
 
 impl Caller {
     pub(crate) async fn new(
-        account: Rc<Account>,
-        resources: Rc<Resources>,
+        account: Rc<UserConnections>,
+        resources: Rc<SharedResources>,
         request: &Request,
     ) -> Self {
         let withdrawal: Withdrawal = request.extensions().get().cloned().unwrap_or_default();
         let (request_bytes, room) = (request.body().len(), Cell::default());
-        let client = account.client_for(request_bytes).await.with_withdrawal(&withdrawal);
+        let client = account.client_for(request_bytes).await.with_cancellation(&withdrawal);
         Self { client, account, resources, withdrawal, request_bytes, room }
     }
 
@@ -82,18 +82,18 @@ impl Caller {
 
     /// Reserves memory for messages of `queue`, runs the call that fetches them, and then reserves memory for the
     /// response. Their size is not known beforehand, so it is estimated from the queue's recent fetches.
-    pub(crate) async fn fetch<T, E: From<CallError>>(
+    pub(crate) async fn fetch_within_budget<T, E: From<CallError>>(
         &self,
         queue: &str,
         call: impl Future<Output = Result<T, E>>,
         messages: impl for<'a> FnOnce(&'a T) -> Vec<&'a Message>,
     ) -> Result<T, E> {
         let (traffic, budget) = (self.traffic(queue), &self.resources.budget);
-        let guess = traffic.fetch_bytes();
+        let guess = traffic.next_fetch_reserve_bytes();
         // Reserve from the queue's pool first, so that many requests for one queue do not delay those for other queues.
         let reserved = async {
             let share = traffic.fetches.reserve(guess).await;
-            (share, budget.fetches.of(guess).reserve(guess).await)
+            (share, budget.fetches.pool_for_size(guess).reserve(guess).await)
         };
         let _held =
             timeout(CAPACITY_WAIT_TIMEOUT, reserved).await.map_err(|_| out_of_memory_error())?;
@@ -106,10 +106,10 @@ impl Caller {
         Ok(fetched)
     }
 
-    /// Like [`fetch`](Self::fetch), for a small receive that is expected to return at most `guess` bytes. Many of these
+    /// Like [`fetch_within_budget`](Self::fetch_within_budget), for a small receive that is expected to return at most `guess` bytes. Many of these
     /// run at once, so one that returns more must not hold its messages while it waits for memory: unless its response
     /// can be reserved at once, its result is dropped and this returns `None`.
-    pub(crate) async fn fetch_small<T, E: From<CallError>>(
+    pub(crate) async fn fetch_small_receive<T, E: From<CallError>>(
         &self,
         traffic: &QueueTraffic,
         guess: usize,
@@ -131,7 +131,7 @@ impl Caller {
         traffic.record_fetch_size(bytes);
         if bytes <= guess {
             self.reserve_response_memory(written).await?;
-        } else if let Some(room) = budget.answers.of(written).try_reserve(written) {
+        } else if let Some(room) = budget.answers.pool_for_size(written).try_reserve(written) {
             self.room.set(Some(room));
         } else {
             return Ok(None);
@@ -140,7 +140,7 @@ impl Caller {
     }
 
     async fn reserve_response_memory(&self, bytes: usize) -> Result<(), CallError> {
-        let room = self.resources.budget.answers.of(bytes).reserve(bytes);
+        let room = self.resources.budget.answers.pool_for_size(bytes).reserve(bytes);
         self.room.set(Some(
             timeout(CAPACITY_WAIT_TIMEOUT, room).await.map_err(|_| out_of_memory_error())?,
         ));
@@ -152,7 +152,7 @@ impl Caller {
         if self.request_bytes <= SMALL_BODY_BYTES {
             return std::future::pending().await;
         }
-        while !self.resources.budget.requests.of(self.request_bytes).is_contended() {
+        while !self.resources.budget.requests.pool_for_size(self.request_bytes).is_contended() {
             sleep(STALL_TIMEOUT).await;
         }
     }

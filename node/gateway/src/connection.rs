@@ -129,7 +129,7 @@ impl Connection {
         let (head, mut body) = request.into_parts();
         let has_body = !body.is_end_stream();
         let (mut response, is_read) =
-            self.routes.answer(head, &mut body, arrival, &self.place).await;
+            self.routes.handle_request(head, &mut body, arrival, &self.place).await;
         self.is_body_unread.set(has_body && !is_read);
         let is_stopping = resources.lifecycle.phase() > Phase::Serving;
         if is_stopping || self.place.is_contended() || self.is_body_unread.get() {
@@ -139,8 +139,8 @@ impl Connection {
             response.body_mut().shrink_to_fit();
         }
         let bytes = response.body().capacity();
-        let charge = resources.budget.answers.of(bytes).force_reserve(bytes);
-        self.unwritten.borrow_mut().push((charge, Leases::detach(&mut response)));
+        let charge = resources.budget.answers.pool_for_size(bytes).force_reserve(bytes);
+        self.unwritten.borrow_mut().push((charge, Leases::take_from_response(&mut response)));
         self.deadline.set(Instant::now() + REQUEST_TIMEOUT);
         Ok(response)
     }
@@ -148,7 +148,10 @@ impl Connection {
     fn on_flushed(&self) {
         let mut written = self.unwritten.borrow_mut();
         if !written.is_empty() {
-            written.drain(..).filter_map(|(_, leases)| leases).for_each(Leases::keep);
+            written
+                .drain(..)
+                .filter_map(|(_, leases)| leases)
+                .for_each(Leases::cancel_release_on_drop);
             self.has_input.set(false);
             self.place.set_idle();
             self.deadline.set(Instant::now() + self.idle_timeout);

@@ -8,7 +8,7 @@ use engine::agreement::AgreementStatus;
 use engine::ids::NodeId;
 use engine::raft::TimeoutStatus;
 use engine::timekeeping::{TimeStatus, TimelineStatus};
-use engine::usage::{Full, Pool, PoolUse, Usage};
+use engine::usage::{LimitReached, Pool, PoolUse, Usage};
 use engine::wire::access::SecurityStatus;
 use engine::wire::client::NodeStatus;
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,10 @@ use std::time::Duration;
 use tokio::net::lookup_host;
 
 /// A healthy node on a low-latency link answers within this time.
-pub const PATIENCE: Duration = Duration::from_secs(1);
+pub const HEALTHY_RESPONSE_TIME_MAX: Duration = Duration::from_secs(1);
+
+#[doc(hidden)]
+pub use HEALTHY_RESPONSE_TIME_MAX as PATIENCE;
 /// How far a member may lag behind its leader. Entries in flight do not explain a larger lag.
 const LAG_ENTRIES_MAX: u64 = 10_000;
 const DAY_SECONDS: u64 = 86_400;
@@ -61,7 +64,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    fn because(self, cause: &dyn Display) -> Self {
+    fn with_cause(self, cause: &dyn Display) -> Self {
         Self { what: format!("{}: {cause}", self.what), ..self }
     }
 }
@@ -91,9 +94,10 @@ pub struct Examination {
 }
 
 impl Examination {
-    /// Sends all diagnostic queries concurrently, so it takes at most the timeout [`PATIENCE`] plus a few round trips.
+    /// Sends all diagnostic queries concurrently, so it takes at most the timeout [`HEALTHY_RESPONSE_TIME_MAX`] plus a few round trips.
     pub async fn of(client: &Client) -> Self {
-        let client = client.with_timeout(client.extend_timeout_for_latency(PATIENCE));
+        let client =
+            client.with_timeout(client.extend_timeout_for_latency(HEALTHY_RESPONSE_TIME_MAX));
         let mut asked = Vec::new();
         for Node { node, address, .. } in client.nodes().nodes {
             let client = client.clone();
@@ -103,7 +107,7 @@ impl Examination {
                     client.security(node),
                     client.http_url(node),
                     client.timeout_status(node),
-                    client.timeline(Some(node))
+                    client.timeline_status(Some(node))
                 );
                 let is_exposed = is_reachable_from_other_machines(&address).await;
                 NodeReport {
@@ -130,13 +134,19 @@ impl Examination {
     /// A finding for each query that got no answer.
     pub fn of_failures(&self) -> Vec<Finding> {
         let silent = |it: &NodeReport| {
-            Some(no_answer_finding(it.node, &it.address).because(it.status.as_ref().err()?))
+            Some(no_answer_finding(it.node, &it.address).with_cause(it.status.as_ref().err()?))
         };
         let of_leader = [
-            self.members.as_ref().err().map(|error| no_leader_finding().because(error)),
-            self.time.as_ref().err().map(|error| unseen("the time", error)),
-            self.agreement.as_ref().err().map(|error| unseen("what the nodes speak", error)),
-            self.usage.as_ref().err().map(|error| unseen("how full the cluster is", error)),
+            self.members.as_ref().err().map(|error| no_leader_finding().with_cause(error)),
+            self.time.as_ref().err().map(|error| query_failed_finding("the time", error)),
+            self.agreement
+                .as_ref()
+                .err()
+                .map(|error| query_failed_finding("what the nodes speak", error)),
+            self.usage
+                .as_ref()
+                .err()
+                .map(|error| query_failed_finding("how full the cluster is", error)),
         ];
         self.nodes.iter().map(silent).chain(of_leader).flatten().collect()
     }
@@ -183,10 +193,13 @@ pub(crate) fn no_leader_finding() -> Finding {
     Now.new_finding(what, "start more nodes: a majority has to reach each other")
 }
 
-pub fn unseen(what: &str, error: &dyn Display) -> Finding {
+pub fn query_failed_finding(what: &str, error: &dyn Display) -> Finding {
     let what = format!("{what} cannot be seen: {error}");
     Later.new_finding(what, "ask as somebody who may (`--observe`), or upgrade the nodes")
 }
+
+#[doc(hidden)]
+pub use query_failed_finding as unseen;
 
 fn node_findings(status: &NodeStatus) -> Vec<Finding> {
     let (node, room, wear) = (status.node, &status.room, &status.wear);
@@ -236,7 +249,7 @@ fn usage_findings(usage: &Usage) -> Vec<Finding> {
     let shared = usage.pools.iter().map(|pool| (pool, largest(pool)));
     let all = shared.chain(usage.crowded.iter().map(|(queue, pool)| (pool, Some(queue))));
     let near = all.filter(|(pool, _)| pool.is_nearly_full()).map(|(pool, queue)| {
-        let what = Full::new(*pool, queue.cloned()).to_string();
+        let what = LimitReached::new(*pool, queue.cloned()).to_string();
         let is_refusing = pool.is_full() && pool.pool != Pool::Sessions;
         if is_refusing { Now } else { Soon }.new_finding(what, pool.pool.remedy())
     });
@@ -308,7 +321,7 @@ fn clock_findings(time: &TimeStatus) -> Vec<Finding> {
 fn log_time_findings(nodes: &[(NodeId, &TimelineStatus)]) -> Vec<Finding> {
     let rules: [fn(&TimelineStatus) -> Option<TimeWarning>; 3] = [
         time_findings::expiry_suspended_warning,
-        time_findings::log_timestamp_warning,
+        time_findings::log_time_skew_warning,
         time_findings::time_server_mismatch_warning,
     ];
     let of_all = rules.into_iter().filter_map(|rule| nodes.iter().find_map(|(_, it)| rule(it)));
@@ -316,7 +329,7 @@ fn log_time_findings(nodes: &[(NodeId, &TimelineStatus)]) -> Vec<Finding> {
     for (node, status) in nodes {
         for (number, fault) in (1..).zip(&status.server_faults) {
             let name = format!("number {number} of node {node}");
-            let trouble = fault.map(|fault| time_findings::server(&name, fault));
+            let trouble = fault.map(|fault| time_findings::time_server_warning(&name, fault));
             found.extend(trouble.map(|it| Soon.new_finding(it.what, it.remedy)));
         }
     }
@@ -336,12 +349,15 @@ fn version_findings(agreement: &AgreementStatus) -> Vec<Finding> {
 }
 
 /// The finding for the queue `name`, of which `count` messages have gone to its dead-letter queue.
-pub fn of_queue(name: &str, dead_letter: Option<&str>, count: u64) -> Option<Finding> {
+pub fn dead_letter_finding(name: &str, dead_letter: Option<&str>, count: u64) -> Option<Finding> {
     let dead = dead_letter.filter(|_| count > 0)?;
     let what =
         format!("{count} message(s) of `{name}` were delivered too often, and went to `{dead}`");
     Some(Later.new_finding(what, format!("see why: `posthaste browse {}`", quoted(dead))))
 }
+
+#[doc(hidden)]
+pub use dead_letter_finding as of_queue;
 
 /// Checks the security status of the nodes that reported one.
 fn security_findings(
@@ -445,7 +461,7 @@ mod tests {
         let found = |used| {
             let mut usage = Usage::default();
             usage.pools = vec![PoolUse::new(Pool::State, used, 100)];
-            usage.largest = Some(engine::usage::QueueUse::new("orders", 70));
+            usage.largest = Some(engine::usage::QueueUsage::new("orders", 70));
             usage_findings(&usage).pop().map(|finding| (finding.urgency, finding.what))
         };
         let words = |how: &str, used| {
@@ -460,8 +476,9 @@ mod tests {
 
     #[test]
     fn dead_letters_are_named_with_their_queue() {
-        assert_eq!(of_queue("orders", Some("orders.dead"), 0), None);
-        let remedy = |dead| of_queue("orders", Some(dead), 3).expect("three are dead").remedy;
+        assert_eq!(dead_letter_finding("orders", Some("orders.dead"), 0), None);
+        let remedy =
+            |dead| dead_letter_finding("orders", Some(dead), 3).expect("three are dead").remedy;
         assert!(remedy("orders.dead").ends_with("`posthaste browse orders.dead`"));
         assert!(remedy("a; b").ends_with("`posthaste browse 'a; b'`"));
     }

@@ -52,13 +52,17 @@ impl Rejection {
 /// Shortens a long error message by cutting out its middle, where it quotes the caller's input. This keeps the cause at
 /// its start and the remedy at its end.
 pub(crate) fn truncate_middle(text: String) -> String {
-    const KEPT_BYTES: usize = 320;
-    if text.len() <= 2 * KEPT_BYTES + " ... ".len() {
+    const BYTES_KEPT_PER_END: usize = 320;
+    if text.len() <= 2 * BYTES_KEPT_PER_END + " ... ".len() {
         return text;
     }
     let boundary =
         |from| (from..text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
-    format!("{} ... {}", &text[..boundary(KEPT_BYTES)], &text[boundary(text.len() - KEPT_BYTES)..])
+    format!(
+        "{} ... {}",
+        &text[..boundary(BYTES_KEPT_PER_END)],
+        &text[boundary(text.len() - BYTES_KEPT_PER_END)..]
+    )
 }
 
 pub(crate) fn respond(status: StatusCode, content_type: &'static str, body: String) -> Response {

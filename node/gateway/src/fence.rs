@@ -20,7 +20,7 @@ pub(crate) async fn fenced_queue(caller: &Caller, queue: &str) -> Result<Queue, 
 }
 
 /// Runs a change on a handle from [`fenced_queue`], and retries if the queue was created or deleted in between.
-pub(crate) async fn change<T>(
+pub(crate) async fn run_fenced_change<T>(
     caller: &Caller,
     queue: &str,
     change: impl AsyncFn(Queue) -> Result<T, QueueError>,

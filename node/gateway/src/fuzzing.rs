@@ -1,8 +1,10 @@
 //! The gateway's parsers, for the fuzz targets in fuzz/src, which hold the assertions. Errors are returned as the
 //! messages that HTTP callers would get.
 
-pub use crate::rest::fuzzing::{batch, handles, parameters, settings};
-pub use crate::sqs::fuzzing::{decode_receipt, encode_receipt_handle, form, is_signed_by, json};
+pub use crate::rest::fuzzing::{parse_batch_body, parse_handles, parse_parameters, settings};
+pub use crate::sqs::fuzzing::{
+    decode_receipt, encode_receipt_handle, is_signed_by, json, parse_form,
+};
 
 use crate::proxy::Network;
 use crate::proxy::forwarded::Forwarded;
@@ -11,7 +13,7 @@ use std::net::IpAddr;
 
 /// The caller's address, whether it used HTTPS, and the host that it named.
 #[must_use]
-pub fn forwarded(
+pub fn parse_forwarded_headers(
     headers: &HeaderMap,
     peer: IpAddr,
     trusted: &[Network],

@@ -1,11 +1,11 @@
-//! Authenticates requests, and keeps an [`Account`] for each user who was recently active.
+//! Authenticates requests, and keeps an [`UserConnections`] for each user who was recently active.
 //!
 //! Refuses credentials only after the node has caught up with the leader, so new ones work on every node at once. The
 //! check here grants no access by itself: the leader checks the token again on the account's connection.
 
-use crate::account::{Account, CALL_TIMEOUT, CLIENTS_MAX, ConnectParams};
+use crate::account::{CALL_TIMEOUT, CLIENTS_MAX, ConnectParams, UserConnections};
 use crate::budget::{Budget, PARSED_BYTES_MAX};
-use crate::caller::{Caller, Resources};
+use crate::caller::{Caller, SharedResources};
 use crate::config::Config;
 use crate::exchange::{Rejection, Request, bearer_token, is_encrypted};
 use crate::ports::Environment;
@@ -19,7 +19,7 @@ use engine::time::Micros;
 use engine::wire::access::Denial;
 use hyper::StatusCode;
 use server::log_limit::LogLimit;
-use server::security::{HttpCertificate, Security, hash};
+use server::security::{HttpCertificate, Security, hash_token};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -31,7 +31,7 @@ use zeroize::Zeroizing;
 
 /// The file descriptors budgeted for one account: each client connects to every member, and few clusters have more than
 /// 7.
-const DESCRIPTORS_PER_ACCOUNT: usize = 7 * CLIENTS_MAX;
+const FILE_DESCRIPTORS_PER_ACCOUNT: usize = 7 * CLIENTS_MAX;
 /// The maximum number of accounts that connect to every member. Each further account uses a single connection.
 const FULLY_CONNECTED_ACCOUNTS_MAX: usize = 16;
 /// How long a request waits for the members of a new cluster to agree on a protocol level.
@@ -50,7 +50,7 @@ pub(crate) struct Login {
 /// A token's hash, and the fingerprint of the CA that its connections trust. `None` for unauthenticated callers.
 type AccountKey = Option<([u8; 32], String)>;
 /// An account that connects on first use; the cell is empty until then.
-type LazyAccount = Rc<OnceCell<Rc<Account>>>;
+type LazyAccount = Rc<OnceCell<Rc<UserConnections>>>;
 
 /// The state that all routes share.
 pub(crate) struct Gateway {
@@ -60,7 +60,7 @@ pub(crate) struct Gateway {
     pub(crate) environment: Rc<Environment>,
     /// Limits the memory of parsed REST send batches.
     pub(crate) parsed_bytes: tokio::sync::Semaphore,
-    pub(crate) resources: Rc<Resources>,
+    pub(crate) resources: Rc<SharedResources>,
     /// The accounts, each with the time of its last request.
     accounts: RefCell<BTreeMap<AccountKey, (Instant, LazyAccount)>>,
     /// The maximum number of accounts kept; a new one evicts the one that has been idle longest.
@@ -76,9 +76,10 @@ impl Gateway {
     pub(crate) fn start(config: &Config, node: NodeView, environment: Environment) -> Rc<Self> {
         let descriptors = config.descriptors_max - config.connections_max();
         let full_accounts_max =
-            (descriptors / 2 / DESCRIPTORS_PER_ACCOUNT).clamp(1, FULLY_CONNECTED_ACCOUNTS_MAX);
-        let left = descriptors.saturating_sub((full_accounts_max + 1) * DESCRIPTORS_PER_ACCOUNT);
-        let resources = Resources {
+            (descriptors / 2 / FILE_DESCRIPTORS_PER_ACCOUNT).clamp(1, FULLY_CONNECTED_ACCOUNTS_MAX);
+        let left =
+            descriptors.saturating_sub((full_accounts_max + 1) * FILE_DESCRIPTORS_PER_ACCOUNT);
+        let resources = SharedResources {
             budget: Budget::new(config.memory_bytes),
             lifecycle: config.lifecycle.clone(),
             level: node.level.clone(),
@@ -107,7 +108,7 @@ impl Gateway {
         let mut changes = self.node.access.clone();
         while changes.changed().await.is_ok() {
             let access = changes.borrow();
-            let is_current = |account: &Rc<Account>| match &account.user {
+            let is_current = |account: &Rc<UserConnections>| match &account.user {
                 Some(user) => access.user(user.id) == Some(user),
                 None => !account.name.is_empty() || access.admits_strangers != Some(false),
             };
@@ -174,7 +175,7 @@ impl Gateway {
             };
         };
         let find = |security: &Security, access: &Access| {
-            let shown = hash(&token);
+            let shown = hash_token(&token);
             let has_token = |user: &&User| user.tokens.contains(&shown);
             // Look for an existing account with this token first, to avoid searching all users.
             let accounts = self.accounts.borrow();
@@ -207,7 +208,7 @@ impl Gateway {
     }
 
     /// The node's own account, which has all rights.
-    pub(crate) async fn node_account(&self) -> Result<Rc<Account>, Rejection> {
+    pub(crate) async fn node_account(&self) -> Result<Rc<UserConnections>, Rejection> {
         let token = self.security.as_ref().map(Security::administrator_token);
         let login = token.map(|token| Login { user: None, token });
         let key = self.account_key(login.as_ref());
@@ -215,7 +216,7 @@ impl Gateway {
             self.own.replace((key, LazyAccount::default()));
         }
         let slot = self.own.borrow().1.clone();
-        slot.get_or_try_init(|| Box::pin(self.dial(login, true))).await.cloned()
+        slot.get_or_try_init(|| Box::pin(self.connect_account(login, true))).await.cloned()
     }
 
     /// The caller of a request without credentials. `way` is a hint on how to get them.
@@ -225,7 +226,9 @@ impl Gateway {
         way: &str,
     ) -> Result<Rc<Caller>, Rejection> {
         match &self.security {
-            Some(security) if !security.is_gradual() => Err(self.deny(security, request, way)),
+            Some(security) if !security.is_gradual() => {
+                Err(self.reject_unauthenticated(security, request, way))
+            }
             Some(_) | None => self.connect(request, None).await,
         }
     }
@@ -250,7 +253,7 @@ impl Gateway {
         way: &str,
     ) -> Result<T, Rejection> {
         if !is_encrypted(request) {
-            return Err(self.deny(security, request, way));
+            return Err(self.reject_unauthenticated(security, request, way));
         }
         let mut found = find(security, &self.node.access.borrow());
         if found.is_none() {
@@ -261,14 +264,19 @@ impl Gateway {
                 .ok_or_else(|| unavailable("this node lags behind; try another"))??;
             found = find(security, &self.node.access.borrow());
         }
-        found.ok_or_else(|| self.deny(security, request, way))
+        found.ok_or_else(|| self.reject_unauthenticated(security, request, way))
     }
 
-    fn deny(&self, security: &Security, request: &Request, way: &str) -> Rejection {
-        security.counts().refused(&Denial::Unknown);
+    fn reject_unauthenticated(
+        &self,
+        security: &Security,
+        request: &Request,
+        way: &str,
+    ) -> Rejection {
+        security.counters().count_refusal(&Denial::Unknown);
         let now = Micros::from_secs(self.started.elapsed().as_secs());
-        if let Some(suppressed) = self.log_limit.borrow_mut().admit(now) {
-            let from = crate::proxy::source(request);
+        if let Some(suppressed) = self.log_limit.borrow_mut().try_admit_line(now) {
+            let from = crate::proxy::describe_request_source(request);
             tracing::warn!(target: "audit", suppressed, "refused an HTTP request from {from}: no valid credentials");
         }
         if is_encrypted(request) {
@@ -303,17 +311,16 @@ impl Gateway {
         login: Option<Login>,
     ) -> Result<Rc<Caller>, Rejection> {
         let slot = self.account_for_key(self.account_key(login.as_ref()));
-        let dial =
-            || {
-                let accounts = self.accounts.borrow();
-                let is_full = |(_, slot): &&(_, LazyAccount)| {
-                    slot.get().is_none_or(|it| it.connects_to_all_members())
-                };
-                Box::pin(self.dial(
-                    login,
-                    accounts.values().filter(is_full).count() <= self.full_accounts_max,
-                ))
+        let dial = || {
+            let accounts = self.accounts.borrow();
+            let is_full = |(_, slot): &&(_, LazyAccount)| {
+                slot.get().is_none_or(|it| it.connects_to_all_members())
             };
+            Box::pin(self.connect_account(
+                login,
+                accounts.values().filter(is_full).count() <= self.full_accounts_max,
+            ))
+        };
         let account = slot.get_or_try_init(dial).await?.clone();
         Ok(Rc::new(Caller::new(account, self.resources.clone(), request).await))
     }
@@ -321,7 +328,7 @@ impl Gateway {
     fn account_key(&self, login: Option<&Login>) -> AccountKey {
         login
             .zip(self.security.as_ref())
-            .map(|(login, it)| (hash(&login.token).0, it.fingerprint()))
+            .map(|(login, it)| (hash_token(&login.token).0, it.fingerprint()))
     }
 
     fn account_for_key(&self, key: AccountKey) -> LazyAccount {
@@ -335,7 +342,11 @@ impl Gateway {
         slot.clone()
     }
 
-    async fn dial(&self, login: Option<Login>, is_full: bool) -> Result<Rc<Account>, Rejection> {
+    async fn connect_account(
+        &self,
+        login: Option<Login>,
+        is_full: bool,
+    ) -> Result<Rc<UserConnections>, Rejection> {
         let Identity { node, address, members, .. } = &self.identity;
         let others =
             members.iter().filter(|(member, _)| member != node).map(|(_, address)| address);
@@ -351,7 +362,7 @@ impl Gateway {
             ConnectParams { cluster: self.identity.cluster, addresses, pass, is_full, environment };
         // The administrator's token is this node's own, so a denial of it is not the caller's fault.
         let is_administrator = login.as_ref().is_some_and(|login| login.user.is_none());
-        let account = Account::connect(dial, login.and_then(|login| login.user)).await;
+        let account = UserConnections::connect(dial, login.and_then(|login| login.user)).await;
         account.map(Rc::new).map_err(|error| match error.denied() {
             Some(reason) if !is_administrator => Rejection::new(StatusCode::UNAUTHORIZED, reason),
             Some(_) | None => unavailable(error),

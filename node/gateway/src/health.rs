@@ -19,7 +19,7 @@ const NODE_LOOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The liveness probe. If it fails, a restart may help.
 pub(crate) async fn liveness(node: &NodeView) -> Response {
-    if !node.is_open() {
+    if !node.is_running() {
         return text_response(StatusCode::OK, "alive: the node is starting");
     }
     node.inspect(|_, _| ())
@@ -31,7 +31,7 @@ pub(crate) async fn liveness(node: &NodeView) -> Response {
 pub(crate) async fn readiness(node: &NodeView, gateway: &Lifecycle) -> Response {
     let not_ready =
         |why: &str| text_response(StatusCode::SERVICE_UNAVAILABLE, &format!("not ready: {why}"));
-    if !node.is_open() {
+    if !node.is_running() {
         return not_ready("the node is starting; see its log");
     }
     let leader_commit = node.leader_commit();

@@ -55,4 +55,4 @@ pub use ports::Ports;
 #[cfg(not(feature = "sim"))]
 pub use process::{spawn, spawn_metrics};
 pub use proxy::{Network, PublicUrl};
-pub use service::{Attachment, Service, prepare};
+pub use service::{GatewayHandle, Service, prepare};

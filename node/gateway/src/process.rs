@@ -4,7 +4,7 @@ use crate::config::Config;
 use crate::lifecycle::Lifecycle;
 use crate::metrics;
 use crate::ports::Ports;
-use crate::service::{Attachment, prepare};
+use crate::service::{GatewayHandle, prepare};
 use server::runtime::{Runtime, runtime};
 use server::security::Security;
 use server::{Failure, Observer, descriptors};
@@ -14,7 +14,7 @@ use tokio::net::TcpListener;
 use tokio::task::LocalSet;
 
 /// Serves HTTP at `address`, on a thread of its own.
-pub fn spawn(address: &str, mut config: Config) -> Result<Attachment, Failure> {
+pub fn spawn(address: &str, mut config: Config) -> Result<GatewayHandle, Failure> {
     let refused =
         |error| format!("cannot serve HTTP at {address}: {error}; give a free address with --sqs");
     let runtime = runtime()?;

@@ -28,7 +28,7 @@ pub(crate) async fn probe(gateway: Rc<Gateway>, hold: Duration) {
                 sleep(RETRY_PAUSE).await;
             }
         });
-        let allowance = gateway.node.distance_allowance();
+        let allowance = gateway.node.election_timeout_extension();
         // A fail-over may take two election rounds, each of up to twice the election timeout.
         let (patience, hold) = (PROBE_TIMEOUT + 2 * allowance, hold + 4 * allowance);
         if !is_answered_in_time(answered.as_mut(), patience, &gateway.node).await {

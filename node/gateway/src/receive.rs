@@ -47,11 +47,11 @@ impl Leases {
         }
     }
 
-    pub(crate) fn detach(response: &mut Response) -> Option<Self> {
+    pub(crate) fn take_from_response(response: &mut Response) -> Option<Self> {
         response.extensions_mut().remove::<Arc<Self>>().and_then(Arc::into_inner)
     }
 
-    pub(crate) fn keep(self) {
+    pub(crate) fn cancel_release_on_drop(self) {
         // Sending fails only if the gateway has stopped, and the background task with it.
         let _ = self.0.map(|task| task.send(()));
     }
@@ -75,7 +75,7 @@ pub(crate) async fn receive_immediately(
         settle(&caller.client.queue(receive.queue), &messages, Settlement::Acknowledge).await?;
     let mut is_removed = removed.into_iter().map(|settled| settled == Settled::Done);
     messages.retain(|_| is_removed.next() == Some(true));
-    leases.keep();
+    leases.cancel_release_on_drop();
     Ok((messages, Leases::default()))
 }
 
@@ -107,22 +107,30 @@ async fn lease_within_budget(
     if caller.supports_call_ids()
         && receive.id.is_none()
         && let Some(guess) = traffic.small_receive_bytes(described)
-        && let Some(leased) =
-            caller.fetch_small(&traffic, guess, lease_in_task(caller, receive), messages).await?
+        && let Some(leased) = caller
+            .fetch_small_receive(
+                &traffic,
+                guess,
+                receive_in_spawned_task(caller, receive),
+                messages,
+            )
+            .await?
     {
         return Ok(leased);
     }
-    caller.fetch(receive.queue, lease_in_task(caller, receive), messages).await
+    caller
+        .fetch_within_budget(receive.queue, receive_in_spawned_task(caller, receive), messages)
+        .await
 }
 
-async fn lease_in_task(
+async fn receive_in_spawned_task(
     caller: &Caller,
     Receive { queue, precondition, max, mode, id }: Receive<'_>,
 ) -> Result<(Vec<Received>, Leases), QueueError> {
     let (client, lane) = caller.receive_client().await;
     let client = client.with_timeout(TASK_TIMEOUT);
-    let source = client.with_withdrawal(&caller.withdrawal).queue(queue).provided(precondition);
-    let source = id.into_iter().fold(source, Queue::once);
+    let source = client.with_cancellation(&caller.withdrawal).queue(queue).provided(precondition);
+    let source = id.into_iter().fold(source, Queue::with_idempotency_key);
     let give_back = match caller.supports_call_ids() {
         true => Settlement::Return,
         false => Settlement::Release { delay_millis: 0 },

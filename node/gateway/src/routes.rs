@@ -54,7 +54,7 @@ impl Routes {
     }
 
     /// The answer to a request, and whether its body was read.
-    pub(crate) async fn answer(
+    pub(crate) async fn handle_request(
         &self,
         mut head: Parts,
         body: &mut Incoming,
@@ -63,7 +63,7 @@ impl Routes {
     ) -> (Response, bool) {
         self.ingress.resolve(&mut head, arrival);
         let mut request = Request::from_parts(head, Bytes::new());
-        let (mut response, is_read) = match self.probe(&request).await {
+        let (mut response, is_read) = match self.answer_health_probe(&request).await {
             Some(response) => (response, false),
             None => match self.read(&request, body, place).await {
                 Ok((bytes, _charge)) => {
@@ -81,7 +81,7 @@ impl Routes {
     }
 
     /// Answers a health probe, for any caller and any `Host`: a load balancer has no credentials.
-    async fn probe(&self, request: &Request) -> Option<Response> {
+    async fn answer_health_probe(&self, request: &Request) -> Option<Response> {
         let Gateway { node, resources, .. } = &*self.gateway;
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         match request.uri().path() {
@@ -111,8 +111,11 @@ impl Routes {
             false => rest::body_bytes_max(head.method(), head.uri().path()),
         };
         if body.size_hint().upper().is_none_or(|bytes| bytes > SMALL_BODY_BYTES as u64) {
-            Box::pin(self.gateway.check_header_credentials(head, sqs::signer(head).as_deref()))
-                .await?;
+            Box::pin(
+                self.gateway
+                    .check_header_credentials(head, sqs::signing_user_name(head).as_deref()),
+            )
+            .await?;
         }
         self.gateway.resources.budget.read(body, bytes_max).await
     }

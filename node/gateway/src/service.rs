@@ -1,4 +1,4 @@
-//! How a gateway starts and stops with its node: [`Service`] serves requests, and [`Attachment`] hooks into the node.
+//! How a gateway starts and stops with its node: [`Service`] serves requests, and [`GatewayHandle`] hooks into the node.
 //!
 //! The gateway stops before its node, so that the last requests can still be served. It reports "not ready" and keeps
 //! accepting connections until load balancers have noticed. Then it closes the listening socket, finishes running
@@ -39,20 +39,20 @@ pub struct Service {
 
 /// The part of a gateway that is attached to the node.
 #[must_use]
-pub struct Attachment {
+pub struct GatewayHandle {
     observers: Vec<Box<dyn Observer>>,
     lifecycle: Lifecycle,
     stopped: oneshot::Receiver<()>,
 }
 
 /// Creates a gateway's two parts: the service that handles requests, and its attachment to the node.
-pub fn prepare(config: Config) -> (Service, Attachment) {
-    let (node, publisher) = view::open();
-    let (recorder, start_console) = console::prepare();
+pub fn prepare(config: Config) -> (Service, GatewayHandle) {
+    let (node, publisher) = view::new_view_and_observer();
+    let (recorder, start_console) = console::create_observer_and_starter();
     let (lifecycle, (running, stopped)) = (config.lifecycle.clone(), oneshot::channel());
     lifecycle.set_leader_reachability(LeaderReachability::Lost);
     let service = Service { config, node, start_console: Box::new(start_console), running };
-    (service, Attachment { observers: vec![recorder, publisher], lifecycle, stopped })
+    (service, GatewayHandle { observers: vec![recorder, publisher], lifecycle, stopped })
 }
 
 impl Service {
@@ -94,7 +94,7 @@ impl Service {
     }
 }
 
-impl Attachment {
+impl GatewayHandle {
     /// Wraps a node's ports, so that the gateway can observe the node, and the node stops only after the gateway.
     pub fn attach<D, C>(self, mut ports: server::Ports<D, C>) -> server::Ports<D, C> {
         let Self { mut observers, lifecycle, stopped } = self;
@@ -116,7 +116,7 @@ impl fmt::Debug for Service {
     }
 }
 
-impl fmt::Debug for Attachment {
+impl fmt::Debug for GatewayHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Attachment").finish_non_exhaustive()
     }

@@ -46,7 +46,7 @@ impl Default for QueueTraffic {
 
 impl QueueTraffic {
     /// The bytes to reserve for the next fetch: twice the size of recent ones.
-    pub(crate) fn fetch_bytes(&self) -> usize {
+    pub(crate) fn next_fetch_reserve_bytes(&self) -> usize {
         (2 * self.fetched_bytes.get().unwrap_or(DELIVERY_BYTES_TARGET)).max(FETCH_BYTES_MIN)
     }
 

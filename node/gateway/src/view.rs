@@ -57,7 +57,7 @@ struct Publisher {
 }
 
 /// A view, and the observer that feeds it.
-pub(crate) fn open() -> (NodeView, Box<dyn Observer>) {
+pub(crate) fn new_view_and_observer() -> (NodeView, Box<dyn Observer>) {
     let (inspections, pending) = mpsc::channel(bounds::INSPECTIONS_MAX.get());
     let (access, level, timeline, clock, clock_due, facts) = Default::default();
     let publisher =
@@ -87,7 +87,7 @@ impl NodeView {
     }
 
     /// Whether recovery has finished and the loop runs.
-    pub(crate) fn is_open(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.facts.is_open.load(Ordering::Relaxed)
     }
 
@@ -105,7 +105,7 @@ impl NodeView {
         LogIndex(self.facts.leader_commit.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn flushes(&self) -> u64 {
+    pub(crate) fn flush_count(&self) -> u64 {
         self.facts.flushes.load(Ordering::Relaxed)
     }
 
@@ -116,7 +116,7 @@ impl NodeView {
     }
 
     /// How much the node's election timeout is extended for the network latency to the other voters.
-    pub(crate) fn distance_allowance(&self) -> Duration {
+    pub(crate) fn election_timeout_extension(&self) -> Duration {
         Duration::from_micros(self.facts.distance_allowance_us.load(Ordering::Relaxed))
     }
 

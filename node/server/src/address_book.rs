@@ -78,7 +78,7 @@ impl AddressBook {
     }
 
     /// This node's advertised address.
-    pub(crate) fn own(&self) -> &str {
+    pub(crate) fn own_address(&self) -> &str {
         &self.own
     }
 
@@ -161,7 +161,12 @@ impl AddressBook {
     }
 
     /// Records the result of a successful dial.
-    pub(crate) fn on_reached(&mut self, now: Micros, node: NodeId, reached: &DialledAddresses) {
+    pub(crate) fn on_dial_succeeded(
+        &mut self,
+        now: Micros,
+        node: NodeId,
+        reached: &DialledAddresses,
+    ) {
         self.is_own_confirmed |= reached.caller.as_ref() == Some(&self.own);
         if let Some(place) = self.members.get_mut(&node) {
             place.answered = Some(reached.at.clone());

@@ -3,7 +3,7 @@
 use super::*;
 
 const START: Micros = Micros::from_secs(1);
-const LATER: Micros = Micros::from_secs(3);
+const AFTER_GRACE_PERIOD: Micros = Micros::from_secs(3);
 
 fn address(name: &str) -> String {
     format!("{name}:7400")
@@ -13,7 +13,7 @@ fn membership(names: [&str; 3]) -> Membership {
     Membership::founding((1..).map(NodeId).zip(names.map(address)).collect())
 }
 
-fn reached(at: &str, own: Option<&str>, caller: &str) -> DialledAddresses {
+fn dialled_addresses(at: &str, own: Option<&str>, caller: &str) -> DialledAddresses {
     DialledAddresses { at: address(at), own: own.map(address), caller: Some(address(caller)) }
 }
 
@@ -36,7 +36,7 @@ fn addresses_are_tried_in_order_last_reached_then_advertised_then_registered() {
     assert_eq!(candidate_addresses(&address_book, 2), ["told", "b"]);
     address_book.on_peer_connected(NodeId(2), address("said"));
     assert_eq!(candidate_addresses(&address_book, 2), ["said", "told", "b"]);
-    address_book.on_reached(START, NodeId(2), &reached("b", None, "a"));
+    address_book.on_dial_succeeded(START, NodeId(2), &dialled_addresses("b", None, "a"));
     assert_eq!(candidate_addresses(&address_book, 2), ["b", "said", "told"]);
     assert_eq!(candidate_addresses(&address_book, 3), ["c"]);
 }
@@ -45,22 +45,23 @@ fn addresses_are_tried_in_order_last_reached_then_advertised_then_registered() {
 fn a_new_address_is_registered_only_if_the_member_advertises_it_and_answers_there() {
     let found = |own: Option<&str>| {
         let mut address_book = new_address_book("a", GivenAddresses::default());
-        address_book.on_reached(START, NodeId(2), &reached("b2", own, "a"));
+        address_book.on_dial_succeeded(START, NodeId(2), &dialled_addresses("b2", own, "a"));
         address_book
     };
-    let misplaced = |address_book: &AddressBook| address_book.moved_members(LATER, |_| true);
+    let misplaced =
+        |address_book: &AddressBook| address_book.moved_members(AFTER_GRACE_PERIOD, |_| true);
     assert_eq!(misplaced(&found(None)), [], "an older build repeats the membership");
     assert_eq!(misplaced(&found(Some("b3"))), []);
     let mut address_book = found(Some("b2"));
     let expected = [(NodeId(2), address("b2"))];
     assert_eq!(misplaced(&address_book), expected);
-    assert_eq!(address_book.moved_members(LATER, |_| false), [], "it is gone again");
+    assert_eq!(address_book.moved_members(AFTER_GRACE_PERIOD, |_| false), [], "it is gone again");
     assert_eq!(address_book.address_for_clients(NodeId(2)), address("b2"));
 
     // An operator changes the address, and the member adopts it once it learns of the change.
-    address_book.on_membership(LATER, &membership(["a", "b4", "c"]));
+    address_book.on_membership(AFTER_GRACE_PERIOD, &membership(["a", "b4", "c"]));
     assert_eq!(misplaced(&address_book), [], "it may not have heard");
-    let much_later = LATER + LATER;
+    let much_later = AFTER_GRACE_PERIOD + AFTER_GRACE_PERIOD;
     assert_eq!(address_book.moved_members(much_later, |_| true), expected, "it insists");
     address_book.on_peer_connected(NodeId(2), address("b4"));
     assert_eq!(address_book.moved_members(much_later, |_| true), []);
@@ -71,15 +72,15 @@ fn a_node_adopts_its_address_from_the_membership_unless_started_with_one() {
     let moved = membership(["a2", "b", "c"]);
     let mut address_book = new_address_book("a", GivenAddresses::default());
     assert!(address_book.on_membership(START, &moved));
-    assert_eq!(address_book.own(), address("a2"));
+    assert_eq!(address_book.own_address(), address("a2"));
     let mut address_book =
         new_address_book("a", GivenAddresses { is_own: true, ..GivenAddresses::default() });
     assert!(!address_book.on_membership(START, &moved));
-    assert_eq!(address_book.own(), address("a"));
+    assert_eq!(address_book.own_address(), address("a"));
     // An unrelated change of membership still has the node's old address, which it must not adopt.
     let mut address_book = new_address_book("a2", GivenAddresses::default());
     assert!(!address_book.on_membership(START, &membership(["a", "b2", "c"])));
-    assert_eq!(address_book.own(), address("a2"));
+    assert_eq!(address_book.own_address(), address("a2"));
 }
 
 #[test]
@@ -87,9 +88,12 @@ fn a_leader_registers_its_new_address_only_once_another_member_reaches_it_there(
     let mut address_book =
         new_address_book("a2", GivenAddresses { is_own: true, ..GivenAddresses::default() });
     assert!(address_book.has_own_address_changed() && address_book.is_own_address_unconfirmed());
-    address_book.on_reached(START, NodeId(2), &reached("b", Some("b"), "a"));
-    assert_eq!(address_book.moved_members(LATER, |_| true), []);
-    address_book.on_reached(START, NodeId(3), &reached("c", Some("c"), "a2"));
+    address_book.on_dial_succeeded(START, NodeId(2), &dialled_addresses("b", Some("b"), "a"));
+    assert_eq!(address_book.moved_members(AFTER_GRACE_PERIOD, |_| true), []);
+    address_book.on_dial_succeeded(START, NodeId(3), &dialled_addresses("c", Some("c"), "a2"));
     assert!(!address_book.is_own_address_unconfirmed());
-    assert_eq!(address_book.moved_members(LATER, |_| true), [(NodeId(1), address("a2"))]);
+    assert_eq!(
+        address_book.moved_members(AFTER_GRACE_PERIOD, |_| true),
+        [(NodeId(1), address("a2"))]
+    );
 }

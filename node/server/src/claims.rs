@@ -12,7 +12,7 @@
 //! `claim`, `known`, `vouched`, `settings` and `address`, beside the engine's.
 //!
 //! Also records the settings under which the log was written before the cluster agreed on any: see
-//! `Claims::restore_initial_settings`.
+//! `DirectoryIdRegistry::restore_initial_settings`.
 //!
 //! A node that has moved records its new address. Its identity and its claim keep the original address, so that builds
 //! without support for moves can open the directory.
@@ -31,7 +31,8 @@ use engine::storage::Identity;
 use engine::wire::client::DirectoryIds;
 use engine::wire::encode;
 use files::{
-    ADDRESS, MEMBER_LOG_POSITIONS, NodeDirectory, OWN_DIRECTORY_ID, PEER_DIRECTORY_IDS, SETTINGS,
+    ADDRESS_FILE, MEMBER_LOG_POSITIONS, NodeDirectory, OWN_DIRECTORY_ID, PEER_DIRECTORY_IDS,
+    SETTINGS,
 };
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -56,7 +57,7 @@ pub fn read_or_make_claim(data: &Path, address: &str) -> Result<Claim, ClaimErro
 /// Checks this module's files in a node's directory, and returns all errors. Writes nothing.
 #[must_use]
 pub fn inspect(data: &Path, identity: &Identity) -> Vec<ClaimError> {
-    let home = NodeDirectory::of(data, identity);
+    let home = NodeDirectory::for_directory(data, identity);
     // If the node has not run since it joined, its claim file is not yet bound to its node id.
     let claim = home.read_directory_id(&identity.address).or_else(|error| {
         NodeDirectory::without_node_id(data).read_directory_id(&identity.address).map_err(|_| error)
@@ -73,7 +74,7 @@ pub fn inspect(data: &Path, identity: &Identity) -> Vec<ClaimError> {
 /// The last address that this directory's node has recorded for itself.
 #[must_use]
 pub fn address_of(data: &Path, identity: &Identity) -> String {
-    let moved = NodeDirectory::of(data, identity).read_address().ok().flatten();
+    let moved = NodeDirectory::for_directory(data, identity).read_address().ok().flatten();
     moved.unwrap_or_else(|| identity.address.clone())
 }
 
@@ -84,12 +85,15 @@ fn or_default_with_warning<T: Default>(read: Result<T, ClaimError>) -> T {
 
 /// The random id (claim) of this node's data directory, and the first directory id that each peer presented.
 #[derive(Debug, Default)]
-pub struct Claims {
+pub struct DirectoryIdRegistry {
     /// This node's directory and its id; `None` in a simulation, where no directory is ever recreated.
     own: Option<(Claim, NodeDirectory)>,
     known: Mutex<BTreeMap<NodeId, Claim>>,
     given: GivenAddresses,
 }
+
+#[doc(hidden)]
+pub use DirectoryIdRegistry as Claims;
 
 /// Which side of a handshake has lost its earlier data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -99,14 +103,14 @@ pub enum DirectoryMismatch {
     Callee,
 }
 
-impl Claims {
+impl DirectoryIdRegistry {
     /// Reads the directory ids (claims) stored in a data directory. Creates the directory's own if the directory is new
     /// or predates claims.
     ///
     /// # Errors
     /// See [`read_or_make_claim`].
     pub fn open(data: &Path, identity: &Identity) -> Result<Self, ClaimError> {
-        let (home, address) = (NodeDirectory::of(data, identity), &identity.address);
+        let (home, address) = (NodeDirectory::for_directory(data, identity), &identity.address);
         if let Ok(Some(claim)) = NodeDirectory::without_node_id(data).read_directory_id(address) {
             // The node has just joined with this directory id (claim). Rewrite the file to bind it to the new node id.
             home.write_directory_id(claim, address)?;
@@ -144,7 +148,7 @@ impl Claims {
     }
 
     /// The addresses that the operator gave at this start.
-    pub(crate) fn given_addresses(&self) -> &GivenAddresses {
+    pub(crate) fn configured_addresses(&self) -> &GivenAddresses {
         &self.given
     }
 
@@ -192,7 +196,8 @@ impl Claims {
     /// # Errors
     /// A file cannot be deleted, or the directory cannot be synced.
     pub fn clear(data: &Path) -> io::Result<()> {
-        for kind in [OWN_DIRECTORY_ID, PEER_DIRECTORY_IDS, MEMBER_LOG_POSITIONS, SETTINGS, ADDRESS]
+        for kind in
+            [OWN_DIRECTORY_ID, PEER_DIRECTORY_IDS, MEMBER_LOG_POSITIONS, SETTINGS, ADDRESS_FILE]
         {
             match fs::remove_file(data.join(kind.name)) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),

@@ -11,13 +11,13 @@ use crate::outbound::Outbound;
 use crate::proposal_room::ProposalReservation;
 use bytes::BytesMut;
 use engine::access::{Denied, TokenHash, Who};
-use engine::api::{AskError, Bounded, Rejection, Token};
+use engine::api::{AskError, LimitedResource, Rejection, Token};
 use engine::ids::UserId;
 use engine::limits::bounds::network as bounds;
 use engine::time::Micros;
 use engine::wire::access::{Denial, write_denial};
 use engine::wire::client::{Greeting, Refusal, ServerFrame, Welcome};
-use engine::wire::operator::{AdminResponse, write_told};
+use engine::wire::operator::{AdminResponse, write_admin_response};
 use engine::wire::{self, PROTOCOL_LONG_FRAME_KEEPALIVE, TailCheck};
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -72,7 +72,7 @@ pub(crate) enum AuthMethod {
 }
 
 impl ClientIdentity {
-    fn who(self) -> Who {
+    fn to_principal(self) -> Who {
         match self {
             Self::Anybody => Who::Anybody,
             Self::Administrator => Who::Administrator,
@@ -154,7 +154,7 @@ impl Clients {
         if bounds::CLIENT_CONNECTIONS_MAX.note_if(is_full) && !self.evict_idle_client(now) {
             let refusal = Refusal::Full { max: self.connections_max as u64 };
             // Rate-limited, because refused clients keep retrying.
-            if let Some(suppressed) = self.log_limit.admit(now) {
+            if let Some(suppressed) = self.log_limit.try_admit_line(now) {
                 log::warn!(suppressed, "refused the connection from {address}: {refusal}");
             }
             greet(&outbound, &Greeting::Refused(refusal));
@@ -169,7 +169,7 @@ impl Clients {
 
     /// Sends a new client the reason for its denial, and closes the connection.
     pub(crate) fn deny(&mut self, now: Micros, newcomer: &PendingClient, denial: &Denial) {
-        if let Some(suppressed) = self.log_limit.admit(now) {
+        if let Some(suppressed) = self.log_limit.try_admit_line(now) {
             let address = newcomer.address;
             log::warn!(suppressed, "refused the connection from {address}: {}", Escaped(denial));
         }
@@ -179,20 +179,26 @@ impl Clients {
     }
 
     /// The identity under which a client's requests run.
-    pub(crate) fn who(&self, connection: ConnectionId) -> Who {
-        self.connections.get(&connection).map_or(Who::Anybody, |client| client.standing.who())
+    pub(crate) fn principal(&self, connection: ConnectionId) -> Who {
+        self.connections
+            .get(&connection)
+            .map_or(Who::Anybody, |client| client.standing.to_principal())
     }
 
     /// The identity and address of the client that waits for the answer to `token`.
     pub(crate) fn caller(&self, token: Token) -> Option<(Who, SocketAddr)> {
-        self.client_of(token).map(|client| (client.standing.who(), client.address))
+        self.client_of(token).map(|client| (client.standing.to_principal(), client.address))
     }
 
     /// Returns a rejection for a read if its client's send queue is so full that more responses would overflow it and
     /// disconnect the client.
-    pub(crate) fn congestion(&self, token: Token) -> Option<Rejection> {
+    pub(crate) fn rejection_if_congested(&self, token: Token) -> Option<Rejection> {
         let (used, max) = self.client_of(token)?.outbound.congestion()?;
-        Some(Rejection::Full { what: Bounded::WaitingBytes, used: used as u64, max: max as u64 })
+        Some(Rejection::Full {
+            what: LimitedResource::WaitingBytes,
+            used: used as u64,
+            max: max as u64,
+        })
     }
 
     fn client_of(&self, token: Token) -> Option<&Client> {
@@ -214,7 +220,7 @@ impl Clients {
     /// Logs a denied request.
     pub(crate) fn log_denied(&mut self, now: Micros, token: Token, denied: &Denied) {
         let Some((_, address)) = self.caller(token) else { return };
-        if let Some(suppressed) = self.log_limit.admit(now) {
+        if let Some(suppressed) = self.log_limit.try_admit_line(now) {
             tracing::warn!(target: "audit", suppressed, "denied to the client at {address}: {}", Escaped(denied));
         }
     }
@@ -222,7 +228,7 @@ impl Clients {
     /// Writes a login to the audit log.
     pub(crate) fn audit_login(&mut self, now: Micros, connection: ConnectionId, user: &str) {
         let Some(client) = self.connections.get(&connection) else { return };
-        if let Some(suppressed) = self.login_limit.admit(now) {
+        if let Some(suppressed) = self.login_limit.try_admit_line(now) {
             tracing::info!(target: "audit", suppressed, "{user} comes in from {}", client.address);
         }
     }
@@ -230,7 +236,7 @@ impl Clients {
     /// Writes a client's action to the audit log.
     pub(crate) fn audit(&mut self, now: Micros, connection: ConnectionId, deed: &impl Display) {
         let Some(client) = self.connections.get(&connection) else { return };
-        if let Some(suppressed) = self.audit_limit.admit(now) {
+        if let Some(suppressed) = self.audit_limit.try_admit_line(now) {
             tracing::info!(target: "audit", suppressed, "{} from {}", Escaped(deed), client.address);
         }
     }
@@ -385,7 +391,7 @@ impl Clients {
     /// Answers the call of `token` with an error.
     pub(crate) fn refuse(&mut self, token: Token, error: AskError) {
         if let Some((request, client)) = self.end_call(token) {
-            client.append(|out| write_told(out, request, &AdminResponse::Refused(error)));
+            client.append(|out| write_admin_response(out, request, &AdminResponse::Refused(error)));
         }
     }
 
@@ -397,7 +403,7 @@ impl Clients {
         told: &AdminResponse,
     ) {
         if let Some(client) = self.connections.get(&connection) {
-            client.append(|out| write_told(out, request, told));
+            client.append(|out| write_admin_response(out, request, told));
         }
     }
 

@@ -1,6 +1,6 @@
 //! The clocks of the operating system.
 
-use crate::ports::{ClockPort, Wall};
+use crate::ports::{ClockPort, WallClockReading};
 use engine::time::Micros;
 #[cfg(all(target_os = "linux", not(feature = "sim")))]
 use rustix::time::ClockId;
@@ -15,12 +15,12 @@ const ASSUMED_WALL_CLOCK_ERROR: Micros = Micros::from_millis(250);
 pub struct SystemClock;
 
 impl ClockPort for SystemClock {
-    fn wall(&mut self) -> Wall {
+    fn wall(&mut self) -> WallClockReading {
         // A clock set before 1970 reads as 1970: timestamps still rise, because they come from the hybrid logical
         // clock.
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let micros = u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX);
-        Wall { time: Micros(micros), error: ASSUMED_WALL_CLOCK_ERROR }
+        WallClockReading { time: Micros(micros), error: ASSUMED_WALL_CLOCK_ERROR }
     }
 
     /// Reads `CLOCK_BOOTTIME`, which unlike `Instant` on Linux keeps running while the machine is suspended.

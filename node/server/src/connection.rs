@@ -89,8 +89,8 @@ pub(crate) enum DecodedFrame {
 
 impl DecodedFrame {
     pub(crate) fn read(frame: Frame) -> Result<Self, WireError> {
-        if operator::is_question(&frame) {
-            let (request, question) = operator::read_question(&frame)?;
+        if operator::is_admin_request(&frame) {
+            let (request, question) = operator::read_admin_request(&frame)?;
             return Ok(Self::Question { request, question });
         }
         read_client_frame(&frame).map(|call| Self::Frame(call, frame.tail))
@@ -118,7 +118,7 @@ impl InboxBudget {
     }
 
     /// Waits until the budget can hold `frames`. A batch larger than the budget takes the whole budget.
-    pub(crate) async fn take(&self, frames: &[Frame]) -> InboxPermit {
+    pub(crate) async fn acquire(&self, frames: &[Frame]) -> InboxPermit {
         let bytes: usize = frames.iter().map(|frame| frame.head.len() + frame.tail.len()).sum();
         let wanted = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);
         let wanted = wanted.min(self.kilobytes_max);
@@ -175,7 +175,7 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
     }
 
     /// Continues with the buffered bytes of an earlier reader.
-    pub(crate) fn resumed(stream: S, buffer: BytesMut) -> Self {
+    pub(crate) fn with_buffered_bytes(stream: S, buffer: BytesMut) -> Self {
         Self { buffer, ..Self::new(stream) }
     }
 
@@ -293,18 +293,18 @@ mod tests {
         block_on(async {
             let frame = |bytes| Frame { head: Bytes::new(), tail: Bytes::from(vec![0; bytes]) };
             let room = InboxBudget::new(10 * 1024);
-            let first = room.take(&[frame(3_000), frame(3_000)]).await;
-            let second = room.take(&[frame(4_000)]).await;
+            let first = room.acquire(&[frame(3_000), frame(3_000)]).await;
+            let second = room.acquire(&[frame(4_000)]).await;
             let small = [frame(1)];
-            let mut third = std::pin::pin!(room.take(&small));
+            let mut third = std::pin::pin!(room.acquire(&small));
             let poll = poll_once(third.as_mut());
             assert!(poll.is_pending(), "ten kilobytes are taken");
             drop(second);
             assert!(poll_once(third.as_mut()).is_ready());
             drop(first);
             // A batch larger than the budget takes all of it, and does not block for ever.
-            let all = room.take(&[frame(100_000)]).await;
-            assert!(poll_once(std::pin::pin!(room.take(&small))).is_pending());
+            let all = room.acquire(&[frame(100_000)]).await;
+            assert!(poll_once(std::pin::pin!(room.acquire(&small))).is_pending());
             drop(all);
         });
     }

@@ -5,19 +5,19 @@
 //! what matters. Next: `listener` for the other end.
 
 use crate::address_book::DialledAddresses;
-use crate::claims::Claims;
+use crate::claims::DirectoryIdRegistry;
 use crate::connection::{
     ConnectionError, FrameReader, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT, HANDSHAKE_TIMEOUT_ERROR,
     Inbound,
 };
-use crate::levels::Levels;
+use crate::levels::ProtocolLevels;
 use crate::log;
 use crate::peers::DialTarget;
-use crate::ports::WindowPort;
+use crate::ports::FlowControlPort;
 use crate::resolver::Resolver;
-use crate::security::{NotEncrypted, Security};
+use crate::security::{Security, TlsHandshakeError};
 use crate::task::AbortOnDrop;
-use crate::window::Window;
+use crate::window::FlowControlWindow;
 use bytes::{Bytes, BytesMut};
 use client::tls::Wire;
 use engine::ids::{GroupId, NodeId};
@@ -54,10 +54,10 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug)]
 pub(crate) struct DialerContext {
     pub(crate) identity: Identity,
-    pub(crate) claims: Arc<Claims>,
-    pub(crate) levels: Arc<Levels>,
+    pub(crate) claims: Arc<DirectoryIdRegistry>,
+    pub(crate) levels: Arc<ProtocolLevels>,
     pub(crate) inbox: mpsc::Sender<Inbound>,
-    pub(crate) window: Option<Arc<dyn WindowPort>>,
+    pub(crate) window: Option<Arc<dyn FlowControlPort>>,
     pub(crate) seed: u64,
     pub(crate) security: Option<Security>,
 }
@@ -100,7 +100,7 @@ pub(crate) enum DialError {
     #[error("it refused: {0}")]
     Denied(Denial),
     #[error(transparent)]
-    NotEncrypted(#[from] NotEncrypted),
+    NotEncrypted(#[from] TlsHandshakeError),
     #[error("node {node} of cluster {cluster} answered; check the member addresses")]
     Stranger { node: NodeId, cluster: engine::ids::ClusterId },
     #[error(
@@ -118,7 +118,7 @@ impl From<std::io::Error> for DialError {
 /// A connection whose handshake is complete.
 struct Connected {
     stream: Wire,
-    window: Window,
+    window: FlowControlWindow,
     reached: DialledAddresses,
     /// How long sent data may stay unacknowledged before the connection counts as dead.
     silence_max: Duration,
@@ -219,11 +219,13 @@ impl Dialer {
             .map_err(|_| DialError::Timeout(CONNECT_TIMEOUT))??;
         let connected_in = begun_at.elapsed();
         stream.set_nodelay(true)?;
-        let window = Window::new(self.shared.window.clone(), stream.local_addr()?);
+        let window = FlowControlWindow::new(self.shared.window.clone(), stream.local_addr()?);
         let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, async {
             let mut stream = match self.encrypt(stream).await {
                 // The peer does not use TLS, because it does not have the cluster's secret yet.
-                Err(DialError::NotEncrypted(NotEncrypted::NoTls { .. })) if self.is_gradual() => {
+                Err(DialError::NotEncrypted(TlsHandshakeError::NoTls { .. }))
+                    if self.admits_unauthenticated() =>
+                {
                     let stream = TcpStream::connect(address).await?;
                     stream.set_nodelay(true)?;
                     Wire::Plain(stream)
@@ -256,7 +258,7 @@ impl Dialer {
         Ok(Connected { stream, window, reached, silence_max })
     }
 
-    fn is_gradual(&self) -> bool {
+    fn admits_unauthenticated(&self) -> bool {
         self.shared.security.as_ref().is_some_and(Security::is_gradual)
     }
 
@@ -269,11 +271,11 @@ impl Dialer {
         let DialerContext { identity, claims, levels, .. } = &self.shared;
         let (cluster, to) = (identity.cluster, self.callee.node);
         let hello = Hello { protocol_max: levels.max, ..hello_for_peer(to, identity) };
-        match say_hello(stream, &hello, claims.directory_ids_for(to)).await? {
+        match initiate_handshake(stream, &hello, claims.directory_ids_for(to)).await? {
             Greeting::Refused(refusal) => Err(DialError::Refused(refusal)),
             Greeting::Welcome(welcome) => {
                 let Welcome { cluster: theirs, node, protocol: level, .. } = welcome;
-                let agreed = levels.agreed();
+                let agreed = levels.cluster_level();
                 if (theirs, node) != (cluster, to) {
                     Err(DialError::Stranger { node, cluster: theirs })
                 } else if level < agreed {
@@ -307,7 +309,7 @@ impl Dialer {
     }
 
     /// Waits until the connection has ended, or is half open: sent data has not been answered by a keepalive
-    /// ([`HEARD`](engine::wire::peer::HEARD)) for `silence_max`. TCP itself would go on for a quarter of an hour, and a
+    /// ([`ACK_DATA_RECEIVED`](engine::wire::peer::ACK_DATA_RECEIVED)) for `silence_max`. TCP itself would go on for a quarter of an hour, and a
     /// few such connections can cost a cluster its majority.
     async fn wait_for_end(&self, reader: &mut (impl AsyncRead + Unpin), silence_max: Duration) {
         let DialTarget { node, ref outbound, .. } = self.callee;
@@ -337,7 +339,7 @@ pub(crate) fn hello_for_peer(to: NodeId, identity: &Identity) -> Hello {
 }
 
 /// The caller's side of the handshake: sends the hello, and reads the greeting.
-pub(crate) async fn say_hello(
+pub(crate) async fn initiate_handshake(
     stream: &mut Wire,
     hello: &Hello,
     acquaintance: Option<DirectoryIds>,

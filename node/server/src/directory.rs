@@ -4,7 +4,7 @@
 //! real node. Never creates a missing directory unasked: only an operator knows whether it was lost. Next: `disk` for
 //! the files, `claims` for how peers recognise them, `engine::raft::membership` for how a node is added.
 
-use crate::claims::{ClaimError, Claims, address_of, read_or_make_claim};
+use crate::claims::{ClaimError, DirectoryIdRegistry, address_of, read_or_make_claim};
 use crate::clock::SystemClock;
 use crate::config::NodeConfig;
 use crate::disk::{DirectoryError, FileDisk};
@@ -100,7 +100,7 @@ pub enum SetupError {
 #[derive(Debug)]
 pub struct DataDirectory {
     disk: FileDisk,
-    claims: Claims,
+    claims: DirectoryIdRegistry,
     identity: Identity,
 }
 
@@ -132,11 +132,11 @@ impl DataDirectory {
         let mut disk = FileDisk::create(path).map_err(SetupError::Directory)?;
         Store::format(disk.recovery(), &identity).map_err(|error| storage_error(path, error))?;
         // With leftover directory id files, peers would mistake this directory for the previous node's.
-        Claims::clear(path).map_err(|error| {
+        DirectoryIdRegistry::clear(path).map_err(|error| {
             let file = path.display().to_string();
             SetupError::Claims(ClaimError::Io { file, error })
         })?;
-        Self::of(path, disk, identity)
+        Self::open_with_identity(path, disk, identity)
     }
 
     /// Opens a node's existing directory.
@@ -150,7 +150,7 @@ impl DataDirectory {
         })?;
         let identity = read_identity(&mut disk, path)?;
         identity.check_founders()?;
-        Self::of(path, disk, identity)
+        Self::open_with_identity(path, disk, identity)
     }
 
     /// Adds a node at `address` (`host:port`) to the cluster of `client`, and creates its directory. A machine that has
@@ -165,7 +165,7 @@ impl DataDirectory {
         let mut disk = FileDisk::create(path).map_err(SetupError::Directory)?;
         if let Some(identity) = identity_if_any(&mut disk, path)? {
             return match address_of(path, &identity) {
-                own if own == address => Self::of(path, disk, identity),
+                own if own == address => Self::open_with_identity(path, disk, identity),
                 own => Err(ClaimError::OtherAddress { own }.into()),
             };
         }
@@ -178,11 +178,15 @@ impl DataDirectory {
             Err(error) => return Err(SetupError::NoPlace { address: request.address, error }),
         };
         Store::format(disk.recovery(), &identity).map_err(|error| storage_error(path, error))?;
-        Self::of(path, disk, identity)
+        Self::open_with_identity(path, disk, identity)
     }
 
-    fn of(path: &Path, disk: FileDisk, identity: Identity) -> Result<Self, SetupError> {
-        let mut claims = Claims::open(path, &identity)?;
+    fn open_with_identity(
+        path: &Path,
+        disk: FileDisk,
+        identity: Identity,
+    ) -> Result<Self, SetupError> {
+        let mut claims = DirectoryIdRegistry::open(path, &identity)?;
         let identity = claims.locate(identity, None, [])?;
         Ok(Self { disk, claims, identity })
     }

@@ -216,7 +216,7 @@ impl Directory {
         }
     }
 
-    fn error_of(&self, op: &DiskOp, errno: Errno) -> DiskError {
+    fn disk_op_error(&self, op: &DiskOp, errno: Errno) -> DiskError {
         let (operation, file) = describe(op);
         self.error(operation, &file, errno)
     }
@@ -354,7 +354,7 @@ impl Disk for Directory {
     }
 
     fn perform(&mut self, op: &DiskOp) -> Result<Bytes, DiskError> {
-        self.try_perform(op).map_err(|errno| self.error_of(op, errno))
+        self.try_perform(op).map_err(|errno| self.disk_op_error(op, errno))
     }
 }
 

@@ -31,7 +31,7 @@ use crate::descriptors::{self, ConnectionLimits};
 use crate::dialer::DialerContext;
 use crate::disk::FileDisk;
 use crate::error::NodeError;
-use crate::levels::Levels;
+use crate::levels::ProtocolLevels;
 use crate::listener;
 use crate::log;
 use crate::opening::{self, RecoveryProgress};
@@ -169,7 +169,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let (done, mut disk_done) = mpsc::unbounded_channel();
     let mut shutdown = ports.shutdown;
     let claims = Arc::new(ports.claims);
-    let levels = Arc::new(Levels::with_max_level(options.level_max));
+    let levels = Arc::new(ProtocolLevels::with_max_level(options.level_max));
     let own_settings = claims.restore_initial_settings(&mut config.limits);
     let clock = Clock::new(ports.clock, options.clock_error);
     let (identity, window, seed) = (config.identity.clone(), ports.window, ports.seed);
@@ -198,7 +198,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let mut reports = Vec::with_capacity(inputs_max);
     let mut timer = pin!(sleep_until(Instant::now()));
     let mut is_asked_to_stop = false;
-    driver.turn()?;
+    driver.run_turn()?;
     while !driver.is_stopped() {
         let deadline = driver.next_deadline();
         if let Some(deadline) = deadline {
@@ -238,7 +238,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
         if std::mem::take(&mut is_asked_to_stop) {
             driver.begin_to_stop();
         }
-        driver.turn()?;
+        driver.run_turn()?;
     }
     driver.dialling.claims.save_log_positions(driver.replica.raft().vouched_by());
     for _ in 0..YIELDS_AFTER_STOP {
@@ -308,7 +308,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         )?;
         replica.remember_vouched(dialling.claims.saved_log_positions());
         replica.note_level(config.identity.node, dialling.levels.max);
-        replica.note_steady(now, clock.steady());
+        replica.note_steady(now, clock.steady_now());
         let opened_in_ms = elapsed().as_millis();
         disk.start(done);
         let status = replica.status();
@@ -323,7 +323,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         );
         damage::log_damage_found_in_recovery(replica.damaged_at_start(), &replica.wear());
         service.on_open(&status);
-        let mut peers = Peers::new(config, dialling.claims.given_addresses(), now.monotonic);
+        let mut peers = Peers::new(config, dialling.claims.configured_addresses(), now.monotonic);
         peers.on_membership(now.monotonic, &status.membership);
         let (node, membership) = (status.node, &status.membership);
         if status.is_removed {
@@ -390,7 +390,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 
     fn begin_turn(&mut self) {
         self.now = self.clock.now();
-        self.replica.note_steady(self.now, self.clock.steady());
+        self.replica.note_steady(self.now, self.clock.steady_now());
     }
 
     fn step(&mut self, input: Input) {
@@ -399,7 +399,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 
     /// Runs the engine on the inputs of this loop iteration, and performs its effects.
-    fn turn(&mut self) -> Result<(), NodeError> {
+    fn run_turn(&mut self) -> Result<(), NodeError> {
         if let Some(by) = self.disowned_by {
             let Identity { node, address, .. } = self.dialling.identity.clone();
             return Err(NodeError::Forgetful { node, address, by });
@@ -444,16 +444,16 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         // The client then retries.
         if let Response::Answer { bodies, .. } | Response::Stale { bodies, .. } = &response
             && !bodies.is_empty()
-            && let Some(full) = self.clients.congestion(token)
+            && let Some(full) = self.clients.rejection_if_congested(token)
         {
             response = Response::Rejected(full);
         }
         if let Response::Rejected(rejection) = &response
-            && let Some(denied) = rejection.denied()
+            && let Some(denied) = rejection.as_denial()
         {
             self.clients.log_denied(self.now.monotonic, token, &denied);
             if let Some(security) = &self.dialling.security {
-                security.counts().denied();
+                security.counters().record_denial();
             }
         }
         self.record_lease_holder(token, &response);
@@ -547,7 +547,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 self.clients.on_heard(self.now.monotonic, connection);
                 self.clients.send(connection, &ServerFrame::Pong(0));
             }
-            Inbound::BytesMoving { node } => self.on_bytes_moving(node),
+            Inbound::BytesMoving { node } => self.on_long_message_progress(node),
             Inbound::RoundTrip { node, round_trip } => self.on_round_trip(node, round_trip),
             Inbound::Opened { connection, caller, outbound } => {
                 self.on_opened(connection, caller, outbound);
@@ -585,14 +585,14 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 self.on_client_identity(newcomer, claimed);
             }
             AdmittedCaller::Peer { from, address, protocol } => {
-                greet(&outbound, &Greeting::Welcome(self.welcome(protocol)));
+                greet(&outbound, &Greeting::Welcome(self.welcome_message(protocol)));
                 self.peers.on_peer_connected(self.now.monotonic, from, address);
                 self.replica.note_level(from, protocol);
             }
         }
     }
 
-    fn welcome(&self, protocol: u16) -> Welcome {
+    fn welcome_message(&self, protocol: u16) -> Welcome {
         let (cluster, node, view) = (self.cluster, self.node, self.view.clone());
         Welcome { protocol, cluster, node, view }
     }
@@ -605,7 +605,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.replica.note_places(misplaced);
         self.log_election_timeout_changes();
         self.report_memory_and_log_full_pools();
-        self.log_time_problems();
+        self.warn_of_time_problems();
         let view = self.peers.view(self.now.monotonic, &self.replica.status());
         self.service.on_view(&view);
         let is_mute = |leader| leader != self.node && !self.peers.is_connected(leader);

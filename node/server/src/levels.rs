@@ -8,25 +8,25 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 /// The protocol levels (versions) of a node and of its cluster.
 #[derive(Debug)]
-pub(crate) struct Levels {
+pub(crate) struct ProtocolLevels {
     /// The highest protocol level that this node supports.
     pub(crate) max: u16,
     /// The protocol level that the cluster has agreed on.
     agreed: AtomicU16,
 }
 
-impl Default for Levels {
+impl Default for ProtocolLevels {
     fn default() -> Self {
         Self::with_max_level(LEVEL_MAX)
     }
 }
 
-impl Levels {
+impl ProtocolLevels {
     pub(crate) fn with_max_level(max: u16) -> Self {
         Self { max, agreed: AtomicU16::new(LEVEL_MIN) }
     }
 
-    pub(crate) fn agreed(&self) -> u16 {
+    pub(crate) fn cluster_level(&self) -> u16 {
         self.agreed.load(Ordering::Relaxed)
     }
 
@@ -42,7 +42,7 @@ impl Levels {
     /// The highest protocol level common to this node and the caller. It must be at least the cluster's agreed level:
     /// an older node cannot decode what the members send and store.
     pub(crate) fn negotiate_with_peer(&self, hello: &Hello) -> Result<u16, Refusal> {
-        self.highest_common_level(hello, self.agreed())
+        self.highest_common_level(hello, self.cluster_level())
     }
 
     fn highest_common_level(&self, hello: &Hello, min: u16) -> Result<u16, Refusal> {
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn a_peer_must_support_the_agreed_protocol_level_and_a_client_need_not() {
-        let levels = Levels::with_max_level(2);
+        let levels = ProtocolLevels::with_max_level(2);
         assert_eq!(levels.negotiate_with_peer(&hello(1, 1)), Ok(1));
         assert_eq!(levels.negotiate_with_peer(&hello(1, 9)), Ok(2));
         levels.set_agreed(2);

@@ -69,13 +69,18 @@ pub use directory::{DataDirectory, SetupError};
 pub use driver::{run, run_machine, run_machine_with, run_with, spawn};
 pub use error::NodeError;
 pub use options::RunOptions;
+#[doc(hidden)]
+pub use ports::Wall;
+#[doc(hidden)]
+pub use ports::WindowPort;
 pub use ports::{
-    ClockPort, Credit, DiskPort, MachinePorts, Observer, Ports, Shutdown, Wall, WindowPort,
+    ClockPort, DiskPort, FlowControlPort, MachinePorts, Observer, Ports, Shutdown,
+    WallClockReading, WriteCreditFuture,
 };
 
-// `Credit` was called `Room` in earlier releases.
+// `WriteCreditFuture` was called `Room` in earlier releases.
 #[doc(hidden)]
-pub use Credit as Room;
+pub use WriteCreditFuture as Room;
 
 /// The error of a command: a readable message that names the remedy.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;

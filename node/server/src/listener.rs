@@ -5,7 +5,7 @@
 //! driver's state are sent here. Next: `engine::wire::client` for the protocol, `dialer` for the other end of a peer
 //! connection.
 
-use crate::claims::{Claims, DirectoryMismatch};
+use crate::claims::{DirectoryIdRegistry, DirectoryMismatch};
 use crate::config::NodeConfig;
 use crate::connection::{
     AdmittedCaller, ConnectionError, ConnectionId, DecodedFrame, FrameReader, HANDSHAKE_BYTES_MAX,
@@ -14,15 +14,15 @@ use crate::connection::{
 use crate::dialer::DialerContext;
 use crate::error::NodeError;
 use crate::handshake_slots::{HandshakeSlots, Slot};
-use crate::levels::Levels;
+use crate::levels::ProtocolLevels;
 use crate::log;
 use crate::log_limit::LogLimit;
 use crate::outbound::Outbound;
 use crate::proposal_room::{ProposalBudget, ProposalReservation};
-use crate::security::{PresentedIdentity, Shown};
-use crate::window::Window;
+use crate::security::{PresentedIdentity, PresentedTlsIdentity};
+use crate::window::FlowControlWindow;
 use bytes::{BufMut, BytesMut};
-use client::tls::{Watched, Wire};
+use client::tls::{ProgressReportingStream, Wire};
 use engine::ids::NodeId;
 use engine::limits::bounds::network as bounds;
 use engine::record::ChecksumSeed;
@@ -32,7 +32,7 @@ use engine::wire::access::{Credentials, Denial, write_denial};
 use engine::wire::client::{
     Caller, DirectoryIds, Greeting, Hello, PEER_ADDRESS_BYTES_MAX, Refusal,
 };
-use engine::wire::peer::{ACK_STILL_RECEIVING, HEARD, read_said};
+use engine::wire::peer::{ACK_DATA_RECEIVED, ACK_STILL_RECEIVING, read_peer_message};
 use engine::wire::{self, PROTOCOL_LONG_FRAME_KEEPALIVE, TailCheck};
 use std::io;
 use std::net::SocketAddr;
@@ -153,7 +153,7 @@ impl Shared {
         let lock = self.log_limit.lock();
         // Release the lock before logging: a subscriber may panic.
         let admitted =
-            lock.expect("nothing panics while it holds this lock").admit(Micros(elapsed));
+            lock.expect("nothing panics while it holds this lock").try_admit_line(Micros(elapsed));
         match admitted {
             Some(0) => log::warn!("{what}"),
             Some(suppressed) => log::warn!(suppressed, "{what}"),
@@ -176,10 +176,12 @@ impl Shared {
         };
         let Some((wire, shown, introduction)) = met else { return Ok(()) };
         let DecodedHello { hello, acquaintance, credentials, read } = introduction;
-        let (reader, mut writer) = tokio::io::split(Watched::from(wire));
-        let mut reader = FrameReader::resumed(reader, read);
+        let (reader, mut writer) = tokio::io::split(ProgressReportingStream::from(wire));
+        let mut reader = FrameReader::with_buffered_bytes(reader, read);
         let claimed = match &self.node.security {
-            Some(security) => security.check(&hello.caller, &shown, credentials.as_ref()),
+            Some(security) => {
+                security.authenticate_caller(&hello.caller, &shown, credentials.as_ref())
+            }
             None => Ok(PresentedIdentity::Nobody),
         };
         let claimed = match claimed {
@@ -219,7 +221,7 @@ impl Shared {
                 Some(from) => self.read_messages(from, protocol, &mut reader, &outbound).await,
             }
         };
-        let window = Window::new(self.node.window.clone(), address);
+        let window = FlowControlWindow::new(self.node.window.clone(), address);
         let ended = tokio::select! {
             biased;
             () = outbound.wait_until_aborted() => Ok(()),
@@ -238,12 +240,12 @@ impl Shared {
     async fn accept_hello(
         &self,
         stream: TcpStream,
-    ) -> Result<Option<(Wire, Shown, DecodedHello)>, ConnectionError> {
+    ) -> Result<Option<(Wire, PresentedTlsIdentity, DecodedHello)>, ConnectionError> {
         let (mut wire, shown) = match &self.node.security {
             Some(security) => timeout(HANDSHAKE_TIMEOUT, security.accept(stream))
                 .await
                 .map_err(|_| HANDSHAKE_TIMEOUT_ERROR)??,
-            None => (Wire::Plain(stream), Shown::Nobody),
+            None => (Wire::Plain(stream), PresentedTlsIdentity::Nobody),
         };
         let introduction = read_hello(&mut wire).await?;
         Ok(introduction.map(|introduction| (wire, shown, introduction)))
@@ -257,7 +259,7 @@ impl Shared {
     ) -> Result<(), ConnectionError> {
         self.warn(format_args!("refused the connection from {address}: {denial}"));
         if let Some(security) = &self.node.security {
-            security.counts().refused(denial);
+            security.counters().count_refusal(denial);
         }
         let mut bytes = BytesMut::new();
         write_denial(&mut bytes, denial);
@@ -288,7 +290,7 @@ impl Shared {
                     self.wait_for_proposal_budget(connection, bytes, &mut waiting_told_at).await
                 }
             };
-            let room = self.client_room.take(&frames).await;
+            let room = self.client_room.acquire(&frames).await;
             let calls: Result<Vec<_>, _> = frames.drain(..).map(DecodedFrame::read).collect();
             let calls = Inbound::Calls { connection, calls: calls?, room, share };
             if self.node.inbox.send(calls).await.is_err() {
@@ -306,7 +308,7 @@ impl Shared {
         bytes: usize,
         told_at: &mut Instant,
     ) -> ProposalReservation {
-        let mut share = pin!(self.proposal_room.take(bytes));
+        let mut share = pin!(self.proposal_room.reserve(bytes));
         loop {
             tokio::select! {
                 biased;
@@ -333,7 +335,7 @@ impl Shared {
                 biased;
                 () = &mut due, if is_owed => {
                     // Ignore overflow: a peer that does not read its keepalives times out by itself.
-                    let _ = outbound.append(|bytes| bytes.put_u8(HEARD));
+                    let _ = outbound.append(|bytes| bytes.put_u8(ACK_DATA_RECEIVED));
                     is_owed = false;
                     due.as_mut().reset(Instant::now() + KEEPALIVE_INTERVAL);
                     continue;
@@ -353,10 +355,12 @@ impl Shared {
             if frames.is_empty() {
                 continue;
             }
-            let room = self.peer_room.take(&frames).await;
+            let room = self.peer_room.acquire(&frames).await;
             let messages: Result<Vec<_>, _> = frames
                 .drain(..)
-                .map(|frame| read_said(self.checksum_seed, self.node.identity.group, &frame))
+                .map(|frame| {
+                    read_peer_message(self.checksum_seed, self.node.identity.group, &frame)
+                })
                 .collect();
             let messages = Inbound::Messages { from, messages: messages?, room };
             if self.node.inbox.send(messages).await.is_err() {
@@ -420,8 +424,8 @@ async fn read_hello(stream: &mut Wire) -> Result<Option<DecodedHello>, Connectio
 /// this node's log may lag, and a removed peer must learn of its removal.
 fn admit(
     identity: &Identity,
-    claims: &Claims,
-    levels: &Levels,
+    claims: &DirectoryIdRegistry,
+    levels: &ProtocolLevels,
     hello: &Hello,
     acquaintance: Option<DirectoryIds>,
 ) -> Result<(u16, CallerKind), Refusal> {
@@ -498,7 +502,14 @@ mod tests {
     }
 
     fn refusal_of(caller: Caller) -> Option<Refusal> {
-        admit(&identity(), &Claims::default(), &Levels::default(), &Hello::new(caller), None).err()
+        admit(
+            &identity(),
+            &DirectoryIdRegistry::default(),
+            &ProtocolLevels::default(),
+            &Hello::new(caller),
+            None,
+        )
+        .err()
     }
 
     fn peer(cluster: ClusterId, from: u64, to: u64) -> Caller {
@@ -556,7 +567,13 @@ mod tests {
         hello.protocol_min = wire::PROTOCOL_MAX + 1;
         hello.protocol_max = wire::PROTOCOL_MAX + 2;
         let expected = Refusal::Protocol { min: wire::PROTOCOL_MIN, max: wire::PROTOCOL_MAX };
-        let admitted = admit(&identity(), &Claims::default(), &Levels::default(), &hello, None);
+        let admitted = admit(
+            &identity(),
+            &DirectoryIdRegistry::default(),
+            &ProtocolLevels::default(),
+            &hello,
+            None,
+        );
         assert_eq!(admitted.err(), Some(expected));
     }
 }

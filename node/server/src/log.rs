@@ -2,8 +2,8 @@
 
 macro_rules! event {
     ($level:ident, $($fields:tt)*) => {{
-        const BYTES: [u8; $crate::compat::log_target_len(module_path!())] = $crate::compat::log_target_for(module_path!());
-        const TARGET: &str = match str::from_utf8(&BYTES) {
+        const TARGET_BYTES: [u8; $crate::compat::log_target_len(module_path!())] = $crate::compat::log_target_for(module_path!());
+        const TARGET: &str = match str::from_utf8(&TARGET_BYTES) {
             Ok(target) => target,
             Err(_) => panic!("the path of a module is UTF-8"),
         };

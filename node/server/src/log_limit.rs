@@ -16,7 +16,7 @@ pub struct LogLimit {
 impl LogLimit {
     /// Returns `None` if a line at `now` must be suppressed, and otherwise the number of lines suppressed since the
     /// last one that was written.
-    pub fn admit(&mut self, now: Micros) -> Option<u64> {
+    pub fn try_admit_line(&mut self, now: Micros) -> Option<u64> {
         if now.since(self.window_start) >= WINDOW {
             self.window_start = now;
             self.lines = 0;
@@ -38,10 +38,10 @@ mod tests {
     fn the_eleventh_line_of_a_second_is_suppressed_and_counted() {
         let mut limit = LogLimit::default();
         for _ in 0..LINES_PER_WINDOW_MAX {
-            assert_eq!(limit.admit(Micros::from_millis(1)), Some(0));
+            assert_eq!(limit.try_admit_line(Micros::from_millis(1)), Some(0));
         }
-        assert_eq!(limit.admit(Micros::from_millis(2)), None);
-        assert_eq!(limit.admit(Micros::from_millis(3)), None);
-        assert_eq!(limit.admit(Micros::from_millis(1_001)), Some(2));
+        assert_eq!(limit.try_admit_line(Micros::from_millis(2)), None);
+        assert_eq!(limit.try_admit_line(Micros::from_millis(3)), None);
+        assert_eq!(limit.try_admit_line(Micros::from_millis(1_001)), Some(2));
     }
 }

@@ -34,7 +34,7 @@ impl MemoryPort for SystemMemory {
 }
 
 /// The bytes that this process may use, and the name of the limit that applies. `None` if the system does not say.
-pub fn limit(port: &impl MemoryPort) -> Option<(u64, &'static str)> {
+pub fn effective_memory_limit(port: &impl MemoryPort) -> Option<(u64, &'static str)> {
     let [data, address_space] = port.resource_limits();
     let all = [
         (read_proc_field_bytes(port, "/proc/meminfo", "MemTotal:"), "the machine"),
@@ -117,9 +117,14 @@ mod tests {
 
     #[test]
     fn the_lowest_limit_counts() {
-        assert_eq!(limit(&Fake(&[], [None; 2])), None);
-        assert_eq!(limit(&Fake(&[MACHINE], [None; 2])), Some((8_192 * MIB, "the machine")));
-        let limited = |data, all| limit(&Fake(&[MACHINE], [Some(data * MIB), Some(all * MIB)]));
+        assert_eq!(effective_memory_limit(&Fake(&[], [None; 2])), None);
+        assert_eq!(
+            effective_memory_limit(&Fake(&[MACHINE], [None; 2])),
+            Some((8_192 * MIB, "the machine"))
+        );
+        let limited = |data, all| {
+            effective_memory_limit(&Fake(&[MACHINE], [Some(data * MIB), Some(all * MIB)]))
+        };
         assert_eq!(limited(400, 1_000), Some((400 * MIB, "RLIMIT_DATA")));
         assert_eq!(limited(400, 600), Some((300 * MIB, "half of RLIMIT_AS")));
     }
@@ -138,7 +143,10 @@ mod tests {
             ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "419430400\n"),
         ];
         for files in [&second[..], first_in_a_container] {
-            assert_eq!(limit(&Fake(files, [None; 2])), Some((400 * MIB, "its control group")));
+            assert_eq!(
+                effective_memory_limit(&Fake(files, [None; 2])),
+                Some((400 * MIB, "its control group"))
+            );
         }
     }
 

@@ -3,7 +3,7 @@
 //! Shared between the driver, which appends and never waits, and the connection's task, which writes.
 //! Bounded: an append to a full queue fails, and the caller decides what to do. Next: `connection` for reading.
 
-use crate::window::Window;
+use crate::window::FlowControlWindow;
 use bytes::BytesMut;
 use engine::limits::bounds::network as bounds;
 use std::sync::{Mutex, MutexGuard};
@@ -45,7 +45,7 @@ enum State {
 
 /// The send queue is full; nothing was appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Overflow {
+pub(crate) struct SendQueueFull {
     /// Bytes already queued.
     pub(crate) waiting: usize,
 }
@@ -78,14 +78,14 @@ impl Outbound {
 
     /// Appends what `write` writes, unless the queue is already full; so one frame may exceed the bound. Without a
     /// connection the bytes are dropped, like a lost message.
-    pub(crate) fn append(&self, write: impl FnOnce(&mut BytesMut)) -> Result<(), Overflow> {
+    pub(crate) fn append(&self, write: impl FnOnce(&mut BytesMut)) -> Result<(), SendQueueFull> {
         let mut pending = self.lock();
         if pending.state != State::Open {
             return Ok(());
         }
         let waiting = pending.bytes.len() + pending.writing;
         if bounds::CONNECTION_OUTBOUND_BYTES_MAX.note_if(waiting >= self.bytes_max) {
-            return Err(Overflow { waiting });
+            return Err(SendQueueFull { waiting });
         }
         write(&mut pending.bytes);
         pending.has_appended = true;
@@ -175,7 +175,7 @@ impl Outbound {
     pub(crate) async fn write_to(
         &self,
         mut stream: impl AsyncWrite + Unpin,
-        window: &Window,
+        window: &FlowControlWindow,
     ) -> std::io::Result<()> {
         let mut written = BytesMut::new();
         while let Some(mut bytes) = self.take(written).await {
@@ -215,7 +215,7 @@ mod tests {
         outbound.append(|bytes| bytes.extend_from_slice(b"abcd")).unwrap();
         let taken = runtime().block_on(outbound.take(BytesMut::new()));
         assert!(taken.is_some());
-        assert_eq!(outbound.append(|_| ()), Err(Overflow { waiting: 4 }));
+        assert_eq!(outbound.append(|_| ()), Err(SendQueueFull { waiting: 4 }));
     }
 
     #[test]
@@ -238,7 +238,7 @@ mod tests {
             let outbound = Outbound::open(1_000);
             outbound.append(|bytes| bytes.extend_from_slice(b"in pieces")).unwrap();
             outbound.finish();
-            let window = Window::new(None, ([127, 0, 0, 1], 1).into());
+            let window = FlowControlWindow::new(None, ([127, 0, 0, 1], 1).into());
             let mut read = Vec::new();
             let reading = tokio::io::AsyncReadExt::read_to_end(&mut far, &mut read);
             let (written, _) = tokio::join!(outbound.write_to(near, &window), reading);

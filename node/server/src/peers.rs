@@ -120,7 +120,7 @@ impl Peers {
 
     /// This node's advertised address.
     pub(crate) fn own_address(&self) -> &str {
-        self.address_book.own()
+        self.address_book.own_address()
     }
 
     /// Sets the time that the network latency to the other voters adds to the election timeout.
@@ -272,7 +272,7 @@ impl Peers {
     }
 
     /// Tells a connected member how much memory this node may use.
-    pub(crate) fn send_memory(&self, to: NodeId, bytes: u64) {
+    pub(crate) fn send_memory_report(&self, to: NodeId, bytes: u64) {
         if let Some(peer) = self.peers.get(&to).filter(|peer| peer.is_connected) {
             let _ = peer.outbound.append(|out| write_memory_report(out, self.group, bytes));
         }
@@ -332,7 +332,7 @@ impl Peers {
                  directory, and delete the copy"
             );
         }
-        self.address_book.on_reached(now, to, &reached);
+        self.address_book.on_dial_succeeded(now, to, &reached);
     }
 
     /// On the leader, returns the members whose confirmed address differs from the membership, so that it can be

@@ -28,7 +28,7 @@ fn peers() -> Peers {
     peers
 }
 
-fn changed(membership: &Membership, steps: Vec<Step>) -> Membership {
+fn membership_after_steps(membership: &Membership, steps: Vec<Step>) -> Membership {
     let change = Change { steps, ..Change::default() };
     let next = membership.changed(&change).unwrap();
     if next.is_joint() { next.left().unwrap() } else { next }
@@ -75,11 +75,11 @@ fn connect_at(peers: &mut Peers, node: u64, at: &str) -> DialerId {
     let peer = &peers.peers[&NodeId(node)];
     peer.outbound.reopen();
     let dialer = peer.dialer;
-    peers.on_dialled(START, dialer, NodeId(node), reached(at));
+    peers.on_dialled(START, dialer, NodeId(node), dialled_addresses(at));
     dialer
 }
 
-fn reached(at: &str) -> Option<DialledAddresses> {
+fn dialled_addresses(at: &str) -> Option<DialledAddresses> {
     Some(DialledAddresses { at: at.to_owned(), own: Some(at.to_owned()), caller: None })
 }
 
@@ -132,7 +132,7 @@ fn a_new_member_is_dialled_and_a_removed_one_until_its_grace_period_ends() {
     let mut peers = peers();
     connect(&mut peers, 3);
     let add = Step::Add { address: address(4), claim: None, is_joining: true };
-    let next = changed(&membership(), vec![add, Step::Remove(NodeId(3))]);
+    let next = membership_after_steps(&membership(), vec![add, Step::Remove(NodeId(3))]);
     peers.on_membership(START, &next);
     assert_eq!(dialled_nodes(&peers), [2, 3, 4]);
     let nodes = peers.view(START, &status(None)).nodes;
@@ -162,7 +162,7 @@ fn a_moved_member_is_dialled_at_its_new_address_and_its_old_dialer_is_ignored() 
     moved[2].1 = "10.0.0.9:7100".to_owned();
     peers.on_membership(START, &Membership::founding(moved));
     assert_eq!(peers.peers[&NodeId(3)].places, [&address(3), "10.0.0.9:7100"]);
-    peers.on_dialled(START, old, NodeId(3), reached(&address(3)));
+    peers.on_dialled(START, old, NodeId(3), dialled_addresses(&address(3)));
     assert!(!peers.peers[&NodeId(3)].is_connected);
     connect_at(&mut peers, 3, "10.0.0.9:7100");
     peers.on_dialled(START, old, NodeId(3), None);
@@ -184,7 +184,7 @@ fn a_non_member_is_dialled_only_when_there_is_a_message_for_it() {
     peers.send(START, NodeId(4), &vote());
     connect(&mut peers, 4);
     let add = Step::Add { address: address(4), claim: None, is_joining: true };
-    peers.on_membership(START, &changed(&membership(), vec![add]));
+    peers.on_membership(START, &membership_after_steps(&membership(), vec![add]));
     assert_eq!(peers.next_expiry(), None);
     assert!(is_open(&peers, 4));
 }

@@ -3,7 +3,7 @@
 //! Time comes from `tokio::time`, which madsim replaces; everything that it cannot replace is here.
 //! Next: `disk` and `clock` for the real ones.
 
-use crate::claims::Claims;
+use crate::claims::DirectoryIdRegistry;
 use engine::engine::Status;
 use engine::queue::{Queues, Reply};
 use engine::replica::{Effect, Input, Replica};
@@ -37,18 +37,21 @@ pub trait DiskPort: Send + 'static {
 
 /// A reading of the wall clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Wall {
+pub struct WallClockReading {
     /// Microseconds since 1970-01-01 UTC, as far as the clock knows.
     pub time: Micros,
     /// The maximum error of `time`.
     pub error: Micros,
 }
 
+#[doc(hidden)]
+pub use WallClockReading as Wall;
+
 /// The clocks that `tokio::time` does not provide. Timers are not included: the simulator replaces tokio's timers
 /// directly.
 pub trait ClockPort: Send + 'static {
     /// Reads the wall clock. It may jump; the cluster then follows the majority of the members' clocks.
-    fn wall(&mut self) -> Wall;
+    fn wall(&mut self) -> WallClockReading;
 
     /// Time since some moment before the node started, on a monotonic clock that keeps running during suspend. The
     /// engine measures durations with it: a leader that has slept must not believe that its lease is still valid.
@@ -101,14 +104,17 @@ pub trait Observer: Send + 'static {
 }
 
 /// Flow control: limits the bytes that the other end of a connection has not read yet.
-pub trait WindowPort: Send + Sync + fmt::Debug + 'static {
+pub trait FlowControlPort: Send + Sync + fmt::Debug + 'static {
     /// Completes when the connection opened by `caller` is writable, with the number of bytes that it accepts: 1 to
     /// `wanted`. The node writes them at once.
-    fn room(&self, caller: SocketAddr, wanted: usize) -> Credit;
+    fn room(&self, caller: SocketAddr, wanted: usize) -> WriteCreditFuture;
 }
 
+#[doc(hidden)]
+pub use FlowControlPort as WindowPort;
+
 /// A future that resolves to the number of bytes that may be written.
-pub type Credit = Pin<Box<dyn Future<Output = usize> + Send>>;
+pub type WriteCreditFuture = Pin<Box<dyn Future<Output = usize> + Send>>;
 
 /// Completes when the node shall stop.
 pub type Shutdown = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -118,7 +124,7 @@ pub struct Ports<D, C> {
     /// The node's data directory.
     pub disk: D,
     /// The ids by which nodes recognise each other's data directories.
-    pub claims: Claims,
+    pub claims: DirectoryIdRegistry,
     /// The node's wall clock.
     pub clock: C,
     /// The seed of all the node's randomness. Give a real node a fresh one at every start.
@@ -126,7 +132,7 @@ pub struct Ports<D, C> {
     /// A future that completes when the node must stop.
     pub shutdown: Shutdown,
     /// Simulated flow control; `None` on a real network, which has its own.
-    pub window: Option<Arc<dyn WindowPort>>,
+    pub window: Option<Arc<dyn FlowControlPort>>,
     /// Optional callbacks that observe the node.
     pub observer: Option<Box<dyn Observer>>,
 }
@@ -143,7 +149,7 @@ pub struct MachinePorts<D, C> {
     /// The node's data directory.
     pub disk: D,
     /// The ids by which nodes recognise each other's data directories.
-    pub claims: Claims,
+    pub claims: DirectoryIdRegistry,
     /// The node's wall clock.
     pub clock: C,
     /// The seed of all the node's randomness. Give a real node a fresh one at every start.
@@ -151,13 +157,19 @@ pub struct MachinePorts<D, C> {
     /// A future that completes when the node must stop.
     pub shutdown: Shutdown,
     /// Simulated flow control; `None`, the default, on a real network.
-    pub window: Option<Arc<dyn WindowPort>>,
+    pub window: Option<Arc<dyn FlowControlPort>>,
 }
 
 impl<D, C> MachinePorts<D, C> {
     /// Creates ports without simulated flow control.
     #[must_use]
-    pub fn new(disk: D, claims: Claims, clock: C, seed: u64, shutdown: Shutdown) -> Self {
+    pub fn new(
+        disk: D,
+        claims: DirectoryIdRegistry,
+        clock: C,
+        seed: u64,
+        shutdown: Shutdown,
+    ) -> Self {
         Self { disk, claims, clock, seed, shutdown, window: None }
     }
 }

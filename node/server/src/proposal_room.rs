@@ -45,7 +45,7 @@ impl ProposalBudget {
     }
 
     /// Waits until `bytes` can be reserved from the budget.
-    pub(crate) async fn take(&self, bytes: usize) -> ProposalReservation {
+    pub(crate) async fn reserve(&self, bytes: usize) -> ProposalReservation {
         let (room, permits) = self.semaphore_and_permits(bytes);
         ProposalReservation(room.acquire_many_owned(permits).await.ok())
     }
@@ -78,7 +78,7 @@ mod tests {
     fn large_blocks_wait_in_turn_and_small_ones_pass_them() {
         let (room, cx) = (ProposalBudget::new(64 * MIB), &mut Context::from_waker(Waker::noop()));
         let mut all = [8 * MIB, 17 * MIB].map(|bytes| room.try_take(bytes).expect("two overlap"));
-        let mut first = pin!(room.take(2 * MIB));
+        let mut first = pin!(room.reserve(2 * MIB));
         assert!(first.as_mut().poll(cx).is_pending());
         assert!(room.try_take(64 << 10).is_some(), "it is small");
         drop(all[0].split(MIB));

@@ -187,54 +187,63 @@ impl Visitor<'_> for StringOrNumberVisitor<'_> {
 
 /// Reads a list of strings, or one comma-separated string.
 #[doc(hidden)]
-pub fn read_written_list<'de, D: Deserializer<'de>>(
+pub fn deserialize_string_list<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Vec<String>>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "expected a text or a list of texts")]
-    enum List {
+    enum OneOrMany {
         One(String),
         Many(Vec<String>),
     }
-    Ok(Some(match List::deserialize(deserializer)? {
-        List::One(text) => text.split(',').map(|part| part.trim().to_owned()).collect(),
-        List::Many(texts) => texts,
+    Ok(Some(match OneOrMany::deserialize(deserializer)? {
+        OneOrMany::One(text) => text.split(',').map(|part| part.trim().to_owned()).collect(),
+        OneOrMany::Many(texts) => texts,
     }))
 }
 
+#[doc(hidden)]
+pub use deserialize_string_list as read_written_list;
+
 /// Reads a boolean, or a string that holds one, as environment variables do.
 #[doc(hidden)]
-pub fn read_written_flag<'de, D: Deserializer<'de>>(
+pub fn deserialize_bool_or_string<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<bool>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "expected true or false")]
-    enum Flag {
+    enum BoolOrString {
         Bare(bool),
         Quoted(String),
     }
-    match Flag::deserialize(deserializer)? {
-        Flag::Bare(flag) => Ok(Some(flag)),
-        Flag::Quoted(text) => {
+    match BoolOrString::deserialize(deserializer)? {
+        BoolOrString::Bare(flag) => Ok(Some(flag)),
+        BoolOrString::Quoted(text) => {
             text.trim().parse().map(Some).map_err(|_| D::Error::custom("expected true or false"))
         }
     }
 }
 
+#[doc(hidden)]
+pub use deserialize_bool_or_string as read_written_flag;
+
 /// Reads a string or a number as a string; `expected` goes into the error for other types.
 #[doc(hidden)]
-pub fn read_written<'de, D: Deserializer<'de>>(
+pub fn deserialize_string_or_number<'de, D: Deserializer<'de>>(
     deserializer: D,
     expected: &str,
 ) -> Result<String, D::Error> {
     deserializer.deserialize_any(StringOrNumberVisitor { expected })
 }
 
+#[doc(hidden)]
+pub use deserialize_string_or_number as read_written;
+
 fn read<'de, D: Deserializer<'de>, T: FromStr<Err = String>>(
     deserializer: D,
     expected: &str,
 ) -> Result<T, D::Error> {
-    read_written(deserializer, expected)?.parse().map_err(D::Error::custom)
+    deserialize_string_or_number(deserializer, expected)?.parse().map_err(D::Error::custom)
 }
 
 impl<'de> Deserialize<'de> for Span {

@@ -7,9 +7,9 @@
 
 use crate::Failure;
 use crate::connection::{FrameReader, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT};
-use crate::dialer::{DialError, hello_for_peer, say_hello};
+use crate::dialer::{DialError, hello_for_peer, initiate_handshake};
 use crate::listener;
-use crate::security::{Security, Shown};
+use crate::security::{PresentedTlsIdentity, Security};
 use bytes::BytesMut;
 use client::tls::Wire;
 use engine::ids::NodeId;
@@ -38,12 +38,15 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A founding node's refusal of this node, because it has recorded a different data directory id for it.
 #[derive(Debug)]
-pub struct Objection {
+pub struct DirectoryMismatchRefusal {
     /// The founding node that refused.
     pub by: NodeId,
     /// The address of the founding node that refused.
     pub address: String,
 }
+
+#[doc(hidden)]
+pub use DirectoryMismatchRefusal as Objection;
 
 /// A founding node's check before its first start: it dials all other founders, and answers their handshakes.
 pub struct RollCall {
@@ -106,7 +109,7 @@ impl RollCall {
 
     /// Returns the other founders' directory ids once all of them have accepted this node and connected to it, or the
     /// first refusal because of a directory id mismatch.
-    pub async fn wait_for_all(self) -> Result<Vec<(NodeId, Claim)>, Objection> {
+    pub async fn wait_for_all(self) -> Result<Vec<(NodeId, Claim)>, DirectoryMismatchRefusal> {
         tokio::select! {
             biased;
             objection = self.accept_handshakes() => Err(objection),
@@ -114,7 +117,7 @@ impl RollCall {
         }
     }
 
-    async fn dial_all_founders(&self) -> Result<Vec<(NodeId, Claim)>, Objection> {
+    async fn dial_all_founders(&self) -> Result<Vec<(NodeId, Claim)>, DirectoryMismatchRefusal> {
         let mut tell_at = Instant::now() + LOG_INTERVAL;
         loop {
             let mut calls = JoinSet::new();
@@ -153,13 +156,13 @@ impl RollCall {
         &self,
         node: NodeId,
         answer: HandshakeOutcome,
-    ) -> Result<(), Objection> {
+    ) -> Result<(), DirectoryMismatchRefusal> {
         let mut others = self.others.borrow_mut();
         let other = others.get_mut(&node).expect("only founders are called");
         let missing = match answer {
             HandshakeOutcome::Agrees => None,
             HandshakeOutcome::Objects => {
-                return Err(Objection { by: node, address: other.address.clone() });
+                return Err(DirectoryMismatchRefusal { by: node, address: other.address.clone() });
             }
             HandshakeOutcome::Nothing(reason) => Some(reason),
         };
@@ -194,7 +197,7 @@ impl RollCall {
     }
 
     /// Answers incoming handshakes until one shows that the caller has recorded a different directory id for this node.
-    async fn accept_handshakes(&self) -> Objection {
+    async fn accept_handshakes(&self) -> DirectoryMismatchRefusal {
         loop {
             let Ok((stream, _)) = self.listener.accept().await else {
                 sleep(DIAL_INTERVAL).await;
@@ -208,16 +211,16 @@ impl RollCall {
         }
     }
 
-    async fn answer_handshake(&self, stream: TcpStream) -> Option<Objection> {
+    async fn answer_handshake(&self, stream: TcpStream) -> Option<DirectoryMismatchRefusal> {
         let (mut stream, shown) = match &self.security {
             Some(security) => security.accept(stream).await.ok()?,
-            None => (Wire::Plain(stream), Shown::Nobody),
+            None => (Wire::Plain(stream), PresentedTlsIdentity::Nobody),
         };
         let frame = FrameReader::new(&mut stream).first_frame(HANDSHAKE_BYTES_MAX).await.ok()??;
         let hello: Hello = wire::decode("a hello", &frame.head).ok()?;
         if let Some(security) = &self.security
             && matches!(hello.caller, Caller::Peer { .. })
-            && let Err(denial) = security.check(&hello.caller, &shown, None)
+            && let Err(denial) = security.authenticate_caller(&hello.caller, &shown, None)
         {
             let mut bytes = BytesMut::new();
             write_denial(&mut bytes, &denial);
@@ -229,7 +232,7 @@ impl RollCall {
         let refusal = self.reply_to_hello(&hello, said);
         let objection = match (&refusal, &hello.caller) {
             (Refusal::Forgetful { .. }, Caller::Peer { from, address, .. }) => {
-                Some(Objection { by: *from, address: address.clone() })
+                Some(DirectoryMismatchRefusal { by: *from, address: address.clone() })
             }
             _ => None,
         };
@@ -287,7 +290,7 @@ async fn dial_founder(
             None => Wire::Plain(stream),
         };
         let said = DirectoryIds { caller: claim, callee: None };
-        say_hello(&mut stream, &hello_for_peer(to, &identity), Some(said)).await
+        initiate_handshake(&mut stream, &hello_for_peer(to, &identity), Some(said)).await
     };
     let greeting = match timeout(HANDSHAKE_TIMEOUT, greeted).await {
         Ok(Ok(greeting)) => greeting,

@@ -24,14 +24,18 @@ pub(crate) use certificate::{Certificate, issued_certificate_name};
 use client::Pass;
 use client::tls::{TlsError, Wire, buffered};
 #[doc(hidden)]
-pub use counts::{Counted, Counts};
+pub use counts::{SecurityCounters, SecurityCountsSnapshot};
 use engine::access::{ADMINISTRATOR, TokenHash, User};
 use engine::ids::{ClusterId, NodeId};
 use engine::storage::Identity;
 use engine::wire::access::{Credentials, Denial};
 use engine::wire::client::Caller;
 use keys::{ADMINISTRATOR_TOKEN_LABEL, Keys};
-pub use own::{Own, OwnError, OwnFiles};
+#[doc(hidden)]
+pub use own::Own;
+#[doc(hidden)]
+pub use own::OwnError;
+pub use own::{OperatorCertificates, OperatorTlsFileError, OwnFiles};
 use rate_limit::RateLimit;
 use ring::digest::{SHA256, digest};
 use rustls::ServerConfig;
@@ -78,7 +82,7 @@ struct Shared {
     /// The data directory that stores whether unauthenticated callers are admitted (`is_gradual`).
     data: OnceLock<PathBuf>,
     handshakes: HandshakeLimits,
-    counts: Counts,
+    counts: SecurityCounters,
 }
 
 struct HandshakeLimits {
@@ -119,7 +123,7 @@ pub(crate) enum PresentedIdentity {
 /// What a caller presented in the TLS handshake.
 #[derive(Debug)]
 #[doc(hidden)]
-pub enum Shown {
+pub enum PresentedTlsIdentity {
     /// The caller does not use TLS.
     Nobody,
     /// A certificate from a trusted authority.
@@ -156,7 +160,7 @@ impl Security {
         identity: &Identity,
         is_gradual: bool,
     ) -> Result<Self, SecretError> {
-        let keys = Keys::new(secrets, identity, Own::default(), Vec::new())?;
+        let keys = Keys::new(secrets, identity, OperatorCertificates::default(), Vec::new())?;
         Ok(Self(Arc::new(Shared {
             keys: RwLock::new(Arc::new(keys)),
             identity: identity.clone(),
@@ -168,7 +172,7 @@ impl Security {
                 http_callers: RateLimit::new(HTTP_HANDSHAKES_PER_SECOND),
                 resumptions: RateLimit::new(RESUMPTIONS_PER_SECOND),
             },
-            counts: Counts::default(),
+            counts: SecurityCounters::default(),
         })))
     }
 
@@ -176,7 +180,11 @@ impl Security {
     ///
     /// # Errors
     /// As [`of_all`](Self::of_all), or a certificate does not match its key. The previous keys then stay in use.
-    pub fn replace(&self, secrets: &[Secret], own: &Own) -> Result<(), SecretError> {
+    pub fn replace(
+        &self,
+        secrets: &[Secret],
+        own: &OperatorCertificates,
+    ) -> Result<(), SecretError> {
         self.rekey(|old| Keys::new(secrets, &self.0.identity, own.clone(), old.http_names.clone()))
     }
 
@@ -210,7 +218,7 @@ impl Security {
     }
 
     #[doc(hidden)]
-    pub fn counts(&self) -> &Counts {
+    pub fn counters(&self) -> &SecurityCounters {
         &self.0.counts
     }
 
@@ -237,7 +245,7 @@ impl Security {
 
     /// The answer to `AdminRequest::Authority`: the authority's certificate, and then the root certificate derived from
     /// each secret, for HTTP clients.
-    pub(crate) fn authority_and_roots(&self) -> String {
+    pub(crate) fn ca_and_root_certificates(&self) -> String {
         let keys = self.keys();
         format!("{}{}", keys.authority, keys.https.roots)
     }
@@ -255,7 +263,7 @@ impl Security {
     }
 
     /// Applies and persists the cluster's decision whether to admit unauthenticated callers.
-    pub(crate) fn set_gradual(&self, is_gradual: bool) {
+    pub(crate) fn set_allow_unauthenticated(&self, is_gradual: bool) {
         if self.0.is_gradual.swap(is_gradual, Ordering::Relaxed) == is_gradual {
             return;
         }
@@ -268,10 +276,10 @@ impl Security {
 
     /// Performs the TLS handshake with a peer or a native client, if the caller starts one.
     #[doc(hidden)]
-    pub async fn accept(&self, stream: TcpStream) -> io::Result<(Wire, Shown)> {
+    pub async fn accept(&self, stream: TcpStream) -> io::Result<(Wire, PresentedTlsIdentity)> {
         let mut stream = buffered(stream);
         if !begins_tls(stream.fill_buf().await?) {
-            return Ok((Wire::Looked(stream), Shown::Nobody));
+            return Ok((Wire::Looked(stream), PresentedTlsIdentity::Nobody));
         }
         let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let (keys, limits) = (self.keys(), &self.0.handshakes);
@@ -282,14 +290,14 @@ impl Security {
 
     /// Performs the TLS handshake with an HTTP caller, if it starts one.
     #[doc(hidden)]
-    pub async fn accept_http(&self, stream: TcpStream) -> io::Result<(Wire, Shown)> {
+    pub async fn accept_http(&self, stream: TcpStream) -> io::Result<(Wire, PresentedTlsIdentity)> {
         let mut stream = buffered(stream);
         let first = stream.fill_buf().await?;
         if !begins_tls(first) {
-            return Ok((Wire::Looked(stream), Shown::Nobody));
+            return Ok((Wire::Looked(stream), PresentedTlsIdentity::Nobody));
         }
         let (keys, limits) = (self.keys(), &self.0.handshakes);
-        let is_resumed = keys.https.sessions.is_resumed_by(first);
+        let is_resumed = keys.https.sessions.offers_known_session(first);
         let limit = if is_resumed { &limits.resumptions } else { &limits.http_callers };
         let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let config = keys.https.select_server_config(&begun.client_hello());
@@ -297,20 +305,20 @@ impl Security {
     }
 
     /// Authenticates a caller. Users are checked later, against the replicated state.
-    pub(crate) fn check(
+    pub(crate) fn authenticate_caller(
         &self,
         caller: &Caller,
-        shown: &Shown,
+        shown: &PresentedTlsIdentity,
         credentials: Option<&Credentials>,
     ) -> Result<PresentedIdentity, Denial> {
         match (caller, shown, credentials) {
-            (Caller::Peer { from, .. }, Shown::Certificate(certificate), _) => {
+            (Caller::Peer { from, .. }, PresentedTlsIdentity::Certificate(certificate), _) => {
                 let name = server_name(*from, self.0.identity.cluster);
                 let is_theirs = ParsedCertificate::try_from(certificate)
                     .and_then(|certificate| verify_server_name(&certificate, &name));
                 is_theirs.map(|()| PresentedIdentity::Nobody).map_err(|_| Denial::WrongCertificate)
             }
-            (Caller::Client { .. }, Shown::Nothing, Some(credentials)) => {
+            (Caller::Client { .. }, PresentedTlsIdentity::Nothing, Some(credentials)) => {
                 if credentials.user != ADMINISTRATOR {
                     return Ok(PresentedIdentity::User(credentials.clone()));
                 }
@@ -320,11 +328,17 @@ impl Security {
                     Err(Denial::WrongToken { user: credentials.user.clone() })
                 }
             }
-            (Caller::Client { .. }, Shown::Certificate(certificate), Some(credentials)) => {
-                let certificate = self.certificate(certificate.clone());
+            (
+                Caller::Client { .. },
+                PresentedTlsIdentity::Certificate(certificate),
+                Some(credentials),
+            ) => {
+                let certificate = self.classify_certificate(certificate.clone());
                 Ok(PresentedIdentity::Certified(credentials.user.clone(), certificate))
             }
-            (_, Shown::Nobody, _) if self.is_gradual() => Ok(PresentedIdentity::Nobody),
+            (_, PresentedTlsIdentity::Nobody, _) if self.is_gradual() => {
+                Ok(PresentedIdentity::Nobody)
+            }
             _ => Err(Denial::Unknown),
         }
     }
@@ -332,7 +346,7 @@ impl Security {
     /// Whether `token` is the administrator's token derived from any of this node's cluster secrets.
     #[doc(hidden)]
     pub fn is_administrator(&self, token: &[u8; 32]) -> bool {
-        is_among(&self.keys().tokens, token)
+        matches_any_token_hash(&self.keys().tokens, token)
     }
 
     /// The administrator's token of the active secret.
@@ -346,15 +360,15 @@ impl Security {
         &self,
         to: NodeId,
         stream: TcpStream,
-    ) -> Result<Wire, NotEncrypted> {
+    ) -> Result<Wire, TlsHandshakeError> {
         let (name, keys) = (server_name(to, self.0.identity.cluster), self.keys());
         let connected = Wire::connect(keys.calling.clone(), name, stream).await;
         connected.map_err(|error| {
             let here = keys.fingerprint.clone();
             match TlsError::of(&error) {
-                TlsError::OtherAuthority => NotEncrypted::OtherSecret { here },
-                TlsError::NoTls => NotEncrypted::NoTls { here },
-                TlsError::Other => NotEncrypted::Io(error),
+                TlsError::OtherAuthority => TlsHandshakeError::OtherSecret { here },
+                TlsError::NoTls => TlsHandshakeError::NoTls { here },
+                TlsError::Other => TlsHandshakeError::Io(error),
             }
         })
     }
@@ -369,19 +383,21 @@ async fn finish_handshake(
     begun: StartHandshake<BufReader<TcpStream>>,
     config: &Arc<ServerConfig>,
     limit: &RateLimit,
-) -> io::Result<(Wire, Shown)> {
+) -> io::Result<(Wire, PresentedTlsIdentity)> {
     limit.wait().await?;
     let stream = begun.into_stream(config.clone()).await?;
     let shown = match stream.get_ref().1.peer_certificates() {
-        Some([certificate, ..]) => Shown::Certificate(certificate.clone().into_owned()),
-        Some([]) | None => Shown::Nothing,
+        Some([certificate, ..]) => {
+            PresentedTlsIdentity::Certificate(certificate.clone().into_owned())
+        }
+        Some([]) | None => PresentedTlsIdentity::Nothing,
     };
     Ok((Wire::encrypted(TlsStream::Server(stream)), shown))
 }
 
 /// Why the TLS handshake with a peer failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotEncrypted {
+pub(crate) enum TlsHandshakeError {
     #[error(
         "it has another secret; put the same line into `secret` on both, here it is that of {here}"
     )]
@@ -437,24 +453,24 @@ impl Secret {
 
 /// The hash of a token, as stored in the log.
 #[doc(hidden)]
-pub fn hash(token: &[u8; 32]) -> TokenHash {
+pub fn hash_token(token: &[u8; 32]) -> TokenHash {
     TokenHash(digest(&SHA256, token).as_ref().try_into().expect("SHA-256 has 32 bytes"))
 }
 
 /// Whether the token matches one of these hashes. Each comparison takes constant time.
 #[doc(hidden)]
-pub fn is_among(known: &[TokenHash], token: &[u8; 32]) -> bool {
-    let shown = hash(token);
+pub fn matches_any_token_hash(known: &[TokenHash], token: &[u8; 32]) -> bool {
+    let shown = hash_token(token);
     known.iter().any(|known| bool::from(known.0.ct_eq(&shown.0)))
 }
 
 /// A node's TLS server name. Unlike its address, it never changes.
-fn name_of(node: NodeId, cluster: ClusterId) -> String {
+fn tls_name_of_node(node: NodeId, cluster: ClusterId) -> String {
     format!("{PEER_SERVER_NAME_PREFIX}{node}.{}.posthaste", hex::encode(cluster.0))
 }
 
 fn server_name(node: NodeId, cluster: ClusterId) -> ServerName<'static> {
-    ServerName::try_from(name_of(node, cluster)).expect("letters, digits and a hyphen")
+    ServerName::try_from(tls_name_of_node(node, cluster)).expect("letters, digits and a hyphen")
 }
 
 #[cfg(test)]
@@ -491,18 +507,30 @@ mod tests {
     fn the_certificate_of_one_node_is_not_valid_for_another() {
         let secret = Secret::mint().unwrap();
         let security = security_of(&secret, 1);
-        let names = vec![name_of(NodeId(2), CLUSTER)];
+        let names = vec![tls_name_of_node(NodeId(2), CLUSTER)];
         let key = authority::generate_key_pair(CertificateSubject::Node, &secret, "node").unwrap();
         let certificate =
             Authority::new(&secret).unwrap().issue(CertificateSubject::Node, names, &key).unwrap();
-        let shown = Shown::Certificate(certificate.der().clone());
-        assert_eq!(security.check(&peer(2), &shown, None), Ok(PresentedIdentity::Nobody));
-        assert_eq!(security.check(&peer(3), &shown, None), Err(Denial::WrongCertificate));
+        let shown = PresentedTlsIdentity::Certificate(certificate.der().clone());
+        assert_eq!(
+            security.authenticate_caller(&peer(2), &shown, None),
+            Ok(PresentedIdentity::Nobody)
+        );
+        assert_eq!(
+            security.authenticate_caller(&peer(3), &shown, None),
+            Err(Denial::WrongCertificate)
+        );
         // A node's certificate does not authenticate a client, and a caller without a node certificate is not admitted
         // as a peer.
         let client = Caller::Client { cluster: None };
-        assert_eq!(security.check(&client, &shown, None), Err(Denial::Unknown));
-        assert_eq!(security.check(&peer(2), &Shown::Nothing, None), Err(Denial::Unknown));
-        assert_eq!(security.check(&peer(2), &Shown::Nobody, None), Err(Denial::Unknown));
+        assert_eq!(security.authenticate_caller(&client, &shown, None), Err(Denial::Unknown));
+        assert_eq!(
+            security.authenticate_caller(&peer(2), &PresentedTlsIdentity::Nothing, None),
+            Err(Denial::Unknown)
+        );
+        assert_eq!(
+            security.authenticate_caller(&peer(2), &PresentedTlsIdentity::Nobody, None),
+            Err(Denial::Unknown)
+        );
     }
 }

@@ -52,7 +52,7 @@ pub fn time_server_mismatch_warning(status: &TimelineStatus) -> Option<TimeWarni
 
 /// A warning if the log's timestamps are far from the cluster's time.
 #[must_use]
-pub fn log_timestamp_warning(status: &TimelineStatus) -> Option<TimeWarning> {
+pub fn log_time_skew_warning(status: &TimelineStatus) -> Option<TimeWarning> {
     let ahead =
         status.log_ahead_micros.filter(|it| it.unsigned_abs() > LOG_TIME_ERROR_MICROS_MAX)?;
     let what = format!(
@@ -67,7 +67,7 @@ pub fn log_timestamp_warning(status: &TimelineStatus) -> Option<TimeWarning> {
 
 /// The warning for an unusable time server.
 #[must_use]
-pub fn server(name: &str, fault: ServerFault) -> TimeWarning {
+pub fn time_server_warning(name: &str, fault: ServerFault) -> TimeWarning {
     let what = format!("the time server {name} {fault}");
     TimeWarning { what, remedy: "mend that server, or name another one in time_servers" }
 }

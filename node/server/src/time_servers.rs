@@ -27,9 +27,9 @@ const DEFAULT_POLL_INTERVAL: Micros = Micros::from_secs(64);
 /// The poll interval for a server on this machine. Polls must be 15 seconds apart, and jitter may shorten an interval
 /// by a tenth.
 const LOCALHOST_POLL_INTERVAL: Micros = Micros::from_secs(17);
-/// The domain of the NTP Pool. Volunteers run its servers, and ask simple clients to poll as rarely as `POOL_INTERVAL`.
+/// The domain of the NTP Pool. Volunteers run its servers, and ask simple clients to poll as rarely as `NTP_POOL_POLL_INTERVAL`.
 const NTP_POOL_DOMAIN: &str = "pool.ntp.org";
-const POOL_INTERVAL: Micros = Micros::from_secs(30 * 60);
+const NTP_POOL_POLL_INTERVAL: Micros = Micros::from_secs(30 * 60);
 
 type Packet = [u8; PACKET_BYTES];
 
@@ -51,7 +51,7 @@ impl TimeServers {
     }
 
     /// Queues a request. Drops it if the previous one is still queued; the engine polls again later.
-    pub(crate) fn ask(&self, server: usize, packet: Packet) {
+    pub(crate) fn queue_request(&self, server: usize, packet: Packet) {
         if let Some((packets, _)) = self.tasks.get(server) {
             let _ = packets.try_send(packet);
         }
@@ -59,13 +59,13 @@ impl TimeServers {
 }
 
 /// The poll interval for the time server with this name.
-pub(crate) fn interval(name: &str) -> Micros {
+pub(crate) fn poll_interval(name: &str) -> Micros {
     let (host, _) = split(name);
     let is_near = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     let is_of_pool = host.to_ascii_lowercase().ends_with(NTP_POOL_DOMAIN);
     match (is_near, is_of_pool) {
         (true, _) => LOCALHOST_POLL_INTERVAL,
-        (_, true) => POOL_INTERVAL,
+        (_, true) => NTP_POOL_POLL_INTERVAL,
         _ => DEFAULT_POLL_INTERVAL,
     }
 }
@@ -87,7 +87,7 @@ fn with_port(name: &str) -> String {
 }
 
 /// Whether `name` is a syntactically valid time server address.
-pub fn is_name(name: &str) -> bool {
+pub fn is_valid_server_address(name: &str) -> bool {
     let (host, port) = split(name);
     let is_address = host.parse::<Ipv6Addr>().is_ok();
     !host.is_empty()
@@ -95,6 +95,9 @@ pub fn is_name(name: &str) -> bool {
         && (is_address || !host.contains([':', '/', '[', ']']))
         && !host.contains(char::is_whitespace)
 }
+
+#[doc(hidden)]
+pub use is_valid_server_address as is_name;
 
 async fn serve(
     server: usize,
@@ -174,16 +177,16 @@ mod tests {
             ("[::1]:11123", "[::1]:11123"),
         ] {
             assert_eq!(with_port(name), expected);
-            assert!(is_name(name), "{name}");
+            assert!(is_valid_server_address(name), "{name}");
         }
         for name in ["", "a b", "ntp://time.example", "time.example:0", ":123", "a:b:c"] {
-            assert!(!is_name(name), "{name}");
+            assert!(!is_valid_server_address(name), "{name}");
         }
     }
 
     #[test]
     fn poll_intervals_respect_the_limits_of_each_kind_of_server() {
-        let seconds = |name| interval(name).0 / 1_000_000;
+        let seconds = |name| poll_interval(name).0 / 1_000_000;
         let names = ["127.0.0.1:11123", "localhost", "time.example", "2.de.POOL.ntp.org"];
         assert_eq!(names.map(seconds), [17, 17, 64, 1_800]);
     }

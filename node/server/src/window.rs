@@ -1,9 +1,9 @@
 //! Flow control for simulated connections.
 //!
 //! On a real network this module only passes writes through. The simulated network accepts any amount, so a writer
-//! would never wait for a slow reader; there a [`WindowPort`] sets the limit. Next: `outbound` for the queued bytes.
+//! would never wait for a slow reader; there a [`FlowControlPort`] sets the limit. Next: `outbound` for the queued bytes.
 
-use crate::ports::WindowPort;
+use crate::ports::FlowControlPort;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 /// The simulated flow-control window of one connection.
 #[derive(Debug)]
-pub(crate) struct Window {
-    port: Option<Arc<dyn WindowPort>>,
+pub(crate) struct FlowControlWindow {
+    port: Option<Arc<dyn FlowControlPort>>,
     /// The dialling side's address, which identifies the connection.
     caller: SocketAddr,
 }
 
-impl Window {
-    pub(crate) fn new(port: Option<Arc<dyn WindowPort>>, caller: SocketAddr) -> Self {
+impl FlowControlWindow {
+    pub(crate) fn new(port: Option<Arc<dyn FlowControlPort>>, caller: SocketAddr) -> Self {
         Self { port, caller }
     }
 

@@ -86,7 +86,9 @@ pub(super) fn has_host_name(address: &str, name: &str) -> bool {
 ///
 /// # Errors
 /// Loopback and remote addresses are mixed; the message names one address of each.
-pub fn check_reach<'a>(addresses: impl Iterator<Item = &'a str> + Clone) -> Result<(), String> {
+pub fn check_no_loopback_mix<'a>(
+    addresses: impl Iterator<Item = &'a str> + Clone,
+) -> Result<(), String> {
     let Some(loopback) = addresses.clone().find(|address| is_loopback(address)) else {
         return Ok(());
     };
@@ -101,6 +103,9 @@ pub fn check_reach<'a>(addresses: impl Iterator<Item = &'a str> + Clone) -> Resu
         None => Ok(()),
     }
 }
+
+#[doc(hidden)]
+pub use check_no_loopback_mix as check_reach;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
@@ -153,7 +158,7 @@ mod tests {
 
     #[test]
     fn localhost_is_refused_beside_other_machines_and_taken_among_its_own() {
-        let check = |list: &[&str]| check_reach(list.iter().copied());
+        let check = |list: &[&str]| check_no_loopback_mix(list.iter().copied());
         assert_eq!(check(&["localhost:1", "127.0.0.1:2", "[::1]:3"]), Ok(()));
         // 198.51.100.0/24 is reserved for documentation (RFC 5737).
         assert_eq!(check(&["198.51.100.1:1", "198.51.100.2:1"]), Ok(()));

@@ -4,7 +4,7 @@
 //! abruptly, they stop when their standard input closes. Next: `cluster`, `demo`.
 
 use super::init::generate_cluster_id;
-use super::start::variables;
+use super::start::env_var_names;
 use super::{Failure, data};
 use crate::disk::FileDisk;
 use crate::security::Secret;
@@ -54,7 +54,7 @@ impl DataRoot {
     }
 
     /// Prevents a temporary directory from being removed on exit, and returns the path.
-    pub(super) fn keep(self) -> PathBuf {
+    pub(super) fn persist(self) -> PathBuf {
         match self {
             Self::Temporary(home) => home.keep(),
             Self::Given(home) => home,
@@ -114,7 +114,7 @@ impl Nodes {
     }
 
     /// Secures the cluster, unless it is secured already.
-    pub(super) fn secure(&self) -> Result<(), Failure> {
+    pub(super) fn ensure_cluster_secret(&self) -> Result<(), Failure> {
         let known = self.members.first().map(|first| Secret::of(&first.data)).transpose()?;
         let secret = known.flatten().map_or_else(Secret::mint, Ok)?;
         Ok(self.members.iter().try_for_each(|member| secret.keep(&member.data))?)
@@ -213,10 +213,11 @@ impl Member {
     pub(super) fn start(&mut self) -> Result<(), Failure> {
         assert!(self.process.is_none(), "one process a node");
         let failed = |error| format!("cannot start node {}: {error}", self.node);
-        let log = File::options().create(true).append(true).open(self.log()).map_err(failed)?;
+        let log =
+            File::options().create(true).append(true).open(self.log_path()).map_err(failed)?;
         let program = std::env::current_exe().map_err(failed)?;
         let mut command = Command::new(program);
-        for variable in variables() {
+        for variable in env_var_names() {
             // Remove settings from the child's environment, where they would apply to every node alike.
             command.env_remove(variable);
         }
@@ -235,7 +236,7 @@ impl Member {
         Ok(())
     }
 
-    pub(super) fn log(&self) -> PathBuf {
+    pub(super) fn log_path(&self) -> PathBuf {
         self.data.with_extension("log")
     }
 
@@ -264,7 +265,7 @@ impl Member {
     fn describe_unexpected_exit(&mut self) -> Option<String> {
         let status = self.exit_status()?;
         self.process = None;
-        let log = fs::read_to_string(self.log()).unwrap_or_default();
+        let log = fs::read_to_string(self.log_path()).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n  ");
         Some(format!("node {} ended with {status}; its last words:\n  {last}", self.node))

@@ -43,7 +43,7 @@ impl Cluster {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
         let mut nodes = Nodes::prepare(self.data, self.nodes, self.port)?;
         if self.secure {
-            nodes.secure()?;
+            nodes.ensure_cluster_secret()?;
         }
         nodes.listen_for_http(self.sqs)?;
         runtime()?.block_on(async {

@@ -5,11 +5,11 @@
 //! same either way. So every founder has to agree: see `roll_call`. Founders record each other's directory ids (claims)
 //! before the first vote, so a lost directory is recreated only if all founders have lost theirs at once.
 
-use super::addresses::{check_reach, has_host_name, is_local_host, parse_address};
+use super::addresses::{check_no_loopback_mix, has_host_name, is_local_host, parse_address};
 use super::init::{Member, check_members};
 use super::secure::SecretArgs;
 use super::{Failure, data};
-use crate::claims::{ClaimError, Claims, read_or_make_claim};
+use crate::claims::{ClaimError, DirectoryIdRegistry, read_or_make_claim};
 use crate::disk::{DirectoryError, FileDisk};
 use crate::security::{Secret, Security};
 use engine::ids::{ClusterId, NodeId};
@@ -19,7 +19,7 @@ use engine::storage::disk::FileName;
 use engine::wire::client::DirectoryIds;
 use server::directory::{GROUP, identity_if_any};
 use server::program::program;
-use server::roll_call::{Objection, RollCall};
+use server::roll_call::{DirectoryMismatchRefusal, RollCall};
 use server::shell::{quoted, variable};
 use std::path::Path;
 use std::str::FromStr;
@@ -184,7 +184,7 @@ impl BootstrapArgs {
         let some_node = node.filter(|_| name.is_some()).unwrap_or(members[0].0);
         members = check_members(some_node, members)?;
         let all = members.iter().map(|(_, address)| address.as_str());
-        check_reach(all.chain(address.as_deref()))?;
+        check_no_loopback_mix(all.chain(address.as_deref()))?;
         Ok(Some(Founders { name, members, node, address }))
     }
 }
@@ -197,12 +197,12 @@ impl Founders {
     /// The error that would prevent a first start, if `data` holds no node yet.
     pub(super) fn check_directory(&self, data: &Path) -> Option<String> {
         let is_first = !data.join(FileName::Identity.to_string()).exists();
-        let cluster = is_first.then(|| self.cluster(data))?;
+        let cluster = is_first.then(|| self.cluster_id(data))?;
         cluster.err().map(|error| error.to_string())
     }
 
     /// The id of the cluster that is being bootstrapped.
-    fn cluster(&self, data: &Path) -> Result<ClusterId, Failure> {
+    fn cluster_id(&self, data: &Path) -> Result<ClusterId, Failure> {
         let (Some(name), [(some_node, address), others @ ..]) = (&self.name, &self.members[..])
         else {
             return Err(format!(
@@ -229,7 +229,7 @@ impl Founders {
     ) -> Result<Option<(FileDisk, Identity)>, Failure> {
         let identity = self.identity(data)?;
         let mut disk = FileDisk::create(data)?;
-        secret.keep(data)?;
+        secret.store_secret(data)?;
         let claim = own_directory_id(data, &identity)?;
         let listen = listen.unwrap_or(&identity.address);
         let secret = Secret::of(data)?;
@@ -245,7 +245,7 @@ impl Founders {
                 initialise(data, &mut disk, &identity, heard)?;
                 Ok(Some((disk, identity)))
             }
-            Err(Objection { by, address }) => {
+            Err(DirectoryMismatchRefusal { by, address }) => {
                 // A node that later joins with this directory must not be mistaken for the founder.
                 clear_directory_ids(data)?;
                 Err(lost_directory_message(data, &identity, by, &address).into())
@@ -285,7 +285,9 @@ impl Founders {
             // Without --member, check against the founders' addresses.
             let others = if self.members.is_empty() { &identity.members } else { &others };
             let others = others.iter().filter(|(member, _)| *member != node);
-            check_reach(others.map(|(_, address)| address).chain([address]).map(String::as_str))?;
+            check_no_loopback_mix(
+                others.map(|(_, address)| address).chain([address]).map(String::as_str),
+            )?;
         }
         let listed = own.into_iter().next().map(|(_, address)| address);
         Ok(MemberAddresses { own: self.address.clone().or(listed), others })
@@ -306,7 +308,7 @@ impl Founders {
     }
 
     fn identity(&self, data: &Path) -> Result<Identity, Failure> {
-        let cluster = self.cluster(data)?;
+        let cluster = self.cluster_id(data)?;
         let node = match self.node {
             Some(node) => node,
             None => self.find_own_node_id()?,
@@ -372,7 +374,8 @@ fn own_directory_id(data: &Path, identity: &Identity) -> Result<Claim, Failure> 
 }
 
 fn clear_directory_ids(data: &Path) -> Result<(), Failure> {
-    Claims::clear(data).map_err(|error| format!("cannot clear {}: {error}", data.display()).into())
+    DirectoryIdRegistry::clear(data)
+        .map_err(|error| format!("cannot clear {}: {error}", data.display()).into())
 }
 
 /// Initialises the directory, and records the other founders' directory ids (claims). The identity file is written
@@ -385,7 +388,7 @@ fn initialise(
     heard: Vec<(NodeId, Claim)>,
 ) -> Result<(), Failure> {
     data::format(disk, data, identity)?;
-    let claims = Claims::open(data, identity)?;
+    let claims = DirectoryIdRegistry::open(data, identity)?;
     for (node, claim) in heard {
         let said = DirectoryIds { caller: claim, callee: None };
         claims.meet(node, Some(said)).map_err(|_| {

@@ -1,9 +1,9 @@
 //! `node init`: the data directory of a new node.
 
-use super::addresses::{check_reach, parse_address};
-use super::secure::{SecretArgs, VARIABLE, print_credentials_file_hint, secure};
+use super::addresses::{check_no_loopback_mix, parse_address};
+use super::secure::{SECRET_ENV_VAR, SecretArgs, print_credentials_file_hint, set_up_security};
 use super::{BOLD_STYLE, Failure, data};
-use crate::claims::Claims;
+use crate::claims::DirectoryIdRegistry;
 use crate::security::Secret;
 use engine::ids::{ClusterId, NodeId};
 use engine::limits::VOTERS_MAX;
@@ -101,7 +101,7 @@ impl Init {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
         let members = self.members.iter().map(|member| (member.node, member.address.clone()));
         let members = check_members(NodeId(self.node), members.collect())?;
-        check_reach(members.iter().map(|(_, address)| address.as_str()))?;
+        check_no_loopback_mix(members.iter().map(|(_, address)| address.as_str()))?;
         let cluster = match self.cluster {
             ClusterChoice::New => generate_cluster_id(&members)?,
             ClusterChoice::Existing(cluster) if members.len() == 1 => {
@@ -119,7 +119,7 @@ impl Init {
         data::format(&mut disk, &self.data, &identity)?;
         let data = self.data.display();
         // With leftover directory id files, peers would mistake this directory for the previous node's.
-        Claims::clear(&self.data)
+        DirectoryIdRegistry::clear(&self.data)
             .map_err(|error| format!("cannot clear the claims in {data}: {error}"))?;
 
         let (node, count) = (identity.node, identity.members.len());
@@ -127,7 +127,7 @@ impl Init {
         say!("Initialised node {node} of {count} in {data}.\n");
         print_init_commands_for_other_founders(&identity, secret.as_ref());
         if secret.is_some() {
-            secure(&self.data, &identity)?;
+            set_up_security(&self.data, &identity)?;
             print_credentials_file_hint(&self.data);
         }
         say!("Start this node:\n\n  {} start --data {}", program(), quoted(&self.data));
@@ -147,7 +147,7 @@ fn print_init_commands_for_other_founders(identity: &Identity, secret: Option<&S
     let member_flags: String = identity.members.iter().map(flag).collect();
     let program = program();
     if let Some(secret) = secret {
-        say!("  export {VARIABLE}={}", *secret.line());
+        say!("  export {SECRET_ENV_VAR}={}", *secret.line());
     }
     for (id, _) in others {
         let cluster = identity.cluster;

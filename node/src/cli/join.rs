@@ -4,7 +4,7 @@
 //! run resumes the first, and a wiped directory cannot be mistaken for the one that joined. Next: `start` for how the
 //! node runs, and `engine::raft::membership` for how the leader uses the claim.
 
-use super::addresses::{check_reach, parse_address, parse_dial_address};
+use super::addresses::{check_no_loopback_mix, parse_address, parse_dial_address};
 use super::signals::stop_signal;
 use super::start::RunArgs;
 use super::{Failure, data, runtime};
@@ -59,7 +59,7 @@ impl Join {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
         let Self { address, cluster_addresses, learner, run_args } = self;
         let addresses = cluster_addresses.iter().chain([&address]);
-        check_reach(addresses.map(String::as_str))?;
+        check_no_loopback_mix(addresses.map(String::as_str))?;
         let setup = run_args.setup("any empty directory will do")?;
         let mut disk = FileDisk::create(&setup.data)?;
         let known = existing_identity(&mut disk, &setup.data, &address)?;
@@ -68,7 +68,7 @@ impl Join {
             let identity = match known {
                 Some(identity) => identity,
                 None => {
-                    setup.secret.keep(&setup.data)?;
+                    setup.secret.store_secret(&setup.data)?;
                     let claim = read_or_make_claim(&setup.data, &address)?;
                     let request = JoinRequest { address, claim, is_learner: learner };
                     let asked = request_join(&request, &setup.data, &cluster_addresses);

@@ -36,7 +36,9 @@ use server::runtime::runtime;
 use std::io::Write;
 use std::process::ExitCode;
 
-pub use addresses::{check_reach, parse_address};
+#[doc(hidden)]
+pub use addresses::check_reach;
+pub use addresses::{check_no_loopback_mix, parse_address};
 pub use cluster_time::{describe_span, describe_time};
 #[doc(hidden)]
 pub use gateway::{console::state as console, doctor};
@@ -63,13 +65,13 @@ struct Cli {
 enum Command {
     Init(init::Init),
     Join(Box<join::Join>),
-    Start(Box<start::Start>),
-    Single(Box<single::Single>),
+    Start(Box<start::StartArgs>),
+    Single(Box<single::SingleNodeArgs>),
     Inspect(inspect::Inspect),
     RecoverFromLostQuorum(recover::Recover),
     Restore(restore::Restore),
     Secret(secret::NewSecret),
-    Secure(secure::Secure),
+    Secure(secure::SecureArgs),
     Pass(pass::IssueCertificateCredentials),
     Cluster(cluster::Cluster),
     /// Measure a node's use of memory, disk and time.
@@ -105,7 +107,7 @@ pub fn main() -> ExitCode {
         Command::Completions(completions) => completions.run(),
         Command::Man(man) => man.run(),
     };
-    match done.and_then(|code| print::check().map(|()| code)) {
+    match done.and_then(|code| print::check_stdout_writes().map(|()| code)) {
         Ok(code) => code,
         Err(failure) => {
             let red = AnsiColor::Red.on_default().bold();

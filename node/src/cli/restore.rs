@@ -5,7 +5,7 @@
 use super::addresses::parse_address;
 use super::init::generate_cluster_id;
 use super::recover::check_is_empty;
-use super::secure::{SecretArgs, print_credentials_file_hint, secure};
+use super::secure::{SecretArgs, print_credentials_file_hint, set_up_security};
 use super::{BOLD_STYLE, Failure, data};
 use crate::DiskPort;
 use crate::security::Secret;
@@ -45,7 +45,7 @@ impl Restore {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
         let (file, data) = (self.file.display(), self.data.display());
         check_is_empty(&self.data)?;
-        let (contents, state) = self.check()?;
+        let (contents, state) = self.verify_backup_file()?;
         let header = &contents.header;
         let node = restored_node(header);
         let members = vec![(node, self.address.clone())];
@@ -58,9 +58,9 @@ impl Restore {
         let mut target = data::create(&self.data, secret.as_ref())?;
         let bar = progress_bar("writing", contents.file_bytes)?;
         let tell = |at| bar.set_position(at);
-        restore(target.recovery(), &identity, self.reader()?, tell).map_err(|error| {
-            format!("what is in {data} is not complete, and of no use: {error}; delete it")
-        })?;
+        restore(target.recovery(), &identity, self.open_backup_reader()?, tell).map_err(
+            |error| format!("what is in {data} is not complete, and of no use: {error}; delete it"),
+        )?;
         bar.finish_and_clear();
         let Contents { queues, messages, .. } = &contents;
         let (last, of, at) = (
@@ -91,7 +91,7 @@ impl Restore {
             program = program()
         );
         if secret.is_some() {
-            secure(&self.data, &identity)?;
+            set_up_security(&self.data, &identity)?;
             let file = quoted(self.data.join("secret"));
             say!(
                 "\nThey need the cluster's secret, which is in {file}: give each --secret-file FILE.\n"
@@ -107,16 +107,18 @@ impl Restore {
         Ok(ExitCode::SUCCESS)
     }
 
-    fn check(&self) -> Result<(Contents, State), Failure> {
+    fn verify_backup_file(&self) -> Result<(Contents, State), Failure> {
         let file = self.file.display();
         let len = File::open(&self.file).and_then(|file| file.metadata()).map(|meta| meta.len());
         let bar = progress_bar("checking", len.unwrap_or_default())?;
-        let contents = check_with_state(self.reader()?, |at| bar.set_position(at));
+        let contents = check_with_state(self.open_backup_reader()?, |at| bar.set_position(at));
         bar.finish_and_clear();
         contents.map_err(|error| format!("{file}: {error}; nothing was written").into())
     }
 
-    fn reader(&self) -> Result<impl FnMut(usize) -> io::Result<Bytes> + use<>, Failure> {
+    fn open_backup_reader(
+        &self,
+    ) -> Result<impl FnMut(usize) -> io::Result<Bytes> + use<>, Failure> {
         let shown = self.file.display();
         let mut file =
             File::open(&self.file).map_err(|error| format!("cannot read {shown}: {error}"))?;

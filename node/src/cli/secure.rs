@@ -11,7 +11,7 @@ use super::{BOLD_STYLE, Failure, data};
 use crate::security::{Secret, Security};
 pub(super) use check::{check, open_with_a_secret, open_with_certificates};
 use engine::storage::Identity;
-use replace::Step;
+use replace::RotationStep;
 use server::program::program;
 use server::shell::{quoted, variable};
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ pub(super) use watch::watch;
 use zeroize::Zeroizing;
 
 /// The environment variable that holds a secret.
-pub(super) const VARIABLE: &str = "POSTHASTE_SECRET";
+pub(super) const SECRET_ENV_VAR: &str = "POSTHASTE_SECRET";
 
 /// An existing secret, from a file or the environment.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -36,15 +36,15 @@ impl SecretArgs {
     }
 
     /// Stores the secret, if one is given, in a new directory.
-    pub(super) fn keep(&self, data: &Path) -> Result<(), Failure> {
+    pub(super) fn store_secret(&self, data: &Path) -> Result<(), Failure> {
         Ok(self.read()?.map_or(Ok(()), |secret| secret.keep(data))?)
     }
 
     fn read_all(&self) -> Result<Vec<Secret>, Failure> {
         let Some(file) = &self.secret_file else {
-            let Some(text) = variable(VARIABLE) else { return Ok(Vec::new()) };
+            let Some(text) = variable(SECRET_ENV_VAR) else { return Ok(Vec::new()) };
             let secrets = Secret::all_in(text.as_bytes());
-            return Ok(secrets.map_err(|error| format!("{VARIABLE}: {error}"))?);
+            return Ok(secrets.map_err(|error| format!("{SECRET_ENV_VAR}: {error}"))?);
         };
         let shown = file.display();
         let text = std::fs::read(file).map_err(|error| format!("cannot read {shown}: {error}"))?;
@@ -64,7 +64,7 @@ impl SecretArgs {
 ///
 /// With --replace the secret is rotated while the nodes run: do each step on all nodes before the next.
 #[derive(Debug, clap::Args)]
-pub(super) struct Secure {
+pub(super) struct SecureArgs {
     /// The node's data directory.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
@@ -73,15 +73,15 @@ pub(super) struct Secure {
     gradually: bool,
     /// Rotate the cluster's secret, step by step.
     #[arg(long, value_name = "STEP", conflicts_with = "gradually")]
-    replace: Option<Step>,
+    replace: Option<RotationStep>,
     #[command(flatten)]
     given: SecretArgs,
 }
 
-impl Secure {
+impl SecureArgs {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
         if let Some(step) = self.replace {
-            return step.take(&self.data, self.given.read_all()?);
+            return step.run_rotation_step(&self.data, self.given.read_all()?);
         }
         let (_locked, identity) = data::open(&self.data)?;
         let data = self.data.display();
@@ -91,26 +91,26 @@ impl Secure {
         // peers.
         Secret::set_gradual(&self.data, self.gradually)?;
         secret.keep(&self.data)?;
-        secure(&self.data, &identity)?;
+        set_up_security(&self.data, &identity)?;
         say!("Node {} in {data} is one of a secured cluster.\n", identity.node);
         say!("Then the others, each on its machine:\n");
         let gradually = if self.gradually { " --gradually" } else { "" };
-        say!("  {VARIABLE}={} {} secure --data DIR{gradually}\n", *secret.line(), program());
+        say!("  {SECRET_ENV_VAR}={} {} secure --data DIR{gradually}\n", *secret.line(), program());
         print_credentials_file_hint(&self.data);
         Ok(ExitCode::SUCCESS)
     }
 }
 
 /// Derives a node's keys from the secrets in its directory, and writes the administrator's credentials file there.
-pub(super) fn secure(data: &Path, identity: &Identity) -> Result<Security, Failure> {
+pub(super) fn set_up_security(data: &Path, identity: &Identity) -> Result<Security, Failure> {
     let secrets = Secret::all_of(data)?;
     let active = secrets.first().ok_or_else(|| format!("{} has no secret", data.display()))?;
-    active.keep_pass(data, nodes(identity))?;
+    active.keep_pass(data, node_addresses(identity))?;
     Ok(Security::of_all(&secrets, identity, Secret::is_gradual(data))?.kept_in(data))
 }
 
 /// The node addresses for a credentials file: this node first, then the other founders.
-fn nodes(identity: &Identity) -> Vec<String> {
+fn node_addresses(identity: &Identity) -> Vec<String> {
     let members = identity.members.iter().map(|(_, address)| address);
     let others = members.filter(|address| **address != identity.address);
     [&identity.address].into_iter().chain(others).cloned().collect()

@@ -7,11 +7,11 @@
 use super::addresses::{is_wildcard_or_multicast, parse_address};
 use super::init::generate_cluster_id;
 use super::signals::stop_signal;
-use super::start::{RunArgs, Start};
+use super::start::{RunArgs, StartArgs};
 use super::{Failure, data, founding, runtime};
 use crate::disk::FileDisk;
 use crate::security::Secret;
-use crate::settings::{Gathered, Span};
+use crate::settings::{MergedSettings, Span};
 use engine::ids::NodeId;
 use engine::storage::Identity;
 use engine::storage::disk::FileName;
@@ -33,7 +33,7 @@ const MARKER_FILE: &str = "single";
 /// It serves them on port 9324 of the host of --listen, which is 127.0.0.1:7400 here, and is up once GET /readyz answers
 /// 200. Without --data its messages are removed at the end. It has no replica; `start` runs a node of a real cluster.
 #[derive(Debug, clap::Args)]
-pub(super) struct Single {
+pub(super) struct SingleNodeArgs {
     /// Run `start` instead, if the variables or the data directory are those of a member of a cluster. Otherwise only
     /// HTTP is offered beyond loopback. This is what the container image does by default.
     #[arg(long)]
@@ -42,9 +42,9 @@ pub(super) struct Single {
     run_args: RunArgs,
 }
 
-impl Single {
+impl SingleNodeArgs {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
-        let mut gathered = self.run_args.gather();
+        let mut gathered = self.run_args.merge_settings();
         let secret = self.run_args.secret.read()?;
         let data = gathered.settings.data.as_deref();
         // A member that joined later has none of the environment variables that bootstrap a cluster. If its volume is
@@ -53,7 +53,7 @@ impl Single {
             !data.is_some_and(has_node) && (secret.is_some() || gathered.http.sqs.is_some());
         match cluster_membership_evidence(data) {
             sign if self.or_start && (sign.is_some() || may_be_lost) => {
-                return Start::from(self.run_args).run();
+                return StartArgs::from(self.run_args).run();
             }
             Some(sign) => {
                 return Err(format!("{sign}; run that node with `{} start`", program()).into());
@@ -69,7 +69,7 @@ impl Single {
             gathered.settings.data = Some(temporary.insert(made).path().to_owned());
         }
         let address = self.add_defaults(&mut gathered);
-        let mut setup = self.run_args.setup_with(gathered, "or leave it out")?;
+        let mut setup = self.run_args.setup_with_settings(gathered, "or leave it out")?;
         let address = parse_address(&address)?;
         runtime()?.block_on(async {
             let stop = stop_signal()?;
@@ -83,7 +83,7 @@ impl Single {
     }
 
     /// Fills in defaults for unset settings, and returns the address to which clients connect.
-    fn add_defaults(&self, gathered: &mut Gathered) -> String {
+    fn add_defaults(&self, gathered: &mut MergedSettings) -> String {
         // Stop without delay: there is no load balancer to notify.
         gathered.http.http_stop_delay.get_or_insert(Span(Micros::from_secs(0)));
         let listen = gathered.settings.listen.get_or_insert_with(|| LISTEN_DEFAULT.to_owned());

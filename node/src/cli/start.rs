@@ -4,15 +4,16 @@
 
 use super::founding::{self, BootstrapArgs, Founders, MemberAddresses};
 use super::log::start_log;
-use super::secure::{self, SecretArgs, secure, watch};
+use super::secure::{self, SecretArgs, set_up_security, watch};
 use super::signals::stop_signal;
 use super::{Failure, data, runtime};
-use crate::claims::Claims;
+use crate::claims::DirectoryIdRegistry;
 use crate::clock::SystemClock;
 use crate::disk::FileDisk;
 use crate::security::{OwnFiles, Secret, Security};
 use crate::settings::{
-    Gathered, HttpSettings, MemorySettings, SecuritySettings, Settings, SettingsError, TimeSettings,
+    HttpSettings, MemorySettings, MergedSettings, SecuritySettings, Settings, SettingsError,
+    TimeSettings,
 };
 use crate::{NodeConfig, Observer, Ports};
 use engine::storage::Identity;
@@ -43,7 +44,7 @@ const CONFIG_VARIABLE: &str = "POSTHASTE_CONFIG";
 /// --election-timeout 150ms, and a line of the file that --config names, as election_timeout = "150ms".
 /// Flags override the environment, which overrides the file.
 #[derive(Debug, clap::Args)]
-pub(super) struct Start {
+pub(super) struct StartArgs {
     #[command(flatten)]
     run_args: RunArgs,
     /// Check all settings and report every error, without starting. Exits with 0 if they are valid, else with 1.
@@ -77,7 +78,7 @@ pub(super) struct RunArgs {
 }
 
 /// A node's validated settings, before its identity is known.
-pub(super) struct Setup {
+pub(super) struct ValidatedSettings {
     pub(super) data: PathBuf,
     settings: Settings,
     memory: MemorySettings,
@@ -95,13 +96,13 @@ pub(super) struct Setup {
     pub(super) places: MemberAddresses,
 }
 
-impl From<RunArgs> for Start {
+impl From<RunArgs> for StartArgs {
     fn from(run_args: RunArgs) -> Self {
         Self { run_args, check: false, founding: BootstrapArgs::default() }
     }
 }
 
-impl Start {
+impl StartArgs {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
         let founders = self.founding.read(variable);
         if self.check {
@@ -125,18 +126,18 @@ impl Start {
 
 impl RunArgs {
     /// Merges flags, environment and settings file.
-    pub(super) fn gather(&self) -> Gathered {
-        let flags = Gathered::from_flags(self.settings.clone())
+    pub(super) fn merge_settings(&self) -> MergedSettings {
+        let flags = MergedSettings::from_flags(self.settings.clone())
             .with_memory_flags(self.memory.clone())
             .with_http_flags(self.http.clone())
             .with_time_flags(self.time.clone())
             .with_security_flags(self.security.clone());
-        let mut all = flags.or(Gathered::from_environment(env::vars_os()));
+        let mut all = flags.or(MergedSettings::from_environment(env::vars_os()));
         let config = env::var_os(CONFIG_VARIABLE).filter(|file| !file.is_empty());
         let Some(file) = self.config.clone().or(config.map(PathBuf::from)) else { return all };
         let name = file.display().to_string();
         match std::fs::read(&file) {
-            Ok(bytes) => all.or(Gathered::from_file(&name, &bytes)),
+            Ok(bytes) => all.or(MergedSettings::from_file(&name, &bytes)),
             Err(error) => {
                 let (file, reason) =
                     (format!("cannot read the settings file {name}"), error.to_string());
@@ -148,7 +149,7 @@ impl RunArgs {
 
     /// Reports all errors in the settings and the member flags.
     fn check(&self, founders: Result<Option<Founders>, Vec<String>>) -> Result<ExitCode, Failure> {
-        let gathered = self.gather();
+        let gathered = self.merge_settings();
         let in_the_way = |founders: Option<Founders>| -> Option<String> {
             founders?.check_directory(gathered.settings.data.as_ref()?)
         };
@@ -173,22 +174,22 @@ impl RunArgs {
     }
 
     /// Reads the settings and begins to log.
-    pub(super) fn setup(self, how_to_get_a_directory: &str) -> Result<Setup, Failure> {
-        let gathered = self.gather();
-        self.setup_with(gathered, how_to_get_a_directory)
+    pub(super) fn setup(self, how_to_get_a_directory: &str) -> Result<ValidatedSettings, Failure> {
+        let gathered = self.merge_settings();
+        self.setup_with_settings(gathered, how_to_get_a_directory)
     }
 
     /// Like `setup`, for a command that has added its own defaults to the settings.
-    pub(super) fn setup_with(
+    pub(super) fn setup_with_settings(
         self,
-        gathered: Gathered,
+        gathered: MergedSettings,
         how_to_get_a_directory: &str,
-    ) -> Result<Setup, Failure> {
+    ) -> Result<ValidatedSettings, Failure> {
         let errors = gathered.check();
         if !errors.is_empty() {
             return Err(combine_errors(errors));
         }
-        let Gathered { settings, memory, http, time, security, .. } = gathered;
+        let MergedSettings { settings, memory, http, time, security, .. } = gathered;
         start_log(settings.log.unwrap_or_default());
         misspelt_variable_warnings().for_each(|line| tracing::warn!("{line}"));
         let data = settings.data.clone().ok_or_else(|| {
@@ -198,7 +199,7 @@ impl RunArgs {
             )
         })?;
         let stop_with_parent = self.stop_with_parent;
-        Ok(Setup {
+        Ok(ValidatedSettings {
             data,
             settings,
             memory,
@@ -216,19 +217,19 @@ impl RunArgs {
 }
 
 /// All variables that `start` reads.
-pub(super) fn variables() -> impl Iterator<Item = String> {
+pub(super) fn env_var_names() -> impl Iterator<Item = String> {
     let others = founding::VARIABLES
         .into_iter()
-        .chain([CONFIG_VARIABLE, secure::VARIABLE])
+        .chain([CONFIG_VARIABLE, secure::SECRET_ENV_VAR])
         .map(str::to_owned);
-    Gathered::keys().map(Gathered::variable).chain(others)
+    MergedSettings::keys().map(MergedSettings::variable).chain(others)
 }
 
 /// Warnings about environment variables that look like misspelt settings.
 fn misspelt_variable_warnings() -> impl Iterator<Item = String> {
-    let is_other = |name: &OsString| !variables().any(|known| *name == *known);
+    let is_other = |name: &OsString| !env_var_names().any(|known| *name == *known);
     let names = env::vars_os().map(|(name, _)| name).filter(is_other);
-    Gathered::misspelt_variables(names).map(|(name, meant)| {
+    MergedSettings::misspelt_variables(names).map(|(name, meant)| {
         format!("{name} in the environment sets nothing; did you mean {meant}?")
     })
 }
@@ -241,7 +242,7 @@ fn combine_errors(errors: Vec<String>) -> Failure {
     }
 }
 
-impl Setup {
+impl ValidatedSettings {
     /// Opens the node's directory, or creates it with the consent of all founders. `None` if `stop` completes first.
     async fn open_or_bootstrap(
         &mut self,
@@ -258,7 +259,7 @@ impl Setup {
             .await
     }
 
-    fn security(&self, identity: &Identity) -> Result<Option<Security>, Failure> {
+    fn load_security(&self, identity: &Identity) -> Result<Option<Security>, Failure> {
         match (Secret::of(&self.data)?, self.secret.read()?) {
             (None, Some(_)) => return Err(secure::open_with_a_secret(&self.data)),
             // This only verifies the given secret: the call fails unless the directory already has it.
@@ -279,7 +280,7 @@ impl Setup {
                 return Ok(None);
             }
         }
-        let mut security = secure(&self.data, identity)?;
+        let mut security = set_up_security(&self.data, identity)?;
         if let Some(url) = self.http.parsed_public_url() {
             security = security.with_http_names(vec![url.host().to_owned()])?;
         }
@@ -315,10 +316,10 @@ impl Setup {
         stop: impl Future<Output = &'static str> + Send + 'static,
     ) -> Result<ExitCode, Failure> {
         identity.check_founders()?;
-        let mut claims = Claims::open(&self.data, &identity)?;
+        let mut claims = DirectoryIdRegistry::open(&self.data, &identity)?;
         let MemberAddresses { own, others } = std::mem::take(&mut self.places);
         let identity = claims.locate(identity, own, others)?;
-        let security = self.security(&identity)?;
+        let security = self.load_security(&identity)?;
         let mut config = NodeConfig::new(identity);
         let memory_bytes = self.memory.bytes();
         memory_bytes

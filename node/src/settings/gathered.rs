@@ -19,7 +19,7 @@ const VARIABLE_PREFIX: &str = "POSTHASTE_";
 /// Settings with their sources and parse errors.
 #[derive(Debug, Default)]
 #[non_exhaustive]
-pub struct Gathered {
+pub struct MergedSettings {
     /// The general settings.
     pub settings: Settings,
     /// The settings of timekeeping.
@@ -36,7 +36,10 @@ pub struct Gathered {
     places: BTreeMap<&'static str, String>,
 }
 
-impl Gathered {
+#[doc(hidden)]
+pub use MergedSettings as Gathered;
+
+impl MergedSettings {
     /// Takes the settings of a command line.
     #[must_use]
     pub fn from_flags(settings: Settings) -> Self {
@@ -68,7 +71,7 @@ impl Gathered {
     /// Adds the command line's settings of the HTTP listener.
     #[must_use]
     pub fn with_http_flags(mut self, http: HttpSettings) -> Self {
-        self.record_flags_as_source(http.keys_set());
+        self.record_flags_as_source(http.configured_keys());
         self.http = http;
         self
     }
@@ -76,7 +79,7 @@ impl Gathered {
     /// Adds the command line's settings of memory.
     #[must_use]
     pub fn with_memory_flags(mut self, memory: MemorySettings) -> Self {
-        self.record_flags_as_source(memory.keys_set());
+        self.record_flags_as_source(memory.configured_keys());
         self.memory = memory;
         self
     }
@@ -103,7 +106,7 @@ impl Gathered {
                 return gathered;
             }
         };
-        let line_at = |at: usize| line_of(&text.as_bytes()[..at.min(text.len())]);
+        let line_at = |at: usize| line_number_after(&text.as_bytes()[..at.min(text.len())]);
         let (table, errors) = DeTable::parse_recoverable(text);
         for error in &errors {
             let line = error.span().map_or(1, |span| line_at(span.start));
@@ -180,9 +183,9 @@ impl Gathered {
     #[must_use]
     pub fn or(mut self, lower: Self) -> Self {
         self.settings = self.settings.or(lower.settings);
-        self.time = self.time.or(lower.time);
+        self.time = self.time.with_fallback(lower.time);
         self.security = self.security.or(lower.security);
-        self.http = self.http.or(lower.http);
+        self.http = self.http.with_fallback(lower.http);
         self.memory = self.memory.or(lower.memory);
         self.errors.extend(lower.errors);
         for (key, place) in lower.places {
@@ -217,13 +220,17 @@ impl Gathered {
     fn set(&mut self, key: &'static str, place: String, value: toml::Value) {
         let table = toml::Table::from_iter([(key.to_owned(), value)]);
         let read = if TimeSettings::KEYS.contains(&key) {
-            table.try_into().map(|set| self.time = std::mem::take(&mut self.time).or(set))
+            table
+                .try_into()
+                .map(|set| self.time = std::mem::take(&mut self.time).with_fallback(set))
         } else if SecuritySettings::KEYS.contains(&key) {
             table.try_into().map(|set| self.security = std::mem::take(&mut self.security).or(set))
         } else if MemorySettings::KEYS.contains(&key) {
             table.try_into().map(|set| self.memory = std::mem::take(&mut self.memory).or(set))
         } else if HttpSettings::KEYS.contains(&key) {
-            table.try_into().map(|set| self.http = std::mem::take(&mut self.http).or(set))
+            table
+                .try_into()
+                .map(|set| self.http = std::mem::take(&mut self.http).with_fallback(set))
         } else {
             table.try_into().map(|set| self.settings = std::mem::take(&mut self.settings).or(set))
         };
@@ -247,7 +254,7 @@ fn format_location(file: &str, line: usize) -> String {
 }
 
 /// The line number, from 1, of the byte after `before`.
-fn line_of(before: &[u8]) -> usize {
+fn line_number_after(before: &[u8]) -> usize {
     1 + before.iter().filter(|byte| **byte == b'\n').count()
 }
 
@@ -263,13 +270,13 @@ fn decode(bytes: &[u8]) -> Result<&str, (usize, String)> {
         let byte = bytes[at];
         let reason =
             format!("the byte {byte:#04x} is not UTF-8, but Latin-1 perhaps; save it as UTF-8");
-        (line_of(&bytes[..at]), reason)
+        (line_number_after(&bytes[..at]), reason)
     })
 }
 
 fn most_similar_key(key: &str) -> Option<&'static str> {
     let distance = |candidate: &&str| strsim::damerau_levenshtein(key, candidate);
-    let best = Gathered::keys().min_by_key(distance)?;
+    let best = MergedSettings::keys().min_by_key(distance)?;
     // A key with more than half of its letters wrong is not a typo of the known one.
     (distance(&best) * 2 <= key.len().max(2)).then_some(best)
 }
@@ -286,7 +293,7 @@ mod tests {
     use super::*;
 
     fn wrong(text: &str) -> Vec<String> {
-        Gathered::from_file("node.toml", text.as_bytes()).check()
+        MergedSettings::from_file("node.toml", text.as_bytes()).check()
     }
 
     #[test]
@@ -328,18 +335,18 @@ mod tests {
     fn a_file_in_another_encoding_is_refused_with_the_line_and_what_to_do() {
         let text = "listen = \"a:1\"\n# Grüße\n";
         let marked = [b"\xef\xbb\xbf", text.as_bytes()].concat();
-        assert_eq!(Gathered::from_file("f", &marked).check(), [""; 0]);
-        assert_eq!(Gathered::from_file("f", &marked).settings.listen.unwrap(), "a:1");
+        assert_eq!(MergedSettings::from_file("f", &marked).check(), [""; 0]);
+        assert_eq!(MergedSettings::from_file("f", &marked).settings.listen.unwrap(), "a:1");
 
         let latin: Vec<u8> = text.chars().map(|c| u8::try_from(u32::from(c)).unwrap()).collect();
-        let told = Gathered::from_file("f", &latin).check();
+        let told = MergedSettings::from_file("f", &latin).check();
         let expected =
             "f, line 2: the byte 0xfc is not UTF-8, but Latin-1 perhaps; save it as UTF-8";
         assert_eq!(told, [expected]);
 
         let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [utf16.clone(), [&[0xff, 0xfe][..], &utf16].concat()] {
-            let told = Gathered::from_file("f", &bytes).check();
+            let told = MergedSettings::from_file("f", &bytes).check();
             assert_eq!(told, ["f, line 1: this is UTF-16, or no text at all; save it as UTF-8"]);
         }
     }
@@ -349,7 +356,7 @@ mod tests {
         let variables = |list: &[(&str, &str)]| -> Vec<(OsString, OsString)> {
             list.iter().map(|(name, value)| (name.into(), value.into())).collect()
         };
-        let environment = Gathered::from_environment(variables(&[
+        let environment = MergedSettings::from_environment(variables(&[
             ("POSTHASTE_DATA", "/environment"),
             ("POSTHASTE_LISTEN", "environment:1"),
             ("POSTHASTE_METRICS", ""),
@@ -359,9 +366,9 @@ mod tests {
         ]));
         let flags = Settings { data: Some("/flag".into()), ..Settings::default() };
         let text = "data = \"/file\"\nlisten = \"file:1\"\nmetrics = \"file:2\"";
-        let all = Gathered::from_flags(flags)
+        let all = MergedSettings::from_flags(flags)
             .or(environment)
-            .or(Gathered::from_file("node.toml", text.as_bytes()));
+            .or(MergedSettings::from_file("node.toml", text.as_bytes()));
         let Settings { data, listen, metrics, .. } = &all.settings;
         assert_eq!(data.as_ref().unwrap().to_str(), Some("/flag"));
         assert_eq!(listen.as_deref(), Some("environment:1"));
@@ -376,8 +383,8 @@ mod tests {
     #[test]
     fn the_http_listener_has_two_spellings() {
         for key in ["sqs", "http"] {
-            let variable = (Gathered::variable(key).into(), "a:1".into());
-            assert_eq!(Gathered::from_environment([variable]).http.sqs.unwrap(), "a:1");
+            let variable = (MergedSettings::variable(key).into(), "a:1".into());
+            assert_eq!(MergedSettings::from_environment([variable]).http.sqs.unwrap(), "a:1");
             let rule = "but it must be HOST:PORT, like 0.0.0.0:9324";
             let told = format!("node.toml, line 1: {key} is `9324`, {rule}");
             assert_eq!(wrong(&format!("{key} = '9324'")), [told]);
@@ -403,7 +410,7 @@ mod tests {
     #[test]
     fn time_servers_are_a_list_or_a_text_with_commas() {
         let servers = |text: &str| {
-            let gathered = Gathered::from_file("node.toml", text.as_bytes());
+            let gathered = MergedSettings::from_file("node.toml", text.as_bytes());
             assert_eq!(gathered.check(), [""; 0]);
             gathered.time.time_servers.unwrap_or_default()
         };
@@ -425,7 +432,7 @@ mod tests {
     #[test]
     fn a_truth_value_may_be_written_with_and_without_quotes() {
         let insecure = |text: &str| {
-            let gathered = Gathered::from_file("node.toml", text.as_bytes());
+            let gathered = MergedSettings::from_file("node.toml", text.as_bytes());
             (gathered.security.insecure, gathered.check())
         };
         assert_eq!(insecure("insecure = true"), (Some(true), Vec::new()));
@@ -447,7 +454,7 @@ mod tests {
             "POSTHASTE_PORT_7400_TCP_ADDR",
             "HOME",
         ];
-        let found: Vec<_> = Gathered::misspelt_variables(names.map(OsString::from)).collect();
+        let found: Vec<_> = MergedSettings::misspelt_variables(names.map(OsString::from)).collect();
         let expected = ("POSTHASTE_ELECTOIN_TIMEOUT", "POSTHASTE_ELECTION_TIMEOUT");
         assert_eq!(found, [(expected.0.to_owned(), expected.1.to_owned())]);
     }

@@ -1,6 +1,6 @@
 //! Settings of the HTTP listener. See docs/guide/http.md.
 
-use super::quantities::read_written_list;
+use super::quantities::deserialize_string_list;
 use super::ranges::is_address;
 use super::{SettingsError, Span};
 use engine::time::Micros;
@@ -26,7 +26,7 @@ pub struct HttpSettings {
     /// Addresses or networks of the proxies whose Forwarded and X-Forwarded-* headers count; TLS may end at them
     /// [default: none].
     #[arg(long, value_name = "CIDR", value_delimiter = ',', help_heading = "HTTP")]
-    #[serde(deserialize_with = "read_written_list")]
+    #[serde(deserialize_with = "deserialize_string_list")]
     pub trusted_proxies: Option<Vec<String>>,
     /// How long an idle HTTP connection stays open; keep it above the load balancer's [default: 620s].
     #[arg(long, value_name = "SPAN", help_heading = "HTTP")]
@@ -41,7 +41,7 @@ impl HttpSettings {
     pub(super) const KEYS: [&'static str; 6] =
         ["http", "sqs", "public_url", "trusted_proxies", "http_idle_timeout", "http_stop_delay"];
 
-    pub(super) fn keys_set(&self) -> impl Iterator<Item = &'static str> {
+    pub(super) fn configured_keys(&self) -> impl Iterator<Item = &'static str> {
         let is_set = [
             self.sqs.is_some(),
             self.public_url.is_some(),
@@ -52,7 +52,7 @@ impl HttpSettings {
         Self::KEYS.into_iter().skip(1).zip(is_set).filter_map(|(key, is_set)| is_set.then_some(key))
     }
 
-    pub(super) fn or(self, lower: Self) -> Self {
+    pub(super) fn with_fallback(self, lower: Self) -> Self {
         Self {
             sqs: self.sqs.or(lower.sqs),
             public_url: self.public_url.or(lower.public_url),

@@ -20,7 +20,7 @@ pub struct MemorySettings {
 impl MemorySettings {
     pub(super) const KEYS: [&'static str; 1] = ["memory_bytes"];
 
-    pub(super) fn keys_set(&self) -> impl Iterator<Item = &'static str> {
+    pub(super) fn configured_keys(&self) -> impl Iterator<Item = &'static str> {
         self.memory_bytes.map(|_| Self::KEYS[0]).into_iter()
     }
 
@@ -39,7 +39,8 @@ impl MemorySettings {
     #[cfg(not(feature = "sim"))]
     pub(crate) fn bytes(&self) -> Option<u64> {
         let set = self.memory_bytes.map(|size| (size.0, "memory_bytes"));
-        let limit = set.or_else(|| server::memory::limit(&server::memory::SystemMemory));
+        let limit =
+            set.or_else(|| server::memory::effective_memory_limit(&server::memory::SystemMemory));
         match limit {
             Some((bytes, source)) => {
                 tracing::info!("this node may use {} MiB of memory, by {source}", bytes >> 20);

@@ -15,10 +15,10 @@ pub(super) fn apply(settings: &Settings, config: &mut NodeConfig) -> Vec<Setting
     ranges.apply_addresses(settings, config);
     ranges.apply_timing(settings, config);
     ranges.apply_leadership(settings, config);
-    ranges.apply_bytes(settings, config);
+    ranges.apply_size_settings(settings, config);
     ranges.apply_snapshots(settings, config);
-    ranges.apply_space(settings, config);
-    ranges.apply_counts(settings, config);
+    ranges.apply_disk_space_settings(settings, config);
+    ranges.apply_count_settings(settings, config);
     ranges.errors
 }
 
@@ -78,7 +78,7 @@ impl Ranges {
         }
     }
 
-    fn apply_bytes(&mut self, settings: &Settings, config: &mut NodeConfig) {
+    fn apply_size_settings(&mut self, settings: &Settings, config: &mut NodeConfig) {
         let limits = &mut config.limits;
         if let Some(size) = settings.body_bytes_max {
             let largest = limits::BODY_BYTES_MAX;
@@ -124,7 +124,7 @@ impl Ranges {
         );
     }
 
-    fn apply_space(&mut self, settings: &Settings, config: &mut NodeConfig) {
+    fn apply_disk_space_settings(&mut self, settings: &Settings, config: &mut NodeConfig) {
         let limits = &mut config.limits;
         if let Some(size) = settings.reserve_bytes {
             self.check_size("reserve_bytes", size, MIB, 1024 * 1024 * MIB);
@@ -138,15 +138,19 @@ impl Ranges {
         }
     }
 
-    fn apply_counts(&mut self, settings: &Settings, config: &mut NodeConfig) {
+    fn apply_count_settings(&mut self, settings: &Settings, config: &mut NodeConfig) {
         let limits = &mut config.limits;
         let inflight = &mut limits.inflight_entries_max;
-        self.set_count("inflight_entries_max", settings.inflight_entries_max, inflight);
-        self.set_count("sessions_max", settings.sessions_max, &mut limits.sessions_max);
+        self.set_nonzero_count("inflight_entries_max", settings.inflight_entries_max, inflight);
+        self.set_nonzero_count("sessions_max", settings.sessions_max, &mut limits.sessions_max);
         let waiting = &mut limits.waiting_requests_max;
-        self.set_count("waiting_requests_max", settings.waiting_requests_max, waiting);
+        self.set_nonzero_count("waiting_requests_max", settings.waiting_requests_max, waiting);
         let connections = &mut config.client_connections_max;
-        self.set_count("client_connections_max", settings.client_connections_max, connections);
+        self.set_nonzero_count(
+            "client_connections_max",
+            settings.client_connections_max,
+            connections,
+        );
     }
 
     /// Records a range error unless `is_right`. The closure returns the invalid value and the valid range, as text.
@@ -192,7 +196,7 @@ impl Ranges {
         *field = usize::try_from(size.0).unwrap_or(usize::MAX);
     }
 
-    fn set_count<N: Copy + PartialEq + From<u8>>(
+    fn set_nonzero_count<N: Copy + PartialEq + From<u8>>(
         &mut self,
         key: &'static str,
         count: Option<N>,

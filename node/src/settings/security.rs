@@ -1,6 +1,6 @@
 //! Security settings other than the secret. See docs/guide/security.md.
 
-use super::quantities::read_written_flag;
+use super::quantities::deserialize_bool_or_string;
 use crate::security::OwnFiles;
 use serde::Deserialize;
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ pub struct SecuritySettings {
     /// Do not warn that other machines can reach an open cluster; for trusted networks.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_name = "true|false", help_heading = "Security")]
-    #[serde(deserialize_with = "read_written_flag")]
+    #[serde(deserialize_with = "deserialize_bool_or_string")]
     pub insecure: Option<bool>,
 }
 

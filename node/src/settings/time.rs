@@ -1,6 +1,6 @@
 //! Settings of timekeeping. See docs/guide/time.md.
 
-use super::quantities::read_written_list;
+use super::quantities::deserialize_string_list;
 use super::{SettingsError, Span};
 use crate::RunOptions;
 use engine::time::Micros;
@@ -20,7 +20,7 @@ pub struct TimeSettings {
     /// Time servers, HOST or HOST:PORT, up to 8; four tolerate one that fails and one that lies. On a machine that runs
     /// chronyd or ntpd, give 127.0.0.1 [default: none; the nodes' wall clocks vote].
     #[arg(long, value_name = "ADDR", value_delimiter = ',', help_heading = "Timing")]
-    #[serde(deserialize_with = "read_written_list")]
+    #[serde(deserialize_with = "deserialize_string_list")]
     pub time_servers: Option<Vec<String>>,
     /// Maximum error of this machine's wall clock, unless a time server gives a better bound [default: 250ms].
     #[arg(long, value_name = "SPAN", help_heading = "Timing")]
@@ -35,7 +35,7 @@ impl TimeSettings {
         Self::KEYS.into_iter().zip(is_set).filter_map(|(key, is_set)| is_set.then_some(key))
     }
 
-    pub(super) fn or(self, lower: Self) -> Self {
+    pub(super) fn with_fallback(self, lower: Self) -> Self {
         Self {
             time_servers: self.time_servers.or(lower.time_servers),
             clock_error: self.clock_error.or(lower.clock_error),
@@ -53,7 +53,7 @@ impl TimeSettings {
             let rule = format!("there may be {SERVERS_MAX} of them");
             refuse("time_servers", format!("{} servers", servers.len()), rule);
         }
-        for name in servers.iter().filter(|name| !time_servers::is_name(name)) {
+        for name in servers.iter().filter(|name| !time_servers::is_valid_server_address(name)) {
             let rule = "each must be HOST or HOST:PORT, like 127.0.0.1".to_owned();
             refuse("time_servers", format!("`{name}`"), rule);
         }

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// The queue between the shop and billing.
-const ORDERS: &str = "orders";
+const ORDERS_QUEUE: &str = "orders";
 /// Number of orders that the shop sends.
 const ORDERS_COUNT: u64 = 20;
 
@@ -50,7 +50,7 @@ impl Payments {
 
     /// How often each customer was charged.
     #[must_use]
-    pub(crate) fn counts(&self) -> Vec<(u64, u64)> {
+    pub(crate) fn charges_per_customer(&self) -> Vec<(u64, u64)> {
         let ledger = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         ledger.iter().map(|(customer, charges)| (*customer, charges.count)).collect()
     }
@@ -67,7 +67,7 @@ pub(crate) async fn run_billing_service(cluster: Cluster, payments: Payments, ca
             wait: Duration::from_secs(1),
         };
         // After an error any leases expire, and the orders are redelivered.
-        let Ok(orders) = client.queue(ORDERS).pull(options).await else { continue };
+        let Ok(orders) = client.queue(ORDERS_QUEUE).pull(options).await else { continue };
         for order in orders {
             let body: [u8; 8] = order.message.body[..].try_into().expect("the shop sends numbers");
             let (customer, id) = (u64::from_le_bytes(body), order.message.id);
@@ -82,7 +82,7 @@ pub(crate) async fn run_billing_service(cluster: Cluster, payments: Payments, ca
             }
             cluster.note("billing", &format!("has charged customer {customer}"));
             // If the acknowledgement is lost, the order is redelivered.
-            drop(client.queue(ORDERS).ack(&[order.handle]).await);
+            drop(client.queue(ORDERS_QUEUE).ack(&[order.handle]).await);
         }
     }
 }
@@ -90,7 +90,7 @@ pub(crate) async fn run_billing_service(cluster: Cluster, payments: Payments, ca
 /// The shop: sends an order for each customer, and sends it again until it is known to be stored. The
 /// id stays the same, so that it is stored once.
 async fn place_order(client: &Client, customer: u64) {
-    let order = NewMessage::to(ORDERS).id(client.mint_id()).body(customer.to_le_bytes());
+    let order = NewMessage::to(ORDERS_QUEUE).id(client.mint_id()).body(customer.to_le_bytes());
     while client.queue(&order.to).push(order.clone()).await.is_err() {}
 }
 
@@ -107,7 +107,7 @@ pub(crate) async fn run_order_test(cluster: Cluster, payments: Payments) -> Resu
     }
     cluster.repaired().await;
     loop {
-        let counts = payments.counts();
+        let counts = payments.charges_per_customer();
         if let Some((customer, count)) = counts.iter().find(|(_, count)| *count != 1) {
             return Err(format!("customer {customer} was charged {count} times"));
         }

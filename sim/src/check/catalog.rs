@@ -4,10 +4,10 @@
 //! of the engine is computed once. This module only stores values; the transition rules are in `model`.
 //! Next: `model` for the states that are made of these numbers.
 
-use super::form::{DigestContext, Digests, IdPermutations};
+use super::form::{DigestContext, IdPermutations, PermutationDigests};
 use super::member::{Input, Member, MemberConfig, MemberSummary, SentMessage};
 use crate::fixed_hash::DeterministicHash;
-use crate::sweep::guarded;
+use crate::sweep::catch_panic;
 use engine::ids::NodeId;
 use engine::raft::{ChangeRequest, Message};
 use std::collections::HashMap;
@@ -31,20 +31,20 @@ impl<T> AppendOnlyTable<T> {
     }
 
     /// The row that contains the element with index `number`, the length of that row, and the offset within it.
-    fn locate(number: u32) -> (usize, usize, usize) {
+    fn row_len_and_offset(number: u32) -> (usize, usize, usize) {
         let number = number + 1;
         let row = number.ilog2();
         (row as usize, 1 << row, (number - (1 << row)) as usize)
     }
 
     fn get(&self, number: u32) -> &T {
-        let (row, _, at) = Self::locate(number);
+        let (row, _, at) = Self::row_len_and_offset(number);
         let slot = self.rows[row].get().and_then(|row| row[at].get());
         slot.expect("a number is handed out after its value was put")
     }
 
     fn put(&self, number: u32, value: T) {
-        let (row, len, at) = Self::locate(number);
+        let (row, len, at) = Self::row_len_and_offset(number);
         let row = self.rows[row].get_or_init(|| (0..len).map(|_| OnceLock::new()).collect());
         assert!(row[at].set(value).is_ok(), "a number is handed out once");
     }
@@ -87,10 +87,10 @@ impl<T> Interner<T> {
 pub(super) struct MemberEntry {
     pub(super) member: Member,
     pub(super) summary: MemberSummary,
-    pub(super) digests: Digests,
+    pub(super) digests: PermutationDigests,
     /// Digests of the member that omit its durable and unsynced Raft hard state (term and vote), which matter only
     /// after a crash.
-    pub(super) digests_without_disk: Digests,
+    pub(super) digests_without_disk: PermutationDigests,
 }
 
 /// An interned message.
@@ -98,7 +98,7 @@ pub(super) struct MessageEntry {
     pub(super) from: NodeId,
     pub(super) to: NodeId,
     pub(super) message: Message,
-    pub(super) digests: Digests,
+    pub(super) digests: PermutationDigests,
 }
 
 /// An input to a member, with messages and requests referred to by number.
@@ -120,7 +120,7 @@ pub(super) enum Event {
 
 /// The memoised result of applying an event to one Raft member.
 #[derive(Default, Debug)]
-pub(super) struct Step {
+pub(super) struct MemoisedStep {
     /// The interned id of the member's state after the step.
     pub(super) member: u32,
     /// The interned ids of the messages that the member sent.
@@ -142,17 +142,17 @@ pub(super) struct Catalog {
     members: Interner<MemberEntry>,
     messages: Interner<MessageEntry>,
     step_numbers: Vec<RwLock<NumberMap<(u32, Event), u32>>>,
-    steps: AppendOnlyTable<Step>,
+    steps: AppendOnlyTable<MemoisedStep>,
     steps_count: AtomicU32,
     /// Member states that were deduplicated because an interned one has the same canonical form. Kept only for
-    /// `audit_members`.
+    /// `assert_canonical_forms_sound`.
     aliases: Option<Mutex<NumberMap<u64, (u32, Member)>>>,
 }
 
 impl Catalog {
     pub(super) fn new(setup: MemberConfig, menu: Vec<ChangeRequest>, keeps_aliases: bool) -> Self {
         Self {
-            renamings: IdPermutations::of(setup.members),
+            renamings: IdPermutations::for_member_count(setup.members),
             setup,
             menu,
             members: Interner::new(),
@@ -177,11 +177,11 @@ impl Catalog {
         self.members.len()
     }
 
-    fn canonical_digests(&self, member: &Member) -> Digests {
+    fn canonical_digests(&self, member: &Member) -> PermutationDigests {
         self.digest_context(member).digest(&(&member.raft, &member.image, &member.unsynced))
     }
 
-    fn canonical_digests_without_disk(&self, member: &Member) -> Digests {
+    fn canonical_digests_without_disk(&self, member: &Member) -> PermutationDigests {
         let under_way: Vec<_> = member.unsynced.iter().map(|p| (p.io, &p.records)).collect();
         self.digest_context(member).digest(&(&member.raft, &member.image.log, under_way))
     }
@@ -193,19 +193,19 @@ impl Catalog {
 
     pub(super) fn add_member(&self, member: Member) -> u32 {
         let digests = self.canonical_digests(&member);
-        if let Some(number) = self.members.find_id(digests.unpermuted()) {
-            self.save_for_audit(number, member);
+        if let Some(number) = self.members.find_id(digests.unpermuted_digest()) {
+            self.save_alias_for_audit(number, member);
             return number;
         }
         let digests_without_disk = self.canonical_digests_without_disk(&member);
         let summary = MemberSummary::of(&member);
         let entry = || MemberEntry { member, summary, digests, digests_without_disk };
-        self.members.intern(digests.unpermuted(), entry)
+        self.members.intern(digests.unpermuted_digest(), entry)
     }
 
-    /// Saves `member` for `audit_members` if it has the canonical form of interned member `number` but is not identical
+    /// Saves `member` for `assert_canonical_forms_sound` if it has the canonical form of interned member `number` but is not identical
     /// to it. Audits run on one thread.
-    fn save_for_audit(&self, number: u32, member: Member) {
+    fn save_alias_for_audit(&self, number: u32, member: Member) {
         let Some(aliases) = &self.aliases else { return };
         let text = format!("{member:?}");
         if text != format!("{:?}", self.member(number).member) {
@@ -216,9 +216,10 @@ impl Catalog {
 
     fn add_message(&self, from: NodeId, sent: SentMessage) -> u32 {
         let SentMessage { to, message } = sent;
-        let digests = DigestContext::at_start(&self.renamings).digest(&(from, to, &message));
+        let digests =
+            DigestContext::for_initial_state(&self.renamings).digest(&(from, to, &message));
         let entry = || MessageEntry { from, to, message, digests };
-        self.messages.intern(digests.unpermuted(), entry)
+        self.messages.intern(digests.unpermuted_digest(), entry)
     }
 
     fn input(&self, event: Event) -> Input {
@@ -260,17 +261,17 @@ impl Catalog {
         })
     }
 
-    pub(super) fn step(&self, number: u32) -> &Step {
+    pub(super) fn step(&self, number: u32) -> &MemoisedStep {
         self.steps.get(number)
     }
 
-    fn compute_step(&self, number: u32, event: Event) -> Step {
+    fn compute_step(&self, number: u32, event: Event) -> MemoisedStep {
         let before = &self.member(number).member;
         let input = self.input(event);
-        match guarded(|| before.after_input(&input, self.setup)) {
+        match catch_panic(|| before.after_input(&input, self.setup)) {
             Ok(outcome) => {
                 let from = before.raft.node();
-                Step {
+                MemoisedStep {
                     member: self.add_member(outcome.member),
                     sent: outcome.sent.into_iter().map(|s| self.add_message(from, s)).collect(),
                     is_truncated: outcome.is_truncated,
@@ -278,7 +279,9 @@ impl Catalog {
                     panic: None,
                 }
             }
-            Err(panic) => Step { member: number, panic: Some(panic), ..Step::default() },
+            Err(panic) => {
+                MemoisedStep { member: number, panic: Some(panic), ..MemoisedStep::default() }
+            }
         }
     }
 
@@ -287,7 +290,7 @@ impl Catalog {
     ///
     /// # Panics
     /// If the form omits a field that affects behaviour.
-    pub(super) fn audit_members(&self) -> usize {
+    pub(super) fn assert_canonical_forms_sound(&self) -> usize {
         let aliases = self.aliases.as_ref().expect("made to keep aliases");
         let aliases = aliases.lock().unwrap_or_else(PoisonError::into_inner);
         let mut by_form: Vec<_> = aliases.values().collect();
@@ -303,9 +306,10 @@ impl Catalog {
     ///
     /// # Panics
     /// If behaviour depends on a node id, which makes symmetry reduction unsound.
-    pub(super) fn audit_names(&self) -> usize {
-        let frame = DigestContext::at_start(&self.renamings);
-        let menu: Vec<Digests> = self.menu.iter().map(|request| frame.digest(request)).collect();
+    pub(super) fn assert_node_id_symmetry(&self) -> usize {
+        let frame = DigestContext::for_initial_state(&self.renamings);
+        let menu: Vec<PermutationDigests> =
+            self.menu.iter().map(|request| frame.digest(request)).collect();
         let mut compared = 0;
         for shard in &self.step_numbers {
             let known = shard.read().unwrap_or_else(PoisonError::into_inner);
@@ -333,7 +337,7 @@ impl Catalog {
         member: u32,
         event: Event,
         renaming: usize,
-        menu: &[Digests],
+        menu: &[PermutationDigests],
     ) -> Option<(u32, Event)> {
         let member =
             self.members.find_id(self.member(member).digests.under_permutation(renaming))?;
@@ -344,7 +348,7 @@ impl Catalog {
             }
             Event::Change(request) => {
                 let digest = menu[usize::from(request)].under_permutation(renaming);
-                let at = menu.iter().position(|digests| digests.unpermuted() == digest)?;
+                let at = menu.iter().position(|digests| digests.unpermuted_digest() == digest)?;
                 Event::Change(u8::try_from(at).expect("menus are short"))
             }
             Event::TimeOut | Event::Propose | Event::Flush(_) | Event::Crash(_) => event,
@@ -370,7 +374,7 @@ impl Catalog {
         }
         for input in inputs {
             let future = |member: &Member| {
-                let outcome = guarded(|| member.after_input(&input, self.setup)).ok()?;
+                let outcome = catch_panic(|| member.after_input(&input, self.setup)).ok()?;
                 // Sort before comparing: messages in flight are unordered.
                 let mut sent: Vec<_> = outcome.sent.iter().map(|s| format!("{s:?}")).collect();
                 sent.sort();

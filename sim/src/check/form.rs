@@ -23,7 +23,7 @@ const PERMUTATIONS_MAX: usize = 24;
 /// distinguished. It is also far below the time of a leader's next periodic `Vouched` message, so no check sends one.
 pub(super) const CLOCK_START: Micros = Micros(1 << 40);
 /// Instants further in the past than this many microseconds are equivalent, because no timeout exceeds a microsecond.
-const PAST_MICROS_MAX: u64 = 2;
+const DISTINGUISHABLE_AGE_MICROS_MAX: u64 = 2;
 
 /// All permutations ("renamings") of the node ids 1 to n, for symmetry reduction.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub(super) struct IdPermutations {
 
 impl IdPermutations {
     /// All permutations of the ids 1 to `members`, starting with the identity.
-    pub(super) fn of(members: usize) -> Self {
+    pub(super) fn for_member_count(members: usize) -> Self {
         assert!((1..=MEMBERS_MAX).contains(&members));
         let mut tables = vec![[1, 2, 3, 4]];
         // Extend the list of permutations: for each one so far, add those that swap position `at` with a later one.
@@ -55,7 +55,7 @@ impl IdPermutations {
     }
 
     /// The id that the permutation with index `renaming` gives to `node`, which must not be 0.
-    pub(super) fn name(&self, renaming: usize, node: u8) -> u8 {
+    pub(super) fn permuted_id(&self, renaming: usize, node: u8) -> u8 {
         self.tables[renaming][usize::from(node) - 1]
     }
 
@@ -78,15 +78,15 @@ pub(super) fn mix(a: u64, b: u64) -> u64 {
 
 /// The digests of one value, one for each permutation of the node ids.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Digests([u64; PERMUTATIONS_MAX]);
+pub(super) struct PermutationDigests([u64; PERMUTATIONS_MAX]);
 
-impl Digests {
+impl PermutationDigests {
     const fn uniform(digest: u64) -> Self {
         Self([digest; PERMUTATIONS_MAX])
     }
 
     /// The digest without renaming, that is, under the identity permutation.
-    pub(super) fn unpermuted(&self) -> u64 {
+    pub(super) fn unpermuted_digest(&self) -> u64 {
         self.0[0]
     }
 
@@ -120,16 +120,16 @@ pub(super) struct DigestContext<'a> {
 
 impl<'a> DigestContext<'a> {
     /// The digest context of the initial state, before any time has passed or anything was persisted.
-    pub(super) fn at_start(renamings: &'a IdPermutations) -> Self {
+    pub(super) fn for_initial_state(renamings: &'a IdPermutations) -> Self {
         Self { renamings, now: CLOCK_START, durable_io: IoId(0) }
     }
 
     /// The digests of the canonical form of `value`, one for each permutation of the node ids.
-    pub(super) fn digest(self, value: &impl Debug) -> Digests {
+    pub(super) fn digest(self, value: &impl Debug) -> PermutationDigests {
         self.digest_text(&format!("{value:?}"))
     }
 
-    pub(super) fn digest_text(self, text: &str) -> Digests {
+    pub(super) fn digest_text(self, text: &str) -> PermutationDigests {
         let mut reader = DebugParser { text: text.as_bytes(), at: 0, frame: self };
         let item = reader.parse_value();
         assert_eq!(reader.at, text.len(), "derived Debug text is read whole: {text}");
@@ -139,7 +139,7 @@ impl<'a> DigestContext<'a> {
 
 /// A node in the tree of a canonical form.
 struct ParsedValue {
-    digests: Digests,
+    digests: PermutationDigests,
     /// Whether the value begins with a node id. A list of such values is a set or map sorted by node id, so its order
     /// is left out of the digest.
     is_by_member: bool,
@@ -150,7 +150,11 @@ struct ParsedValue {
 
 impl ParsedValue {
     const fn leaf(digest: u64) -> Self {
-        Self { digests: Digests::uniform(digest), is_by_member: false, is_withheld: false }
+        Self {
+            digests: PermutationDigests::uniform(digest),
+            is_by_member: false,
+            is_withheld: false,
+        }
     }
 }
 
@@ -282,7 +286,7 @@ impl<'a> DebugParser<'a> {
         item
     }
 
-    /// Digests a time value: a duration unchanged, an instant as its offset from now, clamped to `PAST_MICROS_MAX` in the
+    /// Digests a time value: a duration unchanged, an instant as its offset from now, clamped to `DISTINGUISHABLE_AGE_MICROS_MAX` in the
     /// past.
     fn digest_time(&self, micros: u64) -> u64 {
         let (now, is_span) = (self.frame.now.0, micros < CLOCK_START.0 / 2 || micros == u64::MAX);
@@ -291,7 +295,7 @@ impl<'a> DebugParser<'a> {
         }
         match micros.checked_sub(now) {
             Some(ahead) => mix(5, ahead),
-            None => mix(6, (now - micros).min(PAST_MICROS_MAX)),
+            None => mix(6, (now - micros).min(DISTINGUISHABLE_AGE_MICROS_MAX)),
         }
     }
 
@@ -320,7 +324,7 @@ impl<'a> DebugParser<'a> {
             }
             // `node_last` counts the node ids assigned so far, so it is not permuted like a node id.
             if field == b"node_last" {
-                value.digests = Digests::uniform(value.digests.unpermuted());
+                value.digests = PermutationDigests::uniform(value.digests.unpermuted_digest());
             }
             let is_left_out = match field {
                 // Ignore a record's encoded bytes: they only repeat its other fields, with a checksum.

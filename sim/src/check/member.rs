@@ -29,7 +29,7 @@ impl DiskImage {
         replace_tail(&mut self.log, &persist.records);
     }
 
-    fn recovered(&self) -> Recovered {
+    fn recovered_state(&self) -> Recovered {
         let mut term_runs: Vec<(LogIndex, Term)> = Vec::new();
         for record in &self.log {
             if term_runs.last().is_none_or(|(_, term)| *term != record.term()) {
@@ -152,7 +152,7 @@ impl Member {
 
     fn start(node: u64, setup: MemberConfig, image: DiskImage) -> Self {
         Self {
-            raft: Raft::new(settings(node, setup), &image.recovered(), CLOCK_START),
+            raft: Raft::new(settings(node, setup), &image.recovered_state(), CLOCK_START),
             image,
             unsynced: Vec::new(),
             issued_at: Vec::new(),
@@ -190,11 +190,11 @@ impl Member {
                 return outcome;
             }
         }
-        outcome.turn(out);
+        outcome.run_turn(out);
         while setup.is_flushed_at_once && !outcome.member.unsynced.is_empty() {
             let mut out = Vec::new();
             outcome.member.flush(outcome.member.unsynced.len(), &mut out);
-            outcome.turn(out);
+            outcome.run_turn(out);
         }
         outcome.member.raft.check_invariants();
         outcome
@@ -223,7 +223,7 @@ impl Member {
 
 impl Outcome {
     /// Runs the processing that the engine's event loop does after every input (a turn), and handles its outputs.
-    fn turn(&mut self, mut out: Vec<Output>) {
+    fn run_turn(&mut self, mut out: Vec<Output>) {
         let member = &mut self.member;
         if member.raft.wants_first_entry() {
             member.append(EntryKind::Noop, &[]);
@@ -277,7 +277,7 @@ impl Outcome {
 
 /// The terms of a log's entries.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
-pub(super) struct Terms {
+pub(super) struct LogTerms {
     len: u8,
     terms: [u8; ENTRIES_MAX],
 }
@@ -287,7 +287,7 @@ pub(super) fn narrow_to_u8(number: u64) -> u8 {
     u8::try_from(number).expect("bounded by the model")
 }
 
-impl Terms {
+impl LogTerms {
     pub(super) fn push(&mut self, term: u8) {
         self.terms[usize::from(self.len)] = term;
         self.len += 1;
@@ -298,7 +298,7 @@ impl Terms {
     }
 }
 
-impl FromIterator<Term> for Terms {
+impl FromIterator<Term> for LogTerms {
     fn from_iter<I: IntoIterator<Item = Term>>(terms: I) -> Self {
         let mut all = Self::default();
         terms.into_iter().for_each(|term| all.push(narrow_to_u8(term.0)));
@@ -314,7 +314,7 @@ pub(super) struct Voters {
 }
 
 impl Voters {
-    fn of(membership: &Membership) -> Self {
+    fn from_membership(membership: &Membership) -> Self {
         let bits = |nodes: &[NodeId]| nodes.iter().map(|node| 1 << node.0).sum();
         Self { incoming: bits(membership.incoming()), outgoing: bits(membership.outgoing()) }
     }
@@ -334,9 +334,9 @@ pub(super) struct MemberSummary {
     pub(super) commit: u8,
     pub(super) last_index: u8,
     /// The log in memory.
-    pub(super) log: Terms,
+    pub(super) log: LogTerms,
     /// The log on the disk.
-    pub(super) disk: Terms,
+    pub(super) disk: LogTerms,
     /// The current term as stored durably on the member's disk.
     pub(super) disk_term: u8,
     pub(super) unsynced: u8,
@@ -362,7 +362,7 @@ impl MemberSummary {
             disk: member.image.log.iter().map(Record::term).collect(),
             disk_term: narrow_to_u8(member.image.hard_state.term.0),
             unsynced: narrow_to_u8(member.unsynced.len() as u64),
-            voters: Voters::of(raft.membership()),
+            voters: Voters::from_membership(raft.membership()),
             is_removed: raft.is_removed(),
             is_disk_late: member.issued_at.first().is_some_and(|at| *at < member.now),
         }

@@ -145,9 +145,12 @@ pub struct Progress {
 /// # Panics
 /// If two such member states behave differently, which means that a check may miss states.
 #[must_use]
-pub fn audit_members(bounds: Bounds) -> usize {
-    explore_all_states(bounds, true).catalog.audit_members()
+pub fn audit_state_deduplication(bounds: Bounds) -> usize {
+    explore_all_states(bounds, true).catalog.assert_canonical_forms_sound()
 }
+
+#[doc(hidden)]
+pub use audit_state_deduplication as audit_members;
 
 /// Audits symmetry reduction: visits every state within `bounds`, then checks that steps which differ only in node ids
 /// have results which differ only in node ids. Returns the number of pairs compared.
@@ -155,9 +158,12 @@ pub fn audit_members(bounds: Bounds) -> usize {
 /// # Panics
 /// If behaviour depends on a node id: then a check may miss states.
 #[must_use]
-pub fn audit_names(bounds: Bounds) -> usize {
-    explore_all_states(bounds, false).catalog.audit_names()
+pub fn audit_symmetry_reduction(bounds: Bounds) -> usize {
+    explore_all_states(bounds, false).catalog.assert_node_id_symmetry()
 }
+
+#[doc(hidden)]
+pub use audit_symmetry_reduction as audit_names;
 
 fn explore_all_states(bounds: Bounds, keeps_aliases: bool) -> Arc<SharedSearchState> {
     let group = RaftGroupModel::new(bounds, keeps_aliases);
@@ -210,7 +216,7 @@ pub fn run(bounds: Bounds, limits: Limits, mut on_progress: impl FnMut(Progress)
         depth: limits.depth.map_or(depth, |limit| limit.min(depth)),
         members: shared.catalog.members_count(),
         end,
-        witnesses: CoverageFlags::seen(&shared.witnesses),
+        witnesses: CoverageFlags::seen_witnesses(&shared.witnesses),
         violations,
         wall: began.elapsed(),
     }

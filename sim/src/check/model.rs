@@ -7,7 +7,7 @@
 //! Next: `properties` for what must hold.
 
 use super::Bounds;
-use super::catalog::{Catalog, Event, MemberEntry, MessageEntry, Step};
+use super::catalog::{Catalog, Event, MemberEntry, MemoisedStep, MessageEntry};
 use super::form::MEMBERS_MAX;
 use super::member::{Member, MemberConfig, MemberSummary};
 use super::properties::{self, CoverageFlags, Witness};
@@ -183,7 +183,7 @@ impl RaftGroupModel {
         self.shared.catalog.member(number)
     }
 
-    pub(super) fn step(&self, number: u32) -> &Step {
+    pub(super) fn step(&self, number: u32) -> &MemoisedStep {
         self.shared.catalog.step(number)
     }
 
@@ -253,7 +253,7 @@ impl RaftGroupModel {
         }
     }
 
-    fn observe(&self, state: &State, action: &Action, step: &Step, next: &State) {
+    fn observe(&self, state: &State, action: &Action, step: &MemoisedStep, next: &State) {
         let before = &self.member_entry(state.members[usize::from(action.at)]).summary;
         let after = &self.member_entry(step.member).summary;
         let witnesses = &self.shared.witnesses;

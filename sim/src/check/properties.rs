@@ -4,7 +4,7 @@
 //!
 //! Next: `model`, whose states these are about.
 
-use super::member::{MemberSummary, Terms};
+use super::member::{LogTerms, MemberSummary};
 use super::model::RaftGroupModel;
 use super::state::{State, ViolatedProperty};
 use stateright::Property;
@@ -61,7 +61,7 @@ fn leader_completeness(group: &RaftGroupModel, state: &State) -> bool {
 fn nothing_lost(group: &RaftGroupModel, state: &State) -> bool {
     let summaries = group.summaries(state);
     state.history.committed.as_slice().iter().enumerate().all(|(at, term)| {
-        let has_it = |disk: &Terms| disk.as_slice().get(at) == Some(term);
+        let has_it = |disk: &LogTerms| disk.as_slice().get(at) == Some(term);
         let holders = summaries.iter().zip(1..).filter(|(summary, _)| has_it(&summary.disk));
         state.history.committed_by.have_quorum(holders.map(|(_, node)| 1 << node).sum())
     })
@@ -158,7 +158,7 @@ impl CoverageFlags {
         }
     }
 
-    pub(super) fn seen(&self) -> Vec<Witness> {
+    pub(super) fn seen_witnesses(&self) -> Vec<Witness> {
         let is_seen = |witness: &Witness| self.0[*witness as usize].load(Ordering::Relaxed);
         Witness::ALL.into_iter().filter(is_seen).collect()
     }

@@ -6,7 +6,7 @@
 
 use super::catalog::Catalog;
 use super::form::{IdPermutations, MEMBERS_MAX, mix};
-use super::member::{MemberSummary, Terms, Voters};
+use super::member::{LogTerms, MemberSummary, Voters};
 use std::hash::{Hash, Hasher};
 
 /// The highest term bound that a check supports.
@@ -47,9 +47,9 @@ pub(super) struct History {
     /// A bitmask of the terms that had a leader.
     pub(super) terms_led: u8,
     /// The terms of all entries that any member ever considered committed.
-    pub(super) committed: Terms,
+    pub(super) committed: LogTerms,
     /// For each entry of `committed`, the term in which a member first considered it committed.
-    pub(super) committed_in: Terms,
+    pub(super) committed_in: LogTerms,
     /// The voter configuration under which the newest committed entry was committed.
     pub(super) committed_by: Voters,
 }
@@ -148,7 +148,7 @@ impl State {
     fn digest_of_voters(&self, renamings: &IdPermutations, renaming: usize) -> u64 {
         let renamed = |set: u8| -> u8 {
             let nodes = (1..=MEMBERS_MAX as u8).filter(|node| set >> node & 1 == 1);
-            nodes.map(|node| 1 << renamings.name(renaming, node)).sum()
+            nodes.map(|node| 1 << renamings.permuted_id(renaming, node)).sum()
         };
         let Voters { incoming, outgoing } = self.history.committed_by;
         mix(u64::from(renamed(incoming)) << 8 | u64::from(renamed(outgoing)), 7)

@@ -1,6 +1,6 @@
 //! Tests that the states which the model checker deduplicates are equivalent, and that it reports why it ended.
 
-use super::form::{DigestContext, Digests, IdPermutations};
+use super::form::{DigestContext, IdPermutations, PermutationDigests};
 use super::model::RaftGroupModel;
 use super::state::State;
 use super::*;
@@ -13,8 +13,8 @@ const SMALL_BOUNDS: Bounds =
 
 #[test]
 fn permuted_digest_equals_digest_of_permuted_value() {
-    let renamings = IdPermutations::of(3);
-    let frame = DigestContext::at_start(&renamings);
+    let renamings = IdPermutations::for_member_count(3);
+    let frame = DigestContext::for_initial_state(&renamings);
     let followers = |names: [u64; 3]| {
         (NodeId(names[0]), vec![(NodeId(names[1]), "one"), (NodeId(names[2]), "other")])
     };
@@ -24,7 +24,7 @@ fn permuted_digest_equals_digest_of_permuted_value() {
             .map(|node| renamings.permuted_ids(node).nth(renaming).expect("as many names"));
         assert_eq!(
             before.under_permutation(renaming),
-            frame.digest(&followers(names)).unpermuted(),
+            frame.digest(&followers(names)).unpermuted_digest(),
             "{names:?}"
         );
     }
@@ -38,8 +38,9 @@ fn initial_members_are_equal_up_to_node_ids() {
     let group = RaftGroupModel::new(SMALL_BOUNDS, false);
     let state = &group.init_states()[0];
     let [one, other] = [0, 1].map(|at| group.member_entry(state.members[at]).digests);
-    let forms =
-        |digests: Digests| (0..6).map(|at| digests.under_permutation(at)).collect::<BTreeSet<_>>();
+    let forms = |digests: PermutationDigests| {
+        (0..6).map(|at| digests.under_permutation(at)).collect::<BTreeSet<_>>()
+    };
     assert_eq!(forms(one), forms(other));
 }
 
@@ -56,8 +57,10 @@ fn every_number_in_a_member_affects_its_digest() {
     let raft = &group.member_entry(state.members[0]).member.raft;
     assert!(raft.is_leader());
     let text = format!("{raft:?}");
-    let renamings = IdPermutations::of(3);
-    let plain = |text: &str| DigestContext::at_start(&renamings).digest_text(text).unpermuted();
+    let renamings = IdPermutations::for_member_count(3);
+    let plain = |text: &str| {
+        DigestContext::for_initial_state(&renamings).digest_text(text).unpermuted_digest()
+    };
     // The random state affects no behaviour, and a record's bytes only repeat its fields.
     let mut left_out = ranges_between(&text, "Xoshiro256PlusPlus", "}");
     left_out.extend(ranges_between(&text, "bytes: b", "\" }"));
@@ -82,21 +85,26 @@ fn every_number_in_a_member_affects_its_digest() {
 
 #[test]
 fn members_with_equal_canonical_forms_behave_alike() {
-    let aliases = audit_members(SMALL_BOUNDS);
+    let aliases = audit_state_deduplication(SMALL_BOUNDS);
     assert!(aliases > 100, "only {aliases} members were taken for others");
 }
 
 #[test]
 fn members_with_equal_canonical_forms_behave_alike_under_membership_changes() {
     let bounds = Bounds { members: 2, changes: 2, proposals: 0, unsynced: 0, ..SMALL_BOUNDS };
-    let aliases = audit_members(bounds);
+    let aliases = audit_state_deduplication(bounds);
     assert!(aliases > 100, "only {aliases} members were taken for others");
 }
 
 #[test]
 fn node_ids_do_not_affect_behaviour_when_a_leader_is_removed() {
-    let pairs =
-        audit_names(Bounds { changes: 1, proposals: 0, crashes: 0, unsynced: 0, ..SMALL_BOUNDS });
+    let pairs = audit_symmetry_reduction(Bounds {
+        changes: 1,
+        proposals: 0,
+        crashes: 0,
+        unsynced: 0,
+        ..SMALL_BOUNDS
+    });
     assert!(pairs > 1000, "only {pairs} steps were compared");
 }
 

@@ -1,7 +1,7 @@
 //! `sim bench`: measures the disk usage of a simulated node and the throughput of the oracles.
 
 use super::{print_line, progress_bar};
-use crate::bench::{self, BEYOND_TWICE_BYTES_MAX, Load};
+use crate::bench::{self, DISK_OVERHEAD_BYTES_MAX, Load};
 use crate::lockstep::{self, Run};
 use crate::oracle;
 use crate::scenario::Scenario;
@@ -15,14 +15,14 @@ use std::time::{Duration, Instant};
 pub enum Bench {
     /// Send, receive and acknowledge steadily for hours, and compare disk usage with live bytes. Fails if usage ever
     /// exceeds twice the live bytes plus 512 MiB.
-    Space(Space),
+    Space(SpaceBenchArgs),
     /// Measure how many operations per second the oracles check on one core, both after a run and during it.
-    Oracles(Oracles),
+    Oracles(OraclesBenchArgs),
 }
 
 /// The arguments of `sim bench oracles`.
 #[derive(Args, Clone, Copy, Debug)]
-pub struct Oracles {
+pub struct OraclesBenchArgs {
     /// Number of runs, starting with seed 0.
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..))]
     runs: u64,
@@ -31,9 +31,12 @@ pub struct Oracles {
     json: bool,
 }
 
+#[doc(hidden)]
+pub use OraclesBenchArgs as Oracles;
+
 /// The arguments of `sim bench space`.
 #[derive(Args, Clone, Copy, Debug)]
-pub struct Space {
+pub struct SpaceBenchArgs {
     /// Simulated hours.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     hours: u64,
@@ -57,11 +60,14 @@ pub struct Space {
     json: bool,
 }
 
+#[doc(hidden)]
+pub use SpaceBenchArgs as Space;
+
 /// Runs the benchmark. Returns false if a check fails or standard output is closed.
 #[must_use]
 pub fn run(what: Bench) -> bool {
     match what {
-        Bench::Space(Space { hours, rate, payload, backlog, cold, keep_one_in, json }) => {
+        Bench::Space(SpaceBenchArgs { hours, rate, payload, backlog, cold, keep_one_in, json }) => {
             let (messages_per_s, payload) = (rate, payload as usize);
             let load = Load { hours, messages_per_s, payload, backlog, cold, keep_one_in };
             bench_space(load, json)
@@ -72,7 +78,7 @@ pub fn run(what: Bench) -> bool {
 
 /// Runs each seed, then times the oracles on its history in both modes: incrementally, as during a lockstep run, and
 /// all at once, as after the other kinds of run.
-fn bench_oracles(Oracles { runs, json }: Oracles) -> bool {
+fn bench_oracles(OraclesBenchArgs { runs, json }: OraclesBenchArgs) -> bool {
     let bar = progress_bar(runs);
     let (mut operations, mut entries) = (0, 0);
     let (mut took, mut online_took) = (Duration::ZERO, Duration::ZERO);
@@ -117,7 +123,7 @@ fn bench_space(load: Load, json: bool) -> bool {
     let bar = progress_bar(load.hours * 60);
     let (mut disk_max, mut beyond_max, mut ratio_max) = (0, 0, 0.0_f64);
     let mut last = None;
-    bench::space(load, |sample| {
+    bench::measure_disk_usage(load, |sample| {
         bar.inc(1);
         disk_max = disk_max.max(sample.disk_bytes);
         beyond_max = beyond_max.max(sample.beyond_twice_bytes());
@@ -131,7 +137,7 @@ fn bench_space(load: Load, json: bool) -> bool {
     });
     bar.finish_and_clear();
     let live = last.map_or(0, |sample| sample.live_bytes);
-    let is_within = beyond_max <= BEYOND_TWICE_BYTES_MAX;
+    let is_within = beyond_max <= DISK_OVERHEAD_BYTES_MAX;
     let ratio = (ratio_max * 100.0).round() / 100.0;
     let sent = load.hours * 3_600 * u64::from(load.messages_per_s);
     if json {
@@ -152,7 +158,7 @@ fn bench_space(load: Load, json: bool) -> bool {
         mib(live),
         mib(disk_max),
         mib(beyond_max),
-        mib(BEYOND_TWICE_BYTES_MAX)
+        mib(DISK_OVERHEAD_BYTES_MAX)
     ));
     is_read && is_within
 }

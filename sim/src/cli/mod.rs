@@ -14,7 +14,7 @@ pub mod shrink;
 use crate::bounds;
 use crate::lockstep;
 use crate::outcome::Outcome;
-use crate::report::Traced;
+use crate::report::TracedRunner;
 use crate::scenario::Scenario;
 use crate::terminal::{print_line, progress_bar, threads};
 use clap::{Args, ValueEnum};
@@ -40,7 +40,7 @@ pub enum World {
 impl World {
     /// The size and work limits that a multi-seed run in this environment is expected to hit. They are the limits
     /// declared in code that no simpler environment runs.
-    const fn bounds(self) -> &'static [BoundDeclaration] {
+    const fn bounds_to_cover(self) -> &'static [BoundDeclaration] {
         match self {
             Self::Lockstep => bounds::OF_ENGINE,
             Self::Madsim => bounds::OF_NETWORK,
@@ -72,16 +72,16 @@ impl World {
     /// The command that replays a seed or a scenario file in this environment.
     #[must_use]
     pub fn replay_command(self, subject: &str) -> String {
-        self.command("replay", subject)
+        self.cargo_command_line("replay", subject)
     }
 
     /// The command that shrinks a failing seed or scenario file in this environment.
     #[must_use]
     pub fn shrink_command(self, subject: &str) -> String {
-        self.command("shrink", subject)
+        self.cargo_command_line("shrink", subject)
     }
 
-    fn command(self, verb: &str, subject: &str) -> String {
+    fn cargo_command_line(self, verb: &str, subject: &str) -> String {
         let (flags, world) = (self.build_flags(), self.name());
         format!("cargo run --release{flags} --bin sim -- {verb} {subject} --world {world}")
     }
@@ -115,7 +115,7 @@ impl World {
     ///
     /// # Errors
     /// As [`runner`](Self::runner).
-    pub fn traced(self) -> Result<Traced, String> {
+    pub fn traced(self) -> Result<TracedRunner, String> {
         match self {
             Self::Lockstep => Ok(|scenario, trace| lockstep::run_traced(scenario, trace).outcome),
             #[cfg(feature = "sim")]
@@ -139,14 +139,17 @@ impl World {
 
 /// The source of the scenario that a subcommand runs: a seed or a file.
 #[derive(Clone, Debug)]
-pub enum Subject {
+pub enum ScenarioSource {
     /// The scenario drawn from this seed.
     Seed(u64),
     /// The scenario in this file.
     File(PathBuf),
 }
 
-impl FromStr for Subject {
+#[doc(hidden)]
+pub use ScenarioSource as Subject;
+
+impl FromStr for ScenarioSource {
     type Err = std::convert::Infallible;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -154,7 +157,7 @@ impl FromStr for Subject {
     }
 }
 
-impl fmt::Display for Subject {
+impl fmt::Display for ScenarioSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Seed(seed) => write!(f, "seed {seed}"),
@@ -163,7 +166,7 @@ impl fmt::Display for Subject {
     }
 }
 
-impl Subject {
+impl ScenarioSource {
     /// Generates or reads the scenario, to be run in `world`.
     ///
     /// # Errors
@@ -190,7 +193,7 @@ impl Subject {
 pub struct OneRun {
     /// A seed, or a scenario file.
     #[arg(value_name = "SEED|FILE")]
-    subject: Subject,
+    subject: ScenarioSource,
     /// The world to run in. Only the lockstep world shows messages between nodes.
     #[arg(long, value_enum, default_value = "lockstep")]
     world: World,

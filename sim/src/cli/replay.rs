@@ -1,11 +1,11 @@
 //! `sim replay`: runs a scenario twice, compares the runs, and prints the trace.
 
 use super::{OneRun, print_line, verdict_json};
-use crate::determinism::side_by_side;
-use crate::report::compact::Compact;
+use crate::determinism::run_twice_and_compare;
+use crate::report::compact::CompactLogPrinter;
 use crate::scenario::Scenario;
 use crate::sweep;
-use crate::trace::{LineSink, Reader, in_lines};
+use crate::trace::{LineSink, StepCallback, line_formatting_reader};
 use clap::Args;
 use std::io::Write;
 
@@ -30,8 +30,8 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let Arguments { one: OneRun { subject, world }, quiet, compact } = arguments;
     let (traced, scenario) = (world.traced()?, subject.scenario(*world)?);
     let run = |trace| sweep::outcome_catching_panic(scenario.seed, || traced(&scenario, trace));
-    let mut reader = (!quiet).then(|| printer(&scenario, *compact));
-    let ([first, second], parting) = side_by_side(run, |step| {
+    let mut reader = (!quiet).then(|| step_printer(&scenario, *compact));
+    let ([first, second], parting) = run_twice_and_compare(run, |step| {
         if let Some(reader) = &mut reader {
             reader(step);
         }
@@ -52,15 +52,15 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
 }
 
 /// Returns a callback that prints the steps of a run on standard output.
-fn printer(scenario: &Scenario, is_compact: bool) -> Reader {
+fn step_printer(scenario: &Scenario, is_compact: bool) -> StepCallback {
     let mut out = std::io::BufWriter::new(std::io::stdout());
     let mut is_read = true;
     let lines: LineSink = Box::new(move |line: &str| {
         is_read = is_read && writeln!(out, "{line}").is_ok();
     });
     if !is_compact {
-        return in_lines(lines);
+        return line_formatting_reader(lines);
     }
-    let mut compact = Compact::new(scenario.machines(), lines);
+    let mut compact = CompactLogPrinter::new(scenario.machines(), lines);
     Box::new(move |step| compact.read(step))
 }

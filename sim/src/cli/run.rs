@@ -1,10 +1,10 @@
 //! `sim run`: runs a range of seeds, one seed, or one scenario file.
 
-use super::{Subject, World, print_line, progress_bar, threads, verdict_json};
-use crate::clocks::{Clocks, Errors};
+use super::{ScenarioSource, World, print_line, progress_bar, threads, verdict_json};
+use crate::clocks::{ClockErrorHistogram, Clocks};
 use crate::corpus::Corpus;
 use crate::coverage::Coverage;
-use crate::outcome::{Counts, Outcome};
+use crate::outcome::{Outcome, RunStats};
 #[cfg(all(feature = "processes", not(feature = "sim")))]
 use crate::processes::command;
 use crate::sweep::{self, Seeds, Shard};
@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 pub struct Arguments {
     /// A seed or a scenario file to run.
     #[arg(value_name = "SEED|FILE", conflicts_with = "seeds")]
-    subject: Option<Subject>,
+    subject: Option<ScenarioSource>,
     /// Seeds to run, from A up to but excluding B.
     #[arg(long, value_name = "A..B", value_parser = parse_seeds)]
     seeds: Option<Range<u64>>,
@@ -89,12 +89,12 @@ pub fn run(arguments: Arguments) -> Result<bool, String> {
     } else {
         // `run_one` has already printed the verdict of a single run.
         if arguments.subject.is_none() {
-            print_line(&totals.verdict());
+            print_line(&totals.summary_line());
         }
         print_line(&totals.work_summary(wall_s));
-        totals.clocks().map(|clocks| print_line(&clocks));
+        totals.clock_accuracy_summary().map(|clocks| print_line(&clocks));
         if arguments.subject.is_none() {
-            print_line(&totals.bounds(arguments.world));
+            print_line(&totals.describe_unreached_bounds(arguments.world));
         }
     }
     if let Some(file) = &arguments.coverage {
@@ -119,7 +119,7 @@ struct Totals {
     failed: Vec<u64>,
     /// Number of runs with a membership change.
     churned: u64,
-    counts: Counts,
+    counts: RunStats,
     coverage: Coverage,
 }
 
@@ -145,7 +145,7 @@ impl Totals {
     }
 
     /// A readable summary of how many runs passed and failed.
-    fn verdict(&self) -> String {
+    fn summary_line(&self) -> String {
         let runs = if self.seeds == 1 { "run" } else { "runs" };
         if self.failed.is_empty() {
             return format!("{} {runs}: ok", self.seeds);
@@ -155,9 +155,11 @@ impl Totals {
     }
 
     /// A readable summary of clock accuracy.
-    fn clocks(&self) -> Option<String> {
+    fn clock_accuracy_summary(&self) -> Option<String> {
         let Clocks { claims, stamps } = self.coverage.clocks();
-        let millis = |errors: &Errors, percent| Some(errors.percentile(percent)? as f64 / 1_000.0);
+        let millis = |errors: &ClockErrorHistogram, percent| {
+            Some(errors.percentile(percent)? as f64 / 1_000.0)
+        };
         Some(format!(
             "  time known within {:.1} ms, of a hundred times {:.1} ms once; stamps off by {:.1} ms, and {:.1} ms \
              (each: median, 99th percentile)",
@@ -169,8 +171,8 @@ impl Totals {
     }
 
     /// A readable list of the declared limits that no run has hit.
-    fn bounds(&self, world: World) -> String {
-        let unreached = self.coverage.unreached_bounds(world.bounds());
+    fn describe_unreached_bounds(&self, world: World) -> String {
+        let unreached = self.coverage.unreached_bounds(world.bounds_to_cover());
         match unreached[..] {
             [] => "  every bound of this world was reached".to_owned(),
             _ => format!("  bounds not reached: {}", unreached.join(", ")),
@@ -179,7 +181,7 @@ impl Totals {
 
     /// A readable summary of how much was simulated in `wall_s` seconds of real time.
     fn work_summary(&self, wall_s: f64) -> String {
-        let Counts { events, simulated_us, operations, answered, .. } = self.counts;
+        let RunStats { events, simulated_us, operations, answered, .. } = self.counts;
         format!(
             "  {} simulated s in {wall_s:.1} s; {events} events; {operations} operations, {answered} answered",
             simulated_us / 1_000_000
@@ -188,9 +190,9 @@ impl Totals {
 
     /// All totals as one line of JSON.
     fn summary_json(&self, world: World, wall_s: f64) -> String {
-        let Counts { events, simulated_us, operations, answered, .. } = self.counts;
-        let Counts { entries, leaders, changes, installs, .. } = self.counts;
-        let Counts { lives, damaged, excused, .. } = self.counts;
+        let RunStats { events, simulated_us, operations, answered, .. } = self.counts;
+        let RunStats { entries, leaders, changes, installs, .. } = self.counts;
+        let RunStats { lives, damaged, excused, .. } = self.counts;
         json!({
             "seeds": self.seeds,
             "failed": self.failed,
@@ -200,7 +202,7 @@ impl Totals {
             "events_per_s": (events as f64 / wall_s).round(),
             "simulated_per_wall": (simulated_us as f64 / 1e6 / wall_s).round(),
             "states": self.coverage.len(),
-            "bounds_not_reached": self.coverage.unreached_bounds(world.bounds()),
+            "bounds_not_reached": self.coverage.unreached_bounds(world.bounds_to_cover()),
             "operations": operations,
             "answered": answered,
             "entries": entries,
@@ -219,7 +221,7 @@ impl Totals {
 }
 
 /// The median and the 99th percentile.
-fn percentiles(errors: &Errors) -> [Option<u64>; 2] {
+fn percentiles(errors: &ClockErrorHistogram) -> [Option<u64>; 2] {
     [50, 99].map(|percent| errors.percentile(percent))
 }
 
@@ -327,7 +329,7 @@ fn run_processes(_: Arguments) -> Result<bool, String> {
         .to_owned())
 }
 
-fn run_one(subject: &Subject, world: World, json: bool) -> Result<Totals, String> {
+fn run_one(subject: &ScenarioSource, world: World, json: bool) -> Result<Totals, String> {
     let runner = world.runner()?;
     let scenario = subject.scenario(world)?;
     let outcome = sweep::run_guarded(&scenario, runner);
@@ -370,9 +372,9 @@ mod tests {
     #[test]
     fn people_are_told_ok_or_which_seeds_failed() {
         let mut totals = Totals { seeds: 3, ..Totals::default() };
-        assert_eq!(totals.verdict(), "3 runs: ok");
+        assert_eq!(totals.summary_line(), "3 runs: ok");
         totals.failed = vec![4, 9];
-        assert_eq!(totals.verdict(), "3 runs: 2 FAILED: 4, 9");
+        assert_eq!(totals.summary_line(), "3 runs: 2 FAILED: 4, 9");
     }
 
     #[test]

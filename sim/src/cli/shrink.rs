@@ -3,7 +3,7 @@
 use super::{OneRun, World, print_line};
 use crate::outcome::Outcome;
 use crate::scenario::Scenario;
-use crate::shrink::apart::{self, Apart};
+use crate::shrink::apart::{self, ScenarioSubprocess};
 use crate::shrink::{self, Progress, Search, Target};
 use crate::terminal::spinner;
 use clap::Args;
@@ -56,7 +56,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
         if apart.is_alive() { TIMEOUT_MARGIN + 4 * began.elapsed() } else { TIMEOUT_AFTER_HANG };
     let target = Target::of(&outcome.verdict, *any_rule)
         .ok_or_else(|| format!("{subject} does not fail, so there is nothing to make short"))?;
-    let taped = if has_tape { shrink::on_tape(&scenario, &target) } else { None };
+    let taped = if has_tape { shrink::with_recorded_events(&scenario, &target) } else { None };
     let failed = (taped.unwrap_or_else(|| scenario.clone()), outcome);
     let events_before = shrink::events(&failed.0, &failed.1);
     let file = out.clone().unwrap_or_else(|| format!("shrunk-{}.toml", scenario.seed).into());
@@ -79,7 +79,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let search = Search::new(runner, target.clone(), failed, until, &mut report);
     let (short, outcome, runs) = search.run();
     bar.finish_and_clear();
-    let settled = if has_tape { shrink::with_disks(&short, &target) } else { None };
+    let settled = if has_tape { shrink::with_recorded_disk_faults(&short, &target) } else { None };
     let short = settled.unwrap_or(short);
     let events = shrink::events(&short, &outcome);
     let about = about(events, runs);
@@ -104,13 +104,13 @@ fn deadline(began: Instant, budget_s: u64) -> Instant {
 }
 
 /// A child process of this program that runs the candidate scenarios; see [`serve`].
-fn candidate_runner(world: World) -> Result<Apart, String> {
+fn candidate_runner(world: World) -> Result<ScenarioSubprocess, String> {
     world.runner()?;
     let program = std::env::current_exe()
         .map_err(|error| format!("cannot tell where this program is: {error}"))?;
     let program = program.display().to_string();
     let command = [&program, "candidates", "--world", world.name()].map(str::to_owned);
-    Ok(Apart::new(command.into(), FIRST_TIMEOUT))
+    Ok(ScenarioSubprocess::new(command.into(), FIRST_TIMEOUT))
 }
 
 /// Runs the candidates that the parent process sends, until standard input is closed.

@@ -93,15 +93,18 @@ pub(crate) fn is_detailed_describe(query: &Query) -> bool {
 
 /// The queue's name if `query` stands for a describe request; `None` for an ordinary query.
 #[must_use]
-pub fn described(query: &Query) -> Option<&str> {
+pub fn describe_target_queue(query: &Query) -> Option<&str> {
     let Query::Browse { queue, max: 0, .. } = query else { return None };
     Some(queue)
 }
 
+#[doc(hidden)]
+pub use describe_target_queue as described;
+
 /// The wire encoding of a query, or of the describe request that it stands for.
 #[must_use]
 pub fn encode_query(query: &Query) -> Vec<u8> {
-    match described(query) {
+    match describe_target_queue(query) {
         Some(queue) if is_detailed_describe(query) => {
             Inquiry::DescribeInDetail { queue: queue.to_owned() }.encode()
         }

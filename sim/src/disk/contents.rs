@@ -58,7 +58,7 @@ impl Contents {
     }
 
     /// The bytes in `range`, clipped to the end of the contents.
-    pub(super) fn part(&self, range: Range<usize>) -> Self {
+    pub(super) fn subrange(&self, range: Range<usize>) -> Self {
         self.overlapping_pieces(range).map(|(bytes, part)| bytes.slice(part)).collect()
     }
 
@@ -76,7 +76,7 @@ impl Contents {
 
     /// Overwrites the bytes from `offset` on with `new`. A gap before `offset` reads as zero.
     pub(super) fn write(&mut self, offset: usize, new: Self) {
-        let after = self.part(offset + new.len()..self.len());
+        let after = self.subrange(offset + new.len()..self.len());
         self.truncate(offset);
         self.push(vec![0; offset - self.len()].into());
         self.append(new);
@@ -137,7 +137,7 @@ mod tests {
                 _ => {
                     let [start, end] = [at, at + len].map(|at| at.min(array.len()));
                     assert_eq!(contents.read(at..at + len), array[start..end]);
-                    assert_eq!(contents.part(at..at + len).len(), end - start);
+                    assert_eq!(contents.subrange(at..at + len).len(), end - start);
                 }
             }
             assert_eq!(contents.len(), array.len());

@@ -91,7 +91,7 @@ impl Clock {
 
     /// If the scenario makes time servers report a wrong time, gives the wall clock a realistic error bound, so that
     /// the node believes the servers.
-    pub(crate) fn of_scenario(mut self, scenario: &Scenario) -> Self {
+    pub(crate) fn with_scenario_error_bound(mut self, scenario: &Scenario) -> Self {
         if scenario.faults.iter().any(|timed| matches!(timed.fault, Fault::WrongTime { .. })) {
             self.wall_error_us = 250_000;
         }
@@ -103,7 +103,7 @@ impl Clock {
     }
 
     /// The reading of the steady clock (the machine's uncorrected clock, which survives restarts) at a simulated time.
-    pub(crate) fn steady(&self, true_us: u64) -> Micros {
+    pub(crate) fn steady_time_at(&self, true_us: u64) -> Micros {
         Micros(
             self.steady_us + span_at_clock_rate(true_us - self.since_us, self.steady_drift_ppm()),
         )
@@ -146,7 +146,7 @@ impl Clock {
     }
 
     /// Sets the wall clock to `ahead_us` after true time.
-    pub(crate) fn set(&mut self, true_us: u64, ahead_us: i64) {
+    pub(crate) fn set_wall_offset(&mut self, true_us: u64, ahead_us: i64) {
         self.repair(true_us);
         self.jump(true_us, ahead_us);
     }
@@ -172,9 +172,9 @@ impl Clock {
     }
 
     /// Makes the current readings the new reference point, so that rates and offsets can change.
-    fn rebase(&mut self, true_us: u64) {
+    fn reset_reference_point(&mut self, true_us: u64) {
         let now = self.now(true_us);
-        self.steady_us = self.steady(true_us).0;
+        self.steady_us = self.steady_time_at(true_us).0;
         self.since_us = true_us;
         self.monotonic_us = now.monotonic.0;
         self.wall_us = i64::try_from(now.wall.0).expect("wall times fit");
@@ -182,37 +182,37 @@ impl Clock {
 
     /// Makes the monotonic and wall clocks run fast by `ppm` parts per million from now on.
     pub(crate) fn set_rate(&mut self, true_us: u64, ppm: i64) {
-        self.rebase(true_us);
+        self.reset_reference_point(true_us);
         self.rate_ppm = ppm.max(1 - MILLION);
     }
 
     /// Steps the wall clock by `by_us`.
     pub(crate) fn jump(&mut self, true_us: u64, by_us: i64) {
-        self.rebase(true_us);
+        self.reset_reference_point(true_us);
         self.wall_us = self.wall_us.saturating_add(by_us).max(0);
     }
 
     /// Freezes the wall clock until `repair` is called.
     pub(crate) fn freeze(&mut self, true_us: u64) {
-        self.rebase(true_us);
+        self.reset_reference_point(true_us);
         self.is_wall_frozen = true;
     }
 
     /// Begins a pause of the process. If the whole machine sleeps, its monotonic clock stops too.
     pub(crate) fn pause(&mut self, true_us: u64) {
-        self.rebase(true_us);
+        self.reset_reference_point(true_us);
         self.is_asleep = self.sleeps;
     }
 
     /// Ends a pause.
     pub(crate) fn resume(&mut self, true_us: u64) {
-        self.rebase(true_us);
+        self.reset_reference_point(true_us);
         self.is_asleep = false;
     }
 
     /// Sets the wall clock to true time.
     pub(crate) fn repair(&mut self, true_us: u64) {
-        self.rebase(true_us);
+        self.reset_reference_point(true_us);
         self.is_wall_frozen = false;
         self.wall_us = self.true_utc(true_us).0.cast_signed();
     }
@@ -257,12 +257,12 @@ mod tests {
     #[test]
     fn only_the_monotonic_clock_stands_still_while_the_machine_sleeps() {
         let mut clock = Clock::new(7, 0);
-        let steady = clock.steady(1_000);
+        let steady = clock.steady_time_at(1_000);
         clock.sleeps = true;
         clock.pause(1_000);
         clock.resume(61_000);
         assert_eq!(clock.now(61_500).monotonic, Micros(1_507));
         assert_eq!(clock.now(61_500).wall, Micros(EPOCH_US + 61_500));
-        assert_eq!(clock.steady(61_000).since(steady), Micros(60_000));
+        assert_eq!(clock.steady_time_at(61_000).since(steady), Micros(60_000));
     }
 }

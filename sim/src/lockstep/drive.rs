@@ -4,13 +4,13 @@
 //! `queues::damage` does. Next: `power` for which writes survive a crash.
 
 use super::power::{self, PowerFailures};
-use crate::damage::{Decay, Harm, Spot};
-use crate::disk::{Fate, SimDisk};
+use crate::damage::{DamageCause, DamageLocation, Decay};
+use crate::disk::{SimDisk, UnsyncedOutcome};
 use crate::oracle::durable::Durable;
 use crate::scenario::Scenario;
 use crate::scenario::tape::{Damage, Recorder};
 use crate::streams::Stream;
-use crate::wire::{Wire, busy_us};
+use crate::wire::{FifoLink, transfer_time_us};
 use engine::ids::NodeId;
 use engine::storage::disk::{Disk, DiskOp, Job, JobDone, JobId, Lane};
 use engine::storage::{Identity, Store};
@@ -21,7 +21,7 @@ pub(super) struct DamagePicker {
     node: u64,
     taped: Vec<Damage>,
     /// The damage attempted so far, in order.
-    faults: Vec<Harm>,
+    faults: Vec<DamageCause>,
     recorder: Recorder,
 }
 
@@ -33,14 +33,19 @@ impl DamagePicker {
     }
 
     /// Counts an attempt to damage the disk, even one that finds no bytes to damage.
-    pub(super) fn begin(&mut self, harm: Harm) {
+    pub(super) fn record_damage_attempt(&mut self, harm: DamageCause) {
         self.faults.push(harm);
     }
 
     /// Picks the disk location that the latest fault of kind `harm` damages. Consumes random numbers even when
     /// replaying a tape, so that later random choices stay the same.
-    fn pick_target(&self, disk: &mut SimDisk, harm: Harm, stream: &mut Stream) -> Option<Damage> {
-        let drawn = Spot::draw(disk, harm, stream);
+    fn pick_target(
+        &self,
+        disk: &mut SimDisk,
+        harm: DamageCause,
+        stream: &mut Stream,
+    ) -> Option<Damage> {
+        let drawn = DamageLocation::draw(disk, harm, stream);
         let ordinal = self.faults.iter().filter(|other| **other == harm).count() as u64;
         let is_it = |line: &&Damage| (line.harm, line.ordinal) == (harm, ordinal);
         let taped = self.taped.iter().find(is_it).copied();
@@ -93,7 +98,7 @@ pub(super) struct Drive {
     /// When the last queued write job completes.
     write_lane_free_us: u64,
     /// Models the disk's read bandwidth.
-    reads: Wire,
+    reads: FifoLink,
     /// Whether a job was made to fail, or the scenario makes all syncs do nothing.
     has_failed: bool,
 }
@@ -121,7 +126,7 @@ impl Drive {
             stream: Stream::of(scenario.seed, "node", id.0),
             jobs: Vec::new(),
             write_lane_free_us: 0,
-            reads: Wire::default(),
+            reads: FifoLink::default(),
             has_failed: scenario.disk.lying_sync,
         }
     }
@@ -130,18 +135,18 @@ impl Drive {
     pub(super) fn stop(&mut self, is_power_lost: bool) {
         let writes: Vec<Job> = self.jobs.drain(..).filter(|job| job.lane == Lane::Write).collect();
         if is_power_lost {
-            self.power.fail(&mut self.disk, &writes, &mut self.stream);
+            self.power.apply_power_failure(&mut self.disk, &writes, &mut self.stream);
         } else {
-            power::perform_random_prefixes(&mut self.disk, &writes, &mut self.stream);
+            power::partially_perform_jobs(&mut self.disk, &writes, &mut self.stream);
         }
         let Faults { slow_us, misdirects, .. } = self.faults;
         self.faults = Faults { slow_us, misdirects, ..Faults::default() };
         self.write_lane_free_us = 0;
-        self.reads = Wire::default();
+        self.reads = FifoLink::default();
     }
 
     /// Ends all active and pending faults.
-    pub(super) fn repair(&mut self) {
+    pub(super) fn clear_faults(&mut self) {
         self.disk.set_room(None);
         self.disk.mend();
         self.faults = Faults::default();
@@ -153,7 +158,7 @@ impl Drive {
     /// How long a job's reads take, including the wait for earlier reads. A rate of 0 means unlimited.
     pub(super) fn read_latency_us(&mut self, now_us: u64, job: &Job, bytes_per_second: u64) -> u64 {
         let bytes = job.ops.iter().map(|op| self.disk.bytes_read_by(op)).sum();
-        match busy_us(bytes, bytes_per_second) {
+        match transfer_time_us(bytes, bytes_per_second) {
             0 => 0,
             busy_us => self.reads.enqueue_transfer(now_us, busy_us).end - now_us,
         }
@@ -208,7 +213,7 @@ impl Drive {
     fn perform_misdirected(&mut self, job: &Job) -> JobDone {
         let last = job.ops.iter().rposition(|op| matches!(op, DiskOp::Write { .. }));
         for (at, op) in job.ops.iter().enumerate() {
-            let is_misdirected = Some(at) == last && self.misdirect(op);
+            let is_misdirected = Some(at) == last && self.try_misdirect_write(op);
             if !is_misdirected && let Err(error) = self.disk.perform(op) {
                 return job.failed_at(at, error);
             }
@@ -217,8 +222,8 @@ impl Drive {
     }
 
     /// Tries to send a write to a wrong disk offset, and returns whether it did.
-    fn misdirect(&mut self, op: &DiskOp) -> bool {
-        let damage = self.aim.pick_target(&mut self.disk, Harm::Misdirect, &mut self.stream);
+    fn try_misdirect_write(&mut self, op: &DiskOp) -> bool {
+        let damage = self.aim.pick_target(&mut self.disk, DamageCause::Misdirect, &mut self.stream);
         let struck = damage.filter(|it| it.spot.misdirect(&mut self.disk, op).is_some());
         struck.map(|damage| self.aim.record_on_tape(damage)).is_some()
     }
@@ -230,7 +235,8 @@ impl Drive {
 
     /// Damages durable bytes and describes where; `None` if there is no suitable file.
     pub(super) fn corrupt_durable_bytes(&mut self, how: Decay) -> Option<String> {
-        let damage = self.aim.pick_target(&mut self.disk, Harm::Decay(how), &mut self.stream)?;
+        let damage =
+            self.aim.pick_target(&mut self.disk, DamageCause::Decay(how), &mut self.stream)?;
         let what = damage.spot.decay(&mut self.disk, how)?;
         self.aim.record_on_tape(damage);
         Some(what)
@@ -239,7 +245,8 @@ impl Drive {
     /// A copy of the disk with this damage applied.
     pub(super) fn damaged_copy(&self, how: Decay) -> SimDisk {
         let mut disk = self.disk.clone();
-        let damage = self.aim.pick_target(&mut disk, Harm::Decay(how), &mut self.stream.clone());
+        let damage =
+            self.aim.pick_target(&mut disk, DamageCause::Decay(how), &mut self.stream.clone());
         let _ = damage.and_then(|damage| damage.spot.decay(&mut disk, how));
         disk
     }
@@ -254,7 +261,7 @@ impl Drive {
     pub(super) fn set_syncs_ignored(&mut self, is_lying: bool) {
         self.is_lying = is_lying;
         if !is_lying {
-            self.disk.crash_with(|_, _| Fate::Kept);
+            self.disk.crash_with(|_, _| UnsyncedOutcome::Kept);
         }
         self.disk.set_sync_lying(is_lying);
     }

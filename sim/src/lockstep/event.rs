@@ -67,13 +67,13 @@ impl<E> EventQueue<E> {
     /// Takes the next event and its time.
     pub(super) fn pop(&mut self) -> Option<(u64, E)> {
         if self.due.is_empty() {
-            self.advance()?;
+            self.advance_to_next_event()?;
         }
         Some((self.now_us, self.due.pop_front()?))
     }
 
     /// Advances time to the next event.
-    fn advance(&mut self) -> Option<()> {
+    fn advance_to_next_event(&mut self) -> Option<()> {
         if self.occupied == 0 {
             return None;
         }

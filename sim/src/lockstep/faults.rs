@@ -7,18 +7,18 @@ use super::event::Event;
 use super::node::{DownReason, node_index};
 use super::world::{CheckResult, SimulationTest, World};
 use crate::scenario::Fault;
-use crate::trace::{Party, What, format};
+use crate::trace::{Party, TraceEventKind, format};
 
 impl<T: SimulationTest> World<'_, T> {
     pub(super) fn on_fault(&mut self, fault: Fault) -> CheckResult {
-        self.trace_step(Party::World, || What::Fault(format::fault(&fault)));
+        self.trace_step(Party::World, || TraceEventKind::Fault(format::fault(&fault)));
         let (now_us, machines) = (self.now_us, self.scenario.machines());
         if self.links.apply_fault(&fault, machines) || self.apply_machine_fault(&fault) {
             return Ok(());
         }
         match fault {
             Fault::Lag { node, by_ms, for_ms } => {
-                self.links.lag(node, now_us, by_ms.saturating_mul(1_000));
+                self.links.set_inbound_lag(node, now_us, by_ms.saturating_mul(1_000));
                 if by_ms > 0 {
                     let end = Fault::Lag { node, by_ms: 0, for_ms: 0 };
                     self.schedule_follow_up(for_ms, end);
@@ -63,7 +63,7 @@ impl<T: SimulationTest> World<'_, T> {
     }
 
     /// The fault phase is over: everything is repaired, and every node runs again.
-    pub(super) fn repair(&mut self) -> CheckResult {
+    pub(super) fn end_fault_phase(&mut self) -> CheckResult {
         self.is_healed = true;
         self.links.repair();
         for node in 1..=self.scenario.machines() {

@@ -6,7 +6,9 @@
 
 use super::node::node_index;
 use crate::fixed_hash::DeterministicHash;
-use crate::scenario::tape::{Address, Fate, Kind, MessageFate, MessageName, Recorder};
+use crate::scenario::tape::{
+    Address, Kind, MessageDeliveryDelays, MessageFate, MessageName, Recorder,
+};
 use crate::scenario::{Fault, Network, PoorLink, Scenario};
 use crate::streams::Stream;
 use std::collections::{BTreeMap, HashMap};
@@ -26,7 +28,7 @@ pub(super) struct Links {
     seed: u64,
     /// The losses, duplicates and delays on the replay tape; unlisted messages arrive normally. `None` if they are
     /// chosen randomly.
-    fates: Option<BTreeMap<MessageName, Fate>>,
+    fates: Option<BTreeMap<MessageName, MessageDeliveryDelays>>,
     recorder: Recorder,
     /// Message counts by link and kind.
     sent: HashMap<u64, u64, DeterministicHash>,
@@ -35,18 +37,18 @@ pub(super) struct Links {
     /// Which links are down, indexed as `cut[from - 1][to - 1]`.
     cut: [[bool; NODES_MAX]; NODES_MAX],
     hidden: [bool; NODES_MAX],
-    lags: [Option<Lag>; NODES_MAX],
+    lags: [Option<InboundDelay>; NODES_MAX],
     is_healed: bool,
 }
 
 /// An extra delay on messages to a node.
 #[derive(Clone, Copy, Debug)]
-struct Lag {
+struct InboundDelay {
     since_us: u64,
     by_us: u64,
 }
 
-impl Lag {
+impl InboundDelay {
     /// The extra delay at `now_us`. It ramps up by one microsecond per microsecond, so messages keep arriving at half
     /// their rate. Applying the full delay at once would cause a silence that makes a leader step down.
     fn delay_us_at(self, now_us: u64) -> u64 {
@@ -134,8 +136,9 @@ impl Links {
     }
 
     /// Delays messages to `node` increasingly, up to `by_us`; 0 ends the delay.
-    pub(super) fn lag(&mut self, node: u64, now_us: u64, by_us: u64) {
-        self.lags[node_index(node)] = (by_us > 0).then_some(Lag { since_us: now_us, by_us });
+    pub(super) fn set_inbound_lag(&mut self, node: u64, now_us: u64, by_us: u64) {
+        self.lags[node_index(node)] =
+            (by_us > 0).then_some(InboundDelay { since_us: now_us, by_us });
     }
 
     /// Restores all links of `node`.
@@ -170,7 +173,7 @@ impl Links {
     }
 
     /// Decides whether a message that is sent now is lost or duplicated, and when it arrives.
-    pub(super) fn arrivals(
+    pub(super) fn draw_arrival_delays(
         &mut self,
         now_us: u64,
         from: Address,
@@ -193,19 +196,19 @@ impl Links {
             return [None, None];
         }
         let mut ways = Stream::decision(self.seed, "way", name.numbers());
-        let poor = self.poor_link(from, to);
+        let poor = self.degraded_link(from, to);
         let mut way_us = || match self.has_wires {
             true => lag_us + latency_us_min,
             false => lag_us + self.settings.draw_way_us(poor, &mut ways),
         };
         let fate = match &self.fates {
-            Some(fates) => fates.get(&name).copied().unwrap_or(Fate::CALM),
+            Some(fates) => fates.get(&name).copied().unwrap_or(MessageDeliveryDelays::CALM),
             None => self.draw_loss_and_delay(name),
         };
-        if fate != Fate::CALM {
+        if fate != MessageDeliveryDelays::CALM {
             self.recorder.note(|tape| tape.messages.push(MessageFate { name, fate }));
         }
-        let Fate { first, copy } = fate;
+        let MessageDeliveryDelays { first, copy } = fate;
         let first = first.map(|late_us| way_us() + late_us);
         [first, copy.map(|late_us| way_us() + late_us)]
     }
@@ -253,24 +256,24 @@ impl Links {
         MessageName { ordinal: *ordinal, ..name }
     }
 
-    fn poor_link(&self, from: Address, to: Address) -> Option<&PoorLink> {
+    fn degraded_link(&self, from: Address, to: Address) -> Option<&PoorLink> {
         match (from, to) {
             (Address::Node(from), Address::Node(to)) => self.settings.poor_link(from, to),
             (Address::Node(_) | Address::Client(_) | Address::Operator, _) => None,
         }
     }
 
-    fn draw_loss_and_delay(&self, name: MessageName) -> Fate {
+    fn draw_loss_and_delay(&self, name: MessageName) -> MessageDeliveryDelays {
         let Network {
             mut loss_ppm, mut duplicate_ppm, mut straggler_ppm, straggler_us_max, ..
         } = self.settings;
-        if let Some(poor) = self.poor_link(name.from, name.to) {
+        if let Some(poor) = self.degraded_link(name.from, name.to) {
             loss_ppm += poor.loss_ppm;
             duplicate_ppm += poor.duplicate_ppm;
             straggler_ppm += poor.straggler_ppm;
         }
         if loss_ppm == 0 && duplicate_ppm == 0 && straggler_ppm == 0 {
-            return Fate::CALM;
+            return MessageDeliveryDelays::CALM;
         }
         let mut stream = Stream::decision(self.seed, "fate", name.numbers());
         let (is_lost, is_doubled) = (stream.chance(loss_ppm), stream.chance(duplicate_ppm));
@@ -280,7 +283,7 @@ impl Links {
         };
         let (first, copy) = ((!is_lost).then(&mut late_us), is_doubled.then(&mut late_us));
         // If only the duplicate of a message arrives, treat it as the original: they are indistinguishable.
-        Fate { first: first.or(copy), copy: first.and(copy) }
+        MessageDeliveryDelays { first: first.or(copy), copy: first.and(copy) }
     }
 }
 
@@ -298,7 +301,7 @@ mod tests {
 
     impl Links {
         fn append(&mut self, now_us: u64, from: u64, to: u64) -> ArrivalDelays {
-            self.arrivals(now_us, Address::Node(from), Address::Node(to), Kind::Append)
+            self.draw_arrival_delays(now_us, Address::Node(from), Address::Node(to), Kind::Append)
         }
     }
 
@@ -323,7 +326,7 @@ mod tests {
     #[test]
     fn a_node_that_lags_hears_ever_later_and_never_nothing() {
         let mut links = links(Network::default());
-        links.lag(2, 1_000, 50_000);
+        links.set_inbound_lag(2, 1_000, 50_000);
         let mut heard_us = 1_000;
         for now_us in (1_000..200_000).step_by(1_000) {
             let [Some(span_us), None] = links.append(now_us, 1, 2) else {

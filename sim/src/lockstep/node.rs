@@ -7,15 +7,15 @@
 use super::clock::Clock;
 use super::drive::Drive;
 use super::time_servers::TimeServers;
-use crate::admin::Deed;
+use crate::admin::OperatorAction;
 use crate::oracle::committed::Indices;
-use crate::oracle::excuses::{self, Excuse};
-use crate::oracle::log_time::Pace;
+use crate::oracle::excuses::{self, AcceptedDownReason};
+use crate::oracle::log_time::LogTimeRateChecker;
 use crate::oracle::progress::NodeState;
 use crate::oracle::wake_ups::WakeUps;
 use crate::oracle::{Rule, Violation};
 use crate::scenario::tape::Recorder;
-use crate::scenario::{CLUSTER, Fault, GROUP, Point, Points, Scenario};
+use crate::scenario::{BuggifyPoint, CLUSTER, Fault, GROUP, InjectionPoints, Scenario};
 use crate::streams::Stream;
 use crate::trace::Role;
 use bytes::Bytes;
@@ -50,7 +50,7 @@ pub(super) fn node_index(node: u64) -> usize {
 
 /// A request from a client to a node.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum Call {
+pub(super) enum ClientRequest {
     /// An encoded batch (block) of commands to propose.
     Propose(Bytes),
     /// A linearizable read, as an encoded query.
@@ -60,7 +60,7 @@ pub(super) enum Call {
     /// A read of the receiving node's current state, possibly stale.
     QueryStale(Bytes),
     /// The operator's request for a membership change or a leadership transfer.
-    Deed(Deed),
+    Deed(OperatorAction),
     /// An encoded batch (block) of commands from an authenticated user.
     OfUser(UserId, Bytes),
     /// An administrator's change to users or rights.
@@ -69,7 +69,7 @@ pub(super) enum Call {
     Watch { query: Bytes, timeout_us: u64 },
 }
 
-impl Call {
+impl ClientRequest {
     /// Hands the request to a replica.
     fn submit_to<S: StateMachine>(
         self,
@@ -83,8 +83,8 @@ impl Call {
             Self::Query(query) => Request::Query(query),
             Self::QueryHere(query) => Request::QueryHere(query),
             Self::QueryStale(query) => Request::QueryStale(query),
-            Self::Deed(Deed::Change(change)) => Request::Change(change),
-            Self::Deed(Deed::Transfer(to)) => Request::Transfer { to },
+            Self::Deed(OperatorAction::Change(change)) => Request::Change(change),
+            Self::Deed(OperatorAction::Transfer(to)) => Request::Transfer { to },
             Self::Watch { query, timeout_us } => {
                 Request::Watch { query, until: now.monotonic + Micros(timeout_us) }
             }
@@ -115,7 +115,7 @@ pub(super) enum NodeInput {
     /// A time server's reply, with the server's index.
     ServerTime(usize, [u8; PACKET_BYTES]),
     /// A request, with the client's number and the request's number.
-    Call(u64, u64, Call),
+    Call(u64, u64, ClientRequest),
     /// An operator's request about the log's clock, such as to step it. Its response is discarded.
     Decision(TimeRequest),
     /// A client has closed its connection.
@@ -136,7 +136,7 @@ pub(super) enum DownReason {
     /// The node stopped itself after a disk failure.
     DiskFailed(String),
     /// The node refuses to run because of injected disk damage.
-    Refuses(Excuse),
+    Refuses(AcceptedDownReason),
 }
 
 /// The state of the loop that drives a replica. It is reset when the process restarts.
@@ -177,7 +177,7 @@ pub(super) struct OracleState {
     /// The node's term, commit index and applied index since the process started.
     pub(super) indices: Indices,
     /// Checks the rate at which timestamps advance in the entries that the node appends as leader.
-    pub(super) pace: Pace,
+    pub(super) pace: LogTimeRateChecker,
     /// Checks that watch requests (waits for a message) are answered correctly; reset when the process starts.
     pub(super) wake_ups: WakeUps,
     /// Whether the node has reported its own removal from the cluster since its process started.
@@ -205,7 +205,7 @@ pub(super) struct Node<S: StateMachine = Queues> {
     /// Injected extra duration of each event-loop iteration, in microseconds.
     pub(super) turn_slow_us: u64,
     /// The enabled fault injection points, which make rare but legal behaviour of the driver frequent.
-    pub(super) points: Points,
+    pub(super) points: InjectionPoints,
     /// How often an enabled injection point was reached.
     pub(super) points_met: u64,
     /// The scenario's seed.
@@ -233,7 +233,7 @@ impl<S: StateMachine> Node<S> {
             life: 0,
             clock: Clock::new(stream.between(0, 1 << 40), skew_us)
                 .with_random_hardware(scenario.seed, id.0)
-                .of_scenario(scenario)
+                .with_scenario_error_bound(scenario)
                 .with_leap_second(has_leap, scenario.seed, id.0),
             replica: None,
             remains: None,
@@ -382,14 +382,14 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Panics
     /// If the replica's invariants do not hold.
-    pub(super) fn turn(&mut self, now_us: u64, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn run_turn(&mut self, now_us: u64, effects: &mut Vec<Effect<S::Reply>>) {
         let now = self.clock.now(now_us);
         let mut arrivals = std::mem::take(&mut self.driver.arrivals);
         self.driver.idle_turns = if arrivals.is_empty() { self.driver.idle_turns + 1 } else { 0 };
         let held = self.defer_inputs(&mut arrivals);
         self.driver.busy_until_us = now_us + self.turn_slow_us;
         let Some(replica) = &mut self.replica else { return };
-        replica.note_steady(now, self.clock.steady(now_us));
+        replica.note_steady(now, self.clock.steady_time_at(now_us));
         for arrival in arrivals.drain(..) {
             match arrival {
                 NodeInput::ServerTime(server, packet) => {
@@ -406,7 +406,7 @@ impl<S: StateMachine> Node<S> {
                     let token = Token(self.next_token);
                     self.next_token += 1;
                     self.driver.tokens.insert(token, (client, number));
-                    if let Call::Watch { query, .. } = &call {
+                    if let ClientRequest::Watch { query, .. } = &call {
                         self.seen.wake_ups.asked(token, query);
                     }
                     call.submit_to(replica, now, token, effects);
@@ -448,7 +448,7 @@ impl<S: StateMachine> Node<S> {
     /// Whether inputs are queued, or an injection point asks for a spurious turn.
     pub(super) fn wants_turn(&mut self) -> bool {
         !self.driver.arrivals.is_empty()
-            || self.try_injection_point(Point::TurnForNothing).is_some()
+            || self.try_injection_point(BuggifyPoint::TurnForNothing).is_some()
     }
 
     /// Marks the request with this token as answered, and returns its client and request number. A request must be
@@ -516,10 +516,10 @@ impl<S: StateMachine> Node<S> {
 
     /// Ends the machine's active and pending faults.
     pub(super) fn repair(&mut self, now_us: u64) {
-        self.drive.repair();
+        self.drive.clear_faults();
         self.turn_slow_us = 0;
         self.driver.busy_until_us = 0;
-        self.points = Points::default();
+        self.points = InjectionPoints::default();
         self.clock.repair(now_us);
     }
 

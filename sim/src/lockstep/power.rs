@@ -30,19 +30,24 @@ impl PowerFailures {
     }
 
     /// Counts an attempted power failure, even one that is then not carried out.
-    pub(super) fn begin(&mut self) {
+    pub(super) fn count_failure_attempt(&mut self) {
         self.failures += 1;
     }
 
     /// Applies a power failure to the disk while these write jobs are in progress.
-    pub(super) fn fail(&self, disk: &mut SimDisk, jobs: &[Job], stream: &mut Stream) {
+    pub(super) fn apply_power_failure(
+        &self,
+        disk: &mut SimDisk,
+        jobs: &[Job],
+        stream: &mut Stream,
+    ) {
         let mut crash = match self.taped.iter().find(|line| line.ordinal == self.failures) {
             Some(line) => {
                 // Consume random numbers even when replaying a tape, so that later random choices stay the same.
-                self.draw(&mut disk.clone(), jobs, stream);
+                self.draw_crash(&mut disk.clone(), jobs, stream);
                 self.replay_crash(line, disk, jobs)
             }
-            None => self.draw(disk, jobs, stream),
+            None => self.draw_crash(disk, jobs, stream),
         };
         let mut fates = crash.fates.iter().cloned();
         disk.crash_with(|_, _| fates.next().expect("one for each operation"));
@@ -56,8 +61,8 @@ impl PowerFailures {
 
     /// Performs a random prefix of each job, and randomly decides whether each unsynced operation is kept, lost or
     /// torn.
-    fn draw(&self, disk: &mut SimDisk, jobs: &[Job], stream: &mut Stream) -> Crash {
-        let done = perform_random_prefixes(disk, jobs, stream);
+    fn draw_crash(&self, disk: &mut SimDisk, jobs: &[Job], stream: &mut Stream) -> Crash {
+        let done = partially_perform_jobs(disk, jobs, stream);
         let is_random = self.is_torn && !stream.one_in(4);
         let mode = if is_random { CrashMode::Random } else { CrashMode::LoseAll };
         let fates = disk.draw_fates(mode, stream.rng());
@@ -76,7 +81,7 @@ impl PowerFailures {
 }
 
 /// Performs a random prefix of each interrupted write job, and returns the lengths of the prefixes.
-pub(super) fn perform_random_prefixes(
+pub(super) fn partially_perform_jobs(
     disk: &mut SimDisk,
     jobs: &[Job],
     stream: &mut Stream,

@@ -46,7 +46,7 @@ pub(crate) struct TimeServers {
 }
 
 impl TimeServers {
-    pub(crate) fn of(seed: u64) -> Self {
+    pub(crate) fn from_seed(seed: u64) -> Self {
         let mut stream = Stream::new(seed, "time servers");
         let count = if stream.one_in(2) { stream.between(1, 5) } else { 0 };
         let servers: Vec<Behaviour> = (0..count).map(|_| draw_behaviour(&mut stream)).collect();
@@ -59,7 +59,7 @@ impl TimeServers {
     /// The servers drawn from the scenario's seed, unless a `WrongTime` fault sets their number. Scenarios with such a
     /// fault or an outage get no leap second, which would conflict with their jump in time.
     pub(crate) fn of_scenario(scenario: &Scenario) -> Self {
-        let drawn = Self::of(scenario.seed);
+        let drawn = Self::from_seed(scenario.seed);
         let servers = scenario.faults.iter().find_map(|timed| match timed.fault {
             Fault::WrongTime { servers, .. } => Some(
                 (0..servers.min(SERVERS_MAX)).map(|_| Behaviour::Right { ahead_us: 0 }).collect(),
@@ -74,7 +74,7 @@ impl TimeServers {
     }
 
     /// Adds an error of `ahead_us` to the time of all servers; 0 removes it.
-    pub(crate) fn set_error(&mut self, ahead_us: i64) {
+    pub(crate) fn set_clock_error(&mut self, ahead_us: i64) {
         self.lie = (ahead_us, self.lie.1 || ahead_us != 0 && !self.servers.is_empty());
     }
 
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn some_clusters_have_servers_and_some_of_these_lie() {
-        let all: Vec<_> = (0..200).map(TimeServers::of).collect();
+        let all: Vec<_> = (0..200).map(TimeServers::from_seed).collect();
         let count = |is: fn(&TimeServers) -> bool| all.iter().filter(|servers| is(servers)).count();
         let with_some = count(|it| !it.servers.is_empty());
         let sound = count(|it| !it.servers.is_empty() && it.is_majority_correct());

@@ -7,7 +7,7 @@ use super::event::Event;
 use super::node::{DownReason, NodeInput, node_index};
 use super::world::{CheckResult, SimulationTest, World, kind};
 use crate::oracle::Rule;
-use crate::oracle::excuses::Excuse;
+use crate::oracle::excuses::AcceptedDownReason;
 use crate::scenario::Fault;
 use crate::streams::Stream;
 use crate::trace::{Party, format};
@@ -55,7 +55,7 @@ impl<T: SimulationTest> World<'_, T> {
         let now = machine.clock.now(now_us).monotonic;
         let deadline = machine.replica.as_ref().and_then(|replica| replica.next_deadline());
         if deadline.is_some_and(|deadline| deadline <= now) {
-            return self.turn(node);
+            return self.run_turn(node);
         }
         self.schedule_deadline(node);
         Ok(())
@@ -70,15 +70,15 @@ impl<T: SimulationTest> World<'_, T> {
         {
             return Ok(());
         }
-        self.turn(node)
+        self.run_turn(node)
     }
 
-    fn turn(&mut self, node: u64) -> CheckResult {
+    fn run_turn(&mut self, node: u64) -> CheckResult {
         let now_us = self.now_us;
-        self.hash(kind::TURN, node, [0, 0]);
+        self.add_to_trace_hash(kind::TAG_TURN, node, [0, 0]);
         let mut effects = std::mem::take(&mut self.effects);
         let machine = self.node(node);
-        machine.turn(now_us, &mut effects);
+        machine.run_turn(now_us, &mut effects);
         if !effects.is_empty() {
             machine.driver.idle_turns = 0;
         }
@@ -119,7 +119,7 @@ impl<T: SimulationTest> World<'_, T> {
     /// Keeps a node busy for the simulated processing time of its last turn.
     fn add_processing_time(&mut self, node: u64) {
         let machine = &mut self.nodes[node_index(node)];
-        let units = machine.replica.as_ref().map_or(0, |replica| replica.turn_work().units);
+        let units = machine.replica.as_ref().map_or(0, |replica| replica.last_turn_work().units);
         let work_us = self.physics.work_us(units);
         machine.driver.works_until_us = self.now_us + work_us;
         if let Some(words) = format::describe_long_turn(units, work_us) {
@@ -139,7 +139,10 @@ impl<T: SimulationTest> World<'_, T> {
         // it is allowed to stay down.
         let why = DownReason::DiskFailed(reason);
         let is_excused = is_healed && machine.drive.is_struck && machine.standstill == why;
-        machine.stop(if is_excused { DownReason::Refuses(Excuse::StopsAgain) } else { why }, false);
+        machine.stop(
+            if is_excused { DownReason::Refuses(AcceptedDownReason::StopsAgain) } else { why },
+            false,
+        );
         if is_healed && !is_excused { T::start_node(self, node) } else { Ok(()) }
     }
 
@@ -171,7 +174,7 @@ impl<T: SimulationTest> World<'_, T> {
             self.crash(node, true);
             self.schedule_follow_up(for_ms, Fault::Restart { node });
         } else if let Some(done) = machine.drive.perform(job) {
-            self.hash(kind::DISK, node, [job.0, u64::from(done.result.is_ok())]);
+            self.add_to_trace_hash(kind::TAG_DISK, node, [job.0, u64::from(done.result.is_ok())]);
             self.queue_input(node, NodeInput::Disk(done));
         }
     }

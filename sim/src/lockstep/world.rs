@@ -8,14 +8,14 @@ use super::event::{Event, EventQueue};
 use super::network::{ArrivalDelays, Links};
 use super::node::{Node, address, node_index};
 use crate::coverage::Coverage;
-use crate::oracle::committed::Committed;
+use crate::oracle::committed::CommitTracker;
 use crate::oracle::digests::Digests;
 use crate::oracle::{Rule, Violation};
-use crate::outcome::{Counts, Outcome, Verdict};
+use crate::outcome::{Outcome, RunStats, Verdict};
 use crate::scenario::tape::Recorder;
 use crate::scenario::{CLUSTER, Fault, GROUP, PerformanceModel, Scenario};
 use crate::streams::Stream;
-use crate::trace::{Party, Step, Trace, What, format};
+use crate::trace::{Party, Step, Trace, TraceEventKind, format};
 use engine::api::{Response, Token};
 use engine::ids::NodeId;
 use engine::raft::{Membership, Message};
@@ -32,19 +32,19 @@ const EVENTS_PER_RUN_MAX: u64 = 10_000_000;
 
 /// Tags for the kinds of events that are hashed into the trace, to compare runs for determinism.
 pub(super) mod kind {
-    pub(crate) const PEER: u8 = 1;
-    pub(crate) const CALL: u8 = 2;
-    pub(crate) const DISCONNECT: u8 = 3;
-    pub(crate) const RESPONSE: u8 = 4;
-    pub(crate) const TURN: u8 = 5;
-    pub(crate) const DISK: u8 = 6;
-    pub(crate) const WAKE: u8 = 7;
-    pub(crate) const FAULT: u8 = 8;
-    pub(crate) const REPAIR: u8 = 9;
-    pub(crate) const APPLIED: u8 = 10;
-    pub(crate) const ROLE: u8 = 11;
-    pub(crate) const OTHER: u8 = 12;
-    pub(crate) const TIME: u8 = 13;
+    pub(crate) const TRACE_KIND_PEER: u8 = 1;
+    pub(crate) const TRACE_KIND_CALL: u8 = 2;
+    pub(crate) const TAG_DISCONNECT: u8 = 3;
+    pub(crate) const TAG_RESPONSE: u8 = 4;
+    pub(crate) const TAG_TURN: u8 = 5;
+    pub(crate) const TAG_DISK: u8 = 6;
+    pub(crate) const WAKE_TAG: u8 = 7;
+    pub(crate) const FAULT_TAG: u8 = 8;
+    pub(crate) const TRACE_KIND_REPAIR: u8 = 9;
+    pub(crate) const APPLIED_TAG: u8 = 10;
+    pub(crate) const TAG_ROLE: u8 = 11;
+    pub(crate) const OTHER_EVENT_TAG: u8 = 12;
+    pub(crate) const TIME_MESSAGE: u8 = 13;
 }
 
 /// The result of a step that checks rules. The first violation ends the run.
@@ -121,7 +121,7 @@ pub(super) struct World<'s, T: SimulationTest> {
     pub(super) links: Links,
     pub(super) nodes: Vec<Node<T::Machine>>,
     pub(super) is_healed: bool,
-    pub(super) committed: Committed,
+    pub(super) committed: CommitTracker,
     pub(super) digests: Digests,
     pub(super) trace: Trace,
     pub(super) record_seed: ChecksumSeed,
@@ -143,7 +143,9 @@ impl<'s, T: SimulationTest> World<'s, T> {
             links: Links::new(scenario, recorder),
             nodes: nodes.collect(),
             is_healed: false,
-            committed: Committed::new(Membership::founding(scenario.founders(NodeId(1), address))),
+            committed: CommitTracker::new(Membership::founding(
+                scenario.founders(NodeId(1), address),
+            )),
             digests: Digests::default(),
             trace,
             record_seed: ChecksumSeed::of(CLUSTER, GROUP),
@@ -155,13 +157,13 @@ impl<'s, T: SimulationTest> World<'s, T> {
     /// Runs to convergence, or to the first violation.
     pub(super) fn run(&mut self) -> CheckResult {
         let faults = self.scenario.faults.iter().enumerate();
-        for (ordinal, fault) in faults.filter(|(_, timed)| !timed.fault.is_condition()) {
+        for (ordinal, fault) in faults.filter(|(_, timed)| !timed.fault.is_whole_run_setting()) {
             self.events.push(fault.at_ms * 1_000, Event::Fault(ordinal));
         }
         for timed in
             self.scenario.faults.iter().filter(|timed| timed.fault.is_performance_setting())
         {
-            self.trace_step(Party::World, || What::Fault(format::fault(&timed.fault)));
+            self.trace_step(Party::World, || TraceEventKind::Fault(format::fault(&timed.fault)));
         }
         self.events.push(self.scenario.healed_us(), Event::Repair);
         (1..=self.scenario.machines()).try_for_each(|node| T::start_node(self, node))?;
@@ -186,18 +188,18 @@ impl<'s, T: SimulationTest> World<'s, T> {
             Event::Deadline { node, life } => self.on_deadline(node, life)?,
             Event::DiskDone { node, life, job } => self.on_disk_done(node, life, job),
             Event::Fault(ordinal) => {
-                self.hash(kind::FAULT, 0, [ordinal as u64, 0]);
+                self.add_to_trace_hash(kind::FAULT_TAG, 0, [ordinal as u64, 0]);
                 self.on_fault(self.scenario.faults[ordinal].fault.clone())?;
             }
             // Ignore the remaining steps of faults once the fault phase has ended.
             Event::FollowUp(_) if self.is_healed => {}
             Event::FollowUp(fault) => {
-                self.hash(kind::FAULT, 1, [0, 0]);
+                self.add_to_trace_hash(kind::FAULT_TAG, 1, [0, 0]);
                 self.on_fault(fault)?;
             }
             Event::Repair => {
-                self.hash(kind::REPAIR, 0, [0, 0]);
-                self.repair()?;
+                self.add_to_trace_hash(kind::TRACE_KIND_REPAIR, 0, [0, 0]);
+                self.end_fault_phase()?;
             }
             Event::Check if T::has_converged(self)? => return Ok(true),
             Event::Check => self.events.push(self.now_us + CHECK_EVERY_US, Event::Check),
@@ -209,10 +211,10 @@ impl<'s, T: SimulationTest> World<'s, T> {
     pub(super) fn outcome(
         &self,
         result: CheckResult,
-        counts: Counts,
+        counts: RunStats,
         coverage: Coverage,
     ) -> Outcome {
-        let counts = Counts {
+        let counts = RunStats {
             events: self.trace.events(),
             simulated_us: self.now_us,
             entries: self.committed.log().last_index().0,
@@ -256,12 +258,12 @@ impl<'s, T: SimulationTest> World<'s, T> {
     }
 
     /// Adds an event to the trace's hash.
-    pub(super) fn hash(&mut self, kind: u8, who: u64, numbers: [u64; 2]) {
+    pub(super) fn add_to_trace_hash(&mut self, kind: u8, who: u64, numbers: [u64; 2]) {
         self.trace.event(self.now_us, kind, who, numbers);
     }
 
     /// Adds a step to the readable trace, if that is enabled, without showing a Raft role.
-    pub(super) fn trace_step(&mut self, who: Party, what: impl FnOnce() -> What) {
+    pub(super) fn trace_step(&mut self, who: Party, what: impl FnOnce() -> TraceEventKind) {
         if self.trace.is_read() {
             self.trace.tell(Step { at_us: self.now_us, who, role: ' ', what: what() });
         }

@@ -5,7 +5,7 @@
 
 use super::hosts::{Subnet, address};
 use super::world::{SharedWorld, kind};
-use crate::admin::{Deed, Operator};
+use crate::admin::{Operator, OperatorAction};
 use crate::history::ChangeAnswer;
 use crate::real_nodes::pause::pause_us;
 use crate::scenario::Scenario;
@@ -82,7 +82,7 @@ impl Admin {
         }
         while self.membership().is_joint() && self.membership().leave() == Leave::Explicit {
             // Ignore the result: the next iteration checks whether the joint configuration has ended.
-            drop(self.send_request(&client, Deed::Change(ChangeRequest::Leave)).await);
+            drop(self.send_request(&client, OperatorAction::Change(ChangeRequest::Leave)).await);
             pause_us(PAUSE_US).await;
         }
         self.is_busy.store(false, Ordering::Relaxed);
@@ -99,8 +99,13 @@ impl Admin {
         }
     }
 
-    async fn request_with_retries(&self, client: &Client, operator: &mut Operator, deed: Deed) {
-        let adds = matches!(&deed, Deed::Change(ChangeRequest::Change(change))
+    async fn request_with_retries(
+        &self,
+        client: &Client,
+        operator: &mut Operator,
+        deed: OperatorAction,
+    ) {
+        let adds = matches!(&deed, OperatorAction::Change(ChangeRequest::Change(change))
             if change.steps.iter().any(|step| matches!(step, Step::Add { .. })));
         for _ in 0..TRIES_MAX {
             if self.send_request(client, deed.clone()).await.is_ok() || !adds {
@@ -111,7 +116,7 @@ impl Admin {
         operator.forget_spares();
     }
 
-    async fn send_request(&self, client: &Client, deed: Deed) -> Result<(), CallError> {
+    async fn send_request(&self, client: &Client, deed: OperatorAction) -> Result<(), CallError> {
         let asked_us = {
             let mut world = self.shared.lock();
             world.hash_event(kind::CALL, u64::MAX, [0, 0]);
@@ -119,8 +124,8 @@ impl Admin {
             world.now_us()
         };
         let result = match deed {
-            Deed::Change(change) => client.change_membership(change).await.map(Some),
-            Deed::Transfer(to) => client.transfer(to).await.map(|_| None),
+            OperatorAction::Change(change) => client.change_membership(change).await.map(Some),
+            OperatorAction::Transfer(to) => client.transfer(to).await.map(|_| None),
         };
         let mut world = self.shared.lock();
         let at_us = world.now_us();

@@ -102,7 +102,7 @@ impl Simulation {
         self
     }
 
-    /// Sets the time limit of the closure given to [`run`](Self::run), in simulated time from the end of the fault
+    /// Sets the time limit of the closure given to [`spawn_host`](Self::spawn_host), in simulated time from the end of the fault
     /// phase. The default is 120 s.
     #[must_use]
     pub fn limit(mut self, limit: Duration) -> Self {
@@ -125,10 +125,10 @@ impl Simulation {
         self.run_traced(sweep::trace_for_user_test(), story)
     }
 
-    /// Like [`run`](Self::run), but writes to `trace`.
+    /// Like [`spawn_host`](Self::spawn_host), but writes to `trace`.
     ///
     /// # Panics
-    /// As [`run`](Self::run).
+    /// As [`spawn_host`](Self::spawn_host).
     #[must_use]
     pub fn run_traced<F, R, E>(self, trace: Trace, story: F) -> Outcome
     where
@@ -156,7 +156,7 @@ impl Simulation {
         let admin = Admin::start(&shared);
         time_servers::start(&shared);
         let story_host = Subnet::Application.host(1, "story");
-        let programs = Programs::start(&cluster, programs);
+        let programs = UserPrograms::start(&cluster, programs);
         let program_hosts = programs.hosts.iter().map(|(_, host)| host);
         let hosts = [&story_host, &admin.host].into_iter().chain(program_hosts);
         let faults = Faults::new(&shared, nodes, hosts);
@@ -263,16 +263,17 @@ impl Cluster {
 }
 
 /// The user's programs, each on its own simulated host.
-struct Programs {
+struct UserPrograms {
     cluster: Cluster,
     hosts: Vec<(String, NodeHandle)>,
 }
 
-impl Programs {
+impl UserPrograms {
     fn start(cluster: &Cluster, programs: Vec<(String, Program)>) -> Self {
         let hosts = (2..).zip(programs).map(|(number, (name, program))| {
             let cluster = cluster.clone();
-            let host = Subnet::Application.run(number, &name, move || program(cluster.clone()));
+            let host =
+                Subnet::Application.spawn_host(number, &name, move || program(cluster.clone()));
             (name, host)
         });
         Self { cluster: cluster.clone(), hosts: hosts.collect() }
@@ -333,7 +334,8 @@ mod tests {
     #[test]
     fn the_time_servers_that_the_nodes_are_given_answer() {
         let question = [0; PACKET_BYTES];
-        let seed = (0..100).find(|seed| TimeServers::of(*seed).answer(0, &question, 0).is_some());
+        let seed =
+            (0..100).find(|seed| TimeServers::from_seed(*seed).answer(0, &question, 0).is_some());
         let simulation = Simulation::calm(seed.expect("half of all seeds have time servers"));
         let outcome = simulation.limit(Duration::from_secs(5)).run(async move |cluster| {
             cluster.repaired().await;

@@ -83,7 +83,7 @@ impl Call {
 
 /// A command that took effect.
 #[derive(Debug)]
-pub(super) struct Effect {
+pub(super) struct EffectiveCommand {
     /// When its entry was first applied anywhere, microseconds.
     pub(super) at_us: u64,
     pub(super) index: LogIndex,

@@ -11,7 +11,7 @@ use crate::oracle::Rule;
 use crate::real_nodes::clients::{Caller, Clients};
 use crate::real_nodes::library::{self, Request};
 use crate::real_nodes::operations;
-use crate::trace::{Party, What, format};
+use crate::trace::{Party, TraceEventKind, format};
 use crate::workload::is_intact;
 use client::{CallError, Client, Options, Rejected};
 use engine::access::ADMINISTRATOR;
@@ -34,7 +34,7 @@ pub(super) fn start(shared: &SharedWorld) -> (Arc<Clients<RecordingCaller>>, Vec
     let caller = |client| RecordingCaller { shared: shared.clone(), client };
     let clients = Clients::new(&scenario, count, caller);
     let hosts = clients.actors.iter().cloned().map(|actor| {
-        Subnet::Clients.run(actor.number + 1, &format!("c{}", actor.number), move || {
+        Subnet::Clients.spawn_host(actor.number + 1, &format!("c{}", actor.number), move || {
             let life = Arc::clone(&actor).run_workload(machines);
             async {
                 life.await;
@@ -73,26 +73,30 @@ impl Caller for RecordingCaller {
                 it.from = format!("{ADMINISTRATOR}/{}", it.from)
             });
         }
-        let number = self.begin(&action, !wait.is_zero());
+        let number = self.record_call_start(&action, !wait.is_zero());
         let check = |message: &Message| self.check_intact(message);
         let result = match action {
             Action::Command(command) => {
                 library::command(client, command, wait, check).await.map(CallResult::Answered)
             }
-            Action::Query(query) | Action::StaleQuery(query) => match envelope::described(&query) {
-                Some(queue) => operations::describe(client, queue).await.map(CallResult::Answered),
-                None => {
-                    let since_us = self.shared.lock().now_us();
-                    library::query(&client.reader(from), query, check).await.map(|read| {
-                        let life = self
-                            .shared
-                            .lock()
-                            .machine(read.node.0)
-                            .incarnation_if_started_by(since_us);
-                        CallResult::Read { read, life }
-                    })
+            Action::Query(query) | Action::StaleQuery(query) => {
+                match envelope::describe_target_queue(&query) {
+                    Some(queue) => {
+                        operations::describe(client, queue).await.map(CallResult::Answered)
+                    }
+                    None => {
+                        let since_us = self.shared.lock().now_us();
+                        library::query(&client.reader(from), query, check).await.map(|read| {
+                            let life = self
+                                .shared
+                                .lock()
+                                .machine(read.node.0)
+                                .incarnation_if_started_by(since_us);
+                            CallResult::Read { read, life }
+                        })
+                    }
                 }
-            },
+            }
         };
         if let Err(
             error @ (CallError::Unknown(_) | CallError::Rejected(Rejected::Deadline { .. })),
@@ -105,7 +109,7 @@ impl Caller for RecordingCaller {
             CallError::Unknown(_) => CallResult::Unknown,
         });
         let reply = end.reply().cloned();
-        self.end(number, end);
+        self.record_call_result(number, end);
         reply
     }
 
@@ -125,17 +129,17 @@ impl Caller for RecordingCaller {
 
 impl RecordingCaller {
     /// Records the start of a call, and returns its number.
-    fn begin(&self, action: &Action, is_waiting: bool) -> usize {
+    fn record_call_start(&self, action: &Action, is_waiting: bool) -> usize {
         let mut world = self.shared.lock();
         let (now_us, operation) = (world.now_us(), world.calls.len());
         world.hash_event(kind::CALL, self.client, [operation as u64, 0]);
-        let asks = || What::Asks { operation, what: format::action(action) };
+        let asks = || TraceEventKind::Asks { operation, what: format::action(action) };
         world.trace_step(Party::Client(self.client), asks);
         world.calls.push(Call::new(self.client, action.clone(), is_waiting, now_us));
         operation
     }
 
-    fn end(&self, operation: usize, end: CallResult) {
+    fn record_call_result(&self, operation: usize, end: CallResult) {
         let mut world = self.shared.lock();
         let mark = match &end {
             CallResult::Answered(_) | CallResult::Read { .. } => 1,
@@ -149,7 +153,10 @@ impl RecordingCaller {
             CallResult::NoEffect(why) => format!("has no effect: {why}"),
             CallResult::Unknown => "nobody knows".to_owned(),
         };
-        world.trace_step(Party::Client(self.client), || What::IsTold { operation, what: words() });
+        world.trace_step(Party::Client(self.client), || TraceEventKind::IsTold {
+            operation,
+            what: words(),
+        });
         let now_us = world.now_us();
         world.calls[operation].record_result(now_us, end);
     }

@@ -14,7 +14,7 @@ use crate::oracle::{Violation, check_history, nothing_lost};
 use crate::real_nodes::course::{FollowUpFaults, RunPhases};
 use crate::real_nodes::verdict::{final_verdict, look_up};
 use crate::scenario::{EngineSettings, Fault, Scenario};
-use crate::trace::{Party, Trace, What, format};
+use crate::trace::{Party, Trace, TraceEventKind, format};
 use madsim_tokio::time::sleep;
 use node::security::Secret;
 use std::sync::Arc;
@@ -39,10 +39,14 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Run {
     let deadline_us = scenario.end_us() + scenario.workload.lease_ms_max * 1_000 + DRAIN_SLACK_US;
     let on_repair = || {
         clients.stop();
-        hosts.last().expect("the probe has a host").spawn(Arc::clone(&clients).probe());
+        hosts
+            .last()
+            .expect("the probe has a host")
+            .spawn(Arc::clone(&clients).run_liveness_probe());
     };
-    let obstacles =
-        |world: &World| Ok(world.convergence_blockers(&clients.poll(), clients.is_drained()));
+    let obstacles = |world: &World| {
+        Ok(world.convergence_blockers(&clients.poll_client_states(), clients.is_drained()))
+    };
     let stage = RunningCluster { shared: shared.clone(), scenario, faults, admin };
     let result = stage.run_to_convergence(deadline_us, on_repair, obstacles).await;
     let run = judge(&shared.lock(), result);
@@ -80,7 +84,7 @@ impl RunningCluster {
         {
             self.shared
                 .lock()
-                .trace_step(Party::World, || What::Fault(format::fault(&timed.fault)));
+                .trace_step(Party::World, || TraceEventKind::Fault(format::fault(&timed.fault)));
         }
         let mut result = self.run_faults().await;
         if result.is_ok() {
@@ -89,7 +93,7 @@ impl RunningCluster {
             on_repair();
             result = self.converge(deadline_us, all_obstacles).await;
         }
-        self.faults.end();
+        self.faults.kill_all_hosts();
         sleep(TEARDOWN_DELAY).await;
         result
     }

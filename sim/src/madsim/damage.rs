@@ -5,8 +5,8 @@ use super::hosts::address;
 use super::machine::Machine;
 use super::world::World;
 use crate::damage::{self, Decay};
-use crate::damage_budget::{self, Copy, Needs, Place, Promises};
-use crate::disk::Fate;
+use crate::damage_budget::{self, MachineFacts, RaftHardState, RecoveredReplica, StateToPreserve};
+use crate::disk::UnsyncedOutcome;
 use crate::real_nodes::node_index;
 use crate::trace::Party;
 use engine::agreement::LEVEL_MAX;
@@ -35,7 +35,8 @@ impl World {
     /// Whether a fault has damaged the disk, and the damage is not repaired yet.
     pub(super) fn is_damaged(&self, node: u64) -> bool {
         let machine = &self.machines[node_index(node)];
-        machine.is_struck && Copy::claimed(&machine.disk, self.config(machine)).is_none()
+        machine.is_struck
+            && RecoveredReplica::claimed(&machine.disk, self.config(machine)).is_none()
     }
 
     fn may_damage(&self, node: u64) -> Result<(), damage_budget::Refusal> {
@@ -45,21 +46,21 @@ impl World {
         let term = log.entry(index).map_or_else(Default::default, |entry| entry.term);
         let committed = LogPosition { term, index };
         let machine = &self.machines[node_index(node)];
-        let promises = Promises::claimed(&machine.disk, &self.config(machine));
-        let Promises { vouched: claimed, term, .. } = promises.unwrap_or_default();
-        let needs = Needs { committed, claimed, term };
+        let promises = RaftHardState::claimed(&machine.disk, &self.config(machine));
+        let RaftHardState { vouched: claimed, term, .. } = promises.unwrap_or_default();
+        let needs = StateToPreserve { committed, claimed, term };
         // A term without a leader may still have an election in progress.
         let led = self.last_leader.map_or(Term::ZERO, |(term, _)| term);
         let place = |machine: &Machine| {
-            let copy = Copy::durable(&machine.disk, self.config(machine));
-            Place {
+            let copy = RecoveredReplica::durable(&machine.disk, self.config(machine));
+            MachineFacts {
                 node: machine.id,
                 is_whole: copy.is_some(),
                 has_all: copy.as_ref().is_some_and(|copy| needs.are_met_by(copy)),
                 is_campaigning: copy.is_some_and(|copy| copy.term() > led),
             }
         };
-        let places: Vec<Place> = self.machines.iter().map(place).collect();
+        let places: Vec<MachineFacts> = self.machines.iter().map(place).collect();
         damage_budget::may_damage(machine.id, false, &needs, membership, &places)
     }
 
@@ -103,7 +104,7 @@ impl Machine {
     pub(super) fn set_ignores_syncs(&mut self, is_lying: bool) {
         self.is_lying = is_lying;
         if !is_lying {
-            self.disk.crash_with(|_, _| Fate::Kept);
+            self.disk.crash_with(|_, _| UnsyncedOutcome::Kept);
         }
         self.disk.set_sync_lying(is_lying);
     }

@@ -8,7 +8,7 @@ use super::world::{MachineHandle, kind};
 use crate::real_nodes::node_index;
 use crate::real_nodes::pause::pause_us;
 use crate::scenario::{CLUSTER, GROUP};
-use crate::wire::busy_us;
+use crate::wire::transfer_time_us;
 use bytes::Bytes;
 use engine::record::{ChecksumSeed, Record};
 use engine::storage::disk::{Disk, DiskError, DiskOp, FileName, Job, JobDone, Lane};
@@ -91,7 +91,7 @@ impl MachineHandle {
         let world = &mut *self.shared.lock();
         let (now_us, machine) = (world.now_us(), &mut world.machines[node_index(self.node)]);
         let rate = world.physics.read_bytes_per_second;
-        let reads_us = match busy_us(machine.disk.bytes_read_by(op), rate) {
+        let reads_us = match transfer_time_us(machine.disk.bytes_read_by(op), rate) {
             0 => 0,
             busy_us => machine.reads.enqueue_transfer(now_us, busy_us).end - now_us,
         };

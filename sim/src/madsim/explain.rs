@@ -13,7 +13,7 @@
 //! Uses only the calls and the log, never a node's state. Next: `matching` for the search, `oracle::check_history` for
 //! the judgement.
 
-use super::calls::{Call, CallResult, Effect, without_lengths};
+use super::calls::{Call, CallResult, EffectiveCommand, without_lengths};
 use super::matching::CallMatching;
 use crate::envelope;
 use crate::history::{Action, CommittedLog, History, Operation, Outcome, StaleRead};
@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 
 /// The result of replaying the log.
 struct LogReplay {
-    effects: Vec<Effect>,
+    effects: Vec<EffectiveCommand>,
     /// The log index and the full reply of each correctly answered read, by call number.
     reads: BTreeMap<usize, (LogIndex, Reply)>,
 }
@@ -90,7 +90,7 @@ fn replay(
     for (entry, at_us) in log.entries().iter().zip(applied_us) {
         let malformed = |what| Violation::new(Rule::Integrity, *at_us, what);
         let effects = apply(&mut model, entry).map_err(malformed)?;
-        explanation.effects.extend(effects.into_iter().map(|effect| Effect {
+        explanation.effects.extend(effects.into_iter().map(|effect| EffectiveCommand {
             at_us: *at_us,
             index: entry.index,
             name: (effect.session, effect.sequence),

@@ -8,10 +8,10 @@ use super::machine::{Machine, ProcessState};
 use super::world::{SharedWorld, kind};
 use crate::damage::Decay;
 use crate::real_nodes::course::FollowUpFaults;
-use crate::real_nodes::cuts::{Cut, Endpoint, cuts};
+use crate::real_nodes::cuts::{Endpoint, LinkCut, links_cut_by};
 use crate::real_nodes::node_index;
 use crate::scenario::{Fault, follow_time_server};
-use crate::trace::{Party, Sign, What, format};
+use crate::trace::{NodeEventKind, Party, TraceEventKind, format};
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::NodeId as Host;
@@ -63,7 +63,7 @@ impl Faults {
             return vec![(RESTART_POLL_MS, fault.clone())];
         }
         self.shared.lock().hash_event(kind::FAULT, 0, [number as u64, 0]);
-        self.shared.lock().trace_step(Party::World, || What::Fault(format::fault(fault)));
+        self.shared.lock().trace_step(Party::World, || TraceEventKind::Fault(format::fault(fault)));
         let now_us = self.shared.lock().now_us();
         self.shared.lock().injected.push((now_us, fault.clone()));
         match *fault {
@@ -74,7 +74,7 @@ impl Faults {
             | Fault::Chain { .. }
             | Fault::Deafen { .. }
             | Fault::Mute { .. }
-            | Fault::HideFromClients { .. } => self.cut(fault),
+            | Fault::HideFromClients { .. } => self.cut_links(fault),
             Fault::Ambush { .. } => self.isolate_latest_leader(),
             Fault::StrikeLeader { blow, for_ms } => {
                 let leader = self.shared.lock().last_leader;
@@ -83,7 +83,7 @@ impl Faults {
             // A cut link only delays TCP data, so a temporary cut simulates lag.
             Fault::Lag { node, by_ms: 0, .. } => self.repair_incoming_links(node),
             Fault::Lag { node, by_ms, .. } => {
-                self.cut(&Fault::Deafen { node });
+                self.cut_links(&Fault::Deafen { node });
                 return vec![(by_ms, Fault::Lag { node, by_ms: 0, for_ms: 0 })];
             }
             Fault::Rejoin { node } => self.restore_links_of(node),
@@ -111,9 +111,9 @@ impl Faults {
             }
             Fault::WrongTime { walls, by_ms, .. } => {
                 let (mut world, ahead_us) = (self.shared.lock(), by_ms.saturating_mul(1_000));
-                world.time_servers.set_error(ahead_us);
+                world.time_servers.set_clock_error(ahead_us);
                 let machines = world.machines.iter_mut().filter(|_| walls);
-                machines.for_each(|machine| machine.clock.set(now_us, ahead_us));
+                machines.for_each(|machine| machine.clock.set_wall_offset(now_us, ahead_us));
             }
             Fault::Outage { for_ms } => {
                 (1..=self.nodes.len() as u64).for_each(|node| self.crash(node));
@@ -166,9 +166,9 @@ impl Faults {
         action(self.shared.lock().machine(node))
     }
 
-    fn cut(&mut self, fault: &Fault) {
+    fn cut_links(&mut self, fault: &Fault) {
         let (nodes, clients) = (self.nodes.len() as u64, self.clients.len() as u64);
-        for Cut { from, to, is_mutual } in cuts(fault, nodes, clients) {
+        for LinkCut { from, to, is_mutual } in links_cut_by(fault, nodes, clients) {
             let [from, to] = [from, to].map(|end| match end {
                 Endpoint::Node(node) => self.host(node),
                 Endpoint::Client(client) => self.clients[client as usize],
@@ -185,7 +185,7 @@ impl Faults {
         self.repair_links(|_, _| true);
         let leader = self.shared.lock().last_leader;
         if let Some((_, leader)) = leader {
-            self.cut(&Fault::Partition { group: vec![leader] });
+            self.cut_links(&Fault::Partition { group: vec![leader] });
         }
     }
 
@@ -241,7 +241,7 @@ impl Faults {
         if machine.is_alive() {
             machine.end_incarnation(ProcessState::PowerLost);
             self.handle.pause(self.host(node));
-            world.trace_node_event(node, Sign::Crashes, "loses power");
+            world.trace_node_event(node, NodeEventKind::Crashes, "loses power");
         }
         world.machine(node).lose_power(is_torn);
         world.hash_event(kind::STOP, node, [1, 0]);
@@ -252,7 +252,7 @@ impl Faults {
         if self.with_machine(node, |it| it.is_alive()) {
             self.with_machine(node, |it| it.end_incarnation(ProcessState::Killed));
             self.shared.lock().hash_event(kind::STOP, node, [2, 0]);
-            self.shared.lock().trace_node_event(node, Sign::Crashes, "is killed");
+            self.shared.lock().trace_node_event(node, NodeEventKind::Crashes, "is killed");
             self.handle.kill(self.host(node));
         }
     }
@@ -272,7 +272,7 @@ impl Faults {
         if machine.process == ProcessState::Running {
             machine.process = ProcessState::Paused;
             self.handle.pause(self.host(node));
-            world.trace_node_event(node, Sign::Pauses, "stands still");
+            world.trace_node_event(node, NodeEventKind::Pauses, "stands still");
         }
     }
 
@@ -282,7 +282,7 @@ impl Faults {
         if machine.process == ProcessState::Paused {
             machine.process = ProcessState::Running;
             self.handle.resume(self.host(node));
-            world.trace_node_event(node, Sign::Resumes, "goes on");
+            world.trace_node_event(node, NodeEventKind::Resumes, "goes on");
         }
     }
 
@@ -295,7 +295,7 @@ impl Faults {
             config.send_latency.end = config.send_latency.end.min(HEALED_LATENCY_MAX);
         });
         self.shared.lock().is_healed = true;
-        self.shared.lock().time_servers.set_error(0);
+        self.shared.lock().time_servers.set_clock_error(0);
         let now_us = self.shared.lock().now_us();
         for node in 1..=self.nodes.len() as u64 {
             self.with_machine(node, |it| it.repair(now_us));
@@ -328,7 +328,7 @@ impl Faults {
     }
 
     /// Ends all processes, so that nothing of the run is left behind.
-    pub(super) fn end(&self) {
+    pub(super) fn kill_all_hosts(&self) {
         for host in self.nodes.iter().chain(&self.clients) {
             self.handle.kill(host);
         }

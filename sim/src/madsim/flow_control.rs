@@ -7,7 +7,7 @@
 use super::world::{MachineHandle, SharedWorld};
 use madsim_tokio::sync::Notify;
 use madsim_tokio::time::sleep;
-use node::{Credit, WindowPort};
+use node::{FlowControlPort, WriteCreditFuture};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -61,18 +61,18 @@ impl Drop for WindowReader {
 }
 
 /// Makes a node wait for space in a connection's send window before it writes.
-impl WindowPort for MachineHandle {
-    fn room(&self, caller: SocketAddr, wanted: usize) -> Credit {
+impl FlowControlPort for MachineHandle {
+    fn room(&self, caller: SocketAddr, wanted: usize) -> WriteCreditFuture {
         Box::pin(wait_for_send_window(self.clone(), caller, wanted))
     }
 }
 
 /// Limits how fast a node writes, so that large answers queue up even without a flow-controlling proxy.
 #[derive(Debug)]
-pub(super) struct Bandwidth;
+pub(super) struct BandwidthLimit;
 
-impl WindowPort for Bandwidth {
-    fn room(&self, _: SocketAddr, wanted: usize) -> Credit {
+impl FlowControlPort for BandwidthLimit {
+    fn room(&self, _: SocketAddr, wanted: usize) -> WriteCreditFuture {
         Box::pin(async move {
             if wanted > BYTES_PER_MILLISECOND {
                 sleep(Duration::from_millis(1)).await;

@@ -31,7 +31,7 @@ impl Subnet {
     }
 
     /// Adds a host that runs `process` now and after each restart.
-    pub(super) fn run<F: Future<Output = ()> + 'static>(
+    pub(super) fn spawn_host<F: Future<Output = ()> + 'static>(
         self,
         number: u64,
         name: &str,

@@ -6,12 +6,12 @@
 use super::hosts::address;
 use crate::disk::{CrashMode, SimDisk};
 use crate::lockstep::clock::Clock;
-use crate::oracle::excuses::Excuse;
+use crate::oracle::excuses::AcceptedDownReason;
 use crate::oracle::progress::NodeState;
-use crate::real_nodes::verdict::Contents;
+use crate::real_nodes::verdict::QueueContentReplies;
 use crate::scenario::{CLUSTER, GROUP, Scenario};
 use crate::streams::Stream;
-use crate::wire::Wire;
+use crate::wire::FifoLink;
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::storage::{Identity, Store};
 use madsim_tokio::sync::oneshot;
@@ -36,7 +36,7 @@ pub(super) enum ProcessState {
     /// The process exited after an injected disk failure, with this error message.
     DiskFailed(String),
     /// The process refuses to run on its damaged disk.
-    Refuses(Excuse),
+    Refuses(AcceptedDownReason),
 }
 
 /// The last observed state of a node.
@@ -45,7 +45,7 @@ pub(super) struct ObservedState {
     /// The node's log indices, known leader and state digest.
     pub(super) state: NodeState,
     /// The contents of the node's queues; empty until the fault phase is over and the node has applied its whole log.
-    pub(super) contents: Arc<Contents>,
+    pub(super) contents: Arc<QueueContentReplies>,
 }
 
 /// The times of a graceful shutdown, in microseconds.
@@ -79,7 +79,7 @@ pub(super) struct Machine {
     /// Extra latency of each disk operation, in microseconds.
     pub(super) disk_slow_us: u64,
     /// The queue of disk reads, which share the disk's bandwidth.
-    pub(super) reads: Wire,
+    pub(super) reads: FifoLink,
     /// Accumulated processing time that is still to be simulated by pausing the process, in microseconds.
     pub(super) work_owed_us: u64,
     /// Whether the process is paused to simulate processing time.
@@ -122,13 +122,13 @@ impl Machine {
             stops: Vec::new(),
             clock: Clock::new(0, skew_us)
                 .with_random_hardware(scenario.seed, id.0)
-                .of_scenario(scenario),
+                .with_scenario_error_bound(scenario),
             disk,
             process: ProcessState::Killed,
             seen: None,
             durable: (None, LogIndex::ZERO),
             disk_slow_us: 0,
-            reads: Wire::default(),
+            reads: FifoLink::default(),
             work_owed_us: 0,
             is_working: false,
             fails_next_operation: false,

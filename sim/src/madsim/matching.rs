@@ -5,7 +5,7 @@
 //! receives and calls with unknown outcome can mislead it, so augmenting paths (Kuhn, 1955) then complete the matching.
 //! Next: `explain`.
 
-use super::calls::{Call, Effect, without_lengths};
+use super::calls::{Call, EffectiveCommand, without_lengths};
 use crate::envelope;
 use crate::history::Action;
 use crate::real_nodes::library::{self, is_placeholder};
@@ -36,7 +36,7 @@ struct SameContentGroup {
 /// A matching of effects with the calls that caused them.
 pub(super) struct CallMatching<'a> {
     calls: &'a [Call],
-    effects: &'a [Effect],
+    effects: &'a [EffectiveCommand],
     /// The reply of each effect, as the client library exposes it.
     exposed: Vec<Reply>,
     owners: Vec<EffectOrigin>,
@@ -45,7 +45,7 @@ pub(super) struct CallMatching<'a> {
 
 impl<'a> CallMatching<'a> {
     /// Matches effects, which are in the order of the log, with calls.
-    pub(super) fn new(calls: &'a [Call], effects: &'a [Effect]) -> Self {
+    pub(super) fn new(calls: &'a [Call], effects: &'a [EffectiveCommand]) -> Self {
         let exposed = effects.iter().map(|effect| as_seen_by_caller(&effect.reply)).collect();
         let owners = vec![EffectOrigin::Nobody; effects.len()];
         let mut matched = Self { calls, effects, exposed, owners, by_call: BTreeMap::new() };
@@ -188,7 +188,7 @@ impl<'a> CallMatching<'a> {
 /// Whether the client library sent a command on its own: a placeholder for an abandoned command, a touch that keeps a
 /// queue alive during a wait, or a detailed receive that an older cluster rejected and that is repeated without
 /// details.
-fn is_sent_by_library(Effect { command, reply, .. }: &Effect) -> bool {
+fn is_sent_by_library(EffectiveCommand { command, reply, .. }: &EffectiveCommand) -> bool {
     let is_too_new = *reply == Reply::Invalid(Invalid::Undecodable);
     let is_own = envelope::open(command).is_some_and(|it| match it.action {
         QueueAction::Receive { .. } => {
@@ -239,9 +239,9 @@ mod tests {
         Reply::Received { token: LeaseToken::ZERO, until: Hlc::ZERO, deliveries }
     }
 
-    fn effect(at_us: u64, reply: Reply) -> Effect {
+    fn effect(at_us: u64, reply: Reply) -> EffectiveCommand {
         let name = (SessionId(1), Sequence(at_us));
-        Effect { at_us, index: LogIndex(at_us), name, command: receive(), reply }
+        EffectiveCommand { at_us, index: LogIndex(at_us), name, command: receive(), reply }
     }
 
     fn call(is_waiting: bool, invoked_us: u64, returned_us: u64, end: CallResult) -> Call {

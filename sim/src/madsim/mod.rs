@@ -54,7 +54,7 @@ pub struct Run {
 /// Runs a scenario.
 ///
 /// # Panics
-/// If a node or a client panics; invariants are checked after every turn. See [`crate::sweep::guarded`].
+/// If a node or a client panics; invariants are checked after every turn. See [`crate::sweep::catch_panic`].
 #[must_use]
 pub fn run_scenario(scenario: &Scenario) -> Outcome {
     run_traced(scenario, Trace::hash_only()).outcome
@@ -81,7 +81,7 @@ fn simulate<F: Future<Output: Send + 'static>>(
         Runtime::with_seed_and_config(scenario.seed, config).block_on(course(scenario))
     };
     // Run on a new thread: madsim seeds a thread's hash maps only once, when its first runtime starts.
-    let ended = std::thread::spawn(|| sweep::guarded(run)).join();
+    let ended = std::thread::spawn(|| sweep::catch_panic(run)).join();
     ended.map_err(|_| "the thread of a run ended without a word: no result and no panic message")?
 }
 

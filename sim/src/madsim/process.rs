@@ -5,24 +5,24 @@
 //! restarts it.
 
 use super::disk::MachineDisk;
-use super::flow_control::Bandwidth;
+use super::flow_control::BandwidthLimit;
 use super::hosts::{Subnet, address_behind_proxy, http_address};
 use super::machine::ProcessState;
 use super::watcher::NodeObserver;
 use super::world::{MachineHandle, SharedWorld, World, kind};
 use super::{tcp_faults, time_servers};
-use crate::oracle::excuses::{self, Excuse};
+use crate::oracle::excuses::{self, AcceptedDownReason};
 use crate::oracle::{Rule, Violation};
 use crate::real_nodes::node_index;
 use crate::streams::Stream;
-use crate::trace::Sign;
+use crate::trace::NodeEventKind;
 use engine::ids::NodeId;
 use madsim::runtime::Handle;
 use madsim::task::{NodeId as Host, spawn_local};
 use madsim_tokio::net::TcpListener;
-use node::claims::Claims;
+use node::claims::DirectoryIdRegistry;
 use node::security::Security;
-use node::{ClockPort, NodeError, Ports, RunOptions, Wall};
+use node::{ClockPort, NodeError, Ports, RunOptions, WallClockReading};
 use rand::RngExt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,9 @@ pub(super) fn start_all(shared: &SharedWorld) -> Vec<Host> {
     let machines = shared.lock().scenario.machines();
     let start = |node| {
         let shared = shared.clone();
-        Subnet::Nodes.run(node, &format!("n{node}"), move || run_node(shared.clone(), node)).id()
+        Subnet::Nodes
+            .spawn_host(node, &format!("n{node}"), move || run_node(shared.clone(), node))
+            .id()
     };
     (1..=machines).map(start).collect()
 }
@@ -53,10 +55,10 @@ async fn run_node(shared: SharedWorld, node: u64) {
             Security::new(secret, &config.identity, false).expect("deriving keys needs no entropy")
         });
         world.hash_event(kind::START, node, [life, seed]);
-        world.trace_node_event(node, Sign::Starts, &format!("starts, life {life}"));
+        world.trace_node_event(node, NodeEventKind::Starts, &format!("starts, life {life}"));
         let ports = Ports {
             disk: MachineDisk::new(port.clone()),
-            claims: Claims::default(),
+            claims: DirectoryIdRegistry::default(),
             clock: port.clone(),
             seed,
             shutdown: Box::pin(world.machine(node).shutdown()),
@@ -74,7 +76,7 @@ async fn run_node(shared: SharedWorld, node: u64) {
     let has_gateway = shared.lock().has_gateways;
     if has_gateway {
         let config = ::gateway::Config::new(config.identity.clone(), options.security.clone());
-        ports.window.get_or_insert_with(|| Arc::new(Bandwidth));
+        ports.window.get_or_insert_with(|| Arc::new(BandwidthLimit));
         ports = start_gateway(MachineHandle { shared: shared.clone(), node }, config)
             .await
             .attach(ports);
@@ -82,7 +84,7 @@ async fn run_node(shared: SharedWorld, node: u64) {
     let result = node::run_with(config, ports, options).await;
     relay.inspect(|relay| relay.abort());
     let mut world = shared.lock();
-    world.trace_node_event(node, Sign::Refuses, &format!("ends: {result:?}"));
+    world.trace_node_event(node, NodeEventKind::Refuses, &format!("ends: {result:?}"));
     world.hash_event(kind::STOP, node, [3, 0]);
     let result = check_exit(&mut world, node, result);
     world.record_if_violation(result);
@@ -94,7 +96,7 @@ async fn run_node(shared: SharedWorld, node: u64) {
 }
 
 /// Starts the gateway of a node's process.
-async fn start_gateway(port: MachineHandle, config: ::gateway::Config) -> ::gateway::Attachment {
+async fn start_gateway(port: MachineHandle, config: ::gateway::Config) -> ::gateway::GatewayHandle {
     let listener = TcpListener::bind(http_address(port.node)).await;
     let listener = listener.expect("the address is this machine's own");
     let seed = {
@@ -123,7 +125,7 @@ fn check_exit(
             let stopped_before = machine.last_failure.as_ref() == Some(&reason);
             machine.last_failure = Some(reason.clone());
             machine.end_incarnation(match stopped_before {
-                true => ProcessState::Refuses(Excuse::StopsAgain),
+                true => ProcessState::Refuses(AcceptedDownReason::StopsAgain),
                 false => ProcessState::DiskFailed(reason),
             });
             Ok(())
@@ -143,16 +145,16 @@ fn check_exit(
 }
 
 impl ClockPort for MachineHandle {
-    fn wall(&mut self) -> Wall {
+    fn wall(&mut self) -> WallClockReading {
         let mut world = self.shared.lock();
         let now_us = world.now_us();
         let now = world.machine(self.node).clock.now(now_us);
-        Wall { time: now.wall, error: now.wall_error }
+        WallClockReading { time: now.wall, error: now.wall_error }
     }
 
     fn steady(&mut self) -> Option<Duration> {
         let mut world = self.shared.lock();
         let now_us = world.now_us();
-        Some(Duration::from_micros(world.machine(self.node).clock.steady(now_us).0))
+        Some(Duration::from_micros(world.machine(self.node).clock.steady_time_at(now_us).0))
     }
 }

@@ -9,9 +9,9 @@ use super::flow_control::WindowReader;
 use super::hosts::{address, address_behind_proxy, node_at};
 use super::world::MachineHandle;
 use crate::real_nodes::pause::pause_until;
-use crate::scenario::{Link, Network, PoorLink, Scenario, Streams};
+use crate::scenario::{Link, Network, PoorLink, Scenario, TcpFaultSettings};
 use crate::streams::Stream;
-use crate::wire::Wire;
+use crate::wire::FifoLink;
 use bytes::Bytes;
 use madsim_tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use madsim_tokio::net::{TcpListener, TcpStream};
@@ -79,7 +79,7 @@ async fn proxy_connection(
     let pipe = |name, poor: Option<&PoorLink>, reader| Pipe {
         reader,
         link,
-        wire: Wire::default(),
+        wire: FifoLink::default(),
         port: port.clone(),
         settings: streams.clone(),
         poor: poor.copied(),
@@ -102,13 +102,13 @@ struct Pipe {
     port: MachineHandle,
     /// Opens the send window of the writing node as bytes are read.
     reader: Option<WindowReader>,
-    settings: Streams,
+    settings: TcpFaultSettings,
     network: Network,
     /// The extra latency and loss of this link, if it is worse than the others.
     poor: Option<PoorLink>,
     /// The rate and round trip of the link, if it has any.
     link: Option<Link>,
-    wire: Wire,
+    wire: FifoLink,
     stream: Stream,
     /// A separate random stream for bit flips, so that they do not change the other random decisions.
     flips: Stream,
@@ -132,7 +132,7 @@ impl Pipe {
         way: mpsc::Sender<(Instant, Bytes)>,
     ) -> io::Result<()> {
         // madsim delivers one write per millisecond, so a fast link needs writes larger than a packet.
-        let is_thin = self.link.is_some_and(|link| link.busy_us(PACKET_BYTES) > 2_000);
+        let is_thin = self.link.is_some_and(|link| link.transfer_time_us(PACKET_BYTES) > 2_000);
         let mut buffer = vec![0; if is_thin { PACKET_BYTES as usize } else { BUFFER_BYTES }];
         loop {
             let count = from.read(&mut buffer).await?;
@@ -159,7 +159,7 @@ impl Pipe {
         let Some(link) = self.link else { return 0 };
         let world = &mut *self.port.shared.lock();
         let now_us = world.now_us();
-        self.wire.enqueue_transfer(now_us, link.busy_us(bytes as u64)).end - now_us
+        self.wire.enqueue_transfer(now_us, link.transfer_time_us(bytes as u64)).end - now_us
             + link.one_way_latency_us()
     }
 
@@ -194,7 +194,8 @@ impl Pipe {
         if self.settings.flip(&mut self.flips, bytes) {
             self.port.trace_connection("brings wrong bits");
         }
-        let Streams { reset_ppm, stall_ppm, stall_us_max, half_open_ppm, .. } = self.settings;
+        let TcpFaultSettings { reset_ppm, stall_ppm, stall_us_max, half_open_ppm, .. } =
+            self.settings;
         if self.stream.chance(reset_ppm) {
             self.port.trace_connection("is reset");
             return Err(io::ErrorKind::ConnectionReset.into());
@@ -239,7 +240,7 @@ mod tests {
     #[test]
     fn bits_flip_until_the_network_is_repaired() {
         let mut scenario = Scenario::from_seed(1);
-        scenario.streams = Streams { flip_ppm: 1_000_000, ..Streams::default() };
+        scenario.streams = TcpFaultSettings { flip_ppm: 1_000_000, ..TcpFaultSettings::default() };
         Runtime::with_seed_and_config(1, madsim::Config::default()).block_on(async {
             let shared = SharedWorld::new(scenario.clone(), Trace::hash_only());
             let mut pipe = Pipe {
@@ -249,7 +250,7 @@ mod tests {
                 network: scenario.network,
                 poor: None,
                 link: None,
-                wire: Wire::default(),
+                wire: FifoLink::default(),
                 stream: Stream::new(1, "test"),
                 flips: Stream::new(1, "flips"),
             };

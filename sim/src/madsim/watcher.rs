@@ -8,15 +8,15 @@ use super::world::{SharedWorld, World, kind};
 use crate::lockstep::clock::EPOCH_US;
 use crate::oracle::committed::{Applied, Indices};
 use crate::oracle::digests::Digests;
-use crate::oracle::log_time::Pace;
+use crate::oracle::log_time::LogTimeRateChecker;
 use crate::oracle::progress::NodeState;
 use crate::oracle::timeliness::Turn;
-use crate::oracle::true_time::Moment;
+use crate::oracle::true_time::ClockSample;
 use crate::oracle::wake_ups::WakeUps;
 use crate::oracle::{Rule, Violation, quorums};
 use crate::real_nodes::node_index;
-use crate::real_nodes::verdict::{Contents, LIST_ALL_QUEUES, browse_queries};
-use crate::trace::{NodeState as NodeNumbers, Party, Role, What, format};
+use crate::real_nodes::verdict::{LIST_ALL_QUEUES, QueueContentReplies, browse_queries};
+use crate::trace::{NodeState as NodeNumbers, Party, Role, TraceEventKind, format};
 use engine::api::Request;
 use engine::engine::{RoleName, Status};
 use engine::ids::{LogIndex, NodeId, Term};
@@ -39,7 +39,7 @@ pub(super) struct NodeObserver {
     term: Term,
     /// The latest term in which this incarnation was seen to be the leader.
     led: Term,
-    pace: Pace,
+    pace: LogTimeRateChecker,
     wake_ups: WakeUps,
     /// The memberships that the node may have used for quorums: the one at its previous event-loop iteration, and the
     /// current one.
@@ -47,7 +47,7 @@ pub(super) struct NodeObserver {
     /// Whether the node knows that it was removed.
     is_removed: bool,
     /// A cache, used after the fault phase: an applied index, with the state digest and queue contents at that index.
-    settled: Option<(LogIndex, u64, Arc<Contents>)>,
+    settled: Option<(LogIndex, u64, Arc<QueueContentReplies>)>,
     /// The state last written to the trace.
     traced: NodeNumbers,
 }
@@ -61,7 +61,7 @@ impl NodeObserver {
             indices: Indices::default(),
             term: Term::ZERO,
             led: Term::ZERO,
-            pace: Pace::default(),
+            pace: LogTimeRateChecker::default(),
             wake_ups: WakeUps::default(),
             memberships: Default::default(),
             is_removed: false,
@@ -109,7 +109,7 @@ impl NodeObserver {
         }
         self.memberships[0] = self.memberships[1].clone();
         if raft.is_leader() && raft.term_at(raft.last_index()) == Some(status.term) {
-            let at = world.machine(self.node.0).clock.steady(now_us);
+            let at = world.machine(self.node.0).clock.steady_time_at(now_us);
             self.pace.restart_if_clock_stepped(raft);
             self.pace.stamped(now_us, self.node, status.term, at, raft.last_stamp())?;
             self.pace.note_log_time_initialised(replica.is_log_time_settled());
@@ -118,14 +118,14 @@ impl NodeObserver {
         let is_steady_sound = clock.is_steady_drift_in_tolerance();
         let truth = clock.true_utc(now_us);
         let are_servers_sound = world.time_servers.is_majority_correct();
-        let moment = Moment { at_us: now_us, truth, now, is_steady_sound, are_servers_sound };
+        let moment = ClockSample { at_us: now_us, truth, now, is_steady_sound, are_servers_sound };
         world.true_time.turned(&moment, replica)?;
         let life_of = |node: NodeId| {
             let machine = &world.machines[node_index(node.0)];
             (machine.is_alive() && !machine.is_stopping()).then_some(machine.life)
         };
         let turn = Turn { at_us: now_us, node: self.node, replica };
-        world.timeliness.turned(&turn, life_of, world.committed.log())?;
+        world.timeliness.check_after_turn(&turn, life_of, world.committed.log())?;
         let is_at_index = has_applied && replica.is_between_entries();
         if is_at_index && Digests::is_due(indices.applied, replica.machine().message_count()) {
             replica.machine().check_invariants();
@@ -162,11 +162,16 @@ impl NodeObserver {
         let numbers = NodeNumbers { role, life, clock_ms, ..self.traced }.with_numbers_of(replica);
         if numbers.differs_from(&self.traced) {
             self.traced = numbers;
-            world.trace_step(Party::Node(self.node.0), || What::State(numbers));
+            world.trace_step(Party::Node(self.node.0), || TraceEventKind::State(numbers));
         }
     }
 
-    fn state(&mut self, is_healed: bool, status: &Status, machine: &Queues) -> ObservedState {
+    fn observe_state(
+        &mut self,
+        is_healed: bool,
+        status: &Status,
+        machine: &Queues,
+    ) -> ObservedState {
         let is_settled = is_healed && status.applied_index == status.last_index;
         let is_known =
             self.settled.as_ref().is_some_and(|(index, ..)| *index == status.applied_index);
@@ -258,7 +263,7 @@ impl NodeObserver {
             }
             Event::Installed { index, term, hlc } => {
                 world.hash_event(kind::OTHER, node, [5, index.0]);
-                world.timeliness.installed(self.node);
+                world.timeliness.on_snapshot_installed(self.node);
                 let applied = Applied { index: *index, term: *term, stamp: *hlc };
                 let result = world.committed.installed(world.now_us(), self.node, applied);
                 world.record_if_violation(result);
@@ -297,7 +302,7 @@ impl Observer for NodeObserver {
             Input::Peer { from, message } if matches!(message.body, Body::Snapshot { .. }) => {
                 let world = &mut *self.shared.lock();
                 let (now_us, receiver) = (world.now_us(), (self.node, self.life));
-                let result = world.timeliness.received(now_us, *from, receiver, message);
+                let result = world.timeliness.on_message_received(now_us, *from, receiver, message);
                 world.record_if_violation(result);
             }
             _ => {}
@@ -326,7 +331,7 @@ impl Observer for NodeObserver {
         if world.trace.is_read() {
             self.trace_state(&mut world, now, replica);
         }
-        let units = replica.turn_work().units;
+        let units = replica.last_turn_work().units;
         let work_us = world.physics.work_us(units);
         if let Some(words) = format::describe_long_turn(units, work_us) {
             world.trace_step(Party::Node(self.node.0), || words);
@@ -335,13 +340,13 @@ impl Observer for NodeObserver {
         let result = self.check_replica(&mut world, now, replica);
         world.record_if_violation(result);
         world.agreed = world.agreed.max(replica.agreement().level);
-        let seen = self.state(world.is_healed, &replica.status(), replica.machine());
+        let seen = self.observe_state(world.is_healed, &replica.status(), replica.machine());
         world.machine(self.node.0).seen = Some(seen);
     }
 }
 
 /// Lists all queues and browses each.
-fn contents(machine: &Queues) -> Arc<Contents> {
+fn contents(machine: &Queues) -> Arc<QueueContentReplies> {
     let queries = [LIST_ALL_QUEUES]
         .into_iter()
         .chain(browse_queries(&machine.query(&LIST_ALL_QUEUES.encode())));

@@ -10,20 +10,20 @@ use super::machine::Machine;
 use crate::history::ChangeAnswer;
 use crate::lockstep::clock::EPOCH_US;
 use crate::lockstep::time_servers::TimeServers;
-use crate::oracle::committed::Committed;
+use crate::oracle::committed::CommitTracker;
 use crate::oracle::digests::Digests;
 use crate::oracle::leaders::Leaders;
 use crate::oracle::progress::{ClientState, obstacles};
 use crate::oracle::quorums::Votes;
 use crate::oracle::snapshots::Snapshots;
-use crate::oracle::timeliness::Timeliness;
+use crate::oracle::timeliness::TimelinessOracle;
 use crate::oracle::true_time::TrueTime;
 use crate::oracle::{Rule, Violation};
-use crate::outcome::{Counts, Outcome, Verdict};
+use crate::outcome::{Outcome, RunStats, Verdict};
 use crate::real_nodes::{lock, node_index};
 use crate::scenario::{Fault, PerformanceModel, Scenario};
 use crate::streams::Stream;
-use crate::trace::{Party, Sign, Step, Trace, What};
+use crate::trace::{NodeEventKind, Party, Step, Trace, TraceEventKind};
 use client::{Client, Options};
 use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
 use engine::ids::{NodeId, Term};
@@ -58,7 +58,7 @@ pub(super) struct World {
     pub(super) is_healed: bool,
     /// The highest cluster level (protocol version) that any node knows the members to have agreed on.
     pub(super) agreed: u16,
-    pub(super) committed: Committed,
+    pub(super) committed: CommitTracker,
     /// When each committed entry was first applied anywhere, by index from 1, microseconds.
     pub(super) applied_us: Vec<u64>,
     pub(super) leaders: Leaders,
@@ -68,7 +68,7 @@ pub(super) struct World {
     pub(super) votes: Votes,
     pub(super) snapshots: Snapshots,
     pub(super) true_time: TrueTime,
-    pub(super) timeliness: Timeliness,
+    pub(super) timeliness: TimelinessOracle,
     /// The host whose timers resume nodes that are paused to simulate processing time.
     pub(super) work_timer: Option<madsim::task::NodeId>,
     pub(super) calls: Vec<Call>,
@@ -100,14 +100,14 @@ impl SharedWorld {
         let time_servers = TimeServers::of_scenario(&scenario).without_leap_second();
         Self(Arc::new(Mutex::new(World {
             physics: scenario.performance_model(),
-            timeliness: Timeliness::new(&scenario),
+            timeliness: TimelinessOracle::new(&scenario),
             work_timer: None,
             scenario,
             origin: Instant::now(),
             machines,
             is_healed: false,
             agreed: LEVEL_MIN,
-            committed: Committed::new(Membership::founding(founders)),
+            committed: CommitTracker::new(Membership::founding(founders)),
             applied_us: Vec::new(),
             leaders: Leaders::default(),
             last_leader: None,
@@ -216,16 +216,16 @@ impl World {
 
     /// Traces a line of text, if the trace has a reader.
     pub(super) fn trace_text(&mut self, who: Party, what: std::fmt::Arguments<'_>) {
-        self.trace_step(who, || What::Words(what.to_string()));
+        self.trace_step(who, || TraceEventKind::Words(what.to_string()));
     }
 
     /// Traces a major event of a node, if the trace has a reader.
-    pub(super) fn trace_node_event(&mut self, node: u64, sign: Sign, words: &str) {
-        self.trace_step(Party::Node(node), || What::Turn(sign, words.to_owned()));
+    pub(super) fn trace_node_event(&mut self, node: u64, sign: NodeEventKind, words: &str) {
+        self.trace_step(Party::Node(node), || TraceEventKind::Turn(sign, words.to_owned()));
     }
 
     /// Traces a step at the current time, if the trace has a reader.
-    pub(super) fn trace_step(&mut self, who: Party, what: impl FnOnce() -> What) {
+    pub(super) fn trace_step(&mut self, who: Party, what: impl FnOnce() -> TraceEventKind) {
         if self.trace.is_read() {
             self.trace.tell(Step { at_us: self.now_us(), who, role: ' ', what: what() });
         }
@@ -264,7 +264,7 @@ impl World {
             seed: self.scenario.seed,
             verdict: result.map_or_else(Verdict::from, |()| Verdict::Ok),
             trace_hash: self.trace.hash(),
-            counts: Counts {
+            counts: RunStats {
                 events: self.trace.events(),
                 simulated_us: self.now_us(),
                 operations: self.calls.len() as u64,

@@ -17,10 +17,10 @@
 //! `control_failed`, the seeds and suites that fail although nothing is planted.
 
 use super::Error;
-use super::hunt::{self, Effort, Trial};
-use super::patch::{self, Finder, Mutant};
+use super::hunt::{self, SearchLimits, Trial};
+use super::patch::{self, DetectionMethod, Mutant};
 use super::score::{self, Score};
-use super::scratch::{self, Product, Scratch};
+use super::scratch::{self, BuildTarget, Scratch};
 use crate::terminal::{print_line, threads};
 use clap::Args;
 use std::collections::BTreeMap;
@@ -57,8 +57,8 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn search_budget(&self) -> Effort {
-        Effort {
+    fn search_budget(&self) -> SearchLimits {
+        SearchLimits {
             starts: self.starts.unwrap_or(if self.short { 3 } else { 5 }),
             seeds_max: self.seeds_max,
             shrinks: !self.no_shrink && !self.short,
@@ -98,7 +98,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let controls = build_controls(&scratch, &mutants).map_err(say)?;
     let jobs = threads(arguments.jobs).max(1);
     let total = mutants.len();
-    let (mut scores, mut needed, mut broken) = (Vec::new(), SeedsNeeded::new(), 0);
+    let (mut scores, mut needed, mut broken) = (Vec::new(), MaxSeedsByBuild::new(), 0);
     search_all_mutants(&scratch, mutants, jobs, arguments.search_budget(), |mutant, hunted| {
         match hunted {
             Ok((trials, shrunk)) => {
@@ -126,31 +126,33 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     Ok(are_found && broken == 0 && failed.is_empty())
 }
 
-fn build_kind(finder: &Finder) -> u8 {
+fn build_kind(finder: &DetectionMethod) -> u8 {
     match finder {
-        Finder::Lockstep | Finder::Check(_) => 0,
-        Finder::Madsim | Finder::Gateway => 1,
-        Finder::Test(_) => 2,
+        DetectionMethod::Lockstep | DetectionMethod::Check(_) => 0,
+        DetectionMethod::Madsim | DetectionMethod::Gateway => 1,
+        DetectionMethod::Test(_) => 2,
     }
 }
 
-fn build_target_for(finder: &Finder) -> Product<'_> {
+fn build_target_for(finder: &DetectionMethod) -> BuildTarget<'_> {
     match finder {
-        Finder::Lockstep | Finder::Check(_) => Product::Sim,
-        Finder::Madsim | Finder::Gateway => Product::SimWithMadsim,
-        Finder::Test(suite) => Product::Test(suite),
+        DetectionMethod::Lockstep | DetectionMethod::Check(_) => BuildTarget::Sim,
+        DetectionMethod::Madsim | DetectionMethod::Gateway => BuildTarget::SimWithMadsim,
+        DetectionMethod::Test(suite) => BuildTarget::Test(suite),
     }
 }
 
 /// For each method of detecting bugs, the path of a program built without any planted bug, as a control.
-type ControlBuilds = Vec<(Finder, PathBuf)>;
+type ControlBuilds = Vec<(DetectionMethod, PathBuf)>;
 
 fn build_controls(scratch: &Scratch, mutants: &[Mutant]) -> Result<ControlBuilds, Error> {
     let mut controls = ControlBuilds::new();
     for Mutant { finder, .. } in mutants {
         // The model checker needs no unpatched control build: the test suite `model_check` already shows that it passes
         // without a planted bug.
-        if matches!(finder, Finder::Check(_)) || controls.iter().any(|(known, _)| known == finder) {
+        if matches!(finder, DetectionMethod::Check(_))
+            || controls.iter().any(|(known, _)| known == finder)
+        {
             continue;
         }
         eprintln!("building what nothing is planted into, for {}", finder.name());
@@ -174,7 +176,7 @@ fn search_all_mutants(
     scratch: &Scratch,
     mutants: Vec<Mutant>,
     jobs: usize,
-    effort: Effort,
+    effort: SearchLimits,
     mut take: impl FnMut(Mutant, SearchResult),
 ) {
     // Queue one built program per search thread: more would only fill the disk.
@@ -213,9 +215,10 @@ fn search_all_mutants(
     });
 }
 
-fn search_mutant(finder: &Finder, program: &Path, effort: Effort) -> SearchResult {
+fn search_mutant(finder: &DetectionMethod, program: &Path, effort: SearchLimits) -> SearchResult {
     let starts = if finder.has_seeds() { effort.starts } else { 1 };
-    let search = |ordinal| hunt::search(program, finder, hunt::start(ordinal), effort.seeds_max);
+    let search =
+        |ordinal| hunt::search(program, finder, hunt::first_seed(ordinal), effort.seeds_max);
     let trials = (0..starts).map(search).collect::<Result<Vec<Trial>, Error>>()?;
     let seed = score::median_trial(&trials).failed_seed().filter(|_| effort.shrinks);
     let shrunk = seed.map(|seed| hunt::shrink(program, finder, seed)).transpose()?;
@@ -223,9 +226,9 @@ fn search_mutant(finder: &Finder, program: &Path, effort: Effort) -> SearchResul
 }
 
 /// The most seeds that a successful search needed, by kind of build and starting seed.
-type SeedsNeeded = BTreeMap<(u8, u64), u64>;
+type MaxSeedsByBuild = BTreeMap<(u8, u64), u64>;
 
-fn record_seeds_needed(needed: &mut SeedsNeeded, finder: &Finder, trials: &[Trial]) {
+fn record_seeds_needed(needed: &mut MaxSeedsByBuild, finder: &DetectionMethod, trials: &[Trial]) {
     for trial in trials.iter().filter(|trial| trial.oracle.is_some()) {
         if let Some(seeds) = trial.seeds {
             let most = needed.entry((build_kind(finder), trial.start)).or_default();
@@ -238,7 +241,7 @@ fn record_seeds_needed(needed: &mut SeedsNeeded, finder: &Finder, trials: &[Tria
 /// suites, on the unpatched programs. Returns the names of the seeds and suites that fail.
 fn run_controls(
     controls: &ControlBuilds,
-    needed: &SeedsNeeded,
+    needed: &MaxSeedsByBuild,
     jobs: usize,
 ) -> Result<Vec<String>, Error> {
     let work: Vec<_> = controls
@@ -260,7 +263,7 @@ fn run_controls(
                     let Some((finder, program, start, seeds)) = taken else { break };
                     let named = if finder.has_seeds() {
                         let name = |seed: &u64| format!("{} seed {seed}", finder.name());
-                        let failed = hunt::control(program, finder, *start, *seeds);
+                        let failed = hunt::run_unpatched_baseline(program, finder, *start, *seeds);
                         failed.map(|failed| failed.iter().map(name).collect::<Vec<String>>())
                     } else {
                         let found = hunt::search(program, finder, *start, *seeds);

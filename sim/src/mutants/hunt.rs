@@ -5,7 +5,7 @@
 //! Next: [`score`](super::score), which sums up the results.
 
 use super::Error;
-use super::patch::Finder;
+use super::patch::DetectionMethod;
 use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -27,7 +27,7 @@ const SIGXCPU: i32 = 24;
 
 /// Limits on the searches for one planted bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Effort {
+pub struct SearchLimits {
     /// Number of searches, each from its own starting seed.
     pub starts: u64,
     /// Maximum number of seeds in one search.
@@ -35,6 +35,9 @@ pub struct Effort {
     /// Whether to shrink a failure.
     pub shrinks: bool,
 }
+
+#[doc(hidden)]
+pub use SearchLimits as Effort;
 
 /// The result of one search.
 #[derive(Clone, PartialEq, Debug)]
@@ -60,9 +63,12 @@ impl Trial {
 
 /// The starting seed of the search with the zero-based index `ordinal`.
 #[must_use]
-pub const fn start(ordinal: u64) -> u64 {
+pub const fn first_seed(ordinal: u64) -> u64 {
     ordinal * SEED_STRIDE_PER_SEARCH
 }
+
+#[doc(hidden)]
+pub use first_seed as start;
 
 /// The output, exit status and CPU time of a finished child process.
 struct FinishedProcess {
@@ -83,7 +89,7 @@ impl FinishedProcess {
             .env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1")
             .stdin(Stdio::null())
             .output()
-            .map_err(Error::cannot("run", program))?;
+            .map_err(Error::from_io_error("run", program))?;
         let errors = String::from_utf8_lossy(&output.stderr).into_owned();
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         Ok(Self {
@@ -124,12 +130,17 @@ fn children_cpu_s(errors: &str) -> f64 {
 ///
 /// # Errors
 /// The program cannot be run, or ends without a result.
-pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Result<Trial, Error> {
+pub fn search(
+    program: &Path,
+    finder: &DetectionMethod,
+    start: u64,
+    seeds_max: u64,
+) -> Result<Trial, Error> {
     match finder {
-        Finder::Lockstep | Finder::Madsim | Finder::Gateway => {
+        DetectionMethod::Lockstep | DetectionMethod::Madsim | DetectionMethod::Gateway => {
             sweep(program, finder, start, seeds_max)
         }
-        Finder::Check(profile) => {
+        DetectionMethod::Check(profile) => {
             let arguments = ["check", "--profile", profile, "--threads", "1"];
             let child = FinishedProcess::run(program, &arguments, CPU_S_MAX)?;
             let property = child.lines.iter().find_map(|line| line.strip_prefix("VIOLATED: "));
@@ -141,7 +152,7 @@ pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Re
             }
             Ok(Trial { start, oracle, seeds: None, cpu_s: child.cpu_s })
         }
-        Finder::Test(suite) => {
+        DetectionMethod::Test(suite) => {
             let module = suite.split_once('/').map_or(suite.as_str(), |(_, module)| module);
             let arguments = ["--quiet", &format!("{module}::")];
             let child = FinishedProcess::run(program, &arguments, CPU_S_MAX)?;
@@ -156,7 +167,7 @@ pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Re
 
 fn run_seeds(
     program: &Path,
-    finder: &Finder,
+    finder: &DetectionMethod,
     seeds: &str,
     more: &[&str],
 ) -> Result<FinishedProcess, Error> {
@@ -164,7 +175,12 @@ fn run_seeds(
     FinishedProcess::run(program, &[&usual, more].concat(), CPU_S_MAX)
 }
 
-fn sweep(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Result<Trial, Error> {
+fn sweep(
+    program: &Path,
+    finder: &DetectionMethod,
+    start: u64,
+    seeds_max: u64,
+) -> Result<Trial, Error> {
     let seeds = format!("{start}..{}", start + seeds_max);
     let child =
         run_seeds(program, finder, &seeds, &["--until-failure", "--patience-s", HANG_TIMEOUT_S])?;
@@ -185,7 +201,7 @@ fn sweep(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Result<
 ///
 /// # Errors
 /// The program cannot be run.
-pub fn shrink(program: &Path, finder: &Finder, seed: u64) -> Result<Option<u64>, Error> {
+pub fn shrink(program: &Path, finder: &DetectionMethod, seed: u64) -> Result<Option<u64>, Error> {
     let (seed, file) = (seed.to_string(), format!("{}.shrunk-{seed}.toml", program.display()));
     let arguments = ["shrink", &seed, "--world", &finder.name(), "--json", "--out", &file];
     let child = FinishedProcess::run(program, &arguments, SHRINK_CPU_S_MAX)?;
@@ -196,7 +212,12 @@ pub fn shrink(program: &Path, finder: &Finder, seed: u64) -> Result<Option<u64>,
 ///
 /// # Errors
 /// The program cannot be run, or did not finish all seeds.
-pub fn control(program: &Path, finder: &Finder, start: u64, seeds: u64) -> Result<Vec<u64>, Error> {
+pub fn run_unpatched_baseline(
+    program: &Path,
+    finder: &DetectionMethod,
+    start: u64,
+    seeds: u64,
+) -> Result<Vec<u64>, Error> {
     let range = format!("{start}..{}", start + seeds);
     let child = run_seeds(program, finder, &range, &[])?;
     let summary = child.json().rev().find(|line| line["seeds"] == seeds);
@@ -206,6 +227,9 @@ pub fn control(program: &Path, finder: &Finder, start: u64, seeds: u64) -> Resul
     };
     Ok(failed.iter().filter_map(Value::as_u64).collect())
 }
+
+#[doc(hidden)]
+pub use run_unpatched_baseline as control;
 
 #[cfg(test)]
 mod tests {
@@ -244,10 +268,10 @@ mod tests {
             assert!(made.is_ok_and(|status| status.success()));
             directory.join("bug")
         };
-        let found = |script| search(&program(script), &Finder::Lockstep, 10, 5).ok();
+        let found = |script| search(&program(script), &DetectionMethod::Lockstep, 10, 5).ok();
         let ends = ["ulimit -c 0; kill -ABRT $$", "kill -KILL $$", "exit 2"];
         let seeds = ends.map(|end| found(end).map(|trial| trial.failed_seed()));
-        shrink(&program(r#"touch "$7""#), &Finder::Lockstep, 3).expect("it runs");
+        shrink(&program(r#"touch "$7""#), &DetectionMethod::Lockstep, 3).expect("it runs");
         let has_own_file = directory.join("bug.shrunk-3.toml").exists();
         std::fs::remove_dir_all(&directory).expect("it was made");
         assert_eq!((seeds, has_own_file), ([Some(Some(10)), Some(None), None], true));

@@ -65,7 +65,7 @@ pub enum Error {
 
 impl Error {
     /// Returns a closure for `map_err` that reports an I/O error as a failure to `verb` the file at `path`.
-    fn cannot(verb: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Self + use<> {
+    fn from_io_error(verb: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Self + use<> {
         let what = format!("cannot {verb} {}", path.display());
         move |error| Self::File { what, error }
     }

@@ -16,7 +16,7 @@ use std::path::Path;
 
 /// The method used to detect a planted bug.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Finder {
+pub enum DetectionMethod {
     /// Random seeds in the lockstep simulation.
     Lockstep,
     /// Random seeds in the madsim simulation.
@@ -29,7 +29,10 @@ pub enum Finder {
     Test(String),
 }
 
-impl Finder {
+#[doc(hidden)]
+pub use DetectionMethod as Finder;
+
+impl DetectionMethod {
     fn parse(text: &str) -> Option<Self> {
         let mut words = text.split_whitespace();
         let (kind, name) = (words.next()?, words.next());
@@ -74,7 +77,7 @@ pub struct Mutant {
     /// The names of the oracle rules that should detect the bug.
     pub seen_by: String,
     /// The method used to detect the bug.
-    pub finder: Finder,
+    pub finder: DetectionMethod,
     /// Whether it is in the short list that every CI build checks.
     pub is_in_short_form: bool,
 }
@@ -116,7 +119,7 @@ impl Mutant {
                 .ok_or_else(|| wrong("say after `Stands for:` which real bug it is"))?,
             seen_by: find("Seen by:")
                 .ok_or_else(|| wrong("name after `Seen by:` the rules that should see it"))?,
-            finder: Finder::parse(&finder)
+            finder: DetectionMethod::parse(&finder)
                 .ok_or_else(|| wrong(&format!("`Found by: {finder}` is no way to find it")))?,
             is_in_short_form: find("Short form:").is_some_and(|value| value == "yes"),
         })
@@ -129,7 +132,7 @@ impl Mutant {
 /// A patch cannot be read or has an invalid header.
 pub fn catalogue(workspace: &Path) -> Result<Vec<Mutant>, Error> {
     let directory = workspace.join("sim/mutants");
-    let cannot = || Error::cannot("list", &directory);
+    let cannot = || Error::from_io_error("list", &directory);
     let mut mutants = Vec::new();
     for entry in std::fs::read_dir(&directory).map_err(cannot())? {
         let path = entry.map_err(cannot())?.path();
@@ -138,7 +141,7 @@ pub fn catalogue(workspace: &Path) -> Result<Vec<Mutant>, Error> {
         }
         let name = path.file_stem().map(|stem| stem.to_string_lossy().into_owned());
         let name = name.expect("a path with an extension has a stem");
-        let text = std::fs::read_to_string(&path).map_err(Error::cannot("read", &path))?;
+        let text = std::fs::read_to_string(&path).map_err(Error::from_io_error("read", &path))?;
         mutants.push(Mutant::parse(&name, &text)?);
     }
     mutants.sort_by(|a, b| a.name.cmp(&b.name));
@@ -157,7 +160,7 @@ mod tests {
         let mutant = Mutant::parse("twice", TEXT).expect("it says all");
         assert_eq!(mutant.what, "Votes are given twice.");
         assert_eq!(mutant.stands_for, "a project that forgot.");
-        assert_eq!(mutant.finder, Finder::Check("elections".to_owned()));
+        assert_eq!(mutant.finder, DetectionMethod::Check("elections".to_owned()));
         assert!(!mutant.is_in_short_form);
     }
 

@@ -106,7 +106,7 @@ pub fn median_trial(trials: &[Trial]) -> &Trial {
     sorted[sorted.len() / 2]
 }
 
-fn cell<T: ToString>(value: Option<T>) -> String {
+fn format_or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
@@ -121,9 +121,9 @@ pub fn table(scores: &[Score]) -> String {
             score.finder.clone(),
             score.oracle.clone().unwrap_or_else(|| "NOT FOUND".to_owned()),
             format!("{}/{}", score.found, score.trials),
-            cell(score.seeds),
-            cell(cpu_s),
-            cell(score.shrunk_events),
+            format_or_dash(score.seeds),
+            format_or_dash(cpu_s),
+            format_or_dash(score.shrunk_events),
         ]
     });
     let mut lines = vec![head.map(str::to_owned)];

@@ -12,7 +12,7 @@ use std::process::{Command, Output, Stdio};
 
 /// A program to build from the copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Product<'a> {
+pub enum BuildTarget<'a> {
     /// The `sim` binary with the lockstep simulation and the model checker.
     Sim,
     /// The `sim` binary with feature `sim`, which adds the madsim simulation.
@@ -21,6 +21,9 @@ pub enum Product<'a> {
     /// `server/security`.
     Test(&'a str),
 }
+
+#[doc(hidden)]
+pub use BuildTarget as Product;
 
 /// A scratch copy of the workspace, with its build outputs.
 #[derive(Debug)]
@@ -47,7 +50,7 @@ pub fn workspace() -> Result<PathBuf, Error> {
 }
 
 fn run(command: &mut Command, name: &str) -> Result<Output, Error> {
-    command.stdin(Stdio::null()).output().map_err(Error::cannot("run", Path::new(name)))
+    command.stdin(Stdio::null()).output().map_err(Error::from_io_error("run", Path::new(name)))
 }
 
 /// The last lines of a program's standard output and standard error.
@@ -67,9 +70,10 @@ impl Scratch {
     pub fn new(workspace: &Path, directory: &Path) -> Result<Self, Error> {
         for part in ["tree", "bin"] {
             let path = directory.join(part);
-            std::fs::create_dir_all(&path).map_err(Error::cannot("make", &path))?;
+            std::fs::create_dir_all(&path).map_err(Error::from_io_error("make", &path))?;
         }
-        let directory = directory.canonicalize().map_err(Error::cannot("find", directory))?;
+        let directory =
+            directory.canonicalize().map_err(Error::from_io_error("find", directory))?;
         // Include untracked files.
         const GIT_LIST_FILES_ARGUMENTS: [&str; 5] =
             ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
@@ -82,7 +86,7 @@ impl Scratch {
             let path = workspace.join(name);
             // git also lists files whose deletion is not staged.
             if path.is_file() {
-                let content = std::fs::read(&path).map_err(Error::cannot("read", &path))?;
+                let content = std::fs::read(&path).map_err(Error::from_io_error("read", &path))?;
                 files.insert(PathBuf::from(name), content);
             }
         }
@@ -91,7 +95,7 @@ impl Scratch {
         Ok(scratch)
     }
 
-    fn tree(&self) -> PathBuf {
+    fn source_tree_path(&self) -> PathBuf {
         self.directory.join("tree")
     }
 
@@ -101,8 +105,8 @@ impl Scratch {
     /// Files cannot be read or written.
     pub fn restore(&self) -> Result<(), Error> {
         for (file, wanted) in &self.files {
-            let to = self.tree().join(file);
-            let cannot = |path: &Path| Error::cannot("write", path);
+            let to = self.source_tree_path().join(file);
+            let cannot = |path: &Path| Error::from_io_error("write", path);
             if std::fs::read(&to).is_ok_and(|found| found == *wanted) {
                 continue;
             }
@@ -115,16 +119,16 @@ impl Scratch {
 
     /// Deletes files that the workspace no longer has: a stray source file might be compiled.
     fn remove_stale_files(&self) -> Result<(), Error> {
-        let tree = self.tree();
+        let tree = self.source_tree_path();
         let mut waiting = vec![tree.clone()];
         while let Some(directory) = waiting.pop() {
-            let cannot = || Error::cannot("list", &directory);
+            let cannot = || Error::from_io_error("list", &directory);
             for entry in std::fs::read_dir(&directory).map_err(cannot())? {
                 let path = entry.map_err(cannot())?.path();
                 if path.is_dir() {
                     waiting.push(path);
                 } else if path.strip_prefix(&tree).is_ok_and(|it| !self.files.contains_key(it)) {
-                    std::fs::remove_file(&path).map_err(Error::cannot("delete", &path))?;
+                    std::fs::remove_file(&path).map_err(Error::from_io_error("delete", &path))?;
                 }
             }
         }
@@ -140,7 +144,7 @@ impl Scratch {
         // Keep git from finding the enclosing repository, or it would resolve the patch's paths against the workspace.
         git.args(["apply", "--whitespace=nowarn"])
             .arg(format!("sim/mutants/{}.patch", mutant.name))
-            .current_dir(self.tree())
+            .current_dir(self.source_tree_path())
             .env("GIT_CEILING_DIRECTORIES", &self.directory);
         let output = run(&mut git, "git apply")?;
         if output.status.success() {
@@ -153,17 +157,17 @@ impl Scratch {
     ///
     /// # Errors
     /// [`Error::Build`] if the copy does not compile.
-    pub fn build(&self, name: &str, product: Product<'_>) -> Result<PathBuf, Error> {
+    pub fn build(&self, name: &str, product: BuildTarget<'_>) -> Result<PathBuf, Error> {
         let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         match product {
             // Without the default feature `processes`, the node and client crates need not be built.
-            Product::Sim => {
+            BuildTarget::Sim => {
                 cargo.args(["build", "-p", "sim", "--bin", "sim", "--no-default-features"])
             }
-            Product::SimWithMadsim => {
+            BuildTarget::SimWithMadsim => {
                 cargo.args(["build", "-p", "sim", "--bin", "sim", "--features", "sim"])
             }
-            Product::Test(suite) => match suite.split_once('/') {
+            BuildTarget::Test(suite) => match suite.split_once('/') {
                 Some((package, _)) => cargo.args(["test", "-p", package, "--no-run", "--lib"]),
                 None => cargo.args(["test", "-p", "tests", "--no-run", "--test", "suites"]),
             },
@@ -176,7 +180,7 @@ impl Scratch {
                 "--target-dir",
             ])
             .arg(self.directory.join("target"))
-            .current_dir(self.tree())
+            .current_dir(self.source_tree_path())
             .env("CARGO_INCREMENTAL", "1")
             .env_remove("RUSTFLAGS");
         let output = run(&mut cargo, "cargo")?;
@@ -184,7 +188,7 @@ impl Scratch {
             let output = String::from_utf8_lossy(&output.stderr).into_owned();
             return Err(Error::Build { name: name.to_owned(), output });
         }
-        let built = executable(&String::from_utf8_lossy(&output.stdout));
+        let built = last_executable_path(&String::from_utf8_lossy(&output.stdout));
         let Some(built) = built else {
             let what = format!("cargo named no program for {name}");
             return Err(Error::Program { what, output: output_tail(&output) });
@@ -193,13 +197,13 @@ impl Scratch {
         let kept = self.directory.join("bin").join(name.replace('/', "-"));
         // Unlink instead of overwriting: the old program may still be running.
         let _ = std::fs::remove_file(&kept);
-        std::fs::copy(&built, &kept).map_err(Error::cannot("keep", &built))?;
+        std::fs::copy(&built, &kept).map_err(Error::from_io_error("keep", &built))?;
         Ok(kept)
     }
 }
 
 /// The path of the last executable in Cargo's JSON messages.
-fn executable(messages: &str) -> Option<PathBuf> {
+fn last_executable_path(messages: &str) -> Option<PathBuf> {
     let mut programs = messages.lines().rev().filter_map(|line| {
         let message: serde_json::Value = serde_json::from_str(line).ok()?;
         Some(PathBuf::from(message.get("executable")?.as_str()?))

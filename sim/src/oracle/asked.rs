@@ -3,7 +3,7 @@
 //! Owns the index of the history's commands. Compares encodings in place, because most of a run's bytes pass through
 //! here. Next: `replay`, which looks up each command that takes effect.
 
-use super::model::Name;
+use super::model::CommandKey;
 use super::{Rule, Violation};
 use crate::envelope;
 use crate::fixed_hash::DeterministicHash;
@@ -46,7 +46,7 @@ impl SentCommands {
     }
 
     /// The operation with this session and sequence; the latest, if there are several.
-    pub(super) fn operation(&self, (session, sequence): Name) -> Option<OperationId> {
+    pub(super) fn operation(&self, (session, sequence): CommandKey) -> Option<OperationId> {
         let asked = self.sessions.get(&session)?;
         let after = asked.partition_point(|(other, _)| *other <= sequence);
         let (found, id) = *asked.get(after.checked_sub(1)?)?;
@@ -55,11 +55,11 @@ impl SentCommands {
 
     /// Returns the command sent with the session and sequence in `name`, after checking it against `bytes` from the
     /// entry at `index`.
-    pub(super) fn command<'h>(
+    pub(super) fn find_and_verify_command<'h>(
         &mut self,
         history: &'h History,
         index: LogIndex,
-        name: Name,
+        name: CommandKey,
         bytes: &[u8],
     ) -> Result<(OperationId, &'h Command), Violation> {
         let (session, sequence) = name;
@@ -153,11 +153,14 @@ mod tests {
             asked.index_new_commands(&history);
             let mut bytes = Vec::new();
             held.encode_into(&mut bytes);
-            let found = asked.command(&history, LogIndex(2), name, &bytes);
+            let found = asked.find_and_verify_command(&history, LogIndex(2), name, &bytes);
             assert_eq!(found.is_ok(), sent == held, "{sent:?} {held:?}");
             assert_eq!(asked.is_encoding_of(sent, &bytes), sent == held);
             let other = (SessionId(1), Sequence(2));
-            assert!(asked.command(&history, LogIndex(2), other, &bytes).is_err(), "nobody sent it");
+            assert!(
+                asked.find_and_verify_command(&history, LogIndex(2), other, &bytes).is_err(),
+                "nobody sent it"
+            );
         }
     }
 }

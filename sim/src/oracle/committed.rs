@@ -23,7 +23,7 @@ pub struct Applied {
 
 /// Every committed entry, and the proposed records that may still be committed.
 #[derive(Clone, Default, Debug)]
-pub struct Committed {
+pub struct CommitTracker {
     log: CommittedLog,
     /// For each entry of the log, the term of the node that applied it first. The entry was committed in this term or
     /// an earlier one.
@@ -34,7 +34,10 @@ pub struct Committed {
     installs: u64,
 }
 
-impl Committed {
+#[doc(hidden)]
+pub use CommitTracker as Committed;
+
+impl CommitTracker {
     /// The initial state of a group with these founding members: nothing is committed yet.
     #[must_use]
     pub fn new(founding: Membership) -> Self {
@@ -294,8 +297,8 @@ mod tests {
 
     #[test]
     fn two_records_of_one_index_and_term_do_not_match_before_and_after_one_is_committed() {
-        let mut committed = Committed::default();
-        let saw = |committed: &mut Committed, record| {
+        let mut committed = CommitTracker::default();
+        let saw = |committed: &mut CommitTracker, record| {
             committed.saw_record(0, &record).map_err(|violation| violation.rule)
         };
         for is_committed in [false, true] {

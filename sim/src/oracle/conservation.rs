@@ -83,7 +83,7 @@ impl Ledger {
         for (position, fact) in facts {
             let account = self.remove_entry(position);
             let account = match (fact, account) {
-                (MessageChange::Arrived { queue, group }, _) => self.open(queue, group),
+                (MessageChange::Arrived { queue, group }, _) => self.new_ledger_entry(queue, group),
                 (_, None) => {
                     return Err(self.violation_for(position, "changed, and is in no queue"));
                 }
@@ -154,7 +154,7 @@ impl Ledger {
         Err(Violation::new(Rule::NothingLost, 0, explanation))
     }
 
-    fn open(&mut self, queue: usize, group: Option<String>) -> LedgerEntry {
+    fn new_ledger_entry(&mut self, queue: usize, group: Option<String>) -> LedgerEntry {
         self.arrivals += 1;
         LedgerEntry {
             seat: (queue, group, self.arrivals),

@@ -4,7 +4,7 @@
 //! undamaged file, or if damage cannot cause it. Next: [`progress`](super::progress).
 
 use super::{Rule, Violation};
-use crate::disk::{Injury, SimDisk};
+use crate::disk::{FileDamageKind, SimDisk};
 use engine::ids::NodeId;
 use engine::replica::OpenError;
 use engine::storage::disk::{DiskError, FileName};
@@ -12,7 +12,7 @@ use engine::storage::{Damage, StorageError};
 
 /// An accepted reason why a node stays down after all faults have ended: injected damage to its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Excuse {
+pub enum AcceptedDownReason {
     /// A disk operation failed because of an injected error or unreadable sectors.
     DiskFailed,
     /// The identity file is gone, along with all other files.
@@ -29,16 +29,19 @@ pub enum Excuse {
     StopsAgain,
 }
 
-impl Excuse {
+#[doc(hidden)]
+pub use AcceptedDownReason as Excuse;
+
+impl AcceptedDownReason {
     /// Classifies an error from opening this disk as an expected failure; `None` if no injected damage explains it.
     #[must_use]
     pub fn of(error: &OpenError, disk: &SimDisk) -> Option<Self> {
         let OpenError::Storage(error) = error else { return None };
         let suffered = |file: &FileName| disk.injuries().iter().any(|(other, _)| other == file);
-        let has = |is_meant: fn(&FileName) -> bool, injury: Injury| {
+        let has = |is_meant: fn(&FileName) -> bool, injury: FileDamageKind| {
             disk.injuries().iter().any(|(file, how)| is_meant(file) && *how == injury)
         };
-        let has_lost = |is_meant| has(is_meant, Injury::Existence);
+        let has_lost = |is_meant| has(is_meant, FileDamageKind::Existence);
         let (is_justified, excuse) = match error {
             StorageError::Disk(error) => (is_injected(error, disk), Self::DiskFailed),
             StorageError::NoIdentity => (suffered(&FileName::Identity), Self::IdentityLost),
@@ -67,7 +70,7 @@ impl Excuse {
 
 /// Whether an injected fault caused this error.
 fn is_injected(error: &DiskError, disk: &SimDisk) -> bool {
-    let is_of = |file: FileName| disk.injuries().contains(&(file, Injury::Bytes));
+    let is_of = |file: FileName| disk.injuries().contains(&(file, FileDamageKind::Bytes));
     let is_damaged = error.is_damage() && FileName::parse(&error.file).is_some_and(is_of);
     is_damaged || disk.was_made_to_fail(error)
 }
@@ -97,8 +100,8 @@ pub fn check(
     node: NodeId,
     error: &OpenError,
     disk: &SimDisk,
-) -> Result<Excuse, Violation> {
-    Excuse::of(error, disk).ok_or_else(|| {
+) -> Result<AcceptedDownReason, Violation> {
+    AcceptedDownReason::of(error, disk).ok_or_else(|| {
         let explanation = format!(
             "node {node} cannot be opened again, and nothing that was done to its disk excuses that: {error}"
         );
@@ -125,8 +128,8 @@ mod tests {
         disk
     }
 
-    fn excuse(error: StorageError, disk: &SimDisk) -> Option<Excuse> {
-        Excuse::of(&error.into(), disk)
+    fn excuse(error: StorageError, disk: &SimDisk) -> Option<AcceptedDownReason> {
+        AcceptedDownReason::of(&error.into(), disk)
     }
 
     #[test]
@@ -136,13 +139,13 @@ mod tests {
         let mut disk = disk();
         assert_eq!(excuse(broken(OTHER), &disk), None);
         assert!(disk.flip_bit(OTHER, 3, 1));
-        assert_eq!(excuse(broken(OTHER), &disk), Some(Excuse::LogDamaged));
+        assert_eq!(excuse(broken(OTHER), &disk), Some(AcceptedDownReason::LogDamaged));
         assert_eq!(excuse(broken(SEGMENT), &disk), None);
         let damage = SnapshotDamage::State;
         let error = StorageError::SnapshotDamaged { file: SNAPSHOT, damage, base: LogIndex(7) };
         assert_eq!(excuse(error.clone(), &disk), None);
         disk.truncate_at_rest(SNAPSHOT, 100);
-        assert_eq!(excuse(error, &disk), Some(Excuse::SnapshotDamaged));
+        assert_eq!(excuse(error, &disk), Some(AcceptedDownReason::SnapshotDamaged));
     }
 
     #[test]
@@ -154,7 +157,7 @@ mod tests {
         disk.perform(&DiskOp::Rename { from, to }).expect("the file exists");
         let read = |file| DiskOp::Read { file, offset: 0, len: 1_000 };
         let error = disk.perform(&read(to)).expect_err("it has bad sectors");
-        assert_eq!(excuse(error.clone().into(), &disk), Some(Excuse::DiskFailed));
+        assert_eq!(excuse(error.clone().into(), &disk), Some(AcceptedDownReason::DiskFailed));
         let elsewhere = DiskError { file: SEGMENT.to_string(), ..error };
         assert_eq!(excuse(elsewhere.into(), &disk), None);
     }
@@ -166,11 +169,11 @@ mod tests {
         assert!(disk.flip_bit(SNAPSHOT, 3, 1));
         assert_eq!(excuse(lack.clone(), &disk), None);
         disk.lose_file(SNAPSHOT);
-        assert_eq!(excuse(lack, &disk), Some(Excuse::FilesLost));
+        assert_eq!(excuse(lack, &disk), Some(AcceptedDownReason::FilesLost));
         assert_eq!(excuse(StorageError::NoIdentity, &disk), None);
         disk.vanish();
         disk.vanish();
-        assert_eq!(excuse(StorageError::NoIdentity, &disk), Some(Excuse::IdentityLost));
+        assert_eq!(excuse(StorageError::NoIdentity, &disk), Some(AcceptedDownReason::IdentityLost));
     }
 
     #[test]

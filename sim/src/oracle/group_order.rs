@@ -5,7 +5,9 @@
 //! groups or delays. It checks only messages whose send was answered, and stops once a redrive may have moved old
 //! messages back.
 
-use super::seen::{ClientObservations, Delivery, Span, get_or_insert_list, violation_between};
+use super::seen::{
+    ClientObservations, Delivery, EffectInterval, get_or_insert_list, violation_between,
+};
 use super::{Rule, Violation};
 use engine::queue::Action;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +22,7 @@ pub(super) fn check(
     let mut groups = Vec::<(_, BTreeMap<_, _>)>::new();
     for (ordinal, delivery) in seen.deliveries.iter().enumerate().filter(|it| it.1.attempt == 1) {
         let (queue, position) = (&*delivery.queue, delivery.held.position);
-        if let Some(sending) = seen.stored(position)
+        if let Some(sending) = seen.sent_message_at(position)
             && (sending.options.group.is_some() || sending.options.delay_millis == 0)
             && !by_sent_at.contains(queue)
             && redriven_us.get(queue).is_none_or(|us| delivery.span.replied_us < *us)
@@ -60,7 +62,7 @@ fn proof_of_overtaking(
     early: usize,
     late: usize,
     is_grouped: bool,
-) -> Option<Span> {
+) -> Option<EffectInterval> {
     let (Delivery { span, held, .. }, other) =
         (&seen.deliveries[early], seen.deliveries[late].span);
     if span.id == other.id {

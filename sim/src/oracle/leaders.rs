@@ -1,7 +1,7 @@
 //! At most one leader per term (Raft §5.2), and every leader has all entries that were committed in earlier terms
 //! (§5.4).
 
-use super::committed::Committed;
+use super::committed::CommitTracker;
 use super::{Rule, Violation};
 use engine::ids::{LogIndex, NodeId, Term};
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ impl Leaders {
         at_us: u64,
         (node, life): (NodeId, u64),
         term: Term,
-        committed: &Committed,
+        committed: &CommitTracker,
         first_index: LogIndex,
         term_at: impl Fn(LogIndex) -> Option<Term>,
     ) -> Result<(), Violation> {

@@ -5,9 +5,10 @@
 //! reference model checks.
 
 use super::{Rule, Violation};
-use engine::access::Decided;
+use engine::access::ResolvedAccessChange;
 use engine::agreement::{
-    Agreement, LEVEL_ACCESS, LEVEL_MIN, LEVEL_PAGE_CHECKSUMS, LEVEL_TIME, LEVEL_TIMELINE,
+    Agreement, LEVEL_MIN, LEVEL_PAGE_CHECKSUMS, LEVEL_USER_ACCOUNTS, LEVEL_WITH_TIME_EXCHANGE,
+    LEVEL_WITH_TIME_JUMPS,
 };
 use engine::ids::NodeId;
 use engine::record::Record;
@@ -15,21 +16,24 @@ use engine::timekeeping::{StampBound, TimeChange};
 
 /// The lowest feature level at which a build can apply this record.
 #[must_use]
-pub fn needed(record: &Record) -> u16 {
+pub fn required_level(record: &Record) -> u16 {
     let of_form = if record.is_paged() { LEVEL_PAGE_CHECKSUMS } else { LEVEL_MIN };
     of_form.max(level_needed_by_payload(record))
 }
 
+#[doc(hidden)]
+pub use required_level as needed;
+
 fn level_needed_by_payload(record: &Record) -> u16 {
     let bound = StampBound::read(record.kind(), record.index(), record.payload());
     if !matches!(bound, Ok(None)) {
-        return LEVEL_TIME;
+        return LEVEL_WITH_TIME_EXCHANGE;
     }
-    if !matches!(Decided::read(record.kind(), record.payload()), Ok(None)) {
-        return LEVEL_ACCESS;
+    if !matches!(ResolvedAccessChange::read(record.kind(), record.payload()), Ok(None)) {
+        return LEVEL_USER_ACCOUNTS;
     }
     if !matches!(TimeChange::read(record.kind(), record.payload()), Ok(None)) {
-        return LEVEL_TIMELINE;
+        return LEVEL_WITH_TIME_JUMPS;
     }
     match Agreement::read(record.kind(), record.payload()) {
         Ok(agreement) => agreement.map_or(LEVEL_MIN, |agreement| agreement.level),
@@ -46,7 +50,7 @@ pub fn check_stored(
     (node, spoken): (NodeId, u16),
     record: &Record,
 ) -> Result<(), Violation> {
-    let needed = needed(record);
+    let needed = required_level(record);
     check(at_us, node, spoken, needed, || format!("stores entry {}", record.index()))
 }
 

@@ -19,7 +19,7 @@ const ROUNDING_TOLERANCE_US: u64 = 3_000;
 
 /// Checks the rate of log time between the consecutive entries that a leader stamps.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Pace {
+pub struct LogTimeRateChecker {
     latest: Option<(Term, Micros, Hlc)>,
     /// The last timestamp seen before the rate measurement was restarted. Log time may have jumped since then, so this
     /// timestamp must not serve as the baseline.
@@ -29,7 +29,10 @@ pub struct Pace {
     was_unsettled: bool,
 }
 
-impl Pace {
+#[doc(hidden)]
+pub use LogTimeRateChecker as Pace;
+
+impl LogTimeRateChecker {
     /// Restarts the measurement of the rate of log time, for use while log time may legitimately jump forward.
     pub fn begin_anew(&mut self) {
         self.given_up = self.latest.take().map(|(term, _, stamp)| (term, stamp)).or(self.given_up);
@@ -96,7 +99,7 @@ mod tests {
     use super::*;
 
     fn check_second_stamp(at_us: u64, millis: u64) -> Result<(), Violation> {
-        let mut pace = Pace::default();
+        let mut pace = LogTimeRateChecker::default();
         let (node, term) = (NodeId(1), Term(2));
         pace.stamped(0, node, term, Micros(0), Hlc::from_millis(1_000)).expect("the first");
         pace.stamped(at_us, node, term, Micros(at_us), Hlc::from_millis(millis))

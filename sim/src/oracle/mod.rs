@@ -266,8 +266,10 @@ pub fn check_history(
     dedup_window_millis: u64,
     sessions_max: usize,
 ) -> Result<Option<Model>, Violation> {
-    let Some(log) = log else { return check_told(history, dedup_window_millis).map(|()| None) };
-    check_promises(history, dedup_window_millis)?;
+    let Some(log) = log else {
+        return check_client_visible_rules(history, dedup_window_millis).map(|()| None);
+    };
+    check_client_guarantees(history, dedup_window_millis)?;
     stale_reads::check(history, log)?;
     let replay = replay::replay(history, log, dedup_window_millis, sessions_max)?;
     precedence::check(history, |id| replay.index_of(id))?;
@@ -278,17 +280,26 @@ pub fn check_history(
 ///
 /// # Errors
 /// The first rule that does not hold.
-pub fn check_told(history: &History, dedup_window_millis: u64) -> Result<(), Violation> {
+pub fn check_client_visible_rules(
+    history: &History,
+    dedup_window_millis: u64,
+) -> Result<(), Violation> {
     precedence::check(history, |_| None)?;
-    check_promises(history, dedup_window_millis)
+    check_client_guarantees(history, dedup_window_millis)
 }
 
-/// Like [`check_told`], without the check of real-time precedence.
+#[doc(hidden)]
+pub use check_client_visible_rules as check_told;
+
+/// Like [`check_client_visible_rules`], without the check of real-time precedence.
 ///
 /// # Errors
 /// The first rule that does not hold.
-pub fn check_promises(history: &History, dedup_window_millis: u64) -> Result<(), Violation> {
-    let seen = ClientObservations::of(history);
+pub fn check_client_guarantees(
+    history: &History,
+    dedup_window_millis: u64,
+) -> Result<(), Violation> {
+    let seen = ClientObservations::from_history(history);
     let history = seen.as_ref().map_or(history, |seen| &seen.plain);
     exactly_once::check(history, dedup_window_millis)?;
     queue_order::check_with_observations(history, seen.as_ref())?;
@@ -299,3 +310,6 @@ pub fn check_promises(history: &History, dedup_window_millis: u64) -> Result<(),
     send_keys::check(seen)?;
     withheld::check(seen)
 }
+
+#[doc(hidden)]
+pub use check_client_guarantees as check_promises;

@@ -19,7 +19,10 @@ use engine::state_machine::CommandContext;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Identifies a command by its session and sequence.
-pub type Name = (SessionId, Sequence);
+pub type CommandKey = (SessionId, Sequence);
+
+#[doc(hidden)]
+pub use CommandKey as Name;
 
 /// The number of a reply. Commands that take effect, and their replies, are numbered from 0.
 pub type ReplyNumber = usize;
@@ -92,9 +95,9 @@ pub type CommandReply = Result<ReplyNumber, CommandError>;
 
 /// A command that takes effect.
 #[derive(Clone, Copy, Debug)]
-pub struct Effective<'a> {
+pub struct EffectiveCommand<'a> {
     /// The command's session and sequence.
-    pub name: Name,
+    pub name: CommandKey,
     /// The command's log entry, and its offset in that entry.
     pub context: CommandContext,
     /// The encoded command.
@@ -102,6 +105,9 @@ pub struct Effective<'a> {
     /// The index under which the model will store this command's reply.
     pub reply: ReplyNumber,
 }
+
+#[doc(hidden)]
+pub use EffectiveCommand as Effective;
 
 /// The expected reply to a block (a client's batch of commands).
 #[derive(Clone, PartialEq, Debug)]
@@ -210,7 +216,7 @@ impl Model {
         &mut self,
         context: CommandContext,
         block: &Block<'_>,
-        apply: impl FnMut(&mut QueueModel, Effective<'_>) -> Result<Reply, E>,
+        apply: impl FnMut(&mut QueueModel, EffectiveCommand<'_>) -> Result<Reply, E>,
     ) -> Result<BlockReply, E> {
         self.ordinal += 1;
         match block.kind {
@@ -248,7 +254,7 @@ impl Model {
         &mut self,
         context: CommandContext,
         block: &Block<'_>,
-        mut apply: impl FnMut(&mut QueueModel, Effective<'_>) -> Result<Reply, E>,
+        mut apply: impl FnMut(&mut QueueModel, EffectiveCommand<'_>) -> Result<Reply, E>,
     ) -> Result<BlockReply, E> {
         let id = block.session;
         let first = self.results.len();
@@ -270,7 +276,7 @@ impl Model {
                 let offset = context.offset + u32::try_from(offset).expect("blocks are short");
                 let context = CommandContext { offset, ..context };
                 let reply = self.replies.len();
-                let effective = Effective { name: (id, sequence), context, bytes, reply };
+                let effective = EffectiveCommand { name: (id, sequence), context, bytes, reply };
                 self.replies.push(apply(&mut self.queues, effective)?);
                 session.remember_reply(reply);
                 Ok(reply)

@@ -3,7 +3,7 @@
 //! Lease tokens increase, so they give the order of a message's leases. If a lease was successfully settled
 //! (acknowledged, nacked or extended), that happened before the next lease was granted, however late the reply arrived.
 
-use super::seen::{ClientObservations, Delivery, Span, violation_between};
+use super::seen::{ClientObservations, Delivery, EffectInterval, violation_between};
 use super::{Rule, Violation};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, Position};
@@ -20,7 +20,7 @@ pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
             let (LeaseRef { token, .. }, settlements) = (old.held, seen.settlements(old.held));
             let end = earliest_lease_end(old, settlements);
             for new in all.iter().filter(|new| new.held.token > token) {
-                let is_fenced = |(span, how): &&(Span, Settlement)| {
+                let is_fenced = |(span, how): &&(EffectInterval, Settlement)| {
                     span.is_answered()
                         && (new.span.precedes(*span) || *how == Settlement::Acknowledge)
                 };
@@ -44,7 +44,7 @@ pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
 
 /// The earliest time at which a lease can have ended. The last request that settled or extended the lease decides that,
 /// and any of `settlements` may have been applied last.
-fn earliest_lease_end(lease: &Delivery, settlements: &[(Span, Settlement)]) -> Hlc {
+fn earliest_lease_end(lease: &Delivery, settlements: &[(EffectInterval, Settlement)]) -> Hlc {
     let ends = settlements.iter().map(|(span, how)| match how {
         Settlement::Extend { lease_millis } => span.floor.after_millis(*lease_millis),
         Settlement::Acknowledge => Hlc(u64::MAX),

@@ -7,10 +7,10 @@
 
 use super::Rule;
 use engine::queue::{Outcome, Reply};
-use engine::usage::{Full, Pool};
+use engine::usage::{LimitReached, Pool};
 
 /// The refusal in a reply, if the command was refused because a capacity limit (pool) was reached.
-pub(crate) fn full_pool_refusal(reply: &Reply) -> Option<Full> {
+pub(crate) fn full_pool_refusal(reply: &Reply) -> Option<LimitReached> {
     let Some(Outcome::Full(full)) = Outcome::of(reply) else { return None };
     Some(*full)
 }

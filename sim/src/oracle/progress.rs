@@ -2,7 +2,7 @@
 //!
 //! A node may stay down only if injected disk damage explains it; see [`excuses`](super::excuses).
 
-use super::excuses::Excuse;
+use super::excuses::AcceptedDownReason;
 use super::{Rule, Violation};
 use engine::ids::{LogIndex, NodeId, Term};
 
@@ -25,7 +25,7 @@ pub enum NodeState {
         digest: u64,
     },
     /// The node refuses to run because of injected disk damage.
-    Excused(Excuse),
+    Excused(AcceptedDownReason),
     /// The node is down, and no injected disk damage explains that.
     Down {
         /// The cause, for the report.
@@ -89,9 +89,12 @@ pub fn obstacles(
 
 /// The violation to report for a cluster that has not converged in time.
 #[must_use]
-pub fn stuck(at_us: u64, healed_us: u64, obstacles: &[String]) -> Violation {
+pub fn no_progress_violation(at_us: u64, healed_us: u64, obstacles: &[String]) -> Violation {
     let waited_us = at_us.saturating_sub(healed_us);
     let explanation =
         format!("{} ms after everything was repaired: {}", waited_us / 1_000, obstacles.join("; "));
     Violation::new(Rule::Progress, at_us, explanation)
 }
+
+#[doc(hidden)]
+pub use no_progress_violation as stuck;

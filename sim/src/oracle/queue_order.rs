@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// # Errors
 /// [`Rule::QueueOrder`] with both messages.
 pub fn check(history: &History) -> Result<(), Violation> {
-    let seen = ClientObservations::of(history);
+    let seen = ClientObservations::from_history(history);
     check_with_observations(seen.as_ref().map_or(history, |seen| &seen.plain), seen.as_ref())
 }
 
@@ -31,10 +31,9 @@ pub(super) fn check_with_observations(
     seen: Option<&ClientObservations>,
 ) -> Result<(), Violation> {
     let mut queues: BTreeMap<&str, FirstDeliveries> = BTreeMap::new();
-    let updates = seen
-        .iter()
-        .flat_map(|seen| &seen.changes)
-        .filter_map(|(_, it)| Some((&*it.queue, settings(it)?.retention.dead_letter.as_deref()?)));
+    let updates = seen.iter().flat_map(|seen| &seen.changes).filter_map(|(_, it)| {
+        Some((&*it.queue, requested_settings(it)?.retention.dead_letter.as_deref()?))
+    });
     let (origins, dead_letters): (Vec<&str>, BTreeSet<&str>) =
         history.operations.iter().filter_map(dead_letter).chain(updates).unzip();
     let by_sent_at: BTreeSet<&str> =
@@ -48,8 +47,10 @@ pub(super) fn check_with_observations(
             .iter()
             .filter(|it| it.options.delay_millis > 0)
             .map(|it| (it.span, &it.queue));
-        let grouped =
-            seen.changes.iter().filter(|(_, it)| settings(it).is_some_and(|it| it.grouped));
+        let grouped = seen
+            .changes
+            .iter()
+            .filter(|(_, it)| requested_settings(it).is_some_and(|it| it.grouped));
         for (span, queue) in sends.chain(grouped.map(|(span, it)| (*span, &it.queue))) {
             let since_us = exempt_us.entry(queue).or_insert(u64::MAX);
             *since_us = span.invoked_us.min(*since_us);
@@ -90,7 +91,7 @@ fn queue_ordered_by_sent_at(operation: &Operation) -> Option<&str> {
     queue.strip_prefix(REORDER_PREFIX)
 }
 
-fn settings(operation: &queue::Operation) -> Option<&queue::QueueSettings> {
+fn requested_settings(operation: &queue::Operation) -> Option<&queue::QueueSettings> {
     let (queue::Action::Create(it) | queue::Action::Update(it)) = &operation.action else {
         return None;
     };

@@ -25,8 +25,8 @@ pub(crate) use queue::REORDER_PREFIX;
 use crate::envelope;
 use crate::fixed_hash::DeterministicHash;
 use engine::agreement::{
-    Agreement, LEVEL_IDEMPOTENT_CALLS, LEVEL_LASTING_ROOMS, LEVEL_MIN, LEVEL_OPERATIONS,
-    LEVEL_SETTINGS, LEVEL_TIME, ReplicatedSettings,
+    Agreement, LEVEL_IDEMPOTENT_CALLS, LEVEL_LEFTOVER_REORDER_BUFFERS, LEVEL_MIN, LEVEL_OPERATIONS,
+    LEVEL_SETTINGS, LEVEL_WITH_TIME_EXCHANGE, ReplicatedSettings,
 };
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
@@ -35,7 +35,7 @@ use engine::limits::bounds::{
 };
 use engine::queue::{Command, Receipt, Reply, Retention};
 use engine::state_machine::CommandContext;
-use queue::{DedupKey, Holder, Queue, QueueNumber, QueuedMessage};
+use queue::{DedupKey, HoldState, Queue, QueueNumber, QueuedMessage};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 /// The first byte of an encoded send with transient ids.
@@ -98,7 +98,7 @@ pub struct QueueModel {
     /// The index of the latest log entry.
     index: LogIndex,
     calls: calls::Calls,
-    pools: pools::Pools,
+    pools: pools::CapacityPools,
     leaps: leaps::LogTimeJumps,
     /// The changes to messages since the last `take_journal`; `None` until its first call.
     journal: Option<Vec<(Position, MessageChange)>>,
@@ -130,7 +130,7 @@ impl QueueModel {
             window_millis,
             index: LogIndex::ZERO,
             calls: calls::Calls::default(),
-            pools: pools::Pools::default(),
+            pools: pools::CapacityPools::default(),
             leaps: leaps::LogTimeJumps::default(),
             journal: None,
         }
@@ -148,11 +148,11 @@ impl QueueModel {
             let holder = self.message_mut(queue, position).holder;
             let would_drop = self.queues[queue].settings.retention.dead_letter.is_none();
             match holder {
-                Holder::Receiver { token, .. }
+                HoldState::Receiver { token, .. }
                     if would_drop && self.leaps.is_lease_ended_by_time_jump(until) =>
                 {
                     self.message_mut(queue, position).lapsed = Some(token);
-                    self.set_holder(queue, position, Holder::Nobody);
+                    self.set_holder(queue, position, HoldState::Nobody);
                     self.queues[queue].returned += 1;
                 }
                 _ => self.release(queue, position, 0),
@@ -216,9 +216,11 @@ impl QueueModel {
                 &self.queues[*room].settings.retention;
             let (named, queue) = (name.strip_prefix(REORDER_PREFIX)?, dead_letter.as_ref()?);
             let counts = match self.level {
-                ..LEVEL_TIME => false,
-                LEVEL_TIME..LEVEL_LASTING_ROOMS => max_age_millis.is_some(),
-                LEVEL_LASTING_ROOMS.. => named == queue,
+                ..LEVEL_WITH_TIME_EXCHANGE => false,
+                LEVEL_WITH_TIME_EXCHANGE..LEVEL_LEFTOVER_REORDER_BUFFERS => {
+                    max_age_millis.is_some()
+                }
+                LEVEL_LEFTOVER_REORDER_BUFFERS.. => named == queue,
             };
             counts.then_some((*self.numbers.get(queue)?, *room))
         });
@@ -230,7 +232,7 @@ impl QueueModel {
             return *number;
         }
         let number = self.queue_number(name).unwrap_or_else(|| {
-            self.queues.push(Queue::named(name));
+            self.queues.push(Queue::with_name(name));
             self.queues.len() - 1
         });
         self.numbers.insert(name.to_owned(), number);
@@ -283,7 +285,7 @@ impl QueueModel {
     fn release(&mut self, queue: QueueNumber, position: Position, delay_millis: u64) {
         let level_supports_operations = self.level_supports_operations();
         let message = self.message_mut(queue, position);
-        if let Holder::Receiver { token, .. } = message.holder {
+        if let HoldState::Receiver { token, .. } = message.holder {
             message.lapsed = level_supports_operations.then_some(token);
         }
         let is_spent = self.is_at_delivery_limit(queue, position);
@@ -292,7 +294,7 @@ impl QueueModel {
         self.set_holder(
             queue,
             position,
-            if is_delayed { Holder::Delay { until } } else { Holder::Nobody },
+            if is_delayed { HoldState::Delay { until } } else { HoldState::Nobody },
         );
         if !is_spent {
             self.queues[queue].returned +=
@@ -389,15 +391,15 @@ impl QueueModel {
         reply
     }
 
-    fn set_holder(&mut self, queue: QueueNumber, position: Position, holder: Holder) {
+    fn set_holder(&mut self, queue: QueueNumber, position: Position, holder: HoldState) {
         self.journal_availability_change(position, holder);
         self.update_ages_on_availability_change(queue, position, holder);
         let place = self.sort_key(position);
-        let before = self.queues[queue].set_holder(place, holder);
-        if let Some(until) = before.until() {
+        let before = self.queues[queue].set_lease_state(place, holder);
+        if let Some(until) = before.held_until() {
             self.deadlines.remove(&(until, position, queue));
         }
-        if let Some(until) = holder.until() {
+        if let Some(until) = holder.held_until() {
             self.deadlines.insert((until, position, queue));
         }
     }
@@ -407,7 +409,7 @@ impl QueueModel {
         self.restart_age_of_next_in_group(queue, position);
         let place = self.letters.remove(&position).unwrap_or(position);
         let message = self.queues[queue].remove(place);
-        if let Some(until) = message.holder.until() {
+        if let Some(until) = message.holder.held_until() {
             self.deadlines.remove(&(until, position, queue));
         }
         let known = self.ids.get_mut(&message.name).expect("waiting messages' ids are known");

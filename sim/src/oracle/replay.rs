@@ -8,7 +8,7 @@
 
 use super::asked::SentCommands;
 use super::conservation::Ledger;
-use super::model::{BlockReply, CommandReply, Effective, Model, ReplyNumber};
+use super::model::{BlockReply, CommandReply, EffectiveCommand, Model, ReplyNumber};
 use super::queues::QueueModel;
 use super::{Rule, Violation, pools};
 use crate::envelope::format_reply;
@@ -78,10 +78,10 @@ impl State {
 
     /// Applies the next entry. Calls `apply` for each command that takes effect, and `on_block` with each block's range
     /// in the payload, the number of its commands that took effect, and its expected reply.
-    fn take(
+    fn apply_entry(
         &mut self,
         entry: &CommittedEntry,
-        mut apply: impl FnMut(&mut QueueModel, Effective<'_>) -> Result<Reply, Violation>,
+        mut apply: impl FnMut(&mut QueueModel, EffectiveCommand<'_>) -> Result<Reply, Violation>,
         mut on_block: impl FnMut(Range<usize>, usize, BlockReply),
     ) -> Result<(), Violation> {
         self.last = entry.index;
@@ -129,11 +129,11 @@ impl State {
     ) -> Result<(), Violation> {
         while self.last < last {
             let entry = log.entry(self.last.next()).expect("`last` is in the log");
-            let apply = |queues: &mut QueueModel, effective: Effective<'_>| {
+            let apply = |queues: &mut QueueModel, effective: EffectiveCommand<'_>| {
                 let command = history.command(replay.took_effect[effective.reply]);
                 Ok(queues.apply_logged(effective.context, command, effective.bytes))
             };
-            self.take(entry, apply, |_, _, _| ())?;
+            self.apply_entry(entry, apply, |_, _, _| ())?;
         }
         Ok(())
     }
@@ -323,9 +323,9 @@ impl Replay {
         self.given_before.push(self.given.len());
         let Self { state, asked, ledger, effects, took_effect, given, opened, .. } = self;
         ledger.begin_entry(entry.index, entry.stamp);
-        let apply = |queues: &mut QueueModel, effective: Effective<'_>| {
-            let Effective { name, context, bytes, reply } = effective;
-            let (id, command) = asked.command(history, entry.index, name, bytes)?;
+        let apply = |queues: &mut QueueModel, effective: EffectiveCommand<'_>| {
+            let EffectiveCommand { name, context, bytes, reply } = effective;
+            let (id, command) = asked.find_and_verify_command(history, entry.index, name, bytes)?;
             took_effect.push(id);
             match effects[id].replace(AppliedCommand { index: entry.index, reply }) {
                 None => {
@@ -336,7 +336,7 @@ impl Replay {
                 Some(before) => Err(took_effect_twice(history, id, [before.index, entry.index])),
             }
         };
-        state.take(entry, apply, |block, took_effect, reply| match reply {
+        state.apply_entry(entry, apply, |block, took_effect, reply| match reply {
             BlockReply::Opened(session) => drop(opened.insert(session)),
             BlockReply::Closed => {}
             BlockReply::Results(results) => {

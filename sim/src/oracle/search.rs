@@ -49,7 +49,7 @@ pub enum Question {
 
 /// The answer to a [`Question`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Told {
+pub enum ObservedReply {
     /// For each message, whether it was a duplicate.
     Duplicates(Vec<bool>),
     /// The returned messages, in order.
@@ -59,6 +59,9 @@ pub enum Told {
     /// The number of messages removed.
     Purged(u64),
 }
+
+#[doc(hidden)]
+pub use ObservedReply as Told;
 
 /// A client operation that the search must place in a linear order.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,7 +73,7 @@ pub struct Event {
     /// The client's request.
     pub question: Question,
     /// The answer, if one arrived.
-    pub told: Option<Told>,
+    pub told: Option<ObservedReply>,
 }
 
 /// A message's dedup key: its id and, if ids are per queue, the queue that it was sent to.
@@ -106,20 +109,22 @@ impl IdQueues {
         is_known
     }
 
-    fn apply(&mut self, question: &Question) -> Told {
+    fn apply(&mut self, question: &Question) -> ObservedReply {
         let empty = Vec::new();
         match question {
             Question::Send(messages) => {
                 let sent = messages.iter().map(|(queue, id)| self.send(queue, *id));
-                Told::Duplicates(sent.collect())
+                ObservedReply::Duplicates(sent.collect())
             }
             Question::Take { queue, max } => {
                 let ids = self.queues.entry(queue.clone()).or_default();
-                Told::Messages(ids.drain(..ids.len().min(*max)).map(|(id, _)| id).collect())
+                ObservedReply::Messages(
+                    ids.drain(..ids.len().min(*max)).map(|(id, _)| id).collect(),
+                )
             }
             Question::Browse { queue, max } => {
                 let ids = self.queues.get(queue).unwrap_or(&empty);
-                Told::Messages(ids.iter().take(*max).map(|(id, _)| *id).collect())
+                ObservedReply::Messages(ids.iter().take(*max).map(|(id, _)| *id).collect())
             }
             Question::Delete { queue, ids } => {
                 let waiting = self.queues.entry(queue.clone()).or_default();
@@ -127,13 +132,13 @@ impl IdQueues {
                     let at = waiting.iter().position(|(other, _)| other == id);
                     at.map(|at| waiting.remove(at)).is_some()
                 };
-                Told::Deleted(ids.iter().map(delete).collect())
+                ObservedReply::Deleted(ids.iter().map(delete).collect())
             }
             Question::Purge { queue } => {
                 let ids = self.queues.entry(queue.clone()).or_default();
                 let count = ids.len() as u64;
                 ids.clear();
-                Told::Purged(count)
+                ObservedReply::Purged(count)
             }
         }
     }
@@ -143,7 +148,7 @@ impl IdQueues {
 #[must_use]
 pub fn events(history: &History) -> Option<Vec<Event>> {
     let events = history.operations.iter().map(|operation| {
-        let question = request_of(&operation.action)?;
+        let question = question_from_action(&operation.action)?;
         let (told, returned_us) = match &operation.outcome {
             Outcome::Unknown | Outcome::Failed { .. } => (None, u64::MAX),
             Outcome::Replied { reply, messages, .. } => {
@@ -156,10 +161,10 @@ pub fn events(history: &History) -> Option<Vec<Event>> {
     (events.len() <= OPERATIONS_MAX).then_some(events)
 }
 
-fn request_of(action: &Action) -> Option<Question> {
+fn question_from_action(action: &Action) -> Option<Question> {
     match action {
         Action::Command(command) if envelope::wrapped_operation_bytes(command).is_some() => None,
-        Action::Query(query) if envelope::described(query).is_some() => None,
+        Action::Query(query) if envelope::describe_target_queue(query).is_some() => None,
         Action::Command(Command::Send { messages }) => Some(Question::Send(
             messages.iter().map(|message| (message.to.clone(), message.id)).collect(),
         )),
@@ -187,15 +192,17 @@ fn request_of(action: &Action) -> Option<Question> {
     }
 }
 
-fn observed_result(reply: &Reply, messages: &[MessageId]) -> Option<Told> {
+fn observed_result(reply: &Reply, messages: &[MessageId]) -> Option<ObservedReply> {
     match reply {
-        Reply::SentOne(sent) => Some(Told::Duplicates(vec![sent.duplicate])),
+        Reply::SentOne(sent) => Some(ObservedReply::Duplicates(vec![sent.duplicate])),
         Reply::SentMany(sent) => {
-            Some(Told::Duplicates(sent.iter().map(|sent| sent.duplicate).collect()))
+            Some(ObservedReply::Duplicates(sent.iter().map(|sent| sent.duplicate).collect()))
         }
-        Reply::Received { .. } | Reply::Browsed(_) => Some(Told::Messages(messages.to_vec())),
-        Reply::Deleted(deleted) => Some(Told::Deleted(deleted.clone())),
-        Reply::Purged(count) => Some(Told::Purged(*count)),
+        Reply::Received { .. } | Reply::Browsed(_) => {
+            Some(ObservedReply::Messages(messages.to_vec()))
+        }
+        Reply::Deleted(deleted) => Some(ObservedReply::Deleted(deleted.clone())),
+        Reply::Purged(count) => Some(ObservedReply::Purged(*count)),
         Reply::Settled(_)
         | Reply::Got(_)
         | Reply::Queues(_)
@@ -283,13 +290,18 @@ mod tests {
         events
     }
 
-    fn event(invoked_us: u64, returned_us: u64, question: Question, told: Told) -> Event {
+    fn event(invoked_us: u64, returned_us: u64, question: Question, told: ObservedReply) -> Event {
         Event { invoked_us, returned_us, question, told: Some(told) }
     }
 
     /// A send of message 1 whose reply reports it as new.
     fn sent(queue: &str) -> Event {
-        event(0, 10, Question::Send(vec![(queue.to_owned(), id(1))]), Told::Duplicates(vec![false]))
+        event(
+            0,
+            10,
+            Question::Send(vec![(queue.to_owned(), id(1))]),
+            ObservedReply::Duplicates(vec![false]),
+        )
     }
 
     #[test]
@@ -304,12 +316,13 @@ mod tests {
     fn a_message_from_nowhere_is_noticed_in_every_history() {
         for seed in 0..300 {
             let mut events = good_history(seed);
-            let Some(event) =
-                events.iter_mut().find(|event| matches!(event.told, Some(Told::Messages(_))))
+            let Some(event) = events
+                .iter_mut()
+                .find(|event| matches!(event.told, Some(ObservedReply::Messages(_))))
             else {
                 continue;
             };
-            event.told = Some(Told::Messages(vec![id(999)]));
+            event.told = Some(ObservedReply::Messages(vec![id(999)]));
             assert!(!is_linearizable(&events), "seed {seed}: {events:#?}");
         }
     }
@@ -317,8 +330,8 @@ mod tests {
     #[test]
     fn a_read_that_misses_an_acknowledged_send_is_noticed() {
         let browse = Question::Browse { queue: "q".to_owned(), max: 5 };
-        let stale = event(11, 20, browse.clone(), Told::Messages(Vec::new()));
-        let overlapping = event(9, 20, browse, Told::Messages(Vec::new()));
+        let stale = event(11, 20, browse.clone(), ObservedReply::Messages(Vec::new()));
+        let overlapping = event(9, 20, browse, ObservedReply::Messages(Vec::new()));
         assert!(!is_linearizable(&[sent("q"), stale]));
         assert!(is_linearizable(&[sent("q"), overlapping]));
     }
@@ -332,7 +345,7 @@ mod tests {
     #[test]
     fn a_message_taken_twice_is_noticed() {
         let take = Question::Take { queue: "q".to_owned(), max: 1 };
-        let taken = event(0, 10, take, Told::Messages(vec![id(1)]));
+        let taken = event(0, 10, take, ObservedReply::Messages(vec![id(1)]));
         assert!(is_linearizable(&[sent("q"), taken.clone()]));
         assert!(!is_linearizable(&[sent("q"), taken.clone(), taken]));
     }

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The time interval in which a request may have taken effect.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Span {
+pub(super) struct EffectInterval {
     pub(super) id: OperationId,
     pub(super) invoked_us: u64,
     /// When the reply arrived; `u64::MAX` if none did.
@@ -30,7 +30,7 @@ pub(super) struct Span {
     pub(super) floor: Hlc,
 }
 
-impl Span {
+impl EffectInterval {
     pub(super) fn precedes(self, other: Self) -> bool {
         self.replied_us < other.invoked_us
     }
@@ -42,7 +42,7 @@ impl Span {
 
 /// One message of a send.
 pub(super) struct SentMessage {
-    pub(super) span: Span,
+    pub(super) span: EffectInterval,
     pub(super) queue: String,
     pub(super) id: MessageId,
     pub(super) options: SendOptions,
@@ -51,7 +51,7 @@ pub(super) struct SentMessage {
 
 /// The delivery of one message, as reported in the reply to a receive.
 pub(super) struct Delivery {
-    pub(super) span: Span,
+    pub(super) span: EffectInterval,
     pub(super) queue: String,
     pub(super) held: LeaseRef,
     pub(super) attempt: u32,
@@ -71,9 +71,10 @@ pub(super) struct ClientObservations {
     /// The index in `sendings` of each message that is known to be stored.
     stored: BTreeMap<Position, usize>,
     pub(super) deliveries: Vec<Delivery>,
-    settlements: HashMap<(Position, LeaseToken), Vec<(Span, Settlement)>, DeterministicHash>,
+    settlements:
+        HashMap<(Position, LeaseToken), Vec<(EffectInterval, Settlement)>, DeterministicHash>,
     /// The requests that affect a whole queue, such as changes of settings, deletions and purges.
-    pub(super) changes: Vec<(Span, Operation)>,
+    pub(super) changes: Vec<(EffectInterval, Operation)>,
     /// The messages that may have been given to several receivers at once (see [`multi_receiver_positions`]). Their
     /// deliveries and settlements are left out.
     shared: BTreeSet<Position>,
@@ -81,7 +82,7 @@ pub(super) struct ClientObservations {
 
 impl ClientObservations {
     /// Extracts the clients' observations from a history; `None` if it has only plain commands and no queue operation.
-    pub(super) fn of(history: &History) -> Option<Self> {
+    pub(super) fn from_history(history: &History) -> Option<Self> {
         history.operations.iter().find_map(|it| envelope::wrapped_operation_bytes(command(it)?))?;
         let (mut seen, mut returns, mut floor) =
             (Self::default(), InFlightOperations::default(), Hlc::ZERO);
@@ -90,7 +91,7 @@ impl ClientObservations {
             floor = returns.drain_returned_before(request).fold(floor, Hlc::max);
             let reply = request.reply().map(|(_, reply)| reply);
             let replied_us = reply.map_or(u64::MAX, |_| request.returned_us);
-            let span = Span { id, invoked_us: request.invoked_us, replied_us, floor };
+            let span = EffectInterval { id, invoked_us: request.invoked_us, replied_us, floor };
             let (mut plain, delivered) = (request.clone(), seen.deliveries.len());
             match command(request).and_then(envelope::open) {
                 None => seen.note_command(span, request),
@@ -142,12 +143,12 @@ impl ClientObservations {
     }
 
     /// The send that stored a message, if it was answered.
-    pub(super) fn stored(&self, position: Position) -> Option<&SentMessage> {
+    pub(super) fn sent_message_at(&self, position: Position) -> Option<&SentMessage> {
         Some(&self.sendings[*self.stored.get(&position)?])
     }
 
     /// The requests that settled a lease (such as acknowledgements) and that took effect or may have.
-    pub(super) fn settlements(&self, held: LeaseRef) -> &[(Span, Settlement)] {
+    pub(super) fn settlements(&self, held: LeaseRef) -> &[(EffectInterval, Settlement)] {
         self.settlements.get(&(held.position, held.token)).map_or(&[], Vec::as_slice)
     }
 
@@ -156,12 +157,12 @@ impl ClientObservations {
         &self,
         queue: &str,
         is_wanted: fn(&Action) -> bool,
-    ) -> Vec<Span> {
+    ) -> Vec<EffectInterval> {
         let own = self.changes.iter().filter(|(_, it)| is_wanted(&it.action) && it.queue == queue);
         own.map(|(span, _)| *span).collect()
     }
 
-    fn note_command(&mut self, span: Span, request: &history::Operation) {
+    fn note_command(&mut self, span: EffectInterval, request: &history::Operation) {
         let reply = request.reply().map(|(_, reply)| reply);
         let (held, how) = match (command(request), reply) {
             (Some(Command::Send { messages }), _) => {
@@ -196,7 +197,7 @@ impl ClientObservations {
     /// Records a queue `Operation`. Returns the plain command and reply that approximate it, if there are any.
     fn note_operation(
         &mut self,
-        span: Span,
+        span: EffectInterval,
         operation: Operation,
         reply: Option<&Reply>,
     ) -> Option<(Command, Reply)> {
@@ -245,7 +246,7 @@ impl ClientObservations {
 
     fn note_send(
         &mut self,
-        span: Span,
+        span: EffectInterval,
         message: &Message,
         options: SendOptions,
         accepted: Option<Accepted>,
@@ -259,7 +260,7 @@ impl ClientObservations {
 
     fn note_receive(
         &mut self,
-        span: Span,
+        span: EffectInterval,
         queue: &str,
         mode: ReceiveMode,
         reply: &Reply,
@@ -280,7 +281,7 @@ impl ClientObservations {
         }
     }
 
-    fn note_settlement(&mut self, span: Span, held: LeaseRef, how: Settlement) {
+    fn note_settlement(&mut self, span: EffectInterval, held: LeaseRef, how: Settlement) {
         self.settlements.entry((held.position, held.token)).or_default().push((span, how));
     }
 }
@@ -331,7 +332,7 @@ pub(super) fn may_delete_queue(action: &Action) -> bool {
 /// Returns a violation that involves the requests `first` and `last`, dated at the reply to `last`.
 pub(super) fn violation_between(
     rule: Rule,
-    [first, last]: [Span; 2],
+    [first, last]: [EffectInterval; 2],
     explanation: String,
 ) -> Result<(), Violation> {
     Err(Violation { rule, explanation, at_us: last.replied_us, about: vec![first.id, last.id] })

@@ -2,7 +2,8 @@
 //! after a purge or deletion. Within that window, no second message is stored under the key.
 
 use super::seen::{
-    ClientObservations, SentMessage, Span, get_or_insert_list, may_delete_queue, violation_between,
+    ClientObservations, EffectInterval, SentMessage, get_or_insert_list, may_delete_queue,
+    violation_between,
 };
 use super::{Rule, Violation};
 use engine::queue::{Accepted, Action, Receipt, Sent};
@@ -23,16 +24,21 @@ pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
         let timers =
             seen.queue_change_spans(queue, |it| may_delete_queue(it) && *it != Action::Delete);
         // A purge that is limited by `as_of` does not remove keys stored after that index.
-        let is_bounded = |purge: &Span| {
+        let is_bounded = |purge: &EffectInterval| {
             seen.changes.iter().any(|(span, it)| span.id == purge.id && it.options.as_of.is_some())
         };
-        let whole: Vec<Span> = purges.iter().copied().filter(|it| !is_bounded(it)).collect();
+        let whole: Vec<EffectInterval> =
+            purges.iter().copied().filter(|it| !is_bounded(it)).collect();
         check_false_duplicates(key, sends, &whole)?;
         check_stored_once_per_key(key, sends, &purges, &timers)
     })
 }
 
-fn check_false_duplicates(key: &str, sends: &Sends<'_>, purges: &[Span]) -> Result<(), Violation> {
+fn check_false_duplicates(
+    key: &str,
+    sends: &Sends<'_>,
+    purges: &[EffectInterval],
+) -> Result<(), Violation> {
     for (SentMessage { span, queue, id: own, accepted, .. }, _) in sends {
         let Some(Accepted { id, sent }) = accepted.filter(|it| it.id != *own) else { continue };
         let stamp = sent.receipt.stamp;
@@ -62,10 +68,10 @@ fn check_false_duplicates(key: &str, sends: &Sends<'_>, purges: &[Span]) -> Resu
 fn check_stored_once_per_key(
     key: &str,
     sends: &Sends<'_>,
-    purges: &[Span],
-    timers: &[Span],
+    purges: &[EffectInterval],
+    timers: &[EffectInterval],
 ) -> Result<(), Violation> {
-    let mut stored: Vec<(Span, Receipt, u64)> = Vec::new();
+    let mut stored: Vec<(EffectInterval, Receipt, u64)> = Vec::new();
     for (SentMessage { span, accepted, .. }, millis) in sends {
         if let Some(Accepted { sent: Sent { receipt, duplicate: false }, .. }) = accepted {
             let at = stored.partition_point(|(_, other, _)| other < receipt);

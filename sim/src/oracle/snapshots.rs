@@ -2,7 +2,7 @@
 //!
 //! The state inside is checked by `digests`, after a node has installed it.
 
-use super::committed::Committed;
+use super::committed::CommitTracker;
 use super::{Rule, Violation};
 use engine::ids::{LogIndex, NodeId};
 use engine::raft::SnapshotMeta;
@@ -25,7 +25,7 @@ impl Snapshots {
         at_us: u64,
         node: NodeId,
         meta: &SnapshotMeta,
-        committed: &Committed,
+        committed: &CommitTracker,
     ) -> Result<(), Violation> {
         let violation = |what: String| {
             let explanation = format!("node {node} sends {meta:?}: {what}");

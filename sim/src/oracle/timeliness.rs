@@ -20,7 +20,7 @@ use engine::ids::{LogIndex, NodeId};
 use engine::queue::Queues;
 use engine::raft::{Body, Message};
 use engine::replica::Replica;
-use transfers::{Chunk, Transfers};
+use transfers::{ReceivedSnapshotChunk, Transfers};
 
 /// The time limit for an election or a catch-up, as a multiple of one election timeout plus one round trip. A healthy
 /// cluster needs only a few such periods.
@@ -35,7 +35,7 @@ pub(crate) struct Turn<'a> {
 
 /// The state of the timing rules in one run.
 #[derive(Debug)]
-pub(crate) struct Timeliness {
+pub(crate) struct TimelinessOracle {
     physics: PerformanceModel,
     is_gentle: bool,
     election_timeout_us: u64,
@@ -47,7 +47,7 @@ pub(crate) struct Timeliness {
     coverage: Coverage,
 }
 
-impl Timeliness {
+impl TimelinessOracle {
     pub(crate) fn new(scenario: &Scenario) -> Self {
         let (physics, members) = (scenario.performance_model(), scenario.nodes as usize);
         let election_timeout_us = scenario.engine.election_timeout_ms * 1_000;
@@ -80,14 +80,14 @@ impl Timeliness {
 
     /// Checks the timing rules after a node's event-loop turn. `life_of` gives the incarnation number of a node's
     /// process, unless that is down or stopping.
-    pub(crate) fn turned(
+    pub(crate) fn check_after_turn(
         &mut self,
         turn: &Turn<'_>,
         life_of: impl Fn(NodeId) -> Option<u64>,
         log: &CommittedLog,
     ) -> Result<(), Violation> {
         let Turn { at_us, node, replica } = *turn;
-        let work = replica.turn_work();
+        let work = replica.last_turn_work();
         rations::check(at_us, node, work)?;
         if !self.is_gentle {
             return Ok(());
@@ -98,7 +98,7 @@ impl Timeliness {
         }
         self.track_restarts(at_us, life_of);
         while let Some(entry) = log.entry(LogIndex(self.catch_up.last_index().0 + 1)) {
-            self.catch_up.committed(at_us, entry.payload.len() as u64);
+            self.catch_up.record_commit(at_us, entry.payload.len() as u64);
         }
         if self.lives[member_index(node)].is_none() && replica.raft().is_leader() {
             self.elections.note_leader_draining(at_us);
@@ -112,7 +112,7 @@ impl Timeliness {
                     self.coverage.add_slow_event(SlowEvent::FailOver);
                 }
             }
-            self.catch_up.applied(node, replica.applied_index(), work_us);
+            self.catch_up.record_applied(node, replica.applied_index(), work_us);
         }
         if self.elections.has_agreed_leader() { self.catch_up.check(at_us) } else { Ok(()) }
     }
@@ -126,14 +126,14 @@ impl Timeliness {
             self.elections.note_stopped(at_us, node);
             self.catch_up.stop_tracking(node);
             if life.is_some() {
-                self.elections.started(at_us, node);
+                self.elections.on_node_started(at_us, node);
                 self.catch_up.start_tracking(at_us, node);
             }
         }
     }
 
     /// Checks a message that reaches `node`; `life` is the incarnation number of its process.
-    pub(crate) fn received(
+    pub(crate) fn on_message_received(
         &mut self,
         at_us: u64,
         from: NodeId,
@@ -145,11 +145,19 @@ impl Timeliness {
             return Ok(());
         }
         let (last, size, len) = (meta.last.index, meta.bytes, chunk.len() as u64);
-        let chunk = Chunk { from, term: message.term, life, last, size, offset: *offset, len };
-        if self.transfers.received(at_us, node, chunk)? {
+        let chunk = ReceivedSnapshotChunk {
+            from,
+            term: message.term,
+            life,
+            last,
+            size,
+            offset: *offset,
+            len,
+        };
+        if self.transfers.on_chunk_received(at_us, node, chunk)? {
             self.catch_up.extend_deadline_for_snapshot(at_us, node, size);
             let link = self.physics.link(node.0, Some(from.0));
-            if link.is_some_and(|link| link.busy_us(size) > self.election_timeout_us) {
+            if link.is_some_and(|link| link.transfer_time_us(size) > self.election_timeout_us) {
                 self.coverage.add_slow_event(SlowEvent::LongTransfer);
             }
         }
@@ -157,7 +165,7 @@ impl Timeliness {
     }
 
     /// A node has installed a snapshot.
-    pub(crate) fn installed(&mut self, node: NodeId) {
+    pub(crate) fn on_snapshot_installed(&mut self, node: NodeId) {
         self.transfers.installed(node);
     }
 }

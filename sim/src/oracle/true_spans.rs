@@ -9,10 +9,10 @@
 //! Next: `true_time`, the caller, for the time intervals that members report.
 
 use super::queues::Expiry;
-use super::true_time::Moment;
+use super::true_time::ClockSample;
 use super::{Rule, Violation};
 use crate::history::{CommittedEntry, CommittedLog};
-use engine::agreement::{LEVEL_TIME, LEVEL_TIMELINE};
+use engine::agreement::{LEVEL_WITH_TIME_EXCHANGE, LEVEL_WITH_TIME_JUMPS};
 use engine::hlc::Hlc;
 use engine::ids::{NodeId, Term};
 use engine::limits::bounds::LEAP_MILLIS_MAX;
@@ -49,7 +49,11 @@ pub(super) struct EarlyExpiryOracle {
 
 impl EarlyExpiryOracle {
     /// Records, after a node's event-loop turn, any clock fault that would explain inaccurate timestamps.
-    pub(super) fn turned<S: StateMachine>(&mut self, moment: &Moment, replica: &Replica<S>) {
+    pub(super) fn on_turn_ended<S: StateMachine>(
+        &mut self,
+        moment: &ClockSample,
+        replica: &Replica<S>,
+    ) {
         let node = replica.raft().node();
         if replica.is_log_time_settled() {
             self.unsettled_us.remove(&node);
@@ -68,9 +72,9 @@ impl EarlyExpiryOracle {
 
     /// Checks an entry that a leader has just stamped. `was_settled` says whether its log time was already initialised
     /// after its previous turn.
-    pub(super) fn stamped<S: StateMachine>(
+    pub(super) fn check_stamped_entry<S: StateMachine>(
         &mut self,
-        moment: &Moment,
+        moment: &ClockSample,
         replica: &Replica<S>,
         record: &Record,
         was_settled: bool,
@@ -98,12 +102,12 @@ impl EarlyExpiryOracle {
             return Ok(());
         }
         let off_us = off_us(replica.timeline().ahead_millis());
-        // Timestamps may be inaccurate in two cases: below `LEVEL_TIME`, where a leader takes an outdated timestamp as
+        // Timestamps may be inaccurate in two cases: below `LEVEL_WITH_TIME_EXCHANGE`, where a leader takes an outdated timestamp as
         // the current time, and after a leader has stopped waiting for the members to agree on the time.
         let since_us = self.unsettled_us.get(&replica.raft().node());
         let has_waited =
             since_us.is_some_and(|since_us| moment.at_us - since_us >= CLUSTER_TIME_WAIT_US);
-        let is_guess = replica.agreement().level < LEVEL_TIME || has_waited;
+        let is_guess = replica.agreement().level < LEVEL_WITH_TIME_EXCHANGE || has_waited;
         self.is_disturbed |= is_guess && off_us > CLOCK_ERROR_US_MAX;
         let error_us = time.map_or(0, |time| time.error().0);
         self.error_us = self.error_us.max(if error_us < 10_000_000 { error_us } else { 0 });
@@ -124,7 +128,7 @@ impl EarlyExpiryOracle {
         expiries: &[Expiry],
     ) -> Result<(), Violation> {
         let has_timeline = |it: &&CommittedEntry| {
-            it.agreement().is_some_and(|agreed| agreed.level >= LEVEL_TIMELINE)
+            it.agreement().is_some_and(|agreed| agreed.level >= LEVEL_WITH_TIME_JUMPS)
         };
         let start = log.entries().iter().find(has_timeline).filter(|_| !self.has_bad_crystal);
         let Some(start) = start.map(|entry| entry.stamp) else { return Ok(()) };

@@ -10,7 +10,7 @@ use super::true_spans::EarlyExpiryOracle;
 use super::{Rule, Violation};
 use crate::clocks::Clocks;
 use crate::history::CommittedLog;
-use engine::agreement::LEVEL_TIME;
+use engine::agreement::LEVEL_WITH_TIME_EXCHANGE;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::record::{EntryKind, Record};
@@ -33,7 +33,7 @@ const STAMP_ROUNDING_TOLERANCE_US: u64 = 1_000;
 
 /// A machine's clock readings and the true time at the start of an event-loop turn.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment {
+pub struct ClockSample {
     /// Simulated microseconds from the start.
     pub at_us: u64,
     /// True time, UTC.
@@ -46,13 +46,16 @@ pub struct Moment {
     pub are_servers_sound: bool,
 }
 
+#[doc(hidden)]
+pub use ClockSample as Moment;
+
 /// How far a leader's appended entries have been checked, and its timekeeping state at that point.
 #[derive(Clone, Copy, Default, Debug)]
 struct LeaderProgress {
     term: Term,
     last: LogIndex,
     bound: Option<StampBound>,
-    /// Whether the cluster's feature level was at least `LEVEL_TIME` in the leader's last event-loop turn.
+    /// Whether the cluster's feature level was at least `LEVEL_WITH_TIME_EXCHANGE` in the leader's last event-loop turn.
     speaks_of_time: bool,
     /// Whether the leader's log time was initialised after its last turn.
     is_settled: bool,
@@ -82,16 +85,16 @@ impl TrueTime {
     /// [`Rule::LogTime`], with the claimed and the true time.
     pub fn turned<S: StateMachine>(
         &mut self,
-        moment: &Moment,
+        moment: &ClockSample,
         replica: &Replica<S>,
     ) -> Result<(), Violation> {
-        let Moment { at_us, truth, now, is_steady_sound, are_servers_sound } = *moment;
+        let ClockSample { at_us, truth, now, is_steady_sound, are_servers_sound } = *moment;
         let raft = replica.raft();
         let node = raft.node();
         if !is_steady_sound {
             self.unsteady.insert(node);
         }
-        self.spans.turned(moment, replica);
+        self.spans.on_turn_ended(moment, replica);
         let report = replica.time_report(now);
         let is_right = report.claim.allows(truth);
         if !is_steady_sound || !is_right {
@@ -147,7 +150,7 @@ impl TrueTime {
     /// Checks the entries that a leader has appended since its last turn against the time of this turn.
     fn check_appended<S: StateMachine>(
         &mut self,
-        moment: &Moment,
+        moment: &ClockSample,
         replica: &Replica<S>,
         is_excused: bool,
     ) -> Result<(), Violation> {
@@ -157,7 +160,7 @@ impl TrueTime {
             let last = replica.applied_index().min(raft.last_index());
             *appended = LeaderProgress { term: raft.term(), last, ..LeaderProgress::default() };
         }
-        let speaks_of_time = replica.agreement().level >= LEVEL_TIME;
+        let speaks_of_time = replica.agreement().level >= LEVEL_WITH_TIME_EXCHANGE;
         let spoke_of_time = core::mem::replace(&mut appended.speaks_of_time, speaks_of_time);
         let was_settled =
             core::mem::replace(&mut appended.is_settled, replica.is_log_time_settled());
@@ -167,7 +170,7 @@ impl TrueTime {
         let allowed_us = self.ahead_us + LOG_TIME_LEAD_TOLERANCE_US;
         let error_us = replica.cluster_time(moment.now).map_or(0, |time| time.claim.error().0);
         for record in new.filter(|record| record.term() == appended.term) {
-            self.spans.stamped(moment, replica, record, was_settled)?;
+            self.spans.check_stamped_entry(moment, replica, record, was_settled)?;
             self.ahead_us = (record.hlc().millis() * 1_000).saturating_sub(moment.truth.0);
             // Skip the check if `ahead_millis` is nonzero: log time is then deliberately ahead of true time.
             if spoke_of_time
@@ -196,7 +199,7 @@ impl TrueTime {
 
 /// Checks a stamp against the error bound recorded in the log, and returns its error in microseconds.
 fn check_stamp(
-    moment: &Moment,
+    moment: &ClockSample,
     record: &Record,
     ahead_millis: u64,
     bound: Option<StampBound>,

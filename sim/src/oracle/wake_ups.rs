@@ -5,20 +5,20 @@
 //! oldest watch. So when a watch times out, an older watch must have been woken since for every available message.
 //!
 //! A woken client may have died, or the notification may be lost. So a message that nobody fetches must wake the next
-//! watch within a few periods of `WAKE_UP_TERM`: hung clients do not block others for long.
+//! watch within a few periods of `LONG_POLL_HEAD_START`: hung clients do not block others for long.
 
 use super::{Rule, Violation};
 use crate::envelope;
 use engine::api::{Response, Token};
 use engine::ids::{LogIndex, NodeId};
-use engine::limits::WAKE_UP_TERM;
+use engine::limits::LONG_POLL_HEAD_START;
 use engine::queue::{Outcome, Query, Queues};
 use engine::replica::Replica;
 use engine::state_machine::StateMachine;
 use std::collections::BTreeMap;
 
 /// The engine's wake-up period, plus a quarter for clock drift and late turns.
-const WAKE_UP_PERIOD_US: u64 = WAKE_UP_TERM.0 * 5 / 4;
+const WAKE_UP_PERIOD_US: u64 = LONG_POLL_HEAD_START.0 * 5 / 4;
 
 /// How many watches a queue must wake: one per available message, but none if it is paused, and for a grouped queue one
 /// if any group is ready.

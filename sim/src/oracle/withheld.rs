@@ -1,7 +1,7 @@
 //! Nothing is delivered before its delay has ended, or from a paused queue.
 
 use super::seen::{
-    ClientObservations, Delivery, SentMessage, Span, may_delete_queue, violation_between,
+    ClientObservations, Delivery, EffectInterval, SentMessage, may_delete_queue, violation_between,
 };
 use super::{Rule, Violation};
 use engine::queue::Action;
@@ -9,7 +9,7 @@ use engine::queue::Action;
 pub(super) fn check(seen: &ClientObservations) -> Result<(), Violation> {
     for Delivery { span, held, at, .. } in &seen.deliveries {
         if let Some(SentMessage { span: send, options, accepted: Some(it), .. }) =
-            seen.stored(held.position)
+            seen.sent_message_at(held.position)
             && let due = it.sent.receipt.stamp.after_millis(options.delay_millis)
             && let Some(at) = at.filter(|at| *at < due)
         {
@@ -31,7 +31,11 @@ fn paused_setting_of(action: &Action) -> Option<bool> {
     Some(settings.paused)
 }
 
-fn check_pause(seen: &ClientObservations, pause: Span, queue: &str) -> Result<(), Violation> {
+fn check_pause(
+    seen: &ClientObservations,
+    pause: EffectInterval,
+    queue: &str,
+) -> Result<(), Violation> {
     let ends = seen.queue_change_spans(queue, |it| {
         paused_setting_of(it) == Some(false) || may_delete_queue(it)
     });

@@ -12,7 +12,7 @@ use crate::real_nodes::operations;
 use crate::scenario::Scenario;
 use crate::scenario::tape::Operation;
 use crate::scenario::tape::task::{Task, TaskAction};
-use crate::workload::Ask;
+use crate::workload::ClientOperation;
 use client::{Client, Options};
 use engine::ids::ClusterId;
 use engine::queue::Reply;
@@ -43,7 +43,7 @@ impl Caller for ProxiedCaller {
         match action {
             Action::Command(command) => library::command(client, command, wait, |_| ()).await.ok(),
             Action::Query(query) | Action::StaleQuery(query) => {
-                if let Some(queue) = envelope::described(&query) {
+                if let Some(queue) = envelope::describe_target_queue(&query) {
                     return operations::describe(client, queue).await.ok();
                 }
                 Some(library::query(&client.reader(from), query, |_| ()).await.ok()?.value)
@@ -79,12 +79,16 @@ async fn replay_operations(
     let (mut connection, mut calls) = (None, JoinSet::new());
     for Operation { at_us, ask, place, .. } in operations {
         sleep_until(began + Duration::from_micros(at_us)).await;
-        if matches!(ask, Ask::Leave | Ask::Resume) {
+        if matches!(ask, ClientOperation::Leave | ClientOperation::Resume) {
             connection = None;
         }
         // Wait for pending receives: a client can acknowledge, nack or extend only leases that it has received.
-        if matches!(ask, Ask::Acknowledge { .. } | Ask::Nack { .. } | Ask::Extend { .. })
-            || matches!(Task::of(&ask), Some(Task { verb: TaskAction::Settle(_), .. }))
+        if matches!(
+            ask,
+            ClientOperation::Acknowledge { .. }
+                | ClientOperation::Nack { .. }
+                | ClientOperation::Extend { .. }
+        ) || matches!(Task::of(&ask), Some(Task { verb: TaskAction::Settle(_), .. }))
         {
             while calls.join_next().await.is_some() {}
         }

@@ -12,11 +12,13 @@ use super::{Report, direct};
 use crate::coverage::Coverage;
 use crate::oracle::progress::{NodeState, obstacles};
 use crate::oracle::{Rule, Violation};
-use crate::outcome::{Counts, Outcome, Verdict};
+use crate::outcome::{Outcome, RunStats, Verdict};
 use crate::real_nodes::clients::Clients;
 use crate::real_nodes::course::{FollowUpFaults, RunPhases};
 use crate::real_nodes::lock;
-use crate::real_nodes::verdict::{Contents, LIST_ALL_QUEUES, browse_queries, final_verdict};
+use crate::real_nodes::verdict::{
+    LIST_ALL_QUEUES, QueueContentReplies, browse_queries, final_verdict,
+};
 use crate::scenario::{Fault, GROUP, Scenario};
 use engine::ids::{LogIndex, NodeId};
 use engine::storage::Identity;
@@ -70,7 +72,7 @@ pub(super) async fn run(scenario: &Scenario, binary: &Path) -> Result<Report, St
 #[derive(Default)]
 struct ConvergedState {
     at: Option<LogIndex>,
-    answers: Vec<(NodeId, Contents)>,
+    answers: Vec<(NodeId, QueueContentReplies)>,
 }
 
 impl RunPhases for ClusterRun<'_> {
@@ -118,7 +120,13 @@ impl<'a> ClusterRun<'a> {
         let mut members = Vec::new();
         for (node, target) in (1..).map(NodeId).zip(targets) {
             let identity = Identity::founder(cluster, GROUP, node, founders.clone());
-            members.push(Member::prepare(home.path(), binary, &identity, target, scenario)?);
+            members.push(Member::create_data_directory(
+                home.path(),
+                binary,
+                &identity,
+                target,
+                scenario,
+            )?);
         }
         let faults = Faults::new(scenario, Arc::clone(&proxy.links), members);
         Ok(Self { scenario, faults, proxy, clients, home })
@@ -139,10 +147,10 @@ impl<'a> ClusterRun<'a> {
         self.proxy.links.repair();
         self.start_nodes()?;
         self.clients.stop();
-        tokio::spawn(Arc::clone(&self.clients).probe());
+        tokio::spawn(Arc::clone(&self.clients).run_liveness_probe());
         let mut settled = ConvergedState::default();
         let all_obstacles = async |stage: &mut Self| {
-            let clients = stage.clients.poll();
+            let clients = stage.clients.poll_client_states();
             let mut found = obstacles(&stage.states().await, &clients, stage.clients.is_drained());
             if found.is_empty() {
                 match stage.read_contents().await {
@@ -241,7 +249,7 @@ impl<'a> ClusterRun<'a> {
             seed: self.scenario.seed,
             verdict: verdict.map_or_else(Verdict::from, |()| Verdict::Ok),
             trace_hash: xxh3_64(&plan),
-            counts: Counts {
+            counts: RunStats {
                 events: self.proxy.links.chunks_sent(),
                 simulated_us: evidence.at_us,
                 operations: operations.len() as u64,
@@ -249,7 +257,7 @@ impl<'a> ClusterRun<'a> {
                 entries: evidence.log.last_index().0,
                 leaders: terms.len() as u64,
                 lives: self.faults.members.iter().map(|member| member.lives).sum(),
-                ..Counts::default()
+                ..RunStats::default()
             },
             coverage: Coverage::default(),
         }

@@ -7,12 +7,12 @@ use super::direct;
 use super::links::Links;
 use super::nodes::Member;
 use crate::real_nodes::course::FollowUpFaults;
-use crate::real_nodes::cuts::{Cut, Endpoint, cuts};
+use crate::real_nodes::cuts::{Endpoint, LinkCut, links_cut_by};
 use crate::real_nodes::node_index;
 use crate::scenario::tape::Tape;
 use crate::scenario::{Fault, Scenario};
 use crate::streams::Stream;
-use crate::workload::Ask;
+use crate::workload::ClientOperation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +42,8 @@ impl Faults {
     pub(super) fn new(scenario: &Scenario, links: Arc<Links>, members: Vec<Member>) -> Self {
         let clients = scenario.workload.clients + 1;
         let stream = Stream::new(scenario.seed, "resets");
-        let (skipped, replaced) = (unsupported(scenario), approximated(scenario));
+        let (skipped, replaced) =
+            (count_unsupported_features(scenario), count_approximated_operations(scenario));
         Self { links, members, clients, stream, skipped, replaced }
     }
 
@@ -145,7 +146,8 @@ impl Faults {
     }
 
     fn cut_links(&mut self, fault: &Fault) {
-        for Cut { from, to, is_mutual } in cuts(fault, self.node_count(), self.clients) {
+        for LinkCut { from, to, is_mutual } in links_cut_by(fault, self.node_count(), self.clients)
+        {
             self.links.cut(from, to);
             if is_mutual {
                 self.links.cut(to, from);
@@ -170,7 +172,7 @@ impl Faults {
 }
 
 /// The scenario's settings and recorded events that real processes do not support, counted by name.
-fn unsupported(scenario: &Scenario) -> BTreeMap<String, u64> {
+fn count_unsupported_features(scenario: &Scenario) -> BTreeMap<String, u64> {
     let tape = scenario.tape.as_ref();
     let on_tape = |count: fn(&Tape) -> usize| tape.map_or(0, |tape| count(tape) as u64);
     let asked = [
@@ -190,10 +192,10 @@ fn unsupported(scenario: &Scenario) -> BTreeMap<String, u64> {
 }
 
 /// Counts the scenario's recorded operations that the client library can only approximate.
-fn approximated(scenario: &Scenario) -> BTreeMap<String, u64> {
+fn count_approximated_operations(scenario: &Scenario) -> BTreeMap<String, u64> {
     let operations = || scenario.tape.iter().flat_map(|tape| &tape.operations);
     let placed = operations().filter(|operation| operation.place.node().is_some());
-    let resumed = operations().filter(|operation| operation.ask == Ask::Resume);
+    let resumed = operations().filter(|operation| operation.ask == ClientOperation::Resume);
     nonzero_counts([
         ("reads from one node, by whichever the client chooses", placed.count() as u64),
         ("resume, in a new session", resumed.count() as u64),

@@ -5,7 +5,7 @@
 
 use crate::real_nodes::cuts::Endpoint;
 use crate::real_nodes::lock;
-use crate::scenario::{Network, Shape};
+use crate::scenario::{LatencyDistribution, Network};
 use crate::streams::{MILLION, Stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -20,7 +20,7 @@ const HEALED_LATENCY_US_MAX: u64 = 2_000;
 
 /// A growing delay on a node's incoming traffic.
 #[derive(Clone, Copy, Debug)]
-struct Lag {
+struct InboundDelay {
     since: Instant,
     by: Duration,
     until: Instant,
@@ -31,7 +31,7 @@ struct State {
     network: Network,
     stream: Stream,
     cut: BTreeSet<(Endpoint, Endpoint)>,
-    lags: BTreeMap<u64, Lag>,
+    lags: BTreeMap<u64, InboundDelay>,
     /// How often the connections between two endpoints were reset. The key has the smaller endpoint first.
     resets: BTreeMap<(Endpoint, Endpoint), u64>,
     /// Number of chunks of bytes that the proxy has forwarded.
@@ -126,7 +126,7 @@ impl Links {
     /// Starts delaying the traffic from other nodes to `node`.
     pub(super) fn lag(&self, node: u64, by: Duration, lasts: Duration) {
         let since = Instant::now();
-        lock(&self.state).lags.insert(node, Lag { since, by, until: since + lasts });
+        lock(&self.state).lags.insert(node, InboundDelay { since, by, until: since + lasts });
     }
 
     /// Ends the delay of the traffic to `node`.
@@ -140,7 +140,7 @@ impl Links {
         let State { network, lags, .. } = &mut *lock(&self.state);
         lags.clear();
         (network.loss_ppm, network.straggler_ppm) = (0, 0);
-        network.shape = Shape::Uniform;
+        network.shape = LatencyDistribution::Uniform;
         network.latency_us_min = network.latency_us_min.min(HEALED_LATENCY_US_MAX / 2);
         network.latency_us_max = network.latency_us_max.min(HEALED_LATENCY_US_MAX);
     }

@@ -71,7 +71,7 @@ pub(super) fn generate_cluster_id(founders: &[(NodeId, String)]) -> Result<Clust
 impl Member {
     /// Makes a node's data directory in `home`. The node will listen at `address`; its peers use the proxy address
     /// listed in `identity`.
-    pub(super) fn prepare(
+    pub(super) fn create_data_directory(
         home: &Path,
         binary: &Path,
         identity: &Identity,

@@ -266,15 +266,15 @@ pub(super) struct ConnectionTap {
     recorder: Arc<Mutex<Recorder>>,
     client: u64,
     node: u64,
-    asked: Frames,
-    answered: Frames,
+    asked: FrameSplitter,
+    answered: FrameSplitter,
     requests: BTreeMap<u64, PendingRequest>,
 }
 
 impl ConnectionTap {
     /// Starts recording a new connection from `client` to `node`.
     pub(super) fn new(recorder: Arc<Mutex<Recorder>>, client: u64, node: u64) -> Self {
-        let (asked, answered) = (Frames::default(), Frames::default());
+        let (asked, answered) = (FrameSplitter::default(), FrameSplitter::default());
         Self { recorder, client, node, asked, answered, requests: BTreeMap::new() }
     }
 
@@ -319,9 +319,9 @@ impl ConnectionTap {
 
     fn on_response(&mut self, frame: &Frame) -> Result<(), Violation> {
         let (mut recorder, node) = (lock(&self.recorder), self.node);
-        if operator::is_told(frame) {
+        if operator::is_admin_response(frame) {
             // A response to an operator's request; only its encoding is checked.
-            return operator::read_told(frame).map(drop).map_err(|why| {
+            return operator::read_admin_response(frame).map(drop).map_err(|why| {
                 recorder.integrity_violation(format!(
                     "node {node} answers a question with no answer: {why}"
                 ))
@@ -338,12 +338,12 @@ impl ConnectionTap {
 
 /// Splits one direction of a connection into frames.
 #[derive(Debug, Default)]
-struct Frames {
+struct FrameSplitter {
     buffer: BytesMut,
     has_greeted: bool,
 }
 
-impl Frames {
+impl FrameSplitter {
     /// Returns the frames that these bytes complete, except the connection's first, which is the handshake.
     fn push(&mut self, bytes: &[u8]) -> Vec<Frame> {
         self.buffer.extend_from_slice(bytes);

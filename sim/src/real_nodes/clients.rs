@@ -11,10 +11,10 @@ use super::{lock, runtime};
 use crate::envelope;
 use crate::history::Action;
 use crate::oracle::progress::ClientState;
-use crate::scenario::tape::Place;
+use crate::scenario::tape::ReadTarget;
 use crate::scenario::{Scenario, Workload};
 use crate::streams::Stream;
-use crate::workload::{Ask, Generator, Intent, body_of, mint};
+use crate::workload::{ClientOperation, Generator, Intent, body_of, mint};
 use client::{Client, Options};
 use engine::hlc::Hlc;
 use engine::queue::{self, Command, Message, Operation, Outcome, ReceiveMode, Reply};
@@ -75,7 +75,7 @@ impl<C: Caller> WorkloadClient<C> {
             }
             let churn = lock(&self.generator).draw_churn();
             // The library does not persist sessions, so a client that should resume its session opens a new one too.
-            if churn == Some(Ask::Resume) && self.caller.restart() {
+            if churn == Some(ClientOperation::Resume) && self.caller.restart() {
                 lock(&self.generator).forget_leases();
                 self.unanswered.store(0, Relaxed);
                 return;
@@ -90,7 +90,8 @@ impl<C: Caller> WorkloadClient<C> {
                 let ask = generator.draw_any();
                 let intent = generator.intent(&ask).expect("only held leases are settled");
                 let is_read = matches!(intent, Intent::Query(_));
-                let place = if is_read { generator.draw_place(machines) } else { Place::Leader };
+                let place =
+                    if is_read { generator.draw_place(machines) } else { ReadTarget::Leader };
                 let actor = Arc::clone(&self);
                 runtime::spawn(async move {
                     drop(actor.call_and_track_leases(&client, intent, place).await)
@@ -118,7 +119,7 @@ impl<C: Caller> WorkloadClient<C> {
         &self,
         client: &Client,
         intent: Intent,
-        place: Place,
+        place: ReadTarget,
     ) -> Option<Reply> {
         let request = Request::new(intent, place);
         let action = request.action.clone();
@@ -137,7 +138,7 @@ impl<C: Caller> WorkloadClient<C> {
     async fn drain(&self, client: &Client, has_operations: bool) {
         loop {
             let listed = self
-                .call_and_track_leases(client, Intent::Query(LIST_ALL_QUEUES), Place::Leader)
+                .call_and_track_leases(client, Intent::Query(LIST_ALL_QUEUES), ReadTarget::Leader)
                 .await;
             let Some(Reply::Queues(mut queues)) = listed else { continue };
             if queues.iter().all(|queue| queue.available + queue.leased + queue.delayed == 0) {
@@ -151,10 +152,11 @@ impl<C: Caller> WorkloadClient<C> {
                 let (max, mode) = (PROBE_RECEIVE_MAX, ReceiveMode::Take);
                 let take = Command::Receive { queue: queue.name.clone(), max, mode };
                 // Whatever the result, the next round finds any remaining messages.
-                let taken =
-                    self.call_and_track_leases(client, Intent::Command(take), Place::Leader).await;
+                let taken = self
+                    .call_and_track_leases(client, Intent::Command(take), ReadTarget::Leader)
+                    .await;
                 if has_operations && taken == Some(library::receive_reply(&[])) {
-                    self.unblock(client, &queue.name).await;
+                    self.unblock_queue(client, &queue.name).await;
                 }
             }
         }
@@ -162,9 +164,13 @@ impl<C: Caller> WorkloadClient<C> {
 
     /// Unblocks a queue that has messages but delivers none: resumes it if it is paused, or else waits a while for the
     /// leases that block its groups.
-    async fn unblock(&self, client: &Client, name: &str) {
+    async fn unblock_queue(&self, client: &Client, name: &str) {
         let reply = self
-            .call_and_track_leases(client, Intent::Query(envelope::describe(name)), Place::Leader)
+            .call_and_track_leases(
+                client,
+                Intent::Query(envelope::describe(name)),
+                ReadTarget::Leader,
+            )
             .await;
         match reply.as_ref().and_then(Outcome::of) {
             Some(Outcome::Described(mut it)) if it.settings.paused => {
@@ -173,7 +179,7 @@ impl<C: Caller> WorkloadClient<C> {
                 self.call_and_track_leases(
                     client,
                     Intent::Command(envelope::wrap(&update)),
-                    Place::Leader,
+                    ReadTarget::Leader,
                 )
                 .await;
             }
@@ -229,15 +235,19 @@ impl<C: Caller> Clients<C> {
         self.actors.iter().for_each(|actor| actor.is_stopped.store(true, Relaxed));
     }
 
-    /// The task of the final liveness probe: sends a message, waits until [`poll`](Self::poll) finds the other clients
+    /// The task of the final liveness probe: sends a message, waits until [`poll_client_states`](Self::poll_client_states) finds the other clients
     /// idle, and drains all queues.
-    pub(crate) async fn probe(self: Arc<Self>) {
+    pub(crate) async fn run_liveness_probe(self: Arc<Self>) {
         let client = self.probe.connect().await.expect("the probe is never stopped");
         let id = mint(self.probe.number, 1);
         let (from, to, body) = ("probe".to_owned(), PROBE_QUEUE.to_owned(), body_of(id, 16));
         let message = Message { id, from, to, sent_at: Hlc::ZERO, headers: Vec::new(), body };
         let send = Intent::Command(Command::Send { messages: vec![message] });
-        while self.probe.call_and_track_leases(&client, send.clone(), Place::Leader).await.is_none()
+        while self
+            .probe
+            .call_and_track_leases(&client, send.clone(), ReadTarget::Leader)
+            .await
+            .is_none()
         {
             pause_us(PROBE_PAUSE_US).await;
         }
@@ -249,7 +259,7 @@ impl<C: Caller> Clients<C> {
     }
 
     /// The state of each client. Lets the probe drain the queues once the other clients' last calls have ended.
-    pub(crate) fn poll(&self) -> Vec<ClientState> {
+    pub(crate) fn poll_client_states(&self) -> Vec<ClientState> {
         let unanswered = |actor: &Arc<WorkloadClient<C>>| actor.unanswered.load(Relaxed);
         if self.actors.iter().all(|actor| unanswered(actor) == 0) {
             self.may_drain.store(true, Relaxed);

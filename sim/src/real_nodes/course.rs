@@ -4,7 +4,7 @@
 
 use super::runtime::time::sleep;
 use crate::oracle::Violation;
-use crate::oracle::progress::stuck;
+use crate::oracle::progress::no_progress_violation;
 use crate::scenario::{Fault, Scenario};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub(crate) trait RunPhases {
     async fn run_faults(&mut self) -> Result<(), Self::AbortReason> {
         let timed = self.scenario().faults.iter().enumerate();
         let mut next_number = timed.len();
-        let timed = timed.filter(|(_, timed)| !timed.fault.is_condition());
+        let timed = timed.filter(|(_, timed)| !timed.fault.is_whole_run_setting());
         let timed = timed.map(|(number, timed)| ((timed.at_ms, number), timed.fault.clone()));
         let mut due: BTreeMap<(u64, usize), Fault> = timed.collect();
         while let Some(((at_ms, number), fault)) = due.pop_first()
@@ -68,7 +68,11 @@ pub(crate) trait RunPhases {
                 return Ok(());
             }
             if self.now_us() >= deadline_us {
-                return Err(stuck(self.now_us(), self.scenario().healed_us(), &found));
+                return Err(no_progress_violation(
+                    self.now_us(),
+                    self.scenario().healed_us(),
+                    &found,
+                ));
             }
         }
     }

@@ -11,7 +11,7 @@ pub(crate) enum Endpoint {
 }
 
 /// A link to cut.
-pub(crate) struct Cut {
+pub(crate) struct LinkCut {
     pub(crate) from: Endpoint,
     pub(crate) to: Endpoint,
     /// Whether the opposite direction is cut too.
@@ -19,9 +19,9 @@ pub(crate) struct Cut {
 }
 
 /// The links that `fault` cuts among this many nodes and clients. The list may contain duplicates.
-pub(crate) fn cuts(fault: &Fault, nodes: u64, clients: u64) -> Vec<Cut> {
-    let one_way = |from, to| Cut { from: Node(from), to: Node(to), is_mutual: false };
-    let mutual = |node, to| Cut { from: Node(node), to, is_mutual: true };
+pub(crate) fn links_cut_by(fault: &Fault, nodes: u64, clients: u64) -> Vec<LinkCut> {
+    let one_way = |from, to| LinkCut { from: Node(from), to: Node(to), is_mutual: false };
+    let mutual = |node, to| LinkCut { from: Node(node), to, is_mutual: true };
     let others = |node| (1..=nodes).filter(move |other| *other != node);
     let mut cuts = Vec::new();
     match *fault {

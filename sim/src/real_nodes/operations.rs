@@ -5,7 +5,7 @@
 
 use client::{CallError, Client, Delivery, Handle, Queue, QueueError, Received};
 use engine::queue::{
-    Action, Delivered, DeliveryInfo, Detail, Invalid, Message, Operation, Outcome, Reply,
+    Action, Delivered, DeliveryInfo, Invalid, Message, Operation, Outcome, OutcomeDetail, Reply,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,16 +17,16 @@ pub(super) async fn perform(
     wait: Duration,
 ) -> Result<(Reply, Vec<Message>), CallError> {
     let queue = client.queue(operation.queue).provided(operation.precondition);
-    let queue = operation.options.once.into_iter().fold(queue, Queue::once);
+    let queue = operation.options.once.into_iter().fold(queue, Queue::with_idempotency_key);
     let queue = operation.options.as_of.into_iter().fold(queue, Queue::as_of);
-    let queue = queue.resetting(operation.options.resets);
+    let queue = queue.with_settings_reset(operation.options.resets);
     if !wait.is_zero() {
         // The receive is sent even if the wait fails, so that each call is exactly one command in the log.
         let _ = queue.wait(wait).await;
     }
     let mut all = Vec::new();
     let outcome = run_action(&queue, operation.action, &mut all).await;
-    let reply = reply(outcome, &details(&all))?;
+    let reply = reply(outcome, &receive_details(&all))?;
     Ok((reply, all.into_iter().map(|it| it.delivery.message).collect()))
 }
 
@@ -53,7 +53,7 @@ async fn run_action(
             let all: Vec<_> = all.into_iter().map(|(held, how)| (Handle(held), how)).collect();
             queue.settle(&all).await.map(Outcome::Settled)
         }
-        Action::Purge => queue.purge_by_operation().await.map(Outcome::Removed),
+        Action::Purge => queue.purge_as_operation().await.map(Outcome::Removed),
         Action::Create(settings) => queue.create(*settings).await.map(|()| Outcome::Done),
         Action::Update(settings) => queue.set(*settings).await.map(|()| Outcome::Done),
         Action::Delete => queue.delete().await.map(Outcome::Removed),
@@ -65,13 +65,14 @@ async fn run_action(
     }
 }
 
-fn details(all: &[Received]) -> Vec<Detail> {
+fn receive_details(all: &[Received]) -> Vec<OutcomeDetail> {
     let mut sources = BTreeMap::<String, Vec<u32>>::new();
     for (at, source) in (0..).zip(all).filter_map(|(at, it)| Some((at, it.source.clone()?))) {
         sources.entry(source).or_default().push(at);
     }
-    let sources = sources.into_iter().map(|(queue, handouts)| Detail::Source { queue, handouts });
-    let repeated = all.iter().any(|it| it.is_repeated).then_some(Detail::Repeated);
+    let sources =
+        sources.into_iter().map(|(queue, handouts)| OutcomeDetail::Source { queue, handouts });
+    let repeated = all.iter().any(|it| it.is_repeated).then_some(OutcomeDetail::Repeated);
     repeated.into_iter().chain(sources).collect()
 }
 
@@ -88,9 +89,12 @@ fn receive_outcome(all: &[Received]) -> Outcome {
     Outcome::Received { token, until, handouts }
 }
 
-fn reply(result: Result<Outcome, QueueError>, details: &[Detail]) -> Result<Reply, CallError> {
+fn reply(
+    result: Result<Outcome, QueueError>,
+    details: &[OutcomeDetail],
+) -> Result<Reply, CallError> {
     match result {
-        Ok(outcome) => Ok(outcome.to_reply_with(details)),
+        Ok(outcome) => Ok(outcome.to_reply_with_details(details)),
         Err(QueueError::Refused { refusal, .. }) => Ok(Outcome::Refused(refusal).to_reply()),
         Err(QueueError::Full(full)) => Ok(Outcome::Full(full).to_reply()),
         Err(QueueError::TooOld) => Ok(Reply::Invalid(Invalid::Undecodable)),

@@ -15,7 +15,7 @@ const PAGE_MAX: u32 = 4_096;
 pub(crate) const LIST_ALL_QUEUES: Query = Query::List { after: None, max: PAGE_MAX };
 
 /// A node's replies to [`LIST_ALL_QUEUES`] and to its [`browse_queries`].
-pub(crate) type Contents = Vec<(Query, Reply)>;
+pub(crate) type QueueContentReplies = Vec<(Query, Reply)>;
 
 /// The queries that browse each queue in the reply to [`LIST_ALL_QUEUES`], and each reorder buffer that may contain messages.
 pub(crate) fn browse_queries(listed: &Reply) -> Vec<Query> {
@@ -27,7 +27,7 @@ pub(crate) fn browse_queries(listed: &Reply) -> Vec<Query> {
 }
 
 /// Answers a query from a node's recorded contents. A queue that the node did not list counts as empty.
-pub(crate) fn look_up(contents: &Contents, query: &Query) -> Reply {
+pub(crate) fn look_up(contents: &QueueContentReplies, query: &Query) -> Reply {
     let known = contents.iter().find(|(asked, _)| asked == query);
     known.map_or(Reply::Browsed(Vec::new()), |(_, reply)| reply.clone())
 }

@@ -3,10 +3,10 @@
 //! Owns the layout: the time, a column for each node, the term and the commit index of the node that the line is about,
 //! and then what happened to nodes, what was broken, and what clients did, each further to the right. Messages are left
 //! out; consecutive commits and client operations are collapsed into one line. Lines have at most 120 characters. Next:
-//! [`Sign`] for what the symbols mean.
+//! [`NodeEventKind`] for what the symbols mean.
 
 use crate::trace::step::seconds;
-use crate::trace::{LineSink, NodeState, Party, Role, Sign, Step, What};
+use crate::trace::{LineSink, NodeEventKind, NodeState, Party, Role, Step, TraceEventKind};
 
 /// Maximum length of a line, in characters.
 const LINE_CHARS_MAX: usize = 120;
@@ -46,15 +46,18 @@ struct RoutineEvent {
 }
 
 /// Prints a compact log as the steps of a run come in.
-pub struct Compact {
+pub struct CompactLogPrinter {
     lanes: Vec<NodeColumn>,
     /// Major events at the current simulated time, buffered until the trace reports the node's resulting state.
-    turns: Vec<(u64, u64, Sign, String)>,
+    turns: Vec<(u64, u64, NodeEventKind, String)>,
     routine: Vec<RoutineEvent>,
     lines: LineSink,
 }
 
-impl Compact {
+#[doc(hidden)]
+pub use CompactLogPrinter as Compact;
+
+impl CompactLogPrinter {
     /// A log of `machines` nodes, which begins with its legend.
     #[must_use]
     pub fn new(machines: u64, mut lines: LineSink) -> Self {
@@ -79,30 +82,30 @@ impl Compact {
             self.print_major_events();
         }
         match (what, who) {
-            (What::Turn(sign, words), Party::Node(node)) => {
+            (TraceEventKind::Turn(sign, words), Party::Node(node)) => {
                 self.print_routine_events();
                 self.turns.push((at_us, node, sign, words));
             }
-            (What::State(state), Party::Node(node)) => self.on_state(at_us, node, state),
-            (What::Fault(words) | What::Words(words), who) => {
+            (TraceEventKind::State(state), Party::Node(node)) => self.on_state(at_us, node, state),
+            (TraceEventKind::Fault(words) | TraceEventKind::Words(words), who) => {
                 self.print_routine_events();
                 self.print_major_events();
                 self.print(at_us, &who, None, &words);
             }
-            (What::Asks { operation, what }, who) => {
+            (TraceEventKind::Asks { operation, what }, who) => {
                 let what = format!("#{operation} {what}");
                 self.add_routine_event(RoutineEvent { at_us, who, what, is_answer: false });
             }
-            (What::IsTold { operation, what }, who) => {
+            (TraceEventKind::IsTold { operation, what }, who) => {
                 let what = format!("#{operation} = {what}");
                 self.add_routine_event(RoutineEvent { at_us, who, what, is_answer: true });
             }
             (
-                What::Turn(..)
-                | What::State(_)
-                | What::Applies(_)
-                | What::Sends { .. }
-                | What::Hears { .. },
+                TraceEventKind::Turn(..)
+                | TraceEventKind::State(_)
+                | TraceEventKind::Applies(_)
+                | TraceEventKind::Sends { .. }
+                | TraceEventKind::Hears { .. },
                 _,
             ) => {}
         }
@@ -136,9 +139,9 @@ impl Compact {
         for (at_us, node, sign, words) in std::mem::take(&mut self.turns) {
             let lane = self.column_mut(node);
             match sign {
-                Sign::Pauses => lane.is_paused = true,
-                Sign::Resumes | Sign::Starts => lane.is_paused = false,
-                Sign::Crashes | Sign::Refuses => lane.state.role = Role::Down,
+                NodeEventKind::Pauses => lane.is_paused = true,
+                NodeEventKind::Resumes | NodeEventKind::Starts => lane.is_paused = false,
+                NodeEventKind::Crashes | NodeEventKind::Refuses => lane.state.role = Role::Down,
                 _ => {}
             }
             self.print(at_us, &Party::Node(node), Some(sign), &words);
@@ -151,15 +154,18 @@ impl Compact {
         let Some(last) = routine.last() else { return };
         if routine.len() <= UNFOLDED_EVENTS_MAX {
             for RoutineEvent { at_us, who, what, .. } in &routine {
-                let sign = matches!(who, Party::Node(_)).then_some(Sign::Commits);
+                let sign = matches!(who, Party::Node(_)).then_some(NodeEventKind::Commits);
                 self.print(*at_us, who, sign, what);
             }
             return;
         }
         let has_committed = |node: u64| routine.iter().any(|one| one.who == Party::Node(node));
         let columns = |(node, lane): (u64, &NodeColumn)| {
-            let sign =
-                if has_committed(node) { Sign::Commits.meaning().0 } else { lane.idle_symbol() };
+            let sign = if has_committed(node) {
+                NodeEventKind::Commits.meaning().0
+            } else {
+                lane.idle_symbol()
+            };
             format!("{sign:>3}")
         };
         let columns: String = (1..).zip(&self.lanes).map(columns).collect();
@@ -178,7 +184,7 @@ impl Compact {
         self.emit_line(&line);
     }
 
-    fn print(&mut self, at_us: u64, who: &Party, sign: Option<Sign>, words: &str) {
+    fn print(&mut self, at_us: u64, who: &Party, sign: Option<NodeEventKind>, words: &str) {
         let (node, indent, name) = match who {
             Party::Node(node) => (*node, 0, String::new()),
             Party::World => (0, INDENT, String::new()),
@@ -211,7 +217,7 @@ impl Compact {
     }
 }
 
-impl Drop for Compact {
+impl Drop for CompactLogPrinter {
     /// Prints the buffered events, because a run may end at any step.
     fn drop(&mut self) {
         self.print_routine_events();
@@ -225,7 +231,8 @@ fn term_and_commit(state: &NodeState) -> String {
 
 /// The lines of the legend, which explains the symbols.
 fn legend() -> Vec<String> {
-    let signs = Sign::ALL.map(Sign::meaning).map(|(sign, what)| format!("{sign} {what}"));
+    let signs =
+        NodeEventKind::ALL.map(NodeEventKind::meaning).map(|(sign, what)| format!("{sign} {what}"));
     let lines = ["┃ leads", "│ follows", "┆ wants to lead", ". stands still"].map(str::to_owned);
     let others = ["* something else", "... things that went well"].map(str::to_owned);
     let mut legend = vec![String::new()];
@@ -247,10 +254,10 @@ mod tests {
     use super::*;
     use std::sync::mpsc;
 
-    fn log(steps: Vec<(u64, Party, What)>) -> Vec<String> {
+    fn log(steps: Vec<(u64, Party, TraceEventKind)>) -> Vec<String> {
         let (sink, lines) = mpsc::channel();
         let sink = move |line: &str| sink.send(line.to_owned()).expect("the test reads");
-        let mut compact = Compact::new(3, Box::new(sink));
+        let mut compact = CompactLogPrinter::new(3, Box::new(sink));
         for (at_us, who, what) in steps {
             compact.read(Step { at_us, who, role: ' ', what });
         }
@@ -260,17 +267,21 @@ mod tests {
         lines[head..].to_vec()
     }
 
-    fn state(role: Role, term: u64, commit: u64) -> What {
-        What::State(NodeState { role, term, commit, life: 1, ..NodeState::default() })
+    fn state(role: Role, term: u64, commit: u64) -> TraceEventKind {
+        TraceEventKind::State(NodeState { role, term, commit, life: 1, ..NodeState::default() })
     }
 
     #[test]
     fn a_turning_point_stands_in_the_column_of_its_node_with_the_numbers_of_that_instant() {
         let lines = log(vec![
             (1, Party::Node(1), state(Role::Follower, 1, 0)),
-            (2, Party::Node(2), What::Turn(Sign::Leads, "is elected".to_owned())),
+            (
+                2,
+                Party::Node(2),
+                TraceEventKind::Turn(NodeEventKind::Leads, "is elected".to_owned()),
+            ),
             (2, Party::Node(2), state(Role::Leader, 4, 7)),
-            (9, Party::World, What::Fault("heal".to_owned())),
+            (9, Party::World, TraceEventKind::Fault("heal".to_owned())),
         ]);
         assert_eq!(lines[0], "   0.000002   │  L     t4 c7      is elected");
         assert!(
@@ -284,7 +295,7 @@ mod tests {
         let mut steps = vec![(0, Party::Node(1), state(Role::Leader, 1, 0))];
         for operation in 0..40 {
             let (at_us, what) = (10 * operation as u64, "send".to_owned());
-            steps.push((at_us, Party::Client(1), What::Asks { operation, what }));
+            steps.push((at_us, Party::Client(1), TraceEventKind::Asks { operation, what }));
             steps.push((at_us, Party::Node(1), state(Role::Leader, 1, at_us + 1)));
         }
         let lines = log(steps);
@@ -295,7 +306,7 @@ mod tests {
     #[test]
     fn no_line_is_wider_than_a_terminal() {
         let long = "long ".repeat(100);
-        let lines = log(vec![(1, Party::Client(3), What::Words(long))]);
+        let lines = log(vec![(1, Party::Client(3), TraceEventKind::Words(long))]);
         assert_eq!(lines[0].chars().count(), LINE_CHARS_MAX);
         assert!(legend().iter().all(|line| line.chars().count() <= LINE_CHARS_MAX));
     }

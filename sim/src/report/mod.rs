@@ -10,14 +10,17 @@ pub mod recording;
 use crate::outcome::{Outcome, Verdict};
 use crate::scenario::Scenario;
 use crate::sweep;
-use crate::trace::{Sign, Step, Trace, What};
+use crate::trace::{NodeEventKind, Step, Trace, TraceEventKind};
 use page::{Caption, page};
 use recording::Recording;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 /// A function that runs a scenario and writes to the given trace.
-pub type Traced = fn(&Scenario, Trace) -> Outcome;
+pub type TracedRunner = fn(&Scenario, Trace) -> Outcome;
+
+#[doc(hidden)]
+pub use TracedRunner as Traced;
 
 /// If no rule was violated, the report focuses on the moment this many microseconds after the last election.
 const FOCUS_AFTER_ELECTION_US: u64 = 20_000;
@@ -28,11 +31,11 @@ const FOCUS_AFTER_ELECTION_US: u64 = 20_000;
 /// # Panics
 /// If a reader of the trace panics.
 #[must_use]
-pub fn report(scenario: &Scenario, caption: &Caption, traced: Traced) -> (Outcome, String) {
+pub fn report(scenario: &Scenario, caption: &Caption, traced: TracedRunner) -> (Outcome, String) {
     let elected_us = Arc::new(AtomicU64::new(0));
     let reader = elected_us.clone();
     let first = run(scenario, traced, move |step| {
-        if matches!(step.what, What::Turn(Sign::Leads, _)) {
+        if matches!(step.what, TraceEventKind::Turn(NodeEventKind::Leads, _)) {
             reader.store(step.at_us, Ordering::Relaxed);
         }
     });
@@ -54,7 +57,11 @@ pub fn report(scenario: &Scenario, caption: &Caption, traced: Traced) -> (Outcom
     (outcome, page)
 }
 
-fn run(scenario: &Scenario, traced: Traced, reader: impl FnMut(Step) + Send + 'static) -> Outcome {
+fn run(
+    scenario: &Scenario,
+    traced: TracedRunner,
+    reader: impl FnMut(Step) + Send + 'static,
+) -> Outcome {
     sweep::outcome_catching_panic(scenario.seed, || {
         traced(scenario, Trace::read_by(Box::new(reader)))
     })

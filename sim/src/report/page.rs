@@ -5,7 +5,7 @@
 
 use super::recording::Recording;
 use crate::outcome::{Outcome, Verdict};
-use crate::trace::Sign;
+use crate::trace::NodeEventKind;
 use serde::Serialize;
 use serde_json::json;
 
@@ -36,7 +36,7 @@ pub fn page(caption: &Caption, outcome: &Outcome, mut recording: Recording) -> S
         Verdict::Crash { message } => (outcome.verdict.oracle(), message.clone(), None, Vec::new()),
     };
     recording.choose_operations(&about);
-    let signs: Vec<_> = Sign::ALL
+    let signs: Vec<_> = NodeEventKind::ALL
         .iter()
         .map(|sign| json!({ "name": sign, "letter": sign.meaning().0, "means": sign.meaning().1 }))
         .collect();
@@ -54,12 +54,12 @@ pub fn page(caption: &Caption, outcome: &Outcome, mut recording: Recording) -> S
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::trace::{Party, Step, What};
+    use crate::trace::{Party, Step, TraceEventKind};
 
     #[test]
     fn nothing_that_a_run_says_is_markup() {
         let mut recording = Recording::new(1, 0);
-        let what = What::Words("</script><script>alert(1)</script>".to_owned());
+        let what = TraceEventKind::Words("</script><script>alert(1)</script>".to_owned());
         recording.read(Step { at_us: 0, who: Party::Program("<b>".to_owned()), role: ' ', what });
         let outcome = Outcome::crashed(1, "<img src=x>".to_owned());
         let (name, replay) = ("<i>".to_owned(), String::new());

@@ -4,7 +4,7 @@
 //! about), and every message and state change in a window around it. Omitted items are counted. Next:
 //! [`page`](mod@super::page).
 
-use crate::trace::{NodeState, Party, Role, Sign, Step, What};
+use crate::trace::{NodeEventKind, NodeState, Party, Role, Step, TraceEventKind};
 use serde::Serialize;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -72,9 +72,11 @@ impl Recording {
     pub fn read(&mut self, step: Step) {
         self.end_us = step.at_us;
         match &step.what {
-            What::Applies(_) => return,
-            What::Turn(..) | What::Fault(_) => self.keep_major_event(step.clone()),
-            What::Asks { operation, what } => self.operations.push(Operation {
+            TraceEventKind::Applies(_) => return,
+            TraceEventKind::Turn(..) | TraceEventKind::Fault(_) => {
+                self.keep_major_event(step.clone())
+            }
+            TraceEventKind::Asks { operation, what } => self.operations.push(Operation {
                 operation: *operation,
                 who: step.who.clone(),
                 what: what.clone(),
@@ -82,14 +84,17 @@ impl Recording {
                 told_us: None,
                 answer: String::new(),
             }),
-            What::IsTold { operation, what } => {
+            TraceEventKind::IsTold { operation, what } => {
                 let place = self.operations.binary_search_by_key(operation, |one| one.operation);
                 if let Ok(place) = place {
                     let asked = &mut self.operations[place];
                     (asked.told_us, asked.answer) = (Some(step.at_us), what.clone());
                 }
             }
-            What::Words(_) | What::State(_) | What::Sends { .. } | What::Hears { .. } => {}
+            TraceEventKind::Words(_)
+            | TraceEventKind::State(_)
+            | TraceEventKind::Sends { .. }
+            | TraceEventKind::Hears { .. } => {}
         }
         if step.at_us > self.focus_us {
             if self.steps.len() == STEPS_MAX {
@@ -124,8 +129,10 @@ impl Recording {
             return;
         };
         match &step.what {
-            What::State(state) => *before = *state,
-            What::Turn(Sign::Crashes | Sign::Refuses, _) => before.role = Role::Down,
+            TraceEventKind::State(state) => *before = *state,
+            TraceEventKind::Turn(NodeEventKind::Crashes | NodeEventKind::Refuses, _) => {
+                before.role = Role::Down
+            }
             _ => {}
         }
     }
@@ -155,7 +162,7 @@ impl Recording {
 mod tests {
     use super::*;
 
-    fn step(at_us: u64, what: What) -> Step {
+    fn step(at_us: u64, what: TraceEventKind) -> Step {
         Step { at_us, who: Party::Node(1), role: 'F', what }
     }
 
@@ -165,7 +172,7 @@ mod tests {
         let mut recording = Recording::new(1, focus_us);
         for at_us in 0..100_000 {
             let state = NodeState { term: at_us, ..NodeState::default() };
-            recording.read(step(at_us, What::State(state)));
+            recording.read(step(at_us, TraceEventKind::State(state)));
         }
         let (first, last) = (&recording.steps[0], &recording.steps[recording.steps.len() - 1]);
         assert_eq!(first.at_us, focus_us + 1 - STEPS_BEFORE_FOCUS_MAX as u64);
@@ -178,9 +185,12 @@ mod tests {
     fn an_operation_that_a_violation_is_about_is_kept_however_long_ago_it_was() {
         let mut recording = Recording::new(1, u64::MAX);
         for operation in 0..2 * OPERATIONS_MAX {
-            let what = What::Asks { operation, what: String::new() };
+            let what = TraceEventKind::Asks { operation, what: String::new() };
             recording.read(step(operation as u64, what));
-            recording.read(step(operation as u64, What::IsTold { operation, what: String::new() }));
+            recording.read(step(
+                operation as u64,
+                TraceEventKind::IsTold { operation, what: String::new() },
+            ));
         }
         recording.choose_operations(&[3]);
         assert_eq!(recording.operations.len(), OPERATIONS_MAX);

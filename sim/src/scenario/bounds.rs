@@ -70,7 +70,7 @@ impl Scenario {
         // Never go below what the workload needs, so that callers can change a generated scenario's workload without
         // adjusting its lowered limits.
         LoweredBoundsGuard::new(self.lowered_bounds().filter_map(|(name, value)| {
-            bounds::named(name)
+            bounds::find_by_name(name)
                 .map(|bound| (bound.name, value.max(self.lowest_usable_value(bound))))
         }))
     }
@@ -101,7 +101,7 @@ impl Scenario {
     pub(super) fn check_bounds(&self) -> Result<(), ScenarioError> {
         for (name, value) in self.lowered_bounds() {
             let field = "the value of a lowered bound";
-            let Some(bound) = bounds::named(name) else {
+            let Some(bound) = bounds::find_by_name(name) else {
                 let range = "that of a bound whose name `sim run --coverage FILE` lists";
                 return Err(ScenarioError::Range { field, value, range });
             };
@@ -132,7 +132,7 @@ mod tests {
         scenario.lower_bound_to("DROPS_PER_ENTRY_MAX", 1);
         let lowered = scenario.apply_lowered_bounds();
         assert_eq!(bound.cap(5), 1);
-        assert!(engine::bound::lowered::reached().contains("DROPS_PER_ENTRY_MAX"));
+        assert!(engine::bound::lowered::reached_limit_names().contains("DROPS_PER_ENTRY_MAX"));
         drop(lowered);
         assert_eq!(bound.cap(5), 5);
     }

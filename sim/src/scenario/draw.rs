@@ -5,8 +5,8 @@
 //! progress. Never looks at the outcome of a run. Next: `plan` for the faults.
 
 use super::{
-    Admin, DiskSettings, EngineSettings, Mix, Network, Point, Points, PoorLink, Scenario, Shape,
-    Streams, Turns, Workload,
+    Admin, BuggifyPoint, DiskSettings, EngineSettings, EventLoopScheduling, InjectionPoints,
+    LatencyDistribution, Mix, Network, PoorLink, Scenario, TcpFaultSettings, Workload,
 };
 use crate::streams::Stream;
 
@@ -23,9 +23,9 @@ impl Scenario {
         let mut shape = Stream::new(seed, "shape");
         let nodes = [3, 3, 3, 3, 5, 5, 1, 2, 4][shape.weighted(&[4, 4, 4, 4, 3, 3, 1, 1, 1])];
         let faults_ms = shape.skewed(3_000, 20_000);
-        let engine = draw_engine(&mut Stream::new(seed, "engine settings"));
+        let engine = draw_engine_settings(&mut Stream::new(seed, "engine settings"));
         let (spares, admin) = draw_membership_churn(&mut Stream::new(seed, "churn"));
-        let turns = Turns {
+        let turns = EventLoopScheduling {
             delay_us_max: shape.pick(&[0, 5, 20, 20, 200, 2_000]),
             points: draw_injection_points(&mut Stream::new(seed, "injection points")),
         };
@@ -40,7 +40,7 @@ impl Scenario {
             workload: draw_workload(&mut Stream::new(seed, "workload settings")),
             admin,
             network: draw_network(&mut Stream::new(seed, "network settings")),
-            streams: Streams::draw(seed),
+            streams: TcpFaultSettings::draw(seed),
             disk: draw_disk(&mut Stream::new(seed, "disk settings")),
             turns,
             faults: Vec::new(),
@@ -258,7 +258,7 @@ fn draw_membership_churn(stream: &mut Stream) -> (u64, Admin) {
 
 /// A lease is safe as long as no two clocks differ in speed by more than this, in parts per million.
 const LEASE_DRIFT_PPM: u32 = 50_000;
-fn draw_engine(stream: &mut Stream) -> EngineSettings {
+fn draw_engine_settings(stream: &mut Stream) -> EngineSettings {
     let mut engine = EngineSettings::default();
     // Small limits are reached often, which exercises the code that handles them. Each is drawn independently.
     if stream.one_in(3) {
@@ -299,7 +299,11 @@ fn draw_network(stream: &mut Stream) -> Network {
         ..Network::default()
     };
     if network.latency_us_max <= NON_UNIFORM_LATENCY_US_MAX {
-        network.shape = stream.pick(&[Shape::Uniform, Shape::Exponential, Shape::Bimodal]);
+        network.shape = stream.pick(&[
+            LatencyDistribution::Uniform,
+            LatencyDistribution::Exponential,
+            LatencyDistribution::Bimodal,
+        ]);
     }
     stream.maybe_pick(2, &mut network.loss_ppm, &[1_000, 10_000, 50_000, 200_000]);
     stream.maybe_pick(2, &mut network.duplicate_ppm, &[1_000, 20_000, 200_000]);
@@ -331,18 +335,22 @@ fn draw_poor_link_faults(stream: &mut Stream, network: &mut Network) {
         stream.maybe_pick(3, &mut link.duplicate_ppm, &[20_000, 200_000, 700_000]);
         stream.maybe_pick(3, &mut link.straggler_ppm, &[10_000, 100_000, 700_000]);
         if network.latency_us_max <= NON_UNIFORM_LATENCY_US_MAX && stream.one_in(3) {
-            link.shape = Some(stream.pick(&[Shape::Uniform, Shape::Exponential, Shape::Bimodal]));
+            link.shape = Some(stream.pick(&[
+                LatencyDistribution::Uniform,
+                LatencyDistribution::Exponential,
+                LatencyDistribution::Bimodal,
+            ]));
         }
     }
 }
 
 /// In a third of all scenarios, enables a random subset of the injection points.
-fn draw_injection_points(stream: &mut Stream) -> Points {
+fn draw_injection_points(stream: &mut Stream) -> InjectionPoints {
     if !stream.one_in(3) {
-        return Points::default();
+        return InjectionPoints::default();
     }
-    let on = Point::ALL.into_iter().filter(|_| stream.one_in(2)).collect();
-    Points { ppm: stream.pick(&[10_000, 100_000, 300_000]), on }
+    let on = BuggifyPoint::ALL.into_iter().filter(|_| stream.one_in(2)).collect();
+    InjectionPoints { ppm: stream.pick(&[10_000, 100_000, 300_000]), on }
 }
 
 fn draw_disk(stream: &mut Stream) -> DiskSettings {
@@ -417,7 +425,7 @@ mod tests {
         assert!(three > 250, "{three} of 500 have three nodes");
         let calm = scenarios
             .iter()
-            .filter(|it| it.faults.iter().all(|timed| timed.fault.is_condition()))
+            .filter(|it| it.faults.iter().all(|timed| timed.fault.is_whole_run_setting()))
             .count();
         assert!(calm > 0, "some seeds break nothing");
     }
@@ -425,7 +433,7 @@ mod tests {
     #[test]
     fn each_injection_point_is_on_for_some_seeds_and_none_for_most() {
         let scenarios: Vec<Scenario> = (0..500).map(Scenario::from_seed).collect();
-        for point in Point::ALL {
+        for point in BuggifyPoint::ALL {
             let on = scenarios.iter().filter(|one| one.turns.points.ppm(point) > 0).count();
             assert!((25..250).contains(&on), "{point:?} is on for {on} of 500");
         }

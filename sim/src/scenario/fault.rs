@@ -95,7 +95,7 @@ pub enum Fault {
     /// are Raft's hardest case (§5.4.2, Figure 8).
     Ambush {
         /// The events that trigger the isolation of a leader, in order.
-        moments: Vec<Moment>,
+        moments: Vec<IsolationTrigger>,
         /// Whether, at each trigger, the followers also lose power and restart at once, while the network redelivers
         /// recent messages.
         blink: bool,
@@ -180,7 +180,7 @@ pub enum Fault {
     /// after a large jump of log time.
     DecideOnTime {
         /// What the operator asks for.
-        decision: Decision,
+        decision: LogTimeRemedy,
     },
     /// The wall clock jumps.
     ClockJump {
@@ -299,7 +299,7 @@ pub enum Fault {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
-pub enum Decision {
+pub enum LogTimeRemedy {
     /// Resume expiry, counting the jump of log time towards message age: messages that are now too old are dropped.
     Release,
     /// Resume expiry without counting the jump of log time: message ages restart at the end of the jump.
@@ -308,12 +308,12 @@ pub enum Decision {
     Step,
 }
 
-impl From<Decision> for TimeRequest {
-    fn from(decision: Decision) -> Self {
+impl From<LogTimeRemedy> for TimeRequest {
+    fn from(decision: LogTimeRemedy) -> Self {
         match decision {
-            Decision::Release => Self::Release,
-            Decision::Keep => Self::Keep,
-            Decision::Step => Self::Step,
+            LogTimeRemedy::Release => Self::Release,
+            LogTimeRemedy::Keep => Self::Keep,
+            LogTimeRemedy::Step => Self::Step,
         }
     }
 }
@@ -321,7 +321,7 @@ impl From<Decision> for TimeRequest {
 /// An event during a leader's term at which [`Fault::Ambush`] can isolate it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Moment {
+pub enum IsolationTrigger {
     /// A leader has just been elected.
     Elected,
     /// A leader other than the one that was isolated last has just committed something.
@@ -333,6 +333,9 @@ pub enum Moment {
     /// A leader has just told another node to take over the leadership.
     TransferBegun,
 }
+
+#[doc(hidden)]
+pub use IsolationTrigger as Moment;
 
 /// A fault that is applied to the current leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -415,7 +418,7 @@ impl Fault {
     /// Whether this is a condition (a setting listed among the faults): it applies to the whole run regardless of its
     /// time, and is never repaired. Runners read conditions when they start.
     #[must_use]
-    pub const fn is_condition(&self) -> bool {
+    pub const fn is_whole_run_setting(&self) -> bool {
         self.is_performance_setting() || matches!(self, Self::LowerBound { .. })
     }
 

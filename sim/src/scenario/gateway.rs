@@ -10,7 +10,7 @@ use crate::streams::Stream;
 /// Longest fault phase, in milliseconds.
 const FAULTS_MS_MAX: u64 = 10_000;
 /// Time before the first fault.
-const FAULT_FREE_START_MS: u64 = 1_000;
+const FAULT_FREE_WARMUP_MS: u64 = 1_000;
 /// Time allowed after the fault phase, in milliseconds: enough for reconnect backoffs, message delays and visibility
 /// timeouts to end, and for the queues to be drained.
 const CONVERGENCE_TIMEOUT_MS: u64 = 90_000;
@@ -85,8 +85,8 @@ impl Scenario {
         scenario.faults_ms = scenario.faults_ms.min(FAULTS_MS_MAX);
         scenario.faults.retain(|timed| !timed.fault.is_clock_fault());
         // Delay all faults, so that the queues are usually set up before the first.
-        scenario.faults.iter_mut().for_each(|timed| timed.at_ms += FAULT_FREE_START_MS);
-        scenario.faults_ms += FAULT_FREE_START_MS;
+        scenario.faults.iter_mut().for_each(|timed| timed.at_ms += FAULT_FREE_WARMUP_MS);
+        scenario.faults_ms += FAULT_FREE_WARMUP_MS;
         let (engine, usual) = (&mut scenario.engine, EngineSettings::default());
         engine.body_bytes_max = usual.body_bytes_max;
         engine.dedup_window_millis = usual.dedup_window_millis;
@@ -174,7 +174,7 @@ mod tests {
         let is_orderly =
             |it: &TimedFault| matches!(it.fault, Fault::Stop { .. } | Fault::Restart { .. });
         let has_only_stops = |it: &&Scenario| {
-            let mut faults = it.faults.iter().filter(|timed| !timed.fault.is_condition());
+            let mut faults = it.faults.iter().filter(|timed| !timed.fault.is_whole_run_setting());
             faults.clone().next().is_some() && faults.all(is_orderly)
         };
         let count = scenarios.iter().filter(has_only_stops).count();

@@ -2,7 +2,7 @@
 //!
 //! Next: `oracle::true_spans` for the rules.
 
-use super::{Decision, Fault, Network, Scenario, TimedFault, Workload};
+use super::{Fault, LogTimeRemedy, Network, Scenario, TimedFault, Workload};
 use crate::streams::Stream;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -37,7 +37,7 @@ impl Scenario {
                 self.draw_wrong_time(stream, servers, true)
             }
             2 => self.draw_outage(stream),
-            _ => self.draw_late_entry(stream),
+            _ => self.draw_delayed_commit_faults(stream),
         };
         let timed = |(after_ms, fault)| TimedFault { at_ms: at_ms + after_ms, fault };
         self.faults.extend(steps.into_iter().map(timed));
@@ -48,7 +48,7 @@ impl Scenario {
     /// Removes all other faults and configures queues often: a time jump has visible effects only in a working cluster
     /// whose messages have an age limit.
     fn remove_other_faults(&mut self) {
-        self.faults.retain(|timed| timed.fault.is_condition());
+        self.faults.retain(|timed| timed.fault.is_whole_run_setting());
         (self.faults_ms, self.network) = (FAULTS_MS_MIN, Network::default());
         self.engine.election_timeout_ms = 150;
         self.engine.heartbeat_interval_ms = 30;
@@ -71,7 +71,8 @@ impl Scenario {
         steps.extend(self.restarts(stream));
         let right_ms = stream.between(2_000, 3_500);
         steps.push((right_ms, Fault::WrongTime { servers, walls, by_ms: 0 }));
-        let decision = stream.pick(&[Decision::Step, Decision::Step, Decision::Keep]);
+        let decision =
+            stream.pick(&[LogTimeRemedy::Step, LogTimeRemedy::Step, LogTimeRemedy::Keep]);
         steps.push((right_ms + stream.between(0, 2_400), Fault::DecideOnTime { decision }));
         steps
     }
@@ -79,14 +80,15 @@ impl Scenario {
     fn draw_outage(&self, stream: &mut Stream) -> Vec<(u64, Fault)> {
         let mut steps = vec![(0, Fault::Outage { for_ms: stream.skewed(HOUR_MS, 400 * DAY_MS) })];
         steps.extend(self.restarts(stream));
-        let decision = stream.pick(&[Decision::Release, Decision::Release, Decision::Keep]);
+        let decision =
+            stream.pick(&[LogTimeRemedy::Release, LogTimeRemedy::Release, LogTimeRemedy::Keep]);
         steps.push((stream.between(1_500, 5_000), Fault::DecideOnTime { decision }));
         steps
     }
 
     /// Pauses all nodes but one while entries arrive. The remaining node, perhaps the leader, is killed before they
     /// resume.
-    fn draw_late_entry(&self, stream: &mut Stream) -> Vec<(u64, Fault)> {
+    fn draw_delayed_commit_faults(&self, stream: &mut Stream) -> Vec<(u64, Fault)> {
         let (node, for_ms) = (stream.between(1, self.nodes), stream.between(1_500, 4_000));
         let mut steps = vec![(80, Fault::Kill { node }), (for_ms + 1_500, Fault::Restart { node })];
         for node in (1..=self.machines()).filter(|other| *other != node) {

@@ -25,7 +25,7 @@ enum VersionMix {
 impl Scenario {
     fn version_mix(&self) -> VersionMix {
         // Older builds cannot cope with links of high latency or low bandwidth.
-        if self.performance_model().is_on() {
+        if self.performance_model().is_enabled() {
             return VersionMix::New;
         }
         match Stream::new(self.seed, "builds").weighted(&[10, 3, 5, 2]) {

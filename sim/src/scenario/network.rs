@@ -16,7 +16,7 @@ pub struct Network {
     /// Highest ordinary latency. If it is above the lowest, messages get reordered.
     pub latency_us_max: u64,
     /// The latency distribution; some shapes exceed `latency_us_max`.
-    pub shape: Shape,
+    pub shape: LatencyDistribution,
     /// Probability that a message is lost, in parts per million.
     pub loss_ppm: u32,
     /// Probability that a message comes twice.
@@ -35,7 +35,7 @@ pub struct Network {
 /// A latency distribution.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Shape {
+pub enum LatencyDistribution {
     /// Uniform between the lowest and the highest latency.
     #[default]
     Uniform,
@@ -46,6 +46,9 @@ pub enum Shape {
     /// retransmission.
     Bimodal,
 }
+
+#[doc(hidden)]
+pub use LatencyDistribution as Shape;
 
 /// A link that is worse than the others, in one direction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -67,7 +70,7 @@ pub struct PoorLink {
     pub straggler_ppm: u32,
     /// The link's latency distribution, if it differs from the network's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub shape: Option<Shape>,
+    pub shape: Option<LatencyDistribution>,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde asks it so")]
@@ -94,7 +97,7 @@ impl Default for Network {
         Self {
             latency_us_min: 100,
             latency_us_max: 1_000,
-            shape: Shape::Uniform,
+            shape: LatencyDistribution::Uniform,
             loss_ppm: 0,
             duplicate_ppm: 0,
             straggler_ppm: 0,
@@ -112,18 +115,18 @@ impl Network {
         poor.map_or(1, |link| link.slower) * self.draw_base_latency_us(shape, stream)
     }
 
-    fn draw_base_latency_us(&self, shape: Shape, stream: &mut Stream) -> u64 {
+    fn draw_base_latency_us(&self, shape: LatencyDistribution, stream: &mut Stream) -> u64 {
         let (min, max) = (self.latency_us_min, self.latency_us_max);
         match shape {
-            Shape::Uniform => stream.between(min, max),
-            Shape::Exponential => {
+            LatencyDistribution::Uniform => stream.between(min, max),
+            LatencyDistribution::Exponential => {
                 // Integer arithmetic, because floating-point logarithms may differ between machines.
                 let quarter = (max - min).div_ceil(4);
                 let quarters = u64::from(stream.next_u64().leading_zeros());
                 min + quarters * quarter + stream.between(0, quarter)
             }
-            Shape::Bimodal if stream.one_in(16) => stream.between(10 * max, 20 * max),
-            Shape::Bimodal => stream.between(min, max),
+            LatencyDistribution::Bimodal if stream.one_in(16) => stream.between(10 * max, 20 * max),
+            LatencyDistribution::Bimodal => stream.between(min, max),
         }
     }
 
@@ -131,7 +134,9 @@ impl Network {
     /// others.
     #[must_use]
     pub fn is_uneven(&self) -> bool {
-        self.shape != Shape::Uniform || self.straggler_ppm > 0 || !self.poor_links.is_empty()
+        self.shape != LatencyDistribution::Uniform
+            || self.straggler_ppm > 0
+            || !self.poor_links.is_empty()
     }
 
     /// The extra latency and faults of the link from `from` to `to`, if it is worse than the others.
@@ -147,7 +152,7 @@ mod tests {
 
     #[test]
     fn half_of_exponential_ways_are_short_and_few_are_beyond_the_longest() {
-        let network = Network { shape: Shape::Exponential, ..Network::default() };
+        let network = Network { shape: LatencyDistribution::Exponential, ..Network::default() };
         let mut stream = Stream::new(1, "test");
         let ways: Vec<u64> = (0..10_000).map(|_| network.draw_way_us(None, &mut stream)).collect();
         assert!(ways.iter().all(|way_us| *way_us >= 100));
@@ -159,7 +164,7 @@ mod tests {
 
     #[test]
     fn one_bimodal_way_in_sixteen_is_slow_and_none_is_in_between() {
-        let network = Network { shape: Shape::Bimodal, ..Network::default() };
+        let network = Network { shape: LatencyDistribution::Bimodal, ..Network::default() };
         let mut stream = Stream::new(1, "test");
         let ways: Vec<u64> = (0..10_000).map(|_| network.draw_way_us(None, &mut stream)).collect();
         let slow = ways.iter().filter(|way_us| **way_us >= 10_000).count();
@@ -169,8 +174,12 @@ mod tests {
 
     #[test]
     fn a_poor_link_spreads_its_ways_as_it_says() {
-        let network = Network { shape: Shape::Exponential, ..Network::default() };
-        let poor = PoorLink { slower: 10, shape: Some(Shape::Uniform), ..PoorLink::calm(1, 2) };
+        let network = Network { shape: LatencyDistribution::Exponential, ..Network::default() };
+        let poor = PoorLink {
+            slower: 10,
+            shape: Some(LatencyDistribution::Uniform),
+            ..PoorLink::calm(1, 2)
+        };
         let mut stream = Stream::new(1, "test");
         let mut longest_us =
             |poor| (0..1_000).map(|_| network.draw_way_us(poor, &mut stream)).max();

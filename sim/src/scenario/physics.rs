@@ -10,7 +10,10 @@ mod draw;
 pub use draw::PERFORMANCE_MODEL_SEEDS;
 pub(super) use draw::has_performance_model;
 
-use super::{DiskSettings, EngineSettings, Fault, LeaderFault, Scenario, Shape, Streams};
+use super::{
+    DiskSettings, EngineSettings, Fault, LatencyDistribution, LeaderFault, Scenario,
+    TcpFaultSettings,
+};
 
 /// The longest latency of the network, disks and event loops that does not count as a fault, in microseconds.
 const HEALTHY_LATENCY_US_MAX: u64 = 1_000;
@@ -29,8 +32,8 @@ impl Link {
     }
 
     /// The time to transmit `bytes` over this link, in microseconds.
-    pub(crate) fn busy_us(self, bytes: u64) -> u64 {
-        crate::wire::busy_us(bytes, self.bytes_per_second)
+    pub(crate) fn transfer_time_us(self, bytes: u64) -> u64 {
+        crate::wire::transfer_time_us(bytes, self.bytes_per_second)
     }
 }
 
@@ -47,7 +50,7 @@ pub(crate) struct PerformanceModel {
 }
 
 impl PerformanceModel {
-    pub(crate) fn is_on(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         *self != Self::default()
     }
 
@@ -96,7 +99,7 @@ impl Scenario {
     pub(crate) fn has_adaptive_timeout(&self) -> bool {
         let is_set =
             self.engine.election_timeout_ms != EngineSettings::default().election_timeout_ms;
-        self.performance_model().is_on() && !is_set
+        self.performance_model().is_enabled() && !is_set
     }
 
     /// Whether the scenario simulates link, disk or CPU speeds ([`PerformanceModel`]), and its only faults are process
@@ -112,8 +115,8 @@ impl Scenario {
                     | Fault::StrikeLeader { blow: LeaderFault::Kill | LeaderFault::Crash, .. }
             )
         };
-        self.performance_model().is_on()
-            && self.faults.iter().all(|it| it.fault.is_condition() || is_restart(&it.fault))
+        self.performance_model().is_enabled()
+            && self.faults.iter().all(|it| it.fault.is_whole_run_setting() || is_restart(&it.fault))
             && self.is_network_healthy()
             && self.are_machines_healthy()
             && self.has_default_cluster_settings()
@@ -122,16 +125,18 @@ impl Scenario {
     /// Whether the scenario simulates link, disk or CPU speeds ([`PerformanceModel`]), and has no faults at all.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn is_faultless(&self) -> bool {
-        self.has_only_restart_faults() && self.faults.iter().all(|timed| timed.fault.is_condition())
+        self.has_only_restart_faults()
+            && self.faults.iter().all(|timed| timed.fault.is_whole_run_setting())
     }
 
     fn is_network_healthy(&self) -> bool {
         let network = &self.network;
         (network.loss_ppm, network.duplicate_ppm, network.straggler_ppm) == (0, 0, 0)
-            && network.shape == Shape::Uniform
+            && network.shape == LatencyDistribution::Uniform
             && network.latency_us_max <= HEALTHY_LATENCY_US_MAX
             && network.poor_links.is_empty()
-            && Streams { cut_ppm: 0, ..self.streams.clone() } == Streams::default()
+            && TcpFaultSettings { cut_ppm: 0, ..self.streams.clone() }
+                == TcpFaultSettings::default()
             && self.tape.as_ref().is_none_or(|tape| tape.messages.is_empty())
     }
 

@@ -3,7 +3,7 @@
 //! Owns the classes of faults, of which each seed draws its own subset, and the patterns in which they come. Settings
 //! are generated in `draw`. Next: `fault` for what each fault is.
 
-use super::{Fault, LeaderFault, Moment, Scenario, TimedFault};
+use super::{Fault, IsolationTrigger, LeaderFault, Scenario, TimedFault};
 use crate::damage::Decay;
 use crate::streams::Stream;
 
@@ -126,7 +126,7 @@ impl FaultPlan {
         let mut at_ms = 3 * timeout_ms;
         while at_ms < self.end_ms {
             self.add(at_ms, Fault::Heal);
-            let moments = vec![Moment::TransferBegun];
+            let moments = vec![IsolationTrigger::TransferBegun];
             self.add(at_ms, Fault::Ambush { moments, blink: false });
             at_ms += timeout_ms * self.stream.between(3, 6);
         }
@@ -272,7 +272,11 @@ impl FaultPlan {
     }
 
     fn draw_isolation_at_event(&mut self, FaultEpisode { at_ms, until_ms, .. }: FaultEpisode) {
-        let moments = [Moment::JointEntered, Moment::SnapshotSent, Moment::TransferBegun];
+        let moments = [
+            IsolationTrigger::JointEntered,
+            IsolationTrigger::SnapshotSent,
+            IsolationTrigger::TransferBegun,
+        ];
         let moments = vec![self.stream.pick(&moments)];
         let blink = self.stream.one_in(2);
         self.add(at_ms, Fault::Ambush { moments, blink });
@@ -312,13 +316,18 @@ impl FaultPlan {
     /// Schedules the isolation of successive leaders, each just after it is elected or commits an entry.
     fn draw_leader_isolations(&mut self, FaultEpisode { at_ms, .. }: FaultEpisode) {
         let count = self.stream.between(4, 12);
-        let of_changes = [Moment::JointEntered, Moment::SnapshotSent, Moment::TransferBegun];
-        let of_leaders = [Moment::Elected, Moment::Elected, Moment::Committed];
+        let of_changes = [
+            IsolationTrigger::JointEntered,
+            IsolationTrigger::SnapshotSent,
+            IsolationTrigger::TransferBegun,
+        ];
+        let of_leaders =
+            [IsolationTrigger::Elected, IsolationTrigger::Elected, IsolationTrigger::Committed];
         let moments = (0..count).map(|_| {
             let is_of_change = self.has_churn && self.stream.one_in(2);
             self.stream.pick(if is_of_change { &of_changes } else { &of_leaders })
         });
-        let moments: Vec<Moment> = moments.collect();
+        let moments: Vec<IsolationTrigger> = moments.collect();
         let blink = self.stream.one_in(2);
         self.add(at_ms, Fault::Ambush { moments, blink });
         self.add(at_ms + count * 4 * self.election_timeout_ms, Fault::Heal);

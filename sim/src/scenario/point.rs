@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// A legal but rare behaviour of a node's event loop or disk, which a scenario can make frequent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Point {
+pub enum BuggifyPoint {
     /// An event-loop iteration handles only one input; the others wait for the next iteration.
     OneInputATurn,
     /// The inputs of an event-loop iteration are handled in random order.
@@ -24,7 +24,10 @@ pub enum Point {
     TurnForNothing,
 }
 
-impl Point {
+#[doc(hidden)]
+pub use BuggifyPoint as Point;
+
+impl BuggifyPoint {
     /// All injection points.
     pub const ALL: [Self; 6] = [
         Self::OneInputATurn,
@@ -39,17 +42,20 @@ impl Point {
 /// Which injection points are on in a run.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Points {
+pub struct InjectionPoints {
     /// Probability that an enabled point fires when a node reaches it, in parts per million.
     pub ppm: u32,
     /// The enabled points.
-    pub on: Vec<Point>,
+    pub on: Vec<BuggifyPoint>,
 }
 
-impl Points {
+#[doc(hidden)]
+pub use InjectionPoints as Points;
+
+impl InjectionPoints {
     /// The probability of a point, in parts per million.
     #[must_use]
-    pub fn ppm(&self, point: Point) -> u32 {
+    pub fn ppm(&self, point: BuggifyPoint) -> u32 {
         if self.on.contains(&point) { self.ppm } else { 0 }
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// TCP faults in the fault phase; none by default. Probabilities are per read, in parts per million.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Streams {
+pub struct TcpFaultSettings {
     /// Probability that the bytes of a read are forwarded as two fragments, split at a random offset. Also applies
     /// after the fault phase.
     pub cut_ppm: u32,
@@ -26,7 +26,10 @@ pub struct Streams {
     pub window_bytes: usize,
 }
 
-impl Streams {
+#[doc(hidden)]
+pub use TcpFaultSettings as Streams;
+
+impl TcpFaultSettings {
     /// Whether any TCP fault is enabled.
     #[must_use]
     pub fn are_rough(&self) -> bool {
@@ -78,8 +81,8 @@ mod tests {
 
     #[test]
     fn bits_flip_at_the_rate_and_never_without_one() {
-        let [calm, flipping] =
-            [0, 50_000].map(|flip_ppm| Streams { flip_ppm, ..Streams::default() });
+        let [calm, flipping] = [0, 50_000]
+            .map(|flip_ppm| TcpFaultSettings { flip_ppm, ..TcpFaultSettings::default() });
         let mut stream = Stream::new(1, "test");
         let mut flipped = 0;
         for _ in 0..10_000 {
@@ -95,7 +98,7 @@ mod tests {
 
     #[test]
     fn some_seeds_flip_bits_beside_rough_connections_and_some_without() {
-        let drawn: Vec<Streams> = (0..600).map(Streams::draw).collect();
+        let drawn: Vec<TcpFaultSettings> = (0..600).map(TcpFaultSettings::draw).collect();
         let (rough, smooth): (Vec<_>, Vec<_>) =
             drawn.iter().filter(|streams| streams.flip_ppm > 0).partition(|it| it.cut_ppm > 0);
         assert!((10..60).contains(&rough.len()), "{}", rough.len());

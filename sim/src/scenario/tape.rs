@@ -48,8 +48,16 @@ pub(crate) mod task;
 
 pub use crash::Crash;
 pub use damage::Damage;
-pub use message::{Address, Fate, Kind, MessageFate, MessageName};
-pub use operation::{Deed, Operation, Place, Stall, TimedDeed};
+#[doc(hidden)]
+pub use message::Fate;
+pub use message::{Address, Kind, MessageDeliveryDelays, MessageFate, MessageName};
+#[doc(hidden)]
+pub use operation::Deed;
+#[doc(hidden)]
+pub use operation::Place;
+#[doc(hidden)]
+pub use operation::TimedDeed;
+pub use operation::{Operation, OperatorAction, ReadTarget, Stall, TimedAdminAction};
 
 use crate::line_parser::lines;
 use serde::{Deserialize, Serialize};
@@ -64,7 +72,7 @@ pub struct Tape {
     pub operations: Vec<Operation>,
     /// The operator's requests, sorted by time.
     #[serde(with = "lines", skip_serializing_if = "Vec::is_empty")]
-    pub deeds: Vec<TimedDeed>,
+    pub deeds: Vec<TimedAdminAction>,
     /// Network messages that are lost, delayed or duplicated.
     #[serde(with = "lines", skip_serializing_if = "Vec::is_empty")]
     pub messages: Vec<MessageFate>,

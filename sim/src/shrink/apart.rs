@@ -4,7 +4,7 @@
 //! no rules: a run without a result becomes a [`Verdict::Crash`] with the reason.
 
 use super::Runner;
-use crate::outcome::{Counts, Outcome, Verdict};
+use crate::outcome::{Outcome, RunStats, Verdict};
 use crate::scenario::Scenario;
 use crate::sweep::run_guarded;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -17,17 +17,20 @@ use std::time::Duration;
 const MEMORY_KIB_MAX: u64 = 8 << 20;
 
 /// A run's verdict, counts and trace hash. The search does not need its coverage.
-type RunResult = (Verdict, Counts, u64);
+type RunResult = (Verdict, RunStats, u64);
 
 /// Another process that runs scenarios one after the other, as [`serve`] does.
 #[derive(Debug)]
-pub struct Apart {
+pub struct ScenarioSubprocess {
     /// Program and arguments.
     command: Vec<String>,
     /// How long a run may take on the wall clock.
     pub patience: Duration,
     worker: Option<Worker>,
 }
+
+#[doc(hidden)]
+pub use ScenarioSubprocess as Apart;
 
 #[derive(Debug)]
 struct Worker {
@@ -44,7 +47,7 @@ impl Drop for Worker {
     }
 }
 
-impl Apart {
+impl ScenarioSubprocess {
     /// `command` is the program and arguments of a child that calls [`serve`].
     #[must_use]
     pub const fn new(command: Vec<String>, patience: Duration) -> Self {
@@ -80,7 +83,7 @@ impl Apart {
         let (verdict, counts, trace_hash) = serde_json::from_str::<RunResult>(&end)
             .map_err(|error| format!("{:?} says {end:?}: {error}", self.command))?;
         self.worker = Some(worker);
-        Ok(Outcome { trace_hash, counts, ..Outcome::of(scenario.seed, verdict) })
+        Ok(Outcome { trace_hash, counts, ..Outcome::from_verdict(scenario.seed, verdict) })
     }
 }
 
@@ -145,7 +148,7 @@ mod tests {
         assert!(scenario.seed != 3, "seed 3 is unlucky");
         let violation = Violation::new(Rule::Quorum, 7, format!("seed {}", scenario.seed));
         let verdict = Verdict::Safety(violation);
-        Outcome { trace_hash: u64::MAX, ..Outcome::of(scenario.seed, verdict) }
+        Outcome { trace_hash: u64::MAX, ..Outcome::from_verdict(scenario.seed, verdict) }
     }
 
     /// The result line that a child process writes for the scenario of `seed`.
@@ -157,9 +160,9 @@ mod tests {
     }
 
     /// A fake child that runs `script` for each scenario and then gives a fixed answer.
-    fn worker(script: &str, patience: Duration) -> Apart {
+    fn worker(script: &str, patience: Duration) -> ScenarioSubprocess {
         let script = format!("while read -r line; do {script}; echo '{}'; done", answer(1).trim());
-        Apart::new(["sh", "-c", &script].map(str::to_owned).into(), patience)
+        ScenarioSubprocess::new(["sh", "-c", &script].map(str::to_owned).into(), patience)
     }
 
     #[test]

@@ -16,7 +16,7 @@ pub(super) enum EventIndex {
 }
 
 /// All events of a scenario that the shrinker can remove.
-pub(super) fn lines(scenario: &Scenario) -> Vec<EventIndex> {
+pub(super) fn removable_events(scenario: &Scenario) -> Vec<EventIndex> {
     let mut lines = Vec::new();
     if let Some(tape) = &scenario.tape {
         lines.extend((0..tape.crashes.len()).map(EventIndex::Crash));
@@ -70,7 +70,7 @@ mod tests {
                     [tape]\ndamages = [\"n2 page 1 strikes segment byte 7\"]\n\
                     crashes = [\"n2 crash 1 leaves kept\"]\n";
         let scenario = Scenario::parse(text).expect("a scenario");
-        let all = lines(&scenario);
+        let all = removable_events(&scenario);
         assert_eq!(all, [EventIndex::Crash(0), EventIndex::Damage(0), EventIndex::Fault(0)]);
         assert_eq!(with_only_events(&scenario, &all), scenario);
         let without = with_only_events(&scenario, &all[2..]);

@@ -1,12 +1,12 @@
 //! The shrinker's simplification passes. Each is applied to the shortest failing scenario so far.
 
-use super::lines::{lines, with_only_events};
+use super::lines::{removable_events, with_only_events};
 use super::{Search, events, tasks, thin};
 use crate::outcome::Verdict;
 use crate::scenario::tape::task::Task;
-use crate::scenario::tape::{Operation, Place, Tape};
+use crate::scenario::tape::{Operation, ReadTarget, Tape};
 use crate::scenario::{Admin, EngineSettings, Fault, PoorLink, Scenario};
-use crate::workload::{Ask, Letter, Receive};
+use crate::workload::{ClientOperation, MessageToSend, Receive};
 use std::collections::BTreeMap;
 
 /// The shrinker tries to remove pairs of events only from scenarios with at most this many events.
@@ -24,7 +24,7 @@ impl Search<'_> {
         self.try_lower_limits();
         self.drop_events();
         self.drop_leader_isolation_triggers();
-        self.drop_machines();
+        self.try_fewer_machines();
         self.drop_clients();
         if self.throws.start == 0 {
             self.reset_settings();
@@ -64,7 +64,7 @@ impl Search<'_> {
 
     fn drop_events(&mut self) {
         let whole = self.best().clone();
-        thin(&lines(&whole), |left| self.try_candidate(with_only_events(&whole, left)));
+        thin(&removable_events(&whole), |left| self.try_candidate(with_only_events(&whole, left)));
     }
 
     /// Tries to remove events in pairs, because some can only be removed together: a crash and its restart, or a lease
@@ -72,7 +72,7 @@ impl Search<'_> {
     fn drop_event_pairs(&mut self) {
         let mut first = 0;
         loop {
-            let (whole, all) = (self.best().clone(), lines(self.best()));
+            let (whole, all) = (self.best().clone(), removable_events(self.best()));
             if first + 1 >= all.len() || all.len() > PAIR_REMOVAL_EVENTS_MAX {
                 return;
             }
@@ -97,7 +97,7 @@ impl Search<'_> {
         }
     }
 
-    fn drop_machines(&mut self) {
+    fn try_fewer_machines(&mut self) {
         let (nodes, spares) = (self.best().nodes, self.best().spares);
         let mut fewer = (0..spares).map(|spares| (nodes, spares)).collect::<Vec<_>>();
         fewer.extend((1..nodes).map(|nodes| (nodes, 0)));
@@ -115,11 +115,11 @@ impl Search<'_> {
             let _ = (1..clients).any(|fewer| self.try_change(|it| it.workload.clients = fewer));
             return;
         }
-        self.try_candidate(with_clients(self.best(), |client| client));
+        self.try_candidate(with_clients_reassigned(self.best(), |client| client));
         for gone in (1..self.best().workload.clients).rev() {
             for other in 0..gone {
                 let merged = |client| if client == gone { other } else { client };
-                if self.try_candidate(with_clients(self.best(), merged)) {
+                if self.try_candidate(with_clients_reassigned(self.best(), merged)) {
                     break;
                 }
             }
@@ -134,7 +134,7 @@ impl Search<'_> {
             RESETTABLE_SECTIONS.into_iter().filter(|section| is_taped || *section != "workload")
         {
             self.try_removing_field(&[section]);
-            let table = table(self.best());
+            let table = to_toml_table(self.best());
             let keys = table.get(section).and_then(toml::Value::as_table);
             for key in keys.into_iter().flat_map(toml::Table::keys) {
                 self.try_removing_field(&[section, key]);
@@ -163,7 +163,7 @@ impl Search<'_> {
     }
 
     fn try_removing_field(&mut self, path: &[&str]) {
-        let mut table = table(self.best());
+        let mut table = to_toml_table(self.best());
         match path {
             [section, key] => table[*section].as_table_mut().and_then(|it| it.remove(*key)),
             _ => table.remove(path[0]),
@@ -211,17 +211,18 @@ impl Search<'_> {
 
     /// Shortens the time before the first event and between events.
     fn compress_time(&mut self) {
-        while self.try_candidate(retimed(self.best(), |at_us| at_us / 2)) {}
-        while self.try_halving_a_gap() {}
-        self.try_candidate(retimed(self.best(), |at_us| at_us / 1_000 * 1_000));
+        while self.try_candidate(map_event_times(self.best(), |at_us| at_us / 2)) {}
+        while self.try_halving_event_gap() {}
+        self.try_candidate(map_event_times(self.best(), |at_us| at_us / 1_000 * 1_000));
     }
 
-    fn try_halving_a_gap(&mut self) -> bool {
+    fn try_halving_event_gap(&mut self) -> bool {
         let mut since_us = 0;
         event_times(self.best()).into_iter().any(|at_us| {
             let gap_us = at_us - std::mem::replace(&mut since_us, at_us);
             let earlier = |other| if other >= at_us { other - gap_us / 2 } else { other };
-            gap_us > SHORTENABLE_GAP_US_MIN && self.try_candidate(retimed(self.best(), earlier))
+            gap_us > SHORTENABLE_GAP_US_MIN
+                && self.try_candidate(map_event_times(self.best(), earlier))
         })
     }
 }
@@ -256,7 +257,7 @@ const LINK_SIMPLIFIERS: [fn(&mut PoorLink); 5] = [
     |link| link.shape = None,
 ];
 
-fn table(scenario: &Scenario) -> toml::Table {
+fn to_toml_table(scenario: &Scenario) -> toml::Table {
     toml::Table::try_from(scenario).expect("a scenario is a table")
 }
 
@@ -278,14 +279,14 @@ fn with_machines(scenario: &Scenario, nodes: u64, spares: u64) -> Scenario {
     fewer.faults.retain(|timed| timed.fault.nodes().iter().all(|node| *node <= machines));
     for operation in fewer.tape.iter_mut().flat_map(|tape| &mut tape.operations) {
         if operation.place.node().is_some_and(|node| node > machines) {
-            operation.place = Place::Leader;
+            operation.place = ReadTarget::Leader;
         }
     }
     fewer
 }
 
 /// Reassigns operations to clients by `given_to`, and removes the clients left without any.
-fn with_clients(scenario: &Scenario, given_to: impl Fn(u64) -> u64) -> Scenario {
+fn with_clients_reassigned(scenario: &Scenario, given_to: impl Fn(u64) -> u64) -> Scenario {
     let mut fewer = scenario.clone();
     let tape = fewer.tape.get_or_insert_default();
     let mut numbers = BTreeMap::new();
@@ -307,7 +308,7 @@ fn event_times(scenario: &Scenario) -> Vec<u64> {
     times
 }
 
-fn retimed(scenario: &Scenario, at: impl Fn(u64) -> u64) -> Scenario {
+fn map_event_times(scenario: &Scenario, at: impl Fn(u64) -> u64) -> Scenario {
     let mut other = scenario.clone();
     other.faults.iter_mut().for_each(|timed| timed.at_ms = at(timed.at_ms * 1_000) / 1_000);
     let Tape { operations, deeds, .. } = other.tape.get_or_insert_default();
@@ -323,32 +324,36 @@ fn retimed(scenario: &Scenario, at: impl Fn(u64) -> u64) -> Scenario {
 /// Possible replacements for an operation. Each is strictly smaller, so the search terminates.
 fn simpler_variants(operation: &Operation) -> Vec<Operation> {
     let mut simpler: Vec<Operation> = Vec::new();
-    if operation.place != Place::Leader {
-        simpler.push(Operation { place: Place::Leader, ..operation.clone() });
+    if operation.place != ReadTarget::Leader {
+        simpler.push(Operation { place: ReadTarget::Leader, ..operation.clone() });
     }
     let task = Task::of(&operation.ask);
     let asks = match &operation.ask {
         _ if task.is_some() => {
             task.iter().flat_map(tasks::simpler_variants).map(|it| it.to_ask()).collect()
         }
-        Ask::Send(letters) => {
-            let first = |letter: &Letter| Letter { bytes: 0, queue: 0, ..*letter };
-            let calm: Vec<Letter> = letters.iter().map(first).collect();
+        ClientOperation::Send(letters) => {
+            let first = |letter: &MessageToSend| MessageToSend { bytes: 0, queue: 0, ..*letter };
+            let calm: Vec<MessageToSend> = letters.iter().map(first).collect();
             let single = letters.iter().map(|letter| vec![*letter]);
-            let single = single.filter(|_| letters.len() > 1).map(Ask::Send);
-            single.chain((calm != *letters).then_some(Ask::Send(calm))).collect()
+            let single = single.filter(|_| letters.len() > 1).map(ClientOperation::Send);
+            single.chain((calm != *letters).then_some(ClientOperation::Send(calm))).collect()
         }
-        Ask::Receive(receive) => smaller_receive(*receive).map(Ask::Receive).into_iter().collect(),
-        Ask::Watch { then, .. } => vec![Ask::Receive(*then)],
-        Ask::Acknowledge { max } if *max > 1 => vec![Ask::Acknowledge { max: 1 }],
-        Ask::Nack { max, delay_ms } if (*max, *delay_ms) != (1, 0) => {
-            vec![Ask::Nack { max: 1, delay_ms: 0 }]
+        ClientOperation::Receive(receive) => {
+            smaller_receive(*receive).map(ClientOperation::Receive).into_iter().collect()
         }
-        Ask::Extend { max, lease_ms } if *max > 1 => {
-            vec![Ask::Extend { max: 1, lease_ms: *lease_ms }]
+        ClientOperation::Watch { then, .. } => vec![ClientOperation::Receive(*then)],
+        ClientOperation::Acknowledge { max } if *max > 1 => {
+            vec![ClientOperation::Acknowledge { max: 1 }]
         }
-        Ask::Browse { queue, is_further: true, max } => {
-            vec![Ask::Browse { queue: *queue, is_further: false, max: *max }]
+        ClientOperation::Nack { max, delay_ms } if (*max, *delay_ms) != (1, 0) => {
+            vec![ClientOperation::Nack { max: 1, delay_ms: 0 }]
+        }
+        ClientOperation::Extend { max, lease_ms } if *max > 1 => {
+            vec![ClientOperation::Extend { max: 1, lease_ms: *lease_ms }]
+        }
+        ClientOperation::Browse { queue, is_further: true, max } => {
+            vec![ClientOperation::Browse { queue: *queue, is_further: false, max: *max }]
         }
         _ => Vec::new(),
     };
@@ -375,7 +380,7 @@ mod tests {
         let is_taken = operations > 0 && operations * 100 >= scenario.engine.snapshot_log_bytes;
         let violation = Violation::new(Rule::Snapshots, 1_000, String::new());
         let verdict = if is_taken { Verdict::Safety(violation) } else { Verdict::Ok };
-        Outcome::of(scenario.seed, verdict)
+        Outcome::from_verdict(scenario.seed, verdict)
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Owns only the wording. Never shows message bodies. Next: [`step`](super::step) for the steps that carry these texts.
 
 use super::operations;
-use super::step::{Sign, Topic, What};
+use super::step::{NodeEventKind, Topic, TraceEventKind};
 use crate::envelope;
 use crate::history::{Action, Outcome};
 use crate::scenario::Fault;
@@ -18,49 +18,59 @@ use serde_json::Value;
 
 /// Describes a node's event; `has_led` is whether the node was leader before it.
 #[must_use]
-pub fn event(event: &Event, has_led: bool) -> What {
+pub fn event(event: &Event, has_led: bool) -> TraceEventKind {
     let (sign, words) = match event {
-        Event::Applied { index, .. } => return What::Applies(index.0),
+        Event::Applied { index, .. } => return TraceEventKind::Applies(index.0),
         Event::Role { role: RoleName::Leader, term, .. } => {
-            (Sign::Leads, format!("is elected in term {term}"))
+            (NodeEventKind::Leads, format!("is elected in term {term}"))
         }
         Event::Role { role: RoleName::Candidate, term, .. } => {
-            (Sign::Campaigns, format!("asks for votes in term {term}"))
+            (NodeEventKind::Campaigns, format!("asks for votes in term {term}"))
         }
         Event::Role { role: RoleName::PreCandidate, term, .. } => {
-            (Sign::Sounds, format!("asks who would vote for it after term {term}"))
+            (NodeEventKind::Sounds, format!("asks who would vote for it after term {term}"))
         }
         Event::Role { role: RoleName::Follower, term, leader } => {
             let leader = leader.map(|leader| format!("follows n{leader} in term {term}"));
             match (has_led, leader) {
-                (true, Some(leader)) => (Sign::StepsDown, leader),
-                (true, None) => (Sign::StepsDown, format!("steps down, term {term}")),
-                (false, Some(leader)) => (Sign::Follows, leader),
-                (false, None) => (Sign::Waits, format!("knows no leader of term {term}")),
+                (true, Some(leader)) => (NodeEventKind::StepsDown, leader),
+                (true, None) => (NodeEventKind::StepsDown, format!("steps down, term {term}")),
+                (false, Some(leader)) => (NodeEventKind::Follows, leader),
+                (false, None) => (NodeEventKind::Waits, format!("knows no leader of term {term}")),
             }
         }
-        Event::Truncated { from } => (Sign::Truncates, format!("cuts off its log from {from} on")),
-        Event::Membership { index, membership } => {
-            (Sign::Members, format!("goes by the members of {index}: {}", members(membership)))
+        Event::Truncated { from } => {
+            (NodeEventKind::Truncates, format!("cuts off its log from {from} on"))
         }
-        Event::Removed { index } => (Sign::Leaves, format!("was removed by {index}")),
-        Event::Installed { index, .. } => (Sign::Installs, format!("has a snapshot up to {index}")),
+        Event::Membership { index, membership } => (
+            NodeEventKind::Members,
+            format!("goes by the members of {index}: {}", members(membership)),
+        ),
+        Event::Removed { index } => (NodeEventKind::Leaves, format!("was removed by {index}")),
+        Event::Installed { index, .. } => {
+            (NodeEventKind::Installs, format!("has a snapshot up to {index}"))
+        }
         Event::Damaged { index, is_snapshot: true } => {
-            (Sign::Damage, format!("its snapshot of {index} is damaged"))
+            (NodeEventKind::Damage, format!("its snapshot of {index} is damaged"))
         }
         Event::Damaged { index, is_snapshot: false } => {
-            (Sign::Damage, format!("its entry {index} is damaged"))
+            (NodeEventKind::Damage, format!("its entry {index} is damaged"))
         }
-        Event::FileDamaged(damaged) => (Sign::Damage, format!("finds damage: {damaged}")),
-        Event::Repaired { entries } => (Sign::Damage, format!("is whole, {entries} entries again")),
-        Event::SnapshotTooLarge { index, bytes } => {
-            (Sign::Damage, format!("does not take a snapshot up to {index} of {bytes} bytes"))
+        Event::FileDamaged(damaged) => (NodeEventKind::Damage, format!("finds damage: {damaged}")),
+        Event::Repaired { entries } => {
+            (NodeEventKind::Damage, format!("is whole, {entries} entries again"))
         }
-        Event::Lost { index } => (Sign::Damage, format!("nobody has the bodies of {index}")),
-        Event::Space { shortage } => (Sign::Space, describe_disk_space(shortage.as_ref())),
-        Event::Fatal { reason } => (Sign::Refuses, format!("stops: {reason}")),
+        Event::SnapshotTooLarge { index, bytes } => (
+            NodeEventKind::Damage,
+            format!("does not take a snapshot up to {index} of {bytes} bytes"),
+        ),
+        Event::Lost { index } => {
+            (NodeEventKind::Damage, format!("nobody has the bodies of {index}"))
+        }
+        Event::Space { shortage } => (NodeEventKind::Space, describe_disk_space(shortage.as_ref())),
+        Event::Fatal { reason } => (NodeEventKind::Refuses, format!("stops: {reason}")),
     };
-    What::Turn(sign, words)
+    TraceEventKind::Turn(sign, words)
 }
 
 fn describe_disk_space(shortage: Option<&Shortage>) -> String {
@@ -171,10 +181,11 @@ pub fn fault(fault: &Fault) -> String {
 }
 
 /// Describes an event-loop turn that takes 10 ms or more; `None` for a shorter one.
-pub(crate) fn describe_long_turn(units: u64, work_us: u64) -> Option<What> {
+pub(crate) fn describe_long_turn(units: u64, work_us: u64) -> Option<TraceEventKind> {
     let work_ms = work_us / 1_000;
-    (work_ms >= 10)
-        .then(|| What::Words(format!("is busy for {work_ms} ms with {units} units of work")))
+    (work_ms >= 10).then(|| {
+        TraceEventKind::Words(format!("is busy for {work_ms} ms with {units} units of work"))
+    })
 }
 
 /// Describes an encoded block (a client's batch of commands) by its session and sequence numbers.
@@ -212,7 +223,7 @@ pub fn action(action: &Action) -> String {
 
 fn command(command: &Command) -> String {
     if let Some(operation) = envelope::open(command) {
-        return operations::operation(&operation);
+        return operations::format_operation(&operation);
     }
     match command {
         Command::Send { messages } => match &messages[..] {
@@ -241,7 +252,7 @@ fn command(command: &Command) -> String {
 /// Describes a read.
 #[must_use]
 pub fn query(query: &Query) -> String {
-    if let Some(queue) = envelope::described(query) {
+    if let Some(queue) = envelope::describe_target_queue(query) {
         return format!("on {queue} describe");
     }
     match query {
@@ -353,12 +364,12 @@ mod tests {
     fn an_old_leader_steps_down_and_another_follower_follows() {
         let role = |role| Event::Role { role, term: Term(4), leader: None };
         let sign = |event: &Event, has_led| match super::event(event, has_led) {
-            What::Turn(sign, _) => sign,
+            TraceEventKind::Turn(sign, _) => sign,
             other => panic!("{other:?}"),
         };
-        assert_eq!(sign(&role(RoleName::Follower), true), Sign::StepsDown);
-        assert_eq!(sign(&role(RoleName::Follower), false), Sign::Waits);
-        assert_eq!(sign(&role(RoleName::Leader), false), Sign::Leads);
+        assert_eq!(sign(&role(RoleName::Follower), true), NodeEventKind::StepsDown);
+        assert_eq!(sign(&role(RoleName::Follower), false), NodeEventKind::Waits);
+        assert_eq!(sign(&role(RoleName::Leader), false), NodeEventKind::Leads);
     }
 
     #[test]
@@ -371,6 +382,6 @@ mod tests {
     #[test]
     fn a_node_that_declines_a_snapshot_is_not_shown_as_down() {
         let declined = Event::SnapshotTooLarge { index: LogIndex(7), bytes: 9 };
-        assert!(matches!(event(&declined, false), What::Turn(Sign::Damage, _)));
+        assert!(matches!(event(&declined, false), TraceEventKind::Turn(NodeEventKind::Damage, _)));
     }
 }

@@ -4,7 +4,7 @@ use super::format::{id, reply};
 use crate::scenario::tape::task::options_text;
 use engine::queue::{Action, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Reply};
 
-pub(super) fn operation(
+pub(super) fn format_operation(
     Operation { action, queue, precondition, options, .. }: &Operation,
 ) -> String {
     let mut what = match action {

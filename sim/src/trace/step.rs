@@ -48,7 +48,7 @@ impl Serialize for Party {
 /// The kind of a major event at a node. Each has a symbol in reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Sign {
+pub enum NodeEventKind {
     /// The node's process starts.
     Starts,
     /// The node's process crashes or is killed.
@@ -89,7 +89,10 @@ pub enum Sign {
     Space,
 }
 
-impl Sign {
+#[doc(hidden)]
+pub use NodeEventKind as Sign;
+
+impl NodeEventKind {
     /// All kinds of major event, in the order of the report's legend.
     pub const ALL: [Self; 19] = [
         Self::Starts,
@@ -249,13 +252,13 @@ pub enum Topic {
 /// The kind and details of a trace event.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum What {
+pub enum TraceEventKind {
     /// Free text.
     Words(String),
     /// A fault, or its end.
     Fault(String),
     /// A major event of a node.
-    Turn(Sign, String),
+    Turn(NodeEventKind, String),
     /// A node applies an entry.
     Applies(u64),
     /// A node's state has changed.
@@ -296,6 +299,9 @@ pub enum What {
     },
 }
 
+#[doc(hidden)]
+pub use TraceEventKind as What;
+
 /// One event of a trace, with its time and actor.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Step {
@@ -306,7 +312,7 @@ pub struct Step {
     /// The letter of the node's role at that moment; otherwise a space.
     pub role: char,
     /// The event itself.
-    pub what: What,
+    pub what: TraceEventKind,
 }
 
 impl Step {
@@ -314,18 +320,20 @@ impl Step {
     #[must_use]
     pub fn words(&self) -> Option<String> {
         Some(match &self.what {
-            What::Words(words) | What::Fault(words) | What::Turn(_, words) => words.clone(),
-            What::Applies(index) => format!("applies {index}"),
-            What::State(_) => return None,
-            What::Sends { to, what, arrives_us, .. } => {
+            TraceEventKind::Words(words)
+            | TraceEventKind::Fault(words)
+            | TraceEventKind::Turn(_, words) => words.clone(),
+            TraceEventKind::Applies(index) => format!("applies {index}"),
+            TraceEventKind::State(_) => return None,
+            TraceEventKind::Sends { to, what, arrives_us, .. } => {
                 if !arrives_us.is_empty() {
                     return None;
                 }
                 format!("to {to}, lost: {what}")
             }
-            What::Hears { from, what, .. } => format!("hears {from}: {what}"),
-            What::Asks { operation, what } => format!("asks #{operation}: {what}"),
-            What::IsTold { operation, what } => format!("is told #{operation}: {what}"),
+            TraceEventKind::Hears { from, what, .. } => format!("hears {from}: {what}"),
+            TraceEventKind::Asks { operation, what } => format!("asks #{operation}: {what}"),
+            TraceEventKind::IsTold { operation, what } => format!("is told #{operation}: {what}"),
         })
     }
 }
@@ -352,15 +360,16 @@ mod tests {
 
     #[test]
     fn every_sign_is_one_character_and_no_other_signs() {
-        let signs: BTreeSet<char> = Sign::ALL.iter().map(|sign| sign.meaning().0).collect();
-        assert_eq!(signs.len(), Sign::ALL.len());
+        let signs: BTreeSet<char> =
+            NodeEventKind::ALL.iter().map(|sign| sign.meaning().0).collect();
+        assert_eq!(signs.len(), NodeEventKind::ALL.len());
     }
 
     #[test]
     fn a_message_has_words_when_it_arrives_or_is_lost() {
         let sends = |arrives_us| {
             let (to, topic, what) = (Party::Node(2), Topic::Election, "a vote".to_owned());
-            let what = What::Sends { to, topic, what, arrives_us };
+            let what = TraceEventKind::Sends { to, topic, what, arrives_us };
             Step { at_us: 1_000_007, who: Party::Node(1), role: 'F', what }
         };
         assert_eq!(sends(vec![2_000_000]).words(), None);

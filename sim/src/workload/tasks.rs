@@ -4,7 +4,7 @@
 //! after the workload's queues. A seed decides which of them are usually grouped, which have few receivers, and whether
 //! there are redrives, which exempt queues from the rules on order. Next: `scenario::tape::task` for their text.
 
-use super::{Ask, Generator, Intent, Letter, Limit, queue_name};
+use super::{ClientOperation, Generator, Intent, Limit, MessageToSend, queue_name};
 use crate::envelope;
 use crate::scenario::tape::task::{
     SendSpec, Settings, Task, TaskAction, TaskOptions, TaskPrecondition,
@@ -29,7 +29,7 @@ pub(super) struct LastSeenQueueState {
 impl Generator {
     /// Like [`draw`](Self::draw), but the workload's `operations_percent` of the results are queue `Operation`s or
     /// describe requests, which are sent wrapped in an [`envelope`].
-    pub fn draw_any(&mut self) -> Ask {
+    pub fn draw_any(&mut self) -> ClientOperation {
         let percent = u64::from(self.workload.mix.operations_percent());
         if percent == 0 || self.stream.between(1, 100) > percent {
             return self.draw();
@@ -92,22 +92,22 @@ impl Generator {
         if let Entry::Vacant(unknown) = self.known.entry(queue_name(queue)) {
             unknown.insert(LastSeenQueueState::default());
             if self.stream.one_in(2) {
-                return TaskAction::Create(self.settings(queue));
+                return TaskAction::Create(self.draw_queue_settings(queue));
             }
         }
         let redrives = u32::from(Stream::new(self.seed, "redrives").one_in(2));
         let receives = Stream::decision(self.seed, "backlog", [queue]).pick(&[12, 40]);
         match self.stream.weighted(&[22, 20, 1, 5, 6, 2, 5 * redrives, 3 * redrives, 7, receives]) {
             1 if !self.leases_of(&queue_name(queue)).is_empty() => TaskAction::Settle(
-                (0..self.draw_message_count().min(8)).map(|_| self.settlement()).collect(),
+                (0..self.draw_message_count().min(8)).map(|_| self.draw_settlement()).collect(),
             ),
             0 | 1 => {
                 let count = self.stream.skewed(1, self.workload.send_messages_max.max(1));
                 TaskAction::Send((0..count).map(|_| self.draw_send_spec(queue)).collect())
             }
             2 => TaskAction::Purge,
-            3 => TaskAction::Create(self.settings(queue)),
-            4 => TaskAction::Update(self.settings(queue)),
+            3 => TaskAction::Create(self.draw_queue_settings(queue)),
+            4 => TaskAction::Update(self.draw_queue_settings(queue)),
             5 => TaskAction::Delete,
             6 => TaskAction::Redrive {
                 to: self.stream.one_in(2).then(|| self.draw_task_queue()),
@@ -126,7 +126,7 @@ impl Generator {
     }
 
     fn draw_send_spec(&mut self, queue: u64) -> SendSpec {
-        let Letter { id, bytes, .. } = self.draw_message_to(queue);
+        let MessageToSend { id, bytes, .. } = self.draw_message_for_queue(queue);
         let mut options = SendOptions::default();
         if self.stream.one_in(5) {
             options = options.delayed(self.stream.skewed(1, 2_000));
@@ -141,7 +141,7 @@ impl Generator {
         SendSpec { id, bytes, is_wide: self.stream.one_in(40), options }
     }
 
-    fn settlement(&mut self) -> Settlement {
+    fn draw_settlement(&mut self) -> Settlement {
         match self.stream.between(0, 5) {
             0 => Settlement::Extend { lease_millis: self.stream.skewed(1, 2_000) },
             1 => Settlement::Release { delay_millis: self.stream.skewed(0, 1_000) },
@@ -150,7 +150,7 @@ impl Generator {
         }
     }
 
-    fn settings(&mut self, queue: u64) -> Settings {
+    fn draw_queue_settings(&mut self, queue: u64) -> Settings {
         let dead_letter = Some(self.draw_task_queue()).filter(|other| *other != queue);
         let limits = [
             None,
@@ -224,7 +224,7 @@ impl Generator {
 
     fn message_with_options(&self, queue: u64, parcel: &SendSpec) -> (Message, SendOptions) {
         let SendSpec { id, bytes, is_wide, options } = parcel.clone();
-        let mut message = self.message(&Letter { queue, id, bytes });
+        let mut message = self.message(&MessageToSend { queue, id, bytes });
         if is_wide {
             message.headers.resize(40, ("h".to_owned(), String::new()));
             message.headers[0].1 = "w".repeat(1_100);
@@ -243,7 +243,9 @@ impl Generator {
         it.retention = limit.map(Limit::retention).unwrap_or_default();
         it.tags.insert("by".to_owned(), self.client.to_string());
         it.share_bytes = self.quota_random_stream().and_then(|mut stream| {
-            stream.one_in(2).then(|| weight::QUEUE + stream.skewed(1, 40) * weight::MESSAGE)
+            stream.one_in(2).then(|| {
+                weight::QUEUE_OVERHEAD_BYTES + stream.skewed(1, 40) * weight::MESSAGE_BYTES
+            })
         });
         Box::new(it)
     }

@@ -1,7 +1,7 @@
 //! High-latency and slow links: the election timeout follows the round trip (§5.6), and a partly transferred message
 //! shows that its sender is alive.
 
-use engine::host::STANDING;
+use engine::host::HEALTHY_FOLLOWER_STATUS;
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::raft::{
     AppendOutcome, Body, Change, ChangeRequest, Leave, Message, RoleName, Settings, Standing, Step,
@@ -160,7 +160,7 @@ fn leases_and_promises_last_the_configured_timeout_however_far_the_members_are()
             _ => None,
         });
         let round = rounds.max().expect("a heartbeat");
-        let standing = Standing { promise_ms: 1_000, ..STANDING };
+        let standing = Standing { promise_ms: 1_000, ..HEALTHY_FOLLOWER_STATUS };
         let outcome = AppendOutcome::Matched { match_index: LogIndex(1) };
         solo.hear(
             2,

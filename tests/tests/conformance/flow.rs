@@ -1,7 +1,7 @@
 //! Flow control: how much unacknowledged data a follower is sent, and how many client requests a leader accepts (thesis
 //! §10.2.1; no section covers the limits themselves).
 
-use engine::api::{Bounded, Rejection, Request, Response};
+use engine::api::{LimitedResource, Rejection, Request, Response};
 use engine::ids::NodeId;
 use engine::limits::Limits;
 use engine::raft::{FlowStatus, RoleName, Settings};
@@ -168,7 +168,7 @@ fn a_leader_refuses_what_exceeds_the_uncommitted_bytes_it_may_have() {
     for token in 0..10 {
         assert_eq!(node.propose(token), None, "{token}");
     }
-    let full = Rejection::Full { what: Bounded::UncommittedBytes, used: 320, max: 320 };
+    let full = Rejection::Full { what: LimitedResource::UncommittedBytes, used: 320, max: 320 };
     for token in 10..20 {
         assert_eq!(node.propose(token), Some(Response::Rejected(full.clone())));
     }
@@ -212,7 +212,7 @@ fn a_leader_refuses_more_requests_than_may_wait() {
     for token in 0..3 {
         assert_eq!(node.propose(token), None);
     }
-    let full = Rejection::Full { what: Bounded::WaitingRequests, used: 3, max: 3 };
+    let full = Rejection::Full { what: LimitedResource::WaitingRequests, used: 3, max: 3 };
     assert_eq!(node.propose(3), Some(Response::Rejected(full)));
     node.acknowledge_all();
     assert_eq!(node.propose(4), None);

@@ -2,7 +2,7 @@
 //! membership takes effect when its entry is appended, committed or not.
 
 use engine::hlc::Hlc;
-use engine::host::STANDING;
+use engine::host::HEALTHY_FOLLOWER_STATUS;
 use engine::ids::{LogIndex, NodeId};
 use engine::raft::{
     Body, Change, ChangeError, ChangeRequest, Leave, Membership, RoleName, Settings, Standing, Step,
@@ -128,7 +128,7 @@ fn a_learner_that_no_longer_answers_is_not_promoted() {
 fn a_learner_that_lacks_records_is_not_promoted() {
     for is_complete in [false, true] {
         let mut solo = with_learner();
-        let standing = Standing { is_complete, ..STANDING };
+        let standing = Standing { is_complete, ..HEALTHY_FOLLOWER_STATUS };
         for _ in 0..3 {
             all_match(&mut solo, &[2, 3]);
             let last = solo.raft.last_index().0;

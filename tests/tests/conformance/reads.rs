@@ -1,6 +1,6 @@
 //! Linearizable reads (thesis §6.4), and reads under a lease (thesis §6.4.1).
 
-use engine::host::STANDING;
+use engine::host::HEALTHY_FOLLOWER_STATUS;
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::raft::{
     AppendOutcome, Body, Change, ChangeRequest, HealthFlags, Leave, Membership, Message, RoleName,
@@ -267,7 +267,7 @@ fn lease_settings(drift_ppm: u32) -> Settings {
 
 /// An append response in `round`, from a follower that promises to elect no other leader for `promise_ms`.
 fn promising(promise_ms: u32, round: u64) -> Message {
-    let standing = Standing { promise_ms, ..STANDING };
+    let standing = Standing { promise_ms, ..HEALTHY_FOLLOWER_STATUS };
     let outcome = AppendOutcome::Matched { match_index: LogIndex(1) };
     Message { term: Term(1), body: Body::AppendResponse { round, standing, outcome } }
 }

@@ -1,7 +1,7 @@
 //! Leadership transfer (thesis §3.10).
 
 use engine::api::{Rejection, Request, Response, TransferError};
-use engine::host::STANDING;
+use engine::host::HEALTHY_FOLLOWER_STATUS;
 use engine::ids::{LogIndex, NodeId};
 use engine::limits::Limits;
 use engine::queue::{Command, ReceiveMode};
@@ -180,7 +180,7 @@ fn a_transfer_ends_with_the_term() {
 /// Without a target, the leader picks the healthy, reachable follower with the highest priority, then the longest log.
 #[test]
 fn the_best_of_those_that_can_lead_is_chosen() {
-    let standing = |priority, is_fit| Standing { priority, is_fit, ..STANDING };
+    let standing = |priority, is_fit| Standing { priority, is_fit, ..HEALTHY_FOLLOWER_STATUS };
     let cases = [
         ([(2, standing(0, true)), (2, standing(0, true))], Some(3)),
         ([(2, standing(0, true)), (1, standing(0, true))], Some(2)),
@@ -206,7 +206,7 @@ fn the_best_of_those_that_can_lead_is_chosen() {
 /// transfer fails.
 #[test]
 fn leadership_goes_to_the_highest_priority_by_itself() {
-    let preferred = Standing { priority: 7, ..STANDING };
+    let preferred = Standing { priority: 7, ..HEALTHY_FOLLOWER_STATUS };
     let mut solo = SingleRaft::replicating(3, 1, &[]);
     for _ in 0..3 {
         solo.wait(10);

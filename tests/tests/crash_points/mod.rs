@@ -15,7 +15,7 @@ use engine::ids::{LogIndex, NodeId};
 use engine::queue::{Query, Reply};
 use engine::replica::Event;
 use engine::state_machine::StateMachine;
-use sim::disk::{Fate, SimDisk};
+use sim::disk::{SimDisk, UnsyncedOutcome};
 use sim::workload::is_intact;
 use std::collections::BTreeSet;
 
@@ -208,7 +208,7 @@ fn check_alone(before: &Node, left: SimDisk, promises: &Promises, count: &mut Co
 fn check_cluster_resumes(nodes: &Nodes, left: &SimDisk, promises: &Promises) {
     let disks = MEMBERS.map(|id| {
         let mut disk = if id == WATCHED { left } else { &nodes.hosts[&id].disk }.clone();
-        disk.crash_with(|_, _| Fate::Lost);
+        disk.crash_with(|_, _| UnsyncedOutcome::Lost);
         disk
     });
     let mut cluster = Cluster::on(disks, promises.clone(), nodes.hosts[&WATCHED].now);

@@ -6,7 +6,7 @@ use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_OPERATIONS};
 use engine::ids::{LeaseToken, LogIndex};
 use engine::limits::{Limits, RECEIVE_RETRY_WINDOW_MILLIS};
 use engine::queue::{
-    Action, CallId, CallOptions, Detail, Inquiry, Invalid, LeaseRef, Operation, Outcome,
+    Action, CallId, CallOptions, Inquiry, Invalid, LeaseRef, Operation, Outcome, OutcomeDetail,
     Precondition, Queues, ReceiveMode, RedriveState, Refusal, Reply, Settled, Settlement,
 };
 use engine::state_machine::StateMachine;
@@ -40,7 +40,10 @@ impl Subject {
     }
 
     /// Applies a receive operation; returns its leases, each message's delivery count, and the reply's details.
-    fn receive_by(&mut self, operation: &Operation) -> (Vec<LeaseRef>, Vec<u32>, Vec<Detail>) {
+    fn receive_by(
+        &mut self,
+        operation: &Operation,
+    ) -> (Vec<LeaseRef>, Vec<u32>, Vec<OutcomeDetail>) {
         let (outcome, details) =
             Outcome::from_reply_with_details(&self.reply(operation)).expect("an outcome");
         let Outcome::Received { token, handouts, .. } = outcome else { panic!("{outcome:?}") };
@@ -50,7 +53,7 @@ impl Subject {
         (held, attempts, details)
     }
 
-    fn details(&mut self, queue: &str) -> Vec<Detail> {
+    fn details(&mut self, queue: &str) -> Vec<OutcomeDetail> {
         self.receive_by(&qualified(queue, RECEIVE, |it| it.is_detailed = true)).2
     }
 
@@ -207,7 +210,7 @@ fn a_repeated_receive_gets_the_same_messages_while_it_holds_them_all() {
         it.queues.wait(LEASE - 10);
         assert_eq!(
             it.receive_by(&receive),
-            (held.clone(), attempts.clone(), vec![Detail::Repeated])
+            (held.clone(), attempts.clone(), vec![OutcomeDetail::Repeated])
         );
     }
     assert_eq!(it.settle(held[0], Settlement::Return), Settled::Expired);
@@ -231,7 +234,8 @@ fn a_receive_is_repeated_for_five_minutes() {
 #[test]
 fn a_dead_letter_goes_back_to_where_it_last_failed() {
     let mut it = Subject::with_dead_letters(1);
-    let source = |queue: &str| vec![Detail::Source { queue: queue.into(), handouts: vec![0] }];
+    let source =
+        |queue: &str| vec![OutcomeDetail::Source { queue: queue.into(), handouts: vec![0] }];
     it.create_failing("second", "dead");
     it.redrive(Some("second"), None);
     assert_eq!(it.details("second"), source("q"));
@@ -263,7 +267,7 @@ fn a_dead_letter_whose_source_is_gone_stops_no_other() {
         .machine
         .query(&Inquiry::DescribeInDetail { queue: "dead".into() }.encode());
     let details = Outcome::from_reply_with_details(&reply).expect("an outcome").1;
-    let [Detail::Skipped(skipped), Detail::Usage { .. }] = &details[..] else {
+    let [OutcomeDetail::Skipped(skipped), OutcomeDetail::Usage { .. }] = &details[..] else {
         panic!("{details:?}")
     };
     assert_eq!((skipped.count, skipped.source.as_deref()), (2, Some("gone")));
@@ -298,7 +302,10 @@ fn at_level_7_calls_are_undecodable_and_the_step_to_level_8_knows_nothing_of_the
     it.level = LEVEL_IDEMPOTENT_CALLS;
     assert_eq!(it.perform(&as_of(asked, "q", Action::Delete)), CHANGED);
     assert_eq!(it.perform(&as_of(asked, "new", Action::Create(Box::default()))), CHANGED);
-    assert_eq!(it.details("dead"), [Detail::Source { queue: "q".into(), handouts: vec![0] }]);
+    assert_eq!(
+        it.details("dead"),
+        [OutcomeDetail::Source { queue: "q".into(), handouts: vec![0] }]
+    );
 }
 
 /// The state of `super::one_of_each`, plus what feature level 8 adds: a remembered call id, a retried receive, a

@@ -10,19 +10,19 @@ use engine::queue::{
     Refusal, Reply, Retention, SendOptions, Settled, Settlement,
 };
 use engine::state_machine::StateMachine;
-use engine::usage::{Full, Pool, QueueUse, Usage, weight};
+use engine::usage::{LimitReached, Pool, QueueUsage, Usage, weight};
 use tests::queues::message;
 
 const DAY: u64 = 86_400_000;
 const TAKE: Action = Action::Receive { max: 9, mode: ReceiveMode::Take };
 /// The bytes that the empty queue `q` counts towards the limit on the state's size.
-const EMPTY: u64 = weight::QUEUE + 1;
+const EMPTY: u64 = weight::QUEUE_OVERHEAD_BYTES + 1;
 
 fn keyed(key: impl ToString) -> SendOptions {
     plain().keyed(key.to_string(), DAY)
 }
 
-fn full(outcome: Outcome) -> Full {
+fn full(outcome: Outcome) -> LimitReached {
     let Outcome::Full(full) = outcome else { panic!("{outcome:?} is no refusal") };
     *full
 }
@@ -60,34 +60,39 @@ fn everything_that_takes_memory_counts() {
         let now = it.used(Pool::State);
         now.cast_signed() - std::mem::replace(&mut before, now).cast_signed()
     };
-    let [message, hold] = [weight::MESSAGE, weight::LEASED_OR_DELAYED].map(u64::cast_signed);
+    let [message, hold] =
+        [weight::MESSAGE_BYTES, weight::LEASE_OR_DELAY_BYTES].map(u64::cast_signed);
     it.send(keyed("k"));
-    assert_eq!(grown(&it), message + weight::KEY.cast_signed());
+    assert_eq!(grown(&it), message + weight::DEDUP_KEY_BYTES.cast_signed());
     let (_, held, _) = it.receive(1);
     assert_eq!(grown(&it), hold);
     it.act("q", Action::Settle(vec![(held[0], Settlement::Release { delay_millis: 0 })]));
     assert_eq!(grown(&it), 0, "a message that has come back is as heavy");
     it.act("q", TAKE);
-    assert_eq!(grown(&it), weight::ID.cast_signed() - message - hold);
+    assert_eq!(grown(&it), weight::DEDUP_ID_BYTES.cast_signed() - message - hold);
     it.send(plain().delayed(DAY));
     assert_eq!(grown(&it), message + hold);
     let tagged = |it: &mut QueueSettings| _ = it.tags.insert("ab".into(), "c".into());
     it.perform(&once(1, Action::Update(settings(tagged))));
-    assert_eq!(grown(&it), (weight::LABEL + 3 + weight::CALL).cast_signed());
+    assert_eq!(
+        grown(&it),
+        (weight::LABEL_OVERHEAD_BYTES + 3 + weight::CALL_RECORD_BYTES).cast_signed()
+    );
     it.act("g", Action::Create(settings(|it| it.grouped = true)));
     it.offer("g", 1, plain());
-    assert_eq!(grown(&it), (EMPTY + weight::GROUPED).cast_signed() + message);
+    assert_eq!(grown(&it), (EMPTY + weight::GROUPED_MESSAGE_EXTRA_BYTES).cast_signed() + message);
 }
 
 #[test]
 fn a_full_cluster_refuses_what_grows_and_goes_on_with_the_rest() {
-    let _lowered = LoweredBoundsGuard::new([("STATE_BYTES_MAX", 2 * EMPTY + 5 * weight::MESSAGE)]);
+    let _lowered =
+        LoweredBoundsGuard::new([("STATE_BYTES_MAX", 2 * EMPTY + 5 * weight::MESSAGE_BYTES)]);
     let mut it = Subject::with(|_| ());
     assert!(it.stores("z", 0, plain()));
     it.send_each(vec![plain(); 4]);
     let refusal = full(it.offer("z", 1, plain()));
     assert_eq!(refusal.usage.pool, Pool::State);
-    assert_eq!(refusal.queue, Some(QueueUse::new("q", EMPTY + 4 * weight::MESSAGE)));
+    assert_eq!(refusal.queue, Some(QueueUsage::new("q", EMPTY + 4 * weight::MESSAGE_BYTES)));
     let is_refused = |reply| matches!(Outcome::of(&reply), Some(Outcome::Full(_)));
     assert!(is_refused(it.queues.apply(&Command::Send { messages: vec![message("new", 1)] })));
     assert!(is_refused(it.queues.set("new", Retention::default())));
@@ -121,7 +126,7 @@ fn nothing_is_refused_below_the_level() {
 
 #[test]
 fn a_share_refuses_sends_to_its_queue_alone_and_drops_nothing() {
-    let mut it = Subject::with(|it| it.share_bytes = Some(EMPTY + 2 * weight::MESSAGE));
+    let mut it = Subject::with(|it| it.share_bytes = Some(EMPTY + 2 * weight::MESSAGE_BYTES));
     it.send_each([plain(), plain()]);
     let refusal = full(it.offer("q", 7, plain()));
     assert_eq!(refusal.to_string(), "queue `q` is full: it has 2241 of 2241 bytes of its share");

@@ -17,7 +17,7 @@ use engine::queue::{
     Action, Browsed, Command, LeaseRef, Message, MessageView, Outcome, Query, QueueInfo, Queues,
     Receipt, ReceiveMode, Reply, Retention, reorder_buffer_list_cursor,
 };
-use engine::state_machine::{BodyChanges, BodyRef, CommandContext, StateMachine, Watched};
+use engine::state_machine::{BodyChanges, BodyRef, CommandContext, StateMachine, WatchOutcome};
 use proptest::prelude::*;
 use sim::envelope;
 use sim::oracle::queues::QueueModel;
@@ -463,7 +463,7 @@ impl Run {
             }
             let is_available = self.model.queues.ready_count(name) > 0;
             let watch = Query::Available { queue: name.into() };
-            assert_eq!(self.machine.watch(&watch.encode()) == Watched::Ready, is_available);
+            assert_eq!(self.machine.watch(&watch.encode()) == WatchOutcome::Ready, is_available);
             check(watch);
             check(envelope::describe(name));
             check(envelope::describe_in_detail(name));

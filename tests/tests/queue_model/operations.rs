@@ -3,14 +3,14 @@
 //! `PROPTEST_CASES=100000 cargo test --release --test suites queue_model::operations` runs many more.
 
 use super::{QUEUES, Run, Step, WINDOW_MILLIS, check_damage, check_pieces, limits, message, step};
-use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_LASTING_ROOMS, LEVEL_OPERATIONS};
+use engine::agreement::{LEVEL_IDEMPOTENT_CALLS, LEVEL_LEFTOVER_REORDER_BUFFERS, LEVEL_OPERATIONS};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
 use engine::queue::{
     Action, CallId, CallOptions, Command, LeaseRef, Message, Operation, Outcome, Precondition,
     Query, QueueSettings, Queues, ReceiveMode, Reply, SendOptions, Settlement, order_by_sent_at,
 };
-use engine::state_machine::{StateMachine, Watched};
+use engine::state_machine::{StateMachine, WatchOutcome};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use sim::envelope;
@@ -168,14 +168,17 @@ fn rising() -> impl Strategy<Value = Vec<Step>> {
             let agree = Step::Agree { window_millis: WINDOW_MILLIS, level };
             steps.map(|steps| [vec![agree], steps].concat())
         };
-        let later =
-            [at(LEVEL_LASTING_ROOMS, sixth), at(LEVEL_OPERATIONS, seventh), at(last, Some(rest))];
+        let later = [
+            at(LEVEL_LEFTOVER_REORDER_BUFFERS, sixth),
+            at(LEVEL_OPERATIONS, seventh),
+            at(last, Some(rest)),
+        ];
         first.into_iter().chain(later.into_iter().flatten()).flatten().collect()
     })
 }
 
 /// For each queue, the key under which its waiting receivers are woken.
-static WATCHES: LazyLock<[Watched; 3]> = LazyLock::new(|| {
+static WATCHES: LazyLock<[WatchOutcome; 3]> = LazyLock::new(|| {
     QUEUES
         .map(|name| Queues::new(&limits()).watch(&Query::Available { queue: name.into() }.encode()))
 });
@@ -189,7 +192,7 @@ fn perform_watched(run: &mut Run, step: &Step, new_entry: bool) {
     for ((name, before), watch) in QUEUES.into_iter().zip(before).zip(&*WATCHES) {
         let gained = run.model.queues.ready_count(name).saturating_sub(before);
         if gained > 0 {
-            let count = woken.iter().filter(|key| Watched::Wait(**key) == *watch).count();
+            let count = woken.iter().filter(|key| WatchOutcome::Wait(**key) == *watch).count();
             assert!(count as u64 >= gained, "{name}: {count} woken for {gained} by {step:?}");
         }
     }

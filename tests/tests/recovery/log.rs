@@ -98,8 +98,8 @@ fn recovery_can_be_interrupted_at_any_operation() {
         writer.flush_with(|disk, durable, begun| {
             let mut disk = disk.clone();
             disk.crash_with(|_, sectors| match sectors {
-                0 => Fate::Kept,
-                _ => Fate::Sectors((0..sectors).map(|at| at > 0).collect()),
+                0 => UnsyncedOutcome::Kept,
+                _ => UnsyncedOutcome::Sectors((0..sectors).map(|at| at > 0).collect()),
             });
             torn.push((disk, durable, begun));
         });

@@ -33,7 +33,7 @@ use engine::storage::{
 use proptest::prelude::*;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
-use sim::disk::{CrashMode, Fate, SimDisk};
+use sim::disk::{CrashMode, SimDisk, UnsyncedOutcome};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use support::*;
 

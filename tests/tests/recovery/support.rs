@@ -167,7 +167,7 @@ impl Directory for SimDisk {
     }
 
     fn lose_power(&mut self) {
-        self.crash_with(|_, _| Fate::Lost);
+        self.crash_with(|_, _| UnsyncedOutcome::Lost);
     }
 
     fn delete(&mut self, file: FileName) {

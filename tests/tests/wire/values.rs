@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use engine::api::{
-    BackupAnswer, BackupRequest, Bounded, CommandError, DamageStats, DiskSpace, Rejection,
+    BackupAnswer, BackupRequest, CommandError, DamageStats, DiskSpace, LimitedResource, Rejection,
     Response, Shortage, TransferError,
 };
 use engine::hlc::Hlc;
@@ -143,7 +143,10 @@ fn command_error() -> impl Strategy<Value = CommandError> {
 }
 
 fn rejection() -> impl Strategy<Value = Rejection> {
-    let what = prop_oneof![Just(Bounded::UncommittedBytes), Just(Bounded::WaitingRequests)];
+    let what = prop_oneof![
+        Just(LimitedResource::UncommittedBytes),
+        Just(LimitedResource::WaitingRequests)
+    ];
     prop_oneof![
         option::of(node()).prop_map(|leader| Rejection::NotLeader { leader }),
         (what, any::<u64>(), any::<u64>()).prop_map(|(what, used, max)| Rejection::Full {

@@ -11,8 +11,8 @@ use super::v1::Reply;
 use crate::encoding;
 use crate::ids::{LeaseToken, Position};
 use crate::queue::protocol::message::{Browsed, Delivered, LeaseRef};
-use crate::queue::protocol::outcome::{DeliveryInfo, Detail, Outcome};
-use crate::queue::protocol::response::{Batch, BatchMetadata, Refused, Response};
+use crate::queue::protocol::outcome::{DeliveryInfo, Outcome, OutcomeDetail};
+use crate::queue::protocol::response::{Batch, BatchMetadata, RefusalCause, Response};
 use crate::state_machine::{BodyRef, read_value};
 use alloc::vec;
 use alloc::vec::Vec;
@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 const OUTCOME_TAG: u8 = 255;
 
 /// The reply to an operation that has taken effect.
-pub(crate) fn reply(response: Response, is_detailed: bool) -> Reply {
+pub(crate) fn response_to_reply(response: Response, is_detailed: bool) -> Reply {
     let outcome = match response {
         Response::SentOne(accepted) => Outcome::Sent(vec![accepted]),
         Response::Sent(all) => Outcome::Sent(all),
@@ -36,10 +36,10 @@ pub(crate) fn reply(response: Response, is_detailed: bool) -> Reply {
 
 /// The reply to any request that was refused.
 #[cold]
-pub(crate) fn refusal(refused: Refused) -> Reply {
+pub(crate) fn refusal(refused: RefusalCause) -> Reply {
     match refused {
-        Refused::ByQueue(refusal) => Outcome::Refused(refusal).wrap_in_reply(),
-        Refused::Full(full) => Outcome::Full(full).wrap_in_reply(),
+        RefusalCause::ByQueue(refusal) => Outcome::Refused(refusal).wrap_in_reply(),
+        RefusalCause::Full(full) => Outcome::Full(full).wrap_in_reply(),
     }
 }
 
@@ -48,11 +48,11 @@ fn received_reply(batch: Batch, is_detailed: bool) -> Reply {
     let BatchMetadata { times, sources, is_repeated } = *notes.unwrap_or_default();
     let mut details = Vec::new();
     if is_detailed {
-        details.extend(is_repeated.then_some(Detail::Repeated));
+        details.extend(is_repeated.then_some(OutcomeDetail::Repeated));
         details.extend(
             sources
                 .into_iter()
-                .map(|(name, handouts)| Detail::Source { queue: (*name).into(), handouts }),
+                .map(|(name, handouts)| OutcomeDetail::Source { queue: (*name).into(), handouts }),
         );
     }
     let info =
@@ -73,7 +73,7 @@ impl Outcome {
     /// Like [`of`](Self::of), with the details that follow the outcome.
     #[doc(hidden)]
     #[must_use]
-    pub fn from_reply_with_details(reply: &Reply) -> Option<(Self, Vec<Detail>)> {
+    pub fn from_reply_with_details(reply: &Reply) -> Option<(Self, Vec<OutcomeDetail>)> {
         let Reply::Moved { reply, .. } = reply else { return None };
         let mut rest = reply.strip_prefix(&[OUTCOME_TAG])?;
         let (outcome, mut details) = (read_value(&mut rest, "an outcome").ok()?, Vec::new());
@@ -86,13 +86,13 @@ impl Outcome {
     /// The reply that carries this outcome, as a client gets it.
     #[must_use]
     pub fn to_reply(&self) -> Reply {
-        self.to_reply_with(&[])
+        self.to_reply_with_details(&[])
     }
 
     /// Like [`to_reply`](Self::to_reply), with details.
     #[doc(hidden)]
     #[must_use]
-    pub fn to_reply_with(&self, details: &[Detail]) -> Reply {
+    pub fn to_reply_with_details(&self, details: &[OutcomeDetail]) -> Reply {
         let mut reply = self.wrap_in_reply_with_details(details);
         reply.strip_relocated();
         reply
@@ -103,7 +103,7 @@ impl Outcome {
         self.wrap_in_reply_with_details(&[])
     }
 
-    pub(in crate::queue) fn wrap_in_reply_with_details(&self, details: &[Detail]) -> Reply {
+    pub(in crate::queue) fn wrap_in_reply_with_details(&self, details: &[OutcomeDetail]) -> Reply {
         let mut bodies = Vec::new();
         if let Self::Received { handouts, .. } = self {
             let delivered = handouts.iter().map(|handout| handout.delivered);
@@ -144,10 +144,10 @@ impl Reply {
     /// reply.
     #[inline]
     pub(in crate::queue) fn with_relocated_bodies(self, moved: &[(usize, Position)]) -> Self {
-        if moved.is_empty() { self } else { self.wrap_in_moved(moved) }
+        if moved.is_empty() { self } else { self.wrap_with_body_positions(moved) }
     }
 
-    fn wrap_in_moved(self, moved: &[(usize, Position)]) -> Self {
+    fn wrap_with_body_positions(self, moved: &[(usize, Position)]) -> Self {
         let mut bodies = Vec::new();
         self.bodies(&mut bodies);
         moved.iter().for_each(|(at, position)| bodies[*at].position = *position);

@@ -14,16 +14,16 @@ use crate::queue::protocol::outcome::QueueInfo;
 use crate::queue::protocol::settings::Retention;
 use alloc::string::String;
 
-const PREFIX: &str = "\0sent at\0";
+const REORDER_BUFFER_PREFIX: &str = "\0sent at\0";
 const CURSOR_BEFORE_BUFFERS: &str = "\0sent at";
 
 /// The longest reordering window, in log time.
 pub const ORDER_WINDOW_MILLIS_MAX: u64 = 60_000;
 /// A queue with a longer name cannot be ordered by send time.
-pub const ORDERED_NAME_BYTES_MAX: usize = limits::NAME_BYTES_MAX - PREFIX.len();
+pub const ORDERED_NAME_BYTES_MAX: usize = limits::NAME_BYTES_MAX - REORDER_BUFFER_PREFIX.len();
 
 /// The command that sets or removes a queue's ordering window. Messages already in the reorder buffer are still
-/// delivered in order. Takes effect once the members agree on [`LEVEL_TIME`](crate::agreement::LEVEL_TIME).
+/// delivered in order. Takes effect once the members agree on [`LEVEL_WITH_TIME_EXCHANGE`](crate::agreement::LEVEL_WITH_TIME_EXCHANGE).
 #[must_use]
 pub fn order_by_sent_at(queue: &str, window_millis: Option<u64>) -> Command {
     let retention = Retention {
@@ -43,17 +43,20 @@ pub fn reorder_buffer_list_cursor() -> String {
 
 /// If `buffer` is a reorder buffer with a window: the name of its queue, and the window in milliseconds.
 #[must_use]
-pub fn ordered_queue(buffer: &QueueInfo) -> Option<(&str, u64)> {
+pub fn queue_and_reorder_window(buffer: &QueueInfo) -> Option<(&str, u64)> {
     Some((queue_of_buffer(&buffer.name)?, window_millis(&buffer.retention)?))
 }
 
+#[doc(hidden)]
+pub use queue_and_reorder_window as ordered_queue;
+
 pub(crate) fn buffer_name(queue: &str) -> String {
-    [PREFIX, queue].concat()
+    [REORDER_BUFFER_PREFIX, queue].concat()
 }
 
 /// If this is the name of a reorder buffer, the name of its queue.
 pub(crate) fn queue_of_buffer(name: &str) -> Option<&str> {
-    name.strip_prefix(PREFIX)
+    name.strip_prefix(REORDER_BUFFER_PREFIX)
 }
 
 /// The name used for display and for access checks: a reorder buffer uses that of its queue.

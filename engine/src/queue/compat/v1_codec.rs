@@ -20,7 +20,7 @@ use crate::queue::protocol::invalid::{Invalid, check_count, check_queue_name};
 use crate::queue::protocol::message::{Message, ReceiveMode};
 use crate::queue::protocol::operation::{Operation, Settlement};
 use crate::queue::protocol::outcome::Settled;
-use crate::queue::protocol::request::{Request, RequestKind, SendMessages, Settlements};
+use crate::queue::protocol::request::{LeaseSettlements, Request, RequestKind, SendMessages};
 use crate::queue::protocol::response::{Batch, Response};
 use crate::queue::protocol::settings::Retention;
 use crate::queue::protocol::views::{EncodedList, MESSAGE_LENGTH_BYTES, PackedMessages};
@@ -73,13 +73,13 @@ pub(super) fn decode(bytes: &[u8], body_bytes_max: u32) -> Option<Request<'_>> {
 fn read_request_kind<'a>(tag: u8, reader: &mut Reader<'a>) -> Option<RequestKind<'a>> {
     let settlement = match tag {
         TAG_ACKNOWLEDGE => Settlement::Acknowledge,
-        TAG_NACK => Settlement::Release { delay_millis: reader.number()? },
-        TAG_EXTEND => Settlement::Extend { lease_millis: reader.number()? },
+        TAG_NACK => Settlement::Release { delay_millis: reader.varint()? },
+        TAG_EXTEND => Settlement::Extend { lease_millis: reader.varint()? },
         TAG_RECEIVE => {
-            let max = reader.number_u32()?;
-            let mode = match reader.number()? {
+            let max = reader.varint_u32()?;
+            let mode = match reader.varint()? {
                 0 => ReceiveMode::Take,
-                1 => ReceiveMode::Lease { millis: reader.number()? },
+                1 => ReceiveMode::Lease { millis: reader.varint()? },
                 _ => return None,
             };
             return Some(RequestKind::Receive { max, mode, notes_first_delivery: false });
@@ -90,16 +90,16 @@ fn read_request_kind<'a>(tag: u8, reader: &mut Reader<'a>) -> Option<RequestKind
         _ => return None,
     };
     Some(RequestKind::Settle {
-        leases: Settlements::Alike(EncodedList::read(reader)?, settlement),
+        leases: LeaseSettlements::Alike(EncodedList::read(reader)?, settlement),
         counts_late: false,
     })
 }
 
 fn read_retention(reader: &mut Reader<'_>) -> Option<Retention> {
-    let max_age_millis = read_option(reader, Reader::number)?;
-    let max_bytes = read_option(reader, Reader::number)?;
-    let max_messages = read_option(reader, Reader::number)?;
-    let max_deliveries = read_option(reader, Reader::number_u32)?;
+    let max_age_millis = read_option(reader, Reader::varint)?;
+    let max_bytes = read_option(reader, Reader::varint)?;
+    let max_messages = read_option(reader, Reader::varint)?;
+    let max_deliveries = read_option(reader, Reader::varint_u32)?;
     let dead_letter = read_option(reader, Reader::string)?.map(Into::into);
     Some(Retention { max_age_millis, max_bytes, max_messages, max_deliveries, dead_letter })
 }
@@ -215,7 +215,7 @@ impl Command {
                 }
             }
             RequestKind::Receive { max, mode, .. } => Self::Receive { queue, max, mode },
-            RequestKind::Settle { leases: Settlements::Alike(leases, settlement), .. } => {
+            RequestKind::Settle { leases: LeaseSettlements::Alike(leases, settlement), .. } => {
                 let held = leases.iter().collect();
                 match settlement {
                     Settlement::Release { delay_millis } => {

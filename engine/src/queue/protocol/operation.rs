@@ -52,7 +52,7 @@ pub struct CallOptions {
     /// update or redrive, if the queue may have been created or deleted later; a redrive, if another began later. Other
     /// actions ignore it.
     pub as_of: Option<LogIndex>,
-    /// Whether the outcome may be followed by [`Detail`](crate::queue::Detail)s, which older clients cannot read.
+    /// Whether the outcome may be followed by [`OutcomeDetail`](crate::queue::OutcomeDetail)s, which older clients cannot read.
     pub is_detailed: bool,
     /// A bit mask of the tagged settings (see [`Setting`](crate::queue::Setting)) that an update resets to their
     /// defaults, with bits as in [`QueueSettings::non_default_settings_mask`]. Other tagged settings that the update omits keep their
@@ -235,7 +235,7 @@ pub enum Inquiry {
         /// The positions of messages, as in their receipts; any beyond the first 4,096 are ignored.
         positions: Vec<Position>,
     },
-    /// Like `Describe`, with [`Detail`](crate::queue::Detail)s. Since level 8.
+    /// Like `Describe`, with [`OutcomeDetail`](crate::queue::OutcomeDetail)s. Since level 8.
     #[doc(hidden)]
     DescribeInDetail {
         /// The queue's name.

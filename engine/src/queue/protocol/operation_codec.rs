@@ -12,7 +12,7 @@ use super::invalid::Invalid;
 use super::operation::{Action, CallId, CallOptions, Inquiry, Operation, Precondition, Settlement};
 use super::outcome::Description;
 use super::request::{
-    CallParameters, MessageWithOptions, Request, RequestKind, SendMessages, Settlements,
+    CallParameters, LeaseSettlements, MessageWithOptions, Request, RequestKind, SendMessages,
 };
 use super::settings::Setting;
 use super::views::{MessageView, SentMessageView};
@@ -53,10 +53,12 @@ enum TaggedOption {
 }
 
 impl CallOptions {
-    fn tagged(self, action: &Action) -> Vec<TaggedOption> {
+    fn to_tagged_options(self, action: &Action) -> Vec<TaggedOption> {
         let Self { once, as_of, is_detailed, resets } = self;
         let settings = match action {
-            Action::Create(settings) | Action::Update(settings) => settings.tagged(),
+            Action::Create(settings) | Action::Update(settings) => {
+                settings.non_default_tagged_settings()
+            }
             _ => Vec::new(),
         };
         let (detailed, resets) = (
@@ -76,7 +78,10 @@ impl CallOptions {
 impl EncodedCallParameters {
     /// Splits into precondition and options. Returns `None` if the options are not canonically encoded, or belong to a
     /// send (`action` is `None`), which cannot have any. Puts tagged settings into the action's settings.
-    fn split(self, action: Option<&mut Action>) -> Option<(Precondition, CallOptions)> {
+    fn into_precondition_and_options(
+        self,
+        action: Option<&mut Action>,
+    ) -> Option<(Precondition, CallOptions)> {
         let mut options = CallOptions::default();
         let (precondition, all) = match self {
             Self::None => return Some((Precondition::None, options)),
@@ -97,14 +102,15 @@ impl EncodedCallParameters {
                 },
             }
         }
-        (!all.is_empty() && all == options.tagged(action)).then_some((precondition, options))
+        (!all.is_empty() && all == options.to_tagged_options(action))
+            .then_some((precondition, options))
     }
 }
 
 impl Encode for Operation {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let Self { action, queue, precondition, options } = self;
-        let tagged = options.tagged(action);
+        let tagged = options.to_tagged_options(action);
         let terms = match *precondition {
             it if !tagged.is_empty() => EncodedCallParameters::WithOptions(it, tagged),
             Precondition::None => EncodedCallParameters::None,
@@ -119,7 +125,9 @@ impl<Context> Decode<Context> for Operation {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let (mut action, queue, terms): (Action, _, EncodedCallParameters) =
             Decode::decode(decoder)?;
-        let terms = terms.split(Some(&mut action).filter(|it| !matches!(it, Action::Send(_))));
+        let terms = terms.into_precondition_and_options(
+            Some(&mut action).filter(|it| !matches!(it, Action::Send(_))),
+        );
         let (precondition, options) = terms.ok_or(DecodeError::Other("misplaced options"))?;
         Ok(Self { action, queue, precondition, options })
     }
@@ -211,7 +219,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
     let mut action: Action = read_value(&mut rest, "an action").ok()?;
     let (queue, terms): (_, EncodedCallParameters) = encoding::decode("an operation", rest).ok()?;
     let has_tags = matches!(terms, EncodedCallParameters::WithOptions(..));
-    let (precondition, options) = terms.split(Some(&mut action))?;
+    let (precondition, options) = terms.into_precondition_and_options(Some(&mut action))?;
     let level = if has_tags { LEVEL_IDEMPOTENT_CALLS } else { required_cluster_level(&action) };
     let verb = match action {
         // Sends that begin with `SEND_PREFIX` were handled above, so this one has a non-canonical variant tag.
@@ -220,7 +228,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
             RequestKind::Receive { max, mode, notes_first_delivery: true }
         }
         Action::Settle(all) => {
-            RequestKind::Settle { leases: Settlements::Each(all), counts_late: true }
+            RequestKind::Settle { leases: LeaseSettlements::Each(all), counts_late: true }
         }
         Action::Purge => RequestKind::Purge,
         Action::Create(settings) => RequestKind::Create(settings),
@@ -235,7 +243,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Request<'_>> {
 
 fn decode_send<'a>(command: &'a [u8], mut reader: Reader<'a>) -> Option<Request<'a>> {
     // Each message takes some bytes, so the input length bounds this loop, whatever the count.
-    let each = (0..reader.number()?).map(|_| {
+    let each = (0..reader.varint()?).map(|_| {
         let start = command.len() - reader.0.len();
         let message = MessageView::read(&mut reader)?;
         let sent = SentMessageView::new(command, start..command.len() - reader.0.len(), &message)?;
@@ -248,7 +256,7 @@ fn decode_send<'a>(command: &'a [u8], mut reader: Reader<'a>) -> Option<Request<
     let messages = SendMessages::WithOptions(each.collect::<Option<_>>()?);
     let (queue, terms): (_, EncodedCallParameters) =
         encoding::decode("an operation", reader.0).ok()?;
-    let (precondition, options) = terms.split(None)?;
+    let (precondition, options) = terms.into_precondition_and_options(None)?;
     let (terms, verb) = (
         Some(CallParameters { precondition, options }),
         RequestKind::Send { messages, is_transient: false },

@@ -4,7 +4,7 @@ use super::message::{Delivered, Sent};
 use super::settings::{QueueSettings, Retention, Setting};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId};
-use crate::usage::Full;
+use crate::usage::LimitReached;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -41,14 +41,14 @@ pub enum Outcome {
     Leases(Vec<Option<Lease>>),
     /// The operation had no effect, because a resource limit is reached. Also answers a
     /// [`Command`](crate::queue::Command). Since level 8.
-    Full(Box<Full>),
+    Full(Box<LimitReached>),
 }
 
 /// Extra information that follows an [`Outcome`] if the client has asked for it.
 #[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
-pub enum Detail {
+pub enum OutcomeDetail {
     /// An earlier attempt of this receive got the same messages.
     Repeated,
     /// Some received messages are dead letters. There is one such detail per source queue, ordered by queue name.
@@ -59,7 +59,7 @@ pub enum Detail {
         handouts: Vec<u32>,
     },
     /// The messages that one redrive has skipped; an element of [`Description::redrive_skipped`].
-    Skipped(Skipped),
+    Skipped(RedriveSkippedMessages),
     /// How much of the replicated state a described queue uses.
     Usage {
         /// The queue's [`Description::state_bytes`].
@@ -72,7 +72,7 @@ pub enum Detail {
 /// The messages that a [`Redrive`] has left in their queue, because they had no existing destination queue.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
-pub struct Skipped {
+pub struct RedriveSkippedMessages {
     /// The [`Redrive::id`].
     pub redrive: u64,
     /// The number of skipped messages.
@@ -82,7 +82,7 @@ pub struct Skipped {
     pub source: Option<String>,
 }
 
-impl Skipped {
+impl RedriveSkippedMessages {
     /// A record of no skipped messages for this redrive.
     #[doc(hidden)]
     #[must_use]
@@ -215,11 +215,11 @@ pub struct Description {
     pub is_ready: bool,
     /// The last ten redrives, the newest first.
     pub redrives: Vec<Redrive>,
-    /// The skipped messages of each listed redrive that has any, the newest first. Transmitted as [`Detail`]s, not as
+    /// The skipped messages of each listed redrive that has any, the newest first. Transmitted as [`OutcomeDetail`]s, not as
     /// part of the encoded description.
-    pub redrive_skipped: Vec<Skipped>,
+    pub redrive_skipped: Vec<RedriveSkippedMessages>,
     /// The bytes of replicated state that the queue's messages, deduplication keys and settings use; `None` below
-    /// cluster level 8. Transmitted as a [`Detail`], not as part of the encoded description.
+    /// cluster level 8. Transmitted as a [`OutcomeDetail`], not as part of the encoded description.
     pub state_bytes: Option<u64>,
 }
 

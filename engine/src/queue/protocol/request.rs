@@ -52,7 +52,7 @@ pub(crate) enum RequestKind<'a> {
     /// Acknowledges, releases or extends leases. If `counts_late` is set, an ended lease is still accepted until its
     /// message is delivered again.
     Settle {
-        leases: Settlements<'a>,
+        leases: LeaseSettlements<'a>,
         counts_late: bool,
     },
     Remove(EncodedList<'a, MessageId>),
@@ -91,7 +91,7 @@ pub(crate) struct MessageWithOptions<'a> {
 
 /// The leases of a request, each with the settlement to apply to it.
 #[derive(Debug)]
-pub(crate) enum Settlements<'a> {
+pub(crate) enum LeaseSettlements<'a> {
     Alike(EncodedList<'a, LeaseRef>, Settlement),
     Each(Vec<(LeaseRef, Settlement)>),
 }
@@ -145,11 +145,11 @@ impl RequestKind<'_> {
                     ReceiveMode::Lease { millis } => check_lease(*millis),
                 }
             }
-            Self::Settle { leases: Settlements::Alike(all, settlement), .. } => {
+            Self::Settle { leases: LeaseSettlements::Alike(all, settlement), .. } => {
                 check_messages(all.count)?;
                 check_settlement(*settlement)
             }
-            Self::Settle { leases: Settlements::Each(all), .. } => {
+            Self::Settle { leases: LeaseSettlements::Each(all), .. } => {
                 check_messages(all.len())?;
                 all.iter().try_for_each(|(_, settlement)| check_settlement(*settlement))
             }

@@ -5,7 +5,7 @@ use super::message::{Browsed, Delivered};
 use super::outcome::{Accepted, Redrive, Refusal, Settled};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
-use crate::usage::Full;
+use crate::usage::LimitReached;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -31,19 +31,19 @@ pub(crate) enum Response {
 
 /// Why a request was refused: the state of its queue, or a resource limit.
 #[derive(Debug)]
-pub(crate) enum Refused {
+pub(crate) enum RefusalCause {
     ByQueue(Refusal),
-    Full(Box<Full>),
+    Full(Box<LimitReached>),
 }
 
-impl From<Refusal> for Refused {
+impl From<Refusal> for RefusalCause {
     fn from(refusal: Refusal) -> Self {
         Self::ByQueue(refusal)
     }
 }
 
-impl From<Box<Full>> for Refused {
-    fn from(full: Box<Full>) -> Self {
+impl From<Box<LimitReached>> for RefusalCause {
+    fn from(full: Box<LimitReached>) -> Self {
         Self::Full(full)
     }
 }

@@ -110,7 +110,7 @@ macro_rules! tagged_settings {
         impl QueueSettings {
             /// The settings that are encoded by tag (see [`Setting`]) and have a non-default value.
             #[must_use]
-            pub fn tagged(&self) -> Vec<Setting> {
+            pub fn non_default_tagged_settings(&self) -> Vec<Setting> {
                 let is_set = |tag: u32| self.non_default_settings_mask() >> tag & 1 == 1;
                 [$(is_set($tag).then(|| Setting::$variant(self.$field.clone())),)*].into_iter().flatten().collect()
             }

@@ -48,9 +48,9 @@ impl<'a> MessageView<'a> {
     pub(super) fn read(reader: &mut Reader<'a>) -> Option<Self> {
         Some(Self {
             id: MessageId::read(reader)?,
-            from: reader.text()?,
-            to: reader.text()?,
-            sent_at: reader.stamp()?,
+            from: reader.utf8_bytes()?,
+            to: reader.utf8_bytes()?,
+            sent_at: reader.timestamp()?,
             headers: HeadersView::read(reader)?,
             body: reader.bytes()?,
         })
@@ -96,11 +96,11 @@ pub struct HeadersView {
 impl HeadersView {
     #[inline]
     fn read(reader: &mut Reader<'_>) -> Option<Self> {
-        let claimed = reader.number()?;
+        let claimed = reader.varint()?;
         let mut headers = Self { count: usize::try_from(claimed).ok()?, longest_bytes: 0 };
         // Each header takes at least two bytes, so the input length bounds this loop, whatever the count.
         for _ in 0..claimed {
-            let (key, value) = (reader.text()?, reader.text()?);
+            let (key, value) = (reader.utf8_bytes()?, reader.utf8_bytes()?);
             headers.longest_bytes = headers.longest_bytes.max(key.len() + value.len());
         }
         Some(headers)
@@ -156,7 +156,7 @@ impl<'a> SentMessageView<'a> {
         let (id, rest) = reader.slice(u64::from(len))?.split_first_chunk()?;
         let mut fields = Reader(rest);
         let (_from, to) = (fields.bytes()?, fields.bytes()?);
-        Some(Self { id, to, sent_at: fields.stamp()?, offset, len })
+        Some(Self { id, to, sent_at: fields.timestamp()?, offset, len })
     }
 
     /// Reads the next message. Records a violated bound in `fault`, unless `fault` is already set.
@@ -222,22 +222,22 @@ impl<'a> PackedMessages<'a> {
 }
 
 /// An element of the list at the end of a command.
-pub(crate) trait Item: Sized {
+pub(crate) trait CommandListItem: Sized {
     fn read(reader: &mut Reader<'_>) -> Option<Self>;
 }
 
-impl Item for MessageId {
+impl CommandListItem for MessageId {
     fn read(reader: &mut Reader<'_>) -> Option<Self> {
         reader.array().map(Self)
     }
 }
 
-impl Item for LeaseRef {
+impl CommandListItem for LeaseRef {
     #[inline(always)]
     fn read(reader: &mut Reader<'_>) -> Option<Self> {
-        let index = LogIndex(reader.number()?);
-        let offset = reader.number_u32()?;
-        let token = LeaseToken(reader.number()?);
+        let index = LogIndex(reader.varint()?);
+        let offset = reader.varint_u32()?;
+        let token = LeaseToken(reader.varint()?);
         Some(Self { position: Position { index, offset }, token })
     }
 }
@@ -250,10 +250,10 @@ pub(crate) struct EncodedList<'a, T> {
     of: PhantomData<T>,
 }
 
-impl<'a, T: Item> EncodedList<'a, T> {
+impl<'a, T: CommandListItem> EncodedList<'a, T> {
     #[inline(always)]
     pub(crate) fn read(reader: &mut Reader<'a>) -> Option<Self> {
-        let claimed = reader.number()?;
+        let claimed = reader.varint()?;
         let items = *reader;
         // Each item takes at least a byte, so the input length bounds this loop, whatever the count.
         for _ in 0..claimed {

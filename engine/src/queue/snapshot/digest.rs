@@ -6,8 +6,8 @@ use crate::queue::protocol::message::Receipt;
 use crate::queue::protocol::settings::Retention;
 use crate::queue::state::State;
 use crate::queue::state::queue::watch_key;
-use crate::queue::store::expiring::Record;
-use crate::queue::store::key::{Key, PerQueueIdParams};
+use crate::queue::store::expiring::ExpiringRecord;
+use crate::queue::store::key::{MessageKey, PerQueueIdParams};
 use crate::queue::store::message::{MessageState, OptionalMessageFields, Slot};
 use crate::queue::store::slab::StateVersion;
 use alloc::vec::Vec;
@@ -21,53 +21,53 @@ impl State {
     pub(crate) fn digest(&self) -> u64 {
         let mut hashed =
             BufferedHasher { hasher: Xxh3::new(), bytes: Vec::with_capacity(HASH_BUFFER_BYTES) };
-        hashed.take([self.token_last.0, self.dedup.sends_since_forgetting]);
-        if let Some(PerQueueIdParams { secret, since }) = self.queues.scope().0 {
-            hashed.take([secret, since.0]);
+        hashed.update_u64s([self.token_last.0, self.dedup.sends_since_forgetting]);
+        if let Some(PerQueueIdParams { secret, since }) = self.queues.id_scope().0 {
+            hashed.update_u64s([secret, since.0]);
         }
         if self.features.operations {
-            hashed.take(self.operation_counters());
+            hashed.update_u64s(self.operation_counters());
             for record in self.send_keys.records.records() {
-                hashed.take([]);
+                hashed.update_u64s([]);
                 record.write(self.features, &mut hashed.bytes);
             }
         }
         if self.features.calls {
             hashed.update_encoded(&self.calls.deletions);
-            hashed.take(self.calls.counts());
+            hashed.update_u64s(self.calls.call_and_receive_counts());
             self.calls.done.records().for_each(|record| hashed.update_encoded(record));
             self.calls.receives.records().for_each(|record| hashed.update_encoded(record));
         }
         let ids = self.queues_in_snapshot();
-        hashed.take([ids.len() as u64]);
+        hashed.update_u64s([ids.len() as u64]);
         for queue in ids {
             let queue = &self.queues[queue];
             let totals = [queue.sent_total, queue.dropped_total, queue.dead_lettered_total];
-            hashed.take([queue.key, queue.len()]);
-            hashed.take(totals);
+            hashed.update_u64s([queue.key, queue.len()]);
+            hashed.update_u64s(totals);
             let Retention { max_age_millis, max_bytes, max_messages, .. } = *queue.retention();
             let Retention { max_deliveries, dead_letter, .. } = queue.retention();
             let max = [max_age_millis, max_bytes, max_messages, max_deliveries.map(u64::from)];
-            hashed.take(max.map(Option::unwrap_or_default));
-            hashed.take([dead_letter.as_ref().map_or(0, |name| watch_key(name))]);
+            hashed.update_u64s(max.map(Option::unwrap_or_default));
+            hashed.update_u64s([dead_letter.as_ref().map_or(0, |name| watch_key(name))]);
             if self.features.operations {
                 hashed.update_encoded(&queue.meta);
             }
             if self.features.calls {
                 hashed.update_encoded(&(&queue.history, queue.meta.tagged_settings()));
             }
-            for slot in queue.after(&self.messages, None) {
+            for slot in queue.messages_after(&self.messages, None) {
                 self.digest_message(slot, &mut hashed);
             }
         }
-        for slot in self.dedup.remembered() {
+        for slot in self.dedup.slots_in_window() {
             // Queued messages were already hashed with their queue, including whether their id is within the dedup
             // window.
-            if self.queued(slot).is_none() {
-                let Key { low, high } = self.messages.key(slot);
+            if self.queued_message(slot).is_none() {
+                let MessageKey { low, high } = self.messages.key(slot);
                 let Receipt { position, term, stamp } = self.messages.receipt(slot);
                 let Position { index, offset } = position;
-                hashed.take([low, high, index.0, offset.into(), term.0, stamp.0]);
+                hashed.update_u64s([low, high, index.0, offset.into(), term.0, stamp.0]);
             }
         }
         hashed.finish()
@@ -75,7 +75,7 @@ impl State {
 
     /// Hashes a queued message. The flags determine which optional fields follow.
     fn digest_message(&self, slot: Slot, hashed: &mut BufferedHasher) {
-        let Key { low, high } = self.messages.key(slot);
+        let MessageKey { low, high } = self.messages.key(slot);
         let Receipt { position, term, stamp } = self.messages.receipt(slot);
         let message =
             self.messages.queued_at(StateVersion::Now, slot).expect("the message is queued");
@@ -85,30 +85,30 @@ impl State {
                 .map(u64::from);
         let flags = flags.into_iter().fold(message.state() as u64, |flags, flag| flags << 1 | flag);
         let flags = u64::from(message.attempts()) << 32 | flags;
-        hashed.take([low, high, position.index.0, offset_and_len, term.0, stamp.0, flags]);
+        hashed.update_u64s([low, high, position.index.0, offset_and_len, term.0, stamp.0, flags]);
         if message.is_dead_letter() {
-            let Position { index, offset } = self.messages.place(slot);
-            let arrival = self.messages.arrival(slot).0;
+            let Position { index, offset } = self.messages.queue_position(slot);
+            let arrival = self.messages.enqueued_at(slot).0;
             let deliveries = self.messages.deliveries(slot).into();
-            hashed.take([index.0, offset.into(), arrival, deliveries]);
+            hashed.update_u64s([index.0, offset.into(), arrival, deliveries]);
             if let Some(sent_to) = self.messages.dead_letter_original_queue(slot) {
-                hashed.take([self.queues[sent_to].key]);
+                hashed.update_u64s([self.queues[sent_to].key]);
             }
             if let Some(source) = self.messages.dead_letter_source(slot) {
-                hashed.take([self.queues[source].key]);
+                hashed.update_u64s([self.queues[source].key]);
             }
         }
         if let Some(Position { index, offset }) = self.messages.moved_to(slot) {
-            hashed.take([index.0, offset.into()]);
+            hashed.update_u64s([index.0, offset.into()]);
         }
         let extras = self.messages.extras(slot);
         if extras != OptionalMessageFields::default() {
-            hashed.take([]);
+            hashed.update_u64s([]);
             extras.write(self.features, &mut hashed.bytes);
         }
         if matches!(message.state(), MessageState::Leased | MessageState::Delayed) {
             let hold = self.leases.find(position).expect("the message has a hold");
-            hashed.take([hold.token.0, hold.until.0]);
+            hashed.update_u64s([hold.token.0, hold.until.0]);
         }
     }
 }
@@ -120,7 +120,7 @@ struct BufferedHasher {
 }
 
 impl BufferedHasher {
-    fn take<const N: usize>(&mut self, numbers: [u64; N]) {
+    fn update_u64s<const N: usize>(&mut self, numbers: [u64; N]) {
         if self.bytes.len() + N * 8 > HASH_BUFFER_BYTES {
             self.hasher.update(&self.bytes);
             self.bytes.clear();
@@ -129,7 +129,7 @@ impl BufferedHasher {
     }
 
     fn update_encoded(&mut self, value: &impl Encode) {
-        self.take([]);
+        self.update_u64s([]);
         encoding::encode_into(value, &mut self.bytes);
     }
 

@@ -38,7 +38,7 @@
 //! Version 6 is written from level 7 on. After `since` it has the last serial number, the last rank of a ready group,
 //! the last namespace of deduplication keys, and the number of those keys. Each queue ends with its `QueueMeta`;
 //! tombstones count as queues. The attempts field is `attempts * 8 + 4e + 2m + d`; if e is 1, the message has its
-//! `OptionalMessageFields` before its lease or delay. The `KeyRecord`s follow the messages, in order of expiry.
+//! `OptionalMessageFields` before its lease or delay. The `DedupKeyRecord`s follow the messages, in order of expiry.
 //!
 //! Version 7 is written from level 8 on. After the number of keys it has the `QueueDeletionTable`, and the numbers of calls and
 //! of receives, whose records follow the keys. Each queue ends with its `QueueHistory` and its tagged settings,

@@ -38,7 +38,7 @@ impl State {
 
     fn rebuild_groups(&self, queue: &Queue) -> Groups {
         let mut groups = Groups::default();
-        for slot in queue.after(&self.messages, None) {
+        for slot in queue.messages_after(&self.messages, None) {
             groups.add_restored_message(&self.messages, slot).expect("ready_groups_have_turns");
         }
         groups
@@ -49,7 +49,7 @@ impl State {
         if queue.leased + queue.delayed == 0 {
             return;
         }
-        for slot in queue.after(&self.messages, None) {
+        for slot in queue.messages_after(&self.messages, None) {
             let message = &self.messages[slot];
             if !matches!(message.state(), MessageState::Leased | MessageState::Delayed) {
                 continue;
@@ -71,7 +71,7 @@ impl State {
     fn check_dedup_table(&self, unremembered: u64) {
         let (mut remembered, mut gone) = (0, 0);
         let mut before = Position::default();
-        for slot in self.dedup.remembered() {
+        for slot in self.dedup.slots_in_window() {
             let message = self.messages.queued_at(StateVersion::Now, slot);
             assert!(
                 message.is_none_or(QueuedMessage::is_in_dedup_window),
@@ -81,9 +81,9 @@ impl State {
             assert!(before < position, "ids_forgotten_in_log_order");
             before = position;
             remembered += 1;
-            gone += u64::from(self.queued(slot).is_none());
+            gone += u64::from(self.queued_message(slot).is_none());
         }
-        let slots = self.messages.used();
+        let slots = self.messages.used_slot_count();
         assert!(slots == self.dedup.len(), "each_slot_is_found_by_its_id");
         assert!(self.retained_removed_id_count() == gone, "slot_is_in_a_queue_or_remembered");
         assert!(slots == remembered + unremembered, "slot_is_in_a_queue_or_remembered");
@@ -111,13 +111,15 @@ impl State {
     fn check_keys(&self) -> Vec<u64> {
         let mut references = vec![0; self.queues.id_count()];
         let (mut plain, mut indexed) = (0, 0);
-        let has_global_ids =
-            |slot: Slot| self.queues.scope().has_global_ids(self.messages.position(slot).index);
-        let queued = self.queues.iter().flat_map(|(_, queue)| queue.after(&self.messages, None));
+        let has_global_ids = |slot: Slot| {
+            self.queues.id_scope().predates_per_queue_ids(self.messages.position(slot).index)
+        };
+        let queued =
+            self.queues.iter().flat_map(|(_, queue)| queue.messages_after(&self.messages, None));
         for slot in queued.chain(self.detached.iter(&self.messages)) {
             plain += u64::from(has_global_ids(slot) && !self.messages[slot].is_in_dedup_window());
             assert!(
-                self.sent_to(slot).is_some() != has_global_ids(slot),
+                self.original_queue(slot).is_some() != has_global_ids(slot),
                 "ids_are_plain_or_of_a_queue"
             );
             let Some(letter) = self.messages.dead_letter_at(StateVersion::Now, slot) else {
@@ -134,8 +136,8 @@ impl State {
                 assert!(is_found, "letters_are_found_by_their_ids");
             }
         }
-        plain += self.dedup.remembered().filter(|slot| has_global_ids(*slot)).count() as u64;
-        let counted = if self.queues.scope().is_per_queue() { plain } else { 0 };
+        plain += self.dedup.slots_in_window().filter(|slot| has_global_ids(*slot)).count() as u64;
+        let counted = if self.queues.id_scope().is_per_queue() { plain } else { 0 };
         assert!(counted == self.dedup.plain, "plain_ids_are_counted");
         assert!(indexed == self.dead_letters.len(), "letters_are_found_by_their_ids");
         references

@@ -42,7 +42,7 @@ impl Snapshots {
     }
 
     pub(crate) fn begin(&mut self, state: &mut State) {
-        thaw(state, usize::MAX);
+        free_snapshot_copies(state, usize::MAX);
         state.free_detached(usize::MAX);
         state.queues.free_tombstones(&state.messages.work);
         let mut headers = core::mem::take(&mut self.headers);
@@ -82,7 +82,7 @@ impl Snapshots {
             }
             writer.discard(&mut state.garbage);
         }
-        !THAWED_PER_PIECE.note_if(!thaw(state, THAWED_PER_PIECE.get()))
+        !THAWED_PER_PIECE.note_if(!free_snapshot_copies(state, THAWED_PER_PIECE.get()))
     }
 
     /// Empties the state, and abandons any snapshot or restore that is under way.
@@ -117,7 +117,7 @@ impl Snapshots {
 }
 
 /// Frees up to `chunks_max` of the chunk copies that were kept for a snapshot. Returns whether all are freed.
-fn thaw(state: &mut State, mut chunks_max: usize) -> bool {
+fn free_snapshot_copies(state: &mut State, mut chunks_max: usize) -> bool {
     state.dedup.remembered.thaw();
     state.leases.thaw(&mut state.garbage);
     state.send_keys.records.thaw(&mut state.garbage);

@@ -16,9 +16,9 @@ use crate::queue::protocol::settings::{Retention, Setting};
 use crate::queue::state::State;
 use crate::queue::state::meta::{QueueHistory, QueueMeta};
 use crate::queue::store::entries::ENTRY_BYTES_MAX;
-use crate::queue::store::expiring::{ExpiringTable, Record};
+use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable};
 use crate::queue::store::holds::LeaseOrDelay;
-use crate::queue::store::key::{IdScope, Key, PerQueueIdParams};
+use crate::queue::store::key::{IdScope, MessageKey, PerQueueIdParams};
 use crate::queue::store::message::{
     ATTEMPTS_MAX, DeadLetter, MessageState, NO_SLOT, OptionalMessageFields, QueueId, QueuedMessage,
     Slot,
@@ -223,7 +223,7 @@ impl State {
         last: &mut PreviousMessage,
     ) -> Result<(), RestoreError> {
         let [flags] = reader.array("a message's flags")?;
-        let key = Key::from_bytes(reader.array("a message's id")?);
+        let key = MessageKey::from_bytes(reader.array("a message's id")?);
         let state = MessageState::from_bits(u32::from(flags & STATE_MASK));
         let is_remembered = flags & FLAG_IN_DEDUP_WINDOW != 0;
         last.read_receipt(reader, flags & FLAG_ENTRY_CHANGED != 0)?;
@@ -265,7 +265,7 @@ impl State {
         if let Some(letter) = letter {
             self.messages.become_dead_letter(slot, last.queue, letter);
             self.dead_letters.insert(&self.messages, &mut self.queues, slot);
-            let taken = last.letters.insert((last.queue, letter.place()), slot);
+            let taken = last.letters.insert((last.queue, letter.queue_position()), slot);
             reader.check(taken.is_none(), INCONSISTENT_MESSAGE_ERROR)?;
         }
         if attempts & 0b10 != 0 {
@@ -278,7 +278,7 @@ impl State {
             INCONSISTENT_MESSAGE_ERROR,
         )?;
         if self.features.operations && attempts & 0b100 != 0 {
-            self.read_extras(reader, slot)?;
+            self.read_optional_message_fields(reader, slot)?;
         }
         if letter.is_none() {
             let (first, latest) = &mut last.chains[last.queue.index()];
@@ -291,7 +291,7 @@ impl State {
         self.read_lease_or_delay(reader, slot, flags, last)
     }
 
-    fn read_extras(
+    fn read_optional_message_fields(
         &mut self,
         reader: &mut SnapshotReader<'_>,
         slot: Slot,
@@ -345,15 +345,15 @@ impl State {
     }
 
     /// Allocates a message's slot. Its key enters the dedup table later.
-    fn restore_slot(&mut self, key: Key, len: u32, last: &PreviousMessage) -> Slot {
+    fn restore_slot(&mut self, key: MessageKey, len: u32, last: &PreviousMessage) -> Slot {
         let Receipt { position: Position { index, offset }, term, stamp: log_time } = last.receipt;
         let context = CommandContext { term, index, log_time, offset };
         let slot = self.messages.insert(context, offset, len, key);
-        let scope = self.queues.scope();
-        self.dedup.plain += u64::from(scope.is_per_queue() && scope.has_global_ids(index));
-        self.messages.mark_queued(slot, QueuedMessage::sent(last.queue, len, NO_SLOT));
+        let scope = self.queues.id_scope();
+        self.dedup.plain += u64::from(scope.is_per_queue() && scope.predates_per_queue_ids(index));
+        self.messages.mark_queued(slot, QueuedMessage::newly_sent(last.queue, len, NO_SLOT));
         if last.is_remembered {
-            self.dedup.remember(slot);
+            self.dedup.add_to_window(slot);
         } else {
             self.messages[slot].set_in_dedup_window(false);
         }
@@ -394,7 +394,7 @@ impl State {
         let stamp = Hlc(stamp.0 + reader.number(STAMP_MAX - stamp.0, "a dead letter's stamp")?);
         let deliveries = reader.number(u64::from(u32::MAX), "a dead letter's deliveries")? as u32;
         let mut sent_to = None;
-        if !self.queues.scope().has_global_ids(position.index) {
+        if !self.queues.id_scope().predates_per_queue_ids(position.index) {
             let queue_last = self.queues.id_count() as u64 - 1;
             sent_to =
                 Some(QueueId(reader.number(queue_last, "where a dead letter was sent to")? as u32));
@@ -405,12 +405,12 @@ impl State {
                 reader.number(self.queues.id_count() as u64, "where a dead letter failed")?;
             source = (ordinal as u32).checked_sub(1).map(QueueId);
         }
-        Ok(DeadLetter::new(place, deliveries, stamp, sent_to).failed_in(source))
+        Ok(DeadLetter::new(place, deliveries, stamp, sent_to).with_source_queue(source))
     }
 }
 
 /// Reads one record of an expiring table. Changes nothing if it fails.
-pub(super) fn read_record<'a, R: Record + BorrowDecode<'a, ()>>(
+pub(super) fn read_record<'a, R: ExpiringRecord + BorrowDecode<'a, ()>>(
     reader: &mut SnapshotReader<'a>,
     table: &mut ExpiringTable<R>,
 ) -> Result<(), RestoreError> {

@@ -19,7 +19,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 /// The cost, in steps, of freeing or restoring a queue, excluding its messages and settings.
-const STEPS_PER_QUEUE: usize = 4;
+const RESTORE_STEPS_PER_QUEUE: usize = 4;
 
 /// A restore that is under way.
 #[derive(Debug)]
@@ -103,8 +103,8 @@ impl IncrementalRestore {
         (self.position, *bytes) = (reader.position(), reader.rest());
         // Discard the recorded changes to the set of live log entries: after a restore the caller asks for the whole
         // set.
-        self.new.messages.take_changes(&mut BodyChanges::default());
-        self.new.messages.work.take();
+        self.new.messages.take_body_changes(&mut BodyChanges::default());
+        self.new.messages.work.take_work();
         Ok((progress, steps))
     }
 
@@ -136,7 +136,7 @@ impl IncrementalRestore {
                 self.limits.push_back(new.add_restored_queue(head));
                 last.chains.push((NO_SLOT, NO_SLOT));
                 counts.queues -= 1;
-                return Ok(Some(STEPS_PER_QUEUE + reader.steps_since(start)));
+                return Ok(Some(RESTORE_STEPS_PER_QUEUE + reader.steps_since(start)));
             }
             Stage::Limits(queue) => Some(match self.limits.pop_front() {
                 Some(retention) => {
@@ -166,8 +166,8 @@ impl IncrementalRestore {
                 return Ok(Some(self.garbage.drop_some(steps_max)));
             }
             Stage::Ids(first) => {
-                let count =
-                    (new.messages.used() as u32 - first).min(PREFETCH_MAX.min(steps_max) as u32);
+                let count = (new.messages.used_slot_count() as u32 - first)
+                    .min(PREFETCH_MAX.min(steps_max) as u32);
                 let is_new = new.dedup.insert_restored_ids(&new.messages, first..first + count);
                 reader.check(is_new, "two messages have one id")?;
                 self.stage = if count > 0 {
@@ -198,7 +198,7 @@ impl IncrementalRestore {
             Some(None) => drop(self.old_queues.pop()),
             None => self.stage = Stage::Head,
         }
-        STEPS_PER_QUEUE
+        RESTORE_STEPS_PER_QUEUE
     }
 
     fn read_next_record(
@@ -234,7 +234,7 @@ impl State {
         let (queue, (other, _)) = (&mut queues[at.queue], &mut last.chains[at.queue.index()]);
         let letter = last.letters.first_entry().filter(|letter| {
             let (id, place) = *letter.key();
-            id == at.queue && (*other == NO_SLOT || place <= messages.place(*other))
+            id == at.queue && (*other == NO_SLOT || place <= messages.queue_position(*other))
         });
         let slot = match letter {
             Some(letter) => {
@@ -253,7 +253,7 @@ impl State {
                 core::mem::replace(other, next)
             }
         };
-        let (place, arrival) = (messages.place(slot), messages.arrival(slot));
+        let (place, arrival) = (messages.queue_position(slot), messages.enqueued_at(slot));
         let in_order = at.last.is_none_or(|(before, at)| before < place && at <= arrival);
         at.last = Some((place, arrival));
         // Below cluster level 7 there are no delays or groups, so the messages that were never delivered must all be

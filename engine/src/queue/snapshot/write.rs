@@ -16,7 +16,7 @@ use crate::queue::state::State;
 use crate::queue::state::calls::QueueDeletionTable;
 use crate::queue::state::meta::{QueueHistory, QueueMeta};
 use crate::queue::state::queue::Queue;
-use crate::queue::store::expiring::{ExpiringTable, Expiry, Record};
+use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable, Expiry};
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::id_expiry::Cursor;
 use crate::queue::store::key::PerQueueIdParams;
@@ -92,8 +92,11 @@ pub(crate) struct QueueHeaders {
 
 impl QueueHeaders {
     pub(crate) fn copy_all(state: &State) -> Self {
-        let headers =
-            state.queues.iter().map(|(_, queue)| QueueHeader::of(queue, state.features)).collect();
+        let headers = state
+            .queues
+            .iter()
+            .map(|(_, queue)| QueueHeader::from_queue(queue, state.features))
+            .collect();
         Self { of_entry: None, headers, by_name: state.queues_in_snapshot() }
     }
 
@@ -107,7 +110,7 @@ impl QueueHeaders {
         }
         let (count, before) = (bytes_max.div_ceil(COST_BYTES_PER_QUEUE_HEADER), self.headers.len());
         let next = state.queues.iter_from(before).take(count);
-        self.headers.extend(next.map(|(_, queue)| QueueHeader::of(queue, state.features)));
+        self.headers.extend(next.map(|(_, queue)| QueueHeader::from_queue(queue, state.features)));
         let last = self.by_name.last().map(|id| &*state.queues[*id].name);
         self.by_name.extend(state.queues.ids_by_name_after(last).take(count));
         let ration = SNAPSHOT_BYTES_PER_TURN.get().div_ceil(COST_BYTES_PER_QUEUE_HEADER);
@@ -122,7 +125,7 @@ impl QueueHeaders {
 }
 
 impl QueueHeader {
-    fn of(queue: &Queue, features: Features) -> Self {
+    fn from_queue(queue: &Queue, features: Features) -> Self {
         Self {
             name: queue.name.clone(),
             meta: queue.meta.clone(),
@@ -229,11 +232,12 @@ const COST_BYTES_PER_STEP: usize = 4;
 
 impl SnapshotWriter {
     pub(crate) fn new(state: &State, at: StateVersion, heads: QueueHeaders) -> Self {
-        let ([.., keys], [calls, receives]) = (state.operation_counters(), state.calls.counts());
+        let ([.., keys], [calls, receives]) =
+            (state.operation_counters(), state.calls.call_and_receive_counts());
         Self {
             at,
             stage: Stage::Head,
-            per_queue: state.queues.scope().0,
+            per_queue: state.queues.id_scope().0,
             features: state.features,
             token_last: state.token_last,
             sends_since_forgetting: state.dedup.sends_since_forgetting,
@@ -324,7 +328,7 @@ impl SnapshotWriter {
 
     /// Advances to the record after `last`, and writes it if it belongs to the snapshot. Returns `None` once
     /// `records_left[counter]` is 0.
-    fn write_record<R: Record>(
+    fn write_record<R: ExpiringRecord>(
         &mut self,
         counter: usize,
         table: &ExpiringTable<R>,
@@ -333,7 +337,7 @@ impl SnapshotWriter {
     ) -> Option<Expiry> {
         // Stop by count: records added since the snapshot began could otherwise prolong the walk for ever.
         let left = Some(&mut self.records_left[counter]).filter(|left| **left > 0)?;
-        let next = table.after(last, self.at == StateVersion::Freeze);
+        let next = table.first_expiring_after(last, self.at == StateVersion::Freeze);
         let (record, belongs) = next.expect("as many as were counted");
         if belongs {
             *left -= 1;
@@ -370,8 +374,11 @@ impl SnapshotWriter {
     ) -> Stage {
         let (cursor, left) = &mut self.remembered;
         let slots = (*left > 0).then(|| {
-            let Range { start, end } =
-                state.dedup.remembered.consecutive(cursor).expect("as many as were counted");
+            let Range { start, end } = state
+                .dedup
+                .remembered
+                .consecutive_range_at(cursor)
+                .expect("as many as were counted");
             // The last range of slots may have grown since the snapshot began.
             start..start + u32::try_from(*left).unwrap_or(u32::MAX).min(end - start)
         });
@@ -395,14 +402,18 @@ impl SnapshotWriter {
         out: &mut Vec<u8>,
     ) {
         let (end, mut written) = (self.next_position_past_dedup_window(), 0);
-        for row in state.messages.rows(self.at, slots).take_while(|it| it.receipt.position < end) {
+        for row in state
+            .messages
+            .metadata_in_chunk(self.at, slots)
+            .take_while(|it| it.receipt.position < end)
+        {
             self.write_message(state, &row, out);
             written += 1;
             if out.len() >= len_max {
                 break;
             }
         }
-        self.remembered.0.skip(written);
+        self.remembered.0.advance_cursor(written);
         self.remembered.1 -= u64::from(written);
     }
 
@@ -417,7 +428,7 @@ impl SnapshotWriter {
         out: &mut Vec<u8>,
     ) {
         let (end, mut next) = (self.next_position_past_dedup_window().min(remembered), first);
-        for row in state.messages.rows(self.at, first..NO_SLOT) {
+        for row in state.messages.metadata_in_chunk(self.at, first..NO_SLOT) {
             if next != first && row.receipt.position >= end {
                 break;
             }
@@ -499,8 +510,8 @@ impl SnapshotWriter {
     ) {
         let receipt = self.last.receipt;
         if let Some(letter) = state.messages.dead_letter_at(self.at, slot) {
-            put_varint(letter.place().index.0 - receipt.position.index.0, out);
-            put_varint(u64::from(letter.place().offset), out);
+            put_varint(letter.queue_position().index.0 - receipt.position.index.0, out);
+            put_varint(u64::from(letter.queue_position().offset), out);
             put_varint(letter.stamp.0 - receipt.stamp.0, out);
             put_varint(u64::from(letter.deliveries), out);
             let sent_to = letter.sent_to().map(|queue| self.ordinals[queue.index()]);
@@ -527,7 +538,7 @@ impl SnapshotWriter {
         let Receipt { position, stamp, .. } = self.last.receipt;
         let hold = match self.at {
             StateVersion::Now => state.leases.find(position),
-            StateVersion::Freeze => state.leases.frozen(position),
+            StateVersion::Freeze => state.leases.find_at_snapshot_start(position),
         };
         let Some(hold) = hold.filter(|hold| (hold.until, hold.token) != self.last.hold) else {
             return 0;

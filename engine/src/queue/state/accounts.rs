@@ -13,7 +13,7 @@ use crate::queue::compat::reorder;
 use crate::queue::protocol::settings::QueueSettings;
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::message::QueueId;
-use crate::usage::{Pool, PoolUse, QueueUse, weight};
+use crate::usage::{Pool, PoolUse, QueueUsage, weight};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -36,8 +36,8 @@ struct QueueAccounting {
 }
 
 impl QueueAccounting {
-    fn all_bytes(&self) -> u64 {
-        self.bytes + self.keys * weight::KEY
+    fn bytes_including_keys(&self) -> u64 {
+        self.bytes + self.keys * weight::DEDUP_KEY_BYTES
     }
 }
 
@@ -63,7 +63,9 @@ fn size_class(bytes: u64) -> u64 {
 
 pub(crate) fn tags_and_attributes_bytes(settings: &QueueSettings) -> u64 {
     let labels = settings.attributes.iter().chain(&settings.tags);
-    labels.map(|(name, value)| weight::LABEL + (name.len() + value.len()) as u64).sum()
+    labels
+        .map(|(name, value)| weight::LABEL_OVERHEAD_BYTES + (name.len() + value.len()) as u64)
+        .sum()
 }
 
 /// The bytes of state that a queue uses, excluding its tags, attributes and deduplication keys.
@@ -72,9 +74,13 @@ fn base_state_bytes(queue: &Queue) -> u64 {
     if queue.meta.is_deleted {
         return 0;
     }
-    let each = weight::MESSAGE + if queue.groups.is_some() { weight::GROUPED } else { 0 };
+    let each = weight::MESSAGE_BYTES
+        + if queue.groups.is_some() { weight::GROUPED_MESSAGE_EXTRA_BYTES } else { 0 };
     let held = queue.leased + queue.delayed + queue.history.returned;
-    weight::QUEUE + queue.name.len() as u64 + queue.len() * each + held * weight::LEASED_OR_DELAYED
+    weight::QUEUE_OVERHEAD_BYTES
+        + queue.name.len() as u64
+        + queue.len() * each
+        + held * weight::LEASE_OR_DELAY_BYTES
 }
 
 impl StateSizeAccounting {
@@ -89,15 +95,15 @@ impl StateSizeAccounting {
         queues
             .queue_and_reorder_buffer(id)
             .filter_map(|id| self.by_id.get(id.index()))
-            .map(QueueAccounting::all_bytes)
+            .map(QueueAccounting::bytes_including_keys)
             .sum()
     }
 
-    pub(crate) fn queue_usage(&self, queues: &Catalog, id: QueueId) -> QueueUse {
-        QueueUse::new(reorder::public_name(&queues[id].name), self.bytes_of(queues, id))
+    pub(crate) fn queue_usage(&self, queues: &Catalog, id: QueueId) -> QueueUsage {
+        QueueUsage::new(reorder::public_name(&queues[id].name), self.bytes_of(queues, id))
     }
 
-    pub(crate) fn largest(&self, queues: &Catalog) -> Option<QueueUse> {
+    pub(crate) fn largest_queue_usage(&self, queues: &Catalog) -> Option<QueueUsage> {
         self.by_size.last_key_value().map(|(_, id)| self.queue_usage(queues, *id))
     }
 
@@ -111,14 +117,14 @@ impl StateSizeAccounting {
         let scope = queues[id].meta.key_scope;
         let share = |max| PoolUse::new(Pool::Share, self.bytes_of(queues, id), max);
         let keys = || PoolUse::new(Pool::QueueKeys, keys.count(scope), keys_per_queue_max());
-        [queues[id].meta.share_bytes().map(share), (scope != 0).then(keys)]
+        [queues[id].meta.quota_bytes().map(share), (scope != 0).then(keys)]
     }
 
-    pub(crate) fn nearly_full(
+    pub(crate) fn nearly_full_queues(
         &self,
         queues: &Catalog,
         keys: &DeduplicationKeys,
-    ) -> Vec<(QueueUse, PoolUse)> {
+    ) -> Vec<(QueueUsage, PoolUse)> {
         let near = self.nearly_full.values().flat_map(|id| {
             let pools = self.queue_limit_usage(queues, keys, *id).into_iter().flatten();
             pools.filter(PoolUse::is_nearly_full).map(|pool| (self.queue_usage(queues, *id), pool))
@@ -146,7 +152,7 @@ impl StateSizeAccounting {
             self.by_id.resize_with(id.index() + 1, QueueAccounting::default);
         }
         let account = &mut self.by_id[id.index()];
-        let class_before = size_class(account.all_bytes());
+        let class_before = size_class(account.bytes_including_keys());
         let settings = &queue.meta.settings;
         if account.settings.as_ref().map(Arc::as_ptr) != settings.as_ref().map(Arc::as_ptr) {
             account.labels = settings.as_deref().map_or(0, tags_and_attributes_bytes);
@@ -156,8 +162,8 @@ impl StateSizeAccounting {
         account.bytes = base_state_bytes(queue) + account.labels;
         self.bytes += account.bytes;
         account.keys = keys.count(queue.meta.key_scope);
-        let class = size_class(account.all_bytes());
-        let has_own_bound = queue.meta.share_bytes().is_some() || account.keys > 0;
+        let class = size_class(account.bytes_including_keys());
+        let has_own_bound = queue.meta.quota_bytes().is_some() || account.keys > 0;
         if class != class_before || account.is_nearly_full || has_own_bound {
             self.update_size_ranking(queues, keys, id, class_before, class);
         }
@@ -213,7 +219,7 @@ impl StateSizeAccounting {
                 (account.bytes, account.keys) == (bytes, keys.count(queue.meta.key_scope)),
                 "state_is_counted"
             );
-            let place = (size_class(account.all_bytes()), queue.name.clone());
+            let place = (size_class(account.bytes_including_keys()), queue.name.clone());
             let is_ranked = self.by_size.get(&place) == Some(&id);
             assert!(is_ranked != queue.meta.is_deleted, "the_largest_queue_is_known");
             sum += bytes;

@@ -9,33 +9,33 @@ use super::queue::watch_key;
 use crate::encoding;
 use crate::ids::{LeaseToken, LogIndex, Position};
 use crate::queue::features::Features;
-use crate::queue::store::expiring::{ExpiringTable, Expiry, Record, ScopedKey};
+use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable, Expiry, ScopedKeyHash};
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
 /// The number of hash buckets for deleted queue names: enough that a queue's creation is seldom refused because another
 /// name in its bucket was deleted.
-const BUCKETS: usize = 256;
+const DELETED_NAME_BUCKETS: usize = 256;
 
 /// The idempotency records of all queues.
 #[derive(Debug)]
-pub(crate) struct Calls {
+pub(crate) struct IdempotencyRecords {
     pub(crate) done: ExpiringTable<CallRecord>,
     pub(crate) receives: ExpiringTable<ReceiveRecord>,
     pub(crate) deletions: QueueDeletionTable,
 }
 
-impl Calls {
+impl IdempotencyRecords {
     pub(crate) fn new() -> Self {
         Self {
             done: ExpiringTable::new(),
             receives: ExpiringTable::new(),
-            deletions: QueueDeletionTable::at(LogIndex::ZERO),
+            deletions: QueueDeletionTable::all_deleted_at(LogIndex::ZERO),
         }
     }
 
     /// The numbers of remembered calls and receives.
-    pub(crate) fn counts(&self) -> [u64; 2] {
+    pub(crate) fn call_and_receive_counts(&self) -> [u64; 2] {
         [self.done.records().len() as u64, self.receives.records().len() as u64]
     }
 }
@@ -43,7 +43,7 @@ impl Calls {
 /// The stored result of an idempotent call, returned if the call is retried. Part of the snapshot format.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct CallRecord {
-    pub(crate) key: ScopedKey,
+    pub(crate) key: ScopedKeyHash,
     pub(crate) end: Expiry,
     pub(crate) result: u64,
 }
@@ -51,14 +51,14 @@ pub(crate) struct CallRecord {
 /// The messages that a receive has leased, stored so that a retry gets the same ones. Part of the snapshot format.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct ReceiveRecord {
-    pub(crate) key: ScopedKey,
+    pub(crate) key: ScopedKeyHash,
     pub(crate) end: Expiry,
     pub(crate) token: LeaseToken,
     pub(crate) positions: Vec<Position>,
 }
 
-impl Record for CallRecord {
-    fn key(&self) -> ScopedKey {
+impl ExpiringRecord for CallRecord {
+    fn key(&self) -> ScopedKeyHash {
         self.key
     }
 
@@ -71,8 +71,8 @@ impl Record for CallRecord {
     }
 }
 
-impl Record for ReceiveRecord {
-    fn key(&self) -> ScopedKey {
+impl ExpiringRecord for ReceiveRecord {
+    fn key(&self) -> ScopedKeyHash {
         self.key
     }
 
@@ -92,24 +92,24 @@ impl Record for ReceiveRecord {
 /// For each hash bucket of queue names, the log index of the last deletion of a queue in it. Part of the snapshot
 /// format.
 #[derive(Clone, Debug, Encode, Decode)]
-pub(crate) struct QueueDeletionTable([LogIndex; BUCKETS]);
+pub(crate) struct QueueDeletionTable([LogIndex; DELETED_NAME_BUCKETS]);
 
 impl QueueDeletionTable {
     /// Creates a table that reports every queue name as last deleted by the log entry at `index`.
-    pub(crate) fn at(index: LogIndex) -> Self {
-        Self([index; BUCKETS])
+    pub(crate) fn all_deleted_at(index: LogIndex) -> Self {
+        Self([index; DELETED_NAME_BUCKETS])
     }
 
-    pub(crate) fn note(&mut self, queue: &str, index: LogIndex) {
+    pub(crate) fn record_deletion(&mut self, queue: &str, index: LogIndex) {
         self.0[bucket(queue)] = index;
     }
 
     /// The last entry that may have deleted a queue of this name.
-    pub(crate) fn last(&self, queue: &str) -> LogIndex {
+    pub(crate) fn last_deletion_index(&self, queue: &str) -> LogIndex {
         self.0[bucket(queue)]
     }
 }
 
 fn bucket(queue: &str) -> usize {
-    (watch_key(queue) % BUCKETS as u64) as usize
+    (watch_key(queue) % DELETED_NAME_BUCKETS as u64) as usize
 }

@@ -16,7 +16,7 @@ use crate::queue::store::key::{IdScope, PerQueueIdParams};
 use crate::queue::store::message::QueueId;
 use crate::queue::store::table::Table;
 use crate::timekeeping::Timeline;
-use crate::work::Meter;
+use crate::work::WorkMeter;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -55,7 +55,7 @@ pub(crate) struct Catalog {
     woken: Vec<QueueId>,
     /// The named destinations of running redrives, each with the queue that the messages come from.
     destinations: BTreeSet<(String, QueueId)>,
-    /// The number of queues that have a byte quota (`share_bytes`).
+    /// The number of queues that have a byte quota (`quota_bytes`).
     shares: u64,
     /// The last serial number issued, as a settings revision or as a redrive id.
     pub(crate) serial_last: u64,
@@ -95,7 +95,7 @@ impl Catalog {
     }
 
     #[inline]
-    pub(crate) fn scope(&self) -> IdScope {
+    pub(crate) fn id_scope(&self) -> IdScope {
         self.scope
     }
 
@@ -169,7 +169,7 @@ impl Catalog {
     }
 
     /// The reorder buffers that exist, in the order of their names.
-    pub(crate) fn buffers(&self) -> impl Iterator<Item = QueueId> {
+    pub(crate) fn reorder_buffers(&self) -> impl Iterator<Item = QueueId> {
         self.buffers.values().copied()
     }
 
@@ -197,7 +197,7 @@ impl Catalog {
     }
 
     /// Whether a running redrive names this queue as its destination.
-    pub(crate) fn is_destination(&self, id: QueueId) -> bool {
+    pub(crate) fn is_redrive_destination(&self, id: QueueId) -> bool {
         let name = &*self[id].name;
         let mut from_here = self.destinations.range((String::from(name), QueueId(0))..);
         from_here.next().is_some_and(|(to, _)| to == name)
@@ -212,9 +212,9 @@ impl Catalog {
 /// Methods that add, change and delete queues.
 impl Catalog {
     /// Makes message ids unique per queue instead of globally.
-    pub(crate) fn make_ids_per_queue(&mut self, per_queue: PerQueueIdParams) {
+    pub(crate) fn scope_ids_per_queue(&mut self, per_queue: PerQueueIdParams) {
         self.scope = IdScope(Some(per_queue));
-        self.list.iter_mut().for_each(|queue| queue.mask = self.scope.mask(&queue.name));
+        self.list.iter_mut().for_each(|queue| queue.mask = self.scope.mask_for_queue(&queue.name));
     }
 
     pub(crate) fn next_serial(&mut self) -> u64 {
@@ -225,7 +225,7 @@ impl Catalog {
     /// Allocates an id for a name that is not in the catalog yet. The new queue is marked as deleted (a tombstone)
     /// until it is created.
     pub(crate) fn add(&mut self, name: &str) -> QueueId {
-        let queue = Queue::tombstone(name.into(), self.scope.mask(name));
+        let queue = Queue::tombstone(name.into(), self.scope.mask_for_queue(name));
         let end = QueueId(u32::try_from(self.list.len()).expect("fewer than 2^32 queues"));
         let id = self.free.pop_first().unwrap_or(end);
         self.by_key.insert(queue.key, id, |other| self.list[other.index()].key);
@@ -248,9 +248,9 @@ impl Catalog {
         if let Some(destination) = destination(meta) {
             self.destinations.remove(&destination);
         }
-        self.shares -= u64::from(meta.share_bytes().is_some());
+        self.shares -= u64::from(meta.quota_bytes().is_some());
         change(meta);
-        self.shares += u64::from(meta.share_bytes().is_some());
+        self.shares += u64::from(meta.quota_bytes().is_some());
         self.destinations.extend(destination(meta));
         if meta.is_deleted != was_deleted {
             match meta.is_deleted {
@@ -280,7 +280,7 @@ impl Catalog {
         retention: Retention,
         dead_letter: Option<QueueId>,
     ) {
-        dead_letter.into_iter().for_each(|queue| self.retain(queue));
+        dead_letter.into_iter().for_each(|queue| self.increment_ref_count(queue));
         self[id].dead_letter.into_iter().for_each(|before| self.release(before));
         self[id].set_retention(retention, dead_letter);
     }
@@ -327,7 +327,7 @@ impl Catalog {
 
     /// Appends a queue's watch key once for each newly available message that can still be received, up to the limit on
     /// waiting requests.
-    pub(crate) fn take_woken(&mut self, keys: &mut Vec<u64>) {
+    pub(crate) fn take_woken_keys(&mut self, keys: &mut Vec<u64>) {
         for id in self.woken.drain(..) {
             let queue = &mut self.list[id.index()];
             let woken = core::mem::take(&mut queue.woken).min(queue.ready_count());
@@ -375,7 +375,7 @@ impl Catalog {
 
 /// References to queues, and freeing tombstones.
 impl Catalog {
-    pub(crate) fn retain(&mut self, id: QueueId) {
+    pub(crate) fn increment_ref_count(&mut self, id: QueueId) {
         self[id].references += 1;
     }
 
@@ -394,7 +394,7 @@ impl Catalog {
     /// Frees the tombstones that nothing refers to. Deferred to the end of each step, because a dead letter that moves
     /// to another queue briefly releases its references.
     #[inline]
-    pub(crate) fn free_tombstones(&mut self, work: &Meter) {
+    pub(crate) fn free_tombstones(&mut self, work: &WorkMeter) {
         if !self.unreferenced.is_empty() {
             self.shrink(work);
         }
@@ -408,14 +408,14 @@ impl Catalog {
 
     /// Frees unreferenced tombstones, and a bounded number of the free ids at the end of the list.
     #[cold]
-    pub(crate) fn shrink(&mut self, work: &Meter) {
+    pub(crate) fn shrink(&mut self, work: &WorkMeter) {
         for id in self.unreferenced.drain(..) {
             let queue = &mut *self.list[id.index()];
             if !queue.is_referenced() && queue.meta.is_deleted && self.free.insert(id) {
                 self.by_name.remove(&queue.name);
                 let found = self.by_key.find_entry(queue.key, |other| *other == id);
                 found.expect("every queue is in the table").remove();
-                *queue = Queue::tombstone(Arc::default(), self.scope.mask(""));
+                *queue = Queue::tombstone(Arc::default(), self.scope.mask_for_queue(""));
             }
         }
         // Shrink incrementally: freeing the highest id may expose a million free ids at the end of the list.
@@ -448,7 +448,8 @@ impl Catalog {
     /// to each queue.
     pub(crate) fn check_invariants(&self, mut references: Vec<u64>) {
         assert!(self.list.len() == self.by_name.len() + self.free.len(), "each_queue_has_one_name");
-        let has_masks = self.list.iter().all(|queue| queue.mask == self.scope.mask(&queue.name));
+        let has_masks =
+            self.list.iter().all(|queue| queue.mask == self.scope.mask_for_queue(&queue.name));
         assert!(has_masks, "ids_count_in_each_queue");
         let targets = self.list.iter().filter_map(|queue| queue.dead_letter);
         targets.for_each(|id| references[id.index()] += 1);

@@ -34,13 +34,13 @@ impl<K> Default for Cursor<K> {
 
 impl<K: MessageFilter> Cursor<K> {
     #[inline]
-    pub(crate) fn at(&self) -> Option<Slot> {
+    pub(crate) fn current_slot(&self) -> Option<Slot> {
         (self.at != NO_SLOT).then_some(self.at)
     }
 
     /// Whether the cursor points to a message before the queue position `place`.
     pub(crate) fn is_before(&self, messages: &Messages, place: Position) -> bool {
-        self.at().is_some_and(|at| messages.place(at) < place)
+        self.current_slot().is_some_and(|at| messages.queue_position(at) < place)
     }
 
     /// The start of the first run of matching messages that begins after the queue position `place`.
@@ -50,7 +50,7 @@ impl<K: MessageFilter> Cursor<K> {
         place: Position,
     ) -> Option<Slot> {
         let mut later = self.starts.range((Bound::Excluded(place), Bound::Unbounded));
-        let at = self.at().filter(|at| messages.place(*at) > place);
+        let at = self.current_slot().filter(|at| messages.queue_position(*at) > place);
         at.or_else(|| later.next().map(|(_, slot)| *slot))
     }
 
@@ -67,12 +67,12 @@ impl<K: MessageFilter> Cursor<K> {
 
     #[inline(never)]
     fn add_run_start(&mut self, messages: &Messages, slot: Slot) {
-        self.starts.insert(messages.place(slot), slot);
+        self.starts.insert(messages.queue_position(slot), slot);
     }
 
     /// Updates the cursor for a message that is about to stop matching the filter `K`, or to leave the list.
     #[inline]
-    pub(crate) fn on_leave(&mut self, messages: &Messages, slot: Slot) {
+    pub(crate) fn on_message_leaving(&mut self, messages: &Messages, slot: Slot) {
         let next = Some(messages[slot].next).filter(|it| *it != NO_SLOT && K::has(messages, *it));
         if slot == self.at && self.starts.is_empty() {
             self.at = next.unwrap_or(NO_SLOT);
@@ -87,8 +87,8 @@ impl<K: MessageFilter> Cursor<K> {
             let first = self.starts.first_entry();
             let start = first.filter(|first| next.is_none_or(|next| next == *first.get()));
             self.at = start.map(|start| start.remove()).or(next).unwrap_or(NO_SLOT);
-        } else if self.is_before(messages, messages.place(slot)) {
-            self.starts.remove(&messages.place(slot));
+        } else if self.is_before(messages, messages.queue_position(slot)) {
+            self.starts.remove(&messages.queue_position(slot));
             next.into_iter().for_each(|next| self.add_run_start(messages, next));
         }
     }

@@ -6,7 +6,7 @@
 
 use super::catalog::Catalog;
 use crate::queue::store::garbage::Garbage;
-use crate::queue::store::key::Key;
+use crate::queue::store::key::MessageKey;
 use crate::queue::store::message::{QueueId, Slot};
 use crate::queue::store::messages::Messages;
 use crate::queue::store::table::Table;
@@ -15,17 +15,25 @@ use crate::queue::store::table::Table;
 pub(crate) struct DeadLetterIndex(Table<Slot>);
 
 /// The key that a dead letter would have if it had been sent to `queue`.
-fn dedup_key_in_queue(messages: &Messages, queues: &Catalog, slot: Slot, queue: QueueId) -> Key {
+fn dedup_key_in_queue(
+    messages: &Messages,
+    queues: &Catalog,
+    slot: Slot,
+    queue: QueueId,
+) -> MessageKey {
     let sent_to = messages.dead_letter_original_queue(slot).expect("plain keys are not indexed");
-    queues[queue].mask.key(queues[sent_to].mask.id(messages.key(slot)))
+    queues[queue].mask.key_for_id(queues[sent_to].mask.id(messages.key(slot)))
 }
 
 impl DeadLetterIndex {
     /// Adds a dead letter that has just entered its queue.
     pub(crate) fn insert(&mut self, messages: &Messages, queues: &mut Catalog, slot: Slot) {
-        messages.dead_letter_source(slot).into_iter().for_each(|source| queues.retain(source));
+        messages
+            .dead_letter_source(slot)
+            .into_iter()
+            .for_each(|source| queues.increment_ref_count(source));
         let Some(sent_to) = messages.dead_letter_original_queue(slot) else { return };
-        queues.retain(sent_to);
+        queues.increment_ref_count(sent_to);
         let hash_of =
             |slot: &Slot| dedup_key_in_queue(messages, queues, *slot, messages[*slot].queue).hash();
         self.0.insert(hash_of(&slot), slot, hash_of);
@@ -55,7 +63,7 @@ impl DeadLetterIndex {
         messages: &'a Messages,
         queues: &'a Catalog,
         queue: QueueId,
-        key: Key,
+        key: MessageKey,
     ) -> impl Iterator<Item = Slot> {
         self.0
             .find_all(key.hash())

@@ -13,7 +13,7 @@ use crate::queue::features::Features;
 use crate::queue::store::expiring::CLEANUP_DELAY_MILLIS;
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::id_expiry::IdExpiryQueue;
-use crate::queue::store::key::{IdScope, Key};
+use crate::queue::store::key::{IdScope, MessageKey};
 use crate::queue::store::message::{MessageState, Slot};
 use crate::queue::store::messages::Messages;
 use crate::queue::store::table::LazyTable;
@@ -73,7 +73,7 @@ impl Dedup {
     }
 
     /// The message with this key, whether it is still queued or only its id is remembered.
-    pub(crate) fn find(&self, messages: &Messages, key: Key) -> Option<Slot> {
+    pub(crate) fn find(&self, messages: &Messages, key: MessageKey) -> Option<Slot> {
         self.table.candidates(key.hash()).copied().find(|it| messages.find_key(*it) == Some(key))
     }
 
@@ -91,10 +91,10 @@ impl Dedup {
         }
     }
 
-    /// The table entry for a key. A caller that inserts must either [`remember`](Self::remember) the key or
+    /// The table entry for a key. A caller that inserts must either [`add_to_window`](Self::add_to_window) the key or
     /// [`remove`](Self::remove) it later.
     #[inline]
-    pub(crate) fn entry(&mut self, messages: &Messages, key: Key) -> Entry<'_, Slot> {
+    pub(crate) fn entry(&mut self, messages: &Messages, key: MessageKey) -> Entry<'_, Slot> {
         let is_it = |slot: &Slot| messages.find_key(*slot) == Some(key);
         self.table.entry(key.hash(), is_it, hasher(messages))
     }
@@ -122,7 +122,7 @@ impl Dedup {
 
     /// Adds the id of a message that was just sent to the dedup window.
     #[inline]
-    pub(crate) fn remember(&mut self, slot: Slot) {
+    pub(crate) fn add_to_window(&mut self, slot: Slot) {
         self.sends_since_forgetting += 1;
         self.remembered.push(slot);
     }
@@ -130,7 +130,7 @@ impl Dedup {
     /// Frees a message that has left the queues and whose id is outside the dedup window.
     #[inline]
     pub(crate) fn remove(&mut self, messages: &mut Messages, slot: Slot, scope: IdScope) {
-        if self.plain > 0 && scope.has_global_ids(messages.position(slot).index) {
+        if self.plain > 0 && scope.predates_per_queue_ids(messages.position(slot).index) {
             self.plain -= 1;
         }
         let hash = messages.key(slot).hash();
@@ -177,7 +177,7 @@ impl Dedup {
     }
 
     /// The slots of the messages whose ids are within the dedup window, in send order.
-    pub(crate) fn remembered(&self) -> impl Iterator<Item = Slot> {
+    pub(crate) fn slots_in_window(&self) -> impl Iterator<Item = Slot> {
         let mut cursor = self.remembered.front();
         core::iter::from_fn(move || self.remembered.next(&mut cursor))
     }

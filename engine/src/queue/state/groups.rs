@@ -27,7 +27,7 @@ pub(crate) struct Groups {
 }
 
 fn group_member_key(messages: &Messages, slot: Slot) -> GroupMemberKey {
-    (messages.extras(slot).group, messages.place(slot))
+    (messages.extras(slot).group, messages.queue_position(slot))
 }
 
 impl Groups {
@@ -46,7 +46,7 @@ impl Groups {
         {
             return None;
         }
-        self.members.insert((extras.group, messages.place(slot)), slot);
+        self.members.insert((extras.group, messages.queue_position(slot)), slot);
         Some(is_ready)
     }
 
@@ -54,7 +54,7 @@ impl Groups {
     /// group.
     pub(crate) fn add_with_stored_rank(&mut self, messages: &Messages, slot: Slot) -> bool {
         let extras = messages.extras(slot);
-        self.members.insert((extras.group, messages.place(slot)), slot);
+        self.members.insert((extras.group, messages.queue_position(slot)), slot);
         if extras.turn != 0 {
             self.ready.insert(extras.turn, slot);
         }
@@ -67,18 +67,18 @@ impl Groups {
     }
 
     /// The next message of the same group.
-    fn after(&self, member: GroupMemberKey) -> Option<Slot> {
+    fn next_in_group(&self, member: GroupMemberKey) -> Option<Slot> {
         let mut later = self.members.range((Bound::Excluded(member), Bound::Unbounded));
         later.next().filter(|((group, _), _)| *group == member.0).map(|(_, slot)| *slot)
     }
 
     fn first(&self, group: u64) -> Option<Slot> {
-        self.after((group, Position::default()))
+        self.next_in_group((group, Position::default()))
     }
 
     /// The message after this one in its group.
     pub(crate) fn successor(&self, messages: &Messages, slot: Slot) -> Option<Slot> {
-        self.after(group_member_key(messages, slot))
+        self.next_in_group(group_member_key(messages, slot))
     }
 
     /// The queue position of the message before this one in its group.
@@ -100,7 +100,7 @@ impl Groups {
         messages: &Messages,
         last: &mut Option<GroupMemberKey>,
     ) -> Option<Slot> {
-        let next = last.and_then(|last| self.after(last));
+        let next = last.and_then(|last| self.next_in_group(last));
         let next = next.filter(|next| messages[*next].state() == MessageState::Available);
         let next = next.or_else(|| self.ready.values().next().copied())?;
         *last = Some(group_member_key(messages, next));
@@ -109,7 +109,12 @@ impl Groups {
 
     /// Adds a message to its group if `stays` is true, and otherwise removes it. If the message represented its group
     /// in the list of ready groups, removes it from that list and returns true.
-    pub(crate) fn update(&mut self, messages: &mut Messages, slot: Slot, stays: bool) -> bool {
+    pub(crate) fn update_membership(
+        &mut self,
+        messages: &mut Messages,
+        slot: Slot,
+        stays: bool,
+    ) -> bool {
         match stays {
             true => self.members.insert(group_member_key(messages, slot), slot),
             false => self.members.remove(&group_member_key(messages, slot)),

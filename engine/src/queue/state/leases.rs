@@ -94,14 +94,14 @@ impl Leases {
         Some(hold)
     }
 
-    /// Preserves the current leases and delays for [`frozen`](Self::frozen).
+    /// Preserves the current leases and delays for [`find_at_snapshot_start`](Self::find_at_snapshot_start).
     pub(crate) fn freeze(&mut self, token_last: LeaseToken) {
         self.frozen =
             Some(EndedLeasesForSnapshot { ended: LeasesAndDelays::default(), token_last });
     }
 
     /// A message's lease or delay as of the start of the snapshot. The message must have had one then.
-    pub(crate) fn frozen(&self, position: Position) -> Option<&LeaseOrDelay> {
+    pub(crate) fn find_at_snapshot_start(&self, position: Position) -> Option<&LeaseOrDelay> {
         let ended = self.frozen.as_ref().and_then(|frozen| frozen.ended.find(position));
         ended.or_else(|| self.find(position))
     }

@@ -3,7 +3,7 @@
 
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position};
-use crate::queue::protocol::outcome::{Redrive, RedriveState, Skipped};
+use crate::queue::protocol::outcome::{Redrive, RedriveSkippedMessages, RedriveState};
 use crate::queue::protocol::settings::{QueueSettings, Retention, Setting};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -41,7 +41,7 @@ pub(crate) struct QueueHistory {
     /// The time and log position at which the queue was last resumed after a pause.
     pub(crate) resumed: (Hlc, Position),
     /// The messages that the queue's recent redrives skipped, newest redrive first.
-    pub(crate) skipped: Vec<Skipped>,
+    pub(crate) skipped: Vec<RedriveSkippedMessages>,
     /// The queue position of the last message that the latest redrive skipped.
     pub(crate) skipped_last: Option<Position>,
     /// About how many available messages have come back from a lease or delay; see `accounts`.
@@ -54,13 +54,16 @@ impl QueueMeta {
     }
 
     #[inline]
-    pub(crate) fn share_bytes(&self) -> Option<u64> {
+    pub(crate) fn quota_bytes(&self) -> Option<u64> {
         self.settings.as_ref()?.share_bytes
     }
 
     /// The settings added after level 7, which this struct's encoding omits.
     pub(crate) fn tagged_settings(&self) -> Vec<Setting> {
-        self.settings.as_ref().map(|settings| settings.tagged()).unwrap_or_default()
+        self.settings
+            .as_ref()
+            .map(|settings| settings.non_default_tagged_settings())
+            .unwrap_or_default()
     }
 
     pub(crate) fn is_grouped(&self) -> bool {

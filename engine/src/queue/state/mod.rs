@@ -36,7 +36,7 @@ pub(crate) struct State {
     pub(crate) dead_letters: dead_letters::DeadLetterIndex,
     pub(crate) leases: leases::Leases,
     pub(crate) send_keys: send_keys::DeduplicationKeys,
-    pub(crate) calls: calls::Calls,
+    pub(crate) calls: calls::IdempotencyRecords,
     pub(crate) drops: drops::DropSchedule,
     pub(crate) accounts: accounts::StateSizeAccounting,
     pub(crate) quotas: quotas::Quotas,
@@ -80,7 +80,7 @@ impl State {
             dead_letters: dead_letters::DeadLetterIndex::default(),
             leases: leases::Leases::new(),
             send_keys: send_keys::DeduplicationKeys::new(),
-            calls: calls::Calls::new(),
+            calls: calls::IdempotencyRecords::new(),
             drops: drops::DropSchedule::new(),
             accounts: accounts::StateSizeAccounting::default(),
             quotas: quotas::Quotas::NONE,
@@ -122,19 +122,19 @@ impl State {
     /// The number of removed messages whose ids are still remembered.
     #[inline]
     pub(crate) fn retained_removed_id_count(&self) -> u64 {
-        self.messages.used() - self.message_count - self.detached.unremembered
+        self.messages.used_slot_count() - self.message_count - self.detached.unremembered
     }
 
     /// Whether a message was purged but is not freed yet. Its state must not be `Gone`.
     #[inline]
     pub(crate) fn is_detached(&self, slot: Slot) -> bool {
         !self.detached.is_empty()
-            && self.queues[self.messages[slot].queue].has_purged(&self.messages, slot)
+            && self.queues[self.messages[slot].queue].is_message_purged(&self.messages, slot)
     }
 
     /// The record of a message that is in a queue.
     #[inline]
-    pub(crate) fn queued(&self, slot: Slot) -> Option<&QueuedMessage> {
+    pub(crate) fn queued_message(&self, slot: Slot) -> Option<&QueuedMessage> {
         self.messages.queued_at(StateVersion::Now, slot).filter(|_| !self.is_detached(slot))
     }
 
@@ -145,12 +145,12 @@ impl State {
     }
 
     /// The queue that a message was originally sent to; `None` if it was sent before message ids were scoped per queue.
-    pub(crate) fn sent_to(&self, slot: Slot) -> Option<QueueId> {
+    pub(crate) fn original_queue(&self, slot: Slot) -> Option<QueueId> {
         let message = &self.messages[slot];
         if message.is_dead_letter() {
             return self.messages.dead_letter_original_queue(slot);
         }
-        (!self.queues.scope().has_global_ids(self.messages.position(slot).index))
+        (!self.queues.id_scope().predates_per_queue_ids(self.messages.position(slot).index))
             .then_some(message.queue)
     }
 }

@@ -27,9 +27,9 @@ use xxhash_rust::xxh3::xxh3_64;
 const BROWSE_INDEX_STRIDE: u64 = 256;
 
 #[derive(Debug)]
-struct Available;
+struct AvailableFilter;
 
-impl MessageFilter for Available {
+impl MessageFilter for AvailableFilter {
     #[inline]
     fn has(messages: &Messages, slot: Slot) -> bool {
         messages[slot].state() == MessageState::Available
@@ -43,7 +43,7 @@ struct AvailableWithOriginalAge;
 impl MessageFilter for AvailableWithOriginalAge {
     #[inline]
     fn has(messages: &Messages, slot: Slot) -> bool {
-        Available::has(messages, slot) && !messages.is_age_restarted(slot)
+        AvailableFilter::has(messages, slot) && !messages.is_age_restarted(slot)
     }
 }
 
@@ -77,7 +77,7 @@ pub(crate) struct Queue {
     first: Slot,
     last: Slot,
     /// The delivery cursor: the oldest available message that is not in `returned`.
-    fresh: Cursor<Available>,
+    fresh: Cursor<AvailableFilter>,
     /// Messages that became available again after the delivery cursor had passed them, by queue position.
     returned: BTreeMap<Position, Slot>,
     /// The cursor that finds the next message to reach the age limit. Like the delivery cursor `fresh`, but it also
@@ -205,7 +205,7 @@ impl Queue {
     /// Appends a message that was just sent to this queue, whose id is `queue`.
     #[inline]
     pub(crate) fn push(&mut self, messages: &mut Messages, slot: Slot, queue: QueueId, len: u32) {
-        messages.mark_queued(slot, QueuedMessage::sent(queue, len, self.last));
+        messages.mark_queued(slot, QueuedMessage::newly_sent(queue, len, self.last));
         self.add_available(messages, slot, len);
         self.update_age_cursor(messages, slot);
         self.append(messages, slot);
@@ -302,7 +302,7 @@ impl Queue {
 
     /// Removes all messages except `kept`, which must be the last ones in the queue. The removed messages stay linked
     /// to each other.
-    pub(crate) fn keep_only(
+    pub(crate) fn remove_all_except(
         &mut self,
         messages: &mut Messages,
         kept: &[Slot],
@@ -360,7 +360,7 @@ impl Queue {
         turn_last: &mut u64,
     ) -> bool {
         let groups = self.groups.as_mut().expect("the queue is grouped");
-        if groups.update(messages, slot, stays) {
+        if groups.update_membership(messages, slot, stays) {
             self.aging.remove(&messages.age_key(slot));
         }
         let first = groups.enqueue_if_ready(messages, messages.extras(slot).group, turn_last);
@@ -371,8 +371,8 @@ impl Queue {
     /// Whether a message that belongs to this queue was purged. One comparison suffices, because queue positions only
     /// increase.
     #[inline]
-    pub(crate) fn has_purged(&self, messages: &Messages, slot: Slot) -> bool {
-        self.purged.count > 0 && messages.place(slot) <= self.purged.place_last
+    pub(crate) fn is_message_purged(&self, messages: &Messages, slot: Slot) -> bool {
+        self.purged.count > 0 && messages.queue_position(slot) <= self.purged.place_last
     }
 
     pub(crate) fn is_reorder_buffer(&self) -> bool {
@@ -404,7 +404,7 @@ impl Queue {
     #[inline]
     pub(crate) fn first_available(&self) -> Option<Slot> {
         let returned = self.returned.first_key_value().map(|(_, slot)| *slot);
-        returned.or(self.fresh.at())
+        returned.or(self.fresh.current_slot())
     }
 
     /// The available messages after the queue position `after`, in order.
@@ -415,14 +415,14 @@ impl Queue {
     ) -> impl Iterator<Item = Slot> {
         let from = move |slot: Slot| {
             messages.work.charge(1);
-            if slot == NO_SLOT || Available::has(messages, slot) {
+            if slot == NO_SLOT || AvailableFilter::has(messages, slot) {
                 return (slot != NO_SLOT).then_some(slot);
             }
-            let place = messages.place(slot);
+            let place = messages.queue_position(slot);
             let returned = self.returned.range((Bound::Excluded(place), Bound::Unbounded)).next();
             returned.map(|(_, it)| *it).or_else(|| self.fresh.next_run_start_after(messages, place))
         };
-        let first = self.after(messages, after).next().and_then(from);
+        let first = self.messages_after(messages, after).next().and_then(from);
         core::iter::successors(first, move |slot| from(messages[*slot].next))
     }
 
@@ -430,20 +430,22 @@ impl Queue {
     #[inline]
     pub(crate) fn hide(&mut self, messages: &Messages, slot: Slot) {
         assert!(messages[slot].state() == MessageState::Available);
-        if Some(slot) == self.fresh.at() || self.returned.remove(&messages.place(slot)).is_none() {
-            self.fresh.on_leave(messages, slot);
+        if Some(slot) == self.fresh.current_slot()
+            || self.returned.remove(&messages.queue_position(slot)).is_none()
+        {
+            self.fresh.on_message_leaving(messages, slot);
         }
         if self.groups.is_none() {
             if !self.aging.is_empty() {
                 self.aging.remove(&messages.age_key(slot));
             }
-            self.eldest.on_leave(messages, slot);
+            self.eldest.on_message_leaving(messages, slot);
         }
     }
 
     /// The oldest of the messages to which the age limit applies.
     pub(crate) fn oldest_by_age(&self, messages: &Messages) -> Option<(AgeKey, Slot)> {
-        let in_order = self.eldest.at().map(|slot| (messages.age_key(slot), slot));
+        let in_order = self.eldest.current_slot().map(|slot| (messages.age_key(slot), slot));
         let aging = self.aging.first_key_value().map(|(age_key, slot)| (*age_key, *slot));
         in_order.into_iter().chain(aging).min()
     }
@@ -455,7 +457,7 @@ impl Queue {
             Some(_) => messages.extras(*slot).turn != 0,
             None => messages[*slot].state() == MessageState::Available,
         };
-        let all = self.after(messages, None).filter(may_be_dropped);
+        let all = self.messages_after(messages, None).filter(may_be_dropped);
         let oldest = all.map(|slot| (messages.age_key(slot), slot)).min();
         assert!(oldest == self.oldest_by_age(messages), "the_oldest_is_known");
         let is_current =
@@ -468,7 +470,7 @@ impl Queue {
 
     /// Makes a leased or delayed message visible to receives again.
     pub(crate) fn unhide(&mut self, messages: &Messages, slot: Slot) {
-        let place = messages.place(slot);
+        let place = messages.queue_position(slot);
         if self.fresh.is_before(messages, place) {
             self.fresh.on_enter(messages, slot);
         } else {
@@ -493,7 +495,7 @@ impl Queue {
         }
         self.unremembered -= u64::from(!message.is_in_dedup_window());
         if message.is_indexed() {
-            self.index_successor(messages, slot, message);
+            self.replace_in_browse_index(messages, slot, message);
         }
         match message.previous {
             NO_SLOT => self.first = message.next,
@@ -507,13 +509,18 @@ impl Queue {
 
     fn add_to_index(&mut self, messages: &mut Messages, slot: Slot) {
         messages[slot].set_indexed(true);
-        self.browse_index.insert(messages.place(slot), slot);
+        self.browse_index.insert(messages.queue_position(slot), slot);
     }
 
     /// Replaces a removed message in the browse index with its successor, so that the gaps in the index never grow. No
     /// replacement is needed if the removed message was first in the queue or its predecessor is indexed.
     #[cold]
-    fn index_successor(&mut self, messages: &mut Messages, slot: Slot, message: &QueuedMessage) {
+    fn replace_in_browse_index(
+        &mut self,
+        messages: &mut Messages,
+        slot: Slot,
+        message: &QueuedMessage,
+    ) {
         self.browse_index.remove(&messages.queue_position_of(slot, message));
         let is_needed = message.previous != NO_SLOT && !messages[message.previous].is_indexed();
         if !is_needed {
@@ -526,7 +533,7 @@ impl Queue {
     }
 
     /// The messages after the queue position `after`, in order.
-    pub(crate) fn after<'a>(
+    pub(crate) fn messages_after<'a>(
         &self,
         messages: &'a Messages,
         after: Option<Position>,
@@ -534,19 +541,19 @@ impl Queue {
         let indexed = after.and_then(|after| self.browse_index.range(..=after).next_back());
         let start = indexed.map_or(self.first, |(_, slot)| *slot);
         // Allow the work meter the steps needed to walk from the indexed message to `after`.
-        messages.work.allow(if after.is_some() { BROWSE_INDEX_STRIDE } else { 0 });
+        messages.work.add_allowance(if after.is_some() { BROWSE_INDEX_STRIDE } else { 0 });
         let walk = core::iter::successors((start != NO_SLOT).then_some(start), |slot| {
             messages.work.charge(1);
             let next = messages[*slot].next;
             (next != NO_SLOT).then_some(next)
         });
-        walk.skip_while(move |slot| Some(messages.place(*slot)) <= after)
+        walk.skip_while(move |slot| Some(messages.queue_position(*slot)) <= after)
     }
 
     /// Whether the messages that were never delivered are all available and at the end of the queue, as they are
     /// without delays and groups.
     pub(crate) fn ends_with_undelivered(&self, messages: &Messages) -> bool {
-        let all = self.after(messages, None).map(|slot| &messages[slot]);
+        let all = self.messages_after(messages, None).map(|slot| &messages[slot]);
         let mut end = all.skip_while(|message| !message.is_never_delivered());
         end.all(|message| {
             message.is_never_delivered() && message.state() == MessageState::Available
@@ -565,11 +572,11 @@ impl Queue {
         let returned = self.returned.iter().map(|(place, slot)| (*place, *slot));
         let (mut returned, mut browse_index) =
             (returned.peekable(), self.browse_index.keys().copied().peekable());
-        for slot in self.after(messages, None) {
+        for slot in self.messages_after(messages, None) {
             let message = &messages[slot];
             assert!(message.queue == queue, "message_in_its_own_queue");
             assert!(message.previous == before, "list_links_agree");
-            let (place, arrival) = (messages.place(slot), messages.arrival(slot));
+            let (place, arrival) = (messages.queue_position(slot), messages.enqueued_at(slot));
             let in_order = arrived.is_none_or(|(before, at)| before < place && at <= arrival);
             assert!(in_order, "queue_in_order_of_arrival");
             assert!(
@@ -585,7 +592,8 @@ impl Queue {
                 MessageState::Delayed => counts[2] += 1,
                 MessageState::Gone => panic!("gone_message_in_no_queue"),
             }
-            if Some(slot) == self.fresh.at() && message.state() == MessageState::Available {
+            if Some(slot) == self.fresh.current_slot() && message.state() == MessageState::Available
+            {
                 fresh = slot;
             }
             assert!(
@@ -603,8 +611,8 @@ impl Queue {
             (before, arrived) = (slot, Some((place, arrival)));
         }
         assert!(before == self.last, "list_links_agree");
-        self.fresh.check(messages, self.after(messages, None));
-        self.eldest.check(messages, self.after(messages, None));
+        self.fresh.check(messages, self.messages_after(messages, None));
+        self.eldest.check(messages, self.messages_after(messages, None));
         assert!(unremembered == self.unremembered, "counts_agree");
         assert!(returned.next().is_none(), "returned_is_available_before_the_cursor");
         assert!(counts == [self.available, self.leased, self.delayed], "counts_agree");

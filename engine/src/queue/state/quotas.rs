@@ -22,8 +22,9 @@ impl Quotas {
         let state_bytes = agreement.state.bytes_max;
         // Idempotent calls (such as purges) are admitted even when the state is full, since they may free memory. So
         // the limit on their stored results must scale with the limit on the state's size.
-        let calls =
-            (state_bytes / 4 / weight::CALL).max(STORED_CALL_RESULTS_MIN).min(CALLS_MAX.get());
+        let calls = (state_bytes / 4 / weight::CALL_RECORD_BYTES)
+            .max(STORED_CALL_RESULTS_MIN)
+            .min(CALLS_MAX.get());
         let ids = agreement.settings.remembered_ids_max.min(REMEMBERED_IDS_MAX.get());
         Self { state_bytes, ids, calls }
     }

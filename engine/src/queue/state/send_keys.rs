@@ -13,18 +13,18 @@ use crate::ids::{LogIndex, MessageId, Position};
 use crate::limits::{self, bounds::FORGOTTEN_PER_ENTRY_MAX};
 use crate::queue::features::Features;
 use crate::queue::protocol::message::Receipt;
-use crate::queue::store::expiring::{ExpiringTable, Expiry, Record, ScopedKey};
+use crate::queue::store::expiring::{ExpiringRecord, ExpiringTable, Expiry, ScopedKeyHash};
 use crate::queue::store::garbage::Garbage;
 use crate::queue::store::message::QueueId;
 use crate::state_machine::{RestoreError, SnapshotReader};
-use crate::work::Meter;
+use crate::work::WorkMeter;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// A deduplication key and the first message that was sent with it. Part of the snapshot format.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct KeyRecord {
-    key: ScopedKey,
+pub(crate) struct DedupKeyRecord {
+    key: ScopedKeyHash,
     id: MessageId,
     receipt: Receipt,
     until: Hlc,
@@ -32,8 +32,8 @@ pub(crate) struct KeyRecord {
     scope: u64,
 }
 
-impl Record for KeyRecord {
-    fn key(&self) -> ScopedKey {
+impl ExpiringRecord for DedupKeyRecord {
+    fn key(&self) -> ScopedKeyHash {
         self.key
     }
 
@@ -61,7 +61,7 @@ struct KeyNamespace {
 /// The deduplication keys of all queues.
 #[derive(Debug)]
 pub(crate) struct DeduplicationKeys {
-    pub(crate) records: ExpiringTable<KeyRecord>,
+    pub(crate) records: ExpiringTable<DedupKeyRecord>,
     pub(crate) scope_last: u64,
     /// The keys by scope. Derived from the records, so not part of a snapshot.
     scopes: BTreeMap<u64, KeyNamespace>,
@@ -74,7 +74,11 @@ fn keys_purged_up_to(queues: &Catalog, queue: Option<QueueId>) -> LogIndex {
     queue.map_or(LogIndex(u64::MAX), |queue| queues[queue].history.keys_purged)
 }
 
-fn unindex(scopes: &mut BTreeMap<u64, KeyNamespace>, queues: &mut Catalog, record: &KeyRecord) {
+fn unindex(
+    scopes: &mut BTreeMap<u64, KeyNamespace>,
+    queues: &mut Catalog,
+    record: &DedupKeyRecord,
+) {
     let Some(scope) = scopes.get_mut(&record.scope) else { return };
     scope.keys.remove(&record.receipt.position);
     match scope.queue {
@@ -103,13 +107,18 @@ impl DeduplicationKeys {
     }
 
     /// Hashes a deduplication key with its queue's scope number, allocating that number for the queue's first key.
-    pub(crate) fn hash(&mut self, queues: &mut Catalog, queue: QueueId, key: &str) -> ScopedKey {
+    pub(crate) fn scoped_key(
+        &mut self,
+        queues: &mut Catalog,
+        queue: QueueId,
+        key: &str,
+    ) -> ScopedKeyHash {
         if queues[queue].meta.key_scope == 0 {
             self.scope_last += 1;
             queues[queue].meta.key_scope = self.scope_last;
             self.scopes.entry(self.scope_last).or_default().queue = Some(queue);
         }
-        queues.scope().hash_scoped(&queues[queue].meta.key_scope.to_le_bytes(), key)
+        queues.id_scope().hash_scoped(&queues[queue].meta.key_scope.to_le_bytes(), key)
     }
 
     /// The id and receipt of the message first sent with this deduplication key, unless the key has expired or was
@@ -118,32 +127,32 @@ impl DeduplicationKeys {
         &self,
         queues: &Catalog,
         queue: QueueId,
-        key: ScopedKey,
+        key: ScopedKeyHash,
         now: Hlc,
     ) -> Option<(MessageId, Receipt)> {
-        let KeyRecord { id, receipt, .. } = *self.records.find(key, now)?;
+        let DedupKeyRecord { id, receipt, .. } = *self.records.find(key, now)?;
         (receipt.position.index > queues[queue].history.keys_purged).then_some((id, receipt))
     }
 
     /// Whether a send with this deduplication key would be a duplicate.
     pub(crate) fn contains(&self, queues: &Catalog, queue: QueueId, key: &str, now: Hlc) -> bool {
         let scope = queues[queue].meta.key_scope;
-        let key = || queues.scope().hash_scoped(&scope.to_le_bytes(), key);
+        let key = || queues.id_scope().hash_scoped(&scope.to_le_bytes(), key);
         scope != 0 && self.find(queues, queue, key(), now).is_some()
     }
 
     /// Records a new or expired deduplication key for a message that was just stored, which starts the key's window.
-    pub(crate) fn remember(
+    pub(crate) fn record_key(
         &mut self,
         queues: &mut Catalog,
         queue: QueueId,
-        (key, window_millis): (ScopedKey, u64),
+        (key, window_millis): (ScopedKeyHash, u64),
         (id, receipt): (MessageId, Receipt),
         features: Features,
     ) {
         let until = receipt.stamp.after_millis(window_millis);
         let scope = if features.calls { queues[queue].meta.key_scope } else { 0 };
-        let record = KeyRecord { key, id, receipt, until, scope };
+        let record = DedupKeyRecord { key, id, receipt, until, scope };
         if let Some(displaced) = self.records.evict_for_insert(key, receipt.stamp) {
             unindex(&mut self.scopes, queues, &displaced);
         }
@@ -152,12 +161,12 @@ impl DeduplicationKeys {
             self.records.pop_earliest_expiring();
         }
         self.records.insert(record);
-        self.index(&record);
+        self.add_to_scope_index(&record);
         queues.mark_changed(queue);
     }
 
     /// Adds a key to the index of its namespace (scope). Returns the queue that owns the key.
-    fn index(&mut self, record: &KeyRecord) -> Option<QueueId> {
+    fn add_to_scope_index(&mut self, record: &DedupKeyRecord) -> Option<QueueId> {
         let scope = (record.scope != 0).then(|| self.scopes.entry(record.scope).or_default())?;
         scope.keys.insert(record.receipt.position, record.until);
         scope.queue
@@ -194,14 +203,14 @@ impl DeduplicationKeys {
 
     /// Frees a bounded number of expired keys, and of keys invalidated by a purge or deletion.
     #[inline]
-    pub(crate) fn free_expired(&mut self, queues: &mut Catalog, now: Hlc, work: &Meter) {
+    pub(crate) fn free_expired(&mut self, queues: &mut Catalog, now: Hlc, work: &WorkMeter) {
         self.records.free_expired(now, work, |record| unindex(&mut self.scopes, queues, &record));
         if !self.purged.is_empty() {
             self.free_purged_keys(queues, work);
         }
     }
 
-    fn free_purged_keys(&mut self, queues: &mut Catalog, work: &Meter) {
+    fn free_purged_keys(&mut self, queues: &mut Catalog, work: &WorkMeter) {
         let mut forgotten = 0;
         while let Some(&scope) = self.purged.first() {
             let Some(end) = self.oldest_purged_key(queues, scope) else {
@@ -227,8 +236,8 @@ impl DeduplicationKeys {
     /// When an extra log entry must be appended to free keys. `None` while there are so few that they can wait for the
     /// next entry.
     #[inline]
-    pub(crate) fn deadline(&self) -> Option<Hlc> {
-        let ended = self.records.deadline()?;
+    pub(crate) fn cleanup_deadline(&self) -> Option<Hlc> {
+        let ended = self.records.cleanup_deadline()?;
         Some(if self.purged.is_empty() { ended } else { Hlc::ZERO })
     }
 
@@ -252,11 +261,11 @@ impl DeduplicationKeys {
         let (key, id, receipt, until) = reader.value("a key")?;
         let scope =
             if features.calls { reader.number(self.scope_last, "a key's scope")? } else { 0 };
-        let record = KeyRecord { key, id, receipt, until, scope };
+        let record = DedupKeyRecord { key, id, receipt, until, scope };
         let keys = self.scopes.get(&scope).map(|scope| &scope.keys);
         let is_alone = keys.is_none_or(|keys| !keys.contains_key(&record.receipt.position));
         reader.check(is_alone && self.records.insert(record), "a key is there twice")?;
-        let queue = self.index(&record);
+        let queue = self.add_to_scope_index(&record);
         if record.receipt.position.index <= keys_purged_up_to(queues, queue) {
             self.schedule_scope_cleanup(scope);
         }

@@ -56,7 +56,7 @@ impl Deadlines {
         self.len += 1;
         let (_, part) = self.chunk_containing(deadline);
         if bounds::DEADLINES_PER_PART_MAX.is_reached_by(part.len()) {
-            return self.insert_into_full(deadline);
+            return self.insert_into_full_chunk(deadline);
         }
         if part.back() < Some(&deadline) {
             part.push_back(deadline);
@@ -67,7 +67,7 @@ impl Deadlines {
 
     /// Inserts a deadline whose deque is full: starts a new deque if the deadline sorts last, or else splits the full
     /// one in half.
-    fn insert_into_full(&mut self, deadline: Deadline) {
+    fn insert_into_full_chunk(&mut self, deadline: Deadline) {
         let (_, second) = self.chunk_containing(deadline);
         let place = insertion_index(second, &deadline);
         let len = second.len();

@@ -26,7 +26,7 @@ pub(crate) const ENTRY_BYTES_MAX: u32 = ENTRY_RUN_FLAG;
 
 /// An entry that contains messages or relocated bodies, or a run of single-message entries.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Entry {
+pub(crate) struct LogEntryInfo {
     /// The entry's log index; for a run of entries, that of the first.
     pub(crate) index: LogIndex,
     /// The entry's timestamp; for a run of entries, that of the first, rounded down to the millisecond.
@@ -39,21 +39,21 @@ pub(crate) struct Entry {
     live_bytes: u32,
 }
 
-const _: () = assert!(size_of::<Entry>() == 24);
+const _: () = assert!(size_of::<LogEntryInfo>() == 24);
 
-impl Entry {
+impl LogEntryInfo {
     pub(crate) fn new(index: LogIndex, stamp: Hlc) -> Self {
         Self { index, stamp, known: 0, live_bytes: 0 }
     }
 
     /// Starts a record shared by consecutive single-message entries (a run). The first is `context`'s entry, whose
     /// message is at `offset`.
-    pub(crate) fn run(context: CommandContext, offset: u32) -> Self {
+    pub(crate) fn start_run(context: CommandContext, offset: u32) -> Self {
         let stamp = Hlc::from_millis(context.log_time.millis());
         Self { index: context.index, stamp, known: 0, live_bytes: ENTRY_RUN_FLAG | offset }
     }
 
-    pub(crate) fn is_run(&self) -> bool {
+    pub(crate) fn is_entry_run(&self) -> bool {
         self.live_bytes & ENTRY_RUN_FLAG != 0
     }
 
@@ -72,7 +72,7 @@ impl Entry {
     /// The position of a message, from its stored `offset`.
     #[inline]
     pub(crate) fn position(&self, offset: u32) -> Position {
-        match self.is_run() {
+        match self.is_entry_run() {
             true => Position {
                 index: LogIndex(self.index.0 + u64::from(offset >> 24)),
                 offset: self.live_bytes & !ENTRY_RUN_FLAG,
@@ -84,7 +84,7 @@ impl Entry {
     /// The stamp of a message, from its stored `offset`.
     #[inline]
     pub(crate) fn stamp(&self, offset: u32) -> Hlc {
-        match self.is_run() {
+        match self.is_entry_run() {
             true => {
                 let (millis, counter) = (offset >> 8 & 0xffff, offset & 0xff);
                 Hlc(self.stamp.after_millis(u64::from(millis)).0 + u64::from(counter))
@@ -95,13 +95,13 @@ impl Entry {
 
     /// The total size of the entry's messages that are still queued. Panics for a run of entries.
     pub(crate) fn live_bytes(&self) -> u32 {
-        assert!(!self.is_run());
+        assert!(!self.is_entry_run());
         self.live_bytes
     }
 
     /// Adds a reference and a live body of `len` bytes. Returns false if the total would exceed the maximum entry size.
     #[inline]
-    pub(crate) fn add(&mut self, len: u32) -> bool {
+    pub(crate) fn try_add_body(&mut self, len: u32) -> bool {
         let live_bytes = self.live_bytes().checked_add(len);
         let Some(live_bytes) = live_bytes.filter(|bytes| *bytes < ENTRY_BYTES_MAX) else {
             return false;
@@ -113,10 +113,10 @@ impl Entry {
     /// Subtracts a body of `len` bytes. Returns whether it was the last live body of its entry.
     #[inline]
     pub(crate) fn release_body(&mut self, len: u32) -> bool {
-        if !self.is_run() {
+        if !self.is_entry_run() {
             self.live_bytes -= len;
         }
-        self.is_run() || self.live_bytes == 0
+        self.is_entry_run() || self.live_bytes == 0
     }
 }
 
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn a_message_of_a_run_knows_where_it_is_and_when_it_came() {
         let first = Hlc(Hlc::from_millis(1_000).0 + 9);
-        let run = Entry::run(context(70, first), 34);
+        let run = LogEntryInfo::start_run(context(70, first), 34);
         let latest = Hlc(Hlc::from_millis(1_000 + 0xffff).0 + 0xff);
         for (index, stamp) in [(70, first), (71, first.next()), (72, latest), (70 + 0xff, latest)] {
             let step = run.packed_delta(context(index, stamp), 34).expect("it is near enough");
@@ -144,13 +144,16 @@ mod tests {
     #[test]
     fn an_entry_that_is_too_far_away_or_unlike_is_not_one_of_a_run() {
         let first = Hlc::from_millis(1_000);
-        let run = Entry::run(context(70, first), 34);
+        let run = LogEntryInfo::start_run(context(70, first), 34);
         assert_eq!(run.packed_delta(context(70 + 0x100, first), 34), None);
         assert_eq!(run.packed_delta(context(71, Hlc::from_millis(1_000 + 0x1_0000)), 34), None);
         assert_eq!(run.packed_delta(context(71, Hlc(first.0 + 0x100)), 34), None);
         assert_eq!(run.packed_delta(context(71, first), 35), None);
         assert_eq!(run.packed_delta(context(71, first), ENTRY_RUN_FLAG | 34), None);
         assert_eq!(run.packed_delta(context(69, first), 34), None);
-        assert_eq!(Entry::new(LogIndex(70), first).packed_delta(context(71, first), 0), None);
+        assert_eq!(
+            LogEntryInfo::new(LogIndex(70), first).packed_delta(context(71, first), 0),
+            None
+        );
     }
 }

@@ -9,7 +9,7 @@ use crate::hlc::Hlc;
 use crate::ids::Position;
 use crate::limits::bounds::FORGOTTEN_PER_ENTRY_MAX;
 use crate::queue::features::Features;
-use crate::work::Meter;
+use crate::work::WorkMeter;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -18,12 +18,12 @@ use core::ops::Bound;
 pub(crate) const CLEANUP_DELAY_MILLIS: u64 = 1_000;
 
 /// A keyed 128-bit hash of a client-chosen deduplication key or call id, together with its namespace.
-pub(crate) type ScopedKey = [u64; 2];
+pub(crate) type ScopedKeyHash = [u64; 2];
 /// When a record expires, and the log position of the request that created it. Later records have greater positions.
 pub(crate) type Expiry = (Hlc, Position);
 
-pub(crate) trait Record: Clone {
-    fn key(&self) -> ScopedKey;
+pub(crate) trait ExpiringRecord: Clone {
+    fn key(&self) -> ScopedKeyHash;
     fn end(&self) -> Expiry;
     /// Appends the fields that exist at the current cluster level, for snapshots and digests.
     fn write(&self, features: Features, out: &mut Vec<u8>);
@@ -37,7 +37,7 @@ pub(crate) trait Record: Clone {
 pub(crate) struct ExpiringTable<R> {
     records: BTreeMap<Expiry, R>,
     /// The expiry of each record by its key. Allocated when the first record is inserted.
-    ends: Option<Table<(ScopedKey, Expiry)>>,
+    ends: Option<Table<(ScopedKeyHash, Expiry)>>,
     weight: u64,
     /// The greatest position of any record.
     newest: Position,
@@ -46,7 +46,7 @@ pub(crate) struct ExpiringTable<R> {
     frozen: Option<(Position, BTreeMap<Expiry, R>)>,
 }
 
-impl<R: Record> ExpiringTable<R> {
+impl<R: ExpiringRecord> ExpiringTable<R> {
     pub(crate) fn new() -> Self {
         let newest = Position::default();
         Self { records: BTreeMap::new(), ends: None, weight: 0, newest, frozen: None }
@@ -58,18 +58,18 @@ impl<R: Record> ExpiringTable<R> {
         self.weight
     }
 
-    fn expiry_of(&self, key: ScopedKey) -> Option<Expiry> {
+    fn expiry_of(&self, key: ScopedKeyHash) -> Option<Expiry> {
         self.ends.as_ref()?.find(key[0], |(other, _)| *other == key).map(|(_, end)| *end)
     }
 
     /// The record with this key, unless it has expired.
-    pub(crate) fn find(&self, key: ScopedKey, now: Hlc) -> Option<&R> {
+    pub(crate) fn find(&self, key: ScopedKeyHash, now: Hlc) -> Option<&R> {
         self.records.get(&self.expiry_of(key).filter(|(until, _)| *until > now)?)
     }
 
     /// Makes room for a record with this key: removes the record that has the key, or else an expired one, so that
     /// freeing keeps up with adding.
-    pub(crate) fn evict_for_insert(&mut self, key: ScopedKey, now: Hlc) -> Option<R> {
+    pub(crate) fn evict_for_insert(&mut self, key: ScopedKeyHash, now: Hlc) -> Option<R> {
         let end =
             self.expiry_of(key).or(self.earliest_expiry().filter(|(until, _)| *until <= now))?;
         Some(self.remove(end))
@@ -114,7 +114,7 @@ impl<R: Record> ExpiringTable<R> {
 
     /// Frees a bounded number of expired records, and passes each to `then`.
     #[inline]
-    pub(crate) fn free_expired(&mut self, now: Hlc, work: &Meter, mut then: impl FnMut(R)) {
+    pub(crate) fn free_expired(&mut self, now: Hlc, work: &WorkMeter, mut then: impl FnMut(R)) {
         let mut forgotten = 0;
         while let Some(end) = self.earliest_expiry().filter(|(until, _)| *until <= now)
             && !FORGOTTEN_PER_ENTRY_MAX.is_reached_by(forgotten)
@@ -128,7 +128,7 @@ impl<R: Record> ExpiringTable<R> {
     /// When an extra log entry must be appended to free records. `None` while there are so few that the next command's
     /// entry can free them all.
     #[inline]
-    pub(crate) fn deadline(&self) -> Option<Hlc> {
+    pub(crate) fn cleanup_deadline(&self) -> Option<Hlc> {
         let is_large = self.records.len() > FORGOTTEN_PER_ENTRY_MAX.get();
         Some(is_large.then(|| self.earliest_expiry())??.0.after_millis(CLEANUP_DELAY_MILLIS))
     }
@@ -149,7 +149,11 @@ impl<R: Record> ExpiringTable<R> {
 
     /// The first record that expires after `last`, and whether it belongs in the snapshot. If `of_open` is true, reads
     /// the table as it was when frozen; otherwise as it is now.
-    pub(crate) fn after(&self, last: Option<Expiry>, of_open: bool) -> Option<(&R, bool)> {
+    pub(crate) fn first_expiring_after(
+        &self,
+        last: Option<Expiry>,
+        of_open: bool,
+    ) -> Option<(&R, bool)> {
         let later = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let frozen = self.frozen.as_ref().filter(|_| of_open);
         let ended = frozen.and_then(|(_, ended)| ended.range(later).next());
@@ -158,7 +162,7 @@ impl<R: Record> ExpiringTable<R> {
         Some((record, frozen.is_none_or(|(newest, _)| end.1 <= *newest)))
     }
 
-    /// Preserves the current records for [`after`](Self::after).
+    /// Preserves the current records for [`first_expiring_after`](Self::first_expiring_after).
     pub(crate) fn freeze(&mut self) {
         self.frozen = Some((self.newest, BTreeMap::new()));
     }

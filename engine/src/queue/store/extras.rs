@@ -42,11 +42,11 @@ impl Messages {
     #[inline]
     pub(crate) fn set_lapsed_lease(&mut self, slot: Slot, token: LeaseToken) {
         if token != self.extras.find(slot).map_or(LeaseToken::ZERO, |extras| extras.lapsed) {
-            self.change_lapsed_lease(slot, token);
+            self.set_lapsed_lease_token(slot, token);
         }
     }
 
-    fn change_lapsed_lease(&mut self, slot: Slot, token: LeaseToken) {
+    fn set_lapsed_lease_token(&mut self, slot: Slot, token: LeaseToken) {
         self.change_extras(slot, |extras| extras.lapsed = token);
         match token {
             LeaseToken::ZERO => self.lapsed.remove(&self.position(slot)),
@@ -76,7 +76,7 @@ impl Messages {
     /// The key that sorts messages oldest first: the time from which the age counts (ignoring queue pauses), then the
     /// queue position.
     pub(crate) fn age_key(&self, slot: Slot) -> (Hlc, Position) {
-        (self.arrival(slot).max(self.extras(slot).age_restart), self.place(slot))
+        (self.enqueued_at(slot).max(self.extras(slot).age_restart), self.queue_position(slot))
     }
 
     /// Whether the message's age was restarted, so that later messages of the queue may be older.

@@ -6,7 +6,7 @@
 
 use super::garbage::Garbage;
 use super::slab::NONE;
-use super::table::{Table, fold, with_shard_bits_of};
+use super::table::{Table, folded_multiply, with_shard_bits_of};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use crate::limits::PREFETCH_MAX;
@@ -42,7 +42,10 @@ pub(crate) struct LeasesAndDelays {
 
 /// Hashes a position so that nearby log entries share a shard, because their messages are leased and settled together.
 fn hash(Position { index, offset }: Position) -> u64 {
-    with_shard_bits_of(fold(index.0 / 16, 0), fold(index.0, u64::from(offset)))
+    with_shard_bits_of(
+        folded_multiply(index.0 / 16, 0),
+        folded_multiply(index.0, u64::from(offset)),
+    )
 }
 
 impl LeasesAndDelays {

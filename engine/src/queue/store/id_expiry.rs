@@ -28,7 +28,7 @@ pub(crate) struct Cursor {
 
 impl Cursor {
     /// Advances the cursor by `count` slot numbers within its current run.
-    pub(crate) fn skip(&mut self, count: u32) {
+    pub(crate) fn advance_cursor(&mut self, count: u32) {
         self.offset += count;
     }
 }
@@ -82,7 +82,7 @@ impl IdExpiryQueue {
 
     /// The oldest slot number.
     pub(crate) fn first(&self) -> Option<u32> {
-        self.number_at(&mut { self.front })
+        self.slot_at(&mut { self.front })
     }
 
     pub(crate) fn pop(&mut self) -> Option<u32> {
@@ -106,14 +106,14 @@ impl IdExpiryQueue {
 
     /// Returns the number at the cursor and advances the cursor.
     pub(crate) fn next(&self, cursor: &mut Cursor) -> Option<u32> {
-        let number = self.number_at(cursor)?;
-        cursor.skip(1);
+        let number = self.slot_at(cursor)?;
+        cursor.advance_cursor(1);
         Some(number)
     }
 
     /// The consecutive numbers that begin at the cursor. The caller [skips](Cursor::skip) those that it has used.
-    pub(crate) fn consecutive(&self, cursor: &mut Cursor) -> Option<Range<u32>> {
-        let number = self.number_at(cursor)?;
+    pub(crate) fn consecutive_range_at(&self, cursor: &mut Cursor) -> Option<Range<u32>> {
+        let number = self.slot_at(cursor)?;
         let SlotRun { first, len } = self.run_at(cursor.run);
         Some(number..first + len)
     }
@@ -134,7 +134,7 @@ impl IdExpiryQueue {
     }
 
     /// The number at the cursor. A cursor at the end of a finished run first moves to the next run.
-    fn number_at(&self, cursor: &mut Cursor) -> Option<u32> {
+    fn slot_at(&self, cursor: &mut Cursor) -> Option<u32> {
         loop {
             let run = self.run_at(cursor.run);
             if cursor.offset < run.len {

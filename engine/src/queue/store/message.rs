@@ -105,7 +105,7 @@ impl DeadLetter {
         Self { place_index, place_offset, deliveries, sent_to, source: QueueId::NONE, stamp }
     }
 
-    pub(crate) fn failed_in(self, source: Option<QueueId>) -> Self {
+    pub(crate) fn with_source_queue(self, source: Option<QueueId>) -> Self {
         Self { source: source.unwrap_or(QueueId::NONE), ..self }
     }
 
@@ -117,7 +117,7 @@ impl DeadLetter {
         (self.sent_to != QueueId::NONE).then_some(self.sent_to)
     }
 
-    pub(crate) fn place(&self) -> Position {
+    pub(crate) fn queue_position(&self) -> Position {
         Position { index: self.place_index, offset: self.place_offset }
     }
 }
@@ -135,7 +135,7 @@ const STATE_MASK: u32 = 0b11;
 
 impl QueuedMessage {
     /// The record of a message that was just sent: available, within the dedup window, and never delivered.
-    pub(crate) fn sent(queue: QueueId, len: u32, previous: Slot) -> Self {
+    pub(crate) fn newly_sent(queue: QueueId, len: u32, previous: Slot) -> Self {
         let packed = FLAG_IN_DEDUP_WINDOW | MessageState::Available.bits();
         Self { len, queue, previous, next: NO_SLOT, packed }
     }

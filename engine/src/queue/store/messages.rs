@@ -16,9 +16,9 @@
 //!
 //! A relocated body costs 8 more bytes, allocated for its whole chunk of 1,024 messages.
 
-use super::entries::Entry;
+use super::entries::LogEntryInfo;
 use super::garbage::Garbage;
-use super::key::Key;
+use super::key::MessageKey;
 use super::message::{
     DeadLetter, MessageState, OptionalMessageFields, QueueId, QueuedMessage, Slot,
 };
@@ -27,7 +27,7 @@ use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term, term_in_runs};
 use crate::queue::protocol::message::Receipt;
 use crate::state_machine::{BodyChanges, CommandContext};
-use crate::work::Meter;
+use crate::work::WorkMeter;
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -37,7 +37,7 @@ use core::ops::{Index, IndexMut, Range};
 #[derive(Clone, Default, Debug)]
 struct KeyAndPosition {
     /// The message's id, XORed with the mask of its queue; see `key`.
-    key: Key,
+    key: MessageKey,
     /// The index in `entries` of the record for the message's log entry, or run of entries.
     entry: u32,
     /// The message's offset in its log entry; in a run of entries, the result of [`Entry::packed_delta`].
@@ -56,7 +56,7 @@ const _: () = assert!(size_of::<KeyAndPosition>() == 24 && size_of::<RelocatedBo
 
 /// Where the entry metadata of the latest message is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum LatestEntry {
+enum LatestEntryLocation {
     /// In the record at this index of `entries`.
     Entry(u32),
     /// In a record shared by single-message entries: the message in this slot is so far the only one in its log entry.
@@ -79,14 +79,14 @@ pub(crate) struct Messages {
     /// memory for each message.
     chunk_latest: usize,
     entry_numbers: SlotAllocator,
-    entries: Column<Entry>,
+    entries: Column<LogEntryInfo>,
     /// The positions of relocated bodies.
     moved: Column<RelocatedBody>,
     pub(crate) extras: Column<OptionalMessageFields>,
     /// The messages whose last lease has ended but can still be settled, by log position.
     pub(crate) lapsed: BTreeMap<Position, Slot>,
     /// The log entry that holds the latest message or relocated body; `None` once its record is freed.
-    latest: Option<(LogIndex, LatestEntry)>,
+    latest: Option<(LogIndex, LatestEntryLocation)>,
     /// The shared record of consecutive one-message entries, which the next such entry may join.
     run_latest: Option<u32>,
     /// For each Raft term with messages, the first log entry that has any. Costs 16 bytes per term, and is cleared only
@@ -97,7 +97,7 @@ pub(crate) struct Messages {
     changes: BodyChanges,
     /// Measures the work done by the whole state machine. It is here because every loop over messages has access to
     /// `Messages`.
-    pub(crate) work: Meter,
+    pub(crate) work: WorkMeter,
 }
 
 impl Messages {
@@ -113,7 +113,7 @@ impl Messages {
         context: CommandContext,
         offset: u32,
         len: u32,
-        key: Key,
+        key: MessageKey,
     ) -> Slot {
         self.work.charge(1);
         let slot = self.numbers.take();
@@ -125,7 +125,7 @@ impl Messages {
             (entry, offset)
         });
         if joined.is_some() {
-            self.latest = Some((context.index, LatestEntry::Alone(slot)));
+            self.latest = Some((context.index, LatestEntryLocation::Alone(slot)));
         }
         self.known.put(slot, KeyAndPosition { key, entry, offset });
         slot
@@ -172,18 +172,18 @@ impl Messages {
     /// The dead-letter metadata of a message, now or when the snapshot began.
     pub(crate) fn dead_letter_at(&self, at: StateVersion, slot: Slot) -> Option<DeadLetter> {
         self.queued_at(at, slot).filter(|message| message.is_dead_letter())?;
-        self.dead_letters.at(at, slot).copied()
+        self.dead_letters.get_at_version(at, slot).copied()
     }
 
     /// The dedup key of a message.
     #[inline]
-    pub(crate) fn key(&self, slot: Slot) -> Key {
+    pub(crate) fn key(&self, slot: Slot) -> MessageKey {
         self.known[slot].key
     }
 
     /// Like [`key`](Self::key), but returns `None` for a free slot.
     #[inline]
-    pub(crate) fn find_key(&self, slot: Slot) -> Option<Key> {
+    pub(crate) fn find_key(&self, slot: Slot) -> Option<MessageKey> {
         self.numbers.is_used(slot).then(|| self.key(slot))
     }
 
@@ -210,7 +210,7 @@ impl Messages {
         let (run, step) = match latest {
             Some((run, Some(step))) => (run, step),
             Some((_, None)) | None => {
-                let run = Entry::run(context, offset);
+                let run = LogEntryInfo::start_run(context, offset);
                 let step = run.packed_delta(context, offset)?;
                 let run = self.put_entry(run);
                 self.run_latest = Some(run);
@@ -230,8 +230,8 @@ impl Messages {
         let here =
             self.queued_at(StateVersion::Now, slot).filter(|message| !message.is_body_relocated());
         let len = here.map_or(0, |message| message.len);
-        let mut entry = Entry::new(position.index, stamp);
-        assert!(entry.add(len), "one body fits an empty entry");
+        let mut entry = LogEntryInfo::new(position.index, stamp);
+        assert!(entry.try_add_body(len), "one body fits an empty entry");
         let entry = self.put_entry(entry);
         let known = &mut self.known[slot];
         (known.entry, known.offset) = (entry, position.offset);
@@ -244,21 +244,23 @@ impl Messages {
     #[inline]
     fn entry_record_index(&mut self, context: CommandContext) -> u32 {
         let entry = match self.latest {
-            Some((index, LatestEntry::Entry(entry))) if index == context.index => return entry,
-            Some((index, LatestEntry::Alone(slot))) if index == context.index => {
+            Some((index, LatestEntryLocation::Entry(entry))) if index == context.index => {
+                return entry;
+            }
+            Some((index, LatestEntryLocation::Alone(slot))) if index == context.index => {
                 self.split_from_entry_run(slot)
             }
             Some(_) | None => {
                 self.note_term(context);
-                self.put_entry(Entry::new(context.index, context.log_time))
+                self.put_entry(LogEntryInfo::new(context.index, context.log_time))
             }
         };
-        self.latest = Some((context.index, LatestEntry::Entry(entry)));
+        self.latest = Some((context.index, LatestEntryLocation::Entry(entry)));
         entry
     }
 
     fn note_term(&mut self, CommandContext { term, index, .. }: CommandContext) {
-        if self.entry_numbers.used() == 0 && !self.is_frozen {
+        if self.entry_numbers.used_slot_count() == 0 && !self.is_frozen {
             self.terms.clear();
         }
         if self.terms.last().is_none_or(|(_, last)| *last != term) {
@@ -266,7 +268,7 @@ impl Messages {
         }
     }
 
-    fn put_entry(&mut self, entry: Entry) -> u32 {
+    fn put_entry(&mut self, entry: LogEntryInfo) -> u32 {
         let slot = self.entry_numbers.take();
         self.entries.put(slot, entry);
         slot
@@ -277,7 +279,7 @@ impl Messages {
     fn add_entry_reference(&mut self, entry_number: u32, len: u32) -> bool {
         let entry = &mut self.entries[entry_number];
         let is_first = entry.live_bytes() == 0;
-        let is_possible = entry.add(len);
+        let is_possible = entry.try_add_body(len);
         if is_first && is_possible {
             let (index, is_new) = (entry.index, entry.known == 1);
             self.mark_entry_live(index, is_new);
@@ -359,8 +361,8 @@ impl Messages {
     ) -> bool {
         // This entry's timestamp and term are never read. The term is not added to `terms`, because entries are
         // restored in any order here.
-        let entry =
-            *entry.get_or_insert_with(|| self.put_entry(Entry::new(position.index, Hlc::ZERO)));
+        let entry = *entry
+            .get_or_insert_with(|| self.put_entry(LogEntryInfo::new(position.index, Hlc::ZERO)));
         self.relocate_to(slot, entry, position.offset)
     }
 
@@ -381,7 +383,7 @@ impl Messages {
     }
 
     /// See [`StateMachine::take_body_changes`](crate::state_machine::StateMachine::take_body_changes).
-    pub(crate) fn take_changes(&mut self, changes: &mut BodyChanges) {
+    pub(crate) fn take_body_changes(&mut self, changes: &mut BodyChanges) {
         changes.begun.append(&mut self.changes.begun);
         changes.ended.append(&mut self.changes.ended);
     }
@@ -400,7 +402,7 @@ impl Messages {
         if entries.is_none() && queued.is_none() {
             return None;
         }
-        let shared = entries.into_iter().flatten().filter(|entry| !entry.is_run());
+        let shared = entries.into_iter().flatten().filter(|entry| !entry.is_entry_run());
         let shared = shared.map(|entry| (entry.index, entry.live_bytes()));
         let known = self.known.chunk(at).into_iter().flatten();
         let here = |message: &QueuedMessage| {
@@ -410,7 +412,7 @@ impl Messages {
             queued.into_iter().flatten().zip(known).filter(move |(message, _)| here(message));
         let alone = here.filter_map(|(message, known)| {
             let entry = &self.entries[known.entry];
-            entry.is_run().then(|| (entry.position(known.offset).index, message.len))
+            entry.is_entry_run().then(|| (entry.position(known.offset).index, message.len))
         });
         Some(shared.filter(|(_, live_bytes)| *live_bytes > 0).chain(alone))
     }
@@ -418,7 +420,7 @@ impl Messages {
     /// Frees the slot of a message that has left the queues.
     pub(crate) fn remove(&mut self, slot: Slot) {
         self.release_entry(self.known[slot].entry);
-        self.latest.take_if(|(_, latest)| *latest == LatestEntry::Alone(slot));
+        self.latest.take_if(|(_, latest)| *latest == LatestEntryLocation::Alone(slot));
         let chunk = chunk_of(slot);
         if self.numbers.free(slot) && chunk != self.chunk_latest {
             self.known.release(chunk);
@@ -431,8 +433,8 @@ impl Messages {
         let entry = &mut self.entries[entry_number];
         entry.known -= 1;
         if entry.known == 0 {
-            assert!(entry.is_run() || entry.live_bytes() == 0, "a live entry is referenced");
-            self.latest.take_if(|(_, latest)| *latest == LatestEntry::Entry(entry_number));
+            assert!(entry.is_entry_run() || entry.live_bytes() == 0, "a live entry is referenced");
+            self.latest.take_if(|(_, latest)| *latest == LatestEntryLocation::Entry(entry_number));
             self.run_latest.take_if(|run| *run == entry_number);
             if self.entry_numbers.free(entry_number) {
                 self.entries.release(chunk_of(entry_number));
@@ -446,7 +448,7 @@ impl Messages {
     }
 
     #[inline(always)]
-    fn receipt_of(&self, known: &KeyAndPosition, entry: &Entry) -> Receipt {
+    fn receipt_of(&self, known: &KeyAndPosition, entry: &LogEntryInfo) -> Receipt {
         let position = entry.position(known.offset);
         Receipt { position, term: self.term_of(position.index), stamp: entry.stamp(known.offset) }
     }
@@ -485,21 +487,21 @@ impl Messages {
 
     /// A message's sort key in its queue; later arrivals have greater keys. Equals its log position, unless it is a
     /// dead letter.
-    pub(crate) fn place(&self, slot: Slot) -> Position {
+    pub(crate) fn queue_position(&self, slot: Slot) -> Position {
         self.queue_position_of(slot, &self[slot])
     }
 
-    /// Like [`place`](Self::place), for a message that may be gone; `message` is a copy of its record from before the
+    /// Like [`queue_position`](Self::queue_position), for a message that may be gone; `message` is a copy of its record from before the
     /// removal.
     pub(crate) fn queue_position_of(&self, slot: Slot, message: &QueuedMessage) -> Position {
         match message.is_dead_letter() {
-            true => self.dead_letters[slot].place(),
+            true => self.dead_letters[slot].queue_position(),
             false => self.position(slot),
         }
     }
 
     /// When a message entered its current queue; never decreases along the queue.
-    pub(crate) fn arrival(&self, slot: Slot) -> Hlc {
+    pub(crate) fn enqueued_at(&self, slot: Slot) -> Hlc {
         match self[slot].is_dead_letter() {
             true => self.dead_letters[slot].stamp,
             false => self.stamp(slot),
@@ -534,20 +536,20 @@ impl Messages {
 
     /// The number of allocated chunks of `queued`.
     #[cfg(test)]
-    pub(crate) fn queued_chunks(&self) -> usize {
+    pub(crate) fn allocated_chunk_count(&self) -> usize {
         (0..).map_while(|at| self.queued.chunk(at)).map(Iterator::count).sum::<usize>() / CHUNK_LEN
     }
 
     /// The number of messages that are queued, or whose ids are still within the dedup window.
-    pub(crate) fn used(&self) -> u64 {
-        u64::from(self.numbers.used())
+    pub(crate) fn used_slot_count(&self) -> u64 {
+        u64::from(self.numbers.used_slot_count())
     }
 }
 
 /// A message's metadata, except the fields specific to dead letters and relocated bodies.
 pub(crate) struct MessageMetadata<'a> {
     pub(crate) slot: Slot,
-    pub(crate) key: Key,
+    pub(crate) key: MessageKey,
     pub(crate) receipt: Receipt,
     /// The message's queue record; `None` if it has left the queues.
     pub(crate) message: Option<&'a QueuedMessage>,
@@ -570,34 +572,39 @@ impl Messages {
     /// Frees up to `budget` chunks of the frozen state. Returns whether all are freed.
     pub(crate) fn thaw(&mut self, budget: &mut usize) -> bool {
         self.is_frozen = false;
-        let (known, queued) = (self.known.thaw(budget), self.queued.thaw(budget));
-        let (entries, dead_letters) = (self.entries.thaw(budget), self.dead_letters.thaw(budget));
-        let (moved, extras) = (self.moved.thaw(budget), self.extras.thaw(budget));
+        let (known, queued) =
+            (self.known.unfreeze_incrementally(budget), self.queued.unfreeze_incrementally(budget));
+        let (entries, dead_letters) = (
+            self.entries.unfreeze_incrementally(budget),
+            self.dead_letters.unfreeze_incrementally(budget),
+        );
+        let (moved, extras) =
+            (self.moved.unfreeze_incrementally(budget), self.extras.unfreeze_incrementally(budget));
         known && queued && entries && dead_letters && moved && extras
     }
 
     /// The record of a queued message in the state version `at`; `None` if it is not in a queue.
     pub(crate) fn queued_at(&self, at: StateVersion, slot: Slot) -> Option<&QueuedMessage> {
-        self.queued.at(at, slot).filter(|message| message.state() != MessageState::Gone)
+        self.queued.get_at_version(at, slot).filter(|message| message.state() != MessageState::Gone)
     }
 
     /// The log position at which a message was sent.
     pub(crate) fn position_at(&self, at: StateVersion, slot: Slot) -> Position {
-        let known = self.known.at(at, slot).expect("the number was in use");
+        let known = self.known.get_at_version(at, slot).expect("the number was in use");
         self.entry_at(at, known.entry).position(known.offset)
     }
 
     /// The position of a queued message's body, if it was relocated.
     pub(crate) fn relocated_position_at(&self, at: StateVersion, slot: Slot) -> Option<Position> {
-        self.queued.at(at, slot).filter(|message| message.is_body_relocated())?;
-        let moved = self.moved.at(at, slot).expect("a moved body has a position");
+        self.queued.get_at_version(at, slot).filter(|message| message.is_body_relocated())?;
+        let moved = self.moved.get_at_version(at, slot).expect("a moved body has a position");
         Some(self.entry_at(at, moved.entry).position(moved.offset))
     }
 
     /// The messages in these slots, stopping at the end of the first slot's chunk. Chunks are looked up once, and
     /// entries once for all their neighbouring messages.
     #[inline]
-    pub(crate) fn rows(
+    pub(crate) fn metadata_in_chunk(
         &self,
         at: StateVersion,
         numbers: Range<Slot>,
@@ -629,8 +636,8 @@ impl Messages {
         )
     }
 
-    fn entry_at(&self, at: StateVersion, entry: u32) -> &Entry {
-        self.entries.at(at, entry).expect("the entry was in use")
+    fn entry_at(&self, at: StateVersion, entry: u32) -> &LogEntryInfo {
+        self.entries.get_at_version(at, entry).expect("the entry was in use")
     }
 }
 

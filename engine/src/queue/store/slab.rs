@@ -112,7 +112,7 @@ impl<T: Clone + Default> Column<T> {
 
     /// The value at index `number`, now or when the column was frozen; `None` if its chunk was not allocated.
     #[inline]
-    pub(crate) fn at(&self, at: StateVersion, number: u32) -> Option<&T> {
+    pub(crate) fn get_at_version(&self, at: StateVersion, number: u32) -> Option<&T> {
         Some(&self.chunk_at(at, chunk_of(number))?[number as usize % CHUNK_LEN])
     }
 
@@ -132,7 +132,7 @@ impl<T: Clone + Default> Column<T> {
 
     /// Unfreezes the column and frees up to `budget` copies, as freeing gigabytes at once is slow. Returns whether all
     /// are freed.
-    pub(crate) fn thaw(&mut self, budget: &mut usize) -> bool {
+    pub(crate) fn unfreeze_incrementally(&mut self, budget: &mut usize) -> bool {
         self.is_frozen = false;
         while *budget > 0
             && let Some(kept) = self.kept.pop()
@@ -296,7 +296,7 @@ impl SlotAllocator {
     }
 
     /// The number of slots in use.
-    pub(crate) fn used(&self) -> u32 {
+    pub(crate) fn used_slot_count(&self) -> u32 {
         self.used - (self.run.1 - self.run.0)
     }
 

@@ -13,20 +13,20 @@ use crate::queue::state::State;
 use crate::queue::state::accounts::tags_and_attributes_bytes;
 use crate::queue::state::quotas::limit_minus_reserve;
 use crate::queue::store::message::QueueId;
-use crate::usage::{Full, Pool, PoolUse, Usage, weight};
+use crate::usage::{LimitReached, Pool, PoolUse, Usage, weight};
 use alloc::boxed::Box;
 use alloc::string::String;
 
 /// The error is boxed to keep the result small, as every send returns one.
-type AdmissionResult = Result<(), Box<Full>>;
+type AdmissionResult = Result<(), Box<LimitReached>>;
 
 impl State {
     #[inline]
     fn state_size_usage(&self, sessions_bytes: u64) -> PoolUse {
         let calls = self.calls.done.weight() + self.calls.receives.weight();
-        let records = self.retained_removed_id_count() * weight::ID
-            + self.send_keys.records.weight() * weight::KEY
-            + calls * weight::CALL;
+        let records = self.retained_removed_id_count() * weight::DEDUP_ID_BYTES
+            + self.send_keys.records.weight() * weight::DEDUP_KEY_BYTES
+            + calls * weight::CALL_RECORD_BYTES;
         PoolUse::new(
             Pool::State,
             self.accounts.bytes() + records + sessions_bytes,
@@ -61,8 +61,8 @@ impl State {
         usage.pools.extend(
             self.features.calls.then(|| [calls, self.stored_receive_usage()]).into_iter().flatten(),
         );
-        usage.largest = self.accounts.largest(&self.queues);
-        usage.crowded = self.accounts.nearly_full(&self.queues, &self.send_keys);
+        usage.largest = self.accounts.largest_queue_usage(&self.queues);
+        usage.crowded = self.accounts.nearly_full_queues(&self.queues, &self.send_keys);
     }
 
     /// Admission check for a send: refuses it if a message that is not a duplicate needs a resource that is at its
@@ -152,7 +152,7 @@ impl State {
     }
 
     #[cold]
-    fn refusal(&self, usage: PoolUse, queue: Option<QueueId>) -> Box<Full> {
+    fn refusal(&self, usage: PoolUse, queue: Option<QueueId>) -> Box<LimitReached> {
         STATE_BYTES_MAX.note_if(usage.pool == Pool::State);
         REMEMBERED_IDS_MAX.note_if(usage.pool == Pool::Ids);
         KEYS_MAX.note_if(matches!(usage.pool, Pool::Keys | Pool::QueueKeys));
@@ -161,10 +161,10 @@ impl State {
             Pool::Share | Pool::QueueKeys => {
                 queue.map(|queue| self.accounts.queue_usage(&self.queues, queue))
             }
-            Pool::State | Pool::Keys => self.accounts.largest(&self.queues),
+            Pool::State | Pool::Keys => self.accounts.largest_queue_usage(&self.queues),
             Pool::Ids | Pool::Calls | Pool::Receives => None,
             Pool::Sessions | Pool::Watches | Pool::Requests => unreachable!("the engine's pools"),
         };
-        Box::new(Full::new(usage, queue))
+        Box::new(LimitReached::new(usage, queue))
     }
 }

@@ -27,7 +27,8 @@ impl State {
         }
         let queue = self.queues.find(sent.queue_name());
         let is_duplicate = |slot: &Slot| {
-            self.queued(*slot).is_none_or(|it| it.is_dead_letter() || Some(it.queue) == queue)
+            self.queued_message(*slot)
+                .is_none_or(|it| it.is_dead_letter() || Some(it.queue) == queue)
         };
         self.find_by_global_id(sent.id())
             .filter(|slot| !self.is_purged_and_id_expired(*slot))
@@ -35,7 +36,7 @@ impl State {
     }
 
     fn has_scoped_id(&self, sent: &SentMessageView<'_>) -> bool {
-        let key = self.queues.scope().mask(sent.queue_name()).key(sent.id());
+        let key = self.queues.id_scope().mask_for_queue(sent.queue_name()).key_for_id(sent.id());
         self.dedup
             .find(&self.messages, key)
             .is_some_and(|slot| !self.is_purged_and_id_expired(slot))
@@ -54,30 +55,31 @@ impl State {
 
     /// The message with this id that was sent to a queue, wherever it is now.
     fn find_sent_to(&self, queue: QueueId, id: MessageId) -> Option<Slot> {
-        self.dedup.find(&self.messages, self.queues[queue].mask.key(id))
+        self.dedup.find(&self.messages, self.queues[queue].mask.key_for_id(id))
     }
 
     /// The message with this id that was stored before ids were scoped per queue.
     fn find_by_global_id(&self, id: MessageId) -> Option<Slot> {
         (self.dedup.plain > 0)
-            .then(|| self.dedup.find(&self.messages, MessageIdMask::NONE.key(id)))?
+            .then(|| self.dedup.find(&self.messages, MessageIdMask::IDENTITY.key_for_id(id)))?
     }
 
     /// The first message with this id in a queue or its reorder buffer, whatever its state.
     pub(super) fn find_by_id(&self, queue: QueueId, id: MessageId) -> Option<Slot> {
         let buffer = self.queues[queue].buffer;
         let is_here = |slot: &Slot| {
-            self.queued(*slot).is_some_and(|it| it.queue == queue || Some(it.queue) == buffer)
+            self.queued_message(*slot)
+                .is_some_and(|it| it.queue == queue || Some(it.queue) == buffer)
         };
         let own = self.find_sent_to(queue, id).filter(is_here);
         if self.dedup.plain == 0 && !self.queues[queue].has_dead_letters {
             return own;
         }
-        let key = self.queues[queue].mask.key(id);
+        let key = self.queues[queue].mask.key_for_id(id);
         let letters = self.dead_letters.find(&self.messages, &self.queues, queue, key);
         let letters = letters.filter(|slot| !self.is_detached(*slot));
         let others = self.find_by_global_id(id).filter(is_here).into_iter().chain(letters);
-        own.into_iter().chain(others).min_by_key(|slot| self.messages.place(*slot))
+        own.into_iter().chain(others).min_by_key(|slot| self.messages.queue_position(*slot))
     }
 
     /// The queued message that `body` encodes, if its body is currently stored at `position`.
@@ -89,6 +91,6 @@ impl State {
         let own = queue.and_then(|queue| self.find_sent_to(queue, id));
         own.into_iter()
             .chain(self.find_by_global_id(id))
-            .find(|slot| self.queued(*slot).is_some() && stored_at(*slot) == position)
+            .find(|slot| self.queued_message(*slot).is_some() && stored_at(*slot) == position)
     }
 }

@@ -5,7 +5,7 @@ use crate::hlc::Hlc;
 use crate::ids::LogIndex;
 use crate::limits::bounds::ENDINGS_PER_ENTRY_MAX;
 use crate::queue::protocol::outcome::Refusal;
-use crate::queue::protocol::response::{Refused, Response};
+use crate::queue::protocol::response::{RefusalCause, Response};
 use crate::queue::protocol::settings::{QueueSettings, Retention};
 use crate::queue::state::State;
 use crate::queue::state::calls::QueueDeletionTable;
@@ -20,20 +20,22 @@ const UNUSED_QUEUE_RECHECK_MILLIS_MIN: u64 = 1_000;
 
 impl State {
     /// Applies the level and settings that the members agreed on in the entry at `index`.
-    pub(crate) fn agree(&mut self, index: LogIndex, agreement: &Agreement) {
+    pub(crate) fn apply_agreement(&mut self, index: LogIndex, agreement: &Agreement) {
         let before = self.features;
         self.features = before.after_agreeing_on_level(agreement.level);
         self.dedup.apply_limits(&agreement.settings, self.features);
         self.quotas = Quotas::of(agreement);
-        if agreement.level >= LEVEL_SETTINGS && !self.queues.scope().is_per_queue() {
-            self.queues
-                .make_ids_per_queue(PerQueueIdParams { secret: agreement.id_secret, since: index });
-            self.dedup.plain = self.messages.used();
+        if agreement.level >= LEVEL_SETTINGS && !self.queues.id_scope().is_per_queue() {
+            self.queues.scope_ids_per_queue(PerQueueIdParams {
+                secret: agreement.id_secret,
+                since: index,
+            });
+            self.dedup.plain = self.messages.used_slot_count();
         }
         if self.features.calls && !before.calls {
             // Earlier creations and deletions of queues were not recorded, so assume that they all happened in this
             // entry.
-            self.calls.deletions = QueueDeletionTable::at(index);
+            self.calls.deletions = QueueDeletionTable::all_deleted_at(index);
             let queues = self.queues.iter_mut().filter(|queue| !queue.meta.is_deleted);
             queues.for_each(|queue| queue.history.created = index);
         }
@@ -65,7 +67,7 @@ impl State {
         &mut self,
         name: &str,
         retention: &Retention,
-    ) -> Result<Response, Refused> {
+    ) -> Result<Response, RefusalCause> {
         let is_missing = |name: &str| self.queues.find(name).is_none();
         if is_missing(name) || retention.dead_letter.as_deref().is_some_and(is_missing) {
             self.admit_growth()?;
@@ -129,11 +131,12 @@ impl State {
     /// Turns a queue and its reorder buffer into tombstones. Returns the number of messages that they had.
     pub(super) fn delete_queue(&mut self, queue: QueueId) -> u64 {
         let buffer = self.queues.find_buffer(queue);
-        let count = self.detach(queue, &[]) + buffer.map_or(0, |buffer| self.delete_queue(buffer));
+        let count =
+            self.detach_messages(queue, &[]) + buffer.map_or(0, |buffer| self.delete_queue(buffer));
         self.set_limits(queue, Retention::default(), None);
         self.send_keys.invalidate_queue_keys(&mut self.queues, queue);
         if self.features.calls {
-            self.calls.deletions.note(&self.queues[queue].name, self.index);
+            self.calls.deletions.record_deletion(&self.queues[queue].name, self.index);
         }
         self.queues.delete(queue);
         count
@@ -172,7 +175,9 @@ impl State {
         let by_its_buffer =
             u64::from(buffer.is_some_and(|it| self.queues[it].dead_letter == Some(id)));
         let queue = &self.queues[id];
-        queue.meta.is_paused() || queue.references > by_its_buffer || self.queues.is_destination(id)
+        queue.meta.is_paused()
+            || queue.references > by_its_buffer
+            || self.queues.is_redrive_destination(id)
     }
 
     /// Whether neither a queue nor its reorder buffer has a message.

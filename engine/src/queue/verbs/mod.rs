@@ -25,7 +25,7 @@ use super::compat::reorder::queue_of_buffer;
 use super::protocol::operation::{CallOptions, Precondition};
 use super::protocol::outcome::Refusal;
 use super::protocol::request::{Request, RequestKind};
-use super::protocol::response::{Refused, Response};
+use super::protocol::response::{RefusalCause, Response};
 use super::state::{CommandPauseState, State};
 use crate::ids::Position;
 use crate::state_machine::CommandContext;
@@ -37,7 +37,7 @@ impl State {
         &mut self,
         context: CommandContext,
         request: &Request<'_>,
-    ) -> Result<Response, Refused> {
+    ) -> Result<Response, RefusalCause> {
         let RequestKind::Send { messages, is_transient } = &request.verb else {
             return self.execute_non_send(
                 Position { index: context.index, offset: context.offset },
@@ -54,10 +54,10 @@ impl State {
         &mut self,
         position: Position,
         request: &Request<'_>,
-    ) -> Result<Response, Refused> {
+    ) -> Result<Response, RefusalCause> {
         let name = request.queue;
         let mut options = request.terms.as_ref().map(|terms| terms.options).unwrap_or_default();
-        let call = options.once.map(|call| self.queues.scope().hash_scoped(&call.0, name));
+        let call = options.once.map(|call| self.queues.id_scope().hash_scoped(&call.0, name));
         if let RequestKind::Receive { max, mode, notes_first_delivery } = request.verb {
             self.check_precondition(request)?;
             let call = call.map(|call| (call, position));
@@ -84,7 +84,7 @@ impl State {
         &mut self,
         request: &Request<'_>,
         options: CallOptions,
-    ) -> Result<Response, Refused> {
+    ) -> Result<Response, RefusalCause> {
         let (name, queue) = (request.queue, self.queues.find(request.queue));
         let existing = queue.ok_or(Refusal::NoQueue);
         Ok(match &request.verb {

@@ -27,7 +27,7 @@ impl State {
             return self
                 .queues
                 .queue_and_reorder_buffer(queue)
-                .map(|queue| self.detach(queue, &[]))
+                .map(|queue| self.detach_messages(queue, &[]))
                 .sum();
         };
         self.send_keys.invalidate_keys_up_to(&mut self.queues, queue, as_of);
@@ -45,7 +45,7 @@ impl State {
     /// Purges the messages before the queue position `end`. A message that thereby becomes the first of its group has
     /// its age restarted, and such groups become ready in the order of their last purged messages.
     fn purge_before(&mut self, queue: QueueId, end: Position) -> u64 {
-        let is_early = |slot: &Slot| self.messages.place(*slot) < end;
+        let is_early = |slot: &Slot| self.messages.queue_position(*slot) < end;
         if !self.queues[queue].first().is_some_and(|first| is_early(&first)) {
             return 0;
         }
@@ -66,7 +66,7 @@ impl State {
             |slot: &Slot| Some((groups?.previous_member_position(&self.messages, *slot)?, *slot));
         let mut firsts: Vec<_> = kept.iter().filter_map(before).filter(|it| it.0 < end).collect();
         firsts.sort_unstable();
-        let count = self.detach(queue, &kept);
+        let count = self.detach_messages(queue, &kept);
         for (_, first) in firsts {
             self.restart_age(first, self.now);
             self.update_group(queue, first);
@@ -78,7 +78,7 @@ impl State {
     fn remove_before(&mut self, queue: QueueId, end: Position) -> u64 {
         let mut count = 0;
         while let Some(first) = self.queues[queue].first()
-            && self.messages.place(first) < end
+            && self.messages.queue_position(first) < end
         {
             if self.pausing != CommandPauseState::Forbidden
                 && FREED_PER_STEP_MAX.is_reached_by(count)
@@ -92,21 +92,23 @@ impl State {
             self.remove(first);
             count += 1;
         }
-        self.messages.work.allow(count.min(FREED_PER_STEP_MAX.get()) as u64);
+        self.messages.work.add_allowance(count.min(FREED_PER_STEP_MAX.get()) as u64);
         count as u64
     }
 
     /// Unlinks a queue's messages, to be freed later, except for its last ones, `kept`. Returns the number unlinked.
-    pub(super) fn detach(&mut self, id: QueueId, kept: &[Slot]) -> u64 {
+    pub(super) fn detach_messages(&mut self, id: QueueId, kept: &[Slot]) -> u64 {
         let Self { messages, queues, detached, garbage, .. } = self;
         let queue = &mut queues[id];
         let (Some(first), Some(last)) = (queue.first(), queue.last()) else { return 0 };
         let last = kept.first().map_or(last, |kept| messages[*kept].previous);
         let (count, unremembered) = (queue.len() - kept.len() as u64, queue.unremembered);
         detached.has_dead_letters |= queue.has_dead_letters;
-        queue.keep_only(messages, kept, garbage);
-        queue.purged =
-            PurgedMessages { count: queue.purged.count + count, place_last: messages.place(last) };
+        queue.remove_all_except(messages, kept, garbage);
+        queue.purged = PurgedMessages {
+            count: queue.purged.count + count,
+            place_last: messages.queue_position(last),
+        };
         detached.unremembered += unremembered - queue.unremembered;
         detached.append(messages, first, last);
         self.message_count -= count;
@@ -117,7 +119,7 @@ impl State {
 
     /// Whether no purged messages or discarded containers are waiting to be freed.
     #[inline]
-    pub(crate) fn is_tidy(&self) -> bool {
+    pub(crate) fn is_cleanup_done(&self) -> bool {
         self.detached.is_empty() && self.garbage.is_empty() && !self.queues.can_shrink()
     }
 
@@ -131,7 +133,7 @@ impl State {
         let dropped = self.garbage.drop_some(max.saturating_mul(INDEX_ITEMS_FREED_PER_MESSAGE));
         let dropped = dropped.div_ceil(INDEX_ITEMS_FREED_PER_MESSAGE);
         self.messages.work.charge(dropped as u64);
-        self.messages.work.allow(freed.max(dropped).min(FREED_PER_STEP_MAX.get()) as u64);
+        self.messages.work.add_allowance(freed.max(dropped).min(FREED_PER_STEP_MAX.get()) as u64);
     }
 
     /// Frees a message that a purge has unlinked from its queue.
@@ -150,8 +152,10 @@ impl State {
     /// more purged message, so that sends do not grow memory while any remain.
     #[cold]
     pub(super) fn free_purged_before_send(&mut self, sent: &SentMessageView<'_>) {
-        for mask in [self.queues.scope().mask(sent.queue_name()), MessageIdMask::NONE] {
-            let known = self.dedup.find(&self.messages, mask.key(sent.id()));
+        for mask in
+            [self.queues.id_scope().mask_for_queue(sent.queue_name()), MessageIdMask::IDENTITY]
+        {
+            let known = self.dedup.find(&self.messages, mask.key_for_id(sent.id()));
             if let Some(slot) = known.filter(|slot| self.is_purged_and_id_expired(*slot)) {
                 self.free_message(slot);
             }

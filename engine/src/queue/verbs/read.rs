@@ -4,7 +4,7 @@ use crate::hlc::Hlc;
 use crate::ids::{MessageId, Position};
 use crate::limits::{self, bounds};
 use crate::queue::protocol::message::Browsed;
-use crate::queue::protocol::outcome::{Description, Detail, Lease, QueueInfo};
+use crate::queue::protocol::outcome::{Description, Lease, OutcomeDetail, QueueInfo};
 use crate::queue::protocol::response::Page;
 use crate::queue::protocol::settings::{QueueSettings, Retention};
 use crate::queue::state::State;
@@ -75,19 +75,19 @@ impl State {
             retention: queue.retention(),
             grouped: queue.meta.is_grouped(),
             paused: queue.meta.is_paused(),
-            oldest: queue.first_available().map(|slot| self.messages.arrival(slot)),
+            oldest: queue.first_available().map(|slot| self.messages.enqueued_at(slot)),
         }
     }
 
     pub(crate) fn list(&self, after: Option<&str>, with_buffers: bool, max: u32) -> Vec<QueueInfo> {
         let infos: Vec<_> =
             self.summaries(after, with_buffers).take(max as usize).map(|it| it.info()).collect();
-        self.messages.work.allow(infos.len() as u64);
+        self.messages.work.add_allowance(infos.len() as u64);
         infos
     }
 
     /// Describes a queue that is visible to clients, with the extra details that cluster level 8 added.
-    pub(crate) fn describe(&self, name: &str) -> Option<(Description, Vec<Detail>)> {
+    pub(crate) fn describe(&self, name: &str) -> Option<(Description, Vec<OutcomeDetail>)> {
         let id = self.queues.find(name).filter(|id| !self.queues[*id].is_reorder_buffer())?;
         let queue = &self.queues[id];
         let settings = queue.meta.settings.as_deref().cloned().unwrap_or_default();
@@ -100,9 +100,9 @@ impl State {
             redrives: queue.meta.redrives.clone(),
             ..Description::new(self.summary(id).info())
         };
-        let usage = Detail::Usage { bytes: self.accounts.bytes_of(&self.queues, id) };
-        let tagged = queue.meta.tagged_settings().into_iter().map(Detail::Setting);
-        let skipped = queue.history.skipped.iter().cloned().map(Detail::Skipped);
+        let usage = OutcomeDetail::Usage { bytes: self.accounts.bytes_of(&self.queues, id) };
+        let tagged = queue.meta.tagged_settings().into_iter().map(OutcomeDetail::Setting);
+        let skipped = queue.history.skipped.iter().cloned().map(OutcomeDetail::Skipped);
         Some((description, skipped.chain([usage]).chain(tagged).collect()))
     }
 
@@ -135,8 +135,8 @@ impl State {
     pub(crate) fn browse(&self, name: &str, after: Option<Position>, max: u32) -> Page {
         let (mut page, mut bytes) = (Page::default(), 0);
         let Some(queue) = self.queues.find(name) else { return page };
-        for slot in self.queues[queue].after(&self.messages, after).take(max as usize) {
-            self.messages.work.allow(1);
+        for slot in self.queues[queue].messages_after(&self.messages, after).take(max as usize) {
+            self.messages.work.add_allowance(1);
             bytes += self.messages[slot].len as usize;
             if bounds::DELIVERY_BYTES_TARGET.is_exceeded_by(bytes) && !page.messages.is_empty() {
                 break;
@@ -157,7 +157,7 @@ impl State {
             len: message.len,
             attempts: if is_buffered { 0 } else { self.messages.deliveries(slot) },
             unavailable_until: self.leases.find(receipt.position).map(|hold| hold.until),
-            place: self.messages.place(slot),
+            place: self.messages.queue_position(slot),
         });
     }
 }

@@ -4,9 +4,9 @@ use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use crate::limits::bounds::DELIVERY_BYTES_TARGET;
 use crate::queue::protocol::message::{Delivered, ReceiveMode};
-use crate::queue::protocol::response::{Batch, BatchMetadata, Refused};
+use crate::queue::protocol::response::{Batch, BatchMetadata, RefusalCause};
 use crate::queue::state::State;
-use crate::queue::store::expiring::ScopedKey;
+use crate::queue::store::expiring::ScopedKeyHash;
 use crate::queue::store::holds::LeaseOrDelay;
 use crate::queue::store::message::{QueueId, Slot};
 use crate::queue::store::slab::StateVersion;
@@ -23,8 +23,8 @@ impl State {
         max: u32,
         mode: ReceiveMode,
         notes_first_delivery: bool,
-        call: Option<(ScopedKey, Position)>,
-    ) -> Result<Batch, Refused> {
+        call: Option<(ScopedKeyHash, Position)>,
+    ) -> Result<Batch, RefusalCause> {
         let queue = self.queues.find(name);
         let mut batch =
             Batch { notes: notes_first_delivery.then(Box::default), ..Batch::default() };
@@ -72,7 +72,7 @@ impl State {
                 relocated
                     .extend(self.messages.moved_to(slot).map(|place| (deliveries.len(), place)));
             }
-            self.messages.work.allow(1);
+            self.messages.work.add_allowance(1);
             if let Some(notes) = notes {
                 self.record_delivery_metadata(slot, notes);
             }
@@ -136,7 +136,7 @@ impl State {
 
     #[inline(never)]
     fn record_delivery_metadata(&mut self, slot: Slot, notes: &mut BatchMetadata) {
-        if let Some(source) = self.failed_in(slot) {
+        if let Some(source) = self.dead_letter_source(slot) {
             notes
                 .sources
                 .entry(self.queues[source].name.clone())
@@ -151,7 +151,7 @@ impl State {
 
     /// The queue from which a message was last dead-lettered, if that is not its current queue. For a dead letter from
     /// before cluster level 8, the queue that it was sent to.
-    fn failed_in(&self, slot: Slot) -> Option<QueueId> {
+    fn dead_letter_source(&self, slot: Slot) -> Option<QueueId> {
         let letter = self.messages.dead_letter_at(StateVersion::Now, slot)?;
         let source = letter.source().or(letter.sent_to().filter(|_| letter.deliveries > 0));
         source.filter(|source| *source != self.messages[slot].queue)

@@ -5,7 +5,7 @@
 
 use crate::hlc::Hlc;
 use crate::limits::bounds::{MOVES_PER_ENTRY_MAX, REDRIVES_MAX};
-use crate::queue::protocol::outcome::{Redrive, RedriveState, Refusal, Skipped};
+use crate::queue::protocol::outcome::{Redrive, RedriveSkippedMessages, RedriveState, Refusal};
 use crate::queue::state::State;
 use crate::queue::state::queue::Queue;
 use crate::queue::store::message::{DeadLetter, QueueId, Slot};
@@ -71,7 +71,7 @@ impl State {
                 break RedriveState::Running;
             }
             budget -= 1;
-            let sent_to = self.sent_to(slot);
+            let sent_to = self.original_queue(slot);
             let failed_in =
                 self.messages.dead_letter_at(StateVersion::Now, slot).and_then(|it| it.source());
             let source = failed_in.or(sent_to);
@@ -99,14 +99,15 @@ impl State {
 
     /// Moves an available message to the queue `to`, and resets its delivery count to 0.
     fn move_and_reset_deliveries(&mut self, slot: Slot, to: QueueId, sent_to: Option<QueueId>) {
-        self.hide(slot);
+        self.prepare_state_change(slot);
         self.messages.change_extras(slot, |extras| extras.first_delivered = Hlc::ZERO);
         let source = self
             .messages
             .dead_letter_at(StateVersion::Now, slot)
             .and_then(|letter| letter.source());
-        let letter = DeadLetter::new(self.place_next, 0, self.now, sent_to).failed_in(source);
-        self.move_hidden(slot, to, letter);
+        let letter =
+            DeadLetter::new(self.place_next, 0, self.now, sent_to).with_source_queue(source);
+        self.move_hidden_message(slot, to, letter);
     }
 
     /// Records that a redrive skips a message, because its `source` queue was deleted or it has none.
@@ -121,12 +122,12 @@ impl State {
         let gone = source.filter(|it| it.meta.is_deleted).map(|it| it.name.clone());
         let history = &mut self.queues[queue].history;
         if history.skipped.first().is_none_or(|it| it.redrive != redrive) {
-            history.skipped.insert(0, Skipped::new(redrive));
+            history.skipped.insert(0, RedriveSkippedMessages::new(redrive));
         }
         let skipped = &mut history.skipped[0];
         skipped.count += 1;
         skipped.source = skipped.source.take().or_else(|| gone.as_deref().map(Into::into));
-        history.skipped_last = Some(self.messages.place(slot));
+        history.skipped_last = Some(self.messages.queue_position(slot));
     }
 
     /// The next `count` available messages to redrive, starting after the last message that the redrive skipped.
@@ -134,7 +135,7 @@ impl State {
         let queue = &self.queues[queue];
         let later = queue.available_after(&self.messages, queue.history.skipped_last);
         let found: Vec<_> = later.take(count).collect();
-        self.messages.work.allow(found.len() as u64 + 1);
+        self.messages.work.add_allowance(found.len() as u64 + 1);
         found
     }
 

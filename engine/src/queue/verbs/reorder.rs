@@ -10,7 +10,7 @@
 
 use crate::hlc::Hlc;
 use crate::queue::compat::reorder::{queue_of_buffer, window_millis};
-use crate::queue::features::Reordering;
+use crate::queue::features::ReorderBufferLink;
 use crate::queue::protocol::views::SentMessageView;
 use crate::queue::state::State;
 use crate::queue::store::message::{QueueId, Slot};
@@ -18,15 +18,15 @@ use alloc::vec::Vec;
 
 impl State {
     /// Recomputes the link from each queue to its reorder buffer, by the rules of the agreed cluster level.
-    pub(super) fn relink_buffers(&mut self, before: Reordering) {
+    pub(super) fn relink_buffers(&mut self, before: ReorderBufferLink) {
         match (before, self.features.reordering) {
-            (Reordering::Always, Reordering::Always) => return,
-            (Reordering::WhileOrdered, Reordering::Always) => {
+            (ReorderBufferLink::Always, ReorderBufferLink::Always) => return,
+            (ReorderBufferLink::WhileOrdered, ReorderBufferLink::Always) => {
                 self.queues.iter_mut().for_each(|queue| queue.buffer = None)
             }
             _ => {}
         }
-        let buffers: Vec<QueueId> = self.queues.buffers().collect();
+        let buffers: Vec<QueueId> = self.queues.reorder_buffers().collect();
         buffers.into_iter().for_each(|buffer| self.link_buffer(buffer));
     }
 
@@ -35,13 +35,13 @@ impl State {
         let buffer = &self.queues[id];
         let Some(name) = queue_of_buffer(&buffer.name) else { return };
         let (queue, is_linked) = match self.features.reordering {
-            Reordering::Never => return,
-            Reordering::WhileOrdered => {
+            ReorderBufferLink::Never => return,
+            ReorderBufferLink::WhileOrdered => {
                 (buffer.dead_letter, window_millis(buffer.retention()).is_some())
             }
             // Look the queue up by the name embedded in the buffer's name, so that a restored snapshot yields the same
             // links.
-            Reordering::Always => {
+            ReorderBufferLink::Always => {
                 let queue = self.queues.find_including_deleted(name);
                 (queue, buffer.dead_letter == queue)
             }
@@ -56,7 +56,7 @@ impl State {
     pub(super) fn active_reorder_buffer(&self, queue: QueueId) -> Option<QueueId> {
         let buffer = self.queues[queue].buffer?;
         let has_window = window_millis(self.queues[buffer].retention()).is_some();
-        (has_window || self.features.reordering != Reordering::Always).then_some(buffer)
+        (has_window || self.features.reordering != ReorderBufferLink::Always).then_some(buffer)
     }
 
     /// Adds a message that was just sent to a reorder buffer, delayed until its reordering window ends.
@@ -85,7 +85,7 @@ impl State {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
 mod tests {
-    use crate::agreement::{Agreement, LEVEL_LASTING_ROOMS};
+    use crate::agreement::{Agreement, LEVEL_LEFTOVER_REORDER_BUFFERS};
     use crate::hlc::Hlc;
     use crate::ids::{LogIndex, MessageId, Position, Term};
     use crate::limits::Limits;
@@ -108,7 +108,7 @@ mod tests {
 
     impl OrderedQueueFixture {
         fn new() -> Self {
-            Self::at_level(LEVEL_LASTING_ROOMS)
+            Self::at_level(LEVEL_LEFTOVER_REORDER_BUFFERS)
         }
 
         fn at_level(level: u16) -> Self {
@@ -209,7 +209,7 @@ mod tests {
         let queues = list(&queue, None);
         assert_eq!((queues.len(), queues[0].delayed, queue.machine.queue_count()), (1, 1, 1));
         let buffers = list(&queue, Some(reorder_buffer_list_cursor()));
-        assert_eq!(ordered_queue(&buffers[0]), Some(("q", WINDOW)));
+        assert_eq!(queue_and_reorder_window(&buffers[0]), Some(("q", WINDOW)));
         let deleted = queue.apply(&Command::Delete { queue: "q".into(), ids: vec![id] });
         assert_eq!(deleted, Reply::Deleted(vec![true]));
         queue.send(2, 2_010, 2_010);
@@ -230,7 +230,9 @@ mod tests {
     /// Also checks the previous cluster level, whose logs must replay with the old behaviour.
     #[test]
     fn a_purge_reaches_the_reorder_buffer_of_a_queue_that_is_back_in_log_order() {
-        for (level, purged) in [(LEVEL_LASTING_ROOMS - 1, 0), (LEVEL_LASTING_ROOMS, 1)] {
+        for (level, purged) in
+            [(LEVEL_LEFTOVER_REORDER_BUFFERS - 1, 0), (LEVEL_LEFTOVER_REORDER_BUFFERS, 1)]
+        {
             let mut queue = OrderedQueueFixture::at_level(level);
             queue.send(1, 2_000, 2_000);
             queue.apply(&order_by_sent_at("q", None));

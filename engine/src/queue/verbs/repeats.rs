@@ -9,13 +9,13 @@ use crate::queue::protocol::request::{Request, RequestKind};
 use crate::queue::protocol::response::{Batch, Response};
 use crate::queue::state::State;
 use crate::queue::state::calls::{CallRecord, ReceiveRecord};
-use crate::queue::store::expiring::ScopedKey;
+use crate::queue::store::expiring::ScopedKeyHash;
 use crate::queue::store::holds::LeaseOrDelay;
 use crate::queue::store::message::QueueId;
 use alloc::vec::Vec;
 
 impl State {
-    pub(super) fn refuse_if_already_applied(&self, key: ScopedKey) -> Result<(), Refusal> {
+    pub(super) fn refuse_if_already_applied(&self, key: ScopedKeyHash) -> Result<(), Refusal> {
         let done = self.calls.done.find(key, self.retry_time());
         done.map_or(Ok(()), |done| Err(Refusal::Repeated { result: done.result }))
     }
@@ -28,7 +28,7 @@ impl State {
         as_of: LogIndex,
     ) -> Result<(), Refusal> {
         let history = self.queues.find(request.queue).map(|queue| &self.queues[queue].history);
-        let deleted = self.calls.deletions.last(request.queue);
+        let deleted = self.calls.deletions.last_deletion_index(request.queue);
         let changed = match request.verb {
             RequestKind::Delete => history.map_or(LogIndex::ZERO, |it| it.created),
             RequestKind::Create(_) | RequestKind::Update(_) => {
@@ -52,7 +52,7 @@ impl State {
     /// Stores the result of the call at the log position `position` for retries, if the call has taken effect.
     pub(super) fn remember_call(
         &mut self,
-        key: ScopedKey,
+        key: ScopedKeyHash,
         position: Position,
         response: &Response,
     ) {
@@ -74,7 +74,12 @@ impl State {
     }
 
     /// Stores the messages that the receive at the log position `position` has leased, if any, for retries.
-    pub(super) fn remember_receive(&mut self, key: ScopedKey, position: Position, batch: &Batch) {
+    pub(super) fn remember_receive(
+        &mut self,
+        key: ScopedKeyHash,
+        position: Position,
+        batch: &Batch,
+    ) {
         if batch.token != LeaseToken::ZERO {
             let end = (self.now.after_millis(limits::RECEIVE_RETRY_WINDOW_MILLIS), position);
             let positions = batch.deliveries.iter().map(|it| it.position).collect();
@@ -87,7 +92,7 @@ impl State {
     /// The leases of an earlier attempt of this receive, if all are still valid and the queue is not paused.
     pub(super) fn leases_of_earlier_attempt(
         &self,
-        key: ScopedKey,
+        key: ScopedKeyHash,
         queue: QueueId,
     ) -> Option<Vec<LeaseOrDelay>> {
         let record = self.calls.receives.find(key, self.now)?;

@@ -35,16 +35,16 @@ impl State {
         let queue = &self.queues[queue];
         let first = queue.first_available()?;
         if queue.is_over_limit() {
-            return Some((Hlc::ZERO, self.messages.place(first)));
+            return Some((Hlc::ZERO, self.messages.queue_position(first)));
         }
         let max_age_millis = queue.retention().max_age_millis?;
         let (since, place) = match self.features.calls {
-            false => (self.messages.arrival(first), self.messages.place(first)),
+            false => (self.messages.enqueued_at(first), self.messages.queue_position(first)),
             true if queue.meta.is_paused() => return None,
             true => queue.oldest_by_age(&self.messages)?.0.max(queue.history.resumed),
         };
         // Ties in time are broken by the queue position of the first message, which never decreases.
-        let kept = (self.timeline.ages_from(), self.messages.place(queue.first()?));
+        let kept = (self.timeline.ages_from(), self.messages.queue_position(queue.first()?));
         let (since, place) = if since < kept.0 { kept } else { (since, place) };
         Some((since.after_millis(max_age_millis), place))
     }
@@ -106,14 +106,14 @@ impl State {
     #[inline]
     pub(super) fn drop_excess(&mut self) {
         if self.drops.next_deadline().is_some_and(|at| at <= self.now) {
-            self.drop_due(self.now);
+            self.drop_due_messages(self.now);
         }
     }
 
     #[inline(never)]
-    fn drop_due(&mut self, now: Hlc) {
+    fn drop_due_messages(&mut self, now: Hlc) {
         // Allow the work meter one unit for recomputing a drop time that this step has made outdated.
-        self.messages.work.allow(1);
+        self.messages.work.add_allowance(1);
         while self.drops.budget > 0
             && let Some((known, queue)) = { self.drops.iter().next() }
             && known.0 <= now
@@ -127,7 +127,7 @@ impl State {
                 self.queues[queue].dropped_total += 1;
                 let slot = self.next_to_drop(queue).expect("the message that is due");
                 self.remove(slot);
-                self.messages.work.allow(1);
+                self.messages.work.add_allowance(1);
             }
             self.set_drop_deadline(queue, self.next_drop_deadline(queue));
         }

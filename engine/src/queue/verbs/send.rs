@@ -6,7 +6,7 @@ use crate::queue::protocol::message::{Receipt, Sent};
 use crate::queue::protocol::operation::SendOptions;
 use crate::queue::protocol::outcome::{Accepted, Refusal};
 use crate::queue::protocol::request::{MessageWithOptions, SendMessages};
-use crate::queue::protocol::response::{Refused, Response};
+use crate::queue::protocol::response::{RefusalCause, Response};
 use crate::queue::protocol::views::{PackedMessages, SentMessageView};
 use crate::queue::state::State;
 use crate::queue::store::key::MessageIdMask;
@@ -25,7 +25,7 @@ impl State {
         name: &str,
         messages: &SendMessages<'_>,
         is_transient: bool,
-    ) -> Result<Response, Refused> {
+    ) -> Result<Response, RefusalCause> {
         let is_grouped =
             || self.queues.find(name).is_some_and(|queue| self.queues[queue].groups.is_some());
         if messages.has_option(|options| options.group.is_some()) && !is_grouped() {
@@ -38,7 +38,7 @@ impl State {
                 let sent = all.first().expect("there is one");
                 Response::SentOne(Accepted {
                     id: sent.id(),
-                    sent: self.store(context, sent, None, is_transient),
+                    sent: self.store_unless_duplicate(context, sent, None, is_transient),
                 })
             }
             SendMessages::Plain(all) => {
@@ -64,7 +64,7 @@ impl State {
             }
             accepted.push(Accepted {
                 id: sent.id(),
-                sent: self.store(context, sent, None, is_transient),
+                sent: self.store_unless_duplicate(context, sent, None, is_transient),
             });
         }
         accepted
@@ -93,16 +93,18 @@ impl State {
         MessageWithOptions { sent, options, .. }: &MessageWithOptions<'_>,
     ) -> Accepted {
         let key = options.key.as_ref();
-        let key =
-            key.map(|(key, millis)| (self.send_keys.hash(&mut self.queues, queue, key), *millis));
+        let key = key.map(|(key, millis)| {
+            (self.send_keys.scoped_key(&mut self.queues, queue, key), *millis)
+        });
         let known =
             key.and_then(|(key, _)| self.send_keys.find(&self.queues, queue, key, self.now));
         if let Some((id, receipt)) = known {
             return Accepted { id, sent: Sent { receipt, duplicate: true } };
         }
-        let (id, sent) = (sent.id(), self.store(context, *sent, Some(options), false));
+        let (id, sent) =
+            (sent.id(), self.store_unless_duplicate(context, *sent, Some(options), false));
         if let Some(key) = key.filter(|_| !sent.duplicate) {
-            self.send_keys.remember(
+            self.send_keys.record_key(
                 &mut self.queues,
                 queue,
                 key,
@@ -114,15 +116,15 @@ impl State {
     }
 
     /// Stores a message unless it is a duplicate by id.
-    fn store(
+    fn store_unless_duplicate(
         &mut self,
         context: CommandContext,
         sent: SentMessageView<'_>,
         options: Option<&SendOptions>,
         is_transient: bool,
     ) -> Sent {
-        self.messages.work.allow(1);
-        if !self.is_tidy() {
+        self.messages.work.add_allowance(1);
+        if !self.is_cleanup_done() {
             self.free_purged_before_send(&sent);
         }
         if let Some(known) = self.find_global_id_duplicate(&sent) {
@@ -130,8 +132,10 @@ impl State {
         }
         // Before ids are scoped per queue, a duplicate send must not create its target queue.
         let queue =
-            self.queues.scope().is_per_queue().then(|| self.find_or_create_send_queue(sent.to));
-        let key = queue.map_or(MessageIdMask::NONE, |queue| self.queues[queue].mask).key(sent.id());
+            self.queues.id_scope().is_per_queue().then(|| self.find_or_create_send_queue(sent.to));
+        let key = queue
+            .map_or(MessageIdMask::IDENTITY, |queue| self.queues[queue].mask)
+            .key_for_id(sent.id());
         let vacant = match self.dedup.entry(&self.messages, key) {
             Entry::Vacant(vacant) => vacant,
             Entry::Occupied(known) => {
@@ -150,7 +154,7 @@ impl State {
             message.set_in_dedup_window(false);
             self.queues[message.queue].unremembered += 1;
         } else {
-            self.dedup.remember(slot);
+            self.dedup.add_to_window(slot);
         }
         let CommandContext { term, index, log_time: stamp, offset: _ } = context;
         Sent {
@@ -171,7 +175,7 @@ impl State {
         self.queues.touch(queue, self.now);
         self.queues.mark_changed(queue);
         if let Some(name) = options.and_then(|options| options.group.as_deref()) {
-            let group = self.queues.scope().hash_group(name);
+            let group = self.queues.id_scope().hash_group(name);
             self.messages.change_extras(slot, |extras| extras.group = group);
         }
         if let Some(options) = options.filter(|options| options.delay_millis > 0) {
@@ -199,16 +203,16 @@ impl State {
     /// is a random access into a table of many megabytes.
     pub(crate) fn prefetch_sends<'a>(&self, sends: impl Iterator<Item = (MessageId, &'a [u8])>) {
         let (mut hashes, mut count) = ([0; PREFETCH_MAX], 0);
-        let (mut name, mut mask) = (&[][..], MessageIdMask::NONE);
+        let (mut name, mut mask) = (&[][..], MessageIdMask::IDENTITY);
         for (id, to) in sends.take(PREFETCH_MAX) {
             if to != name {
                 let queue = core::str::from_utf8(to)
                     .ok()
                     .and_then(|name| self.queues.find_including_deleted(name));
                 (name, mask) =
-                    (to, queue.map_or(MessageIdMask::NONE, |queue| self.queues[queue].mask));
+                    (to, queue.map_or(MessageIdMask::IDENTITY, |queue| self.queues[queue].mask));
             }
-            hashes[count] = mask.key(id).hash();
+            hashes[count] = mask.key_for_id(id).hash();
             count += 1;
         }
         self.dedup.prefetch(&self.messages, &hashes[..count]);

@@ -16,7 +16,7 @@ use crate::limits;
 use crate::queue::protocol::message::LeaseRef;
 use crate::queue::protocol::operation::Settlement;
 use crate::queue::protocol::outcome::Settled;
-use crate::queue::protocol::request::Settlements;
+use crate::queue::protocol::request::LeaseSettlements;
 use crate::queue::state::State;
 use crate::queue::store::holds::LeaseOrDelay;
 use crate::queue::store::message::{DeadLetter, QueueId, Slot};
@@ -38,16 +38,18 @@ impl State {
     pub(super) fn settle(
         &mut self,
         queue: Option<QueueId>,
-        leases: &Settlements<'_>,
+        leases: &LeaseSettlements<'_>,
         counts_late: bool,
     ) -> Vec<Settled> {
         match leases {
-            Settlements::Alike(all, settlement) => self.settle_each(
+            LeaseSettlements::Alike(all, settlement) => self.settle_each(
                 queue,
                 || all.iter().map(|lease| (lease, *settlement)),
                 counts_late,
             ),
-            Settlements::Each(all) => self.settle_each(queue, || all.iter().copied(), counts_late),
+            LeaseSettlements::Each(all) => {
+                self.settle_each(queue, || all.iter().copied(), counts_late)
+            }
         }
     }
 
@@ -117,10 +119,10 @@ impl State {
         let is_grouped = queue.is_some_and(|queue| self.queues[queue].groups.is_some());
         match settlement {
             Settlement::Remove | Settlement::Hide { .. } if !is_grouped => {
-                lease.token = self.last_lease(queue, lease.position)?.1
+                lease.token = self.find_last_lease(queue, lease.position)?.1
             }
             Settlement::Return
-                if self.messages.extras(self.last_lease(queue, lease.position)?.0).is_seen =>
+                if self.messages.extras(self.find_last_lease(queue, lease.position)?.0).is_seen =>
             {
                 return Err(Settled::Expired);
             }
@@ -130,7 +132,7 @@ impl State {
             return Ok(hold);
         }
         let LeaseRef { position, token } = lease;
-        let (slot, last) = self.last_lease(queue, position)?;
+        let (slot, last) = self.find_last_lease(queue, position)?;
         if token != last || token == LeaseToken::ZERO || is_grouped {
             return Err(Settled::Expired);
         }
@@ -140,7 +142,7 @@ impl State {
 
     /// Finds the message at `position` in `queue`, if it is leased, delayed, or available again after a lease. Returns
     /// its slot and the token of its last lease in that queue, or zero if it had none.
-    fn last_lease(
+    fn find_last_lease(
         &self,
         queue: Option<QueueId>,
         position: Position,
@@ -236,12 +238,12 @@ impl State {
                 self.place_next,
                 self.messages.deliveries(slot),
                 self.now,
-                self.sent_to(slot),
+                self.original_queue(slot),
             )
-            .failed_in(self.features.calls.then_some(from))
+            .with_source_queue(self.features.calls.then_some(from))
         };
         self.create_from_tombstone(to);
-        self.move_hidden(slot, to, letter);
+        self.move_hidden_message(slot, to, letter);
     }
 
     /// Removes messages by id, whatever their state. Returns, for each id, whether a message was found.

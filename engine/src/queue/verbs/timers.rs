@@ -24,7 +24,7 @@ use crate::queue::store::message::MessageState;
 impl State {
     /// Does a bounded part of the cleanup that would otherwise make applying the entry at `log_time` slow. Returns
     /// whether none is left.
-    pub(crate) fn prepare_advance(&mut self, log_time: Hlc) -> bool {
+    pub(crate) fn clean_up_before_advance(&mut self, log_time: Hlc) -> bool {
         self.free_purged_before_advance(log_time) && self.refresh_stale_drop_deadlines(log_time)
     }
 
@@ -32,7 +32,7 @@ impl State {
     pub(crate) fn advance(&mut self, index: LogIndex, log_time: Hlc) {
         (self.index, self.now) = (index, log_time);
         self.place_next = queue_position_before_entry(index);
-        if !self.is_tidy() {
+        if !self.is_cleanup_done() {
             while !self.free_purged_before_advance(log_time) {}
             // Free a few purged messages here too, in case the caller never runs the background cleanup (`tidy`).
             self.free_detached(FREED_PER_STEP_MAX.get().div_ceil(16));
@@ -43,7 +43,7 @@ impl State {
             self.expire(hold);
             expiries += 1;
         }
-        self.messages.work.allow(expiries.min(EXPIRIES_PER_ADVANCE_MAX.get()) as u64);
+        self.messages.work.add_allowance(expiries.min(EXPIRIES_PER_ADVANCE_MAX.get()) as u64);
         if self.queues.next_deadline(&self.timeline).is_some_and(|at| at <= log_time) {
             self.continue_redrive();
             self.delete_unused_queues();
@@ -70,7 +70,7 @@ impl State {
             };
             self.messages.work.charge_with_limit(1, 1);
             if self.messages.state(slot) == MessageState::Gone {
-                self.dedup.remove(&mut self.messages, slot, self.queues.scope());
+                self.dedup.remove(&mut self.messages, slot, self.queues.id_scope());
             } else if self.is_detached(slot) {
                 self.detached.unremembered += 1;
             } else {
@@ -86,9 +86,10 @@ impl State {
     pub(crate) fn next_deadline(&self) -> Option<Hlc> {
         let (hold, excess) = (self.leases.next_deadline(), self.drops.next_deadline());
         let excess = excess.filter(|at| !self.timeline.holds_back(*at));
-        let [ids, done] = [self.dedup.deadline(&self.messages), self.calls.done.deadline()]
+        let [ids, done] = [self.dedup.deadline(&self.messages), self.calls.done.cleanup_deadline()]
             .map(|at| Some(self.timeline.retry_deadline(at?, self.dedup.window_millis())));
-        let forgetting = [ids, self.send_keys.deadline(), done, self.calls.receives.deadline()];
+        let forgetting =
+            [ids, self.send_keys.cleanup_deadline(), done, self.calls.receives.cleanup_deadline()];
         let forgetting = forgetting.into_iter().flatten().min().filter(|_| self.features.calls);
         [hold, excess, self.queues.next_deadline(&self.timeline), forgetting]
             .into_iter()
@@ -103,8 +104,8 @@ impl State {
         self.timeline.retry_time(self.now, self.dedup.window_millis())
     }
 
-    /// See [`StateMachine::is_holding_back`](crate::state_machine::StateMachine::is_holding_back).
-    pub(crate) fn is_holding_back(&self, part: usize) -> Option<bool> {
+    /// See [`StateMachine::is_postponing_expiry`](crate::state_machine::StateMachine::is_postponing_expiry).
+    pub(crate) fn is_postponing_expiry(&self, part: usize) -> Option<bool> {
         let (leap, count) = (self.timeline.hold()?, QUEUES_SEARCHED_PER_TURN.get());
         let start = part.checked_mul(count).filter(|start| *start < self.queues.id_count())?;
         let count = QUEUES_SEARCHED_PER_TURN.cap(self.queues.id_count() - start);
@@ -130,7 +131,7 @@ impl State {
     fn has_expiry_started_before(&self, queue: &Queue, stamp: Hlc) -> bool {
         let first = queue.first().filter(|_| queue.retention().max_age_millis.is_some());
         let unused = queue.meta.ends_at.zip(queue.meta.unused_millis_max());
-        first.is_some_and(|first| self.messages.arrival(first) < stamp)
+        first.is_some_and(|first| self.messages.enqueued_at(first) < stamp)
             || unused.is_some_and(|(ends_at, millis)| ends_at < stamp.after_millis(millis))
     }
 }

@@ -21,7 +21,7 @@ impl State {
     /// Appends a message that was just sent, and is not available before `until`.
     pub(super) fn append_delayed(&mut self, queue: QueueId, slot: Slot, len: u32, until: Hlc) {
         self.queues[queue].push(&mut self.messages, slot, queue, len);
-        self.hide(slot);
+        self.prepare_state_change(slot);
         self.start_lease_or_delay(LeaseOrDelay {
             position: self.messages.position(slot),
             until,
@@ -33,7 +33,7 @@ impl State {
     /// Prepares a message for a state change: hides it from receives if it is available, or else removes its lease or
     /// delay. The caller changes its state next.
     #[inline]
-    pub(super) fn hide(&mut self, slot: Slot) {
+    pub(super) fn prepare_state_change(&mut self, slot: Slot) {
         match self.messages[slot].state() {
             MessageState::Available => {
                 self.queues[self.messages[slot].queue].hide(&self.messages, slot)
@@ -62,7 +62,7 @@ impl State {
 
     /// Marks a message whose lease has ended as leased again, so that it can be settled. Adds no lease record.
     pub(super) fn resume_lease(&mut self, slot: Slot) {
-        self.hide(slot);
+        self.prepare_state_change(slot);
         if self.messages[slot].state() == MessageState::Delayed {
             self.restart_age(slot, self.now);
         }
@@ -83,7 +83,7 @@ impl State {
     }
 
     /// Moves a hidden message to the end of the queue `to`. `letter` must have `place_next` as its queue position.
-    pub(super) fn move_hidden(&mut self, slot: Slot, to: QueueId, letter: DeadLetter) {
+    pub(super) fn move_hidden_message(&mut self, slot: Slot, to: QueueId, letter: DeadLetter) {
         self.leave_group(slot);
         self.messages.reset_for_move(slot);
         let message = self.messages[slot].clone();
@@ -103,7 +103,7 @@ impl State {
 
     /// Removes a message that is in a queue, whatever its state.
     pub(super) fn remove(&mut self, slot: Slot) {
-        self.hide(slot);
+        self.prepare_state_change(slot);
         self.remove_hidden(slot);
     }
 
@@ -128,7 +128,7 @@ impl State {
             self.dead_letters.remove(&self.messages, &mut self.queues, slot, message.queue);
         }
         if !message.is_in_dedup_window() {
-            self.dedup.remove(&mut self.messages, slot, self.queues.scope());
+            self.dedup.remove(&mut self.messages, slot, self.queues.id_scope());
         }
     }
 

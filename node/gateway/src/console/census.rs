@@ -35,7 +35,7 @@ pub(super) struct Row {
 }
 
 impl Row {
-    pub(super) fn messages(&self) -> u32 {
+    pub(super) fn message_count(&self) -> u32 {
         self.available + self.leased + self.delayed
     }
 
@@ -102,7 +102,7 @@ impl QueueStatsSample {
         &self.names[row.name_range()]
     }
 
-    pub(super) fn dead_letter(&self, row: &Row) -> Option<&str> {
+    pub(super) fn dead_letter_queue_name(&self, row: &Row) -> Option<&str> {
         let len = usize::from(row.dead_letter_len);
         (len > 0).then(|| &self.names[row.name_range().end..][..len])
     }
@@ -115,13 +115,13 @@ impl QueueStatsSample {
     pub(super) fn link_dead_letters(&mut self) {
         let mut last = 0;
         for at in 0..self.rows.len() {
-            let Some(name) = self.dead_letter(&self.rows[at]) else { continue };
+            let Some(name) = self.dead_letter_queue_name(&self.rows[at]) else { continue };
             // Try nearby rows before searching: most dead-letter queues are shared, or named after their source.
             let is_it = |at: &usize| self.rows.get(*at).is_some_and(|row| self.name(row) == name);
             let guessed = [last, at + 1, last + 1].into_iter().find(is_it);
             let Some(found) = guessed.or_else(|| self.find(name)) else { continue };
             self.rows[found].takes_dead_letters = true;
-            self.rows[at].dead_letters = self.rows[found].messages();
+            self.rows[at].dead_letters = self.rows[found].message_count();
             last = found;
         }
     }

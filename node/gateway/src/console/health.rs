@@ -44,10 +44,10 @@ fn is_same_ignoring_numbers(a: &Finding, b: &Finding) -> bool {
 pub(super) fn dead_letter_findings(census: &QueueStatsSample) -> Vec<Finding> {
     let rows = census.rows.iter().filter(|row| row.dead_letters > 0);
     let found = rows.filter_map(|row| {
-        let (name, dead_letter) = (census.name(row), census.dead_letter(row)?);
+        let (name, dead_letter) = (census.name(row), census.dead_letter_queue_name(row)?);
         // Backticks mark the command to run, so a queue name that contains one could inject a command.
         let is_plain = !name.contains('`') && !dead_letter.contains('`');
-        doctor::of_queue(name, is_plain.then_some(dead_letter), row.dead_lettered_total)
+        doctor::dead_letter_finding(name, is_plain.then_some(dead_letter), row.dead_lettered_total)
     });
     found.take(DEAD_LETTER_FINDINGS_MAX).collect()
 }
@@ -69,12 +69,16 @@ pub(super) struct HealthChecks {
 }
 
 /// Builds the console's state, except for the queues; `None` until the node has a view of the cluster.
-pub(super) fn state(timeline: &Timeline, observed: &HealthChecks, now: u64) -> Option<State> {
+pub(super) fn build_console_state(
+    timeline: &Timeline,
+    observed: &HealthChecks,
+    now: u64,
+) -> Option<State> {
     let view = timeline.view()?;
     let (findings, since) = (findings(timeline, view, observed), timeline.leader_since());
     let node = |it: &NodeView| Node {
         phases: timeline.periods(it.node, now),
-        ..node(it, view, observed.examination.as_ref())
+        ..node_summary(it, view, observed.examination.as_ref())
     };
     Some(State {
         now_millis: now,
@@ -85,7 +89,7 @@ pub(super) fn state(timeline: &Timeline, observed: &HealthChecks, now: u64) -> O
         leader_since_millis: since.millis,
         is_leader_since_exact: since.is_exact,
         nodes: view.nodes.iter().map(node).collect(),
-        history_since_millis: timeline.start(now),
+        history_since_millis: timeline.range_start_millis(now),
         events: timeline.events(now),
         ..State::default()
     })
@@ -97,7 +101,7 @@ fn findings(timeline: &Timeline, view: &ClusterView, observed: &HealthChecks) ->
         all.push((doctor::no_leader_finding(), timeline.leader_since()));
     }
     for it in view.nodes.iter().filter(|it| is_unreachable(view, it.node)) {
-        let since = timeline.since(|view| is_unreachable(view, it.node));
+        let since = timeline.unchanged_since(|view| is_unreachable(view, it.node));
         all.push((doctor::no_answer_finding(it.node, &it.address), since));
     }
     for (finding, since) in observed.of_cluster.0.iter().chain(&observed.of_queues.0).flatten() {
@@ -127,7 +131,7 @@ fn summary_sentence(findings: &[DatedFinding], view: &ClusterView, is_examined: 
     format!("{start} {leader} leads, and every node answers")
 }
 
-fn node(it: &NodeView, view: &ClusterView, examination: Option<&Examination>) -> Node {
+fn node_summary(it: &NodeView, view: &ClusterView, examination: Option<&Examination>) -> Node {
     let examined = examination.and_then(|all| all.nodes.iter().find(|own| own.node == it.node));
     let plain = Node { node: it.node.0, address: it.address.clone(), ..Node::default() };
     if is_unreachable(view, it.node) || examined.is_some_and(|it| it.status.is_err()) {
@@ -148,7 +152,7 @@ fn node(it: &NodeView, view: &ClusterView, examination: Option<&Examination>) ->
         version: status.version.clone(),
     });
     let console = examined.and_then(|it| it.console.clone());
-    let clock = examination.and_then(|all| clock(all, it.node));
+    let clock = examination.and_then(|all| node_clock_status(all, it.node));
     Node { role: role.to_owned(), console, status, clock, ..plain }
 }
 
@@ -157,7 +161,7 @@ fn lag_entries(examination: &Examination, node: NodeId) -> Option<u64> {
     Some(members.last_index.0.saturating_sub(members.member(node)?.match_index.0))
 }
 
-fn clock(examination: &Examination, node: NodeId) -> Option<Clock> {
+fn node_clock_status(examination: &Examination, node: NodeId) -> Option<Clock> {
     let member = examination.time.as_ref().ok()?.members.iter().find(|it| it.node == node)?;
     Some(Clock {
         ahead_micros: member.wall_ahead_micros?,

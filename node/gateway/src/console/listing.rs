@@ -2,7 +2,7 @@
 
 use super::census::{QueueStatsSample, Row};
 use super::rates::{RateHistory, Rates};
-use super::state::{Figures, QueuePage, SORTS};
+use super::state::{QueuePage, QueueStats, SORTS};
 use crate::exchange::Rejection;
 use crate::rest::Parameters;
 use engine::access::{Right, Rights};
@@ -90,23 +90,23 @@ impl Listing {
         name: &str,
         query: &Query,
         rates: &Rates,
-    ) -> Option<Figures> {
+    ) -> Option<QueueStats> {
         self.census
             .find(name)
             .filter(|_| query.can_see_queue(name))
-            .map(|at| self.figures(at, query, rates))
+            .map(|at| self.queue_stats(at, query, rates))
     }
 
     fn select(&self, query: &Query, rates: &Rates) -> QueuePage {
         let QueueStatsSample { names, rows } = &self.census;
         let folded = (!query.search.is_empty()).then(|| names.to_ascii_lowercase());
-        let (mut total, mut sum, mut found) = (0, Figures::default(), Vec::new());
+        let (mut total, mut sum, mut found) = (0, QueueStats::default(), Vec::new());
         for (at, row) in
             rows.iter().enumerate().filter(|(_, it)| query.can_see_queue(self.census.name(it)))
         {
             total += 1;
             add(&mut sum, row);
-            sum.dead_letters += if row.takes_dead_letters { row.messages().into() } else { 0 };
+            sum.dead_letters += if row.takes_dead_letters { row.message_count().into() } else { 0 };
             if folded.as_ref().is_none_or(|names| names[row.name_range()].contains(&query.search)) {
                 let weight = self.sort_key(at, query);
                 found.push((if query.reverse { weight } else { !weight }, at));
@@ -121,7 +121,8 @@ impl Listing {
             found.truncate(offset + query.max);
         }
         found.sort_unstable();
-        let rows = found[offset..].iter().map(|(_, at)| self.figures(*at, query, rates)).collect();
+        let rows =
+            found[offset..].iter().map(|(_, at)| self.queue_stats(*at, query, rates)).collect();
         QueuePage { sampled_millis: Some(self.sampled_millis), total, matching, offset, sum, rows }
     }
 
@@ -134,7 +135,7 @@ impl Listing {
             row.leased.into(),
             row.delayed.into(),
             row.oldest_millis.map_or(0, |millis| !millis.get()),
-            self.dead_letter(row, query).map_or(0, |_| row.dead_letters.into()),
+            self.visible_dead_letter_queue(row, query).map_or(0, |_| row.dead_letters.into()),
             // Non-negative floats sort in the same order as their bit patterns.
             row.rates[0].to_bits().into(),
             row.rates[1].to_bits().into(),
@@ -142,17 +143,18 @@ impl Listing {
         weights[query.sort]
     }
 
-    fn dead_letter(&self, row: &Row, query: &Query) -> Option<&str> {
-        self.census.dead_letter(row).filter(|name| query.can_see_queue(name))
+    fn visible_dead_letter_queue(&self, row: &Row, query: &Query) -> Option<&str> {
+        self.census.dead_letter_queue_name(row).filter(|name| query.can_see_queue(name))
     }
 
-    fn figures(&self, at: usize, query: &Query, rates: &Rates) -> Figures {
+    fn queue_stats(&self, at: usize, query: &Query, rates: &Rates) -> QueueStats {
         let row = &self.census.rows[at];
-        let (name, dead_letter) = (self.census.name(row), self.dead_letter(row, query));
+        let (name, dead_letter) =
+            (self.census.name(row), self.visible_dead_letter_queue(row, query));
         let [curve_in, curve_out] =
             rates.curves.get(name).map(|it| rates.rate_series(it)).unwrap_or_default();
         let may = RIGHTS.iter().filter(|(right, _)| query.has_right(*right, name));
-        let mut figures = Figures {
+        let mut figures = QueueStats {
             queue: name.to_owned(),
             paused: row.paused,
             grouped: row.grouped,
@@ -161,14 +163,14 @@ impl Listing {
             curve_in,
             curve_out,
             may: may.map(|(_, name)| (*name).to_owned()).collect(),
-            ..Figures::default()
+            ..QueueStats::default()
         };
         add(&mut figures, row);
         figures
     }
 }
 
-fn add(sum: &mut Figures, row: &Row) {
+fn add(sum: &mut QueueStats, row: &Row) {
     sum.available += u64::from(row.available);
     sum.leased += u64::from(row.leased);
     sum.delayed += u64::from(row.delayed);

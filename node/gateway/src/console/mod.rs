@@ -62,7 +62,8 @@ pub(crate) struct Console {
 }
 
 /// An observer for the node, and the function that starts the console on the listener's thread.
-pub(crate) fn prepare() -> (Box<dyn Observer>, impl FnOnce(Rc<Gateway>) -> Rc<Console> + Send) {
+pub(crate) fn create_observer_and_starter()
+-> (Box<dyn Observer>, impl FnOnce(Rc<Gateway>) -> Rc<Console> + Send) {
     let recorder = Recorder::default();
     let timeline = recorder.timeline.subscribe();
     let start = move |gateway| {
@@ -113,7 +114,8 @@ impl Console {
         self.mark_in_use_and_await_data().await;
         let (observed, rates) = (self.observed.borrow(), self.rates.borrow());
         let observed = if query.may_observe() { &observed } else { &HealthChecks::default() };
-        let state = health::state(&self.timeline.borrow(), observed, self.now_millis());
+        let state =
+            health::build_console_state(&self.timeline.borrow(), observed, self.now_millis());
         let mut state = state.ok_or_else(|| {
             Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "the node is starting; see its log")
         })?;
@@ -157,8 +159,9 @@ impl Console {
         let (node, start, mut spare) =
             (&self.gateway.node, Instant::now(), None::<QueueStatsSample>);
         loop {
-            let read =
-                node.inspect(|now, replica| (Instant::now(), timeline::millis(now, replica)));
+            let read = node.inspect(|now, replica| {
+                (Instant::now(), timeline::cluster_time_millis(now, replica))
+            });
             self.clock.set(read.await?);
             let mut census = spare.take().unwrap_or_default().refresh(node).await?;
             self.rates.borrow_mut().record_sample(&mut census, start.elapsed().as_millis() as u64);

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 const STEP_MILLIS: u64 = 5_000;
-const STEPS: usize = 60;
+const RATE_HISTORY_STEPS: usize = 60;
 /// The maximum number of queues with a rate history, about a megabyte in all. Further queues have only a current rate.
 const RATE_HISTORIES_MAX: usize = 2_048;
 
@@ -22,11 +22,11 @@ struct QueueCounters {
 
 /// The numbers of messages that came in and went out, per time step. The last step is still in progress.
 #[derive(Clone)]
-pub(super) struct RateHistory([[f32; STEPS]; 2]);
+pub(super) struct RateHistory([[f32; RATE_HISTORY_STEPS]; 2]);
 
 impl Default for RateHistory {
     fn default() -> Self {
-        Self([[0.0; STEPS]; 2])
+        Self([[0.0; RATE_HISTORY_STEPS]; 2])
     }
 }
 
@@ -34,11 +34,11 @@ impl RateHistory {
     fn shift(&mut self, steps: usize) {
         for counts in &mut self.0 {
             counts.copy_within(steps.., 0);
-            counts[STEPS - steps..].fill(0.0);
+            counts[RATE_HISTORY_STEPS - steps..].fill(0.0);
         }
     }
 
-    fn add_rates(&mut self, rates: [f32; 2], seconds: &[f32; STEPS]) {
+    fn add_rates(&mut self, rates: [f32; 2], seconds: &[f32; RATE_HISTORY_STEPS]) {
         for (counts, rate) in self.0.iter_mut().zip(rates) {
             counts.iter_mut().zip(seconds).for_each(|(count, seconds)| *count += rate * seconds);
         }
@@ -56,7 +56,9 @@ impl RateHistory {
     /// The rates over the last whole step and the current one; the current step alone would be too noisy.
     fn current_rates(&self, at_millis: u64) -> [f32; 2] {
         let seconds = seconds(STEP_MILLIS + at_millis % STEP_MILLIS);
-        self.0.each_ref().map(|counts| (counts[STEPS - 2] + counts[STEPS - 1]) / seconds)
+        self.0.each_ref().map(|counts| {
+            (counts[RATE_HISTORY_STEPS - 2] + counts[RATE_HISTORY_STEPS - 1]) / seconds
+        })
     }
 }
 
@@ -79,7 +81,7 @@ impl Rates {
         let marks = census.rows.iter().map(|row| QueueCounters {
             name_hash: xxh3_64(census.name(row).as_bytes()),
             sent: row.sent,
-            messages: row.messages(),
+            messages: row.message_count(),
         });
         let before = std::mem::replace(&mut self.marks, marks.collect());
         let Some(from_millis) = self.at_millis.replace(at_millis) else { return };
@@ -109,12 +111,12 @@ impl Rates {
     }
 
     /// Shifts all rate histories forward in time, and returns how many seconds of each step lie between the two times.
-    fn advance(&mut self, from_millis: u64, to_millis: u64) -> [f32; STEPS] {
+    fn advance(&mut self, from_millis: u64, to_millis: u64) -> [f32; RATE_HISTORY_STEPS] {
         let (first, last) = (from_millis / STEP_MILLIS, to_millis / STEP_MILLIS);
         for curve in self.curves.values_mut().chain([&mut self.of_all]) {
-            curve.shift(STEPS.min((last - first) as usize));
+            curve.shift(RATE_HISTORY_STEPS.min((last - first) as usize));
         }
-        let mut covered = [0.0; STEPS];
+        let mut covered = [0.0; RATE_HISTORY_STEPS];
         for (covered, step) in covered.iter_mut().rev().zip((first..=last).rev()) {
             let start = step * STEP_MILLIS;
             *covered = seconds(to_millis.min(start + STEP_MILLIS) - from_millis.max(start));
@@ -137,7 +139,8 @@ impl Rates {
     pub(super) fn rate_series(&self, curve: &RateHistory) -> [Vec<f32>; 2] {
         let latest = curve.current_rates(self.at_millis.unwrap_or_default());
         [0, 1].map(|way| {
-            let whole = curve.0[way][..STEPS - 1].iter().map(|it| it / seconds(STEP_MILLIS));
+            let whole =
+                curve.0[way][..RATE_HISTORY_STEPS - 1].iter().map(|it| it / seconds(STEP_MILLIS));
             whole.chain([latest[way]]).map(|rate| (rate * 100.0).round() / 100.0).collect()
         })
     }
@@ -198,7 +201,10 @@ mod tests {
             record_sample(rates, 10, &now),
             [[1.0, 0.0], [2.0, 2.0], [0.0, 0.0], [5.0, 3.0]]
         );
-        assert_eq!(rates.rate_series(&rates.of_all)[0][STEPS - 4..], [0.0, 8.0, 8.0, 8.0]);
+        assert_eq!(
+            rates.rate_series(&rates.of_all)[0][RATE_HISTORY_STEPS - 4..],
+            [0.0, 8.0, 8.0, 8.0]
+        );
         assert_eq!(Vec::from_iter(rates.curves.keys()), ["again", "born", "wraps"]);
         record_sample(rates, 400, &now);
         assert!(rates.curves.is_empty());

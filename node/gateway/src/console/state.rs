@@ -26,7 +26,7 @@ pub struct State {
     pub history_since_millis: u64,
     pub events: Vec<Event>,
     pub queues: QueuePage,
-    pub selected: Option<Figures>,
+    pub selected: Option<QueueStats>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -96,12 +96,12 @@ pub struct QueuePage {
     pub total: usize,
     pub matching: usize,
     pub offset: usize,
-    pub sum: Figures,
-    pub rows: Vec<Figures>,
+    pub sum: QueueStats,
+    pub rows: Vec<QueueStats>,
 }
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
-pub struct Figures {
+pub struct QueueStats {
     pub queue: String,
     pub available: u64,
     pub leased: u64,
@@ -117,3 +117,6 @@ pub struct Figures {
     pub curve_out: Vec<f32>,
     pub may: Vec<String>,
 }
+
+#[doc(hidden)]
+pub use QueueStats as Figures;

@@ -23,7 +23,7 @@ const STARTUP_GRACE_MILLIS: u64 = 2_000;
 const LEADERLESS_MILLIS_MIN: u64 = 1_000;
 
 /// The cluster's time, or the node's wall clock while that is unknown.
-pub(super) fn millis(now: Now, replica: &Replica<Queues>) -> u64 {
+pub(super) fn cluster_time_millis(now: Now, replica: &Replica<Queues>) -> u64 {
     replica.cluster_time(now).map_or(now.wall, |time| time.claim.middle()).as_millis()
 }
 
@@ -50,7 +50,7 @@ pub(super) fn is_unreachable(view: &ClusterView, node: NodeId) -> bool {
     view.nodes.iter().any(|it| it.node == node && it.health == Health::Unreachable)
 }
 
-fn phase(view: &ClusterView, node: NodeId) -> Phase {
+fn node_phase(view: &ClusterView, node: NodeId) -> Phase {
     match view.leader {
         _ if is_unreachable(view, node) => Phase::Unreachable,
         None => Phase::Leaderless,
@@ -68,7 +68,7 @@ impl Timeline {
         let last = self.moments.last().map_or(0, |last| last.at_millis);
         moment.at_millis = moment.at_millis.max(last);
         let is_starting = matches!(&self.moments[..], [TimedView { view, .. }]
-            if view.nodes.iter().any(|it| phase(view, it.node) >= Phase::Leaderless));
+            if view.nodes.iter().any(|it| node_phase(view, it.node) >= Phase::Leaderless));
         if is_starting && moment.at_millis < last + STARTUP_GRACE_MILLIS
             || self.moments.len() == VIEWS_MAX
         {
@@ -83,12 +83,15 @@ impl Timeline {
     }
 
     /// The start of the time range that is shown.
-    pub(super) fn start(&self, now: u64) -> u64 {
+    pub(super) fn range_start_millis(&self, now: u64) -> u64 {
         self.moments[0].at_millis.max(now.saturating_sub(HOUR_MILLIS))
     }
 
     /// The time since which the property that `aspect` extracts from the cluster view has had its current value.
-    pub(super) fn since<T: PartialEq>(&self, aspect: impl Fn(&ClusterView) -> T) -> StartTime {
+    pub(super) fn unchanged_since<T: PartialEq>(
+        &self,
+        aspect: impl Fn(&ClusterView) -> T,
+    ) -> StartTime {
         let present = self.view().map(&aspect);
         let other = self.moments.iter().rposition(|it| Some(aspect(&it.view)) != present);
         let first = other.map_or(0, |other| other + 1);
@@ -97,18 +100,18 @@ impl Timeline {
 
     /// Since when the current leader has led, or the cluster has had no leader.
     pub(super) fn leader_since(&self) -> StartTime {
-        let since = self.since(leader_and_term);
+        let since = self.unchanged_since(leader_and_term);
         StartTime { is_exact: since.is_exact || self.moments[0].is_handover.is_some(), ..since }
     }
 
     pub(super) fn periods(&self, node: NodeId, now: u64) -> Vec<Period> {
-        let (mut periods, start) = (Vec::<Period>::new(), self.start(now));
+        let (mut periods, start) = (Vec::<Period>::new(), self.range_start_millis(now));
         let ends = self.moments.iter().skip(1).map(|next| next.at_millis).chain([now]);
         for (TimedView { at_millis, view, .. }, until_millis) in self.moments.iter().zip(ends) {
             if until_millis < start || view.nodes.iter().all(|it| it.node != node) {
                 continue;
             }
-            let (phase, from_millis) = (phase(view, node), start.max(*at_millis));
+            let (phase, from_millis) = (node_phase(view, node), start.max(*at_millis));
             match periods.last_mut() {
                 Some(last) if last.phase == phase => last.until_millis = until_millis,
                 _ => periods.push(Period { phase, from_millis, until_millis }),
@@ -129,7 +132,7 @@ impl Timeline {
                 events.push(moment.event(kind, Some(node), format!("Node {node} is {is}")));
             }
         }
-        events.retain(|event| event.at_millis >= self.start(now));
+        events.retain(|event| event.at_millis >= self.range_start_millis(now));
         events.sort_by_key(|event| event.at_millis);
         events
     }
@@ -205,7 +208,7 @@ impl Observer for Recorder {
     fn on_turn(&mut self, now: Now, replica: &Replica<Queues>) {
         let Some(view) = self.changed.take() else { return };
         let is_handover = self.election.filter(|(term, _)| *term == view.term).map(|(_, is)| is);
-        let moment = TimedView { at_millis: millis(now, replica), view, is_handover };
+        let moment = TimedView { at_millis: cluster_time_millis(now, replica), view, is_handover };
         self.timeline.send_modify(|timeline| timeline.push(moment));
     }
 }

@@ -23,7 +23,7 @@ use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use page::{Format, Sample};
 use server::Observer;
-use server::security::{Security, is_among};
+use server::security::{Security, matches_any_token_hash};
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
@@ -56,7 +56,7 @@ impl Endpoint {
         security: Arc<OnceLock<Security>>,
         lifecycle: Lifecycle,
     ) -> (Self, Box<dyn Observer>) {
-        let (node, observer) = view::open();
+        let (node, observer) = view::new_view_and_observer();
         (Self { node, security, lifecycle }, observer)
     }
 
@@ -126,7 +126,7 @@ impl Endpoint {
 
     async fn metrics(&self, headers: &HeaderMap) -> Response {
         let (format, token) = (format_for(headers), bearer_token(headers));
-        let (security, flushes) = (self.security.clone(), self.node.flushes());
+        let (security, flushes) = (self.security.clone(), self.node.flush_count());
         let sample = self.node.inspect(move |now, replica| {
             let may = security.get().is_none_or(|it| may_observe(it, replica.access(), token));
             may.then(|| Sample::of(now, replica, flushes, security.get()))
@@ -153,7 +153,7 @@ impl Endpoint {
 /// Whether this token grants access to the metrics.
 fn may_observe(security: &Security, access: &Access, token: Option<[u8; 32]>) -> bool {
     let Some(token) = token else { return security.is_gradual() };
-    let user = access.users().find(|user| is_among(&user.tokens, &token));
+    let user = access.users().find(|user| matches_any_token_hash(&user.tokens, &token));
     security.is_administrator(&token) || user.is_some_and(|user| user.check_observe().is_ok())
 }
 

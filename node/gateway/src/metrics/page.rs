@@ -19,7 +19,7 @@ use prometheus_client::encoding::{
 };
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-use server::security::{Counted, Security};
+use server::security::{Security, SecurityCountsSnapshot};
 use std::fmt;
 
 /// Only this many queues, the first by name, get their own metrics: a scraper stores each series for weeks.
@@ -49,7 +49,7 @@ pub(super) struct Sample {
     /// The resident memory of the process; read outside the node's thread.
     resident_bytes: Option<u64>,
     /// The counts of refused connections and denied calls; `None` in an unsecured cluster.
-    turned_away: Option<Counted>,
+    turned_away: Option<SecurityCountsSnapshot>,
     /// Seconds until the operator-supplied certificate expires.
     certificate_seconds: Option<u64>,
 }
@@ -115,7 +115,7 @@ impl Sample {
             queues: queues.into_iter().map(with_bytes).collect(),
             usage: replica.usage(),
             resident_bytes: None,
-            turned_away: security.map(|security| security.counts().read()),
+            turned_away: security.map(|security| security.counters().read()),
             certificate_seconds: security
                 .and_then(Security::certificate_ends_at)
                 .map(|end| end.saturating_sub(now.wall.as_millis() / 1_000)),
@@ -222,7 +222,7 @@ impl Collector for Sample {
             let (mut metric, _) = describe(&mut encoder, name, meaning)?;
             value.map_or(Ok(()), |value| metric.encode_gauge(&value))?;
         }
-        if let Some(Counted { refused, .. }) = &self.turned_away {
+        if let Some(SecurityCountsSnapshot { refused, .. }) = &self.turned_away {
             let (name, meaning) = REFUSED_CONNECTIONS;
             let (mut metric, kind) = describe(&mut encoder, name, meaning)?;
             for (reason, count) in refused {

@@ -116,7 +116,7 @@ pub(crate) fn possible_paths(request: &Request) -> Vec<String> {
 }
 
 /// Where a request came from, for the audit log.
-pub(crate) fn source(request: &Request) -> String {
+pub(crate) fn describe_request_source(request: &Request) -> String {
     let peer = connection_info(request).remote;
     match proxy_info(request).and_then(|it| it.forwarded.client) {
         Some(client) => format!("{client} through {peer}"),

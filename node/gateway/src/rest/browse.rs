@@ -27,11 +27,12 @@ pub(super) async fn page(call: Call<'_>) -> Answer {
         let has_more = last.is_some() && !reader.browse(queue, last, 1).await?.value.is_empty();
         Ok::<_, Rejection>((found, last.filter(|_| has_more)))
     };
-    let fetched =
-        call.caller.fetch(queue, browse, |(found, _)| found.iter().map(|it| &it.message).collect());
+    let fetched = call.caller.fetch_within_budget(queue, browse, |(found, _)| {
+        found.iter().map(|it| &it.message).collect()
+    });
     let (found, next) = fetched.await?;
     let mut page = json!({"next": next.map(|place| place.to_string())});
-    page["messages"] = describe(&call, &found, body_max as usize).await?.into();
+    page["messages"] = messages_json_with_leases(&call, &found, body_max as usize).await?.into();
     ok(&page)
 }
 
@@ -40,9 +41,16 @@ pub(super) async fn get(call: Call<'_>) -> Answer {
     let get = queue.get(id);
     let found = call
         .caller
-        .fetch(call.queue.name(), get, |found| found.iter().map(|it| &it.message).collect())
+        .fetch_within_budget(call.queue.name(), get, |found| {
+            found.iter().map(|it| &it.message).collect()
+        })
         .await?;
-    ok(&describe(&call, &[found.ok_or_else(|| message_not_found(&call))?], usize::MAX).await?[0])
+    ok(&messages_json_with_leases(
+        &call,
+        &[found.ok_or_else(|| message_not_found(&call))?],
+        usize::MAX,
+    )
+    .await?[0])
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {
@@ -62,7 +70,7 @@ fn parse_position(text: &str) -> Result<Position, Rejection> {
 }
 
 /// Messages with their states, and with as much of their leases as the caller may see.
-async fn describe(
+async fn messages_json_with_leases(
     call: &Call<'_>,
     found: &[Stored],
     body_max: usize,

@@ -80,7 +80,10 @@ pub(super) async fn extend(call: Call<'_>) -> Answer {
 }
 
 /// Parses the delivery handles in the query string, followed by those in the body.
-pub(super) fn handles(parameters: &Parameters<'_>, body: &[u8]) -> Result<Vec<Handle>, Rejection> {
+pub(super) fn parse_delivery_handles(
+    parameters: &Parameters<'_>,
+    body: &[u8],
+) -> Result<Vec<Handle>, Rejection> {
     let Handles { handles } = json::read(body, PhantomData)?;
     let listed = handles.map_or(Ok(Vec::new()), BoundedList::into_items);
     let count =
@@ -100,7 +103,7 @@ pub(super) fn handles(parameters: &Parameters<'_>, body: &[u8]) -> Result<Vec<Ha
 }
 
 async fn settle(call: &Call<'_>, settlement: Settlement) -> Answer {
-    let handles = call.parse(|body| handles(&call.parameters, body))?;
+    let handles = call.parse(|body| parse_delivery_handles(&call.parameters, body))?;
     let deliveries = Vec::from_iter(handles.into_iter().map(|handle| (handle, settlement)));
     let settled = call.queue.settle(&deliveries).await?;
     let results = Value::from_iter(settled.iter().map(|settled| match settled {

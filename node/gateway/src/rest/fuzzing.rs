@@ -6,19 +6,22 @@ use client::{Handle, NewMessage, QueueSettings};
 use serde_json::{Value, json};
 
 /// The values of each of the `known` parameters.
-pub fn parameters(request: &Request, known: &[&'static str]) -> Result<Vec<Vec<String>>, String> {
+pub fn parse_parameters(
+    request: &Request,
+    known: &[&'static str],
+) -> Result<Vec<Vec<String>>, String> {
     let parameters = Parameters::of(request, known).map_err(|it| it.reason)?;
     Ok(known.iter().map(|name| parameters.all(name).map(str::to_owned).collect()).collect())
 }
 
 /// Parses the handles of an ack, nack or extend request.
-pub fn handles(request: &Request) -> Result<Vec<Handle>, String> {
+pub fn parse_handles(request: &Request) -> Result<Vec<Handle>, String> {
     let parameters = Parameters::of(request, &["handle"]).map_err(|it| it.reason)?;
-    super::deliveries::handles(&parameters, request.body()).map_err(|it| it.reason)
+    super::deliveries::parse_delivery_handles(&parameters, request.body()).map_err(|it| it.reason)
 }
 
 /// Parses the body of a batch send into its messages.
-pub fn batch(body: &[u8]) -> Result<Vec<NewMessage>, String> {
+pub fn parse_batch_body(body: &[u8]) -> Result<Vec<NewMessage>, String> {
     let messages = super::send::parse_batch(body).map_err(|it| it.reason)?;
     Ok(messages.into_iter().map(|(message, _)| message).collect())
 }

@@ -69,7 +69,7 @@ pub(super) struct IdempotencyHash(u128);
 
 impl IdempotencyHash {
     /// Hashes the whole request, so that different messages sent under a reused key are not dropped as duplicates.
-    pub(super) fn of(request: &Request, user: &str, queue: &str) -> Option<Self> {
+    pub(super) fn from_request(request: &Request, user: &str, queue: &str) -> Option<Self> {
         let key = request.headers().get("idempotency-key")?.as_bytes();
         // The standard puts the key in quotes; most clients do not.
         let key = key.strip_prefix(b"\"").and_then(|it| it.strip_suffix(b"\"")).unwrap_or(key);

@@ -76,12 +76,15 @@ impl<'a> Parameters<'a> {
     }
 
     pub(super) fn millis(&self, name: &'static str) -> Result<Option<u64>, Rejection> {
-        millis(name, self.text(name))
+        parse_duration_millis(name, self.text(name))
     }
 }
 
 /// Parses a duration such as `30s`, as the command line does.
-pub(super) fn millis(name: &str, text: Option<&str>) -> Result<Option<u64>, Rejection> {
+pub(super) fn parse_duration_millis(
+    name: &str,
+    text: Option<&str>,
+) -> Result<Option<u64>, Rejection> {
     let span = text.map(str::parse::<Span>).transpose();
     Ok(span.map_err(|why| bad_request(format!("{name}: {why}")))?.map(|span| span.0.as_millis()))
 }

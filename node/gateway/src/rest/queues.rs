@@ -27,7 +27,7 @@ pub(super) async fn create(call: Call<'_>) -> Answer {
     call.parse(|body| apply(body, &mut settings))?;
     let value = with_settings(json!({}), &settings);
     let create = async |queue: Queue| queue.create(settings.clone()).await;
-    fence::change(call.caller, call.queue.name(), create).await.map_err(|error| {
+    fence::run_fenced_change(call.caller, call.queue.name(), create).await.map_err(|error| {
         match Rejection::from(error) {
             // With `If-None-Match: *`, an existing queue is a failed precondition (RFC 9110 §13.1.2).
             exists
@@ -58,14 +58,14 @@ pub(super) async fn change(call: Call<'_>) -> Answer {
     let update = async |queue: Queue| {
         queue.update(|it| apply(call.body, it).expect("they were applied above")).await
     };
-    let changed = fence::change(call.caller, call.queue.name(), update);
+    let changed = fence::run_fenced_change(call.caller, call.queue.name(), update);
     ok(&with_settings(json!({}), &changed.await?))
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {
     call.check_no_body()?;
     let delete = async |queue: Queue| queue.delete().await;
-    ok(&json!({"removed": fence::change(call.caller, call.queue.name(), delete).await?}))
+    ok(&json!({"removed": fence::run_fenced_change(call.caller, call.queue.name(), delete).await?}))
 }
 
 pub(super) async fn purge(call: Call<'_>) -> Answer {
@@ -78,7 +78,10 @@ pub(super) async fn redrive(call: Call<'_>) -> Answer {
     call.check_no_body()?;
     let per_second = call.parameters.number("per_second", 1..=4_096)?;
     let start = async |queue: Queue| queue.redrive(call.parameters.text("to"), per_second).await;
-    ok(&redrive_progress_json(&call, &fence::change(call.caller, call.queue.name(), start).await?))
+    ok(&redrive_progress_json(
+        &call,
+        &fence::run_fenced_change(call.caller, call.queue.name(), start).await?,
+    ))
 }
 
 pub(super) async fn cancel_redrive(call: Call<'_>) -> Answer {

@@ -4,7 +4,7 @@ use super::answer::{Answer, bad_request, ok};
 use super::call::{Call, message_id};
 use super::headers::{self, IdempotencyHash};
 use super::json::{self, BoundedList};
-use super::parameters::millis;
+use super::parameters::parse_duration_millis;
 use crate::budget::PARSED_BYTES_MAX;
 use crate::exchange::Rejection;
 use base64::Engine;
@@ -61,12 +61,13 @@ impl MessageInput {
                 return Err(bad_request("give `body` or `body_base64`, not both"));
             }
         };
-        let window = millis("key_window", self.key_window.as_deref())?;
+        let window = parse_duration_millis("key_window", self.key_window.as_deref())?;
         if window.is_some() && self.key.is_none() {
             return Err(bad_request("`key_window` needs a `key`"));
         }
         let mut options = SendOptions::default();
-        options.delay_millis = millis("delay", self.delay.as_deref())?.unwrap_or_default();
+        options.delay_millis =
+            parse_duration_millis("delay", self.delay.as_deref())?.unwrap_or_default();
         options.group = self.group;
         options.key = self.key.map(|key| (key, window.unwrap_or(DEDUP_WINDOW_MILLIS_DEFAULT)));
         let id = self.id.as_deref().map(message_id).transpose()?;
@@ -153,7 +154,7 @@ fn overhead_bytes(messages: &[(NewMessage, SendOptions)], inherited: &[(String, 
 }
 
 fn idempotency_hash(call: &Call<'_>) -> Option<IdempotencyHash> {
-    IdempotencyHash::of(call.request, &call.caller.name, call.queue.name())
+    IdempotencyHash::from_request(call.request, &call.caller.name, call.queue.name())
 }
 
 /// Copies a group of related request headers to a message, unless it has one of them or would have too many headers.

@@ -52,13 +52,19 @@ impl<'a> Visitor<'a> for SettingsUpdateVisitor<'_> {
         let (Self(settings), map) = (self, &mut map);
         while let Some(name) = map.next_key::<String>()? {
             match name.as_str() {
-                "max_age_ms" => settings.retention.max_age_millis = limit(map, &name)?,
-                "max_bytes" => settings.retention.max_bytes = limit(map, &name)?,
-                "max_messages" => settings.retention.max_messages = limit(map, &name)?,
-                "max_deliveries" => settings.retention.max_deliveries = limit(map, &name)?,
+                "max_age_ms" => {
+                    settings.retention.max_age_millis = next_optional_integer(map, &name)?
+                }
+                "max_bytes" => settings.retention.max_bytes = next_optional_integer(map, &name)?,
+                "max_messages" => {
+                    settings.retention.max_messages = next_optional_integer(map, &name)?
+                }
+                "max_deliveries" => {
+                    settings.retention.max_deliveries = next_optional_integer(map, &name)?
+                }
                 "dead_letter" => settings.retention.dead_letter = value(map, &name)?,
-                "max_unused_ms" => settings.unused_millis_max = limit(map, &name)?,
-                "share_bytes" => settings.share_bytes = limit(map, &name)?,
+                "max_unused_ms" => settings.unused_millis_max = next_optional_integer(map, &name)?,
+                "share_bytes" => settings.share_bytes = next_optional_integer(map, &name)?,
                 "grouped" => settings.grouped = value(map, &name)?,
                 "paused" => settings.paused = value(map, &name)?,
                 "tags" => settings.tags = value::<_, Tags>(map, &name)?.0,
@@ -78,7 +84,7 @@ fn value<'a, A: MapAccess<'a>, T: Deserialize<'a>>(map: &mut A, name: &str) -> R
     map.next_value().map_err(|error| Error::custom(format_args!("{name}: {error}")))
 }
 
-fn limit<'a, A: MapAccess<'a>, T: TryFrom<u64>>(
+fn next_optional_integer<'a, A: MapAccess<'a>, T: TryFrom<u64>>(
     map: &mut A,
     name: &str,
 ) -> Result<Option<T>, A::Error> {

@@ -12,10 +12,14 @@ use engine::hlc::Hlc;
 use engine::limits::QUEUE_LABELS_BYTES_MAX;
 use std::ops::RangeInclusive;
 
-pub(super) const VISIBILITY: Number = Number::new("VisibilityTimeout", 0, 43_200, 30);
-pub(super) const DELAY: Number = Number::new("DelaySeconds", 0, 900, 0);
-pub(super) const WAIT: Number = Number::new("ReceiveMessageWaitTimeSeconds", 0, 20, 0);
-pub(super) const MESSAGE_SIZE: Number = Number::new("MaximumMessageSize", 1_024, 1 << 20, 1 << 20);
+pub(super) const VISIBILITY_TIMEOUT: NumericAttribute =
+    NumericAttribute::new("VisibilityTimeout", 0, 43_200, 30);
+pub(super) const DELAY_SECONDS_ATTRIBUTE: NumericAttribute =
+    NumericAttribute::new("DelaySeconds", 0, 900, 0);
+pub(super) const RECEIVE_WAIT_SECONDS: NumericAttribute =
+    NumericAttribute::new("ReceiveMessageWaitTimeSeconds", 0, 20, 0);
+pub(super) const MAX_MESSAGE_SIZE_ATTRIBUTE: NumericAttribute =
+    NumericAttribute::new("MaximumMessageSize", 1_024, 1 << 20, 1 << 20);
 pub(super) const CONTENT_DEDUPLICATION: &str = "ContentBasedDeduplication";
 pub(super) const DEDUPLICATION_SCOPE: &str = "DeduplicationScope";
 pub(super) const POLICY: &str = "Policy";
@@ -25,19 +29,21 @@ const THROUGHPUT_LIMIT: &str = "FifoThroughputLimit";
 const KMS_KEY: &str = "KmsMasterKeyId";
 const MANAGED_ENCRYPTION: &str = "SqsManagedSseEnabled";
 const FIFO: &str = "FifoQueue";
-const RETENTION: Number = Number::new("MessageRetentionPeriod", 60, 1_209_600, 345_600);
-const KMS_KEY_REUSE_PERIOD: Number = Number::new("KmsDataKeyReusePeriodSeconds", 60, 86_400, 300);
+const RETENTION: NumericAttribute =
+    NumericAttribute::new("MessageRetentionPeriod", 60, 1_209_600, 345_600);
+const KMS_KEY_REUSE_PERIOD: NumericAttribute =
+    NumericAttribute::new("KmsDataKeyReusePeriodSeconds", 60, 86_400, 300);
 
 /// A numeric attribute.
 #[derive(Clone, Copy)]
-pub(super) struct Number {
+pub(super) struct NumericAttribute {
     name: &'static str,
     min: u32,
     max: u32,
     default: u32,
 }
 
-impl Number {
+impl NumericAttribute {
     const fn new(name: &'static str, min: u32, max: u32, default: u32) -> Self {
         Self { name, min, max, default }
     }
@@ -47,7 +53,7 @@ impl Number {
     }
 
     /// This attribute's value for a queue. Non-SQS clients can store any text; an invalid one counts as the default.
-    pub(super) fn of(self, settings: &QueueSettings) -> u32 {
+    pub(super) fn value_in(self, settings: &QueueSettings) -> u32 {
         settings.attributes.get(self.name).and_then(|it| self.parse(it)).unwrap_or(self.default)
     }
 
@@ -58,8 +64,8 @@ impl Number {
 
 /// Which values an attribute accepts, and where it is stored.
 #[derive(Clone, Copy)]
-enum Rule {
-    Number(Number),
+enum AttributeRule {
+    Number(NumericAttribute),
     /// One of two values; the first is the default.
     Choice([&'static str; 2]),
     /// Any text that passes this check; an empty one removes the attribute.
@@ -73,32 +79,35 @@ enum Rule {
     Share,
 }
 
-const COMMON_ATTRIBUTES: &[(&str, Rule)] = &[
-    ("QueueArn", Rule::Arn),
-    ("ApproximateNumberOfMessages", Rule::ReadOnly(|queue| queue.info.available)),
-    ("ApproximateNumberOfMessagesNotVisible", Rule::ReadOnly(|queue| queue.info.leased)),
-    ("ApproximateNumberOfMessagesDelayed", Rule::ReadOnly(|queue| queue.info.delayed)),
-    ("CreatedTimestamp", Rule::Timestamp(|queue| queue.created)),
-    ("LastModifiedTimestamp", Rule::Timestamp(|queue| queue.modified)),
-    (VISIBILITY.name, Rule::Number(VISIBILITY)),
-    (DELAY.name, Rule::Number(DELAY)),
-    (WAIT.name, Rule::Number(WAIT)),
-    (MESSAGE_SIZE.name, Rule::Number(MESSAGE_SIZE)),
-    (RETENTION.name, Rule::Retention),
-    (REDRIVE_POLICY, Rule::Redrive),
-    (REDRIVE_ALLOW_POLICY, Rule::Optional(is_json)),
-    (POLICY, Rule::Optional(is_json)),
-    (KMS_KEY, Rule::Optional(|_| true)),
-    (KMS_KEY_REUSE_PERIOD.name, Rule::Optional(|text| KMS_KEY_REUSE_PERIOD.parse(text).is_some())),
-    (MANAGED_ENCRYPTION, Rule::Choice(["true", "false"])),
-    ("PosthasteShareBytes", Rule::Share),
+const COMMON_ATTRIBUTES: &[(&str, AttributeRule)] = &[
+    ("QueueArn", AttributeRule::Arn),
+    ("ApproximateNumberOfMessages", AttributeRule::ReadOnly(|queue| queue.info.available)),
+    ("ApproximateNumberOfMessagesNotVisible", AttributeRule::ReadOnly(|queue| queue.info.leased)),
+    ("ApproximateNumberOfMessagesDelayed", AttributeRule::ReadOnly(|queue| queue.info.delayed)),
+    ("CreatedTimestamp", AttributeRule::Timestamp(|queue| queue.created)),
+    ("LastModifiedTimestamp", AttributeRule::Timestamp(|queue| queue.modified)),
+    (VISIBILITY_TIMEOUT.name, AttributeRule::Number(VISIBILITY_TIMEOUT)),
+    (DELAY_SECONDS_ATTRIBUTE.name, AttributeRule::Number(DELAY_SECONDS_ATTRIBUTE)),
+    (RECEIVE_WAIT_SECONDS.name, AttributeRule::Number(RECEIVE_WAIT_SECONDS)),
+    (MAX_MESSAGE_SIZE_ATTRIBUTE.name, AttributeRule::Number(MAX_MESSAGE_SIZE_ATTRIBUTE)),
+    (RETENTION.name, AttributeRule::Retention),
+    (REDRIVE_POLICY, AttributeRule::Redrive),
+    (REDRIVE_ALLOW_POLICY, AttributeRule::Optional(is_json)),
+    (POLICY, AttributeRule::Optional(is_json)),
+    (KMS_KEY, AttributeRule::Optional(|_| true)),
+    (
+        KMS_KEY_REUSE_PERIOD.name,
+        AttributeRule::Optional(|text| KMS_KEY_REUSE_PERIOD.parse(text).is_some()),
+    ),
+    (MANAGED_ENCRYPTION, AttributeRule::Choice(["true", "false"])),
+    ("PosthasteShareBytes", AttributeRule::Share),
 ];
 
-const FIFO_ATTRIBUTES: &[(&str, Rule)] = &[
-    (FIFO, Rule::Fifo),
-    (CONTENT_DEDUPLICATION, Rule::Choice(["false", "true"])),
-    (DEDUPLICATION_SCOPE, Rule::Choice(["queue", "messageGroup"])),
-    (THROUGHPUT_LIMIT, Rule::Choice(["perQueue", "perMessageGroupId"])),
+const FIFO_ATTRIBUTES: &[(&str, AttributeRule)] = &[
+    (FIFO, AttributeRule::Fifo),
+    (CONTENT_DEDUPLICATION, AttributeRule::Choice(["false", "true"])),
+    (DEDUPLICATION_SCOPE, AttributeRule::Choice(["queue", "messageGroup"])),
+    (THROUGHPUT_LIMIT, AttributeRule::Choice(["perQueue", "perMessageGroupId"])),
 ];
 
 fn is_json(text: &str) -> bool {
@@ -106,11 +115,11 @@ fn is_json(text: &str) -> bool {
         && serde_json::from_str::<serde_json::Map<_, _>>(text).is_ok()
 }
 
-fn rules(settings: &QueueSettings) -> impl Iterator<Item = (&'static str, Rule)> {
+fn rules(settings: &QueueSettings) -> impl Iterator<Item = (&'static str, AttributeRule)> {
     COMMON_ATTRIBUTES.iter().chain(if settings.grouped { FIFO_ATTRIBUTES } else { &[] }).copied()
 }
 
-fn rule_of(settings: &QueueSettings, name: &str) -> Result<Rule> {
+fn attribute_rule(settings: &QueueSettings, name: &str) -> Result<AttributeRule> {
     rules(settings)
         .find(|(known, _)| *known == name)
         .map(|it| it.1)
@@ -118,7 +127,7 @@ fn rule_of(settings: &QueueSettings, name: &str) -> Result<Rule> {
 }
 
 fn unknown_attribute_error(name: &str) -> Error {
-    Kind::InvalidAttributeName.because(format!("Unknown Attribute {name:.256}."))
+    Kind::InvalidAttributeName.with_message(format!("Unknown Attribute {name:.256}."))
 }
 
 /// The attributes with these names, as far as they are set or have a default.
@@ -128,14 +137,14 @@ pub(super) fn read(
     names: &[&str],
 ) -> Result<Vec<(&'static str, String)>> {
     for name in names.iter().filter(|name| **name != "All") {
-        rule_of(&queue.settings, name)?;
+        attribute_rule(&queue.settings, name)?;
     }
     let wanted =
         rules(&queue.settings).filter(|it| names.contains(&"All") || names.contains(&it.0));
     Ok(wanted.filter_map(|(name, rule)| Some((name, value(call, queue, name, rule)?))).collect())
 }
 
-fn value(call: &Call<'_>, queue: &Description, name: &str, rule: Rule) -> Option<String> {
+fn value(call: &Call<'_>, queue: &Description, name: &str, rule: AttributeRule) -> Option<String> {
     let QueueSettings { retention, attributes, .. } = &queue.settings;
     let kept = match (name, attributes.get(name)) {
         (MANAGED_ENCRYPTION, _) if attributes.contains_key(KMS_KEY) => Some("false".to_owned()),
@@ -145,16 +154,16 @@ fn value(call: &Call<'_>, queue: &Description, name: &str, rule: Rule) -> Option
         (_, kept) => kept.cloned(),
     };
     Some(match rule {
-        Rule::Number(number) => number.of(&queue.settings).to_string(),
-        Rule::Choice([default, _]) => kept.unwrap_or_else(|| default.to_owned()),
-        Rule::Optional(_) => kept?,
-        Rule::ReadOnly(read) => read(queue).to_string(),
-        Rule::Timestamp(read) => (call.caller.utc_millis(read(queue)) / 1_000).to_string(),
-        Rule::Arn => call.arn(&queue.info.name),
-        Rule::Fifo => queue.settings.grouped.to_string(),
-        Rule::Retention => retention.max_age_millis?.div_ceil(1_000).to_string(),
-        Rule::Share => queue.settings.share_bytes?.to_string(),
-        Rule::Redrive => {
+        AttributeRule::Number(number) => number.value_in(&queue.settings).to_string(),
+        AttributeRule::Choice([default, _]) => kept.unwrap_or_else(|| default.to_owned()),
+        AttributeRule::Optional(_) => kept?,
+        AttributeRule::ReadOnly(read) => read(queue).to_string(),
+        AttributeRule::Timestamp(read) => (call.caller.utc_millis(read(queue)) / 1_000).to_string(),
+        AttributeRule::Arn => call.arn(&queue.info.name),
+        AttributeRule::Fifo => queue.settings.grouped.to_string(),
+        AttributeRule::Retention => retention.max_age_millis?.div_ceil(1_000).to_string(),
+        AttributeRule::Share => queue.settings.share_bytes?.to_string(),
+        AttributeRule::Redrive => {
             let policy = (retention.dead_letter.clone()?, retention.max_deliveries?);
             // Some tools poll until they read back the exact policy text that they wrote, so return that text as long
             // as it matches the current redrive policy.
@@ -186,7 +195,7 @@ pub(super) fn set(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
             .iter()
             .any(|(name, text)| *name == MANAGED_ENCRYPTION && text.eq_ignore_ascii_case("true"))
     {
-        return Err(Kind::InvalidAttributeName.because(
+        return Err(Kind::InvalidAttributeName.with_message(
             "You can use one type of server-side encryption (SSE) at one time. You can either enable KMS SSE or SQS SSE.",
         ));
     }
@@ -214,37 +223,38 @@ pub(super) fn first_conflicting_attribute<'a>(
 fn write(settings: &mut QueueSettings, name: &str, text: &str) -> Result<()> {
     if !settings.grouped && [DEDUPLICATION_SCOPE, THROUGHPUT_LIMIT].contains(&name) {
         let text = format!("You can specify the {name} only when FifoQueue is set to true.");
-        return Err(Kind::InvalidAttributeName.because(text));
+        return Err(Kind::InvalidAttributeName.with_message(text));
     }
-    let invalid =
-        || Kind::InvalidAttributeValue.because(format!("Invalid value for the parameter {name}."));
-    let kept = match rule_of(settings, name)? {
-        Rule::Number(number) => number.parse(text).map(|_| text).ok_or_else(invalid)?,
-        Rule::Choice(choices) => {
+    let invalid = || {
+        Kind::InvalidAttributeValue.with_message(format!("Invalid value for the parameter {name}."))
+    };
+    let kept = match attribute_rule(settings, name)? {
+        AttributeRule::Number(number) => number.parse(text).map(|_| text).ok_or_else(invalid)?,
+        AttributeRule::Choice(choices) => {
             choices.into_iter().find(|it| it.eq_ignore_ascii_case(text)).ok_or_else(invalid)?
         }
-        Rule::Optional(is_valid) if text.is_empty() || is_valid(text) => text,
-        Rule::Optional(_) => return Err(invalid()),
-        Rule::Fifo if text.eq_ignore_ascii_case("true") => return Ok(()),
-        Rule::Fifo => {
+        AttributeRule::Optional(is_valid) if text.is_empty() || is_valid(text) => text,
+        AttributeRule::Optional(_) => return Err(invalid()),
+        AttributeRule::Fifo if text.eq_ignore_ascii_case("true") => return Ok(()),
+        AttributeRule::Fifo => {
             let text =
                 format!("{} Reason: Modifying queue type is not supported.", invalid().message);
-            return Err(Kind::InvalidAttributeValue.because(text));
+            return Err(Kind::InvalidAttributeValue.with_message(text));
         }
-        Rule::ReadOnly(_) | Rule::Timestamp(_) | Rule::Arn => {
+        AttributeRule::ReadOnly(_) | AttributeRule::Timestamp(_) | AttributeRule::Arn => {
             return Err(unknown_attribute_error(name));
         }
-        Rule::Retention => {
+        AttributeRule::Retention => {
             let seconds = RETENTION.parse(text).ok_or_else(invalid)?;
             settings.retention.max_age_millis = Some(u64::from(seconds) * 1_000);
             return Ok(());
         }
-        Rule::Share => {
+        AttributeRule::Share => {
             let parse = || text.parse().ok().filter(|bytes| *bytes > 0).ok_or_else(invalid);
             settings.share_bytes = (!text.is_empty()).then(parse).transpose()?;
             return Ok(());
         }
-        Rule::Redrive => {
+        AttributeRule::Redrive => {
             let policy = (!text.is_empty()).then(|| parse_redrive(text)).transpose()?;
             (settings.retention.dead_letter, settings.retention.max_deliveries) = policy.unzip();
             text
@@ -270,5 +280,5 @@ fn parse_redrive(text: &str) -> Result<(String, u32)> {
         Some((target, policy.number("maxReceiveCount", 1..=1_000).ok()??))
     };
     let rule = "Must be a JSON map with deadLetterTargetArn, and maxReceiveCount from 1 to 1000.";
-    parsed().ok_or_else(|| Error::value(REDRIVE_POLICY, text, rule))
+    parsed().ok_or_else(|| Error::invalid_parameter_value(REDRIVE_POLICY, text, rule))
 }

@@ -88,7 +88,7 @@ impl<'a> Call<'a> {
     }
 
     /// Reads the request's queue linearizably.
-    pub(super) async fn describe(&self) -> Result<Rc<CachedQueue>> {
+    pub(super) async fn read_queue_linearizably(&self) -> Result<Rc<CachedQueue>> {
         self.find(&self.queue_name()?).await?.ok_or_else(Error::queue_not_found)
     }
 
@@ -99,7 +99,8 @@ impl<'a> Call<'a> {
 
     /// Checks that the queue still has these settings, for an action that runs no operation with that precondition.
     pub(super) async fn check_revision_is_current(&self, queue: &Description) -> Result<()> {
-        let is_current = self.describe().await?.description.revision == queue.revision;
+        let is_current =
+            self.read_queue_linearizably().await?.description.revision == queue.revision;
         if is_current { Ok(()) } else { Err(Error::concurrent_modification()) }
     }
 
@@ -118,7 +119,7 @@ impl<'a> Call<'a> {
         loop {
             let (known, is_cached) = match cached.take() {
                 Some(known) => (known, true),
-                None => (self.describe().await?, false),
+                None => (self.read_queue_linearizably().await?, false),
             };
             match action(self, &known.description).await {
                 Err(error) if is_cached && error.kind.status() == StatusCode::BAD_REQUEST => {}
@@ -140,10 +141,10 @@ impl<'a> Call<'a> {
         let (action, count) = (self.action, inputs.len());
         if count == 0 {
             let text = format!("There should be at least one {action}RequestEntry in the request.");
-            return Err(Kind::EmptyBatchRequest.because(text));
+            return Err(Kind::EmptyBatchRequest.with_message(text));
         }
         if count > ENTRIES_MAX {
-            return Err(Kind::TooManyEntriesInBatchRequest.because(format!(
+            return Err(Kind::TooManyEntriesInBatchRequest.with_message(format!(
                 "Maximum number of entries per request are {ENTRIES_MAX}. You have sent {count}."
             )));
         }
@@ -151,13 +152,15 @@ impl<'a> Call<'a> {
         for input in inputs {
             let id = input.text("Id")?.unwrap_or_default();
             if !names::is_valid_sqs_name(id) {
-                return Err(Kind::InvalidBatchEntryId.because(
+                return Err(Kind::InvalidBatchEntryId.with_message(
                     "A batch entry id can only contain alphanumeric characters, hyphens and underscores. It can be at \
                      most 80 letters long.",
                 ));
             }
             if entries.iter().any(|entry| entry.id == id) {
-                return Err(Kind::BatchEntryIdsNotDistinct.because(format!("Id {id} repeated.")));
+                return Err(
+                    Kind::BatchEntryIdsNotDistinct.with_message(format!("Id {id} repeated."))
+                );
             }
             entries.push(Entry { id, input });
         }

@@ -28,7 +28,7 @@ pub(super) fn check_characters(text: &str) -> Result<()> {
         return Ok(());
     }
     let Some(wrong) = text.chars().find(|it| !is_xml_character(*it)) else { return Ok(()) };
-    Err(Kind::InvalidMessageContents.because(format!(
+    Err(Kind::InvalidMessageContents.with_message(format!(
         "The message contains the character #x{:X}. Allowed are #x9 | #xA | #xD | #x20 to #xD7FF | #xE000 to #xFFFD | \
          #x10000 to #x10FFFF.",
         u32::from(wrong)
@@ -44,7 +44,7 @@ impl Digest {
     }
 
     /// The digest of `attributes`, which must be sorted by name.
-    pub(super) fn of_attributes(attributes: &[Attribute<'_>]) -> Option<Self> {
+    pub(super) fn from_attributes(attributes: &[Attribute<'_>]) -> Option<Self> {
         attributes.first()?;
         let mut md5 = md5::Context::new();
         let field = |md5: &mut md5::Context, bytes: &[u8]| {

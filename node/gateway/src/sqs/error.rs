@@ -94,7 +94,7 @@ impl Kind {
         }
     }
 
-    pub(super) fn because(self, message: impl Into<String>) -> Error {
+    pub(super) fn with_message(self, message: impl Into<String>) -> Error {
         Error { kind: self, message: truncate_middle(message.into()) }
     }
 }
@@ -108,10 +108,10 @@ pub(super) struct Error {
 
 impl Error {
     pub(super) fn invalid(message: impl Into<String>) -> Self {
-        Kind::InvalidParameterValueException.because(message)
+        Kind::InvalidParameterValueException.with_message(message)
     }
 
-    pub(super) fn value(parameter: &str, value: &str, reason: &str) -> Self {
+    pub(super) fn invalid_parameter_value(parameter: &str, value: &str, reason: &str) -> Self {
         Self::invalid(format!(
             "Value {value:.256} for parameter {parameter} is invalid. Reason: {reason}"
         ))
@@ -119,34 +119,34 @@ impl Error {
 
     pub(super) fn missing(parameter: &str) -> Self {
         let message = format!("The request must contain the parameter {parameter}.");
-        Kind::MissingRequiredParameterException.because(message)
+        Kind::MissingRequiredParameterException.with_message(message)
     }
 
     pub(super) fn malformed(reason: impl Display) -> Self {
-        Kind::SerializationException.because(format!("The request cannot be read: {reason}."))
+        Kind::SerializationException.with_message(format!("The request cannot be read: {reason}."))
     }
 
     pub(super) fn unsupported(message: impl Into<String>) -> Self {
-        Kind::UnsupportedOperation.because(message)
+        Kind::UnsupportedOperation.with_message(message)
     }
 
     pub(super) fn unknown_action(action: &str) -> Self {
         let message = format!("The action {action:.256} is not valid for this endpoint.");
-        Kind::UnknownOperationException.because(message)
+        Kind::UnknownOperationException.with_message(message)
     }
 
     pub(super) fn queue_not_found() -> Self {
-        Kind::QueueDoesNotExist.because("The specified queue does not exist.")
+        Kind::QueueDoesNotExist.with_message("The specified queue does not exist.")
     }
 
     pub(super) fn resource_not_found(parameter: &str) -> Self {
-        Kind::ResourceNotFoundException.because(format!(
+        Kind::ResourceNotFoundException.with_message(format!(
             "The resource that you specified for the {parameter} parameter doesn't exist."
         ))
     }
 
     pub(super) fn concurrent_modification() -> Self {
-        Kind::ConcurrentModification.because("The queue's settings keep changing. Try again.")
+        Kind::ConcurrentModification.with_message("The queue's settings keep changing. Try again.")
     }
 }
 
@@ -158,17 +158,19 @@ impl From<Rejection> for Error {
             StatusCode::PAYLOAD_TOO_LARGE => Kind::RequestEntityTooLarge,
             _ => Kind::ServiceUnavailable,
         };
-        kind.because(reason)
+        kind.with_message(reason)
     }
 }
 
 impl From<CallError> for Error {
     fn from(error: CallError) -> Self {
         match (error.denied(), &error) {
-            (Some(reason), _) => Kind::AccessDeniedException.because(reason),
+            (Some(reason), _) => Kind::AccessDeniedException.with_message(reason),
             (None, CallError::Rejected(Rejected::Invalid(why))) => Self::invalid(why.to_string()),
             // SDKs retry this, under the same invocation id.
-            (None, _) => Kind::ServiceUnavailable.because(format!("{error}; {}", error.remedy())),
+            (None, _) => {
+                Kind::ServiceUnavailable.with_message(format!("{error}; {}", error.remedy()))
+            }
         }
     }
 }
@@ -182,7 +184,7 @@ impl From<QueueError> for Error {
                 Refusal::Changed | Refusal::Exists => Self::concurrent_modification(),
                 Refusal::NoDestination => Self::resource_not_found("DestinationArn"),
                 Refusal::NoRedrive => Kind::ResourceNotFoundException
-                    .because("Task does not exist. Its TaskHandle is of one that has ended."),
+                    .with_message("Task does not exist. Its TaskHandle is of one that has ended."),
                 Refusal::RedriveRunning => Self::invalid(
                     "There is already a task running. Only one active task is allowed for a source queue arn at a given time.",
                 ),
@@ -190,7 +192,7 @@ impl From<QueueError> for Error {
             },
             // The same error as for a full disk: SDKs retry it after a pause.
             QueueError::Full(_) | QueueError::TooOld => {
-                Kind::ServiceUnavailable.because(error.to_string())
+                Kind::ServiceUnavailable.with_message(error.to_string())
             }
             _ => Self::invalid(error.to_string()),
         }

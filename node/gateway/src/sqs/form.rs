@@ -1,7 +1,7 @@
 //! Reads requests of the Query protocol, which flattens lists and maps into names like `Attribute.1.Name`.
 
 use super::error::{Error, Result};
-use super::input::{Member, NODES_MAX, Value};
+use super::input::{Member, NAMES_AND_VALUES_MAX, Value};
 use percent_encoding::percent_decode;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,14 +12,14 @@ const DEPTH_MAX: usize = 7;
 
 /// A tree of parameters, keyed by the dot-separated parts of their names.
 #[derive(Default)]
-struct Tree<'a> {
+struct ParameterTree<'a> {
     value: Option<Cow<'a, str>>,
-    children: BTreeMap<String, Tree<'a>>,
+    children: BTreeMap<String, ParameterTree<'a>>,
 }
 
 /// Reads the parameters of all these forms.
 pub(super) fn parse<'a>(forms: &[&'a [u8]]) -> Result<Value<'a>> {
-    let (mut root, mut nodes) = (Tree::default(), 0);
+    let (mut root, mut nodes) = (ParameterTree::default(), 0);
     for form in forms {
         // The form parser would replace invalid UTF-8, and so change a message.
         percent_decode(form).decode_utf8().map_err(Error::malformed)?;
@@ -28,13 +28,15 @@ pub(super) fn parse<'a>(forms: &[&'a [u8]]) -> Result<Value<'a>> {
             for part in name.splitn(DEPTH_MAX, '.') {
                 tree = tree.children.entry(part.to_owned()).or_insert_with(|| {
                     nodes += 1;
-                    Tree::default()
+                    ParameterTree::default()
                 });
             }
             // A repeated name adds no tree node but counts towards the limit, which bounds the parsing work.
             nodes = nodes.max(before + 1);
-            if nodes > NODES_MAX {
-                return Err(Error::malformed(format_args!("more than {NODES_MAX} names")));
+            if nodes > NAMES_AND_VALUES_MAX {
+                return Err(Error::malformed(format_args!(
+                    "more than {NAMES_AND_VALUES_MAX} names"
+                )));
             }
             tree.value = Some(value);
         }
@@ -42,7 +44,7 @@ pub(super) fn parse<'a>(forms: &[&'a [u8]]) -> Result<Value<'a>> {
     Ok(root.into_value())
 }
 
-impl<'a> Tree<'a> {
+impl<'a> ParameterTree<'a> {
     fn into_value(self) -> Value<'a> {
         let members = self.children.into_iter().map(|(name, tree)| tree.into_member(name));
         self.value.map_or_else(|| Value::Map(members.collect()), Value::Text)
@@ -114,10 +116,10 @@ mod tests {
 
     #[test]
     fn a_tree_is_bounded_in_size_and_depth() {
-        assert!(parse(&["a=1&".repeat(NODES_MAX + 1).as_bytes()]).is_err());
+        assert!(parse(&["a=1&".repeat(NAMES_AND_VALUES_MAX + 1).as_bytes()]).is_err());
         assert!(parse(&["a.".repeat(1 << 20).as_bytes()]).is_ok());
         let list = |count| format!(r#"{{"a":[{}0]}}"#, "0,".repeat(count));
-        assert!(Value::from_json(list(NODES_MAX / 2).as_bytes()).is_ok());
-        assert!(Value::from_json(list(NODES_MAX).as_bytes()).is_err());
+        assert!(Value::from_json(list(NAMES_AND_VALUES_MAX / 2).as_bytes()).is_ok());
+        assert!(Value::from_json(list(NAMES_AND_VALUES_MAX).as_bytes()).is_err());
     }
 }

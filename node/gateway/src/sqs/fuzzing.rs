@@ -8,23 +8,23 @@ use client::Handle;
 use engine::ids::ClusterId;
 
 /// The parameters of a Query call.
-pub fn form(bytes: &[u8]) -> Result<serde_json::Value, String> {
-    super::form::parse(&[bytes]).map(tree).map_err(|error| error.message)
+pub fn parse_form(bytes: &[u8]) -> Result<serde_json::Value, String> {
+    super::form::parse(&[bytes]).map(to_json_value).map_err(|error| error.message)
 }
 
 /// The parameters of a JSON call.
 pub fn json(bytes: &[u8]) -> Result<serde_json::Value, String> {
-    Value::from_json(bytes).map(tree).map_err(|error| error.message)
+    Value::from_json(bytes).map(to_json_value).map_err(|error| error.message)
 }
 
-fn tree(value: Value<'_>) -> serde_json::Value {
+fn to_json_value(value: Value<'_>) -> serde_json::Value {
     match value {
         Value::Null => serde_json::Value::Null,
         Value::Text(text) => text.into(),
-        Value::List(items) => items.into_iter().map(tree).collect(),
+        Value::List(items) => items.into_iter().map(to_json_value).collect(),
         // Of members with the same name, the first one wins.
         Value::Map(members) => {
-            members.into_iter().rev().map(|(name, value)| (name, tree(value))).collect()
+            members.into_iter().rev().map(|(name, value)| (name, to_json_value(value))).collect()
         }
     }
 }
@@ -32,7 +32,7 @@ fn tree(value: Value<'_>) -> serde_json::Value {
 /// Whether a request has a valid signature of this secret key, at a time in seconds since 1970.
 #[must_use]
 pub fn is_signed_by(request: &Request, secret: [u8; 32], now_seconds: u64) -> bool {
-    let signature = Signature::of(request);
+    let signature = Signature::from_request(request);
     signature.signer(request, [secret.into()]).is_some()
         && signature.check_time(now_seconds).is_ok()
 }

@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 
 /// The maximum number of names and values in a request; the largest valid batch has about 1,300. A long poll keeps its
 /// parsed request in memory, and this bounds it to about the size of a connection's buffer.
-pub(super) const NODES_MAX: usize = 2_048;
+pub(super) const NAMES_AND_VALUES_MAX: usize = 2_048;
 
 pub(super) type Member<'a> = (Cow<'a, str>, Value<'a>);
 
@@ -69,7 +69,7 @@ impl<'a> Value<'a> {
                 (0, max) => format!("Must be >= 0 and <= {max}, if provided."),
                 (min, max) => format!("Must be between {min} and {max}, if provided."),
             };
-            Error::value(name, text, &rule)
+            Error::invalid_parameter_value(name, text, &rule)
         })
     }
 
@@ -81,7 +81,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    pub(super) fn texts(&self, name: &str) -> Result<Vec<&str>> {
+    pub(super) fn text_list(&self, name: &str) -> Result<Vec<&str>> {
         self.list(name)?.iter().filter_map(|item| item.as_text(name).transpose()).collect()
     }
 
@@ -113,8 +113,10 @@ impl<'a> DeserializeSeed<'a> for NodeCountingVisitor<'_> {
     type Value = Value<'a>;
 
     fn deserialize<D: de::Deserializer<'a>>(self, parser: D) -> Result<Value<'a>, D::Error> {
-        if self.0.replace(self.0.get() + 1) == NODES_MAX {
-            return Err(de::Error::custom(format_args!("more than {NODES_MAX} names and values")));
+        if self.0.replace(self.0.get() + 1) == NAMES_AND_VALUES_MAX {
+            return Err(de::Error::custom(format_args!(
+                "more than {NAMES_AND_VALUES_MAX} names and values"
+            )));
         }
         parser.deserialize_any(self)
     }

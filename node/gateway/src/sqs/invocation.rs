@@ -28,7 +28,7 @@ pub(super) enum ChangeOutcome<T> {
 }
 
 impl Invocation {
-    pub(super) fn of(call: &Call<'_>) -> Option<Self> {
+    pub(super) fn from_call(call: &Call<'_>) -> Option<Self> {
         // PHP's SDK spells the header differently.
         let spellings = ["amz-sdk-invocation-id", "aws-sdk-invocation-id"];
         let id = spellings.into_iter().find_map(|name| header(call.request, name))?;
@@ -63,17 +63,17 @@ pub(super) fn hash_to_call_id<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> 
 }
 
 /// The id by which the cluster deduplicates retries of a change to a queue.
-fn change_id(call: &Call<'_>) -> Option<CallId> {
+fn queue_change_call_id(call: &Call<'_>) -> Option<CallId> {
     let query = call.request.uri().query().unwrap_or_default();
     // Leave out the signature parameters: in a presigned URL they differ between attempts.
     let parameters = query.split('&').filter(|pair| !pair.starts_with("X-Amz-")).map(str::as_bytes);
-    let invocation = Invocation::of(call).filter(|_| call.caller.supports_call_ids())?;
+    let invocation = Invocation::from_call(call).filter(|_| call.caller.supports_call_ids())?;
     Some(invocation.entry_id(parameters.chain([&call.request.body()[..]])))
 }
 
 /// A handle on the queue that applies a change only once, however often this call is retried.
 pub(super) fn with_retry_deduplication(call: &Call<'_>, queue: Queue) -> Queue {
-    change_id(call).into_iter().fold(queue, Queue::once)
+    queue_change_call_id(call).into_iter().fold(queue, Queue::with_idempotency_key)
 }
 
 /// Interprets the result of a change that was made through a handle from [`with_retry_deduplication`].
@@ -107,12 +107,17 @@ pub(super) async fn ignore_refusal_if_already_applied(
     queue: &str,
     refusal: Error,
 ) -> Result<()> {
-    let id = change_id(call)
+    let id = queue_change_call_id(call)
         .filter(|_| !is_first_attempt(call) && refusal.kind.status().is_client_error());
     let Some(id) = id else { return Err(refusal) };
     // The revision precondition always fails, so nothing changes. The call only finds out whether the cluster has seen
     // the id, which is checked before the precondition.
-    let queue = call.caller.client.queue(queue).once(id).provided(Precondition::Revision(u64::MAX));
+    let queue = call
+        .caller
+        .client
+        .queue(queue)
+        .with_idempotency_key(id)
+        .provided(Precondition::Revision(u64::MAX));
     match queue.set(QueueSettings::default()).await {
         Err(QueueError::Refused { refusal: Refusal::Repeated { .. }, .. }) => Ok(()),
         Err(QueueError::Call(error)) if error.denied().is_none() => Err(error.into()),
@@ -121,5 +126,5 @@ pub(super) async fn ignore_refusal_if_already_applied(
 }
 
 fn is_first_attempt(call: &Call<'_>) -> bool {
-    Invocation::of(call).is_some_and(|invocation| invocation.is_first)
+    Invocation::from_call(call).is_some_and(|invocation| invocation.is_first)
 }

@@ -45,12 +45,12 @@ pub(crate) fn is_sqs_request(request: &Request) -> bool {
     protocol_of(request) == Protocol::Json
         || is_signed(request)
         || !request.uri().path().starts_with("/queues/")
-            && forms_of(request).into_iter().any(names_action)
+            && query_and_body(request).into_iter().any(names_action)
 }
 
 /// The user whom a request's access key names.
-pub(crate) fn signer(request: &Request) -> Option<String> {
-    Signature::of(request).access_key().strip_prefix(ACCESS_KEY_PREFIX).map(str::to_owned)
+pub(crate) fn signing_user_name(request: &Request) -> Option<String> {
+    Signature::from_request(request).access_key().strip_prefix(ACCESS_KEY_PREFIX).map(str::to_owned)
 }
 
 /// Answers an SQS request. If `admitted` is an error, responds with it in the format of the request's protocol.
@@ -97,7 +97,7 @@ fn prefers_json(request: &Request) -> bool {
     xml.into_iter().all(|xml| json > xml)
 }
 
-fn forms_of(request: &Request) -> [&[u8]; 2] {
+fn query_and_body(request: &Request) -> [&[u8]; 2] {
     [request.uri().query().unwrap_or_default().as_bytes(), request.body()]
 }
 
@@ -110,16 +110,16 @@ async fn serve(
     if !matches!(*request.method(), Method::GET | Method::POST) {
         return Err(Error::unsupported("Send actions with POST or GET."));
     }
-    let (began, signature) = (Instant::now(), Signature::of(request));
+    let (began, signature) = (Instant::now(), Signature::from_request(request));
     let caller = signature.authenticate(gateway, request).await?;
     let input = match protocol {
         Protocol::Json => Value::from_json(request.body())?,
-        Protocol::Query | Protocol::QueryWithJson => form::parse(&forms_of(request))?,
+        Protocol::Query | Protocol::QueryWithJson => form::parse(&query_and_body(request))?,
     };
     let action = match protocol {
         Protocol::Json => header(request, TARGET_HEADER).unwrap_or_default(),
         Protocol::Query | Protocol::QueryWithJson => input.text("Action")?.ok_or_else(|| {
-            Kind::MissingAction.because("The request must contain the parameter Action.")
+            Kind::MissingAction.with_message("The request must contain the parameter Action.")
         })?,
     };
     let action = action.strip_prefix("AmazonSQS.").unwrap_or(action);
@@ -148,7 +148,7 @@ async fn perform<'a>(call: &Call<'a>) -> Result<Output<'a>> {
         "PurgeQueue" => queues::purge(call).await,
         "GetQueueAttributes" => queues::attributes(call).await,
         "SetQueueAttributes" => queues::update(call, attributes::set).await,
-        "TagQueue" => queues::update(call, queues::tag).await,
+        "TagQueue" => queues::update(call, queues::tag_queue).await,
         "UntagQueue" => queues::update(call, queues::untag).await,
         "ListQueueTags" => queues::tags(call).await,
         "AddPermission" => queues::update(call, permissions::add).await,

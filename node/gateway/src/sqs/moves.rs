@@ -17,33 +17,35 @@ const MAX_RATE_FIELD: &str = "MaxNumberOfMessagesPerSecond";
 
 pub(super) async fn start<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let per_second = call.input.number(MAX_RATE_FIELD, 1..=500)?;
-    let source = &queue_of(call, "SourceArn").await?.description;
+    let source = &queue_from_arn_parameter(call, "SourceArn").await?.description;
     let mut to = None;
     if let Some(arn) = call.input.text("DestinationArn")?.filter(|arn| !arn.is_empty()) {
-        let other = &queue_of(call, "DestinationArn").await?.description;
+        let other = &queue_from_arn_parameter(call, "DestinationArn").await?.description;
         if other.info.name == source.info.name || other.settings.grouped != source.settings.grouped
         {
             let rule = "Must be another queue of the same type as the source.";
-            return Err(Error::value("DestinationArn", arn, rule));
+            return Err(Error::invalid_parameter_value("DestinationArn", arn, rule));
         }
         to = Some(other.info.name.clone());
     }
     let start = async |queue| {
         with_retry_deduplication(call, queue).redrive(to.as_deref(), per_second).await
     };
-    let id = match change_outcome(call, fence::change(call.caller, &source.info.name, start).await)?
-    {
+    let id = match change_outcome(
+        call,
+        fence::run_fenced_change(call.caller, &source.info.name, start).await,
+    )? {
         ChangeOutcome::Now(redrive) => redrive.id,
         ChangeOutcome::Earlier(id) => id,
     };
     let mut output = call.output();
-    output.text(TASK_HANDLE_FIELD, &handle(call, &source.info.name, id));
+    output.text(TASK_HANDLE_FIELD, &encode_task_handle(call, &source.info.name, id));
     Ok(output)
 }
 
 pub(super) async fn list<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let max = call.input.number("MaxResults", 1..=10)?.unwrap_or(1);
-    let source = &queue_of(call, "SourceArn").await?.description;
+    let source = &queue_from_arn_parameter(call, "SourceArn").await?.description;
     let (mut output, redrives) = (call.output(), source.redrives.iter().take(max as usize));
     output.list(["Results", "ListMessageMoveTasksResultEntry"], redrives, |output, redrive| {
         output.object(|output| write(call, output, source, redrive));
@@ -79,12 +81,12 @@ pub(super) async fn cancel<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     Ok(output)
 }
 
-async fn queue_of(call: &Call<'_>, parameter: &str) -> Result<Rc<CachedQueue>> {
+async fn queue_from_arn_parameter(call: &Call<'_>, parameter: &str) -> Result<Rc<CachedQueue>> {
     let name = queue_name_from_url_or_arn(call.input.required(parameter)?, ':');
     call.find(&name).await?.ok_or_else(|| Error::resource_not_found(parameter))
 }
 
-fn handle(call: &Call<'_>, source: &str, id: u64) -> String {
+fn encode_task_handle(call: &Call<'_>, source: &str, id: u64) -> String {
     call.token_codec(TASK_HANDLE_FIELD).encode_token(format!("{id} {source}"))
 }
 
@@ -92,7 +94,7 @@ fn write(call: &Call<'_>, output: &mut Output<'_>, queue: &Description, redrive:
     let source = &queue.info.name;
     let status = match redrive.state {
         RedriveState::Running => {
-            output.text(TASK_HANDLE_FIELD, &handle(call, source, redrive.id));
+            output.text(TASK_HANDLE_FIELD, &encode_task_handle(call, source, redrive.id));
             "RUNNING"
         }
         RedriveState::Completed => "COMPLETED",
@@ -104,7 +106,10 @@ fn write(call: &Call<'_>, output: &mut Output<'_>, queue: &Description, redrive:
     };
     output.text("Status", status);
     output.text("SourceArn", &call.arn(source));
-    output.optional("DestinationArn", redrive.to.as_ref().map(|to| call.arn(to)).as_deref());
+    output.write_optional_text(
+        "DestinationArn",
+        redrive.to.as_ref().map(|to| call.arn(to)).as_deref(),
+    );
     redrive.per_second.into_iter().for_each(|rate| output.literal(MAX_RATE_FIELD, rate));
     output.literal(MESSAGES_MOVED_FIELD, redrive.moved);
     output.literal("ApproximateNumberOfMessagesToMove", redrive.total);

@@ -95,7 +95,7 @@ impl TokenCodec {
             })
         };
         self.decode_token(sealed).and_then(parse).ok_or_else(|| {
-            Kind::ReceiptHandleIsInvalid.because(format!(
+            Kind::ReceiptHandleIsInvalid.with_message(format!(
                 "The input receipt handle \"{sealed:.512}\" is not a valid receipt handle."
             ))
         })
@@ -108,7 +108,7 @@ pub(super) fn check_id(parameter: &str, id: Option<&str>) -> Result<()> {
         |id: &str| (1..=128).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_graphic());
     let Some(id) = id.filter(|id| !is_valid(id)) else { return Ok(()) };
     let rule = "can only include alphanumeric and punctuation characters. 1 to 128 in length.";
-    Err(Error::value(parameter, id, &format!("{parameter} {rule}")))
+    Err(Error::invalid_parameter_value(parameter, id, &format!("{parameter} {rule}")))
 }
 
 #[cfg(test)]

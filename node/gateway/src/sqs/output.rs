@@ -49,7 +49,7 @@ impl<'a> Output<'a> {
         self.member(name, |output| output.string(value));
     }
 
-    pub(super) fn optional(&mut self, name: &str, value: Option<&str>) {
+    pub(super) fn write_optional_text(&mut self, name: &str, value: Option<&str>) {
         match value {
             Some(value) => self.text(name, value),
             None => self.envelope(&[self.comma(), "\"", name, "\":null"], &[]),
@@ -72,7 +72,7 @@ impl<'a> Output<'a> {
             (Protocol::QueryWithJson, "QueueUrls") => "queueUrls",
             _ => json,
         };
-        self.collection(json, ["[", "]"], items, |output, item| {
+        self.write_collection(json, ["[", "]"], items, |output, item| {
             output.write_json_or_xml(&[], &["<", xml, ">"]);
             write(output, item);
             output.write_json_or_xml(&[], &["</", xml, ">"]);
@@ -87,14 +87,14 @@ impl<'a> Output<'a> {
         mut write: impl FnMut(&mut Self, T),
     ) {
         if self.protocol == Protocol::QueryWithJson {
-            return self.collection(json, ["[", "]"], items, |output, (name, value)| {
+            return self.write_collection(json, ["[", "]"], items, |output, (name, value)| {
                 output.object(|output| {
                     output.text(key, name);
                     output.member("Value", |output| write(output, value));
                 });
             });
         }
-        self.collection(json, ["{", "}"], items, |output, (name, value)| {
+        self.write_collection(json, ["{", "}"], items, |output, (name, value)| {
             output.write_json_or_xml(&[], &["<", xml, "><", key, ">"]);
             output.string(name);
             output.write_json_or_xml(&[":"], &["</", key, "><Value>"]);
@@ -170,7 +170,7 @@ impl<'a> Output<'a> {
     }
 
     /// Writes a list or a map, or nothing if it has no items.
-    fn collection<T>(
+    fn write_collection<T>(
         &mut self,
         name: &str,
         [open, close]: [&str; 2],
@@ -186,7 +186,7 @@ impl<'a> Output<'a> {
             }
             self.write_json_or_xml(&[close], &[]);
         } else {
-            self.optional(name, None);
+            self.write_optional_text(name, None);
         }
     }
 

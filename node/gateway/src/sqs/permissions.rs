@@ -11,7 +11,7 @@ pub(super) fn add(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
     let (label, arn) = (call.input.required("Label")?, call.arn(&call.queue_name()?));
     if !is_valid_sqs_name(label) {
         let rule = "Must be 1 to 80 alphanumeric characters, hyphens or underscores.";
-        return Err(Error::value("Label", label, rule));
+        return Err(Error::invalid_parameter_value("Label", label, rule));
     }
     let accounts = one_or_many(call, "AWSAccountIds", |id| format!("arn:aws:iam::{id}:root"))?;
     let actions = one_or_many(call, "Actions", |action| format!("SQS:{action}"))?;
@@ -20,7 +20,7 @@ pub(super) fn add(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
         "Sid": label, "Effect": "Allow", "Principal": {"AWS": accounts}, "Action": actions, "Resource": arn,
     });
     if statements.iter().any(|statement| statement["Sid"] == label) {
-        return Err(Error::value("Label", label, "Already exists."));
+        return Err(Error::invalid_parameter_value("Label", label, "Already exists."));
     }
     statements.push(statement);
     policy.entry("Version").or_insert("2008-10-17".into());
@@ -32,14 +32,16 @@ pub(super) fn add(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
 pub(super) fn remove(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
     let (label, (policy, mut statements)) = (call.input.required("Label")?, take_policy(settings));
     let at = statements.iter().position(|statement| statement["Sid"] == label);
-    statements.remove(at.ok_or_else(|| Error::value("Label", label, "can't find label."))?);
+    statements.remove(
+        at.ok_or_else(|| Error::invalid_parameter_value("Label", label, "can't find label."))?,
+    );
     store_policy(settings, policy, statements);
     Ok(())
 }
 
 /// A list parameter as JSON. In a policy, a single item is written without brackets.
 fn one_or_many(call: &Call<'_>, parameter: &str, spell: fn(&str) -> String) -> Result<Value> {
-    match call.input.texts(parameter)?.as_slice() {
+    match call.input.text_list(parameter)?.as_slice() {
         [] => Err(Error::missing(parameter)),
         [one] => Ok(spell(one).into()),
         many => Ok(many.iter().copied().map(spell).collect()),

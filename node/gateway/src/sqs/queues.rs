@@ -42,7 +42,7 @@ pub(super) async fn create<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     // Validate the attributes, so that an invalid one is not reported as a conflict with the existing queue.
     attributes::set(call, &mut known.description.settings.clone())
         .or_else(|_| attributes::initial_settings(call).map(drop))?;
-    let refusal = Kind::QueueNameExists.because(format!(
+    let refusal = Kind::QueueNameExists.with_message(format!(
         "A queue already exists with the same name and a different value for attribute {different}"
     ));
     ignore_refusal_if_already_applied(call, name, refusal).await.map(|()| url_output(call, name))
@@ -55,7 +55,7 @@ fn check_name(name: &str, is_fifo: bool) -> Result<()> {
     }
     let rule = "Can only include alphanumeric characters, hyphens, or underscores. 1 to 80 in length. Must end in \
                 .fifo if, and only if, the attribute FifoQueue is true.";
-    Err(Error::value("QueueName", name, rule))
+    Err(Error::invalid_parameter_value("QueueName", name, rule))
 }
 
 /// Checks the target of the request's redrive policy, if it has one.
@@ -76,7 +76,7 @@ async fn check_dead_letter_queue(
         Some(_) => "The RedriveAllowPolicy of the dead-letter queue does not allow this source.",
         None => "Dead letter target does not exist.",
     };
-    Err(Error::value(REDRIVE_POLICY, policy, reason))
+    Err(Error::invalid_parameter_value(REDRIVE_POLICY, policy, reason))
 }
 
 /// Whether the queue `source` may name a queue with these settings as its dead-letter queue.
@@ -88,7 +88,7 @@ fn allows_source(target: &QueueSettings, source: &str) -> bool {
     let Some(policy) = policy else { return true };
     match policy.text("redrivePermission") {
         Ok(Some("denyAll")) => false,
-        Ok(Some("byQueue")) => policy.texts("sourceQueueArns").is_ok_and(|arns| {
+        Ok(Some("byQueue")) => policy.text_list("sourceQueueArns").is_ok_and(|arns| {
             arns.iter().any(|arn| queue_name_from_url_or_arn(arn, ':') == source)
         }),
         _ => true,
@@ -108,7 +108,7 @@ fn url_output<'a>(call: &Call<'a>, name: &str) -> Output<'a> {
 
 pub(super) async fn delete<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let delete = async |queue| with_retry_deduplication(call, queue).delete().await;
-    change_outcome(call, fence::change(call.caller, &call.queue_name()?, delete).await)?;
+    change_outcome(call, fence::run_fenced_change(call.caller, &call.queue_name()?, delete).await)?;
     Ok(call.empty_output())
 }
 
@@ -122,7 +122,8 @@ pub(super) async fn purge<'a>(call: &Call<'a>) -> Result<Output<'a>> {
 }
 
 pub(super) async fn attributes<'a>(call: &Call<'a>) -> Result<Output<'a>> {
-    let (known, names) = (call.describe().await?, call.input.texts("AttributeNames")?);
+    let (known, names) =
+        (call.read_queue_linearizably().await?, call.input.text_list("AttributeNames")?);
     let mut output = call.output();
     output.attributes(attributes::read(call, &known.description, &names)?);
     Ok(output)
@@ -154,7 +155,7 @@ async fn try_update(
         call,
         fence::fenced_queue(call.caller, &call.queue_name()?).await?,
     );
-    let known = call.describe().await?;
+    let known = call.read_queue_linearizably().await?;
     let mut settings = known.description.settings.clone();
     change(call, &mut settings)?;
     check_dead_letter_queue(call, queue.name(), &settings).await?;
@@ -169,7 +170,7 @@ async fn try_update(
     }
 }
 
-pub(super) fn tag(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
+pub(super) fn tag_queue(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
     call.input.map("Tags")?.first().ok_or_else(|| Error::missing("Tags"))?;
     add_tags(call, settings)
 }
@@ -199,14 +200,14 @@ fn add_tags(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
 }
 
 pub(super) fn untag(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
-    let keys = call.input.texts("TagKeys")?;
+    let keys = call.input.text_list("TagKeys")?;
     keys.first().ok_or_else(|| Error::missing("TagKeys"))?;
     keys.into_iter().for_each(|key| drop(settings.tags.remove(key)));
     Ok(())
 }
 
 pub(super) async fn tags<'a>(call: &Call<'a>) -> Result<Output<'a>> {
-    let (known, mut output) = (call.describe().await?, call.output());
+    let (known, mut output) = (call.read_queue_linearizably().await?, call.output());
     let tags = known.description.settings.tags.iter().map(|(key, value)| (&**key, &**value));
     output.map(["Tags", "Tag", "Key"], tags, Output::string);
     Ok(output)
@@ -214,16 +215,16 @@ pub(super) async fn tags<'a>(call: &Call<'a>) -> Result<Output<'a>> {
 
 pub(super) async fn list<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let prefix = call.input.text("QueueNamePrefix")?.unwrap_or_default();
-    page(call, "QueueUrls", prefix, &|_| true).await
+    list_queues_page(call, "QueueUrls", prefix, &|_| true).await
 }
 
 pub(super) async fn list_sources<'a>(call: &Call<'a>) -> Result<Output<'a>> {
-    let target = Some(call.describe().await?.description.info.name.clone());
-    page(call, "queueUrls", "", &|queue| queue.retention.dead_letter == target).await
+    let target = Some(call.read_queue_linearizably().await?.description.info.name.clone());
+    list_queues_page(call, "queueUrls", "", &|queue| queue.retention.dead_letter == target).await
 }
 
 /// A page of the wanted queues whose names begin with `prefix`. Its continuation token holds the last name.
-async fn page<'a>(
+async fn list_queues_page<'a>(
     call: &Call<'a>,
     member: &str,
     prefix: &str,
@@ -234,7 +235,11 @@ async fn page<'a>(
     let mut after = match call.input.text("NextToken")? {
         None | Some("") => name_just_before(prefix),
         Some(token) => Some(seal.decode_token(token).ok_or_else(|| {
-            Error::value("NextToken", token, "Must be the token of an earlier answer.")
+            Error::invalid_parameter_value(
+                "NextToken",
+                token,
+                "Must be the token of an earlier answer.",
+            )
         })?),
     };
     let (reader, mut names) = (call.caller.client.reader(ReadFrom::Leader), Vec::new());

@@ -1,6 +1,6 @@
 //! `ReceiveMessage`: long-polls for messages, leases them, and returns each with the requested attributes.
 
-use super::attributes::{VISIBILITY, WAIT};
+use super::attributes::{RECEIVE_WAIT_SECONDS, VISIBILITY_TIMEOUT};
 use super::call::Call;
 use super::content::{self, Attribute, DEDUPLICATION_HEADER, Digest, TRACE_HEADER};
 use super::error::Result;
@@ -19,7 +19,7 @@ use std::time::Duration;
 const ENCODING_ATTRIBUTE: &str = "posthaste.encoding";
 
 /// Writes received messages with the attributes that the request asked for.
-struct Format<'a> {
+struct MessageFormatter<'a> {
     call: &'a Call<'a>,
     queue: &'a Description,
     seal: TokenCodec,
@@ -30,18 +30,20 @@ struct Format<'a> {
 
 pub(super) async fn receive<'a>(call: &Call<'a>, queue: &Description) -> Result<Output<'a>> {
     let (input, settings) = (call.input, &queue.settings);
-    let visibility = input.number("VisibilityTimeout", VISIBILITY.range())?;
-    let visibility = u64::from(visibility.unwrap_or(VISIBILITY.of(settings)));
-    let wait = input.number("WaitTimeSeconds", WAIT.range())?.unwrap_or(WAIT.of(settings));
+    let visibility = input.number("VisibilityTimeout", VISIBILITY_TIMEOUT.range())?;
+    let visibility = u64::from(visibility.unwrap_or(VISIBILITY_TIMEOUT.value_in(settings)));
+    let wait = input
+        .number("WaitTimeSeconds", RECEIVE_WAIT_SECONDS.range())?
+        .unwrap_or(RECEIVE_WAIT_SECONDS.value_in(settings));
     let attempt_id = input.text("ReceiveRequestAttemptId")?;
     check_id("ReceiveRequestAttemptId", attempt_id)?;
     let attempt_id = attempt_id.filter(|_| settings.grouped && call.caller.supports_call_ids());
-    let mut system_names = input.texts("MessageSystemAttributeNames")?;
-    system_names.extend(input.texts("AttributeNames")?);
+    let mut system_names = input.text_list("MessageSystemAttributeNames")?;
+    system_names.extend(input.text_list("AttributeNames")?);
     let (seal, patterns) =
-        (call.token_codec(&queue.info.name), input.texts("MessageAttributeNames")?);
+        (call.token_codec(&queue.info.name), input.text_list("MessageAttributeNames")?);
     let lease_millis = (visibility * 1_000).max(1);
-    let format = Format { call, queue, seal, lease_millis, system_names, patterns };
+    let format = MessageFormatter { call, queue, seal, lease_millis, system_names, patterns };
     let receive = Receive {
         queue: &queue.info.name,
         precondition: Precondition::Revision(queue.revision),
@@ -57,7 +59,7 @@ pub(super) async fn receive<'a>(call: &Call<'a>, queue: &Description) -> Result<
         // even the shortest lease ends. If the release fails, the lease has ended anyway.
         let release = Settlement::Release { delay_millis: 0 };
         let _ = settle(&call.caller.client.queue(receive.queue), &messages, release).await;
-        leases.keep();
+        leases.cancel_release_on_drop();
     } else {
         output.leases = leases;
     }
@@ -67,7 +69,7 @@ pub(super) async fn receive<'a>(call: &Call<'a>, queue: &Description) -> Result<
     Ok(output)
 }
 
-impl Format<'_> {
+impl MessageFormatter<'_> {
     fn write(&self, output: &mut Output<'_>, received: &Received) {
         let message = &received.delivery.message;
         let mut attributes = Vec::new();
@@ -87,8 +89,8 @@ impl Format<'_> {
         output.text("MD5OfBody", Digest::of_body(&body).as_str());
         output.text("Body", &body);
         output.attributes(self.system_attributes(received));
-        let digest = Digest::of_attributes(&attributes);
-        output.optional("MD5OfMessageAttributes", digest.as_ref().map(Digest::as_str));
+        let digest = Digest::from_attributes(&attributes);
+        output.write_optional_text("MD5OfMessageAttributes", digest.as_ref().map(Digest::as_str));
         let named = attributes.iter().map(|attribute| (attribute.name, attribute));
         output.map(
             ["MessageAttributes", "MessageAttribute", "Name"],

@@ -1,6 +1,6 @@
 //! `SendMessage` and `SendMessageBatch`: the valid entries go into the log as one operation.
 
-use super::attributes::{self, DELAY, MESSAGE_SIZE};
+use super::attributes::{self, DELAY_SECONDS_ATTRIBUTE, MAX_MESSAGE_SIZE_ATTRIBUTE};
 use super::call::{Call, Entry};
 use super::content::{Attribute, DEDUPLICATION_HEADER, Digest, TRACE_HEADER, check_characters};
 use super::error::{Error, Kind, Result};
@@ -19,11 +19,11 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 const DEDUPLICATION_WINDOW_MILLIS: u64 = 5 * 60 * 1_000;
 /// A longer `X-Amzn-Trace-Id` is ignored, since each message of a batch would repeat it.
 const TRACE_BYTES_MAX: usize = 1_024;
-const WRONG_QUEUE_TYPE: &str =
+const WRONG_QUEUE_TYPE_MESSAGE: &str =
     "The request include parameter that is not valid for this queue type.";
 
 /// The rules for validating and deduplicating sends, derived from the queue's settings.
-struct Rules {
+struct SendRules {
     is_fifo: bool,
     deduplicates_by_content: bool,
     deduplicates_by_group: bool,
@@ -38,27 +38,29 @@ struct Digests {
 }
 
 pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Output<'a>> {
-    let (rules, entries) = (Rules::of(&queue.settings), call.entries()?);
-    let invocation = Invocation::of(call);
+    let (rules, entries) = (SendRules::from_settings(&queue.settings), call.entries()?);
+    let invocation = Invocation::from_call(call);
     let (mut messages, mut valid, mut checked, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
     for entry in &entries {
         rules.require_fifo_ids(call, entry.input)?;
-        checked.push(rules.content(entry.input, &mut bytes).and_then(|(mut message, digests)| {
-            let options = rules.options(entry.input, &mut message)?;
-            let delay = entry.input.text("DelaySeconds")?.unwrap_or_default();
-            let group = options.group.as_deref().unwrap_or_default();
-            let names = [&queue.info.name, entry.id, group, delay];
-            message.id = invocation.map(|invocation| invocation.message_id(names, &message));
-            // Add the trace header after the message id is computed: tracers and load balancers give each attempt a
-            // different header.
-            add_trace_header(call, &mut message);
-            valid.push((entry, message.id));
-            messages.push((message, options));
-            Ok(digests)
-        }));
+        checked.push(rules.parse_content(entry.input, &mut bytes).and_then(
+            |(mut message, digests)| {
+                let options = rules.parse_send_options(entry.input, &mut message)?;
+                let delay = entry.input.text("DelaySeconds")?.unwrap_or_default();
+                let group = options.group.as_deref().unwrap_or_default();
+                let names = [&queue.info.name, entry.id, group, delay];
+                message.id = invocation.map(|invocation| invocation.message_id(names, &message));
+                // Add the trace header after the message id is computed: tracers and load balancers give each attempt a
+                // different header.
+                add_trace_header(call, &mut message);
+                valid.push((entry, message.id));
+                messages.push((message, options));
+                Ok(digests)
+            },
+        ));
     }
     if call.is_batch() && bytes > BATCH_BYTES_MAX {
-        return Err(Kind::BatchRequestTooLong.because(format!(
+        return Err(Kind::BatchRequestTooLong.with_message(format!(
             "Batch requests cannot be longer than {BATCH_BYTES_MAX} bytes. You have sent {bytes} bytes."
         )));
     }
@@ -88,11 +90,12 @@ async fn store_under_fresh_ids(
     entries: &[(&Entry<'_>, Option<MessageId>)],
     accepted: &mut [Accepted],
 ) -> Result<()> {
-    let (rules, mut messages, mut places) = (Rules::of(&queue.settings), Vec::new(), Vec::new());
+    let (rules, mut messages, mut places) =
+        (SendRules::from_settings(&queue.settings), Vec::new(), Vec::new());
     for ((entry, id), place) in entries.iter().zip(accepted) {
         if place.sent.duplicate && Some(place.id) == *id {
-            let (mut message, _) = rules.content(entry.input, &mut 0)?;
-            let options = rules.options(entry.input, &mut message)?;
+            let (mut message, _) = rules.parse_content(entry.input, &mut 0)?;
+            let options = rules.parse_send_options(entry.input, &mut message)?;
             add_trace_header(call, &mut message);
             messages.push((message, options));
             places.push(place);
@@ -117,15 +120,15 @@ fn add_trace_header(call: &Call<'_>, message: &mut NewMessage) {
     }
 }
 
-impl Rules {
-    fn of(settings: &QueueSettings) -> Self {
+impl SendRules {
+    fn from_settings(settings: &QueueSettings) -> Self {
         let is = |name, value| settings.attributes.get(name).is_some_and(|set| set == value);
         Self {
             is_fifo: settings.grouped,
             deduplicates_by_content: is(attributes::CONTENT_DEDUPLICATION, "true"),
             deduplicates_by_group: is(attributes::DEDUPLICATION_SCOPE, "messageGroup"),
-            delay_seconds: DELAY.of(settings),
-            bytes_max: MESSAGE_SIZE.of(settings) as usize,
+            delay_seconds: DELAY_SECONDS_ATTRIBUTE.value_in(settings),
+            bytes_max: MAX_MESSAGE_SIZE_ATTRIBUTE.value_in(settings) as usize,
         }
     }
 
@@ -147,7 +150,11 @@ impl Rules {
     }
 
     /// Reads the body and the attributes, and adds their size to `batch_bytes`.
-    fn content(&self, input: &Value<'_>, batch_bytes: &mut usize) -> Result<(NewMessage, Digests)> {
+    fn parse_content(
+        &self,
+        input: &Value<'_>,
+        batch_bytes: &mut usize,
+    ) -> Result<(NewMessage, Digests)> {
         let body = input.required("MessageBody")?;
         let attributes = Attribute::from_input(input.map("MessageAttributes")?)?;
         let bytes = body.len() + attributes.iter().map(Attribute::bytes).sum::<usize>();
@@ -165,34 +172,46 @@ impl Rules {
         for Attribute { name, kind, text, .. } in &system_attributes {
             if (*name, *kind) != ("AWSTraceHeader", "String") {
                 let rule = "The only system attribute is AWSTraceHeader, of the type String.";
-                return Err(Error::value("MessageSystemAttributes", name, rule));
+                return Err(Error::invalid_parameter_value("MessageSystemAttributes", name, rule));
             }
             message = message.header(TRACE_HEADER, *text);
         }
         let digests = Digests {
             body: Digest::of_body(body),
-            attributes: Digest::of_attributes(&attributes),
-            system_attributes: Digest::of_attributes(&system_attributes),
+            attributes: Digest::from_attributes(&attributes),
+            system_attributes: Digest::from_attributes(&system_attributes),
         };
         Ok((message, digests))
     }
 
     /// Reads the delay and the ids, and adds the headers from which receivers get the ids back.
-    fn options(&self, input: &Value<'_>, message: &mut NewMessage) -> Result<SendOptions> {
+    fn parse_send_options(
+        &self,
+        input: &Value<'_>,
+        message: &mut NewMessage,
+    ) -> Result<SendOptions> {
         let (group, id) = (input.text("MessageGroupId")?, input.text("MessageDeduplicationId")?);
         check_id("MessageGroupId", group)?;
         check_id("MessageDeduplicationId", id)?;
-        let delay = input.number("DelaySeconds", DELAY.range())?;
+        let delay = input.number("DelaySeconds", DELAY_SECONDS_ATTRIBUTE.range())?;
         let delayed = |seconds| SendOptions::default().delayed(u64::from(seconds) * 1_000);
         let Some(group) = group.filter(|_| self.is_fifo) else {
             if let Some(id) = id {
-                return Err(Error::value("MessageDeduplicationId", id, WRONG_QUEUE_TYPE));
+                return Err(Error::invalid_parameter_value(
+                    "MessageDeduplicationId",
+                    id,
+                    WRONG_QUEUE_TYPE_MESSAGE,
+                ));
             }
             message.headers.extend(group.map(Message::group_header));
             return Ok(delayed(delay.unwrap_or(self.delay_seconds)));
         };
         if let Some(delay @ 1..) = delay {
-            return Err(Error::value("DelaySeconds", &delay.to_string(), WRONG_QUEUE_TYPE));
+            return Err(Error::invalid_parameter_value(
+                "DelaySeconds",
+                &delay.to_string(),
+                WRONG_QUEUE_TYPE_MESSAGE,
+            ));
         }
         let id = id.map_or_else(|| hex::encode(digest(&SHA256, &message.body)), str::to_owned);
         // No id contains a space, so the joined key is unambiguous.
@@ -205,8 +224,12 @@ impl Rules {
         let Digests { body, attributes, system_attributes: system } = digests;
         output.text("MessageId", &uuid::Uuid::from_bytes(accepted.id.0).to_string());
         output.text("MD5OfMessageBody", body.as_str());
-        output.optional("MD5OfMessageAttributes", attributes.as_ref().map(Digest::as_str));
-        output.optional("MD5OfMessageSystemAttributes", system.as_ref().map(Digest::as_str));
+        output
+            .write_optional_text("MD5OfMessageAttributes", attributes.as_ref().map(Digest::as_str));
+        output.write_optional_text(
+            "MD5OfMessageSystemAttributes",
+            system.as_ref().map(Digest::as_str),
+        );
         if self.is_fifo {
             output.text("SequenceNumber", &sequence_number(accepted.sent.receipt.position));
         }

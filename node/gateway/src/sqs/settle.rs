@@ -1,6 +1,6 @@
 //! `DeleteMessage`, `ChangeMessageVisibility` and their batches: the valid entries are settled in one operation.
 
-use super::attributes::VISIBILITY;
+use super::attributes::VISIBILITY_TIMEOUT;
 use super::call::{Call, Entry};
 use super::error::{Error, Result};
 use super::invocation::Invocation;
@@ -19,22 +19,22 @@ pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<O
             if is_delete { Settlement::Acknowledge } else { parse_visibility_change(entry)? };
         let receipt = seal.decode_receipt(handle)?;
         check_total_visibility_timeout(receipt, settlement, now_millis)?;
-        deliveries.push((receipt.handle, accepting_stale_handles(call, settlement)));
+        deliveries.push((receipt.handle, to_stale_tolerant_settlement(call, settlement)));
         Ok(handle)
     };
     let checked: Vec<Result<&str>> = entries.iter().map(check).collect();
     let mut settled = match deliveries.is_empty() {
         true => call.check_revision_is_current(queue).await.map(|()| Vec::new())?.into_iter(),
-        false => {
-            match Invocation::of(call).filter(|_| !is_delete && call.caller.supports_call_ids()) {
-                Some(invocation) => {
-                    Box::pin(change_visibility_idempotently(call, queue, invocation, deliveries))
-                        .await?
-                }
-                None => call.queue_at_revision(queue).settle(&deliveries).await?,
+        false => match Invocation::from_call(call)
+            .filter(|_| !is_delete && call.caller.supports_call_ids())
+        {
+            Some(invocation) => {
+                Box::pin(change_visibility_idempotently(call, queue, invocation, deliveries))
+                    .await?
             }
-            .into_iter()
+            None => call.queue_at_revision(queue).settle(&deliveries).await?,
         }
+        .into_iter(),
     };
     let mut judge = |handle| {
         let reason = match settled.next().expect("one for each delivery") {
@@ -44,7 +44,7 @@ pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<O
             }
             Settled::Done | Settled::Expired | Settled::Gone => return Ok(()),
         };
-        Err(Error::value("ReceiptHandle", handle, reason))
+        Err(Error::invalid_parameter_value("ReceiptHandle", handle, reason))
     };
     let mut results: Vec<_> = checked.into_iter().map(|it| it.and_then(&mut judge)).collect();
     if call.is_batch() {
@@ -55,7 +55,7 @@ pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<O
 
 /// Converts a settlement to one that accepts outdated handles. On Amazon's standard queues, all of a message's earlier
 /// receipt handles stay valid, even after it is received again.
-fn accepting_stale_handles(call: &Call<'_>, settlement: Settlement) -> Settlement {
+fn to_stale_tolerant_settlement(call: &Call<'_>, settlement: Settlement) -> Settlement {
     match settlement {
         _ if !call.caller.supports_call_ids() => settlement,
         Settlement::Acknowledge => Settlement::Remove,
@@ -75,7 +75,7 @@ async fn change_visibility_idempotently(
     let start = |delivery: (Handle, Settlement)| {
         let millis = if let Settlement::Hide { millis } = delivery.1 { millis } else { 0 };
         let id = invocation.entry_id([delivery.0.to_string().as_bytes(), &millis.to_le_bytes()]);
-        let queue = call.queue_at_revision(queue).once(id);
+        let queue = call.queue_at_revision(queue).with_idempotency_key(id);
         // Spawn the calls concurrently, so that all entries are batched into one request to the leader.
         tokio::task::spawn_local(async move { queue.settle(&[delivery]).await })
     };
@@ -100,17 +100,17 @@ fn check_total_visibility_timeout(
     else {
         return Ok(());
     };
-    let (seconds, max) = (lease_millis / 1_000, *VISIBILITY.range().end());
+    let (seconds, max) = (lease_millis / 1_000, *VISIBILITY_TIMEOUT.range().end());
     if now_millis.saturating_sub(received_millis) / 1_000 + seconds <= max.into() {
         return Ok(());
     }
     let reason =
         format!("Total VisibilityTimeout for the message is beyond the limit [{max} seconds]");
-    Err(Error::value("VisibilityTimeout", &seconds.to_string(), &reason))
+    Err(Error::invalid_parameter_value("VisibilityTimeout", &seconds.to_string(), &reason))
 }
 
 fn parse_visibility_change(entry: &Entry<'_>) -> Result<Settlement> {
-    match entry.input.number("VisibilityTimeout", VISIBILITY.range())? {
+    match entry.input.number("VisibilityTimeout", VISIBILITY_TIMEOUT.range())? {
         None => Err(Error::missing("VisibilityTimeout")),
         Some(0) => Ok(Settlement::Release { delay_millis: 0 }),
         Some(seconds) => Ok(Settlement::Extend { lease_millis: u64::from(seconds) * 1_000 }),

@@ -45,7 +45,7 @@ pub(super) struct Signature<'a> {
 }
 
 impl<'a> Signature<'a> {
-    pub(super) fn of(request: &'a Request) -> Self {
+    pub(super) fn from_request(request: &'a Request) -> Self {
         let mut signature = Self::default();
         let authorization = header(request, AUTHORIZATION);
         if let Some(parts) = authorization.and_then(|value| value.strip_prefix(ALGORITHM)) {
@@ -115,10 +115,10 @@ impl<'a> Signature<'a> {
         caller.map_err(|rejection| match (rejection.status, user) {
             (StatusCode::UNAUTHORIZED, Some(_)) => self.signature_mismatch_error(request),
             (StatusCode::UNAUTHORIZED, None) if self.credential.is_empty() => {
-                Kind::MissingAuthenticationTokenException.because(rejection.reason)
+                Kind::MissingAuthenticationTokenException.with_message(rejection.reason)
             }
             (StatusCode::UNAUTHORIZED, None) => {
-                Kind::UnrecognizedClientException.because(rejection.reason)
+                Kind::UnrecognizedClientException.with_message(rejection.reason)
             }
             _ => rejection.into(),
         })
@@ -160,7 +160,7 @@ impl<'a> Signature<'a> {
         {
             return Ok(());
         }
-        Err(Kind::RequestExpired.because(format!(
+        Err(Kind::RequestExpired.with_message(format!(
             "Signature expired: X-Amz-Date or Date is '{:.32}', and must be from {first} to {last}. Check the clocks, and sign again.",
             self.time
         )))

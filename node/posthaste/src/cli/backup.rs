@@ -4,7 +4,7 @@
 //! complete. Next: `client::backup` for the download, `posthasted restore` for restoring.
 
 use super::inspect::print_counts;
-use super::output::{Printer, time};
+use super::output::{Printer, format_timestamp};
 use super::{Failure, Outcome};
 use bytes::Bytes;
 use clap::Args;
@@ -54,7 +54,7 @@ pub(super) async fn backup(client: &Client, args: &BackupArgs, printer: Printer)
     File::open(parent.unwrap_or(Path::new(".")))?.sync_all()?;
     let bytes = fs::metadata(&args.file)?.len();
     let Header { cluster, node, meta, .. } = &header;
-    let (last, at, file) = (meta.last.index, time(meta.stamp), args.file.display());
+    let (last, at, file) = (meta.last.index, format_timestamp(meta.stamp), args.file.display());
     let value = json!({
         "file": file.to_string(), "bytes": bytes, "cluster": cluster.to_string(), "node": node.0,
         "index": last.0, "term": meta.last.term.0, "log_time": at,
@@ -64,7 +64,7 @@ pub(super) async fn backup(client: &Client, args: &BackupArgs, printer: Printer)
          it with `posthaste backup --verify {}`",
         quoted(&args.file)
     );
-    Ok(printer.line(&value, &text)?)
+    Ok(printer.print_result(&value, &text)?)
 }
 
 /// Writes the backup to standard output. Output cannot be undone, so the next member is tried only if nothing was
@@ -123,7 +123,7 @@ async fn download_from_any_node(
             Err(BackupError::Write(error)) => return Err(unwritable(error)),
             Err(error) => {
                 let error = error.to_string();
-                printer.note(
+                printer.print_note(
                     &json!({"node": node.0, "failed": error}),
                     &format!("not from {node}: {error}"),
                 );
@@ -146,7 +146,7 @@ async fn pull(
     write: impl FnMut(&[u8]) -> io::Result<()>,
     printer: Printer,
 ) -> Result<Header, BackupError> {
-    let bar = printer.bar(None);
+    let bar = printer.progress_bar(None);
     let pulled = client.backup(node, write, |progress| show_progress(&bar, node, progress)).await;
     bar.finish_and_clear();
     pulled
@@ -172,7 +172,7 @@ fn show_progress(bar: &ProgressBar, node: NodeId, progress: BackupProgress) {
 pub(super) fn verify(args: &BackupArgs, printer: Printer) -> Outcome {
     let shown = args.file.display();
     let unreadable = |error| Failure::Backup(format!("cannot read {shown}: {error}"));
-    let bar = printer.bar(None);
+    let bar = printer.progress_bar(None);
     let mut file: Box<dyn Read> = if args.file == Path::new(STDIO_PATH) {
         bar.set_style(ProgressStyle::with_template("{spinner} {bytes}").expect("valid"));
         Box::new(io::stdin().lock())
@@ -197,7 +197,7 @@ fn print(contents: &Contents, printer: Printer) -> Outcome {
     let Contents { header, queues, messages, sessions, records, record_bytes, file_bytes } =
         contents;
     let Header { cluster, node, meta, .. } = header;
-    let (index, term, at) = (meta.last.index, meta.last.term, time(meta.stamp));
+    let (index, term, at) = (meta.last.index, meta.last.term, format_timestamp(meta.stamp));
     let members = meta.membership.1.members().iter();
     let members: Vec<String> = members.map(|it| format!("{} at {}", it.node, it.address)).collect();
     let value = json!({
@@ -213,6 +213,6 @@ fn print(contents: &Contents, printer: Printer) -> Outcome {
         members.join(", "),
         queues.len()
     );
-    printer.line(&value, &text)?;
+    printer.print_result(&value, &text)?;
     print_counts(queues, printer)
 }

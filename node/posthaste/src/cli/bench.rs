@@ -36,7 +36,7 @@ pub(super) enum BenchCommand {
 #[derive(Args, Debug)]
 pub(super) struct SendBench {
     #[command(flatten)]
-    load: Load,
+    load: LoadArgs,
     /// Bytes in each body
     #[arg(long, default_value_t = 256)]
     payload: usize,
@@ -45,11 +45,11 @@ pub(super) struct SendBench {
 #[derive(Args, Debug)]
 pub(super) struct ReceiveBench {
     #[command(flatten)]
-    load: Load,
+    load: LoadArgs,
 }
 
 #[derive(Args, Clone, Debug)]
-struct Load {
+struct LoadArgs {
     /// Total number of messages
     #[arg(long, default_value_t = 100_000)]
     messages: usize,
@@ -67,8 +67,8 @@ struct Load {
     prefix: String,
 }
 
-impl Load {
-    fn queue(&self, number: usize) -> String {
+impl LoadArgs {
+    fn queue_name(&self, number: usize) -> String {
         format!("{}-{}", self.prefix, number % usize::from(self.queues))
     }
 
@@ -201,11 +201,11 @@ pub(super) async fn run(shared: &GlobalArgs, command: BenchCommand, printer: Pri
 }
 
 /// Reports what the benchmark leaves behind: its queues, and sent messages for `bench receive`.
-fn report_remaining_queues_and_messages(load: &Load, messages: u64, printer: Printer) {
+fn report_remaining_queues_and_messages(load: &LoadArgs, messages: u64, printer: Printer) {
     if printer.is_json() {
         return;
     }
-    let Load { prefix, queues, .. } = load;
+    let LoadArgs { prefix, queues, .. } = load;
     let names = match queues - 1 {
         0 => format!("queue {prefix}-0"),
         last => format!("queues {prefix}-0 to {prefix}-{last}"),
@@ -217,7 +217,7 @@ fn report_remaining_queues_and_messages(load: &Load, messages: u64, printer: Pri
             "what stays: {messages} messages in {names}; `posthaste bench receive` or `posthaste purge` removes them"
         )
     };
-    printer.note(&Value::Null, &text);
+    printer.print_note(&Value::Null, &text);
 }
 
 /// Runs one task for each connection, all starting at the same moment.
@@ -243,7 +243,7 @@ async fn measure<F: Future<Output = BenchStats> + Send + 'static>(
 
 fn print_report(
     op: &'static str,
-    load: &Load,
+    load: &LoadArgs,
     tally: BenchStats,
     elapsed: Duration,
     printer: Printer,
@@ -268,7 +268,7 @@ fn print_report(
 
 async fn send(
     client: Client,
-    load: Load,
+    load: LoadArgs,
     count: usize,
     payload: usize,
     bar: ProgressBar,
@@ -276,7 +276,7 @@ async fn send(
     let mut tally = BenchStats { payload_bytes: payload, ..BenchStats::new() };
     let body: Vec<u8> = (0..payload).map(|at| b'a' + (at % 26) as u8).collect();
     let queues: Vec<_> =
-        (0..usize::from(load.queues)).map(|at| client.queue(load.queue(at))).collect();
+        (0..usize::from(load.queues)).map(|at| client.queue(load.queue_name(at))).collect();
     let mut pending: VecDeque<(Instant, Pending<Sent>)> = VecDeque::new();
     for number in 0..count {
         if pending.len() >= usize::from(load.window) {
@@ -313,8 +313,8 @@ async fn await_oldest_send(
 }
 
 /// Checks that enough messages are available for the receive benchmark.
-async fn check_enough_messages(client: &Client, load: &Load) -> Outcome {
-    let wanted: Vec<String> = (0..usize::from(load.queues)).map(|at| load.queue(at)).collect();
+async fn check_enough_messages(client: &Client, load: &LoadArgs) -> Outcome {
+    let wanted: Vec<String> = (0..usize::from(load.queues)).map(|at| load.queue_name(at)).collect();
     let queues = client.list().await?;
     let there: u64 = queues
         .iter()
@@ -333,7 +333,7 @@ async fn check_enough_messages(client: &Client, load: &Load) -> Outcome {
 
 async fn receive(
     client: Client,
-    load: Load,
+    load: LoadArgs,
     at: usize,
     count: usize,
     bar: ProgressBar,
@@ -343,7 +343,7 @@ async fn receive(
     let (mut received, mut turn, mut empty_turns) = (0, at, 0);
     let mut unacked: Option<(String, Vec<Handle>, Instant)> = None;
     while !tally.is_stuck && received < count || unacked.is_some() {
-        let queue = load.queue(turn);
+        let queue = load.queue_name(turn);
         turn += 1;
         let options =
             ReceiveOptions { max: window.min(count - received).max(1), ..Default::default() };
@@ -420,7 +420,7 @@ mod tests {
     #[test]
     fn the_shares_of_all_connections_are_all_messages() {
         let load =
-            Load { messages: 10, connections: 4, window: 1, queues: 1, prefix: String::new() };
+            LoadArgs { messages: 10, connections: 4, window: 1, queues: 1, prefix: String::new() };
         let shares: Vec<usize> = (0..4).map(|at| load.messages_for_connection(at)).collect();
         assert_eq!(shares, [3, 3, 2, 2]);
     }

@@ -8,17 +8,21 @@ use super::inspect::wait_for_connections;
 use super::output::Printer;
 use client::Client;
 use node::cli::doctor::Urgency::Now;
-use node::cli::doctor::{Examination, Finding, PATIENCE, of_queue, unseen};
+use node::cli::doctor::{
+    Examination, Finding, HEALTHY_RESPONSE_TIME_MAX, dead_letter_finding, query_failed_finding,
+};
 use node::cli::escape::Escaped;
 use serde_json::json;
 use std::time::UNIX_EPOCH;
 
 pub(super) async fn doctor(client: &Client, printer: Printer) -> Outcome {
-    let client = &client.with_timeout(client.extend_timeout_for_latency(PATIENCE));
+    let client = &client.with_timeout(client.extend_timeout_for_latency(HEALTHY_RESPONSE_TIME_MAX));
     let mut found = collect_findings(client).await;
     found.sort_by_key(|finding| finding.urgency);
     if found.is_empty() {
-        return Ok(printer.line(&json!({"findings": 0}), "nothing is wrong with this cluster")?);
+        return Ok(
+            printer.print_result(&json!({"findings": 0}), "nothing is wrong with this cluster")?
+        );
     }
     let rows = found.iter().map(|Finding { urgency, what, remedy }| {
         let object = json!({"urgency": urgency.name(), "finding": what, "remedy": remedy});
@@ -41,9 +45,13 @@ async fn collect_findings(client: &Client) -> Vec<Finding> {
     let mut found = [examination.of_failures(), examination.of_answers(now_millis)].concat();
     match queues {
         Ok(queues) => found.extend(queues.iter().filter_map(|it| {
-            of_queue(&it.name, it.retention.dead_letter.as_deref(), it.dead_lettered_total)
+            dead_letter_finding(
+                &it.name,
+                it.retention.dead_letter.as_deref(),
+                it.dead_lettered_total,
+            )
         })),
-        Err(error) => found.push(unseen("the queues", &error)),
+        Err(error) => found.push(query_failed_finding("the queues", &error)),
     }
     found
 }

@@ -36,7 +36,7 @@ pub(super) struct Lines<R> {
 }
 
 impl<R: BufRead> Lines<R> {
-    pub(super) fn of(input: R) -> Self {
+    pub(super) fn new(input: R) -> Self {
         Self { input, is_first: true }
     }
 
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     fn lines(input: &[u8]) -> Vec<String> {
-        Lines::of(input).map(|line| String::from_utf8(line.unwrap()).unwrap()).collect()
+        Lines::new(input).map(|line| String::from_utf8(line.unwrap()).unwrap()).collect()
     }
 
     fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
@@ -120,7 +120,7 @@ mod tests {
             .iter()
             .flat_map(|text| encodings.map(|to_bytes| (text, to_bytes)))
         {
-            let error = Lines::of(utf16(text, to_bytes).as_slice()).next().unwrap().unwrap_err();
+            let error = Lines::new(utf16(text, to_bytes).as_slice()).next().unwrap().unwrap_err();
             assert!(error.to_string().contains("UTF-16"), "{text:?}: {error}");
         }
     }
@@ -136,8 +136,9 @@ mod tests {
     #[test]
     fn a_line_without_end_is_read_as_far_as_it_can_be_refused() {
         let endless = io::repeat(b'x').take(2 * READ_BYTES_MAX).chain(&b"\nnext"[..]);
-        let lens: Vec<u64> =
-            Lines::of(io::BufReader::new(endless)).map(|line| line.unwrap().len() as u64).collect();
+        let lens: Vec<u64> = Lines::new(io::BufReader::new(endless))
+            .map(|line| line.unwrap().len() as u64)
+            .collect();
         assert_eq!(lens, [READ_BYTES_MAX, 4]);
     }
 }

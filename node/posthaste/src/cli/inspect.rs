@@ -2,7 +2,7 @@
 //! Next: `status` for the details of one node.
 
 use super::metadata::{Metadata, MetadataText};
-use super::output::{Printer, message_json, time};
+use super::output::{Printer, format_timestamp, message_json};
 use super::values::{escape, parse_id};
 use super::{Failure, Outcome};
 use clap::Args;
@@ -73,14 +73,14 @@ impl ReadArgs {
         let mut value = json!({"answered_by": node.0, "at": at.0});
         let mut text = format!("answered by node {node}, true after entry {at}");
         if let Some(log_time) = read.log_time.map(|stamp| printer.utc(stamp)) {
-            value["log_time"] = json!(time(log_time));
-            text.push_str(&format!(" of {}", time(log_time)));
+            value["log_time"] = json!(format_timestamp(log_time));
+            text.push_str(&format!(" of {}", format_timestamp(log_time)));
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let age = now.saturating_sub(Duration::from_millis(log_time.millis()));
             value["age_ms"] = json!(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
             text.push_str(&format!(", {:.1} s ago by this machine's clock", age.as_secs_f64()));
         }
-        printer.note(&value, &text);
+        printer.print_note(&value, &text);
     }
 }
 
@@ -119,12 +119,12 @@ fn with_utc_timestamps(mut stored: Stored, printer: Printer) -> Stored {
 }
 
 /// A stored message and its metadata as JSON.
-fn stored_json(stored: &Stored, metadata: &Metadata) -> (Value, MetadataText) {
+fn stored_message_json(stored: &Stored, metadata: &Metadata) -> (Value, MetadataText) {
     let mut value = message_json(&stored.message);
     value["position"] = json!(stored.receipt.position.to_string());
     value["attempts"] = json!(stored.attempts);
     value["attempt"] = json!(stored.attempts);
-    value["unavailable_until"] = json!(stored.unavailable_until.map(time));
+    value["unavailable_until"] = json!(stored.unavailable_until.map(format_timestamp));
     value["unavailable_until_millis"] = json!(stored.unavailable_until.map(|until| until.millis()));
     let remarks = metadata.annotate_with_timestamp(
         stored.receipt.position,
@@ -143,16 +143,16 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
     };
     let message = &stored.message;
     if args.raw {
-        return Ok(printer.raw(&message.body)?);
+        return Ok(printer.write_raw(&message.body)?);
     }
     let (value, MetadataText { within, sender }) =
-        stored_json(&stored, &Metadata::fetch(client).await);
+        stored_message_json(&stored, &Metadata::fetch(client).await);
     let mut lines = vec![
         format!("id           {}", message.id),
         format!("from         {}{sender}", escape(message.from.as_bytes())),
-        format!("sent at      {}", time(message.sent_at)),
+        format!("sent at      {}", format_timestamp(message.sent_at)),
         format!("position     {}", stored.receipt.position),
-        format!("stored at    {}{within}", time(stored.receipt.stamp)),
+        format!("stored at    {}{within}", format_timestamp(stored.receipt.stamp)),
         format!("attempts     {}", stored.attempts),
         format!("unavailable  {}", stored.unavailable_until.map_or("no".into(), format_deadline)),
     ];
@@ -160,16 +160,16 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
         lines.push(format!("header       {}={}", escape(key.as_bytes()), escape(value.as_bytes())));
     }
     lines.push(format!("body         {}", escape(&message.body)));
-    Ok(printer.line(&value, &lines.join("\n"))?)
+    Ok(printer.print_result(&value, &lines.join("\n"))?)
 }
 
 fn format_deadline(stamp: engine::hlc::Hlc) -> String {
-    format!("until {}", time(stamp))
+    format!("until {}", format_timestamp(stamp))
 }
 
 /// Formats a deadline without its date, to fit a table: no lease or delay exceeds 12 hours.
 fn format_deadline_without_date(stamp: engine::hlc::Hlc) -> String {
-    let text = time(stamp);
+    let text = format_timestamp(stamp);
     let hour = text.split_once('T').and_then(|(_, rest)| rest.split('.').next());
     format!("until {}Z", hour.unwrap_or(&text))
 }
@@ -202,7 +202,7 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
             stored.unavailable_until.map_or("available".to_owned(), format_deadline_without_date),
             escape(&stored.message.body).chars().take(PREVIEW_CHARS).collect(),
         ];
-        (stored_json(stored, &metadata).0, cells)
+        (stored_message_json(stored, &metadata).0, cells)
     });
     Ok(printer.table_truncated(&["id", "attempts", "state", "body"], rows)?)
 }
@@ -243,8 +243,10 @@ pub(super) async fn delete(client: &Client, args: DeleteArgs, printer: Printer) 
     let deleted = client.queue(&args.queue).remove(&args.ids).await?;
     for (id, deleted) in args.ids.iter().zip(&deleted) {
         let value = json!({"id": id.to_string(), "deleted": deleted});
-        printer
-            .line(&value, &format!("{id} {}", if *deleted { "deleted" } else { "not found" }))?;
+        printer.print_result(
+            &value,
+            &format!("{id} {}", if *deleted { "deleted" } else { "not found" }),
+        )?;
     }
     let missing = deleted.iter().filter(|deleted| !**deleted).count();
     if missing > 0 {
@@ -257,7 +259,7 @@ pub(super) async fn delete(client: &Client, args: DeleteArgs, printer: Printer) 
 pub(super) async fn purge(client: &Client, args: QueueArg, printer: Printer) -> Outcome {
     let purged = client.queue(&args.queue).purge().await?;
     let value = json!({"queue": args.queue, "purged": purged});
-    Ok(printer.line(
+    Ok(printer.print_result(
         &value,
         &format!("{purged} messages removed from `{}`", escape(args.queue.as_bytes())),
     )?)

@@ -14,7 +14,7 @@ use client::{
 use engine::agreement::{AgreementStatus, LEVEL_MIN, MemberLevel};
 use engine::ids::{LogIndex, NodeId};
 use engine::raft::{Change, ChangeError, ChangeRequest, Leave, Step};
-use node::cli::{check_reach, quoted};
+use node::cli::{check_no_loopback_mix, quoted};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -152,9 +152,15 @@ pub(super) async fn members(
     match args.command {
         None => context.show().await,
         Some(MembersCommand::Add(args)) => context.add(args).await,
-        Some(MembersCommand::Remove(args)) => context.step(Step::Remove, &args).await,
-        Some(MembersCommand::Promote(args)) => context.step(Step::Promote, &args).await,
-        Some(MembersCommand::Demote(args)) => context.step(Step::Demote, &args).await,
+        Some(MembersCommand::Remove(args)) => {
+            context.run_single_step_change(Step::Remove, &args).await
+        }
+        Some(MembersCommand::Promote(args)) => {
+            context.run_single_step_change(Step::Promote, &args).await
+        }
+        Some(MembersCommand::Demote(args)) => {
+            context.run_single_step_change(Step::Demote, &args).await
+        }
         Some(MembersCommand::Replace(args)) => context.replace(args).await,
         Some(MembersCommand::Move(args)) => context.change_member_address(args).await,
         Some(MembersCommand::Leave) => context.change_and_print(ChangeRequest::Leave).await,
@@ -164,7 +170,7 @@ pub(super) async fn members(
 
 pub(super) async fn transfer(client: &Client, args: TransferArgs, printer: Printer) -> Outcome {
     let leader = client.transfer(args.node.map(NodeId)).await?;
-    Ok(printer.line(&json!({"leader": leader.0}), &format!("node {leader} leads"))?)
+    Ok(printer.print_result(&json!({"leader": leader.0}), &format!("node {leader} leads"))?)
 }
 
 impl Context<'_> {
@@ -188,15 +194,16 @@ impl Context<'_> {
         });
         self.printer.table(&header, rows)?;
         if !self.printer.is_json() {
-            self.printer.line(&Value::Null, &format!("\n{}", agreed.words))?;
+            self.printer.print_result(&Value::Null, &format!("\n{}", agreed.words))?;
         }
         if let Some(words) = members.under_way() {
             let value = json!({"under_way": words});
-            self.printer.line(&value, &format!("\nUnder way: {words}."))?;
+            self.printer.print_result(&value, &format!("\nUnder way: {words}."))?;
         }
         if let Some(to) = members.transfer {
             let value = json!({"transfer_to": to.0});
-            self.printer.line(&value, &format!("\nUnder way: leadership goes to node {to}."))?;
+            self.printer
+                .print_result(&value, &format!("\nUnder way: leadership goes to node {to}."))?;
         }
         Ok(())
     }
@@ -231,7 +238,7 @@ impl Context<'_> {
         let join = self.join_command(&address, learner);
         let value = json!({"node": node.0, "address": address, "index": index, "join": join});
         let text = format!("Node {node} has a place at {address}. On its machine:\n\n  {join}");
-        Ok(self.printer.line(&value, &text)?)
+        Ok(self.printer.print_result(&value, &text)?)
     }
 
     /// Adds a member for a node that has yet to join. Returns its node number and the log index of the change.
@@ -277,7 +284,7 @@ impl Context<'_> {
         let (node, _) = self.reserve(address, false).await?;
         let join = self.join_command(address, true);
         let value = json!({"node": node.0, "address": address, "join": join});
-        self.printer.note(
+        self.printer.print_note(
             &value,
             &format!("node {node} has a place at {address}. On its machine:\n\n  {join}\n"),
         );
@@ -289,14 +296,14 @@ impl Context<'_> {
         let nodes = self.client.nodes().nodes;
         let others = nodes.iter().filter(|other| other.node.0 != node);
         let all = others.map(|other| other.address.as_str()).chain([address.as_str()]);
-        check_reach(all).map_err(Failure::Usage)?;
+        check_no_loopback_mix(all).map_err(Failure::Usage)?;
         let Changed { index, .. } = self.client.move_member(NodeId(node), address.as_str()).await?;
         let value = json!({"node": node, "address": address, "index": index.0});
         let text = format!("done by entry {index}: node {node} is called at {address}");
-        Ok(self.printer.line(&value, &text)?)
+        Ok(self.printer.print_result(&value, &text)?)
     }
 
-    async fn step(&self, step: fn(NodeId) -> Step, args: &ChangeArgs) -> Outcome {
+    async fn run_single_step_change(&self, step: fn(NodeId) -> Step, args: &ChangeArgs) -> Outcome {
         let steps = vec![step(NodeId(args.node))];
         let change = Change { steps, leave: args.end.joint_exit_mode() };
         self.change_and_print(ChangeRequest::Change(change)).await
@@ -333,7 +340,7 @@ impl Context<'_> {
                  voters one may fail.",
             );
         }
-        Ok(self.printer.line(&value, &text)?)
+        Ok(self.printer.print_result(&value, &text)?)
     }
 
     /// Makes a change, and shows its progress while waiting.

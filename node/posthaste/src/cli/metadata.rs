@@ -1,6 +1,6 @@
 //! Message metadata that takes extra requests: the timestamp, its accuracy, and whether the sender is verified.
 
-use super::output::{Printer, time};
+use super::output::{Printer, format_timestamp};
 use super::time::{annotate_error_bound, stamp_bounds};
 use super::users::{annotate_sender, verified_senders};
 use client::{Client, Delivery};
@@ -65,7 +65,7 @@ impl Metadata {
     ) -> MetadataText {
         let mut within = String::new();
         if let Some(stamp) = stamp {
-            value["stored_at"] = json!(time(stamp));
+            value["stored_at"] = json!(format_timestamp(stamp));
             value["stored_at_millis"] = json!(stamp.millis());
             within = annotate_error_bound(self.bounds.as_ref(), position.index, value);
         }

@@ -231,11 +231,11 @@ async fn run(shared: &GlobalArgs, command: Command, printer: Printer) -> Outcome
         Command::Completions(args) => pages::completions(&args),
         Command::Man(args) => pages::man(&args, printer),
         Command::Version => pages::version(printer),
-        Command::Pass(command) => users::pass(shared, &command, printer).await,
+        Command::Pass(command) => users::run_pass_command(shared, &command, printer).await,
         Command::Send(args) => {
             let load = args.load()?;
             let client = shared.connect(Options::default()).await?;
-            let printer = time::in_utc(&client, printer).await;
+            let printer = time::utc_printer(&client, printer).await;
             let outcome = send::send(&client, args, load, printer).await;
             client.close(CLOSE_TIMEOUT).await;
             outcome
@@ -266,7 +266,7 @@ async fn run_with_client(
             | Command::List(_)
             | Command::Queue(_)
     );
-    let printer = if shows_stamps { time::in_utc(client, printer).await } else { printer };
+    let printer = if shows_stamps { time::utc_printer(client, printer).await } else { printer };
     match command {
         Command::Receive(args) => receive::receive(client, args, printer).await,
         Command::Ack(args) => settle::ack(client, args, printer).await,

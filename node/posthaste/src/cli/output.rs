@@ -48,9 +48,9 @@ impl Printer {
     }
 
     /// Prints one result, as a JSON object or as lines of text. The caller escapes line breaks in what users wrote.
-    pub(super) fn line(self, value: &Value, text: &str) -> io::Result<()> {
+    pub(super) fn print_result(self, value: &Value, text: &str) -> io::Result<()> {
         let text = if self.json { terminal_safe_json(value) } else { escape_each_line(text) };
-        self.raw(format!("{text}\n").as_bytes())
+        self.write_raw(format!("{text}\n").as_bytes())
     }
 
     /// Prints a list, as one JSON object per line or as a table. Only the last column is broken into lines where
@@ -93,7 +93,7 @@ impl Printer {
     }
 
     /// Writes bytes verbatim.
-    pub(super) fn raw(self, bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn write_raw(self, bytes: &[u8]) -> io::Result<()> {
         let mut out = io::stdout().lock();
         out.write_all(bytes)?;
         out.flush()
@@ -110,11 +110,13 @@ impl Printer {
             return self.table(header, [(Value::Null, cells)]);
         }
         // Serialise directly to a string: an intermediate map would sort the fields.
-        self.raw(format!("{}\n", terminal_safe_json(&serde_json::to_string(record)?)).as_bytes())
+        self.write_raw(
+            format!("{}\n", terminal_safe_json(&serde_json::to_string(record)?)).as_bytes(),
+        )
     }
 
     /// A delivery on one line, as it is to be written to standard output.
-    pub(super) fn delivery(self, value: &Value, handle: &str, message: &Message) -> Vec<u8> {
+    pub(super) fn format_delivery(self, value: &Value, handle: &str, message: &Message) -> Vec<u8> {
         if self.json {
             return (terminal_safe_json(value) + "\n").into();
         }
@@ -125,24 +127,25 @@ impl Printer {
     }
 
     /// Prints a note on standard error.
-    pub(super) fn note(self, value: &Value, text: &str) {
-        self.to_standard_error(value, &format!("{DIM}{}{DIM:#}", escape_each_line(text)));
+    pub(super) fn print_note(self, value: &Value, text: &str) {
+        self.print_to_stderr(value, &format!("{DIM}{}{DIM:#}", escape_each_line(text)));
     }
 
     /// Starts a progress display for a long-running operation.
     pub(super) fn wait_progress(self) -> WaitProgress {
-        WaitProgress { printer: self, bar: self.bar(Some(WAIT_PROGRESS_STEPS)), told: None }
+        WaitProgress {
+            printer: self,
+            bar: self.progress_bar(Some(WAIT_PROGRESS_STEPS)),
+            told: None,
+        }
     }
 
     /// Prints an error on standard error.
     pub(super) fn print_error(self, value: &Value, text: &str) {
-        self.to_standard_error(
-            value,
-            &format!("{ERROR}error:{ERROR:#} {}", escape_each_line(text)),
-        );
+        self.print_to_stderr(value, &format!("{ERROR}error:{ERROR:#} {}", escape_each_line(text)));
     }
 
-    fn to_standard_error(self, value: &Value, styled: &str) {
+    fn print_to_stderr(self, value: &Value, styled: &str) {
         let text = if self.json { &terminal_safe_json(value) } else { styled };
         // A failure to write to standard error cannot be reported.
         let _written = writeln!(anstream::stderr(), "{text}");
@@ -153,7 +156,7 @@ impl Printer {
     }
 
     /// A progress bar on standard error; invisible unless that is a terminal.
-    pub(super) fn bar(self, total: Option<u64>) -> ProgressBar {
+    pub(super) fn progress_bar(self, total: Option<u64>) -> ProgressBar {
         let bar = total.map_or_else(ProgressBar::no_length, ProgressBar::new);
         if !self.shows_progress_bars() {
             bar.set_draw_target(ProgressDrawTarget::hidden());
@@ -167,7 +170,7 @@ impl Printer {
             Some(_) => "{bar:40} {human_pos}/{human_len} messages, {per_sec}, {eta} left",
             None => "{spinner} {human_pos} messages, {per_sec}",
         };
-        self.bar(total)
+        self.progress_bar(total)
             .with_style(ProgressStyle::with_template(template).expect("a valid template"))
     }
 }
@@ -261,7 +264,7 @@ impl WaitProgress {
             .as_ref()
             .is_none_or(|(at, last)| last != why && at.elapsed() >= PROGRESS_LINE_INTERVAL);
         if is_news {
-            self.printer.note(&json!({"waiting": why}), &format!("waiting: {why}"));
+            self.printer.print_note(&json!({"waiting": why}), &format!("waiting: {why}"));
             self.told = Some((Instant::now(), why.to_owned()));
         }
     }
@@ -279,7 +282,7 @@ pub(super) fn message_json(message: &Message) -> Value {
         "id": message.id.to_string(),
         "queue": message.to,
         "from": message.from,
-        "sent_at": time(message.sent_at),
+        "sent_at": format_timestamp(message.sent_at),
         "sent_at_millis": message.sent_at.millis(),
         "headers": message.headers,
     });
@@ -291,7 +294,7 @@ pub(super) fn message_json(message: &Message) -> Value {
 }
 
 /// Formats a timestamp as UTC with millisecond precision (RFC 3339).
-pub(super) fn time(stamp: Hlc) -> String {
+pub(super) fn format_timestamp(stamp: Hlc) -> String {
     stamp.to_rfc3339()
 }
 
@@ -308,7 +311,7 @@ mod tests {
             (1_700_000_000_000, "2023-11-14T22:13:20.000Z"),
         ];
         for (millis, text) in known {
-            assert_eq!(time(Hlc::from_millis(millis)), text);
+            assert_eq!(format_timestamp(Hlc::from_millis(millis)), text);
         }
     }
 

@@ -42,8 +42,10 @@ pub(super) fn man(args: &ManArgs, printer: Printer) -> Outcome {
     };
     write_pages(folder)?;
     let shown = folder.display().to_string();
-    Ok(printer
-        .line(&json!({"folder": shown}), &format!("manual pages and completions are in {shown}"))?)
+    Ok(printer.print_result(
+        &json!({"folder": shown}),
+        &format!("manual pages and completions are in {shown}"),
+    )?)
 }
 
 /// Writes a manual page for each command and the completions for each shell, under the names that systems expect.
@@ -58,5 +60,5 @@ fn write_pages(folder: &Path) -> io::Result<()> {
 
 pub(super) fn version(printer: Printer) -> Outcome {
     let value = json!({"name": NAME, "version": VERSION});
-    Ok(printer.line(&value, &format!("{NAME} {VERSION}"))?)
+    Ok(printer.print_result(&value, &format!("{NAME} {VERSION}"))?)
 }

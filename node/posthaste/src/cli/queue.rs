@@ -1,6 +1,6 @@
 //! `posthaste queue`: creates, shows, changes and deletes one queue. Next: `queues` for its limits.
 
-use super::output::{Printer, time};
+use super::output::{Printer, format_timestamp};
 use super::queues::{self, LimitArgs, SetArgs};
 use super::values::{escape, millis, parse_duration, parse_header, parse_size};
 use super::{Failure, Outcome};
@@ -126,7 +126,7 @@ pub(super) async fn run(client: &Client, command: QueueCommand, printer: Printer
             client.queue(&queue).update(|settings| settings.share_bytes = share).await?;
             let text = share
                 .map_or("has no share".to_owned(), |it| format!("has a share of {}", Size(it)));
-            report(printer, &queue, json!({"share_bytes": share}), &text)
+            print_queue_result(printer, &queue, json!({"share_bytes": share}), &text)
         }
         QueueCommand::Pause(QueueNameArg { queue }) => pause(client, &queue, true, printer).await,
         QueueCommand::Resume(QueueNameArg { queue }) => pause(client, &queue, false, printer).await,
@@ -134,15 +134,15 @@ pub(super) async fn run(client: &Client, command: QueueCommand, printer: Printer
         QueueCommand::Delete(QueueNameArg { queue }) => {
             let count = client.queue(&queue).delete().await?;
             let text = format!("deleted; messages removed: {count}");
-            report(printer, &queue, json!({"deleted": true, "removed": count}), &text)
+            print_queue_result(printer, &queue, json!({"deleted": true, "removed": count}), &text)
         }
     }
 }
 
 /// Prints a one-line result about a queue, as JSON or text.
-fn report(printer: Printer, queue: &str, mut value: Value, text: &str) -> Outcome {
+fn print_queue_result(printer: Printer, queue: &str, mut value: Value, text: &str) -> Outcome {
     value["queue"] = json!(queue);
-    Ok(printer.line(&value, &escape(format!("{queue} {text}").as_bytes()))?)
+    Ok(printer.print_result(&value, &escape(format!("{queue} {text}").as_bytes()))?)
 }
 
 async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome {
@@ -168,7 +168,7 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
         }
     }
     let text = if is_new { "created" } else { "exists already" };
-    report(printer, &args.queue, json!({"created": is_new}), text)
+    print_queue_result(printer, &args.queue, json!({"created": is_new}), text)
 }
 
 async fn tag(client: &Client, args: TagArgs, printer: Printer) -> Outcome {
@@ -177,12 +177,17 @@ async fn tag(client: &Client, args: TagArgs, printer: Printer) -> Outcome {
         settings.tags.extend(args.tags.iter().cloned());
     };
     let tags = json!(client.queue(&args.queue).update(change).await?.tags);
-    report(printer, &args.queue, json!({"tags": tags}), &format!("has the tags {tags}"))
+    print_queue_result(printer, &args.queue, json!({"tags": tags}), &format!("has the tags {tags}"))
 }
 
 async fn pause(client: &Client, queue: &str, paused: bool, printer: Printer) -> Outcome {
     client.queue(queue).update(|settings| settings.paused = paused).await?;
-    report(printer, queue, json!({"paused": paused}), if paused { "paused" } else { "resumed" })
+    print_queue_result(
+        printer,
+        queue,
+        json!({"paused": paused}),
+        if paused { "paused" } else { "resumed" },
+    )
 }
 
 async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
@@ -199,7 +204,7 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
         Err(error) => return Err(error.into()),
     };
     let mut rows: Vec<_> = queues::TITLES.into_iter().zip(cells).collect();
-    let known = |stamp| json!((stamp != Hlc::ZERO).then(|| time(printer.utc(stamp))));
+    let known = |stamp| json!((stamp != Hlc::ZERO).then(|| format_timestamp(printer.utc(stamp))));
     let facts = [
         ("grouped", json!(settings.grouped)),
         ("paused", json!(settings.paused)),
@@ -223,7 +228,7 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
         redrives.iter().map(|redrive| describe_redrive(redrive, printer).0).collect();
     rows.extend(redrives.first().map(|redrive| ("redrive", describe_redrive(redrive, printer).1)));
     let lines = rows.iter().map(|(name, text)| format!("{name:<12}{}", escape(text.as_bytes())));
-    Ok(printer.line(&value, &lines.collect::<Vec<_>>().join("\n"))?)
+    Ok(printer.print_result(&value, &lines.collect::<Vec<_>>().join("\n"))?)
 }
 
 async fn redrive(client: &Client, args: RedriveArgs, printer: Printer) -> Outcome {
@@ -243,7 +248,7 @@ async fn redrive(client: &Client, args: RedriveArgs, printer: Printer) -> Outcom
     let remedy = match ended.state {
         RedriveState::Failed => "the others have no queue to go to; name one with --to",
         RedriveState::Cancelled if !args.cancel => "another client stopped it",
-        _ => return report(printer, &args.queue, value, &format!("redrive {text}")),
+        _ => return print_queue_result(printer, &args.queue, value, &format!("redrive {text}")),
     };
     let what = format!("redrive {text}: {remedy}");
     Err(if ended.moved == 0 { Failure::Refused(what) } else { Failure::InPart(what) })
@@ -280,7 +285,7 @@ fn describe_redrive(redrive: &Redrive, printer: Printer) -> (Value, String) {
         RedriveState::Failed => "failed",
     };
     let value = json!({
-        "id": id, "state": state, "to": to, "started": time(printer.utc(*started)), "total": total, "moved": moved,
+        "id": id, "state": state, "to": to, "started": format_timestamp(printer.utc(*started)), "total": total, "moved": moved,
     });
     (value, format!("{state}, {moved} of {total} messages moved"))
 }

@@ -75,7 +75,7 @@ pub(super) async fn set(client: &Client, args: SetArgs, printer: Printer) -> Out
     let window = by_sent_at.then_some(window);
     add_order(window, &mut value);
     let limits = describe_retention(&retention) + &describe_order(window);
-    Ok(printer.line(&value, &format!("{} keeps: {limits}", escape(queue.as_bytes())))?)
+    Ok(printer.print_result(&value, &format!("{} keeps: {limits}", escape(queue.as_bytes())))?)
 }
 
 pub(super) async fn queues(client: &Client, printer: Printer) -> Outcome {

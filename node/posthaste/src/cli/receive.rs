@@ -6,7 +6,7 @@
 
 use super::metadata::Metadata;
 use super::outlet::StdoutMonitor;
-use super::output::{Printer, message_json, time};
+use super::output::{Printer, format_timestamp, message_json};
 use super::settle::check_all_leases_held;
 use super::values::parse_duration;
 use super::{Failure, Outcome};
@@ -277,10 +277,10 @@ impl<'a> DeliveryPrinter<'a> {
             name = handle.to_string();
             value["handle"] = json!(name);
             let leased_until = self.printer.utc(*leased_until);
-            value["leased_until"] = json!(time(leased_until));
+            value["leased_until"] = json!(format_timestamp(leased_until));
             value["leased_until_millis"] = json!(leased_until.millis());
         }
-        self.printer.delivery(&value, &name, message)
+        self.printer.format_delivery(&value, &name, message)
     }
 
     /// Notes once, in text output, that an unacknowledged message will be redelivered.
@@ -297,7 +297,7 @@ impl<'a> DeliveryPrinter<'a> {
             "held for {lease}, then it comes again; `posthaste ack {queue} {handle}` removes it, and --ack or --take do \
              so at once"
         );
-        self.printer.note(&Value::Null, &text);
+        self.printer.print_note(&Value::Null, &text);
     }
 }
 

@@ -5,7 +5,7 @@
 
 use super::failure::{EXIT_IO_ERROR, EXIT_PARTIAL_SUCCESS};
 use super::input::{Lines, read_whole, without_line_end};
-use super::output::{Printer, time};
+use super::output::{Printer, format_timestamp};
 use super::time::{annotate_error_bound, stamp_bounds};
 use super::values::{millis, parse_duration, parse_header, parse_id};
 use super::{Failure, Outcome};
@@ -200,7 +200,7 @@ fn print(
         "stamp": stamp.0,
         // Repeat the timestamp as a string: it exceeds 2^53, above which some JSON parsers round numbers.
         "stamp_text": stamp.0.to_string(),
-        "stored_at": time(printer.utc(stamp)),
+        "stored_at": format_timestamp(printer.utc(stamp)),
         "stored_at_millis": printer.utc(stamp).millis(),
         "duplicate": sent.duplicate,
     });
@@ -210,7 +210,7 @@ fn print(
         annotate_error_bound(bounds, position.index, &mut value);
     }
     let again = if sent.duplicate { ", sent before" } else { "" };
-    printer.line(&value, &format!("{id} stored at {position}{again}"))
+    printer.print_result(&value, &format!("{id} stored at {position}{again}"))
 }
 
 async fn send_lines(client: &Client, args: SendArgs, printer: Printer) -> Outcome {
@@ -224,7 +224,7 @@ async fn send_lines(client: &Client, args: SendArgs, printer: Printer) -> Outcom
         tokio::select! {
             biased;
             (number, id, answer) = await_oldest(&mut pending), if !pending.is_empty() => {
-                tally.count(number, id, answer);
+                tally.record_answer(number, id, answer);
                 progress.inc(1);
             }
             line = lines.recv(), if !tally.is_over && pending.len() < PENDING_MAX => match line {
@@ -235,7 +235,7 @@ async fn send_lines(client: &Client, args: SendArgs, printer: Printer) -> Outcom
                     let id = client.mint_id();
                     match args.enqueue(&queue, id, body).await {
                         Ok(answer) => pending.push_back((number, id, answer)),
-                        Err(error) => tally.count(number, id, Err(error)),
+                        Err(error) => tally.record_answer(number, id, Err(error)),
                     }
                 }
             },
@@ -279,7 +279,7 @@ struct LineOutcomes {
 }
 
 impl LineOutcomes {
-    fn count(&mut self, line: u64, id: MessageId, answer: Answer) {
+    fn record_answer(&mut self, line: u64, id: MessageId, answer: Answer) {
         let error = match answer {
             Ok(Accepted { sent, .. }) => {
                 self.stored += 1;
@@ -364,7 +364,7 @@ fn format_number_ranges(numbers: &[u64]) -> String {
 fn read_lines() -> mpsc::Receiver<io::Result<Vec<u8>>> {
     let (lines, read) = mpsc::channel(READ_AHEAD_LINES);
     std::thread::spawn(move || {
-        for line in Lines::of(io::stdin().lock()) {
+        for line in Lines::new(io::stdin().lock()) {
             let is_last = line.is_err();
             if lines.blocking_send(line).is_err() || is_last {
                 return;
@@ -388,8 +388,12 @@ mod tests {
     fn one_unknown_line_makes_the_outcome_unknown() {
         let unreached = Rejected::Deadline { timeout: Default::default(), trouble: String::new() };
         let mut tally = LineOutcomes::default();
-        tally.count(2, MessageId::default(), Err(QueueError::Call(unreached.into())));
-        tally.count(1, MessageId::default(), Err(QueueError::Call(client::Unknown::Closed.into())));
+        tally.record_answer(2, MessageId::default(), Err(QueueError::Call(unreached.into())));
+        tally.record_answer(
+            1,
+            MessageId::default(),
+            Err(QueueError::Call(client::Unknown::Closed.into())),
+        );
         assert_eq!(tally.finish(2).map_err(|failure| failure.exit_code()), Err(3));
     }
 }

@@ -92,7 +92,7 @@ pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Print
     if agreement.level < LEVEL_SETTINGS {
         let words = "\nThese are the leader's own. All nodes will go by them once each runs a newer build; see \
                      `posthaste members`.";
-        printer.line(&json!({"level": agreement.level}), words)?;
+        printer.print_result(&json!({"level": agreement.level}), words)?;
     }
     Ok(())
 }

@@ -82,7 +82,7 @@ fn print_settlement(printer: Printer, done: &str, handles: &[Handle], held: &[bo
     for (handle, held) in handles.iter().zip(held) {
         let value = json!({"handle": handle.to_string(), "held": held});
         let text = if *held { done } else { "no longer held" };
-        printer.line(&value, &format!("{handle} {text}"))?;
+        printer.print_result(&value, &format!("{handle} {text}"))?;
     }
     check_all_leases_held(handles, held)
 }

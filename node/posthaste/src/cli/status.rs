@@ -131,7 +131,7 @@ fn print_node_details(rows: &[Row], printer: Printer) -> Outcome {
             facts.map(|(title, fact)| format!("{title:<12}{fact}")).collect();
         lines.insert(1, format!("{:<12}{}", "address", row.address));
         let gap = if at == 0 { "" } else { "\n" };
-        printer.line(&Value::Null, &format!("{gap}{}", lines.join("\n")))?;
+        printer.print_result(&Value::Null, &format!("{gap}{}", lines.join("\n")))?;
     }
     Ok(())
 }

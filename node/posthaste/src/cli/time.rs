@@ -4,7 +4,7 @@
 //! Next: `engine::timekeeping` for how cluster time is computed.
 
 use super::Outcome;
-use super::output::{Printer, time as written};
+use super::output::{Printer, format_timestamp as written};
 use clap::{Args, Subcommand};
 use client::{Client, OperateError};
 use engine::hlc::Hlc;
@@ -39,10 +39,10 @@ enum TimeCommand {
 }
 
 /// Returns a printer that converts log timestamps to UTC. Any node knows their offset from UTC, so no leader is needed.
-pub(super) async fn in_utc(client: &Client, printer: Printer) -> Printer {
+pub(super) async fn utc_printer(client: &Client, printer: Printer) -> Printer {
     let connected = client.nodes().nodes.into_iter().filter(|node| node.connected);
     let node = connected.max_by_key(|node| node.leader).map(|node| node.node);
-    let status = client.with_timeout(TIMELINE_TIMEOUT).timeline(node).await;
+    let status = client.with_timeout(TIMELINE_TIMEOUT).timeline_status(node).await;
     printer.with_timeline(status.unwrap_or_default().timeline)
 }
 
@@ -84,9 +84,9 @@ async fn run_clock_jump_command(
         TimeCommand::Keep => TimeRequest::Keep,
         TimeCommand::Step => TimeRequest::Step,
     };
-    let was_held = client.timeline(None).await?.timeline.hold().is_some();
+    let was_held = client.timeline_status(None).await?.timeline.hold().is_some();
     client.change_time(request).await?;
-    let after = client.timeline(None).await?;
+    let after = client.timeline_status(None).await?;
     let done = match (command, was_held) {
         (TimeCommand::Step, _) => "stamps are at the cluster's time",
         (TimeCommand::Release, true) => "the hold has ended, and what is too old is dropped",
@@ -95,7 +95,7 @@ async fn run_clock_jump_command(
     };
     let mut value = json!({"was_held": was_held});
     let text = annotate_clock_jumps(&after, &mut value, done.to_owned());
-    Ok(printer.line(&value, &text)?)
+    Ok(printer.print_result(&value, &text)?)
 }
 
 /// Adds the status of time jumps to `value` and to `text`.
@@ -108,7 +108,7 @@ fn annotate_clock_jumps(status: &TimelineStatus, value: &mut Value, text: String
     value["lone_server_ahead_micros"] = json!(status.lone_server_ahead_micros);
     let rules = [
         time_findings::expiry_suspended_warning,
-        time_findings::log_timestamp_warning,
+        time_findings::log_time_skew_warning,
         time_findings::time_server_mismatch_warning,
     ];
     let troubles = rules.into_iter().filter_map(|rule| rule(status));
@@ -117,14 +117,14 @@ fn annotate_clock_jumps(status: &TimelineStatus, value: &mut Value, text: String
 
 async fn show(client: &Client, printer: Printer) -> Outcome {
     let status = client.time().await?;
-    let timeline = match client.timeline(None).await {
+    let timeline = match client.timeline_status(None).await {
         Err(OperateError::TooOld { .. }) => TimelineStatus::default(),
         other => other?,
     };
     let leader = client.nodes().nodes.iter().find(|node| node.leader).map(|node| node.node);
     let mut value = cluster_json(&status);
     let text = annotate_clock_jumps(&timeline, &mut value, describe_time(&status));
-    printer.line(&value, &text)?;
+    printer.print_result(&value, &text)?;
     let rows = status.members.iter().map(|member| {
         let is_leader = Some(member.node) == leader;
         (member_json(member, is_leader), cells(member, is_leader))
@@ -135,7 +135,7 @@ async fn show(client: &Client, printer: Printer) -> Outcome {
 fn cluster_json(status: &TimeStatus) -> Value {
     let cluster = status.cluster.as_ref();
     json!({
-        "cluster_time": cluster.map(|time| written(stamp(time.claim.middle()))),
+        "cluster_time": cluster.map(|time| written(to_hlc(time.claim.middle()))),
         "cluster_time_micros": cluster.map(|time| time.claim.middle().0),
         "within_micros": cluster.map(|time| time.claim.error().0),
         "is_known": cluster.is_some_and(|time| time.is_known),
@@ -145,7 +145,7 @@ fn cluster_json(status: &TimeStatus) -> Value {
     })
 }
 
-fn stamp(time: Micros) -> Hlc {
+fn to_hlc(time: Micros) -> Hlc {
     Hlc::from_millis(time.as_millis())
 }
 

@@ -141,7 +141,7 @@ impl NewPassFile {
              whoami",
             pass.user
         );
-        Ok(printer.line(&json!({"user": pass.user, "pass": file}), &words)?)
+        Ok(printer.print_result(&json!({"user": pass.user, "pass": file}), &words)?)
     }
 }
 
@@ -168,7 +168,8 @@ pub(super) async fn user(client: &Client, command: UserCommand, printer: Printer
                 )));
             }
             client.remove_user(&name).await?;
-            Ok(printer.line(&json!({"removed": name}), &format!("`{name}` is a user no more"))?)
+            Ok(printer
+                .print_result(&json!({"removed": name}), &format!("`{name}` is a user no more"))?)
         }
     }
 }
@@ -177,7 +178,7 @@ pub(super) async fn users(client: &Client, printer: Printer) -> Outcome {
     let users = client.users().await?;
     if users.is_empty() && !printer.is_json() {
         let words = "there are no users but the administrator; `posthaste user add NAME` makes one";
-        return Ok(printer.line(&Value::Null, words)?);
+        return Ok(printer.print_result(&Value::Null, words)?);
     }
     list(users.iter(), printer)
 }
@@ -185,7 +186,7 @@ pub(super) async fn users(client: &Client, printer: Printer) -> Outcome {
 pub(super) async fn whoami(client: &Client, printer: Printer) -> Outcome {
     match client.whoami().await? {
         Some(user) => list([&user].into_iter(), printer),
-        None => Ok(printer.line(
+        None => Ok(printer.print_result(
             &json!({"user": null}),
             "nobody in particular: this client shows no pass, and may do whatever it likes",
         )?),
@@ -341,7 +342,11 @@ pub(super) enum PassCommand {
     Update,
 }
 
-pub(super) async fn pass(shared: &GlobalArgs, command: &PassCommand, printer: Printer) -> Outcome {
+pub(super) async fn run_pass_command(
+    shared: &GlobalArgs,
+    command: &PassCommand,
+    printer: Printer,
+) -> Outcome {
     let Some(file) = &shared.pass else {
         return Err(Failure::Usage(
             "say which pass, with --pass FILE or POSTHASTE_PASS".to_owned(),
@@ -363,7 +368,7 @@ pub(super) async fn pass(shared: &GlobalArgs, command: &PassCommand, printer: Pr
         PassCommand::Aws => return aws_keys(shared, printer).await,
         PassCommand::Update => return update(shared, pass, file, printer).await,
     };
-    Ok(printer.line(&json!({name: value}), &value)?)
+    Ok(printer.print_result(&json!({name: value}), &value)?)
 }
 
 /// The CA certificates that HTTPS clients must trust, as the nodes report them. For nodes that do not answer, the CA
@@ -377,7 +382,7 @@ async fn trusted_ca_certificates(shared: &GlobalArgs, pass: &Pass, printer: Prin
     if trusted.is_empty() {
         let note = "no node has answered, so this is only the authority in the pass: it does not do for clients without \
                     Ed25519, nor after the secret is replaced";
-        printer.note(&json!({"note": note}), note);
+        printer.print_note(&json!({"note": note}), note);
     }
     if (trusted.is_empty() || !silent.is_empty())
         && !trusted.iter().any(|it| it == pass.authority())
@@ -391,7 +396,10 @@ async fn trusted_ca_certificates(shared: &GlobalArgs, pass: &Pass, printer: Prin
 async fn aws_keys(shared: &GlobalArgs, printer: Printer) -> Outcome {
     let (id, secret) = shared.connect(Options::default()).await?.aws_keys().await?;
     let keys = json!({"Version": 1, "AccessKeyId": id, "SecretAccessKey": *secret});
-    Ok(printer.line(&keys, &format!("AWS_ACCESS_KEY_ID={id} AWS_SECRET_ACCESS_KEY={}", *secret))?)
+    Ok(printer.print_result(
+        &keys,
+        &format!("AWS_ACCESS_KEY_ID={id} AWS_SECRET_ACCESS_KEY={}", *secret),
+    )?)
 }
 
 async fn update(shared: &GlobalArgs, pass: Pass, file: &Path, printer: Printer) -> Outcome {
@@ -413,7 +421,7 @@ async fn update(shared: &GlobalArgs, pass: Pass, file: &Path, printer: Printer) 
         std::fs::rename(&beside, file)
     })?;
     let file = file.display().to_string();
-    Ok(printer.line(&json!({"pass": file}), &format!("{file} is up to date"))?)
+    Ok(printer.print_result(&json!({"pass": file}), &format!("{file} is up to date"))?)
 }
 
 pub(super) fn read_pass(file: &Path) -> Result<Pass, Failure> {

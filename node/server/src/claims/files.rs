@@ -77,7 +77,7 @@ pub(super) const SETTINGS: MetadataFile = MetadataFile {
     remedy: "the node's own settings are taken instead",
 };
 /// The file with the new address of a node that has moved.
-pub(super) const ADDRESS: MetadataFile = MetadataFile {
+pub(super) const ADDRESS_FILE: MetadataFile = MetadataFile {
     name: "address",
     magic: *b"PHA",
     remedy: "the node says that it is where it was made, until it is started with --address HOST:PORT",
@@ -138,7 +138,7 @@ pub(super) struct NodeDirectory {
 }
 
 impl NodeDirectory {
-    pub(super) fn of(data: &Path, identity: &Identity) -> Self {
+    pub(super) fn for_directory(data: &Path, identity: &Identity) -> Self {
         let owner = Owner::new(identity.cluster, identity.group, identity.node);
         Self { data: data.to_owned(), owner }
     }
@@ -149,7 +149,7 @@ impl NodeDirectory {
         Self { data: data.to_owned(), owner }
     }
 
-    fn file(&self, kind: MetadataFile) -> String {
+    fn path_of(&self, kind: MetadataFile) -> String {
         self.data.join(kind.name).display().to_string()
     }
 
@@ -158,7 +158,7 @@ impl NodeDirectory {
         let mut bytes = match fs::read(self.data.join(kind.name)) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(ClaimError::Io { file: self.file(kind), error }),
+            Err(error) => return Err(ClaimError::Io { file: self.path_of(kind), error }),
         };
         let is_whole = bytes.len() >= PREFIX_BYTES
             && bytes[8..11] == kind.magic
@@ -169,11 +169,11 @@ impl NodeDirectory {
             } else {
                 "its bytes are not those that this node wrote"
             };
-            return Err(self.damaged(kind, reason.to_owned()));
+            return Err(self.damaged_file_error(kind, reason.to_owned()));
         }
         match bytes[11] {
             VERSION => Ok(Some(bytes.split_off(PREFIX_BYTES))),
-            version => Err(ClaimError::UnknownVersion { file: self.file(kind), version }),
+            version => Err(ClaimError::UnknownVersion { file: self.path_of(kind), version }),
         }
     }
 
@@ -189,25 +189,25 @@ impl NodeDirectory {
         File::open(&self.data)?.sync_all()
     }
 
-    fn damaged(&self, kind: MetadataFile, reason: String) -> ClaimError {
-        ClaimError::Damaged { file: self.file(kind), reason, remedy: kind.remedy }
+    fn damaged_file_error(&self, kind: MetadataFile, reason: String) -> ClaimError {
+        ClaimError::Damaged { file: self.path_of(kind), reason, remedy: kind.remedy }
     }
 
     pub(super) fn read_directory_id(&self, address: &str) -> Result<Option<Claim>, ClaimError> {
         let Some(content) = self.read(OWN_DIRECTORY_ID)? else { return Ok(None) };
         let (claim, own): (Claim, String) = decode("a claim", &content)
-            .map_err(|error| self.damaged(OWN_DIRECTORY_ID, error.to_string()))?;
+            .map_err(|error| self.damaged_file_error(OWN_DIRECTORY_ID, error.to_string()))?;
         if own == address { Ok(Some(claim)) } else { Err(ClaimError::OtherAddress { own }) }
     }
 
     pub(super) fn write_directory_id(&self, claim: Claim, address: &str) -> Result<(), ClaimError> {
         let written = self.write(OWN_DIRECTORY_ID, &encode(&(claim, address)));
-        written.map_err(|error| ClaimError::Io { file: self.file(OWN_DIRECTORY_ID), error })
+        written.map_err(|error| ClaimError::Io { file: self.path_of(OWN_DIRECTORY_ID), error })
     }
 
     pub(super) fn write_address(&self, address: &str) -> Result<(), ClaimError> {
-        let written = self.write(ADDRESS, &encode(&address));
-        written.map_err(|error| ClaimError::Io { file: self.file(ADDRESS), error })
+        let written = self.write(ADDRESS_FILE, &encode(&address));
+        written.map_err(|error| ClaimError::Io { file: self.path_of(ADDRESS_FILE), error })
     }
 
     pub(super) fn read_or_make_claim(&self, address: &str) -> Result<Claim, ClaimError> {
@@ -216,7 +216,7 @@ impl NodeDirectory {
         }
         let mut claim = [0; 16];
         getrandom::fill(&mut claim).map_err(|error| ClaimError::Io {
-            file: self.file(OWN_DIRECTORY_ID),
+            file: self.path_of(OWN_DIRECTORY_ID),
             error: io::Error::other(error),
         })?;
         self.write_directory_id(Claim(claim), address)?;
@@ -226,7 +226,7 @@ impl NodeDirectory {
     pub(super) fn read_peer_directory_ids(&self) -> Result<BTreeMap<NodeId, Claim>, ClaimError> {
         let Some(content) = self.read(PEER_DIRECTORY_IDS)? else { return Ok(BTreeMap::new()) };
         decode("known claims", &content)
-            .map_err(|error| self.damaged(PEER_DIRECTORY_IDS, error.to_string()))
+            .map_err(|error| self.damaged_file_error(PEER_DIRECTORY_IDS, error.to_string()))
     }
 
     pub(super) fn read_member_log_positions(
@@ -234,18 +234,18 @@ impl NodeDirectory {
     ) -> Result<BTreeMap<NodeId, LogPosition>, ClaimError> {
         let Some(content) = self.read(MEMBER_LOG_POSITIONS)? else { return Ok(BTreeMap::new()) };
         decode("positions", &content)
-            .map_err(|error| self.damaged(MEMBER_LOG_POSITIONS, error.to_string()))
+            .map_err(|error| self.damaged_file_error(MEMBER_LOG_POSITIONS, error.to_string()))
     }
 
     pub(super) fn read_settings(&self) -> Result<Option<ReplicatedSettings>, ClaimError> {
         let Some(content) = self.read(SETTINGS)? else { return Ok(None) };
         let settings = decode("settings", &content);
-        settings.map(Some).map_err(|error| self.damaged(SETTINGS, error.to_string()))
+        settings.map(Some).map_err(|error| self.damaged_file_error(SETTINGS, error.to_string()))
     }
 
     pub(super) fn read_address(&self) -> Result<Option<String>, ClaimError> {
-        let Some(content) = self.read(ADDRESS)? else { return Ok(None) };
+        let Some(content) = self.read(ADDRESS_FILE)? else { return Ok(None) };
         let address = decode("an address", &content);
-        address.map(Some).map_err(|error| self.damaged(ADDRESS, error.to_string()))
+        address.map(Some).map_err(|error| self.damaged_file_error(ADDRESS_FILE, error.to_string()))
     }
 }

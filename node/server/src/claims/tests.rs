@@ -14,15 +14,15 @@ fn identity(cluster: u8, node: u64) -> Identity {
     Identity::founder(cluster, GroupId(0), NodeId(node), members)
 }
 
-fn open(data: &Path) -> Result<Claims, ClaimError> {
-    Claims::open(data, &identity(1, 1))
+fn open(data: &Path) -> Result<DirectoryIdRegistry, ClaimError> {
+    DirectoryIdRegistry::open(data, &identity(1, 1))
 }
 
-fn own_directory_id(claims: &Claims) -> Option<Claim> {
+fn own_directory_id(claims: &DirectoryIdRegistry) -> Option<Claim> {
     claims.own.as_ref().map(|(claim, _)| *claim)
 }
 
-fn known_peer_count(claims: &Claims) -> usize {
+fn known_peer_count(claims: &DirectoryIdRegistry) -> usize {
     claims.known.lock().unwrap().len()
 }
 
@@ -55,7 +55,7 @@ fn a_directory_keeps_its_id_and_its_address() {
     assert_eq!(read_or_make_claim(home.path(), "a:1").unwrap(), claim);
     let error = read_or_make_claim(home.path(), "b:1").unwrap_err().to_string();
     assert!(error.contains("join with --address a:1"), "{error}");
-    Claims::clear(home.path()).unwrap();
+    DirectoryIdRegistry::clear(home.path()).unwrap();
     assert_ne!(read_or_make_claim(home.path(), "a:1").unwrap(), claim, "wiped, so another");
 }
 
@@ -68,7 +68,7 @@ fn a_node_keeps_the_directory_id_it_joined_with_and_no_other_node_can_use_it() {
         assert_eq!(own_directory_id(&open(home.path()).unwrap()), Some(claim));
     }
     for other in [identity(1, 2), identity(2, 1)] {
-        let error = Claims::open(home.path(), &other).unwrap_err();
+        let error = DirectoryIdRegistry::open(home.path(), &other).unwrap_err();
         assert!(matches!(error, ClaimError::Damaged { .. }), "{error}");
     }
 }
@@ -124,7 +124,8 @@ fn files_of_prerelease_and_newer_builds_are_reported_as_such() {
     assert!(error.contains("before the first release"), "{error}");
 
     bytes[11] = VERSION + 1;
-    let checksum = NodeDirectory::of(home.path(), &identity(1, 1)).owner.checksum(&bytes[8..]);
+    let checksum =
+        NodeDirectory::for_directory(home.path(), &identity(1, 1)).owner.checksum(&bytes[8..]);
     bytes[..8].copy_from_slice(&checksum.to_le_bytes());
     fs::write(&path, bytes).unwrap();
     let error = open(home.path()).unwrap_err().to_string();
@@ -157,7 +158,7 @@ fn a_new_address_is_persisted_and_older_builds_can_still_read_the_directory_id()
         assert_eq!(address_of(home.path(), &identity(1, 1)), located.address);
         located.address
     };
-    let path = home.path().join(ADDRESS.name);
+    let path = home.path().join(ADDRESS_FILE.name);
     assert_eq!(locate(None), ORIGINAL_ADDRESS);
     assert_eq!(locate(Some(ORIGINAL_ADDRESS)), ORIGINAL_ADDRESS);
     assert!(!path.exists(), "nothing has moved");
@@ -182,7 +183,7 @@ fn the_encoding_of_directory_ids_in_the_handshake_is_stable() {
 #[test]
 fn the_metadata_file_formats_are_stable() {
     let home = directory_with_known_peer();
-    NodeDirectory::of(home.path(), &identity(1, 1))
+    NodeDirectory::for_directory(home.path(), &identity(1, 1))
         .write_directory_id(Claim([9; 16]), ORIGINAL_ADDRESS)
         .unwrap();
     let claim = fs::read(home.path().join(OWN_DIRECTORY_ID.name)).unwrap();

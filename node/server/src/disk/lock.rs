@@ -32,7 +32,7 @@ pub(super) fn lock(
     purpose: AccessMode,
 ) -> Result<Option<OwnedFd>, DirectoryError> {
     // Ignore other errors: some network file systems cannot lock directories, and the lock file must suffice.
-    if rustix::fs::flock(directory, operation(purpose)) == Err(Errno::WOULDBLOCK) {
+    if rustix::fs::flock(directory, flock_operation(purpose)) == Err(Errno::WOULDBLOCK) {
         return Err(in_use_error(path, directory));
     }
     let flags = match purpose {
@@ -46,7 +46,7 @@ pub(super) fn lock(
         Err(Errno::NOENT) if purpose == AccessMode::Look => return Ok(None),
         Err(errno) => return Err(io_error(path, &errno)),
     };
-    match rustix::fs::flock(&file, operation(purpose)) {
+    match rustix::fs::flock(&file, flock_operation(purpose)) {
         Ok(()) => {}
         Err(Errno::WOULDBLOCK) => return Err(in_use_error(path, &file)),
         Err(errno) => return Err(io_error(path, &errno)),
@@ -62,7 +62,7 @@ pub(super) fn lock(
     Ok(Some(file))
 }
 
-fn operation(purpose: AccessMode) -> FlockOperation {
+fn flock_operation(purpose: AccessMode) -> FlockOperation {
     match purpose {
         AccessMode::Write => FlockOperation::NonBlockingLockExclusive,
         AccessMode::Look => FlockOperation::NonBlockingLockShared,

@@ -116,13 +116,13 @@ impl Disk for RetryingDisk {
             // An operation opens its file first, so one that lacks a descriptor has done nothing yet.
             let errno = match self.directory.try_perform(op) {
                 Err(errno @ (Errno::MFILE | Errno::NFILE)) => errno,
-                done => return done.map_err(|errno| self.directory.error_of(op, errno)),
+                done => return done.map_err(|errno| self.directory.disk_op_error(op, errno)),
             };
             if self.is_ending.load(Ordering::Relaxed) {
-                return Err(self.directory.error_of(op, errno));
+                return Err(self.directory.disk_op_error(op, errno));
             }
             if !is_logged {
-                let error = self.directory.error_of(op, errno);
+                let error = self.directory.disk_op_error(op, errno);
                 log::warn!(
                     "{error}; the disk waits until a file descriptor is free. Let this process have more \
                      (`ulimit -n`, LimitNOFILE), or find out which one takes them"

@@ -7,11 +7,13 @@ use super::Driver;
 use crate::clients::{AuthMethod, ClientIdentity, PendingClient};
 use crate::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
-use crate::security::{PresentedIdentity, Security, hash, is_among, issued_certificate_name};
+use crate::security::{
+    PresentedIdentity, Security, hash_token, issued_certificate_name, matches_any_token_hash,
+};
 use crate::service::{ReplyOf, Service};
 use bytes::Bytes;
 use engine::access::{AccessChange, User, Who};
-use engine::agreement::LEVEL_SENDERS;
+use engine::agreement::LEVEL_VERIFIED_SENDERS;
 use engine::api::{Ask, AskError, Request, Response, Token};
 use engine::ids::LogIndex;
 use engine::replica::Input;
@@ -69,7 +71,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 
     fn admit_client(&mut self, newcomer: PendingClient, standing: ClientIdentity) {
-        let welcome = self.welcome(newcomer.protocol);
+        let welcome = self.welcome_message(newcomer.protocol);
         let connection = newcomer.connection;
         self.clients.on_opened(self.now.monotonic, newcomer, standing, welcome);
         self.audit_login(connection);
@@ -89,10 +91,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let known = self.replica.access().named(user);
         let known = known.ok_or_else(|| Denial::NoSuchUser { user: user.clone() })?;
         let proof = match certificate {
-            None if is_among(&known.tokens, token) => AuthMethod::Token(*token),
+            None if matches_any_token_hash(&known.tokens, token) => AuthMethod::Token(*token),
             None => {
                 let security = self.dialling.security.as_ref();
-                let behind = security.and_then(|security| security.token_of_key(known, token));
+                let behind =
+                    security.and_then(|security| security.token_for_access_key(known, token));
                 AuthMethod::SecretKey(
                     behind.ok_or_else(|| Denial::OldToken { user: user.clone() })?,
                 )
@@ -132,7 +135,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             (_, Ok(standing)) => self.admit_client(newcomer, standing),
             (Response::Answer { .. }, Err(denial)) => {
                 if let Some(security) = &self.dialling.security {
-                    security.counts().refused(&denial);
+                    security.counters().count_refusal(&denial);
                 }
                 self.clients.deny(self.now.monotonic, &newcomer, &denial);
             }
@@ -151,7 +154,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             && !security.is_gradual()
             && self.dialling.identity.is_founder()
             && self.replica.raft().is_leader()
-            && self.replica.agreement().level >= LEVEL_SENDERS
+            && self.replica.agreement().level >= LEVEL_VERIFIED_SENDERS
         {
             let ask = Ask::Access(AccessChange::AdmitStrangers(false));
             // If the request fails, it is retried in the next loop iteration.
@@ -163,7 +166,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     pub(super) fn enforce_access_changes(&mut self) {
         self.require_authentication();
         if let Some(security) = &self.dialling.security {
-            security.counts().set_unauthenticated(self.clients.unauthenticated_count());
+            security.counters().set_unauthenticated(self.clients.unauthenticated_count());
         }
         let access = self.replica.access();
         if access.changed_at == self.admission.seen {
@@ -172,14 +175,14 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.admission.seen = access.changed_at;
         let Some(security) = &self.dialling.security else { return };
         if let Some(admits) = access.admits_strangers {
-            security.set_gradual(admits);
+            security.set_allow_unauthenticated(admits);
         }
         let admits_strangers = security.is_gradual();
         self.clients.disconnect_unless(|standing| match standing {
             ClientIdentity::Anybody => admits_strangers,
             ClientIdentity::Administrator => true,
             ClientIdentity::User(id, proof) => access.user(id).is_some_and(|user| match proof {
-                AuthMethod::Token(token) => is_among(&user.tokens, &token),
+                AuthMethod::Token(token) => matches_any_token_hash(&user.tokens, &token),
                 AuthMethod::SecretKey(token) => user.tokens.contains(&token),
                 AuthMethod::Certificate(name) => {
                     certificate_name_checksums(user).any(|known| known == name)
@@ -203,7 +206,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     /// rotation.
     pub(super) fn secret_key(&self, connection: ConnectionId) -> AdminResponse {
         match self.dialling.security.as_ref().zip(self.clients.presented_token(connection)) {
-            Some((security, token)) => AdminResponse::SecretKey(SecretKey(*security.secret_key(&hash(&token)))),
+            Some((security, token)) => AdminResponse::SecretKey(SecretKey(*security.secret_key(&hash_token(&token)))),
             None => AdminResponse::Refused(AskError::Denied(
                 "keys belong to a user's token, and this client has shown none: use a pass that `posthaste user add` \
                  or `posthaste user renew` has made"
@@ -218,7 +221,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         connection: ConnectionId,
         question: &AdminRequest,
     ) -> Result<(), AskError> {
-        let who = self.clients.who(connection);
+        let who = self.clients.principal(connection);
         let is_about_users =
             matches!(question, AdminRequest::Users | AdminRequest::Ask(Ask::Access(_)));
         if is_about_users && who == Who::Anybody {

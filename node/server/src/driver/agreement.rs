@@ -111,13 +111,13 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             AdminRequest::Users => AdminResponse::Users(
                 self.replica.access().users().map(User::without_tokens).collect(),
             ),
-            AdminRequest::Me => {
-                AdminResponse::Me(self.replica.user(self.clients.who(connection)).map(Box::new))
-            }
+            AdminRequest::Me => AdminResponse::Me(
+                self.replica.user(self.clients.principal(connection)).map(Box::new),
+            ),
             AdminRequest::Security => AdminResponse::Security(self.security_status()),
             AdminRequest::SecretKey => self.secret_key(connection),
             AdminRequest::Authority => AdminResponse::Authority(
-                self.dialling.security.as_ref().map(Security::authority_and_roots),
+                self.dialling.security.as_ref().map(Security::ca_and_root_certificates),
             ),
             AdminRequest::Time => AdminResponse::Time(Box::new(self.replica.time_status(self.now))),
             AdminRequest::Timeline => {

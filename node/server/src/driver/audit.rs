@@ -94,19 +94,19 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         connection: ConnectionId,
         check: impl FnOnce(&User) -> Result<(), Denied>,
     ) -> bool {
-        let who = self.clients.who(connection);
+        let who = self.clients.principal(connection);
         self.replica.raft().is_leader() && self.replica.check(who, check).is_ok()
     }
 
     pub(super) fn audit_login(&mut self, connection: ConnectionId) {
         if self.dialling.security.is_some() {
-            let name = name_of(self.clients.who(connection), self.replica.access());
+            let name = name_of(self.clients.principal(connection), self.replica.access());
             self.clients.audit_login(self.now.monotonic, connection, name);
         }
     }
 
     fn write_audit_line(&mut self, connection: ConnectionId, deed: &dyn fmt::Display) {
-        let name = name_of(self.clients.who(connection), self.replica.access());
+        let name = name_of(self.clients.principal(connection), self.replica.access());
         self.clients.audit(self.now.monotonic, connection, &format_args!("{name} {deed}"));
     }
 }

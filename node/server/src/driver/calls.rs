@@ -48,7 +48,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             return self.respond(token, Response::Rejected(Rejection::ShuttingDown));
         }
         self.audit(connection, &AuditEvent::Request(&asked));
-        let who = self.clients.who(connection);
+        let who = self.clients.principal(connection);
         if who == Who::Anybody && self.dialling.security.is_none() {
             return self.step(Input::Client { token, request: asked });
         }
@@ -56,7 +56,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 
     fn send_status(&mut self, connection: ConnectionId, request: u64) {
-        let who = self.clients.who(connection);
+        let who = self.clients.principal(connection);
         let Err(denied) = self.replica.check(who, User::check_observe) else {
             let status = Box::new(self.node_status());
             return self.clients.send(connection, &ServerFrame::Status { request, status });

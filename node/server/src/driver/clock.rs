@@ -38,7 +38,7 @@ impl<C: ClockPort> Clock<C> {
     }
 
     /// Reads the steady clock, and keeps it monotonic: the port may combine clocks read at different instants.
-    pub(super) fn steady(&mut self) -> Micros {
+    pub(super) fn steady_now(&mut self) -> Micros {
         let read = self.port.steady().or_else(|| self.port.since_boot());
         self.steady = self.steady.max(micros(read.unwrap_or_else(|| self.origin.elapsed())));
         self.steady
@@ -58,13 +58,13 @@ fn micros(span: Duration) -> Micros {
 mod tests {
     use super::*;
     use crate::clock::SystemClock;
-    use crate::ports::Wall;
+    use crate::ports::WallClockReading;
 
     /// The test clock of a machine that has been suspended for this long.
     struct Suspended(Duration);
 
     impl ClockPort for Suspended {
-        fn wall(&mut self) -> Wall {
+        fn wall(&mut self) -> WallClockReading {
             SystemClock.wall()
         }
 

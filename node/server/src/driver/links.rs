@@ -44,7 +44,7 @@ impl LoggedElectionTimeout {
 }
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
-    pub(super) fn on_bytes_moving(&mut self, node: NodeId) {
+    pub(super) fn on_long_message_progress(&mut self, node: NodeId) {
         self.peers.on_heard(self.now.monotonic, node);
         self.replica.note_long_message_progress(self.now, node);
     }

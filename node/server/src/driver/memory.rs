@@ -6,7 +6,7 @@ use crate::log;
 use crate::ports::{ClockPort, DiskPort};
 use crate::service::Service;
 use engine::agreement::LEVEL_IDEMPOTENT_CALLS;
-use engine::usage::{Full, Pool};
+use engine::usage::{LimitReached, Pool};
 
 /// This node's memory limit, and which memory pools it has logged as full.
 #[derive(Default, Debug)]
@@ -28,7 +28,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             return;
         }
         if let Some((leader, bytes)) = self.replica.raft().leader().zip(self.memory.bytes) {
-            self.peers.send_memory(leader, bytes);
+            self.peers.send_memory_report(leader, bytes);
         }
         let usage = self.replica.usage();
         // Two pools are not logged: a full session pool refuses no request, and the pool of waiting requests is full
@@ -39,7 +39,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             if pool.is_full() && !was_full {
                 self.memory.full.push(pool.pool);
                 let queue = usage.largest.clone().filter(|_| pool.pool == Pool::State);
-                let full = Full::new(pool, queue).to_string();
+                let full = LimitReached::new(pool, queue).to_string();
                 log::warn!("calls are REFUSED: {}; {}", Escaped(full), pool.pool.remedy());
             } else if was_full && !pool.is_nearly_full() {
                 self.memory.full.retain(|other| *other != pool.pool);

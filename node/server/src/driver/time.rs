@@ -29,7 +29,7 @@ pub(super) struct LoggedTimeProblems {
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     pub(super) fn configure_time_servers(&mut self, servers: &[String]) {
-        self.replica.set_time_servers(servers.iter().map(|name| time_servers::interval(name)));
+        self.replica.set_time_servers(servers.iter().map(|name| time_servers::poll_interval(name)));
         self.time_servers = TimeServers::new(servers, &self.dialling.inbox);
         self.logged_time.servers = servers.iter().map(|name| (name.clone(), None)).collect();
     }
@@ -38,22 +38,26 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         for effect in self.replica.take_time_effects() {
             match effect {
                 TimeEffect::Send { to, message } => self.peers.send_time(to, &message),
-                TimeEffect::AskServer { server, packet } => self.time_servers.ask(server, packet),
+                TimeEffect::AskServer { server, packet } => {
+                    self.time_servers.queue_request(server, packet)
+                }
                 _ => {}
             }
         }
     }
 
     /// Logs each problem with time once, when it begins.
-    pub(super) fn log_time_problems(&mut self) {
+    pub(super) fn warn_of_time_problems(&mut self) {
         let status = self.replica.timeline_status(self.now);
         let logged = &mut self.logged_time;
         warn_once(&mut logged.is_disputed, time_findings::time_server_mismatch_warning(&status));
-        warn_once(&mut logged.is_log_time_wrong, time_findings::log_timestamp_warning(&status));
+        warn_once(&mut logged.is_log_time_wrong, time_findings::log_time_skew_warning(&status));
         for ((name, before), fault) in logged.servers.iter_mut().zip(&status.server_faults) {
             match (std::mem::replace(before, *fault) == *fault, fault) {
                 (true, _) => {}
-                (false, Some(fault)) => log::warn!("{}", time_findings::server(name, *fault)),
+                (false, Some(fault)) => {
+                    log::warn!("{}", time_findings::time_server_warning(name, *fault))
+                }
                 (false, None) => log::info!("the time server {name} tells the time again"),
             }
         }

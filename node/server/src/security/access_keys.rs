@@ -33,7 +33,7 @@ impl Security {
     }
 
     /// The user's token from which this key is derived, if any.
-    pub(crate) fn token_of_key(&self, user: &User, key: &[u8; 32]) -> Option<TokenHash> {
+    pub(crate) fn token_for_access_key(&self, user: &User, key: &[u8; 32]) -> Option<TokenHash> {
         let keys = self.keys();
         let gives_key = |token: &TokenHash| {
             keys.secrets.iter().any(|secret| bool::from(derive(secret, token).ct_eq(key)))

@@ -1,6 +1,6 @@
 //! Maps a client's certificate to a user. The handshake has checked already that a trusted authority issued it.
 
-use super::{Security, Shown};
+use super::{PresentedTlsIdentity, Security};
 use engine::access::{Access, User};
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -45,15 +45,18 @@ pub struct HttpCertificate {
 }
 
 impl Security {
-    pub(super) fn certificate(&self, bytes: CertificateDer<'static>) -> Certificate {
+    pub(super) fn classify_certificate(&self, bytes: CertificateDer<'static>) -> Certificate {
         Certificate { is_ours: self.keys().has_issued(&bytes), bytes }
     }
 
     /// The certificate that an HTTP client has presented, if any.
     #[doc(hidden)]
-    pub fn http_certificate(&self, shown: Shown) -> Option<HttpCertificate> {
-        let Shown::Certificate(bytes) = shown else { return None };
-        Some(HttpCertificate { certificate: self.certificate(bytes), user: OnceLock::new() })
+    pub fn http_certificate(&self, shown: PresentedTlsIdentity) -> Option<HttpCertificate> {
+        let PresentedTlsIdentity::Certificate(bytes) = shown else { return None };
+        Some(HttpCertificate {
+            certificate: self.classify_certificate(bytes),
+            user: OnceLock::new(),
+        })
     }
 
     /// The user whom a certificate currently authenticates, and a key with which the gateway can connect as that user.

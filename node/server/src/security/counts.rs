@@ -9,7 +9,7 @@ const REFUSAL_REASON_LABELS: [&str; 4] =
 
 /// Counters of refused connections and denied calls since the process started, and of unauthenticated clients.
 #[derive(Debug, Default)]
-pub struct Counts {
+pub struct SecurityCounters {
     refused: [AtomicU64; REFUSAL_REASON_LABELS.len()],
     denied: AtomicU64,
     strangers: AtomicU64,
@@ -17,7 +17,7 @@ pub struct Counts {
 
 /// A snapshot of the security counters.
 #[derive(Debug)]
-pub struct Counted {
+pub struct SecurityCountsSnapshot {
     /// Connections that were refused, by reason.
     pub refused: Vec<(&'static str, u64)>,
     /// Calls that were denied.
@@ -26,9 +26,9 @@ pub struct Counted {
     pub strangers: u64,
 }
 
-impl Counts {
+impl SecurityCounters {
     /// Counts a refused connection.
-    pub fn refused(&self, denial: &Denial) {
+    pub fn count_refusal(&self, denial: &Denial) {
         let reason = match denial {
             Denial::NoSuchUser { .. } => 1,
             Denial::WrongToken { .. } | Denial::OldToken { .. } => 2,
@@ -38,7 +38,7 @@ impl Counts {
         self.refused[reason].fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn denied(&self) {
+    pub(crate) fn record_denial(&self) {
         self.denied.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -48,12 +48,12 @@ impl Counts {
     }
 
     /// Reads the counts.
-    pub fn read(&self) -> Counted {
+    pub fn read(&self) -> SecurityCountsSnapshot {
         let refused = REFUSAL_REASON_LABELS.iter().zip(&self.refused);
         let refused = refused.map(|(reason, count)| (*reason, count.load(Ordering::Relaxed)));
         let [denied, strangers] =
             [&self.denied, &self.strangers].map(|count| count.load(Ordering::Relaxed));
-        Counted { refused: refused.collect(), denied, strangers }
+        SecurityCountsSnapshot { refused: refused.collect(), denied, strangers }
     }
 }
 
@@ -63,8 +63,8 @@ mod tests {
 
     #[test]
     fn another_users_certificate_is_a_wrong_certificate() {
-        let counts = Counts::default();
-        counts.refused(&Denial::OtherCertificate { user: "shop".to_owned() });
+        let counts = SecurityCounters::default();
+        counts.count_refusal(&Denial::OtherCertificate { user: "shop".to_owned() });
         assert!(counts.read().refused.contains(&("wrong_certificate", 1)));
     }
 }

@@ -4,7 +4,7 @@
 //! `resumption` for sessions.
 
 use super::authority::{Authority, CertificateSubject, Root, generate_key_pair};
-use super::own::Own;
+use super::own::OperatorCertificates;
 use super::resumption::Sessions;
 use super::secret::{Secret, SecretError};
 use super::tls_error;
@@ -61,7 +61,7 @@ impl Https {
     pub(super) fn new<'a>(
         authorities: impl Iterator<Item = (&'a Secret, &'a Authority)>,
         hosts: &[String],
-        own: &Own,
+        own: &OperatorCertificates,
         clients: &Arc<dyn ClientCertVerifier>,
     ) -> Result<Self, SecretError> {
         let sessions = Sessions::new().map_err(tls_error)?;

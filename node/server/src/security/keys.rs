@@ -6,9 +6,9 @@
 
 use super::authority::{Authority, CertificateSubject, generate_key_pair};
 use super::https::Https;
-use super::own::Own;
+use super::own::OperatorCertificates;
 use super::secret::{Secret, SecretError};
-use super::{hash, name_of, tls_error};
+use super::{hash_token, tls_error, tls_name_of_node};
 use crate::address_book::host_of;
 use client::tls;
 use engine::access::TokenHash;
@@ -41,7 +41,7 @@ pub(super) struct Keys {
     for_others: Option<Arc<ServerConfig>>,
     pub(super) https: Https,
     /// The operator's certificates.
-    pub(super) own: Own,
+    pub(super) own: OperatorCertificates,
     /// Further hosts in the certificates for HTTP callers.
     pub(super) http_names: Vec<String>,
     /// Accepts only the cluster's authorities, not operator-supplied ones.
@@ -63,7 +63,7 @@ impl NodeCertificate {
     ) -> Result<Self, SecretError> {
         let fingerprint = authority.fingerprint();
         let names = [
-            name_of(identity.node, identity.cluster),
+            tls_name_of_node(identity.node, identity.cluster),
             format!("{fingerprint}.posthaste"),
             "localhost".to_owned(),
             without_ipv6_brackets(host_of(&identity.address)),
@@ -79,15 +79,15 @@ impl NodeCertificate {
         Ok(Self { fingerprint, certificate, key })
     }
 
-    fn chain(&self) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
+    fn chain_and_key(&self) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
         (vec![self.certificate.clone()], self.key.clone_key())
     }
 
-    fn for_clients(
+    fn client_facing_tls_config(
         &self,
         verifier: &Arc<dyn ClientCertVerifier>,
     ) -> Result<Arc<ServerConfig>, SecretError> {
-        let (chain, key) = self.chain();
+        let (chain, key) = self.chain_and_key();
         let config = server_config_builder().with_client_cert_verifier(verifier.clone());
         let config = config.with_single_cert(chain, key);
         Ok(without_session_tickets(config.map_err(tls_error)?))
@@ -115,7 +115,7 @@ impl Keys {
     pub(super) fn new(
         secrets: &[Secret],
         identity: &Identity,
-        own: Own,
+        own: OperatorCertificates,
         http_names: Vec<String>,
     ) -> Result<Self, SecretError> {
         let authorities = secrets.iter().map(|secret| Authority::new(secret).map_err(tls_error));
@@ -139,13 +139,14 @@ impl Keys {
         let issued =
             pairs.map(|(secret, authority)| NodeCertificate::new(secret, authority, identity));
         let issued = issued.collect::<Result<Vec<_>, _>>()?;
-        let (chain, key) = issued[0].chain();
+        let (chain, key) = issued[0].chain_and_key();
         let for_nodes = server_config_builder().with_client_cert_verifier(verifier.clone());
         let for_nodes = for_nodes.with_single_cert(chain, key);
-        let (chain, key) = issued[0].chain();
+        let (chain, key) = issued[0].chain_and_key();
         let calling = tls::calling().with_root_certificates(roots);
-        let for_clients =
-            issued.iter().map(|it| Ok((it.fingerprint.clone(), it.for_clients(&believed)?)));
+        let for_clients = issued
+            .iter()
+            .map(|it| Ok((it.fingerprint.clone(), it.client_facing_tls_config(&believed)?)));
         let for_others = own.shown.as_ref().map(|(chain, key)| {
             let config = server_config_builder().with_client_cert_verifier(believed.clone());
             config
@@ -162,7 +163,10 @@ impl Keys {
             secrets: secrets.to_vec(),
             fingerprint: issued[0].fingerprint.clone(),
             authority: first.to_pem(),
-            tokens: secrets.iter().map(|it| hash(&it.derive(ADMINISTRATOR_TOKEN_LABEL))).collect(),
+            tokens: secrets
+                .iter()
+                .map(|it| hash_token(&it.derive(ADMINISTRATOR_TOKEN_LABEL)))
+                .collect(),
             for_nodes: without_session_tickets(for_nodes.map_err(tls_error)?),
             for_clients: for_clients.collect::<Result<_, SecretError>>()?,
             calling: tls::finished(calling.with_client_auth_cert(chain, key).map_err(tls_error)?),

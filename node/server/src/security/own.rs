@@ -25,21 +25,24 @@ pub struct OwnFiles {
 
 /// The parsed contents of [`OwnFiles`].
 #[derive(Default)]
-pub struct Own {
+pub struct OperatorCertificates {
     pub(super) shown: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
     pub(super) clients: Vec<CertificateDer<'static>>,
     /// When the certificate expires, in seconds since 1970.
     pub(super) ends_at: Option<u64>,
 }
 
-impl Clone for Own {
+#[doc(hidden)]
+pub use OperatorCertificates as Own;
+
+impl Clone for OperatorCertificates {
     fn clone(&self) -> Self {
         let shown = self.shown.as_ref().map(|(chain, key)| (chain.clone(), key.clone_key()));
         Self { shown, clients: self.clients.clone(), ends_at: self.ends_at }
     }
 }
 
-impl fmt::Debug for Own {
+impl fmt::Debug for OperatorCertificates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Own").field("ends_at", &self.ends_at).finish_non_exhaustive()
     }
@@ -48,7 +51,7 @@ impl fmt::Debug for Own {
 /// Why the operator's files cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum OwnError {
+pub enum OperatorTlsFileError {
     /// A file cannot be read.
     #[error("cannot read {file}: {error}")]
     Io {
@@ -78,24 +81,28 @@ pub enum OwnError {
     },
 }
 
+#[doc(hidden)]
+pub use OperatorTlsFileError as OwnError;
+
 impl OwnFiles {
     /// Reads and parses the files.
     ///
     /// # Errors
     /// A file is unreadable or malformed, or only one of certificate and key is set.
-    pub fn read(&self) -> Result<Own, OwnError> {
-        let mut own = Own::default();
+    pub fn read(&self) -> Result<OperatorCertificates, OperatorTlsFileError> {
+        let mut own = OperatorCertificates::default();
         match (&self.certificate, &self.key) {
             (None, None) => {}
             (Some(certificate), Some(key)) => {
                 let chain = certificates(certificate)?;
-                let pem = bytes_of(key)?;
-                let form = OwnError::Form { file: name_of(key), what: "a private key" };
+                let pem = read_file(key)?;
+                let form =
+                    OperatorTlsFileError::Form { file: display_path(key), what: "a private key" };
                 let key = PrivateKeyDer::from_pem_slice(&pem).map_err(|_| form)?;
-                own.ends_at = chain.first().and_then(ends_at);
+                own.ends_at = chain.first().and_then(parse_expiry_time);
                 own.shown = Some((chain, key));
             }
-            (Some(_), None) | (None, Some(_)) => return Err(OwnError::Half),
+            (Some(_), None) | (None, Some(_)) => return Err(OperatorTlsFileError::Half),
         }
         if let Some(file) = &self.clients_authority {
             own.clients = certificates(file)?;
@@ -109,11 +116,15 @@ impl OwnFiles {
     /// Those of [`read`](Self::read); or the key is of an unsupported kind or not that of the certificate, or a
     /// certificate is malformed.
     #[doc(hidden)]
-    pub fn read_and_validate(&self) -> Result<Own, OwnError> {
+    pub fn read_and_validate(&self) -> Result<OperatorCertificates, OperatorTlsFileError> {
         let own = self.read()?;
         let unusable = |files: &[&Option<PathBuf>], error| {
-            let files: Vec<_> = files.iter().copied().flatten().map(|it| name_of(it)).collect();
-            OwnError::Unusable { files: files.join(" and "), reason: describe_error(&error) }
+            let files: Vec<_> =
+                files.iter().copied().flatten().map(|it| display_path(it)).collect();
+            OperatorTlsFileError::Unusable {
+                files: files.join(" and "),
+                reason: describe_error(&error),
+            }
         };
         if let Some((chain, key)) = &own.shown {
             CertifiedKey::from_der(chain.clone(), key.clone_key(), &client::tls::provider())
@@ -127,10 +138,10 @@ impl OwnFiles {
     }
 }
 
-impl Own {
+impl OperatorCertificates {
     /// When the certificate expires, in seconds since 1970.
     #[doc(hidden)]
-    pub fn ends_at(&self) -> Option<u64> {
+    pub fn expires_at(&self) -> Option<u64> {
         self.ends_at
     }
 }
@@ -147,24 +158,25 @@ fn describe_error(error: &rustls::Error) -> String {
     }
 }
 
-fn name_of(file: &Path) -> String {
+fn display_path(file: &Path) -> String {
     file.display().to_string()
 }
 
-fn bytes_of(file: &Path) -> Result<Vec<u8>, OwnError> {
-    std::fs::read(file).map_err(|error| OwnError::Io { file: name_of(file), error })
+fn read_file(file: &Path) -> Result<Vec<u8>, OperatorTlsFileError> {
+    std::fs::read(file)
+        .map_err(|error| OperatorTlsFileError::Io { file: display_path(file), error })
 }
 
-fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, OwnError> {
-    let pem = bytes_of(file)?;
+fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, OperatorTlsFileError> {
+    let pem = read_file(file)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-    let form = || OwnError::Form { file: name_of(file), what: "a certificate" };
+    let form = || OperatorTlsFileError::Form { file: display_path(file), what: "a certificate" };
     found.ok().filter(|found| !found.is_empty()).ok_or_else(form)
 }
 
 /// Parses a certificate's expiry time. The validity field follows the version, the serial number, the algorithm and the
 /// issuer (RFC 5280, section 4.1).
-fn ends_at(certificate: &CertificateDer<'_>) -> Option<u64> {
+fn parse_expiry_time(certificate: &CertificateDer<'_>) -> Option<u64> {
     let end = yasna::parse_der(certificate, |certificate| {
         certificate.read_sequence(|parts| {
             let end = parts.next().read_sequence(|signed| {
@@ -176,7 +188,7 @@ fn ends_at(certificate: &CertificateDer<'_>) -> Option<u64> {
                 }
                 let end = signed.next().read_sequence(|validity| {
                     validity.next().read_der()?;
-                    time(validity.next())
+                    parse_asn1_time(validity.next())
                 })?;
                 skip_rest(signed)?;
                 Ok(end)
@@ -189,7 +201,7 @@ fn ends_at(certificate: &CertificateDer<'_>) -> Option<u64> {
 }
 
 /// Parses an ASN.1 time into seconds since 1970. Years from 2050 on are a `GeneralizedTime`, earlier ones a `UTCTime`.
-fn time(reader: BERReader<'_, '_>) -> ASN1Result<i64> {
+fn parse_asn1_time(reader: BERReader<'_, '_>) -> ASN1Result<i64> {
     let short = reader.lookahead_tag()? == yasna::tags::TAG_UTCTIME;
     let time = if short {
         *reader.read_utctime()?.datetime()
@@ -217,8 +229,8 @@ mod tests {
                 CertificateParams::new(vec!["queues.example".to_owned()]).expect("a name");
             wanted.not_after = rcgen::date_time_ymd(year, 1, 1);
             let certificate = wanted.self_signed(&key).expect("signed");
-            assert_eq!(ends_at(certificate.der()), Some(end), "{year}");
+            assert_eq!(parse_expiry_time(certificate.der()), Some(end), "{year}");
         }
-        assert_eq!(ends_at(&CertificateDer::from_slice(b"no certificate")), None);
+        assert_eq!(parse_expiry_time(&CertificateDer::from_slice(b"no certificate")), None);
     }
 }

@@ -13,8 +13,8 @@ const CACHED_SESSIONS_MAX: usize = 4096;
 /// 8446, sections 5.1 and 4.1.2).
 const BYTES_BEFORE_SESSION_ID: usize = 5 + 4 + 2 + 32;
 /// The types of the extensions `session_ticket` (RFC 5077) and `pre_shared_key` (RFC 8446).
-const SESSION_TICKET: [u8; 2] = [0, 35];
-const PRE_SHARED_KEY: [u8; 2] = [0, 41];
+const SESSION_TICKET_EXTENSION: [u8; 2] = [0, 35];
+const PSK_EXTENSION_TYPE: [u8; 2] = [0, 41];
 
 /// The sessions that callers can resume.
 pub(super) struct Sessions {
@@ -42,7 +42,7 @@ impl Sessions {
     /// Whether a connection's first bytes are a ClientHello that offers one of these sessions. `rustls` reports a
     /// resumption only after it has answered. A fragmented hello is rate-limited as a full handshake, but still resumes
     /// its session.
-    pub(super) fn is_resumed_by(&self, first: &[u8]) -> bool {
+    pub(super) fn offers_known_session(&self, first: &[u8]) -> bool {
         let Some((id, ticket)) = offered_session_id_and_ticket(first) else { return false };
         let opens = |(ticket, keys): (_, &Arc<dyn ProducesTickets>)| keys.decrypt(ticket).is_some();
         self.cache.get(id).is_some() || ticket.zip(self.tickets.as_ref()).is_some_and(opens)
@@ -59,9 +59,9 @@ fn offered_session_id_and_ticket(record: &[u8]) -> Option<(&[u8], Option<&[u8]>)
     let mut ticket = None;
     while let Some(kind) = extensions.split_off(..2) {
         let mut body = take_length_prefixed(&mut extensions, 2)?;
-        if kind == SESSION_TICKET {
+        if kind == SESSION_TICKET_EXTENSION {
             ticket = Some(body);
-        } else if kind == PRE_SHARED_KEY {
+        } else if kind == PSK_EXTENSION_TYPE {
             let mut identities = take_length_prefixed(&mut body, 2)?;
             ticket = take_length_prefixed(&mut identities, 2);
         }
@@ -78,7 +78,7 @@ fn take_length_prefixed<'a>(rest: &mut &'a [u8], length_bytes: usize) -> Option<
 #[cfg(all(test, not(feature = "sim")))]
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
 mod tests {
-    use super::super::{Own, Secret, Security};
+    use super::super::{OperatorCertificates, Secret, Security};
     use client::tls::{Wire, trust};
     use engine::ids::{ClusterId, GroupId, NodeId};
     use engine::storage::Identity;
@@ -111,7 +111,7 @@ mod tests {
             let identity = Identity::founder(ClusterId([7; 16]), GroupId(0), NodeId(1), members);
             let security = Security::new(&secrets[0], &identity, false).unwrap();
             let security = security.with_http_names(vec!["queues.example".to_owned()]).unwrap();
-            security.replace(&secrets, &Own::default()).unwrap();
+            security.replace(&secrets, &OperatorCertificates::default()).unwrap();
             let root = CertificateDer::from_pem_slice(security.keys().https.roots.as_bytes());
             let (roots, _) = trust(root.unwrap()).unwrap();
             let [known, new] = [(); 2].map(|()| {

@@ -59,7 +59,7 @@ struct Report {
 impl Backlog {
     pub(super) async fn run(self) -> Result<ExitCode, Failure> {
         let mut nodes = Nodes::prepare(self.shared.data.clone(), 1, None)?;
-        let idle_bytes = self.start(&mut nodes).await?;
+        let idle_bytes = self.start_and_measure_memory(&mut nodes).await?;
         let (send_s, tenth_bytes) = self.fill(&mut nodes).await?;
         let process = sole_member(&mut nodes).process_id().ok_or("the node has ended")?;
         let resident_bytes = stable_resident_bytes(process).await?;
@@ -68,7 +68,7 @@ impl Backlog {
 
         sole_member(&mut nodes).kill();
         let began = Instant::now();
-        self.start(&mut nodes).await?;
+        self.start_and_measure_memory(&mut nodes).await?;
         let client = connect(&nodes, NODE_TIMEOUT).await?;
         let waiting: u64 = client.list().await?.iter().map(|queue| queue.available).sum();
         let serving_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -109,7 +109,7 @@ impl Backlog {
     }
 
     /// Starts the node, and returns its resident memory once it leads.
-    async fn start(&self, nodes: &mut Nodes) -> Result<u64, Failure> {
+    async fn start_and_measure_memory(&self, nodes: &mut Nodes) -> Result<u64, Failure> {
         nodes.start_all()?;
         let process = sole_member(nodes).process_id().ok_or("the node has ended")?;
         if let Some(size) = self.memory_max {
@@ -146,7 +146,8 @@ impl Backlog {
         for _ in 0..SENDERS {
             let client = connect(nodes, Duration::from_secs(60)).await?;
             let (left, tenth, bar) = (Rc::clone(&left), Rc::clone(&tenth), bar.clone());
-            let (batch, tenth_left) = (self.shared.batch(), self.messages - self.messages / 10);
+            let (batch, tenth_left) =
+                (self.shared.messages_per_call(), self.messages - self.messages / 10);
             let messages = self.shared.messages(batch);
             senders.spawn_local(async move {
                 while left.get() > 0 {
@@ -221,7 +222,7 @@ async fn stable_resident_bytes(process: u32) -> Result<u64, Failure> {
 
 /// How long the last recovery took, according to the node's log.
 fn recovery_duration_ms(nodes: &mut Nodes) -> Option<u64> {
-    let log = fs::read_to_string(sole_member(nodes).log()).ok()?;
+    let log = fs::read_to_string(sole_member(nodes).log_path()).ok()?;
     let (_, after) = log.rsplit_once("opened_in_ms=")?;
     after.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }

@@ -51,7 +51,7 @@ struct CommonBenchArgs {
 
 impl CommonBenchArgs {
     /// How many messages of this size fit into one call.
-    fn batch(&self) -> usize {
+    fn messages_per_call(&self) -> usize {
         BATCH.min(4 * 1024 * 1024 / (self.payload as usize + 128)).max(1)
     }
 

@@ -87,7 +87,7 @@ impl Space {
     }
 
     async fn send(&self, client: Client, counts: &Counts, end: Instant) -> Result<(), Failure> {
-        let messages = self.shared.messages(self.shared.batch());
+        let messages = self.shared.messages(self.shared.messages_per_call());
         while Instant::now() < end {
             if counts.waiting.get() > self.backlog + counts.kept.get() + BACKLOG_EXCESS_MAX {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -106,7 +106,10 @@ impl Space {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 continue;
             }
-            let options = ReceiveOptions { max: self.shared.batch(), ..ReceiveOptions::default() };
+            let options = ReceiveOptions {
+                max: self.shared.messages_per_call(),
+                ..ReceiveOptions::default()
+            };
             let deliveries = client.queue(QUEUE).pull(options).await?;
             let (mut done, mut kept) = (Vec::new(), Vec::new());
             for (number, delivery) in (counts.acknowledged.get()..).zip(&deliveries) {

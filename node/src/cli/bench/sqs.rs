@@ -17,7 +17,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-const BATCH: u64 = 10;
+const BATCH_SIZE: u64 = 10;
 const QUEUE_URL: &str = r#""QueueUrl":"http://127.0.0.1/000000000000/bench""#;
 
 #[derive(Debug, clap::Args)]
@@ -56,7 +56,7 @@ const PHASES: [Phase; 4] = [
 ];
 
 /// The pending delete requests for received messages, oldest first.
-type Deletions = Rc<RefCell<VecDeque<String>>>;
+type PendingDeletes = Rc<RefCell<VecDeque<String>>>;
 
 impl Sqs {
     pub(super) async fn run(self) -> Result<ExitCode, Failure> {
@@ -75,11 +75,11 @@ impl Sqs {
                 r#"{"QueueName":"bench","Attributes":{"VisibilityTimeout":"43200"}}"#,
             )
             .await?;
-        let messages = self.messages.next_multiple_of(BATCH);
-        let deletions = Deletions::default();
+        let messages = self.messages.next_multiple_of(BATCH_SIZE);
+        let deletions = PendingDeletes::default();
         for phase in PHASES {
             let began = Instant::now();
-            self.load(&addresses, phase, &deletions).await?;
+            self.run_load_phase(&addresses, phase, &deletions).await?;
             let rate = (messages as f64 / began.elapsed().as_secs_f64()).round();
             let info = client.queue("bench").describe().await?.info;
             let found = (info.available, info.leased);
@@ -105,15 +105,15 @@ impl Sqs {
         Ok(ExitCode::SUCCESS)
     }
 
-    async fn load(
+    async fn run_load_phase(
         &self,
         addresses: &[String],
         phase: Phase,
-        deletions: &Deletions,
+        deletions: &PendingDeletes,
     ) -> Result<(), Failure> {
         let body: String = ('a'..='z').cycle().take(self.payload as usize).collect();
-        let send = batch("MessageBody", (0..BATCH).map(|_| body.as_str()));
-        let rounds_left = Rc::new(Cell::new(self.messages.div_ceil(BATCH)));
+        let send = batch("MessageBody", (0..BATCH_SIZE).map(|_| body.as_str()));
+        let rounds_left = Rc::new(Cell::new(self.messages.div_ceil(BATCH_SIZE)));
         let mut tasks = JoinSet::new();
         for address in addresses.iter().cycle().take(self.connections.into()) {
             let mut connection = Connection::open(address).await?;
@@ -175,7 +175,7 @@ impl Connection {
 
     /// Receives a batch, and returns the request that deletes it.
     async fn receive(&mut self) -> Result<String, Failure> {
-        let receive = format!(r#"{{{QUEUE_URL},"MaxNumberOfMessages":{BATCH}}}"#);
+        let receive = format!(r#"{{{QUEUE_URL},"MaxNumberOfMessages":{BATCH_SIZE}}}"#);
         let answer = self.call("ReceiveMessage", &receive).await?;
         let Received { messages } = serde_json::from_str(&answer)?;
         Ok(batch("ReceiptHandle", messages.iter().map(|message| message.handle)))

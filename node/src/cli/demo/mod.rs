@@ -91,7 +91,7 @@ impl Demo {
         nodes.stop_all();
         if self.keep {
             let members = nodes.members;
-            let home = nodes.home.keep();
+            let home = nodes.home.persist();
             teller.print_line(format_args!("\nThe data is kept in {}. To go on:", home.display()));
             for member in &members {
                 teller.print_line(format_args!(
@@ -130,7 +130,7 @@ impl Demo {
             "sending {messages} messages, some of them more than once"
         ));
         let mut traffic = Traffic::start(&client, nodes, messages, &tally, &teller.bar).await?;
-        traffic.acknowledged(messages / 2, nodes).await?;
+        traffic.wait_until_acknowledged(messages / 2, nodes).await?;
 
         nodes.member(leader).kill();
         tally.borrow_mut().on_kill();
@@ -140,7 +140,7 @@ impl Demo {
         let (new_leader, term) = wait_for_successor(&client, nodes, term).await?;
         // Wait for an acknowledgement by the new leader; the old leader's have all arrived by now.
         let before = tally.borrow().acknowledged();
-        traffic.acknowledged(before + 1, nodes).await?;
+        traffic.wait_until_acknowledged(before + 1, nodes).await?;
         teller.print_with_elapsed_time(format_args!(
             "node {new_leader} leads, in term {term}; sends are stored again"
         ));

@@ -20,7 +20,7 @@ use tokio::task::{JoinHandle, spawn_local};
 pub(super) const QUEUE: &str = "demo";
 const SENDERS: u64 = 4;
 /// The maximum number of sends that one sender has in flight.
-const WINDOW: usize = 128;
+const SENDS_IN_FLIGHT_MAX: usize = 128;
 /// One message in this many is sent twice.
 const REPEAT_EVERY: u64 = 20;
 const RECEIVE_MAX: usize = 1_024;
@@ -49,7 +49,7 @@ impl Traffic {
         for number in 0..SENDERS {
             let options = Options {
                 timeout: SEND_TIMEOUT,
-                window: WINDOW,
+                window: SENDS_IN_FLIGHT_MAX,
                 cluster: Some(nodes.cluster),
                 ..Options::default()
             };
@@ -67,7 +67,11 @@ impl Traffic {
     }
 
     /// Waits until `count` messages are acknowledged.
-    pub(super) async fn acknowledged(&self, count: u64, nodes: &mut Nodes) -> Result<(), Failure> {
+    pub(super) async fn wait_until_acknowledged(
+        &self,
+        count: u64,
+        nodes: &mut Nodes,
+    ) -> Result<(), Failure> {
         while self.tally.borrow().acknowledged() < count {
             nodes.check()?;
             if self.senders.iter().all(JoinHandle::is_finished) {
@@ -82,7 +86,7 @@ impl Traffic {
     /// Waits until all messages are sent, then resends some from another session. Returns the number of repeated sends.
     pub(super) async fn finish(&mut self, nodes: &mut Nodes) -> Result<u64, Failure> {
         let sent = u64::MAX;
-        self.acknowledged(sent, nodes).await?;
+        self.wait_until_acknowledged(sent, nodes).await?;
         let mut repeated = Vec::new();
         for sender in self.senders.drain(..) {
             repeated.extend(sender.await??);
@@ -118,7 +122,7 @@ struct PendingSend {
 impl Sender {
     /// Sends all messages; returns some for another session to repeat.
     async fn run(self) -> Result<Vec<NewMessage>, Failure> {
-        let (underway, answers) = mpsc::channel(WINDOW);
+        let (underway, answers) = mpsc::channel(SENDS_IN_FLIGHT_MAX);
         let answered = self.record_send_results(answers);
         let sent = self.send_all(underway);
         let (repeat_later, answered) = tokio::join!(sent, answered);

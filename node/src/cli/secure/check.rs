@@ -21,7 +21,7 @@ pub(in crate::cli) fn check(
 fn check_certificates(files: &OwnFiles) -> Result<(), Failure> {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     // A node starts even with an expired certificate, so that expiry cannot take down a majority.
-    if files.read_and_validate()?.ends_at().is_some_and(|end| end <= now) {
+    if files.read_and_validate()?.expires_at().is_some_and(|end| end <= now) {
         say!(
             "warning: the certificate in tls_certificate has ended, and HTTPS clients will refuse it"
         );

@@ -58,14 +58,14 @@ async fn has_reloaded(data: &Path, kept: &[Secret], dropped: &[Secret]) -> Resul
     let mut is_so = kept[0].administrator(Vec::new())?.authority() == written.authority();
     for (secrets, is_wanted) in [(kept, true), (dropped, false)] {
         for secret in secrets {
-            let accepted = accepts(address, secret).await;
+            let accepted = node_accepts_secret(address, secret).await;
             is_so &= accepted.map_err(|error| format!("{address}: {error}"))? == is_wanted;
         }
     }
     Ok(is_so)
 }
 
-async fn accepts(address: &str, secret: &Secret) -> Result<bool, Failure> {
+async fn node_accepts_secret(address: &str, secret: &Secret) -> Result<bool, Failure> {
     let pass = secret.administrator(Vec::new())?;
     let handshake = async { pass.encrypt(TcpStream::connect(address).await?).await };
     match timeout(HANDSHAKE_TIMEOUT, handshake).await? {

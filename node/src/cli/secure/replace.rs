@@ -16,7 +16,7 @@ const OLD_SECRET_COMMENT: &str = "counts until `--replace end`";
 
 /// A step of the rotation.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
-pub(super) enum Step {
+pub(super) enum RotationStep {
     /// Trust a new secret besides the active one.
     Begin,
     /// Use the new secret, and still trust the old one.
@@ -25,8 +25,12 @@ pub(super) enum Step {
     End,
 }
 
-impl Step {
-    pub(super) fn take(self, data: &Path, given: Vec<Secret>) -> Result<ExitCode, Failure> {
+impl RotationStep {
+    pub(super) fn run_rotation_step(
+        self,
+        data: &Path,
+        given: Vec<Secret>,
+    ) -> Result<ExitCode, Failure> {
         let mut secrets = Secret::all_of(data)?;
         let is_switched = secrets.len() > 1 && Secret::has_note(OLD_SECRET_COMMENT, data);
         let missing = match self {

@@ -2,9 +2,9 @@
 //!
 //! If a file is invalid, the node logs an error and keeps its previous keys.
 
-use super::nodes;
+use super::node_addresses;
 use crate::cli::Failure;
-use crate::security::{Own, OwnFiles, Secret, Security};
+use crate::security::{OperatorCertificates, OwnFiles, Secret, Security};
 use engine::storage::Identity;
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -23,7 +23,7 @@ struct Watcher {
     files: OwnFiles,
     security: Security,
     secrets: Vec<Secret>,
-    own: Own,
+    own: OperatorCertificates,
     /// The last seen contents of the secret file and of the operator's TLS certificate and key files.
     seen: (Option<Vec<u8>>, [Option<Vec<u8>>; 3]),
     /// The day of the last expiry warning, counted from 1970.
@@ -48,7 +48,7 @@ pub(in crate::cli) fn watch(
     if files != OwnFiles::default() {
         security.replace(&secrets, &own)?;
     }
-    let (data, nodes, security) = (data.to_owned(), nodes(identity), security.clone());
+    let (data, nodes, security) = (data.to_owned(), node_addresses(identity), security.clone());
     let mut watcher = Watcher { data, nodes, files, security, secrets, own, seen, told_on: 0 };
     let look = move || loop {
         watcher.reload_if_changed();

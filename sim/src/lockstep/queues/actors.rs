@@ -54,7 +54,7 @@ impl World<'_, QueueTest> {
             return;
         }
         self.own.wakes.remove(&actor);
-        self.hash(kind::WAKE, actor, [0, 0]);
+        self.add_to_trace_hash(kind::WAKE_TAG, actor, [0, 0]);
         let QueueTest { admin, users, clients, history, wishes, judge, .. } = &mut self.own;
         match actor {
             OPERATOR_CLIENT_ID => {
@@ -81,7 +81,7 @@ impl World<'_, QueueTest> {
         response: Response<Reply>,
     ) -> CheckResult {
         let now_us = self.now_us;
-        self.hash(kind::RESPONSE, actor, [number, 0]);
+        self.add_to_trace_hash(kind::TAG_RESPONSE, actor, [number, 0]);
         let QueueTest { admin, users, clients, history, wishes, judge, .. } = &mut self.own;
         match actor {
             OPERATOR_CLIENT_ID => admin.handle_response(now_us, number, response, history)?,

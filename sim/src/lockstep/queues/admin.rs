@@ -4,12 +4,12 @@
 //! generates the requests.
 
 use super::client::ClientOutput;
-use crate::admin::{Deed, Operator};
+use crate::admin::{Operator, OperatorAction};
 use crate::history::{ChangeAnswer, History};
-use crate::lockstep::node::{Call, address};
+use crate::lockstep::node::{ClientRequest, address};
 use crate::oracle::{Rule, Violation};
 use crate::scenario::Scenario;
-use crate::scenario::tape::{Recorder, TimedDeed};
+use crate::scenario::tape::{Recorder, TimedAdminAction};
 use crate::streams::Stream;
 use engine::api::{Rejection, Response};
 use engine::queue::Reply;
@@ -25,7 +25,7 @@ const TRIES_MAX: u32 = 12;
 
 #[derive(Clone, Debug)]
 struct PendingChange {
-    deed: Deed,
+    deed: OperatorAction,
     began_us: u64,
     tries: u32,
     /// The number and send time of the request in flight.
@@ -39,7 +39,7 @@ pub(super) struct Admin {
     seed: u64,
     operator: Operator,
     /// The operator's requests from the replay tape; `None` if they are generated randomly.
-    tape: Option<VecDeque<TimedDeed>>,
+    tape: Option<VecDeque<TimedAdminAction>>,
     recorder: Recorder,
     machines: u64,
     target: u64,
@@ -79,7 +79,11 @@ impl Admin {
         }
     }
 
-    fn take_next_request(&mut self, now_us: u64, membership: &Membership) -> Option<Deed> {
+    fn take_next_request(
+        &mut self,
+        now_us: u64,
+        membership: &Membership,
+    ) -> Option<OperatorAction> {
         if let Some(tape) = &mut self.tape {
             let next = tape.pop_front();
             self.schedule_from_tape();
@@ -124,7 +128,7 @@ impl Admin {
     ) {
         let is_due = self.under_way.is_none() && self.is_active && self.next_deed_us <= now_us;
         if is_due && let Some(deed) = self.take_next_request(now_us, membership) {
-            let line = TimedDeed { at_us: now_us, deed: deed.clone() };
+            let line = TimedAdminAction { at_us: now_us, deed: deed.clone() };
             self.recorder.note(|tape| tape.deeds.push(line));
             self.begin(now_us, deed);
         }
@@ -146,11 +150,11 @@ impl Admin {
             && membership.is_joint()
             && membership.leave() == Leave::Explicit
         {
-            self.begin(now_us, Deed::Change(ChangeRequest::Leave));
+            self.begin(now_us, OperatorAction::Change(ChangeRequest::Leave));
         }
     }
 
-    fn begin(&mut self, now_us: u64, deed: Deed) {
+    fn begin(&mut self, now_us: u64, deed: OperatorAction) {
         self.under_way =
             Some(PendingChange { deed, began_us: now_us, tries: 0, asked: None, again_us: now_us });
     }
@@ -168,7 +172,7 @@ impl Admin {
         let request = self.next_request;
         self.next_request += 1;
         under_way.asked = Some((request, now_us));
-        let call = Call::Deed(under_way.deed.clone());
+        let call = ClientRequest::Deed(under_way.deed.clone());
         wishes.push(ClientOutput::Send { to: self.target, request, call });
     }
 
@@ -240,7 +244,7 @@ impl Admin {
         } else if !self.decision_stream().one_in(4) {
             self.try_again(now_us, Some(self.target));
         } else if matches!(error, ChangeError::Pending { .. }) {
-            self.begin(now_us, Deed::Change(ChangeRequest::Cancel));
+            self.begin(now_us, OperatorAction::Change(ChangeRequest::Cancel));
         } else {
             self.under_way = None;
         }

@@ -9,13 +9,15 @@ use super::session::{BlockOutcome, Session};
 use crate::envelope;
 use crate::history::{Action, Answer, History, OpenedSession, OperationId, Outcome, StaleRead};
 use crate::lockstep::clock::EPOCH_US;
-use crate::lockstep::node::Call;
+use crate::lockstep::node::ClientRequest;
 use crate::oracle::{Rule, Violation};
 use crate::scenario::Scenario;
 use crate::scenario::tape::task::{Task, TaskAction};
-use crate::scenario::tape::{Operation, Place, Recorder};
+use crate::scenario::tape::{Operation, ReadTarget, Recorder};
 use crate::streams::Stream;
-use crate::workload::{Ask, Generator, Intent, has_single_use_ids, is_intact, next_page};
+use crate::workload::{
+    ClientOperation, Generator, Intent, has_single_use_ids, is_intact, next_page,
+};
 use bytes::Bytes;
 use engine::api::{CommandError, Rejection, Response};
 use engine::block::BlockBuilder;
@@ -28,7 +30,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum ClientOutput {
     /// Send a request to node `to`; `request` is the client's id for the request.
-    Send { to: u64, request: u64, call: Call },
+    Send { to: u64, request: u64, call: ClientRequest },
     /// Close the connection to a node, abandoning all requests on it.
     Disconnect { from: u64 },
 }
@@ -77,7 +79,7 @@ pub(super) struct Client {
     tape: Option<VecDeque<Operation>>,
     recorder: Recorder,
     /// Requests not yet sent, in order, with their destinations.
-    script: VecDeque<(Intent, Place)>,
+    script: VecDeque<(Intent, ReadTarget)>,
     request_timeout_us: u64,
     window: usize,
     target: u64,
@@ -144,7 +146,7 @@ impl Client {
     /// A client that only runs `script`.
     pub(super) fn scripted(scenario: &Scenario, id: u64, script: Vec<Intent>) -> Self {
         let mut client = Self::new(scenario, id, &Recorder::default());
-        client.script = script.into_iter().map(|intent| (intent, Place::Leader)).collect();
+        client.script = script.into_iter().map(|intent| (intent, ReadTarget::Leader)).collect();
         client.is_generating = false;
         // Only the final liveness probe is scripted. It runs after all faults, and a longer timeout would hide a lost
         // response.
@@ -222,16 +224,19 @@ impl Client {
         }
         self.next_operation_us = Some(now_us + 1 + self.generator.draw_pause_us());
         let ask = self.generator.draw_churn().unwrap_or_else(|| self.generator.draw_any());
-        let is_read = matches!(ask, Ask::Get { .. } | Ask::Browse { .. } | Ask::List)
-            || Task::of(&ask).is_some_and(|task| task.verb == TaskAction::Describe);
-        let place = if is_read { self.generator.draw_place(self.machines) } else { Place::Leader };
+        let is_read = matches!(
+            ask,
+            ClientOperation::Get { .. } | ClientOperation::Browse { .. } | ClientOperation::List
+        ) || Task::of(&ask).is_some_and(|task| task.verb == TaskAction::Describe);
+        let place =
+            if is_read { self.generator.draw_place(self.machines) } else { ReadTarget::Leader };
         Operation { at_us: now_us, client: self.id, ask, place }
     }
 
     fn begin(&mut self, operation: Operation, around: &mut ClientContext<'_>) {
-        if operation.ask == Ask::Leave {
+        if operation.ask == ClientOperation::Leave {
             self.leave_session(around);
-        } else if operation.ask == Ask::Resume {
+        } else if operation.ask == ClientOperation::Resume {
             self.restart(around);
         } else if self.script.len() < self.window {
             self.generator.set_time(EPOCH_US + around.now_us);
@@ -259,7 +264,7 @@ impl Client {
                 Intent::Watch { queue, timeout_ms, then } => {
                     let query = Query::Available { queue };
                     let query = Bytes::from(query.encode());
-                    let call = Call::Watch { query, timeout_us: timeout_ms * 1_000 };
+                    let call = ClientRequest::Watch { query, timeout_us: timeout_ms * 1_000 };
                     self.request(call, RequestKind::Watch { then }, around);
                 }
             }
@@ -282,16 +287,18 @@ impl Client {
                 break;
             };
             let purpose = RequestKind::Block { session: session.id(), first, bytes: bytes.clone() };
-            self.request(Call::Propose(bytes), purpose, around);
+            self.request(ClientRequest::Propose(bytes), purpose, around);
         }
     }
 
-    fn send_query(&mut self, query: Query, place: Place, around: &mut ClientContext<'_>) {
+    fn send_query(&mut self, query: Query, place: ReadTarget, around: &mut ClientContext<'_>) {
         let bytes = Bytes::from(envelope::encode_query(&query));
         let (call, action) = match place {
-            Place::Stale(_) => (Call::QueryStale(bytes), Action::StaleQuery(query)),
-            Place::Here(_) => (Call::QueryHere(bytes), Action::Query(query)),
-            Place::Leader | Place::From(_) => (Call::Query(bytes), Action::Query(query)),
+            ReadTarget::Stale(_) => (ClientRequest::QueryStale(bytes), Action::StaleQuery(query)),
+            ReadTarget::Here(_) => (ClientRequest::QueryHere(bytes), Action::Query(query)),
+            ReadTarget::Leader | ReadTarget::From(_) => {
+                (ClientRequest::Query(bytes), Action::Query(query))
+            }
         };
         let operation = around.history.invoke(self.id, around.now_us, None, action);
         let target = self.target;
@@ -305,7 +312,7 @@ impl Client {
             self.pending_requests().any(|request| matches!(request.purpose, RequestKind::Open));
         if !is_asked && self.retry_at_us.is_none() {
             let block = Bytes::from(BlockBuilder::open_session());
-            self.request(Call::Propose(block), RequestKind::Open, around);
+            self.request(ClientRequest::Propose(block), RequestKind::Open, around);
         }
     }
 
@@ -315,7 +322,7 @@ impl Client {
         let Some(session) = self.session.take() else { return };
         if session.unanswered() == 0 || self.stream.one_in(2) {
             let block = Bytes::from(BlockBuilder::close_session(session.id()));
-            self.request(Call::Propose(block), RequestKind::Close, around);
+            self.request(ClientRequest::Propose(block), RequestKind::Close, around);
         }
     }
 
@@ -329,7 +336,12 @@ impl Client {
         self.retry_with(None, around.now_us);
     }
 
-    fn request(&mut self, call: Call, purpose: RequestKind, around: &mut ClientContext<'_>) {
+    fn request(
+        &mut self,
+        call: ClientRequest,
+        purpose: RequestKind,
+        around: &mut ClientContext<'_>,
+    ) {
         let (request, to) = (self.next_request, self.target);
         self.next_request += 1;
         let sent_us = around.now_us;
@@ -420,13 +432,13 @@ impl Client {
             (Response::SessionClosed, RequestKind::Close) => {}
             (Response::Answer { at, reply, bodies }, RequestKind::Query { operation }) => {
                 let messages = decode(around.now_us, &reply, &mut bodies.into_iter())?;
-                self.on_read(&reply, Place::Here(request.to));
+                self.on_read(&reply, ReadTarget::Here(request.to));
                 let outcome = Outcome::Replied { index: at, reply, messages };
                 around.history.conclude(operation, around.now_us, outcome);
             }
             (Response::Stale { at, log_time, reply, bodies }, RequestKind::Query { operation }) => {
                 let messages = decode(around.now_us, &reply, &mut bodies.into_iter())?;
-                self.on_read(&reply, Place::Stale(request.to));
+                self.on_read(&reply, ReadTarget::Stale(request.to));
                 let outcome = Outcome::Replied { index: at, reply, messages };
                 around.history.conclude(operation, around.now_us, outcome);
                 let by = (NodeId(request.to), life);
@@ -434,7 +446,7 @@ impl Client {
             }
             (Response::Ready, RequestKind::Watch { then }) => {
                 if self.is_generating {
-                    self.script.push_back((Intent::Command(then), Place::Leader));
+                    self.script.push_back((Intent::Command(then), ReadTarget::Leader));
                 }
             }
             (Response::TimedOut, RequestKind::Watch { .. }) => {}
@@ -468,7 +480,7 @@ impl Client {
 
     /// Handles the reply to a read: updates the workload's state from a queue description, or requests the next page of
     /// a list from the same node.
-    fn on_read(&mut self, reply: &Reply, place: Place) {
+    fn on_read(&mut self, reply: &Reply, place: ReadTarget) {
         self.generator.update_from_description(reply);
         if self.is_generating {
             self.script.extend(next_page(reply).map(|intent| (intent, place)));
@@ -533,7 +545,7 @@ impl Client {
         }
         let commands = lost.iter().rev().map(|operation| history.command(*operation));
         for command in commands.filter(|it| envelope::is_send(it) && !has_single_use_ids(it)) {
-            self.script.push_front((Intent::Command(command.clone()), Place::Leader));
+            self.script.push_front((Intent::Command(command.clone()), ReadTarget::Leader));
         }
     }
 }

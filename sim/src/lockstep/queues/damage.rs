@@ -1,8 +1,8 @@
 //! Injects disk damage, but only as much as the cluster can survive without losing data.
 
 use super::QueueTest;
-use crate::damage::{Decay, Harm};
-use crate::damage_budget::{self, Copy, Needs, Place, Promises};
+use crate::damage::{DamageCause, Decay};
+use crate::damage_budget::{self, MachineFacts, RaftHardState, RecoveredReplica, StateToPreserve};
 use crate::lockstep::node::{DownReason, Node, address, node_index};
 use crate::lockstep::world::{CheckResult, SimulationTest, World};
 use engine::engine::{Config, RoleName};
@@ -15,9 +15,9 @@ const MISDIRECT_ATTEMPTS_MAX: u32 = 20;
 /// The cluster state needed to decide whether a disk may be damaged.
 struct DamageSurvey {
     node: NodeId,
-    needs: Needs,
+    needs: StateToPreserve,
     membership: Membership,
-    places: Vec<Place>,
+    places: Vec<MachineFacts>,
 }
 
 impl DamageSurvey {
@@ -36,7 +36,7 @@ impl DamageSurvey {
 impl World<'_, QueueTest> {
     /// Damages stored bytes. Losing a whole file also stops the process.
     pub(super) fn corrupt_disk(&mut self, node: u64, how: Decay) {
-        self.node(node).drive.aim.begin(Harm::Decay(how));
+        self.node(node).drive.aim.record_damage_attempt(DamageCause::Decay(how));
         if !self.allow_partial_damage(node, how) {
             return;
         }
@@ -51,7 +51,7 @@ impl World<'_, QueueTest> {
     /// Arranges for one of the node's next writes to be misdirected.
     pub(super) fn misdirect(&mut self, node: u64) {
         let machine = self.node(node);
-        machine.drive.aim.begin(Harm::Misdirect);
+        machine.drive.aim.record_damage_attempt(DamageCause::Misdirect);
         machine.drive.faults.misdirects = MISDIRECT_ATTEMPTS_MAX;
     }
 
@@ -112,7 +112,7 @@ impl World<'_, QueueTest> {
     /// has acknowledged.
     fn raft_state_survives_damage(&self, node: u64, how: Decay) -> bool {
         let machine = &self.nodes[node_index(node)];
-        Promises::outlive(
+        RaftHardState::outlive(
             &machine.drive.disk,
             &machine.drive.damaged_copy(how),
             &self.config(machine),
@@ -141,20 +141,19 @@ impl World<'_, QueueTest> {
         let term = log.entry(index).map_or_else(Default::default, |entry| entry.term);
         let committed = LogPosition { term, index };
         let machine = &self.nodes[node_index(node)];
-        let Promises { vouched: claimed, term, .. } = match &machine.replica {
-            Some(replica) => Promises::of(replica),
-            None => {
-                Promises::claimed(&machine.drive.disk, &self.config(machine)).unwrap_or_default()
-            }
+        let RaftHardState { vouched: claimed, term, .. } = match &machine.replica {
+            Some(replica) => RaftHardState::of(replica),
+            None => RaftHardState::claimed(&machine.drive.disk, &self.config(machine))
+                .unwrap_or_default(),
         };
-        let needs = Needs { committed, claimed, term };
+        let needs = StateToPreserve { committed, claimed, term };
         let is_campaigning = |role| matches!(role, RoleName::PreCandidate | RoleName::Candidate);
         let place = |machine: &Node| {
             // Only the other voters' disks decide whether the damage is survivable, so no other disk is opened.
             let counts = machine.id != NodeId(node) && membership.is_voter(machine.id);
-            let open = || Copy::durable(&machine.drive.disk, self.config(machine));
+            let open = || RecoveredReplica::durable(&machine.drive.disk, self.config(machine));
             let copy = counts.then(open).flatten();
-            Place {
+            MachineFacts {
                 node: machine.id,
                 is_whole: copy.is_some(),
                 has_all: copy.is_some_and(|copy| needs.are_met_by(&copy)),
@@ -172,7 +171,7 @@ impl World<'_, QueueTest> {
     /// Whether injected damage is still detectable on a machine's disk.
     pub(super) fn is_damaged(&self, machine: &Node) -> bool {
         machine.drive.is_struck
-            && Copy::claimed(&machine.drive.disk, self.config(machine)).is_none()
+            && RecoveredReplica::claimed(&machine.drive.disk, self.config(machine)).is_none()
     }
 
     /// Stops a process whose disk is damaged, so that recovery finds the damage.

@@ -6,7 +6,7 @@
 use super::{QueueTest, QueueTestEvent};
 use crate::lockstep::node::{Node, NodeInput};
 use crate::lockstep::world::{CheckResult, SimulationTest, World};
-use crate::scenario::{Fault, LeaderFault, Moment, follow_time_server};
+use crate::scenario::{Fault, IsolationTrigger, LeaderFault, follow_time_server};
 use engine::engine::RoleName;
 
 impl World<'_, QueueTest> {
@@ -24,9 +24,9 @@ impl World<'_, QueueTest> {
             }
             Fault::WrongTime { walls, by_ms, .. } => {
                 let ahead_us = by_ms.saturating_mul(1_000);
-                self.own.time_servers.set_error(ahead_us);
+                self.own.time_servers.set_clock_error(ahead_us);
                 let machines = self.nodes.iter_mut().filter(|_| walls);
-                machines.for_each(|machine| machine.clock.set(self.now_us, ahead_us));
+                machines.for_each(|machine| machine.clock.set_wall_offset(self.now_us, ahead_us));
             }
             Fault::Outage { for_ms } => {
                 let span_us = for_ms.saturating_mul(1_000);
@@ -49,9 +49,9 @@ impl World<'_, QueueTest> {
     }
 
     /// Partitions `leader` off if the next pending event-triggered fault (`ambush`) waits for the event `moment`.
-    pub(super) fn isolate_leader_if_triggered(&mut self, leader: u64, moment: Moment) {
+    pub(super) fn isolate_leader_if_triggered(&mut self, leader: u64, moment: IsolationTrigger) {
         let (moments, blink) = &mut self.own.ambush;
-        let is_caught = moment == Moment::Committed && self.own.ambushed == Some(leader);
+        let is_caught = moment == IsolationTrigger::Committed && self.own.ambushed == Some(leader);
         if moments.front() == Some(&moment) && !is_caught {
             moments.pop_front();
             self.own.ambushed = Some(leader);

@@ -106,7 +106,7 @@ impl ModelOracle {
         history: &History,
         violation: Violation,
     ) -> Violation {
-        let narrower = oracle::check_told(history, self.dedup_window_millis).err();
+        let narrower = oracle::check_client_visible_rules(history, self.dedup_window_millis).err();
         Violation { at_us: now_us, ..narrower.unwrap_or(violation) }
     }
 
@@ -174,7 +174,7 @@ impl ModelOracle {
     /// # Errors
     /// As [`oracle::check_history`].
     pub(super) fn finish(&self, history: &History, log: &CommittedLog) -> CheckResult<&Model> {
-        oracle::check_promises(history, self.dedup_window_millis)?;
+        oracle::check_client_guarantees(history, self.dedup_window_millis)?;
         stale_reads::check(history, log)?;
         let mut again = State::new(self.dedup_window_millis, self.sessions_max);
         check_deferred_reads(&mut again, &self.replay, history, log, &self.late_reads)?;

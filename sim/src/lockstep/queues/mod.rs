@@ -29,12 +29,12 @@ use crate::oracle::leaders::Leaders;
 use crate::oracle::quorums::Votes;
 use crate::oracle::read_leases::ReadLeases;
 use crate::oracle::snapshots::Snapshots;
-use crate::oracle::timeliness::Timeliness;
+use crate::oracle::timeliness::TimelinessOracle;
 use crate::oracle::true_time::TrueTime;
 use crate::oracle::{Rule, levels};
-use crate::outcome::Counts;
+use crate::outcome::RunStats;
 use crate::scenario::tape::{Address, Recorder, Stall, Tape};
-use crate::scenario::{Fault, Moment, Scenario};
+use crate::scenario::{Fault, IsolationTrigger, Scenario};
 use crate::streams::Stream;
 use crate::trace::Trace;
 use actors::OPERATOR_CLIENT_ID;
@@ -94,7 +94,7 @@ struct QueueTest {
     time_servers: TimeServers,
     /// Pending event-triggered faults: the events that each make the simulator partition a leader off, and whether that
     /// leader's followers also lose power briefly.
-    ambush: (VecDeque<Moment>, bool),
+    ambush: (VecDeque<IsolationTrigger>, bool),
     /// The last leader that an event-triggered fault (`ambush`) partitioned off.
     ambushed: Option<u64>,
     /// The most recent peer messages.
@@ -111,7 +111,7 @@ struct QueueTest {
     read_leases: ReadLeases,
     snapshots: Snapshots,
     true_time: TrueTime,
-    timeliness: Timeliness,
+    timeliness: TimelinessOracle,
     coverage: Coverage,
     told: LastTraced,
 }
@@ -142,7 +142,7 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
         read_leases: ReadLeases::default(),
         snapshots: Snapshots::default(),
         true_time: TrueTime::default(),
-        timeliness: Timeliness::new(scenario),
+        timeliness: TimelinessOracle::new(scenario),
         coverage: Coverage::default(),
         told: LastTraced::default(),
     };
@@ -150,7 +150,7 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
     let result =
         world.run().and_then(|()| world.verify_all()).and_then(|()| world.check_late_restore());
     let QueueTest { history, leaders, coverage, true_time, .. } = &world.own;
-    let counts = Counts {
+    let counts = RunStats {
         operations: history.operations.len() as u64,
         answered: history.operations.iter().filter(|one| one.reply().is_some()).count() as u64,
         leaders: leaders.count() as u64,
@@ -158,7 +158,7 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
         installs: world.committed.installs(),
         damaged: world.own.damaged,
         excused: world.nodes.iter().filter(|node| node.refuses_damaged_disk()).count() as u64,
-        ..Counts::default()
+        ..RunStats::default()
     };
     let mut coverage = coverage.clone().with_clocks(&true_time.clocks);
     coverage.add_outcomes(history);
@@ -202,13 +202,13 @@ impl SimulationTest for QueueTest {
             QueueTestEvent::Part(crossing) => world.on_frame_progress(crossing),
             QueueTestEvent::PartHeard(crossing) => world.on_frame_progress_acked(crossing),
             QueueTestEvent::Time { from, to, message } => {
-                world.hash(kind::TIME, from << 8 | to, [0, 0]);
+                world.add_to_trace_hash(kind::TIME_MESSAGE, from << 8 | to, [0, 0]);
                 if world.handshake(NodeId(from), to) {
                     world.queue_input(to, NodeInput::Time(NodeId(from), message));
                 }
             }
             QueueTestEvent::ServerTime { node, life, server, packet } => {
-                world.hash(kind::TIME, node, [server as u64, 1]);
+                world.add_to_trace_hash(kind::TIME_MESSAGE, node, [server as u64, 1]);
                 if world.node(node).life == life {
                     world.queue_input(node, NodeInput::ServerTime(server, *packet));
                 }
@@ -247,7 +247,7 @@ impl SimulationTest for QueueTest {
     fn on_fault_phase_end(world: &mut World<Self>) {
         world.own.clients.iter_mut().for_each(Client::stop_generating);
         (0..world.scenario.workload.clients).for_each(|client| world.wake_after(1, client));
-        world.own.time_servers.set_error(0);
+        world.own.time_servers.set_clock_error(0);
         world.own.admin.stop();
         world.own.users.stop();
         world.send_probe();
@@ -317,7 +317,7 @@ impl SimulationTest for QueueTest {
     /// Whether a requested power failure is carried out. On a disk that ignores syncs it would lose acknowledged data,
     /// so there it is allowed only if other nodes have that data.
     fn loses_power(world: &mut World<Self>, node: u64) -> bool {
-        world.node(node).drive.power.begin();
+        world.node(node).drive.power.count_failure_attempt();
         !world.node(node).drive.is_lying || world.try_allow_data_loss(node)
     }
 

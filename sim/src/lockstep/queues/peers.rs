@@ -6,11 +6,11 @@ use super::actors::OPERATOR_CLIENT_ID;
 use super::users::USERS_CLIENT_ID;
 use super::{QueueTest, QueueTestEvent};
 use crate::coverage::State;
-use crate::lockstep::node::{Call, Node, NodeInput, node_index};
+use crate::lockstep::node::{ClientRequest, Node, NodeInput, node_index};
 use crate::lockstep::world::{CheckResult, World, kind};
 use crate::oracle::{Rule, Violation};
 use crate::scenario::tape::{Address, Kind};
-use crate::scenario::{GROUP, Moment};
+use crate::scenario::{GROUP, IsolationTrigger};
 use bytes::{Bytes, BytesMut};
 use engine::agreement::LEVEL_MIN;
 use engine::api::Response;
@@ -34,7 +34,7 @@ pub(super) enum Payload {
     /// An encoded Raft message between nodes, with its kind.
     PeerBytes(Kind, Bytes),
     /// A client's request to a node, with the request's number.
-    Call(u64, Call),
+    Call(u64, ClientRequest),
     /// A client closes its connection to a node.
     Disconnect,
     /// A node's response to a client, with the request's number and the node's incarnation number.
@@ -74,11 +74,11 @@ impl World<'_, QueueTest> {
                 self.on_message(NodeId(from), to, self.decode(&bytes)?)?
             }
             Payload::Call(number, call) => {
-                self.hash(kind::CALL, to, [from, number]);
+                self.add_to_trace_hash(kind::TRACE_KIND_CALL, to, [from, number]);
                 self.queue_input(to, NodeInput::Call(from, number, call));
             }
             Payload::Disconnect => {
-                self.hash(kind::DISCONNECT, to, [from, 0]);
+                self.add_to_trace_hash(kind::TAG_DISCONNECT, to, [from, 0]);
                 self.queue_input(to, NodeInput::Disconnected(from));
             }
             Payload::Response(number, life, response) => {
@@ -171,22 +171,22 @@ impl World<'_, QueueTest> {
             | Body::OlderCopy { .. }
             | Body::Vouched { .. } => Ok(()),
             Body::Snapshot { meta, .. } => {
-                self.isolate_leader_if_triggered(from, Moment::SnapshotSent);
+                self.isolate_leader_if_triggered(from, IsolationTrigger::SnapshotSent);
                 self.own.snapshots.saw(now_us, sender, meta, &self.committed)
             }
             Body::TimeoutNow => {
-                self.isolate_leader_if_triggered(from, Moment::TransferBegun);
+                self.isolate_leader_if_triggered(from, IsolationTrigger::TransferBegun);
                 Ok(())
             }
         }
     }
 
     fn on_message(&mut self, from: NodeId, node: u64, message: Message) -> CheckResult {
-        self.hash(kind::PEER, from.0 << 8 | node, fingerprint(&message));
+        self.add_to_trace_hash(kind::TRACE_KIND_PEER, from.0 << 8 | node, fingerprint(&message));
         self.record_state_coverage(from, node, &message);
         if self.handshake(from, node) {
             let receiver = (NodeId(node), self.node(node).life);
-            self.own.timeliness.received(self.now_us, from, receiver, &message)?;
+            self.own.timeliness.on_message_received(self.now_us, from, receiver, &message)?;
             self.queue_input(node, NodeInput::Peer(from, message));
         }
         Ok(())
@@ -239,7 +239,7 @@ impl World<'_, QueueTest> {
             }
             self.own.sent_lately.push_back((from, to, payload.clone()));
         }
-        let arrivals = self.links.arrivals(self.now_us, from, to, payload.kind());
+        let arrivals = self.links.draw_arrival_delays(self.now_us, from, to, payload.kind());
         let arrivals = self.add_link_delay((from, to), Some(&payload), arrivals);
         self.trace_sent(from, to, &payload, arrivals);
         if let Some(connection) = self.connection(from, to) {

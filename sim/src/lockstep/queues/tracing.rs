@@ -8,10 +8,10 @@ use super::peers::Payload;
 use crate::envelope;
 use crate::history::{OperationId, Outcome};
 use crate::lockstep::network::ArrivalDelays;
-use crate::lockstep::node::{Call, Node};
+use crate::lockstep::node::{ClientRequest, Node};
 use crate::lockstep::world::World;
 use crate::scenario::tape::Address;
-use crate::trace::{NodeState, Party, Role, Sign, Step, Topic, What, format};
+use crate::trace::{NodeEventKind, NodeState, Party, Role, Step, Topic, TraceEventKind, format};
 
 /// The state last reported to the trace.
 #[derive(Default, Debug)]
@@ -33,7 +33,7 @@ impl From<Address> for Party {
 
 impl World<'_, QueueTest> {
     /// Adds a step to the trace. Callers that must format text first check that the trace has a reader.
-    pub(super) fn trace_with_role(&mut self, who: Party, what: What) {
+    pub(super) fn trace_with_role(&mut self, who: Party, what: TraceEventKind) {
         if !self.trace.is_read() {
             return;
         }
@@ -47,7 +47,7 @@ impl World<'_, QueueTest> {
     /// Adds a free-text step of a node.
     pub(super) fn trace_text(&mut self, node: u64, what: std::fmt::Arguments<'_>) {
         if self.trace.is_read() {
-            self.trace_with_role(Party::Node(node), What::Words(what.to_string()));
+            self.trace_with_role(Party::Node(node), TraceEventKind::Words(what.to_string()));
         }
     }
 
@@ -65,7 +65,7 @@ impl World<'_, QueueTest> {
             let arrives_us = arrives_us.collect();
             self.trace_with_role(
                 from.into(),
-                What::Sends { to: to.into(), topic, what, arrives_us },
+                TraceEventKind::Sends { to: to.into(), topic, what, arrives_us },
             );
         }
     }
@@ -74,7 +74,10 @@ impl World<'_, QueueTest> {
     pub(super) fn trace_received(&mut self, from: Address, to: Address, payload: &Payload) {
         if self.trace.is_read() {
             let (topic, what) = self.describe(payload);
-            self.trace_with_role(to.into(), What::Hears { from: from.into(), topic, what });
+            self.trace_with_role(
+                to.into(),
+                TraceEventKind::Hears { from: from.into(), topic, what },
+            );
         }
     }
 
@@ -109,20 +112,20 @@ impl World<'_, QueueTest> {
     fn trace_nodes(&mut self, told: &mut LastTraced) {
         told.nodes.resize(self.nodes.len(), NodeState::default());
         for (node, before) in (1..).zip(&mut told.nodes) {
-            let (now_us, deaf_to) = (self.now_us, self.cut_senders_mask(node));
+            let (now_us, deaf_to) = (self.now_us, self.partitioned_senders_mask(node));
             let after = state(self.node(node), NodeState { deaf_to, ..*before }, now_us);
             if !after.differs_from(before) {
                 continue;
             }
             for (sign, words) in unreported_transitions(before, &after) {
-                self.trace_with_role(Party::Node(node), What::Turn(sign, words));
+                self.trace_with_role(Party::Node(node), TraceEventKind::Turn(sign, words));
             }
-            self.trace_with_role(Party::Node(node), What::State(after));
+            self.trace_with_role(Party::Node(node), TraceEventKind::State(after));
             *before = after;
         }
     }
 
-    fn cut_senders_mask(&self, node: u64) -> u64 {
+    fn partitioned_senders_mask(&self, node: u64) -> u64 {
         let others = (1..=self.scenario.machines()).filter(|other| *other != node);
         let cut =
             others.filter(|other| !self.links.is_up(Address::Node(*other), Address::Node(node)));
@@ -135,7 +138,7 @@ impl World<'_, QueueTest> {
         for operation in begun {
             let one = &self.own.history.operations[operation];
             let (client, what) = (one.client, format::action(&one.action));
-            self.trace_with_role(Party::Client(client), What::Asks { operation, what });
+            self.trace_with_role(Party::Client(client), TraceEventKind::Asks { operation, what });
             told.unanswered.push(operation);
         }
         told.unanswered.retain(|operation| {
@@ -146,23 +149,23 @@ impl World<'_, QueueTest> {
             let (client, what) = (one.client, format::outcome(&one.outcome));
             self.trace_with_role(
                 Party::Client(client),
-                What::IsTold { operation: *operation, what },
+                TraceEventKind::IsTold { operation: *operation, what },
             );
             false
         });
     }
 }
 
-fn format_call(call: &Call) -> String {
+fn format_call(call: &ClientRequest) -> String {
     match call {
-        Call::Propose(block) => format::block(block),
-        Call::Query(query) => format_query(query),
-        Call::QueryHere(query) => format!("{}, here", format_query(query)),
-        Call::QueryStale(query) => format!("{}, however old", format_query(query)),
-        Call::Deed(deed) => format!("{deed:?}"),
-        Call::OfUser(id, block) => format!("{}, as user {id}", format::block(block)),
-        Call::Access(change) => format!("{change:?}"),
-        Call::Watch { query, timeout_us } => {
+        ClientRequest::Propose(block) => format::block(block),
+        ClientRequest::Query(query) => format_query(query),
+        ClientRequest::QueryHere(query) => format!("{}, here", format_query(query)),
+        ClientRequest::QueryStale(query) => format!("{}, however old", format_query(query)),
+        ClientRequest::Deed(deed) => format!("{deed:?}"),
+        ClientRequest::OfUser(id, block) => format!("{}, as user {id}", format::block(block)),
+        ClientRequest::Access(change) => format!("{change:?}"),
+        ClientRequest::Watch { query, timeout_us } => {
             format!("{}, wait {} ms", format_query(query), timeout_us / 1_000)
         }
     }
@@ -181,28 +184,28 @@ fn state(machine: &Node, before: NodeState, now_us: u64) -> NodeState {
 }
 
 /// Describes, for the trace, the changes between two node states for which the node emits no event.
-fn unreported_transitions(before: &NodeState, after: &NodeState) -> Vec<(Sign, String)> {
+fn unreported_transitions(before: &NodeState, after: &NodeState) -> Vec<(NodeEventKind, String)> {
     let mut found = Vec::new();
     let (is_up, was_up) = (after.role != Role::Down, before.role != Role::Down);
     if was_up && (!is_up || after.life != before.life) {
-        found.push((Sign::Crashes, format!("crashes, life {}", before.life)));
+        found.push((NodeEventKind::Crashes, format!("crashes, life {}", before.life)));
     }
     if is_up && (!was_up || after.life != before.life) {
-        found.push((Sign::Starts, format!("starts, life {}", after.life)));
+        found.push((NodeEventKind::Starts, format!("starts, life {}", after.life)));
     }
     if !is_up && !was_up && after.life != before.life {
-        found.push((Sign::Refuses, "cannot start on what is left of its disk".to_owned()));
+        found.push((NodeEventKind::Refuses, "cannot start on what is left of its disk".to_owned()));
     }
     match (before.role == Role::Paused, after.role == Role::Paused) {
-        (false, true) => found.push((Sign::Pauses, "stands still".to_owned())),
-        (true, false) if is_up => found.push((Sign::Resumes, "goes on".to_owned())),
+        (false, true) => found.push((NodeEventKind::Pauses, "stands still".to_owned())),
+        (true, false) if is_up => found.push((NodeEventKind::Resumes, "goes on".to_owned())),
         (true, false) | (true, true) | (false, false) => {}
     }
     let has_voted = (after.term, after.vote) != (before.term, before.vote) && after.vote != 0;
     if has_voted && after.vote != after.leader && !matches!(after.role, Role::Candidate) {
         let NodeState { vote, term, log: (_, last), log_term, .. } = after;
         let own = format!("its own log ends at {last} of t{log_term}");
-        found.push((Sign::Votes, format!("votes for n{vote} in term {term}, {own}")));
+        found.push((NodeEventKind::Votes, format!("votes for n{vote} in term {term}, {own}")));
     }
     found
 }
@@ -214,13 +217,16 @@ mod tests {
     #[test]
     fn a_node_that_is_back_within_one_event_has_crashed_and_started() {
         let state = |role, life| NodeState { role, life, ..NodeState::default() };
-        let signs = |before, after| -> Vec<Sign> {
+        let signs = |before, after| -> Vec<NodeEventKind> {
             unreported_transitions(&before, &after).into_iter().map(|(sign, _)| sign).collect()
         };
         let follower = |life| state(Role::Follower, life);
-        assert_eq!(signs(follower(1), follower(2)), [Sign::Crashes, Sign::Starts]);
-        assert_eq!(signs(follower(1), state(Role::Down, 1)), [Sign::Crashes]);
-        assert_eq!(signs(state(Role::Down, 1), state(Role::Down, 2)), [Sign::Refuses]);
-        assert_eq!(signs(state(Role::Paused, 1), follower(1)), [Sign::Resumes]);
+        assert_eq!(
+            signs(follower(1), follower(2)),
+            [NodeEventKind::Crashes, NodeEventKind::Starts]
+        );
+        assert_eq!(signs(follower(1), state(Role::Down, 1)), [NodeEventKind::Crashes]);
+        assert_eq!(signs(state(Role::Down, 1), state(Role::Down, 2)), [NodeEventKind::Refuses]);
+        assert_eq!(signs(state(Role::Paused, 1), follower(1)), [NodeEventKind::Resumes]);
     }
 }

@@ -7,7 +7,7 @@
 
 use super::client::ClientOutput;
 use crate::history::{Action, History, OpenedSession};
-use crate::lockstep::node::Call;
+use crate::lockstep::node::ClientRequest;
 use crate::oracle::{Rule, Violation};
 use crate::scenario::Scenario;
 use crate::streams::Stream;
@@ -158,7 +158,7 @@ impl AccessControlActors {
                 self.block = Bytes::new();
                 self.number += 1;
             }
-            let call = Call::Access(self.next_access_change());
+            let call = ClientRequest::Access(self.next_access_change());
             self.change = Some(self.send(now_us, self.targets[0], call, wishes));
         }
         self.wake_user(now_us, history, wishes);
@@ -183,7 +183,7 @@ impl AccessControlActors {
                 Some(session) => self.next_command(session, now_us, history),
             };
         }
-        let call = Call::OfUser(id, self.block.clone());
+        let call = ClientRequest::OfUser(id, self.block.clone());
         self.call = Some(self.send(now_us, self.targets[1], call, wishes));
     }
 
@@ -207,7 +207,7 @@ impl AccessControlActors {
         &mut self,
         now_us: u64,
         to: u64,
-        call: Call,
+        call: ClientRequest,
         wishes: &mut Vec<ClientOutput>,
     ) -> PendingRequest {
         let request = self.next_request;
@@ -337,7 +337,7 @@ mod tests {
     use crate::lockstep::run_traced;
     use crate::scenario::Scenario;
     use crate::trace::Trace;
-    use engine::access::Decided;
+    use engine::access::ResolvedAccessChange;
     use engine::block;
     use engine::ids::SessionId;
 
@@ -350,8 +350,8 @@ mod tests {
                 run.history.sessions.iter().filter(|it| it.client == super::USERS_CLIENT_ID);
             let sessions: Vec<SessionId> = opened.map(|it| it.session).collect();
             for entry in run.log.entries() {
-                let decided = Decided::read(entry.kind, &entry.payload);
-                users += usize::from(matches!(decided, Ok(Some(Decided::User(_)))));
+                let decided = ResolvedAccessChange::read(entry.kind, &entry.payload);
+                users += usize::from(matches!(decided, Ok(Some(ResolvedAccessChange::User(_)))));
                 if entry.kind == engine::record::EntryKind::Commands {
                     let blocks = block::in_payload(&entry.payload).filter_map(Result::ok);
                     commands += blocks.filter(|(_, it)| sessions.contains(&it.session)).count();

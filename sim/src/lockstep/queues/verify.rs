@@ -9,13 +9,13 @@ use crate::lockstep::world::{CheckResult, World, kind};
 use crate::oracle::committed::{Applied, Indices, check_logs_match};
 use crate::oracle::digests::Digests;
 use crate::oracle::pools;
-use crate::oracle::progress::{ClientState, obstacles, stuck};
+use crate::oracle::progress::{ClientState, no_progress_violation, obstacles};
 use crate::oracle::timeliness::Turn;
-use crate::oracle::true_time::Moment;
+use crate::oracle::true_time::ClockSample;
 use crate::oracle::{Rule, levels, nothing_lost, quorums};
-use crate::scenario::Moment as Turning;
+use crate::scenario::IsolationTrigger as Turning;
 use crate::trace::{Party, format};
-use engine::agreement::LEVEL_TIME;
+use engine::agreement::LEVEL_WITH_TIME_EXCHANGE;
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::queue::Queues;
@@ -33,7 +33,11 @@ impl World<'_, QueueTest> {
         let now_us = self.now_us;
         match *event {
             Event::Role { role, term, leader } => {
-                self.hash(kind::ROLE, node, [term.0, leader.map_or(0, |leader| leader.0)]);
+                self.add_to_trace_hash(
+                    kind::TAG_ROLE,
+                    node,
+                    [term.0, leader.map_or(0, |leader| leader.0)],
+                );
                 self.node(node).role = (role, term);
                 if self.node(node).seen.is_removed && role != RoleName::Follower {
                     let explanation = format!("node {node} was removed, knows it, and is {role:?}");
@@ -45,7 +49,7 @@ impl World<'_, QueueTest> {
                 }
             }
             Event::Applied { index, term, hlc } => {
-                self.hash(kind::APPLIED, node, [index.0, hlc.0]);
+                self.add_to_trace_hash(kind::APPLIED_TAG, node, [index.0, hlc.0]);
                 let applied = Applied { index, term, stamp: hlc };
                 let replica = self.node(node).replica.as_ref();
                 let in_term = replica.map_or(term, |replica| replica.raft().term());
@@ -63,35 +67,53 @@ impl World<'_, QueueTest> {
                     slowest,
                 )?;
             }
-            Event::Truncated { from } => self.hash(kind::OTHER, node, [1, from.0]),
+            Event::Truncated { from } => {
+                self.add_to_trace_hash(kind::OTHER_EVENT_TAG, node, [1, from.0])
+            }
             Event::Membership { index, ref membership } => {
-                self.hash(kind::OTHER, node, [3, index.0]);
+                self.add_to_trace_hash(kind::OTHER_EVENT_TAG, node, [3, index.0]);
                 self.node(node).seen.memberships[1] = Arc::new((**membership).clone());
                 if membership.is_joint() && self.node(node).role.0 == RoleName::Leader {
                     self.isolate_leader_if_triggered(node, Turning::JointEntered);
                 }
             }
             Event::Removed { index } => {
-                self.hash(kind::OTHER, node, [4, index.0]);
+                self.add_to_trace_hash(kind::OTHER_EVENT_TAG, node, [4, index.0]);
                 self.node(node).seen.is_removed = true;
             }
             Event::Installed { index, term, hlc } => {
-                self.hash(kind::OTHER, node, [5, index.0]);
+                self.add_to_trace_hash(kind::OTHER_EVENT_TAG, node, [5, index.0]);
                 let applied = Applied { index, term, stamp: hlc };
                 self.committed.installed(now_us, NodeId(node), applied)?;
-                self.own.timeliness.installed(NodeId(node));
+                self.own.timeliness.on_snapshot_installed(NodeId(node));
             }
-            Event::SnapshotTooLarge { index, .. } => self.hash(kind::OTHER, node, [11, index.0]),
-            Event::Lost { index } => self.hash(kind::OTHER, node, [6, index.0]),
+            Event::SnapshotTooLarge { index, .. } => {
+                self.add_to_trace_hash(kind::OTHER_EVENT_TAG, node, [11, index.0])
+            }
+            Event::Lost { index } => {
+                self.add_to_trace_hash(kind::OTHER_EVENT_TAG, node, [6, index.0])
+            }
             Event::Damaged { index, is_snapshot } => {
-                self.hash(kind::OTHER, node, [7 + u64::from(is_snapshot), index.0]);
+                self.add_to_trace_hash(
+                    kind::OTHER_EVENT_TAG,
+                    node,
+                    [7 + u64::from(is_snapshot), index.0],
+                );
             }
-            Event::FileDamaged(damaged) => self.hash(kind::OTHER, node, [10, damaged.offset]),
-            Event::Repaired { entries } => self.hash(kind::OTHER, node, [11, entries]),
+            Event::FileDamaged(damaged) => {
+                self.add_to_trace_hash(kind::OTHER_EVENT_TAG, node, [10, damaged.offset])
+            }
+            Event::Repaired { entries } => {
+                self.add_to_trace_hash(kind::OTHER_EVENT_TAG, node, [11, entries])
+            }
             Event::Space { ref shortage } => {
-                self.hash(kind::OTHER, node, [7, u64::from(shortage.is_some())]);
+                self.add_to_trace_hash(
+                    kind::OTHER_EVENT_TAG,
+                    node,
+                    [7, u64::from(shortage.is_some())],
+                );
             }
-            Event::Fatal { .. } => self.hash(kind::OTHER, node, [2, 0]),
+            Event::Fatal { .. } => self.add_to_trace_hash(kind::OTHER_EVENT_TAG, node, [2, 0]),
         }
         Ok(())
     }
@@ -131,7 +153,7 @@ impl World<'_, QueueTest> {
             has_applied || replica.is_entry_partly_applied(),
         )?;
         if leads && raft.term_at(raft.last_index()) == Some(term) {
-            let at = machine.clock.steady(now_us);
+            let at = machine.clock.steady_time_at(now_us);
             machine.seen.pace.restart_if_clock_stepped(raft);
             machine.seen.pace.stamped(now_us, NodeId(node), term, at, raft.last_stamp())?;
             machine.seen.pace.note_log_time_initialised(replica.is_log_time_settled());
@@ -162,7 +184,7 @@ impl World<'_, QueueTest> {
         let at_us = self.now_us;
         let machine = &self.nodes[node_index(node)];
         let Some(replica) = &machine.replica else { return Ok(()) };
-        let moment = Moment {
+        let moment = ClockSample {
             at_us,
             truth: machine.clock.true_utc(at_us),
             now: machine.clock.now(at_us),
@@ -180,7 +202,7 @@ impl World<'_, QueueTest> {
             let machine = &self.nodes[node_index(node.0)];
             machine.replica.as_ref().map(|_| machine.life)
         };
-        self.own.timeliness.turned(&turn, life_of, self.committed.log())
+        self.own.timeliness.check_after_turn(&turn, life_of, self.committed.log())
     }
 
     /// A leader whose disk is stalled must consider itself unhealthy, so that it transfers leadership.
@@ -311,15 +333,16 @@ impl World<'_, QueueTest> {
         }
         // Report a safety violation in preference to a liveness violation.
         self.own.judge.finish(&self.own.history, self.committed.log())?;
-        Err(stuck(self.now_us, self.scenario.healed_us(), &found))
+        Err(no_progress_violation(self.now_us, self.scenario.healed_us(), &found))
     }
 
-    /// Lists the members that support timekeeping (`LEVEL_TIME`) but do not know the cluster time yet. Empty if too
+    /// Lists the members that support timekeeping (`LEVEL_WITH_TIME_EXCHANGE`) but do not know the cluster time yet. Empty if too
     /// many time servers are wrong.
     fn members_without_time(&self) -> Vec<String> {
         let knows = |machine: &Node, replica: &Replica<Queues>| {
             let now = machine.clock.now(self.now_us);
-            replica.agreement().level < LEVEL_TIME || replica.cluster_time(now).is_some()
+            replica.agreement().level < LEVEL_WITH_TIME_EXCHANGE
+                || replica.cluster_time(now).is_some()
         };
         let lost = self.members().filter(|machine| {
             machine.replica.as_ref().is_some_and(|replica| !knows(machine, replica))

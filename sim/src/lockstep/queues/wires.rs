@@ -7,11 +7,11 @@
 use super::peers::Payload;
 use super::{QueueTest, QueueTestEvent};
 use crate::lockstep::network::ArrivalDelays;
-use crate::lockstep::node::{Call, NodeInput, node_index};
+use crate::lockstep::node::{ClientRequest, NodeInput, node_index};
 use crate::lockstep::world::World;
 use crate::scenario::GROUP;
 use crate::scenario::tape::{Address, Kind};
-use crate::wire::Wire;
+use crate::wire::FifoLink;
 use bytes::BytesMut;
 use engine::ids::NodeId;
 use engine::time::Micros;
@@ -26,7 +26,7 @@ const SMALL_FRAME_BYTES: u64 = 48;
 pub(super) type ConnectionId = u64;
 
 /// The one-way links by sender and receiver, each with the id of its current connection.
-pub(super) type Wires = BTreeMap<(Address, Address), (ConnectionId, Wire)>;
+pub(super) type Wires = BTreeMap<(Address, Address), (ConnectionId, FifoLink)>;
 
 /// A long frame on its way between two nodes.
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +48,7 @@ impl Payload {
             Self::Response(number, _, it) => {
                 client::write_response(&mut frame, *number, it.clone())
             }
-            Self::Call(_, Call::Propose(block) | Call::OfUser(_, block)) => {
+            Self::Call(_, ClientRequest::Propose(block) | ClientRequest::OfUser(_, block)) => {
                 return SMALL_FRAME_BYTES + block.len() as u64;
             }
             Self::Call(..) | Self::Disconnect => return SMALL_FRAME_BYTES,
@@ -84,7 +84,7 @@ impl World<'_, QueueTest> {
         payload: Option<&Payload>,
         arrivals: ArrivalDelays,
     ) -> ArrivalDelays {
-        if !self.physics.is_on() || arrivals == [None, None] {
+        if !self.physics.is_enabled() || arrivals == [None, None] {
             return arrivals;
         }
         let Some(connection) = self.connection(from, to) else { return [None, None] };
@@ -95,9 +95,9 @@ impl World<'_, QueueTest> {
         if let Some(link) = self.physics.link(node, sender.and(receiver)) {
             let (known, wire) = self.own.wires.entry((from, to)).or_default();
             if std::mem::replace(known, connection) != connection {
-                *wire = Wire::default();
+                *wire = FifoLink::default();
             }
-            let busy_us = link.busy_us(payload.map_or(SMALL_FRAME_BYTES, Payload::bytes));
+            let busy_us = link.transfer_time_us(payload.map_or(SMALL_FRAME_BYTES, Payload::bytes));
             last_us = wire.enqueue_transfer(last_us, busy_us).end + link.one_way_latency_us();
             let has_tail = matches!(
                 payload.map(Payload::kind),

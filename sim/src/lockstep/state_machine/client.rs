@@ -5,7 +5,7 @@
 //! Next: `reference` checks the answers.
 
 use super::reference::Reference;
-use crate::lockstep::node::Call;
+use crate::lockstep::node::ClientRequest;
 use crate::oracle::{Rule, Violation};
 use crate::scenario::Scenario;
 use crate::streams::Stream;
@@ -70,7 +70,7 @@ impl Client {
     ///
     /// # Panics
     /// If there is no current operation.
-    pub(super) fn next_request(&mut self) -> (u64, Call) {
+    pub(super) fn next_request(&mut self) -> (u64, ClientRequest) {
         if self.is_waiting {
             self.target = self.stream.between(1, self.nodes);
         }
@@ -78,12 +78,14 @@ impl Client {
         self.asked += 1;
         let call =
             match (self.operation.as_ref().expect("the client has an operation"), self.session) {
-                (Operation::Query(query), _) => Call::QueryHere(query.clone().into()),
-                (Operation::Command(_), None) => Call::Propose(BlockBuilder::open_session().into()),
+                (Operation::Query(query), _) => ClientRequest::QueryHere(query.clone().into()),
+                (Operation::Command(_), None) => {
+                    ClientRequest::Propose(BlockBuilder::open_session().into())
+                }
                 (Operation::Command(command), Some((session, sequence))) => {
                     let mut block = BlockBuilder::commands(session, sequence, sequence);
                     block.push(command);
-                    Call::Propose(block.finish().into())
+                    ClientRequest::Propose(block.finish().into())
                 }
             };
         (self.target, call)

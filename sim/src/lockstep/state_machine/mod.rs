@@ -104,7 +104,7 @@ use engine::state_machine::StateMachine;
 use std::time::Duration;
 
 /// The longest time that a scenario may allow for convergence after all faults end.
-const LIMIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+const CONVERGENCE_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A simulated run of your state machine, configured but not yet started.
 pub struct Simulation<S> {
@@ -156,7 +156,7 @@ impl<S: StateMachine> Simulation<S> {
     /// scenario's, 20 s or more.
     #[must_use]
     pub fn limit(mut self, limit: Duration) -> Self {
-        self.scenario.healing_ms = limit.min(LIMIT_MAX).as_millis() as u64;
+        self.scenario.healing_ms = limit.min(CONVERGENCE_TIMEOUT_MAX).as_millis() as u64;
         self
     }
 

@@ -12,13 +12,13 @@ use crate::lockstep::event::Event;
 use crate::lockstep::node::NodeInput;
 use crate::lockstep::world::{CheckResult, SimulationTest, World, kind};
 use crate::oracle::committed::{Applied, Indices};
-use crate::oracle::progress::{ClientState, obstacles, stuck};
-use crate::outcome::{Counts, Outcome};
+use crate::oracle::progress::{ClientState, no_progress_violation, obstacles};
+use crate::outcome::{Outcome, RunStats};
 use crate::scenario::tape::{Address, Kind, Recorder};
 use crate::scenario::{Fault, follow_time_server};
 use crate::streams::Stream;
 use crate::sweep;
-use crate::trace::{Party, Step, What, format};
+use crate::trace::{Party, Step, TraceEventKind, format};
 use engine::api::{Response, Token};
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId};
@@ -49,7 +49,7 @@ struct MachineTest<'r, S: StateMachine> {
     draw: &'r mut dyn FnMut(&mut Stream) -> Operation,
     clients: Vec<Client>,
     reference: Reference<'r, S>,
-    counts: Counts,
+    counts: RunStats,
 }
 
 /// Runs to convergence, or to the first rule that does not hold.
@@ -61,7 +61,7 @@ pub(super) fn run<S: StateMachine>(
     let _lowered = scenario.apply_lowered_bounds();
     let clients = (0..scenario.workload.clients).map(|id| Client::new(scenario, id)).collect();
     let reference = Reference::new(make(REFERENCE_NODE), &scenario.limits(), invariant);
-    let own = MachineTest { make, draw, clients, reference, counts: Counts::default() };
+    let own = MachineTest { make, draw, clients, reference, counts: RunStats::default() };
     let mut world = World::new(scenario, own, sweep::trace_for_user_test(), &Recorder::default());
     let result = world.run();
     world.outcome(result, world.own.counts, Coverage::default())
@@ -181,7 +181,7 @@ impl<S: StateMachine> SimulationTest for MachineTest<'_, S> {
             return Ok(());
         }
         let digest = replica.machine().digest();
-        world.hash(kind::APPLIED, node, [applied.0, digest]);
+        world.add_to_trace_hash(kind::APPLIED_TAG, node, [applied.0, digest]);
         let result = world.digests.saw(now_us, NodeId(node), applied, digest);
         result.map_err(|mut violation| {
             violation.explanation.push_str(&world.divergence_hint(before, applied));
@@ -211,7 +211,7 @@ impl<S: StateMachine> SimulationTest for MachineTest<'_, S> {
             .collect();
         let found = obstacles(&nodes, &clients, true);
         if !found.is_empty() && world.now_us >= world.scenario.end_us() {
-            return Err(stuck(world.now_us, world.scenario.healed_us(), &found));
+            return Err(no_progress_violation(world.now_us, world.scenario.healed_us(), &found));
         }
         Ok(found.is_empty())
     }
@@ -219,7 +219,7 @@ impl<S: StateMachine> SimulationTest for MachineTest<'_, S> {
 
 impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
     fn send(&mut self, from: Address, to: Address, kind: Kind, event: MachineTestEvent<S::Reply>) {
-        let arrivals = self.links.arrivals(self.now_us, from, to, kind);
+        let arrivals = self.links.draw_arrival_delays(self.now_us, from, to, kind);
         self.deliver(arrivals, event);
     }
 
@@ -249,7 +249,7 @@ impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
                 self.own.reference.expect_read(client, query);
             }
             if self.trace.is_read() {
-                let what = What::Words(format!("asks {operation:?}"));
+                let what = TraceEventKind::Words(format!("asks {operation:?}"));
                 let (at_us, who) = (self.now_us, Party::Client(client));
                 self.trace.tell(Step { at_us, who, role: ' ', what });
             }
@@ -271,8 +271,10 @@ impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
         if it.asked != asked || !it.is_waiting {
             return Ok(());
         }
-        self.hash(kind::RESPONSE, client, [asked, 0]);
-        self.trace_step(Party::Client(client), || What::Words(format!("is told {response:?}")));
+        self.add_to_trace_hash(kind::TAG_RESPONSE, client, [asked, 0]);
+        self.trace_step(Party::Client(client), || {
+            TraceEventKind::Words(format!("is told {response:?}"))
+        });
         let it = &mut self.own.clients[client as usize];
         let after_us = match it.on_response(now_us, response, &mut self.own.reference)? {
             NextStep::Ask => 0,

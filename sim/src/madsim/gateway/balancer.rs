@@ -11,7 +11,7 @@ use std::io;
 use std::time::Duration;
 
 /// Pause between two probes of a node, in microseconds.
-const INTERVAL_US: u64 = 400_000;
+const PROBE_INTERVAL_US: u64 = 400_000;
 /// Pause between two probes of a node until the queues are set up, in microseconds.
 const FIRST_INTERVAL_US: u64 = 100_000;
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ pub(super) async fn poll_readiness(context: Context, node: u64) {
         let probe = ReadinessProbe { node, began_us, ended_us: context.now_us(), is_ready };
         record(&context, probe);
         let is_early = context.phase() == Phase::SettingUp;
-        pause_us(if is_early { FIRST_INTERVAL_US } else { INTERVAL_US }).await;
+        pause_us(if is_early { FIRST_INTERVAL_US } else { PROBE_INTERVAL_US }).await;
     }
 }
 

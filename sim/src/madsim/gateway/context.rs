@@ -1,7 +1,7 @@
 //! What the HTTP clients of a run share: the history, which nodes are ready, and the phase of the run.
 
 use super::super::world::{SharedWorld, World};
-use super::history::{FaultSummary, GracefulShutdown, History, Limits, NEVER, SECOND_US};
+use super::history::{FaultSummary, GracefulShutdown, History, Limits, NEVER_US, SECOND_US};
 use crate::oracle::Violation;
 use crate::real_nodes::lock;
 use crate::real_nodes::pause::pause_us;
@@ -14,9 +14,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 const POLL_INTERVAL_US: u64 = 50_000;
 /// Upper bound on the network round trips of one call: the gateway may connect, open a session, read a queue's settings
 /// and retry.
-const CALL_ROUND_TRIPS: u64 = 8;
+const CALL_ROUND_TRIPS_MAX: u64 = 8;
 /// Upper bound on the size of a request and its response together, in bytes.
-const CALL_BYTES: u64 = 8_000;
+const CALL_BYTES_MAX: u64 = 8_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Phase {
@@ -77,8 +77,9 @@ impl Context {
         };
         let state = Arc::new(Mutex::new(state));
         let links = [world.physics.peers, world.physics.clients].into_iter().flatten();
-        let slowness_us =
-            links.map(|it| CALL_ROUND_TRIPS * it.round_trip_us + it.busy_us(CALL_BYTES)).sum();
+        let slowness_us = links
+            .map(|it| CALL_ROUND_TRIPS_MAX * it.round_trip_us + it.transfer_time_us(CALL_BYTES_MAX))
+            .sum();
         Self { shared: shared.clone(), seed, machines, limits, slowness_us, pass, state }
     }
 
@@ -115,7 +116,7 @@ impl Context {
             machine.stops.iter().map(|stop| GracefulShutdown {
                 node: machine.id.0,
                 asked_us: stop.asked_us,
-                restarted_us: stop.restarted_us.unwrap_or(NEVER),
+                restarted_us: stop.restarted_us.unwrap_or(NEVER_US),
             })
         });
         FaultSummary {
@@ -144,5 +145,5 @@ fn first_disallowed_fault_us(world: &World, allowed: impl Fn(&Fault) -> bool) ->
         && scenario.admin.pause_ms == 0
         && scenario.spares == 0;
     let first = world.injected.iter().find(|(_, fault)| !allowed(fault));
-    if is_sound { first.map_or(NEVER, |(at_us, _)| *at_us) } else { 0 }
+    if is_sound { first.map_or(NEVER_US, |(at_us, _)| *at_us) } else { 0 }
 }

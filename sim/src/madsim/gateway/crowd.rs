@@ -1,7 +1,7 @@
 //! Tests many concurrent receives at one node. They are batched, so together they should take little longer than one.
 
 use super::context::{Context, Phase};
-use super::history::NEVER;
+use super::history::NEVER_US;
 use super::http::{Connection, Request};
 use crate::oracle::{Rule, Violation};
 use crate::scenario::Scenario;
@@ -13,7 +13,7 @@ const RECEIVERS: usize = 192;
 /// enough to fill one batch of commands. More would delay other callers.
 const RECEIVERS_WITHOUT_LATENCY_CHECK: usize = 12;
 /// The number of single receives that measure the baseline latency.
-const SAMPLES: usize = 4;
+const BASELINE_LATENCY_SAMPLES: usize = 4;
 /// All concurrent receives together may take at most this many times the latency of a single one.
 const SLOWDOWN_MAX: u64 = 7;
 
@@ -36,7 +36,7 @@ pub(super) async fn generate_load(context: Context, scenario: Scenario) {
         return;
     };
     if is_judged
-        && context.fault_summary().calm_until_us == NEVER
+        && context.fault_summary().calm_until_us == NEVER_US
         && crowd_us > SLOWDOWN_MAX * alone_us
     {
         let what = format!(
@@ -61,13 +61,13 @@ async fn measure_receive_latencies(
     for _ in 0..receivers {
         connections.push(Connection::open(node, context.pass.as_deref()).await?);
     }
-    let messages = vec![r#"{"body":"x"}"#; SAMPLES + 2 * receivers].join(",");
+    let messages = vec![r#"{"body":"x"}"#; BASELINE_LATENCY_SAMPLES + 2 * receivers].join(",");
     let send = request("POST", "/batch", format!(r#"{{"messages":[{messages}]}}"#));
     connections[0].exchange(&send).await?;
     let receive = request("POST", "/receive?lease=1h", String::new()).encode();
     let mut alone = vec![connections.swap_remove(0)];
     let mut alone_us = 0;
-    for _ in 0..SAMPLES {
+    for _ in 0..BASELINE_LATENCY_SAMPLES {
         alone_us = alone_us.max(time_concurrent_requests(context, &mut alone, &receive).await?);
     }
     connections.append(&mut alone);

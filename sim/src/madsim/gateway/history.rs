@@ -6,12 +6,12 @@
 use std::fmt;
 
 /// The timestamp of an event that never happens.
-pub(super) const NEVER: u64 = u64::MAX;
+pub(super) const NEVER_US: u64 = u64::MAX;
 pub(super) const SECOND_US: u64 = 1_000_000;
 
 /// The queues of a run, which differ in how messages may leave them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Queue {
+pub(super) enum TestQueue {
     /// Messages leave only when they are deleted.
     Standard,
     /// Clients purge this queue now and then.
@@ -27,7 +27,7 @@ pub(super) enum Queue {
     Aging,
 }
 
-impl Queue {
+impl TestQueue {
     /// All queues; each comes before its dead-letter queue.
     pub(super) const ALL: [Self; 7] = [
         Self::Standard,
@@ -99,7 +99,7 @@ impl fmt::Display for Content {
 
 /// One message of a send request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Entry {
+pub(super) struct SendEntry {
     pub(super) content: Content,
     pub(super) delay_s: u64,
 }
@@ -129,7 +129,7 @@ pub(super) enum Settlement {
 /// The operation that a call performs on its queue.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Action {
-    Send(Vec<Entry>),
+    Send(Vec<SendEntry>),
     Receive {
         max: u64,
         visibility_s: u64,
@@ -215,7 +215,7 @@ pub(super) struct Attempt {
 pub(super) struct Call {
     /// The number that identifies the call in the trace.
     pub(super) number: usize,
-    pub(super) queue: Queue,
+    pub(super) queue: TestQueue,
     pub(super) action: Action,
     pub(super) invocation: Option<Invocation>,
     /// The call's HTTP requests; at least one.

@@ -1,8 +1,8 @@
 //! Encodes actions as requests of the gateway's plain (non-SQS) HTTP API, and parses the responses.
 
 use super::history::{
-    Action, Content, Delivery, Entry, Invocation, Limits, Queue, QueueDescription, Reply,
-    Settlement,
+    Action, Content, Delivery, Invocation, Limits, QueueDescription, Reply, SendEntry, Settlement,
+    TestQueue,
 };
 use super::http::{Request, Response};
 use client::GROUP_HEADER;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 /// The HTTP request for an action. A send derives its message ids from `invocation`; other actions ignore it.
 pub(super) fn request(
-    queue: Queue,
+    queue: TestQueue,
     action: &Action,
     invocation: Option<Invocation>,
     limits: Limits,
@@ -36,7 +36,7 @@ pub(super) fn request(
             ("POST", path, json!({"handles": handles}))
         }
         Action::Purge => ("POST", "/purge".to_owned(), json!({})),
-        Action::CreateQueue if queue == Queue::Aging => {
+        Action::CreateQueue if queue == TestQueue::Aging => {
             ("PUT", String::new(), json!({"max_age_ms": limits.age_us / 1_000}))
         }
         Action::Describe => return Request::new("GET", path_of(queue), String::new()),
@@ -47,11 +47,11 @@ pub(super) fn request(
     Request::new(method, path_of(queue) + &path, body.to_string())
 }
 
-fn path_of(queue: Queue) -> String {
+fn path_of(queue: TestQueue) -> String {
     format!("/queues/{}", queue.name())
 }
 
-fn message(Entry { content, delay_s }: &Entry, id: Option<String>) -> Value {
+fn message(SendEntry { content, delay_s }: &SendEntry, id: Option<String>) -> Value {
     json!({
         "id": id,
         "body": content.text(),
@@ -63,7 +63,7 @@ fn message(Entry { content, delay_s }: &Entry, id: Option<String>) -> Value {
 }
 
 /// Parses the reply to an action; `None` if the response is not a valid answer to it.
-pub(super) fn reply(action: &Action, response: &Response) -> Option<Reply> {
+pub(super) fn parse_reply(action: &Action, response: &Response) -> Option<Reply> {
     let output: Value = serde_json::from_str(&response.body).ok()?;
     let items = |name: &str| output[name].as_array().map(|items| items.iter());
     Some(match (action, response.status) {

@@ -4,7 +4,9 @@
 
 use super::super::world::kind;
 use super::context::Context;
-use super::history::{Action, Attempt, AttemptResult, Call, Invocation, Queue, Reply, SECOND_US};
+use super::history::{
+    Action, Attempt, AttemptResult, Call, Invocation, Reply, SECOND_US, TestQueue,
+};
 use super::http::{Connection, Request, Response};
 use super::sqs::Protocol;
 use super::{balancer, judge, plain, signature, sqs};
@@ -12,7 +14,7 @@ use crate::lockstep::clock::EPOCH_US;
 use crate::oracle::Rule;
 use crate::real_nodes::pause::pause_us;
 use crate::streams::Stream;
-use crate::trace::{Party, What};
+use crate::trace::{Party, TraceEventKind};
 use engine::wire::access::ACCESS_KEY_PREFIX;
 use madsim_tokio::select;
 use std::collections::BTreeMap;
@@ -89,7 +91,7 @@ impl Sdk {
     /// Makes a call, and returns its final answer unless all attempts fail.
     pub(super) async fn call(
         &mut self,
-        queue: Queue,
+        queue: TestQueue,
         action: Action,
         invocation: Option<Invocation>,
     ) -> Option<Reply> {
@@ -103,7 +105,7 @@ impl Sdk {
         self.trace(|| {
             let (queue, action, dialect) = (queue.name(), &call.action, self.habits.dialect);
             let what = format!("{queue}: {action} in {dialect:?}, {invocation:?}");
-            What::Asks { operation: number, what }
+            TraceEventKind::Asks { operation: number, what }
         });
         for tried in 0..self.habits.attempts_max {
             if tried > 0 {
@@ -119,7 +121,7 @@ impl Sdk {
         }
         let reply = call.reply.clone();
         let what = || reply.as_ref().map_or("nobody knows".to_owned(), Reply::to_string);
-        self.trace(|| What::IsTold { operation: number, what: what() });
+        self.trace(|| TraceEventKind::IsTold { operation: number, what: what() });
         self.context.lock().history.calls.push(call);
         reply
     }
@@ -190,11 +192,12 @@ impl Sdk {
         };
         pause_us(link.one_way_latency_us()).await;
         for piece in bytes.chunks(WRITE_CHUNK_BYTES) {
-            pause_us(link.busy_us(piece.len() as u64)).await;
+            pause_us(link.transfer_time_us(piece.len() as u64)).await;
             connection.write(piece).await?;
         }
         let response = connection.read().await?;
-        pause_us(link.one_way_latency_us() + link.busy_us(response.body.len() as u64)).await;
+        pause_us(link.one_way_latency_us() + link.transfer_time_us(response.body.len() as u64))
+            .await;
         Ok(response)
     }
 
@@ -242,7 +245,7 @@ impl Sdk {
     fn reply(&self, call: &Call, response: &Response) -> Option<Reply> {
         let reply = match self.habits.dialect {
             HttpApi::Sqs(protocol) => sqs::reply(protocol, &call.action, response),
-            HttpApi::Plain => plain::reply(&call.action, response),
+            HttpApi::Plain => plain::parse_reply(&call.action, response),
         };
         if reply.is_none() {
             let what =
@@ -263,7 +266,7 @@ impl Sdk {
         let failure = response.filter(|response| is_transient(response.status));
         self.trace(|| {
             let said = failure.map_or("", |response| response.body.trim());
-            What::Words(format!("call {}: {attempt:?} {said}", call.number))
+            TraceEventKind::Words(format!("call {}: {attempt:?} {said}", call.number))
         });
         if response.is_none() || failure.is_some() {
             let conditions = self.context.fault_summary();
@@ -273,7 +276,7 @@ impl Sdk {
         }
     }
 
-    fn trace(&self, what: impl FnOnce() -> What) {
+    fn trace(&self, what: impl FnOnce() -> TraceEventKind) {
         self.context.shared.lock().trace_step(Party::Client(self.client), what);
     }
 }

@@ -3,13 +3,13 @@
 //! Both protocols are handled as JSON internally: Query forms are generated from JSON, and XML is parsed into JSON.
 
 use super::history::{
-    Action, Content, Delivery, Entry, Limits, Queue, QueueDescription, Reply, Settlement,
+    Action, Content, Delivery, Limits, QueueDescription, Reply, SendEntry, Settlement, TestQueue,
 };
 use super::http::{Request, Response};
 use serde_json::{Map, Value, json};
 
 const ACCOUNT: &str = "000000000000";
-const ATTRIBUTE: &str = "MaximumMessageSize";
+const TESTED_QUEUE_ATTRIBUTE: &str = "MaximumMessageSize";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Protocol {
@@ -19,7 +19,7 @@ pub(super) enum Protocol {
 
 pub(super) fn request(
     protocol: Protocol,
-    queue: Queue,
+    queue: TestQueue,
     action: &Action,
     limits: Limits,
 ) -> Request {
@@ -39,7 +39,7 @@ pub(super) fn request(
 }
 
 /// The SQS action name and the request parameters for `action`.
-fn action_and_parameters(queue: Queue, action: &Action, limits: Limits) -> (String, Value) {
+fn action_and_parameters(queue: TestQueue, action: &Action, limits: Limits) -> (String, Value) {
     let (name, input) = match action {
         Action::Send(entries) => return batch("SendMessage", entries.iter().map(message)),
         Action::Settle(settlement, deliveries) => {
@@ -72,29 +72,32 @@ fn action_and_parameters(queue: Queue, action: &Action, limits: Limits) -> (Stri
             let attributes = attributes(queue, limits);
             ("CreateQueue", json!({"QueueName": queue.name(), "Attributes": attributes}))
         }
-        Action::SetAttribute(value) => {
-            ("SetQueueAttributes", json!({"Attributes": {ATTRIBUTE: value.to_string()}}))
-        }
+        Action::SetAttribute(value) => (
+            "SetQueueAttributes",
+            json!({"Attributes": {TESTED_QUEUE_ATTRIBUTE: value.to_string()}}),
+        ),
         Action::Describe => ("GetQueueAttributes", json!({"AttributeNames": ["All"]})),
     };
     (name.to_owned(), input)
 }
 
-fn attributes(queue: Queue, limits: Limits) -> Value {
+fn attributes(queue: TestQueue, limits: Limits) -> Value {
     match queue {
-        Queue::Fifo => json!({"FifoQueue": "true"}),
-        Queue::Redriven => {
-            let arn = format!("arn:aws:sqs:us-east-1:{ACCOUNT}:{}", Queue::DeadLetters.name());
+        TestQueue::Fifo => json!({"FifoQueue": "true"}),
+        TestQueue::Redriven => {
+            let arn = format!("arn:aws:sqs:us-east-1:{ACCOUNT}:{}", TestQueue::DeadLetters.name());
             let policy =
                 json!({"deadLetterTargetArn": arn, "maxReceiveCount": limits.receives_max});
             json!({"RedrivePolicy": policy.to_string()})
         }
-        Queue::Aging => unreachable!("SQS has no age limit below a minute"),
-        Queue::Standard | Queue::Purged | Queue::Recreated | Queue::DeadLetters => json!({}),
+        TestQueue::Aging => unreachable!("SQS has no age limit below a minute"),
+        TestQueue::Standard | TestQueue::Purged | TestQueue::Recreated | TestQueue::DeadLetters => {
+            json!({})
+        }
     }
 }
 
-fn message(Entry { content, delay_s }: &Entry) -> Value {
+fn message(SendEntry { content, delay_s }: &SendEntry) -> Value {
     let customer = json!({"DataType": "String", "StringValue": content.customer.to_string()});
     let mut message =
         json!({"MessageBody": content.text(), "MessageAttributes": {"customer": customer}});
@@ -193,7 +196,7 @@ pub(super) fn reply(protocol: Protocol, action: &Action, response: &Response) ->
                 available: attribute("ApproximateNumberOfMessages")?,
                 in_flight: attribute("ApproximateNumberOfMessagesNotVisible")?,
                 delayed: attribute("ApproximateNumberOfMessagesDelayed")?,
-                attribute: Some(attribute(ATTRIBUTE)?),
+                attribute: Some(attribute(TESTED_QUEUE_ATTRIBUTE)?),
             })
         }
         Action::Purge | Action::DeleteQueue | Action::CreateQueue | Action::SetAttribute(_) => {

@@ -5,7 +5,7 @@
 
 use super::context::{Context, Phase};
 use super::history::{
-    Action, Content, Delivery, Entry, Invocation, Queue, Reply, SECOND_US, Settlement,
+    Action, Content, Delivery, Invocation, Reply, SECOND_US, SendEntry, Settlement, TestQueue,
 };
 use super::sdk::{ClientBehaviour, HttpApi, Sdk};
 use super::sqs::Protocol;
@@ -27,7 +27,7 @@ const MESSAGE_SIZE_LIMIT_MIN: u64 = 10_000;
 pub(super) struct Workload {
     context: Context,
     /// The queues in use; each comes before its dead-letter queue.
-    queues: Vec<Queue>,
+    queues: Vec<TestQueue>,
     /// Mean pause between two calls of a client.
     pause_us: u64,
     /// Relative frequencies of the calls: send, receive, describe, set attribute, and purge or delete queue.
@@ -47,16 +47,17 @@ struct WorkloadState {
     /// The number of injected faults that clients have already examined.
     faults_seen: usize,
     /// The latest SQS call that had an invocation id, with the number of its client.
-    call: Option<(u64, Invocation, Queue, Action)>,
+    call: Option<(u64, Invocation, TestQueue, Action)>,
 }
 
 impl Workload {
     pub(super) fn new(context: &Context, scenario: &Scenario) -> Self {
         let stream = &mut Stream::new(context.seed, "http workload");
-        let origins = Vec::from_iter(Queue::ALL.into_iter().filter(|it| it.source_queue() == *it));
+        let origins =
+            Vec::from_iter(TestQueue::ALL.into_iter().filter(|it| it.source_queue() == *it));
         let chosen = Vec::from_iter((0..stream.between(1, 3)).map(|_| stream.pick(&origins)));
         let queues =
-            Queue::ALL.into_iter().filter(|it| chosen.contains(&it.source_queue())).collect();
+            TestQueue::ALL.into_iter().filter(|it| chosen.contains(&it.source_queue())).collect();
         let weights =
             [40, stream.pick(&[5, 20, 40]), 10, stream.pick(&[0, 4]), stream.pick(&[5, 20])];
         let fork_ppm = stream.pick(&[0, 0, 100_000]);
@@ -99,7 +100,7 @@ impl Workload {
             pause_us(20_000).await;
         }
         for queue in self.queues.iter().rev().copied() {
-            let is_plain = queue == Queue::Aging;
+            let is_plain = queue == TestQueue::Aging;
             sdk.habits.dialect =
                 if is_plain { HttpApi::Plain } else { HttpApi::Sqs(Protocol::Json) };
             while sdk.call(queue, Action::CreateQueue, None).await.is_none() {}
@@ -149,7 +150,7 @@ struct Worker {
     sends_id: bool,
     numbers_attempts: bool,
     /// Received messages that the client may delete or release later, perhaps after their visibility timeout.
-    held: Vec<(Queue, Delivery)>,
+    held: Vec<(TestQueue, Delivery)>,
 }
 
 impl Worker {
@@ -158,7 +159,7 @@ impl Worker {
         let (json, query) = (HttpApi::Sqs(Protocol::Json), HttpApi::Sqs(Protocol::Query));
         let dialect = stream.pick(&[json, json, json, query, HttpApi::Plain]);
         let habits = ClientBehaviour {
-            dialect: if workload.queues == [Queue::Recreated] { json } else { dialect },
+            dialect: if workload.queues == [TestQueue::Recreated] { json } else { dialect },
             uses_balancer: stream.one_in(2),
             keeps_alive: !stream.one_in(6),
             attempts_max: stream.pick(&[1, 3, 3, 5, 5]),
@@ -191,7 +192,7 @@ impl Worker {
             return self.settle(queue, vec![delivery]).await;
         }
         let queue = self.stream.pick(&self.workload.queues);
-        if self.uses_plain_http() && queue == Queue::Recreated {
+        if self.uses_plain_http() && queue == TestQueue::Recreated {
             return;
         }
         match (self.stream.weighted(&self.workload.weights), queue) {
@@ -201,7 +202,9 @@ impl Worker {
             }
             (1, _) => self.receive(queue).await,
             (3, _) if !self.uses_plain_http() => self.set_attribute(queue).await,
-            (4, Queue::Purged | Queue::Recreated) if self.workload.may_purge_or_delete() => {
+            (4, TestQueue::Purged | TestQueue::Recreated)
+                if self.workload.may_purge_or_delete() =>
+            {
                 self.purge_or_delete(queue).await;
             }
             _ => {
@@ -217,7 +220,7 @@ impl Worker {
     async fn change_queue_via(&mut self, node: u64) {
         self.sdk.aim = Some(node);
         let mut queues = self.workload.queues.iter().copied();
-        match queues.find(|queue| matches!(queue, Queue::Purged | Queue::Recreated)) {
+        match queues.find(|queue| matches!(queue, TestQueue::Purged | TestQueue::Recreated)) {
             Some(queue) if self.workload.may_purge_or_delete() => {
                 lock(&self.workload.latest).removes_until_us = 0;
                 self.purge_or_delete(queue).await;
@@ -226,13 +229,13 @@ impl Worker {
         }
     }
 
-    async fn set_attribute(&mut self, queue: Queue) {
+    async fn set_attribute(&mut self, queue: TestQueue) {
         let value = MESSAGE_SIZE_LIMIT_MIN + self.workload.next_number();
         self.call(queue, Action::SetAttribute(value)).await;
     }
 
-    async fn purge_or_delete(&mut self, queue: Queue) {
-        if queue == Queue::Purged {
+    async fn purge_or_delete(&mut self, queue: TestQueue) {
+        if queue == TestQueue::Purged {
             self.call(queue, Action::Purge).await;
         } else {
             self.call(queue, Action::DeleteQueue).await;
@@ -240,7 +243,7 @@ impl Worker {
         }
     }
 
-    async fn call(&mut self, queue: Queue, action: Action) -> Option<Reply> {
+    async fn call(&mut self, queue: TestQueue, action: Action) -> Option<Reply> {
         let has_id =
             self.sends_id && (!self.uses_plain_http() || matches!(action, Action::Send(_)));
         let is_numbered = self.numbers_attempts && !self.uses_plain_http();
@@ -255,7 +258,7 @@ impl Worker {
 
     /// Sometimes copies another client's last call with its invocation id, as a forked process would. The copy is
     /// identical, or has other attributes or groups.
-    fn copy_other_clients_call(&mut self) -> Option<(Invocation, Queue, Action)> {
+    fn copy_other_clients_call(&mut self) -> Option<(Invocation, TestQueue, Action)> {
         if self.uses_plain_http() || !self.stream.chance(self.workload.fork_ppm) {
             return None;
         }
@@ -278,26 +281,26 @@ impl Worker {
         Some((invocation, queue, action))
     }
 
-    fn draw_entries(&mut self, queue: Queue) -> Vec<Entry> {
+    fn draw_entries(&mut self, queue: TestQueue) -> Vec<SendEntry> {
         let count = self.stream.pick(&[1, 1, 1, 2, 4]);
         let entry = |_| {
-            let group = (queue == Queue::Fifo).then(|| self.stream.between(0, 2));
+            let group = (queue == TestQueue::Fifo).then(|| self.stream.between(0, 2));
             let content = Content { body: self.workload.next_number(), customer: 0, group };
-            Entry { content, delay_s: self.draw_delay_s(queue) }
+            SendEntry { content, delay_s: self.draw_delay_s(queue) }
         };
         (0..count).map(entry).collect()
     }
 
     /// Draws a message's delay in seconds. In the queue with an age limit, some delays exceed that limit.
-    fn draw_delay_s(&mut self, queue: Queue) -> u64 {
+    fn draw_delay_s(&mut self, queue: TestQueue) -> u64 {
         match queue {
-            Queue::Fifo => 0,
-            Queue::Aging => self.stream.pick(&[0, 0, 1, 4]),
+            TestQueue::Fifo => 0,
+            TestQueue::Aging => self.stream.pick(&[0, 0, 1, 4]),
             _ => self.stream.pick(&[0, 0, 0, 0, 1, 2]),
         }
     }
 
-    async fn receive(&mut self, queue: Queue) {
+    async fn receive(&mut self, queue: TestQueue) {
         let action = Action::Receive {
             max: self.stream.pick(&[1, 1, 3, 10]),
             visibility_s: self.stream.pick(&[0, 1, 1, 1, 2, 2, 3]),
@@ -312,7 +315,7 @@ impl Worker {
         }
     }
 
-    async fn settle(&mut self, queue: Queue, deliveries: Vec<Delivery>) {
+    async fn settle(&mut self, queue: TestQueue, deliveries: Vec<Delivery>) {
         let settlement = match self.stream.weighted(&[6, 2, 1]) {
             0 => Settlement::Delete,
             2 if self.uses_plain_http() => Settlement::Nack { delay_s: self.draw_delay_s(queue) },

@@ -1,7 +1,7 @@
 //! The ages of the reference model's messages, and which message a limit drops next.
 
 use super::QueueModel;
-use super::queue::{Counts, Holder, QueueNumber};
+use super::queue::{HoldState, MessageCounts, QueueNumber};
 use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::queue::Retention;
@@ -19,10 +19,10 @@ impl QueueModel {
     pub(super) fn next_drop_from(&self, queue: QueueNumber) -> Option<((Hlc, Position), Position)> {
         let queue = &self.queues[queue];
         let Retention { max_age_millis, max_bytes, max_messages, .. } = queue.settings.retention;
-        let Counts { available, bytes, .. } = queue.counts;
+        let MessageCounts { available, bytes, .. } = queue.counts;
         let is_too_full = max_bytes.is_some_and(|max| bytes > max)
             || max_messages.is_some_and(|max| available > max);
-        let mut available = queue.messages.iter().filter(|(_, it)| it.holder == Holder::Nobody);
+        let mut available = queue.messages.iter().filter(|(_, it)| it.holder == HoldState::Nobody);
         let first = *available.next().filter(|_| is_too_full || max_age_millis.is_some())?.0;
         let birth = |place: Position| {
             let message = &queue.messages[&place];
@@ -60,7 +60,7 @@ impl QueueModel {
         &mut self,
         queue: QueueNumber,
         position: Position,
-        new: Holder,
+        new: HoldState,
     ) {
         if !self.level_supports_idempotent_calls() {
             return;
@@ -70,11 +70,11 @@ impl QueueModel {
         let birth = message.arrival.max(message.age_from);
         let is_too_old = max_age.is_some_and(|max| birth.after_millis(max) <= now);
         let is_from_first =
-            new == Holder::Nobody && message.attempts - message.attempts_before <= 1;
-        if matches!(message.holder, Holder::Delay { .. }) || is_from_first && is_too_old {
+            new == HoldState::Nobody && message.attempts - message.attempts_before <= 1;
+        if matches!(message.holder, HoldState::Delay { .. }) || is_from_first && is_too_old {
             message.age_from = now;
         }
-        if new == Holder::Nobody {
+        if new == HoldState::Nobody {
             self.restart_age_of_next_in_group(queue, position);
         }
     }
@@ -88,7 +88,7 @@ impl QueueModel {
         let place = self.sort_key(position);
         let mut messages = self.queues[queue].messages.range_mut(place..).map(|(_, it)| it);
         let message = messages.next().expect("the caller found the message");
-        let at = if message.holder == Holder::Nobody { message.age_from } else { self.now };
+        let at = if message.holder == HoldState::Nobody { message.age_from } else { self.now };
         if let Some(next) = messages.find(|other| other.group == message.group) {
             next.age_from = next.age_from.max(at);
         }

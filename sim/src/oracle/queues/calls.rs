@@ -2,14 +2,14 @@
 //! given log index (`as_of`).
 
 use super::QueueModel;
-use super::queue::{Holder, QueueNumber, QueuedMessage};
+use super::queue::{HoldState, QueueNumber, QueuedMessage};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
 use engine::limits::RECEIVE_RETRY_WINDOW_MILLIS;
 use engine::queue::{
-    Action, CallId, Delivered, DeliveryInfo, Detail, Outcome, ReceiveMode, Refusal, Settled,
+    Action, CallId, Delivered, DeliveryInfo, Outcome, OutcomeDetail, ReceiveMode, Refusal, Settled,
 };
-use engine::usage::Full;
+use engine::usage::LimitReached;
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -114,7 +114,7 @@ impl QueueModel {
         name: &str,
         (max, mode): (u32, ReceiveMode),
         call: Option<CallId>,
-    ) -> Result<(Outcome, Vec<Detail>), Full> {
+    ) -> Result<(Outcome, Vec<OutcomeDetail>), LimitReached> {
         let call = call.map(|call| (name.to_owned(), call));
         let queue = self.numbers.get(name).copied();
         let repeated = queue
@@ -131,7 +131,7 @@ impl QueueModel {
                 .filter_map(|it| Some((it.receipt.position, self.source_queue_name(queue, it)?)))
                 .collect()
         });
-        let mut details = Vec::from_iter(repeated.as_ref().map(|_| Detail::Repeated));
+        let mut details = Vec::from_iter(repeated.as_ref().map(|_| OutcomeDetail::Repeated));
         let (token, until, handouts) =
             repeated.unwrap_or_else(|| self.receive(name, max, mode, true));
         let positions: Vec<Position> = handouts.iter().map(|it| it.delivered.position).collect();
@@ -148,7 +148,9 @@ impl QueueModel {
             }
         }
         details.extend(
-            by_source.into_iter().map(|(queue, handouts)| Detail::Source { queue, handouts }),
+            by_source
+                .into_iter()
+                .map(|(queue, handouts)| OutcomeDetail::Source { queue, handouts }),
         );
         Ok((Outcome::Received { token, until, handouts }, details))
     }
@@ -171,7 +173,7 @@ impl QueueModel {
         let is_held = |position: &Position| {
             let holder = self.message(queue, *position).map(|message| message.holder);
             // Check the expiry time too: each log entry releases only a limited number of expired leases.
-            matches!(holder, Some(Holder::Receiver { token: current, until }) if current == token && until > self.now)
+            matches!(holder, Some(HoldState::Receiver { token: current, until }) if current == token && until > self.now)
         };
         if end <= self.now || self.queues[queue].settings.paused || !positions.iter().all(is_held) {
             return None;
@@ -179,7 +181,7 @@ impl QueueModel {
         self.queues[queue].touch(self.now);
         let until = self.now.after_millis(millis);
         let hand_out = |position| {
-            self.set_holder(queue, position, Holder::Receiver { token, until });
+            self.set_holder(queue, position, HoldState::Receiver { token, until });
             let message = self.message_mut(queue, position);
             message.is_seen = true;
             let delivered = Delivered { position, len: message.len, attempt: message.attempts };

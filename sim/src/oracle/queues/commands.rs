@@ -1,7 +1,7 @@
 //! What each command does to the reference model. Next: `operations`, which reuses the code for sends, receives and
 //! purges.
 
-use super::queue::{Holder, QueueNumber, QueuedMessage};
+use super::queue::{HoldState, QueueNumber, QueuedMessage};
 use super::{IdRetention, QueueModel, RememberedMessageId};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
@@ -76,7 +76,7 @@ impl QueueModel {
             Command::Extend { queue, held, lease_millis } => {
                 let until = now.after_millis(*lease_millis);
                 self.settle(now, queue, held, |model, queue, held| {
-                    let holder = Holder::Receiver { token: held.token, until };
+                    let holder = HoldState::Receiver { token: held.token, until };
                     model.set_holder(queue, held.position, holder);
                 })
             }
@@ -172,7 +172,7 @@ impl QueueModel {
             attempts_before: 0,
             arrival: receipt.stamp,
             arrived_in: self.index,
-            holder: Holder::Nobody,
+            holder: HoldState::Nobody,
             group: options.group.clone(),
             first_delivered: None,
             lapsed: None,
@@ -189,7 +189,7 @@ impl QueueModel {
             self.delay_for_reordering(at, &receipt, message.sent_at);
         } else if options.delay_millis > 0 {
             let until = self.now.after_millis(options.delay_millis);
-            self.set_holder(at, receipt.position, Holder::Delay { until });
+            self.set_holder(at, receipt.position, HoldState::Delay { until });
         }
         Sent { receipt, duplicate: false }
     }
@@ -202,7 +202,7 @@ impl QueueModel {
         let sent_at = sent_at.after_millis(self.leaps.ahead_millis);
         let until = sent_at.max(earliest).min(receipt.stamp).after_millis(window);
         self.message_mut(room, receipt.position).attempts = 1;
-        self.set_holder(room, receipt.position, Holder::Delay { until });
+        self.set_holder(room, receipt.position, HoldState::Delay { until });
     }
 
     /// Looks for an earlier message with the same id among those sent while ids were cluster-wide. Once ids are scoped
@@ -269,7 +269,7 @@ impl QueueModel {
             if notes_time {
                 message.first_delivered = Some(*first_delivered);
             }
-            self.set_holder(queue, delivered.position, Holder::Receiver { token, until });
+            self.set_holder(queue, delivered.position, HoldState::Receiver { token, until });
         }
         (token, until, handouts)
     }
@@ -300,8 +300,8 @@ impl QueueModel {
         let settle = |held: &LeaseRef| {
             let Some(queue) = queue else { return false };
             let is_held = match self.message(queue, held.position).map(|message| message.holder) {
-                Some(Holder::Receiver { token, until }) => token == held.token && until > now,
-                Some(Holder::Nobody | Holder::Delay { .. }) | None => false,
+                Some(HoldState::Receiver { token, until }) => token == held.token && until > now,
+                Some(HoldState::Nobody | HoldState::Delay { .. }) | None => false,
             };
             if is_held {
                 self.record_settlement_as_use(queue);

@@ -2,7 +2,7 @@
 //! them.
 
 use super::QueueModel;
-use super::queue::{Counts, Holder, QueueNumber};
+use super::queue::{HoldState, MessageCounts, QueueNumber};
 use engine::ids::{MessageId, Position};
 use engine::queue::{QueueSettings, Retention};
 
@@ -59,11 +59,11 @@ impl QueueModel {
         });
     }
 
-    pub(super) fn journal_availability_change(&mut self, position: Position, holder: Holder) {
+    pub(super) fn journal_availability_change(&mut self, position: Position, holder: HoldState) {
         self.journal_change(position, |_| match holder {
-            Holder::Nobody => MessageChange::Freed,
-            Holder::Receiver { .. } => MessageChange::Leased,
-            Holder::Delay { .. } => MessageChange::Delayed,
+            HoldState::Nobody => MessageChange::Freed,
+            HoldState::Receiver { .. } => MessageChange::Leased,
+            HoldState::Delay { .. } => MessageChange::Delayed,
         });
     }
 
@@ -71,7 +71,7 @@ impl QueueModel {
         self.journal_change(position, |model| {
             let message = model.message(queue, position).expect("the caller found the message");
             let queue = &model.queues[queue];
-            let Counts { available, bytes, .. } = queue.counts;
+            let MessageCounts { available, bytes, .. } = queue.counts;
             MessageChange::Departed(Box::new(RemovedMessage {
                 id: message.name.0,
                 queue: queue.name.clone(),

@@ -5,7 +5,9 @@ use super::queue::{Queue, QueueNumber, REORDER_PREFIX};
 use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::limits::bounds::{ENDINGS_PER_ENTRY_MAX, MOVES_PER_ENTRY_MAX, REDRIVES_MAX};
-use engine::queue::{Outcome, QueueSettings, Redrive, RedriveState, Refusal, Retention, Skipped};
+use engine::queue::{
+    Outcome, QueueSettings, Redrive, RedriveSkippedMessages, RedriveState, Refusal, Retention,
+};
 
 /// The minimum delay before an unused queue that still has messages is checked for expiry again.
 const EXPIRY_RECHECK_MILLIS_MIN: u64 = 1_000;
@@ -95,7 +97,7 @@ impl QueueModel {
         for name in [format!("{REORDER_PREFIX}{name}"), name] {
             count += self.purge(&name);
             if let Some(number) = self.numbers.remove(&name) {
-                self.queues[number] = Queue::named(&name);
+                self.queues[number] = Queue::with_name(&name);
                 self.note_deletion(&name);
             }
         }
@@ -227,7 +229,7 @@ impl QueueModel {
         let place = self.sort_key(position);
         let queue = &mut self.queues[from];
         if queue.skipped_last.replace(place).is_none() {
-            queue.skipped.insert(0, Skipped::new(queue.redrives[0].id));
+            queue.skipped.insert(0, RedriveSkippedMessages::new(queue.redrives[0].id));
         }
         let skipped = &mut queue.skipped[0];
         (skipped.count, skipped.source) = (skipped.count + 1, skipped.source.take().or(gone));

@@ -1,15 +1,15 @@
 //! What each operation does to the reference model. Next: `lifecycle` for operations on whole queues.
 
 use super::commands::{encoded_len, length_prefixed_len, varint_len};
-use super::queue::{Holder, QueueNumber, REORDER_PREFIX};
+use super::queue::{HoldState, QueueNumber, REORDER_PREFIX};
 use super::{IdRetention, QueueModel};
 use engine::ids::Position;
 use engine::queue::{
-    Accepted, Action, CallOptions, Detail, Invalid, LeaseRef, Message, Operation, Outcome,
+    Accepted, Action, CallOptions, Invalid, LeaseRef, Message, Operation, Outcome, OutcomeDetail,
     Precondition, Receipt, Refusal, Reply, SendOptions, Sent, Settled, Settlement,
 };
 use engine::state_machine::CommandContext;
-use engine::usage::Full;
+use engine::usage::LimitReached;
 
 /// The size of an encoded send operation's header, which precedes its message count.
 const SEND_HEADER_BYTES: usize = 3;
@@ -43,8 +43,8 @@ impl From<Refusal> for Refused {
     }
 }
 
-impl From<Full> for Refused {
-    fn from(full: Full) -> Self {
+impl From<LimitReached> for Refused {
+    fn from(full: LimitReached) -> Self {
         Self(Outcome::Full(Box::new(full)))
     }
 }
@@ -68,14 +68,14 @@ impl QueueModel {
             self.remember_call(name, call, at, outcome);
         }
         details.retain(|_| options.is_detailed);
-        outcome.unwrap_or_else(|refused| refused.0).to_reply_with(&details)
+        outcome.unwrap_or_else(|refused| refused.0).to_reply_with_details(&details)
     }
 
     fn try_perform(
         &mut self,
         context: CommandContext,
         operation: &Operation,
-        details: &mut Vec<Detail>,
+        details: &mut Vec<OutcomeDetail>,
     ) -> Result<Outcome, Refused> {
         let Operation { action, queue: name, precondition, options, .. } = operation;
         let as_of = options.as_of.filter(|as_of| *as_of < context.index);
@@ -133,7 +133,9 @@ impl QueueModel {
                 let named = settings.non_default_settings_mask() | options.resets;
                 let tags =
                     (0..u32::BITS).filter(|tag| old.non_default_settings_mask() >> tag & 1 == 1);
-                let kept = tags.zip(old.tagged()).filter(|(tag, _)| named >> tag & 1 == 0);
+                let kept = tags
+                    .zip(old.non_default_tagged_settings())
+                    .filter(|(tag, _)| named >> tag & 1 == 0);
                 kept.for_each(|(_, setting)| settings.set(setting));
                 self.update(queue?, &settings)?
             }
@@ -187,10 +189,10 @@ impl QueueModel {
         let Some(message) = self.message(queue, position) else { return Settled::Gone };
         let is_grouped = self.queues[queue].settings.grouped;
         let last = match (message.holder, message.lapsed) {
-            (Holder::Receiver { token, .. }, _) => Some(token),
+            (HoldState::Receiver { token, .. }, _) => Some(token),
             // The message has no known lease in this queue, so it must have left the queue and come back.
-            (Holder::Nobody, None) => return Settled::Gone,
-            (Holder::Nobody | Holder::Delay { .. }, last) => last.filter(|_| !is_grouped),
+            (HoldState::Nobody, None) => return Settled::Gone,
+            (HoldState::Nobody | HoldState::Delay { .. }, last) => last.filter(|_| !is_grouped),
         };
         let takes_any = !is_grouped && matches!(how, Settlement::Remove | Settlement::Hide { .. });
         let Some(token) = last.filter(|last| takes_any || *last == held.token) else {
@@ -202,7 +204,7 @@ impl QueueModel {
             Settlement::Hide { millis: 0 } => self.release(queue, position, 0),
             Settlement::Extend { lease_millis } | Settlement::Hide { millis: lease_millis } => {
                 let until = self.now.after_millis(lease_millis);
-                self.set_holder(queue, position, Holder::Receiver { token, until });
+                self.set_holder(queue, position, HoldState::Receiver { token, until });
             }
             Settlement::Return if message.is_seen => return Settled::Expired,
             Settlement::Return => {
@@ -211,7 +213,7 @@ impl QueueModel {
                 message.first_delivered = message.first_delivered.filter(|_| message.attempts > 0);
                 message.lapsed = message.previous.take();
                 message.is_seen = message.lapsed.is_some();
-                self.set_holder(queue, position, Holder::Nobody);
+                self.set_holder(queue, position, HoldState::Nobody);
                 self.queues[queue].returned += 1;
             }
             other => panic!("the reference model does not know {other:?}"),

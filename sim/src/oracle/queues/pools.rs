@@ -10,7 +10,7 @@ use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::limits::bounds::{CALLS_MAX, FORGOTTEN_PER_ENTRY_MAX, KEYS_MAX, REMEMBERED_IDS_MAX};
 use engine::queue::{Action, CallId, Message, QueueSettings, SendOptions};
-use engine::usage::{Full, Pool, PoolUse, QueueUse, weight};
+use engine::usage::{LimitReached, Pool, PoolUse, QueueUsage, weight};
 use std::collections::BTreeMap;
 
 /// The minimum number of calls that can be remembered, however low the limit on the state's size is.
@@ -43,14 +43,14 @@ impl<N: PartialEq> ExpiringRecords<N> {
         }
     }
 
-    fn weight(&self) -> u64 {
+    fn total_weight(&self) -> u64 {
         self.0.values().map(|(_, weight)| weight).sum()
     }
 }
 
 /// The capacity limits, and the deduplication records that count against them.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Pools {
+pub(super) struct CapacityPools {
     /// The deduplication keys, each with its queue's scope (a generation number). A queue gets a new scope when it
     /// stores its first key, and loses the scope when it is purged or deleted.
     keys: ExpiringRecords<(u64, String)>,
@@ -64,19 +64,24 @@ pub(super) struct Pools {
 
 fn labels_bytes(settings: &QueueSettings) -> u64 {
     let all = settings.tags.iter().chain(&settings.attributes);
-    all.map(|(name, value)| weight::LABEL + name.len() as u64 + value.len() as u64).sum()
+    all.map(|(name, value)| weight::LABEL_OVERHEAD_BYTES + name.len() as u64 + value.len() as u64)
+        .sum()
 }
 
 fn bytes_without_keys(queue: &Queue) -> u64 {
     let count = queue.messages.len() as u64;
     let grouped = if queue.settings.grouped { count } else { 0 };
     let held = queue.counts.leased + queue.counts.delayed + queue.returned;
-    let messages =
-        count * weight::MESSAGE + grouped * weight::GROUPED + held * weight::LEASED_OR_DELAYED;
-    weight::QUEUE + queue.name.len() as u64 + labels_bytes(&queue.settings) + messages
+    let messages = count * weight::MESSAGE_BYTES
+        + grouped * weight::GROUPED_MESSAGE_EXTRA_BYTES
+        + held * weight::LEASE_OR_DELAY_BYTES;
+    weight::QUEUE_OVERHEAD_BYTES
+        + queue.name.len() as u64
+        + labels_bytes(&queue.settings)
+        + messages
 }
 
-fn seven_eighths(max: u64) -> u64 {
+fn capacity_without_reserve(max: u64) -> u64 {
     max - max / 8
 }
 
@@ -84,7 +89,7 @@ impl QueueModel {
     /// Records the number of sessions and of their stored replies at the start of an entry.
     pub fn note_sessions(&mut self, sessions: usize, replies: usize) {
         self.pools.sessions_bytes =
-            sessions as u64 * weight::SESSION + replies as u64 * weight::REPLY;
+            sessions as u64 * weight::SESSION_BYTES + replies as u64 * weight::CACHED_REPLY_BYTES;
     }
 
     /// The scope (generation number) of a queue's deduplication keys, assigned on first use.
@@ -139,21 +144,21 @@ impl QueueModel {
     }
 
     fn bytes_with_keys(&self, queue: QueueNumber) -> u64 {
-        bytes_without_keys(&self.queues[queue]) + self.key_count(queue) * weight::KEY
+        bytes_without_keys(&self.queues[queue]) + self.key_count(queue) * weight::DEDUP_KEY_BYTES
     }
 
     /// The bytes of state that a queue uses, including its reorder buffer.
-    pub(super) fn queue_use(&self, queue: QueueNumber) -> QueueUse {
+    pub(super) fn queue_use(&self, queue: QueueNumber) -> QueueUsage {
         let room = self.rooms.get(&queue).map_or(0, |room| self.bytes_with_keys(*room));
         let name = &self.queues[queue].name;
-        QueueUse::new(
+        QueueUsage::new(
             name.strip_prefix(REORDER_PREFIX).unwrap_or(name),
             self.bytes_with_keys(queue) + room,
         )
     }
 
     /// The largest queue. Sizes are compared by their four most significant bits, and the last name wins a tie.
-    fn largest_queue(&self) -> Option<QueueUse> {
+    fn largest_queue(&self) -> Option<QueueUsage> {
         let rounded = |queue: &&QueueNumber| {
             let bytes = self.bytes_with_keys(**queue);
             bytes - bytes % (1 << (bytes.ilog2() - 3))
@@ -166,25 +171,33 @@ impl QueueModel {
     }
 
     fn state_usage(&self) -> PoolUse {
-        let Pools { keys, calls, receives, sessions_bytes, state_bytes_max, .. } = &self.pools;
+        let CapacityPools { keys, calls, receives, sessions_bytes, state_bytes_max, .. } =
+            &self.pools;
         let queues: u64 =
             self.numbers.values().map(|it| bytes_without_keys(&self.queues[*it])).sum();
-        let records =
-            keys.weight() * weight::KEY + (calls.weight() + receives.weight()) * weight::CALL;
-        let used = queues + self.removed_id_count() * weight::ID + records + sessions_bytes;
+        let records = keys.total_weight() * weight::DEDUP_KEY_BYTES
+            + (calls.total_weight() + receives.total_weight()) * weight::CALL_RECORD_BYTES;
+        let used =
+            queues + self.removed_id_count() * weight::DEDUP_ID_BYTES + records + sessions_bytes;
         PoolUse::new(Pool::State, used, *state_bytes_max)
     }
 
     fn calls_max(&self) -> u64 {
-        CALLS_MAX.get().min(REMEMBERED_CALLS_MIN.max(self.pools.state_bytes_max / 4 / weight::CALL))
+        CALLS_MAX.get().min(
+            REMEMBERED_CALLS_MIN.max(self.pools.state_bytes_max / 4 / weight::CALL_RECORD_BYTES),
+        )
     }
 
-    fn check(&self, usage: PoolUse, named: impl Fn() -> Option<QueueUse>) -> Result<(), Full> {
+    fn check(
+        &self,
+        usage: PoolUse,
+        named: impl Fn() -> Option<QueueUsage>,
+    ) -> Result<(), LimitReached> {
         let is_full = self.level_supports_idempotent_calls() && usage.used >= usage.max;
-        if is_full { Err(Full::new(usage, named())) } else { Ok(()) }
+        if is_full { Err(LimitReached::new(usage, named())) } else { Ok(()) }
     }
 
-    pub(super) fn check_state_size_limit(&self) -> Result<(), Full> {
+    pub(super) fn check_state_size_limit(&self) -> Result<(), LimitReached> {
         self.check(self.state_usage(), || self.largest_queue())
     }
 
@@ -194,7 +207,7 @@ impl QueueModel {
         message: &Message,
         options: &SendOptions,
         ids: IdRetention,
-    ) -> Result<(), Full> {
+    ) -> Result<(), LimitReached> {
         let queue = self.numbers.get(&message.to).copied();
         let key = options.key.as_ref().map(|(key, _)| key);
         let mut keys = queue.into_iter().flat_map(|queue| &self.queues[queue].keys);
@@ -218,8 +231,8 @@ impl QueueModel {
         }
         if key.is_some() {
             let (used, max) = (queue.map_or(0, |queue| self.key_count(queue)), KEYS_MAX.get());
-            self.check(PoolUse::new(Pool::QueueKeys, used, seven_eighths(max)), own)?;
-            self.check(PoolUse::new(Pool::Keys, self.pools.keys.weight(), max), || {
+            self.check(PoolUse::new(Pool::QueueKeys, used, capacity_without_reserve(max)), own)?;
+            self.check(PoolUse::new(Pool::Keys, self.pools.keys.total_weight(), max), || {
                 self.largest_queue()
             })?;
         }
@@ -227,7 +240,11 @@ impl QueueModel {
     }
 
     /// Refuses an update that adds labels or a dead-letter queue while the state is at its size limit.
-    pub(super) fn admit_update(&self, queue: QueueNumber, new: &QueueSettings) -> Result<(), Full> {
+    pub(super) fn admit_update(
+        &self,
+        queue: QueueNumber,
+        new: &QueueSettings,
+    ) -> Result<(), LimitReached> {
         let old = &self.queues[queue].settings;
         let named = new.retention.dead_letter.as_ref();
         let creates = named != old.retention.dead_letter.as_ref()
@@ -239,14 +256,14 @@ impl QueueModel {
         }
     }
 
-    pub(super) fn admit_call(&self, action: &Action) -> Result<(), Full> {
+    pub(super) fn admit_call(&self, action: &Action) -> Result<(), LimitReached> {
         let frees = matches!(action, Action::Purge | Action::Delete);
-        let max = if frees { self.calls_max() } else { seven_eighths(self.calls_max()) };
-        self.check(PoolUse::new(Pool::Calls, self.pools.calls.weight(), max), || None)
+        let max = if frees { self.calls_max() } else { capacity_without_reserve(self.calls_max()) };
+        self.check(PoolUse::new(Pool::Calls, self.pools.calls.total_weight(), max), || None)
     }
 
-    pub(super) fn admit_receive(&self) -> Result<(), Full> {
-        let used = self.pools.receives.weight();
+    pub(super) fn admit_receive(&self) -> Result<(), LimitReached> {
+        let used = self.pools.receives.total_weight();
         self.check(PoolUse::new(Pool::Receives, used, self.calls_max()), || None)
     }
 }

@@ -2,7 +2,7 @@
 
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
-use engine::queue::{QueueSettings, Receipt, Redrive, Skipped};
+use engine::queue::{QueueSettings, Receipt, Redrive, RedriveSkippedMessages};
 use std::collections::BTreeMap;
 
 /// Name prefix of an ordered queue's reorder buffer. A listing shows reorder buffers only if it starts at or after
@@ -12,14 +12,14 @@ pub(super) const REORDER_BUFFER_LIST_CURSOR: &str = "\0sent at";
 
 /// What makes a message unavailable, if anything: a receiver's lease or a delay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Holder {
+pub(super) enum HoldState {
     Nobody,
     Receiver { token: LeaseToken, until: Hlc },
     Delay { until: Hlc },
 }
 
-impl Holder {
-    pub(super) fn until(self) -> Option<Hlc> {
+impl HoldState {
+    pub(super) fn held_until(self) -> Option<Hlc> {
         match self {
             Self::Nobody => None,
             Self::Receiver { until, .. } | Self::Delay { until } => Some(until),
@@ -41,7 +41,7 @@ pub(super) struct QueuedMessage {
     /// When the message arrived in this queue.
     pub(super) arrival: Hlc,
     pub(super) arrived_in: LogIndex,
-    pub(super) holder: Holder,
+    pub(super) holder: HoldState,
     pub(super) group: Option<String>,
     pub(super) first_delivered: Option<Hlc>,
     /// The token of the message's last lease in this queue, once that lease has ended. Recorded only at feature levels
@@ -62,7 +62,7 @@ pub(super) type QueueNumber = usize;
 
 /// How many of a queue's messages are available, leased and delayed.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Counts {
+pub(super) struct MessageCounts {
     pub(super) available: u64,
     /// Total size of the available messages.
     pub(super) bytes: u64,
@@ -76,7 +76,7 @@ pub(super) struct Queue {
     /// The messages by sort key (place): a message's log position or, for a dead letter, the key assigned when it was
     /// moved.
     pub(super) messages: BTreeMap<Position, QueuedMessage>,
-    pub(super) counts: Counts,
+    pub(super) counts: MessageCounts,
     pub(super) sent_total: u64,
     pub(super) dropped_total: u64,
     pub(super) dead_lettered_total: u64,
@@ -106,7 +106,7 @@ pub(super) struct Queue {
     pub(super) redrives: Vec<Redrive>,
     /// The messages that redrives skipped. `skipped_last` is the sort key of the last one that the newest redrive
     /// skipped.
-    pub(super) skipped: Vec<Skipped>,
+    pub(super) skipped: Vec<RedriveSkippedMessages>,
     pub(super) skipped_last: Option<Position>,
     /// When the running redrive moves its next messages.
     pub(super) redrive_at: Option<Hlc>,
@@ -115,12 +115,12 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub(super) fn named(name: &str) -> Self {
+    pub(super) fn with_name(name: &str) -> Self {
         Self { name: name.to_owned(), is_room: name.starts_with(REORDER_PREFIX), ..Self::default() }
     }
 
     pub(super) fn available(&self) -> impl Iterator<Item = &QueuedMessage> {
-        self.messages.values().filter(|message| message.holder == Holder::Nobody)
+        self.messages.values().filter(|message| message.holder == HoldState::Nobody)
     }
 
     /// The messages that a receive without limits would get, in order.
@@ -130,7 +130,7 @@ impl Queue {
             QueueSettings { grouped: false, .. } => Box::new(self.available()),
             _ => Box::new(self.ready.iter().flat_map(|(group, _)| {
                 let members = self.messages.values().filter(move |it| it.group == *group);
-                members.take_while(|message| message.holder == Holder::Nobody)
+                members.take_while(|message| message.holder == HoldState::Nobody)
             })),
         }
     }
@@ -142,7 +142,7 @@ impl Queue {
             return;
         }
         let first = self.messages.iter().find(|(_, message)| message.group == group);
-        let first = first.filter(|(_, it)| it.holder == Holder::Nobody).map(|(place, _)| *place);
+        let first = first.filter(|(_, it)| it.holder == HoldState::Nobody).map(|(place, _)| *place);
         if !self.ready.iter().any(|(_, place)| Some(*place) == first) {
             self.ready.retain(|(other, _)| *other != group);
             self.ready.extend(first.map(|place| (group, place)));
@@ -155,21 +155,21 @@ impl Queue {
     }
 
     /// Adds `change` (1 or -1) to the count of available, leased or delayed messages, as selected by `holder`.
-    fn count(&mut self, holder: Holder, len: u32, change: i64) {
-        let Counts { available, bytes, leased, delayed } = &mut self.counts;
+    fn adjust_counts(&mut self, holder: HoldState, len: u32, change: i64) {
+        let MessageCounts { available, bytes, leased, delayed } = &mut self.counts;
         let count = match holder {
-            Holder::Nobody => {
+            HoldState::Nobody => {
                 *bytes = bytes.wrapping_add_signed(change * i64::from(len));
                 available
             }
-            Holder::Receiver { .. } => leased,
-            Holder::Delay { .. } => delayed,
+            HoldState::Receiver { .. } => leased,
+            HoldState::Delay { .. } => delayed,
         };
         *count = count.wrapping_add_signed(change);
     }
 
     pub(super) fn insert(&mut self, place: Position, message: QueuedMessage) {
-        self.count(message.holder, message.len, 1);
+        self.adjust_counts(message.holder, message.len, 1);
         let group = message.group.clone();
         self.messages.insert(place, message);
         self.update_ready_groups(group);
@@ -177,18 +177,18 @@ impl Queue {
 
     pub(super) fn remove(&mut self, place: Position) -> QueuedMessage {
         let message = self.messages.remove(&place).expect("the caller found the message");
-        self.count(message.holder, message.len, -1);
+        self.adjust_counts(message.holder, message.len, -1);
         self.update_ready_groups(message.group.clone());
         message
     }
 
     /// Makes a message leased, delayed or available, and returns its previous state.
-    pub(super) fn set_holder(&mut self, place: Position, holder: Holder) -> Holder {
+    pub(super) fn set_lease_state(&mut self, place: Position, holder: HoldState) -> HoldState {
         let message = self.messages.get_mut(&place).expect("the caller found the message");
         let (before, len) = (core::mem::replace(&mut message.holder, holder), message.len);
         let group = message.group.clone();
-        self.count(before, len, -1);
-        self.count(holder, len, 1);
+        self.adjust_counts(before, len, -1);
+        self.adjust_counts(holder, len, 1);
         self.update_ready_groups(group);
         before
     }

@@ -2,20 +2,20 @@
 
 use super::QueueModel;
 use super::queue::{
-    Counts, Queue, QueueNumber, QueuedMessage, REORDER_BUFFER_LIST_CURSOR, REORDER_PREFIX,
+    MessageCounts, Queue, QueueNumber, QueuedMessage, REORDER_BUFFER_LIST_CURSOR, REORDER_PREFIX,
 };
 use crate::envelope;
 use engine::ids::Position;
 use engine::limits::bounds::DELIVERY_BYTES_TARGET;
 use engine::queue::{
-    Browsed, Description, Detail, Invalid, Outcome, Query, QueueInfo, Refusal, Reply,
+    Browsed, Description, Invalid, Outcome, OutcomeDetail, Query, QueueInfo, Refusal, Reply,
 };
 
 impl QueueModel {
     /// The expected reply to a read, or to the describe request in an [`envelope`].
     #[must_use]
     pub fn query(&self, query: &Query) -> Reply {
-        if let Some(queue) = envelope::described(query) {
+        if let Some(queue) = envelope::describe_target_queue(query) {
             return self.describe(queue, envelope::is_detailed_describe(query));
         }
         match query {
@@ -76,16 +76,18 @@ impl QueueModel {
         (it.revision, it.created, it.modified) = (queue.revision, queue.created, queue.modified);
         it.is_ready = self.ready_count(name) > 0;
         let skipped = queue.skipped.iter().filter(|_| is_detailed).cloned();
-        let tagged = queue.settings.tagged().into_iter().map(Detail::Setting);
-        let usage = [Detail::Usage { bytes: self.queue_use(number).bytes }];
+        let tagged =
+            queue.settings.non_default_tagged_settings().into_iter().map(OutcomeDetail::Setting);
+        let usage = [OutcomeDetail::Usage { bytes: self.queue_use(number).bytes }];
         let usage = usage.into_iter().chain(tagged).filter(|_| is_detailed);
-        Outcome::Described(Box::new(it))
-            .to_reply_with(&Vec::from_iter(skipped.map(Detail::Skipped).chain(usage)))
+        Outcome::Described(Box::new(it)).to_reply_with_details(&Vec::from_iter(
+            skipped.map(OutcomeDetail::Skipped).chain(usage),
+        ))
     }
 
     fn info(&self, number: QueueNumber) -> QueueInfo {
         let queue = &self.queues[number];
-        let Counts { available, bytes, leased, delayed } = queue.counts;
+        let MessageCounts { available, bytes, leased, delayed } = queue.counts;
         let in_room = self.rooms.get(&number).map_or(0, |room| self.queues[*room].counts.delayed);
         QueueInfo {
             name: queue.name.clone(),
@@ -122,7 +124,7 @@ fn to_browsed_message(queue: &Queue, place: Position, message: &QueuedMessage) -
         len: message.len,
         // Time in a reorder buffer does not count as a delivery attempt.
         attempts: if queue.is_room { 0 } else { message.attempts },
-        unavailable_until: message.holder.until(),
+        unavailable_until: message.holder.held_until(),
         place,
     }
 }

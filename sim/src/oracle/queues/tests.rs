@@ -99,7 +99,11 @@ fn ids_count_as_in_the_real_queues_before_and_after_an_agreement() {
         let limits = Limits { dedup_window_millis: 60, ..Limits::default() };
         let settings = ReplicatedSettings::of(&Limits { remembered_ids_max: 2, ..limits.clone() });
         let agreement = wire::encode(&(
-            stream.pick(&[LEVEL_SETTINGS, LEVEL_TIME, LEVEL_LASTING_ROOMS]),
+            stream.pick(&[
+                LEVEL_SETTINGS,
+                LEVEL_WITH_TIME_EXCHANGE,
+                LEVEL_LEFTOVER_REORDER_BUFFERS,
+            ]),
             LogIndex(1),
             settings,
             stream.next_u64(),

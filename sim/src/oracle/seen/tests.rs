@@ -2,7 +2,7 @@
 
 use crate::fixtures::replied;
 use crate::history::{Action, History};
-use crate::oracle::check_promises;
+use crate::oracle::check_client_guarantees;
 use crate::oracle::queues::QueueModel;
 use crate::scenario::Workload;
 use crate::workload::{Generator, Intent};
@@ -35,7 +35,7 @@ fn check_script(script: &str, is_faulty: bool) -> Result<(), String> {
         let id = history.invoke(0, 10 * step, name, Action::Command(asked));
         history.conclude(id, 10 * step + 1, replied(step, reply));
     }
-    check_promises(&history, 1_000).map_err(|violation| violation.explanation)
+    check_client_guarantees(&history, 1_000).map_err(|violation| violation.explanation)
 }
 
 #[track_caller]

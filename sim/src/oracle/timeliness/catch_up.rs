@@ -7,7 +7,7 @@
 use super::member_index;
 use crate::oracle::{Rule, Violation};
 use crate::scenario::PerformanceModel;
-use crate::wire::{Wire, busy_us};
+use crate::wire::{FifoLink, transfer_time_us};
 use engine::ids::{LogIndex, NodeId};
 
 /// The bytes that an entry needs on a link besides its payload: its header, its frame, and the frame that commits it.
@@ -17,7 +17,7 @@ const ENTRY_OVERHEAD_BYTES: u64 = 128;
 #[derive(Clone, Copy, Debug)]
 struct IdealMember {
     since_us: u64,
-    wire: Wire,
+    wire: FifoLink,
     /// The entry that the ideal member is receiving, and when its transfer ends.
     next: (LogIndex, u64),
 }
@@ -43,17 +43,17 @@ impl CatchUp {
     }
 
     /// Records the commit time and the size of the next entry.
-    pub(super) fn committed(&mut self, at_us: u64, payload_bytes: u64) {
+    pub(super) fn record_commit(&mut self, at_us: u64, payload_bytes: u64) {
         self.entries.push((at_us, payload_bytes + ENTRY_OVERHEAD_BYTES));
     }
 
     /// Starts tracking a member, on the assumption that it lacks the whole log.
     pub(super) fn start_tracking(&mut self, at_us: u64, node: NodeId) {
         let bytes = self.entries.iter().map(|(_, bytes)| bytes).sum();
-        let mut wire = Wire::default();
+        let mut wire = FifoLink::default();
         let next = (
             self.last_index(),
-            wire.enqueue_transfer(at_us, transfer_time_us(&self.physics, bytes)).end,
+            wire.enqueue_transfer(at_us, allowed_transfer_us(&self.physics, bytes)).end,
         );
         self.twins[member_index(node)] = Some(IdealMember { since_us: at_us, wire, next });
     }
@@ -72,7 +72,7 @@ impl CatchUp {
     }
 
     pub(super) fn extend_deadline_for_snapshot(&mut self, at_us: u64, node: NodeId, bytes: u64) {
-        let transfer_time_us = transfer_time_us(&self.physics, bytes);
+        let transfer_time_us = allowed_transfer_us(&self.physics, bytes);
         if let Some(twin) = &mut self.twins[member_index(node)] {
             twin.wire.enqueue_transfer(at_us.saturating_sub(self.patience_us), transfer_time_us);
             twin.next.1 += transfer_time_us;
@@ -81,7 +81,7 @@ impl CatchUp {
 
     /// Records that a member has applied up to `index`, in a turn that took `work_us`. Its catch-up deadline is
     /// extended by that processing time.
-    pub(super) fn applied(&mut self, node: NodeId, index: LogIndex, work_us: u64) {
+    pub(super) fn record_applied(&mut self, node: NodeId, index: LogIndex, work_us: u64) {
         self.applied[member_index(node)] = index;
         if let Some(twin) = &mut self.twins[member_index(node)] {
             twin.wire.enqueue_transfer(0, work_us);
@@ -110,8 +110,9 @@ impl CatchUp {
                     break;
                 };
                 *index = index.next();
-                *due_us =
-                    wire.enqueue_transfer(committed_us, transfer_time_us(&self.physics, bytes)).end;
+                *due_us = wire
+                    .enqueue_transfer(committed_us, allowed_transfer_us(&self.physics, bytes))
+                    .end;
             }
         }
         Ok(())
@@ -119,9 +120,9 @@ impl CatchUp {
 }
 
 /// The time allowed for reading `bytes` from disk and sending them to a lagging member, in microseconds.
-fn transfer_time_us(physics: &PerformanceModel, bytes: u64) -> u64 {
-    let link_us = physics.peers.map_or(0, |link| link.busy_us(bytes));
-    (link_us + busy_us(bytes, physics.read_bytes_per_second)) * 3 / 2
+fn allowed_transfer_us(physics: &PerformanceModel, bytes: u64) -> u64 {
+    let link_us = physics.peers.map_or(0, |link| link.transfer_time_us(bytes));
+    (link_us + transfer_time_us(bytes, physics.read_bytes_per_second)) * 3 / 2
 }
 
 #[cfg(test)]
@@ -139,8 +140,8 @@ mod tests {
         let mut catch_up = CatchUp::new(1, physics, 3 * SECOND_US);
         catch_up.start_tracking(0, NodeId(1));
         (1..100).find(|second| {
-            catch_up.committed(second * SECOND_US, takes_ms * 1_000);
-            catch_up.applied(NodeId(1), LogIndex(second / every_s), 0);
+            catch_up.record_commit(second * SECOND_US, takes_ms * 1_000);
+            catch_up.record_applied(NodeId(1), LogIndex(second / every_s), 0);
             catch_up.check(second * SECOND_US).is_err_and(|it| it.rule == Rule::CatchUp)
         })
     }

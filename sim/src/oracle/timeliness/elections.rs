@@ -66,7 +66,7 @@ impl Elections {
         }
     }
 
-    pub(super) fn started(&mut self, at_us: u64, node: NodeId) {
+    pub(super) fn on_node_started(&mut self, at_us: u64, node: NodeId) {
         let member = &mut self.members[member_index(node)];
         member.is_up = true;
         // A member that crashed as a candidate restarts with a higher term, which forces the leader to step down.
@@ -159,7 +159,7 @@ mod tests {
     /// A cluster in which all members follow node 1 in term 1.
     fn settled() -> Elections {
         let mut elections = Elections::new(3, 1_000);
-        NODES.into_iter().for_each(|node| elections.started(0, node));
+        NODES.into_iter().for_each(|node| elections.on_node_started(0, node));
         let settles = NODES.map(|node| elections.check_view(10, node, view(1, Some(1))));
         assert_eq!(settles, [Ok(false), Ok(false), Ok(true)]);
         elections

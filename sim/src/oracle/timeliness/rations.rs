@@ -3,10 +3,10 @@
 
 use crate::oracle::{Rule, Violation};
 use engine::ids::NodeId;
-use engine::work::{Work, turn_work_budget};
+use engine::work::{WorkAmount, turn_work_budget};
 
-pub(super) fn check(at_us: u64, node: NodeId, work: Work) -> Result<(), Violation> {
-    if work.units <= work.max() {
+pub(super) fn check(at_us: u64, node: NodeId, work: WorkAmount) -> Result<(), Violation> {
+    if work.units <= work.units_max() {
         return Ok(());
     }
     let explanation = format!(
@@ -24,7 +24,7 @@ mod tests {
 
     #[test]
     fn work_beyond_what_is_allowed_and_rationed_is_noticed() {
-        let mut work = Work::bounded(100);
+        let mut work = WorkAmount::from_bounded_units(100);
         work.units += turn_work_budget();
         assert_eq!(check(0, NodeId(1), work), Ok(()));
         work.units += 1;

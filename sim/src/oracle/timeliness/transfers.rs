@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// A piece of a snapshot that has arrived.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Chunk {
+pub(super) struct ReceivedSnapshotChunk {
     pub(super) from: NodeId,
     pub(super) term: Term,
     /// The incarnation number of the receiver's process.
@@ -26,7 +26,7 @@ pub(super) struct Chunk {
 #[derive(Debug)]
 struct Transfer {
     began_us: u64,
-    latest: Chunk,
+    latest: ReceivedSnapshotChunk,
     /// The size of the largest snapshot that this transfer started to send.
     size: u64,
     moved: u64,
@@ -40,11 +40,11 @@ pub(super) struct Transfers(BTreeMap<NodeId, Transfer>);
 
 impl Transfers {
     /// Counts a received chunk against its transfer's size limit. Returns whether the chunk begins a new transfer.
-    pub(super) fn received(
+    pub(super) fn on_chunk_received(
         &mut self,
         at_us: u64,
         node: NodeId,
-        chunk: Chunk,
+        chunk: ReceivedSnapshotChunk,
     ) -> Result<bool, Violation> {
         let goes_on = |it: &&mut Transfer| {
             (it.latest.term, it.latest.life) == (chunk.term, chunk.life)
@@ -92,28 +92,34 @@ mod tests {
     const NODE: NodeId = NodeId(2);
 
     /// A single chunk that holds a whole snapshot of 100 bytes.
-    fn whole_snapshot_chunk(last: u64, life: u64) -> Chunk {
+    fn whole_snapshot_chunk(last: u64, life: u64) -> ReceivedSnapshotChunk {
         let (from, term, last) = (NodeId(1), Term(1), LogIndex(last));
-        Chunk { from, term, life, last, size: 100, offset: 0, len: 100 }
+        ReceivedSnapshotChunk { from, term, life, last, size: 100, offset: 0, len: 100 }
     }
 
-    fn check_second_chunk(is_installed: bool, chunk: Chunk) -> Result<bool, Rule> {
+    fn check_second_chunk(is_installed: bool, chunk: ReceivedSnapshotChunk) -> Result<bool, Rule> {
         let mut transfers = Transfers::default();
-        assert_eq!(transfers.received(0, NODE, whole_snapshot_chunk(5, 1)), Ok(true));
+        assert_eq!(transfers.on_chunk_received(0, NODE, whole_snapshot_chunk(5, 1)), Ok(true));
         if is_installed {
             transfers.installed(NODE);
         }
-        transfers.received(1, NODE, chunk).map_err(|violation| violation.rule)
+        transfers.on_chunk_received(1, NODE, chunk).map_err(|violation| violation.rule)
     }
 
     #[test]
     fn a_snapshot_that_is_sent_twice_or_given_up_for_another_is_noticed() {
         assert_eq!(
-            check_second_chunk(false, Chunk { len: 50, ..whole_snapshot_chunk(5, 1) }),
+            check_second_chunk(
+                false,
+                ReceivedSnapshotChunk { len: 50, ..whole_snapshot_chunk(5, 1) }
+            ),
             Ok(false)
         );
         assert_eq!(
-            check_second_chunk(false, Chunk { len: 51, ..whole_snapshot_chunk(5, 1) }),
+            check_second_chunk(
+                false,
+                ReceivedSnapshotChunk { len: 51, ..whole_snapshot_chunk(5, 1) }
+            ),
             Err(Rule::TransferSize)
         );
         assert_eq!(check_second_chunk(true, whole_snapshot_chunk(5, 1)), Err(Rule::TransferSize));

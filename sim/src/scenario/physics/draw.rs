@@ -6,8 +6,8 @@
 
 use crate::bounds;
 use crate::scenario::{
-    Admin, DiskSettings, EngineSettings, Fault, LeaderFault, Mix, Network, Scenario, Streams,
-    TimedFault, Turns, Workload,
+    Admin, DiskSettings, EngineSettings, EventLoopScheduling, Fault, LeaderFault, Mix, Network,
+    Scenario, TcpFaultSettings, TimedFault, Workload,
 };
 use crate::streams::Stream;
 use std::ops::Range;
@@ -192,7 +192,7 @@ impl Scenario {
         (self.spares, self.admin, self.faults) = (0, Admin::default(), Vec::new());
         self.faults_ms = stream.between(8_000, 16_000);
         self.network = Network { encode: self.network.encode, ..Network::default() };
-        (self.streams, self.turns) = (Streams::default(), Turns::default());
+        (self.streams, self.turns) = (TcpFaultSettings::default(), EventLoopScheduling::default());
         self.disk = DiskSettings::default();
         self.engine = EngineSettings {
             log_cache_bytes_max: self.engine.log_cache_bytes_max,
@@ -221,7 +221,7 @@ impl Scenario {
     fn slow_down_processing(&mut self, factor: u64) {
         self.add_whole_run_setting(Fault::WorkPrice { unit_ns: factor * REAL_WORK_UNIT_NS });
         for name in WORK_LIMIT_NAMES {
-            let bound = bounds::named(name).expect("each ration is a bound");
+            let bound = bounds::find_by_name(name).expect("each ration is a bound");
             self.lower_bound_to(name, (bound.default / factor).max(bound.lowest));
         }
     }
@@ -249,7 +249,7 @@ mod tests {
     fn seeds_draw_physics_without_faults_with_restarts_and_with_all_faults() {
         let scenarios = Vec::from_iter(PERFORMANCE_MODEL_SEEDS.take(300).map(Scenario::from_seed));
         for scenario in &scenarios {
-            assert!(scenario.performance_model().is_on(), "seed {}", scenario.seed);
+            assert!(scenario.performance_model().is_enabled(), "seed {}", scenario.seed);
             assert_eq!(&Scenario::parse(&scenario.to_text()).expect("it can be run"), scenario);
         }
         let faultless = scenarios.iter().filter(|it| it.is_faultless()).count();

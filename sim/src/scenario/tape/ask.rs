@@ -12,14 +12,14 @@ use engine::ids::MessageId;
 use engine::queue::{Command, ReceiveMode, Retention};
 
 /// The queue number of the reorder buffer of `q0`; the buffer of `qN` has this number plus N.
-pub(crate) const FIRST_REORDER_BUFFER: u64 = 1 << 63;
+pub(crate) const REORDER_BUFFER_NUMBER_BASE: u64 = 1 << 63;
 
 /// An operation of a client. Queues are numbered: `q0`, `q1`, ...
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Ask {
+pub enum ClientOperation {
     /// `send q0 m1.7 120 bytes and q1 m1.8`: messages, with their ids. Messages to queue `u64::MAX` encode the text of
     /// a line that begins with `on`; see [`tape`](crate::scenario::tape).
-    Send(Vec<Letter>),
+    Send(Vec<MessageToSend>),
     /// `lease q0 3 for 200 ms` receives messages with a lease; `take q0 3` receives and deletes them.
     Receive(Receive),
     /// `acknowledge 2`: acknowledges messages that the client holds from one queue.
@@ -91,6 +91,9 @@ pub enum Ask {
     Resume,
 }
 
+#[doc(hidden)]
+pub use ClientOperation as Ask;
+
 /// A message id, named after the client that generated it: `m1.7` is the seventh of client 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Id {
@@ -128,7 +131,7 @@ pub fn mint(client: u64, ordinal: u64) -> MessageId {
 
 /// A message to be sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Letter {
+pub struct MessageToSend {
     /// The number of the destination queue.
     pub queue: u64,
     /// The message's id, possibly a duplicate.
@@ -136,6 +139,9 @@ pub struct Letter {
     /// Length of its body.
     pub bytes: u64,
 }
+
+#[doc(hidden)]
+pub use MessageToSend as Letter;
 
 /// The parameters of a receive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -161,7 +167,7 @@ impl Receive {
 
     fn read(words: &mut Words<'_>, is_lease: bool) -> Result<Self, String> {
         let (queue, max) = (words.number("q")?, words.number("")?);
-        let lease_ms = if is_lease { Some(millis(words, "for")?) } else { None };
+        let lease_ms = if is_lease { Some(parse_millis_after(words, "for")?) } else { None };
         Ok(Self { queue, max, lease_ms })
     }
 }
@@ -222,7 +228,7 @@ impl fmt::Display for Id {
     }
 }
 
-impl fmt::Display for Letter {
+impl fmt::Display for MessageToSend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "q{} {}", self.queue, self.id)?;
         if self.bytes > 0 { write!(f, " {} bytes", self.bytes) } else { Ok(()) }
@@ -251,7 +257,7 @@ impl fmt::Display for Limit {
     }
 }
 
-impl fmt::Display for Ask {
+impl fmt::Display for ClientOperation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(task) = Task::of(self) {
             return write!(f, "on {task}");
@@ -268,10 +274,10 @@ impl fmt::Display for Ask {
             Self::Delete { queue, id } => write!(f, "delete q{queue} {id}"),
             Self::Purge { queue } => write!(f, "purge q{queue}"),
             Self::Limit {
-                queue: room @ FIRST_REORDER_BUFFER..,
+                queue: room @ REORDER_BUFFER_NUMBER_BASE..,
                 limit: Limit::Millis(window_ms),
             } => {
-                write!(f, "order q{} within {window_ms} ms", room - FIRST_REORDER_BUFFER)
+                write!(f, "order q{} within {window_ms} ms", room - REORDER_BUFFER_NUMBER_BASE)
             }
             Self::Limit { queue, limit } => write!(f, "limit q{queue} to {limit}"),
             Self::Get { queue, id } => write!(f, "get q{queue} {id}"),
@@ -285,7 +291,7 @@ impl fmt::Display for Ask {
     }
 }
 
-impl Letter {
+impl MessageToSend {
     fn read(words: &mut Words<'_>) -> Result<Self, String> {
         let (queue, id) = (words.number("q")?, Id::read(words)?);
         let bytes = words.maybe_number();
@@ -296,18 +302,18 @@ impl Letter {
     }
 }
 
-pub(super) fn millis(words: &mut Words<'_>, preposition: &str) -> Result<u64, String> {
+pub(super) fn parse_millis_after(words: &mut Words<'_>, preposition: &str) -> Result<u64, String> {
     let millis = words.number_after(preposition)?;
     words.expect("ms")?;
     Ok(millis)
 }
 
-impl Ask {
+impl ClientOperation {
     /// `order q0 within 200 ms`: the queue delivers in the order of `sent_at`, or in log order if the window is 0 ms.
     /// As in the engine, the reordering window is stored as the age limit of the queue's reorder buffer.
     #[must_use]
     pub fn order(queue: u64, window_ms: u64) -> Self {
-        Self::Limit { queue: FIRST_REORDER_BUFFER | queue, limit: Limit::Millis(window_ms) }
+        Self::Limit { queue: REORDER_BUFFER_NUMBER_BASE | queue, limit: Limit::Millis(window_ms) }
     }
 
     /// Parses one operation, and leaves the remaining words of the line.
@@ -317,17 +323,21 @@ impl Ask {
     pub fn read(words: &mut Words<'_>) -> Result<Self, String> {
         Ok(match words.word("what is asked")? {
             "send" => {
-                let mut letters = vec![Letter::read(words)?];
+                let mut letters = vec![MessageToSend::read(words)?];
                 while words.takes("and") {
-                    letters.push(Letter::read(words)?);
+                    letters.push(MessageToSend::read(words)?);
                 }
                 Self::Send(letters)
             }
             "lease" => Self::Receive(Receive::read(words, true)?),
             "take" => Self::Receive(Receive::read(words, false)?),
             "acknowledge" => Self::Acknowledge { max: words.number("")? },
-            "nack" => Self::Nack { max: words.number("")?, delay_ms: millis(words, "after")? },
-            "extend" => Self::Extend { max: words.number("")?, lease_ms: millis(words, "by")? },
+            "nack" => {
+                Self::Nack { max: words.number("")?, delay_ms: parse_millis_after(words, "after")? }
+            }
+            "extend" => {
+                Self::Extend { max: words.number("")?, lease_ms: parse_millis_after(words, "by")? }
+            }
             "delete" => Self::Delete { queue: words.number("q")?, id: Id::read(words)? },
             "purge" => Self::Purge { queue: words.number("q")? },
             "limit" => {
@@ -335,7 +345,7 @@ impl Ask {
                 words.expect("to")?;
                 Self::Limit { queue, limit: Limit::read(words)? }
             }
-            "order" => Self::order(words.number("q")?, millis(words, "within")?),
+            "order" => Self::order(words.number("q")?, parse_millis_after(words, "within")?),
             "get" => Self::Get { queue: words.number("q")?, id: Id::read(words)? },
             word @ ("browse" | "browse-on") => Self::Browse {
                 queue: words.number("q")?,
@@ -362,7 +372,7 @@ impl Ask {
     }
 }
 
-impl FromStr for Ask {
+impl FromStr for ClientOperation {
     type Err = String;
 
     fn from_str(line: &str) -> Result<Self, String> {
@@ -409,7 +419,10 @@ mod tests {
             "on q0 if-unchanged update grouped paused unused 300 ms limit 2 deliveries then q1",
             "on q0 redrive to q1 rate 5",
         ] {
-            assert_eq!(line.parse::<Ask>().map(|ask| ask.to_string()), Ok(line.to_owned()));
+            assert_eq!(
+                line.parse::<ClientOperation>().map(|ask| ask.to_string()),
+                Ok(line.to_owned())
+            );
         }
     }
 
@@ -425,13 +438,13 @@ mod tests {
             "list all",
             "on q0 sing",
         ] {
-            let error = line.parse::<Ask>().expect_err(line);
+            let error = line.parse::<ClientOperation>().expect_err(line);
             assert!(error.starts_with(&format!("{line:?}: ")), "{error}");
         }
     }
 
     #[test]
     fn a_watch_is_followed_by_a_receive_and_nothing_else() {
-        assert!("watch 200 ms then browse q0 3".parse::<Ask>().is_err());
+        assert!("watch 200 ms then browse q0 3".parse::<ClientOperation>().is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! Tape (replay script) lines that say which unsynced writes survive a power failure.
 
-use crate::disk::Fate;
+use crate::disk::UnsyncedOutcome;
 use crate::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
@@ -16,14 +16,14 @@ pub struct Crash {
     pub done: Vec<u64>,
     /// Whether each unsynced disk operation is kept, lost or torn, in order. The last item applies to all further
     /// operations; if the list is empty, all are lost.
-    pub fates: Vec<Fate>,
+    pub fates: Vec<UnsyncedOutcome>,
 }
 
 impl Crash {
     /// Whether the unsynced disk operation with index `at` is kept, lost or torn.
     #[must_use]
-    pub fn fate(&self, at: usize) -> Fate {
-        self.fates.get(at).or(self.fates.last()).cloned().unwrap_or(Fate::Lost)
+    pub fn fate(&self, at: usize) -> UnsyncedOutcome {
+        self.fates.get(at).or(self.fates.last()).cloned().unwrap_or(UnsyncedOutcome::Lost)
     }
 
     /// Removes trailing duplicates from `fates`; they are redundant, because the last item applies to all further
@@ -47,10 +47,10 @@ impl fmt::Display for Crash {
         for (at, fate) in fates.iter().enumerate() {
             f.write_str(if at == 0 { " leaves " } else { " " })?;
             match fate {
-                Fate::Lost => f.write_str("lost")?,
-                Fate::Kept => f.write_str("kept")?,
-                Fate::Prefix(bytes) => write!(f, "first={bytes}")?,
-                Fate::Sectors(set) => {
+                UnsyncedOutcome::Lost => f.write_str("lost")?,
+                UnsyncedOutcome::Kept => f.write_str("kept")?,
+                UnsyncedOutcome::Prefix(bytes) => write!(f, "first={bytes}")?,
+                UnsyncedOutcome::Sectors(set) => {
                     f.write_str("sectors=")?;
                     set.iter().try_for_each(|is_there| write!(f, "{}", u8::from(*is_there)))?;
                 }
@@ -85,14 +85,14 @@ impl FromStr for Crash {
     }
 }
 
-fn read_fate(words: &mut Words<'_>) -> Result<Fate, String> {
+fn read_fate(words: &mut Words<'_>) -> Result<UnsyncedOutcome, String> {
     let word = words.word("what becomes of an operation")?;
     let fate = match word.split_once('=') {
-        None if word == "lost" => Some(Fate::Lost),
-        None if word == "kept" => Some(Fate::Kept),
-        Some(("first", bytes)) => bytes.parse().ok().map(Fate::Prefix),
+        None if word == "lost" => Some(UnsyncedOutcome::Lost),
+        None if word == "kept" => Some(UnsyncedOutcome::Kept),
+        Some(("first", bytes)) => bytes.parse().ok().map(UnsyncedOutcome::Prefix),
         Some(("sectors", set)) if set.bytes().all(|digit| matches!(digit, b'0' | b'1')) => {
-            Some(Fate::Sectors(set.bytes().map(|digit| digit == b'1').collect()))
+            Some(UnsyncedOutcome::Sectors(set.bytes().map(|digit| digit == b'1').collect()))
         }
         _ => None,
     };
@@ -136,11 +136,11 @@ mod tests {
     #[test]
     fn the_last_word_holds_for_all_further_operations() {
         let mut crash: Crash = "n1 crash 1 leaves lost kept kept kept".parse().expect("a line");
-        let fates: Vec<Fate> = (0..5).map(|at| crash.fate(at)).collect();
+        let fates: Vec<UnsyncedOutcome> = (0..5).map(|at| crash.fate(at)).collect();
         crash.shorten();
         assert_eq!(crash.to_string(), "n1 crash 1 leaves lost kept");
         assert_eq!(fates, (0..5).map(|at| crash.fate(at)).collect::<Vec<_>>());
         crash.fates.clear();
-        assert_eq!(crash.fate(0), Fate::Lost);
+        assert_eq!(crash.fate(0), UnsyncedOutcome::Lost);
     }
 }

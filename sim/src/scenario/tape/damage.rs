@@ -1,6 +1,6 @@
 //! Tape (replay script) lines that say where disks are damaged.
 
-use crate::damage::{Decay, FILE_KINDS, Harm, Spot};
+use crate::damage::{DamageCause, DamageLocation, Decay, FILE_KINDS};
 use crate::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
@@ -11,25 +11,25 @@ pub struct Damage {
     /// The node whose disk is damaged.
     pub node: u64,
     /// The kind of damage.
-    pub harm: Harm,
+    pub harm: DamageCause,
     /// The fault's number among this node's faults of that kind, from 1.
     pub ordinal: u64,
     /// The file and offset of the damage.
-    pub spot: Spot,
+    pub spot: DamageLocation,
 }
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { node, harm, ordinal, spot: Spot { kind, newer, at, detail } } = self;
+        let Self { node, harm, ordinal, spot: DamageLocation { kind, newer, at, detail } } = self;
         let name = match harm {
-            Harm::Decay(how) => how.name(),
-            Harm::Misdirect => "misdirect",
+            DamageCause::Decay(how) => how.name(),
+            DamageCause::Misdirect => "misdirect",
         };
         write!(f, "n{node} {name} {ordinal} strikes {kind}")?;
         if *newer > 0 {
             write!(f, "~{newer}")?;
         }
-        if *harm != Harm::Decay(Decay::File) {
+        if *harm != DamageCause::Decay(Decay::File) {
             write!(f, " byte {at}")?;
         }
         harm.detail().map_or(Ok(()), |(what, _)| write!(f, " {what} {detail}"))
@@ -41,7 +41,7 @@ impl FromStr for Damage {
 
     fn from_str(line: &str) -> Result<Self, String> {
         let mut words = Words::of(line);
-        let (node, harm) = (words.number("n")?, read_harm(&mut words)?);
+        let (node, harm) = (words.number("n")?, read_damage_kind(&mut words)?);
         let ordinal = words.number("")?;
         words.expect("strikes")?;
         let file = words.word("a file")?;
@@ -50,8 +50,8 @@ impl FromStr for Damage {
         let (Some(kind), Ok(newer)) = (kind, newer.parse()) else {
             return Err(words.wrong(&format!("{file:?} is no file")));
         };
-        let mut spot = Spot { kind, newer, at: 0, detail: 0 };
-        if harm != Harm::Decay(Decay::File) {
+        let mut spot = DamageLocation { kind, newer, at: 0, detail: 0 };
+        if harm != DamageCause::Decay(Decay::File) {
             spot.at = words.number_after("byte")?;
         }
         if let Some((what, most)) = harm.detail() {
@@ -65,12 +65,12 @@ impl FromStr for Damage {
     }
 }
 
-fn read_harm(words: &mut Words<'_>) -> Result<Harm, String> {
+fn read_damage_kind(words: &mut Words<'_>) -> Result<DamageCause, String> {
     let name = words.word("what a disk does")?;
     let mut kinds = Decay::SILENT.into_iter().chain(Decay::OTHERS);
     match kinds.find(|how| how.name() == name) {
-        Some(how) => Ok(Harm::Decay(how)),
-        None if name == "misdirect" => Ok(Harm::Misdirect),
+        Some(how) => Ok(DamageCause::Decay(how)),
+        None if name == "misdirect" => Ok(DamageCause::Misdirect),
         None => Err(words.wrong(&format!("no disk knows how to {name:?}"))),
     }
 }

@@ -209,14 +209,17 @@ impl fmt::Display for MessageName {
 
 /// The extra delays of a message and its duplicate, in microseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Fate {
+pub struct MessageDeliveryDelays {
     /// Extra delay of the original; `None` if it is lost.
     pub first: Option<u64>,
     /// Extra delay of the duplicate; `None` if there is none.
     pub copy: Option<u64>,
 }
 
-impl Fate {
+#[doc(hidden)]
+pub use MessageDeliveryDelays as Fate;
+
+impl MessageDeliveryDelays {
     /// The message arrives once, without extra delay.
     pub const CALM: Self = Self { first: Some(0), copy: None };
 }
@@ -228,12 +231,12 @@ pub struct MessageFate {
     /// The affected message.
     pub name: MessageName,
     /// Whether the message is lost, delayed or duplicated.
-    pub fate: Fate,
+    pub fate: MessageDeliveryDelays,
 }
 
 impl fmt::Display for MessageFate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, fate: Fate { first, copy } } = self;
+        let Self { name, fate: MessageDeliveryDelays { first, copy } } = self;
         write!(f, "{name}")?;
         // If only the duplicate arrives, print it as the original: the receiver cannot tell them apart.
         let (first, copy) = if first.is_none() { (copy, &None) } else { (first, copy) };
@@ -266,11 +269,11 @@ impl FromStr for MessageFate {
         let mut words = Words::of(line);
         let name = MessageName::read(&mut words)?;
         let fate = if words.takes("lost") {
-            Fate { first: None, copy: None }
+            MessageDeliveryDelays { first: None, copy: None }
         } else {
             let first = Some(read_delay_us(&mut words)?);
             let copy = if words.takes("again") { Some(read_delay_us(&mut words)?) } else { None };
-            Fate { first, copy }
+            MessageDeliveryDelays { first, copy }
         };
         words.end()?;
         Ok(Self { name, fate })

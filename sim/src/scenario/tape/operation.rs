@@ -1,7 +1,7 @@
 //! Tape (replay script) lines for the timed requests of clients and the operator, and for disk stalls.
 
 use super::Address;
-use super::ask::Ask;
+use super::ask::ClientOperation;
 use crate::line_parser::{Seconds, Words};
 use core::fmt;
 use core::str::FromStr;
@@ -16,14 +16,14 @@ pub struct Operation {
     /// The client's number, from 0.
     pub client: u64,
     /// The client's request.
-    pub ask: Ask,
+    pub ask: ClientOperation,
     /// Which node is to answer, if the request is a read.
-    pub place: Place,
+    pub place: ReadTarget,
 }
 
 /// Which node is to answer a read, and with what consistency.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub enum Place {
+pub enum ReadTarget {
     /// The node that the client believes to be the leader.
     #[default]
     Leader,
@@ -35,23 +35,32 @@ pub enum Place {
     Stale(u64),
 }
 
+#[doc(hidden)]
+pub use ReadTarget as Place;
+
 /// A request of the operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Deed {
+pub enum OperatorAction {
     /// A membership change.
     Change(ChangeRequest),
     /// A leadership transfer, to the given node if there is one.
     Transfer(Option<NodeId>),
 }
 
+#[doc(hidden)]
+pub use OperatorAction as Deed;
+
 /// `1.200000 transfer n2`: what the operator asks, and when.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct TimedDeed {
+pub struct TimedAdminAction {
     /// Microseconds from the start.
     pub at_us: u64,
     /// The operator's request.
-    pub deed: Deed,
+    pub deed: OperatorAction,
 }
+
+#[doc(hidden)]
+pub use TimedAdminAction as TimedDeed;
 
 /// `n1 life 2 job 17 stalls 12000 us`: a disk job that takes longer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,7 +71,7 @@ pub struct Stall {
     pub by_us: u64,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for ReadTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Leader => Ok(()),
@@ -73,7 +82,7 @@ impl fmt::Display for Place {
     }
 }
 
-impl Place {
+impl ReadTarget {
     /// The node that is to answer, if a specific one is given.
     #[must_use]
     pub const fn node(self) -> Option<u64> {
@@ -108,21 +117,21 @@ impl FromStr for Operation {
     fn from_str(line: &str) -> Result<Self, String> {
         let mut words = Words::of(line);
         let (at_us, client) = (words.time_us()?, words.number("c")?);
-        let (ask, place) = (Ask::read(&mut words)?, Place::read(&mut words)?);
+        let (ask, place) = (ClientOperation::read(&mut words)?, ReadTarget::read(&mut words)?);
         words.end()?;
         Ok(Self { at_us, client, ask, place })
     }
 }
 
-impl fmt::Display for TimedDeed {
+impl fmt::Display for TimedAdminAction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ", Seconds(self.at_us))?;
         match &self.deed {
-            Deed::Transfer(None) => f.write_str("transfer"),
-            Deed::Transfer(Some(to)) => write!(f, "transfer n{to}"),
-            Deed::Change(ChangeRequest::Leave) => f.write_str("leave"),
-            Deed::Change(ChangeRequest::Cancel) => f.write_str("cancel"),
-            Deed::Change(ChangeRequest::Change(change)) => {
+            OperatorAction::Transfer(None) => f.write_str("transfer"),
+            OperatorAction::Transfer(Some(to)) => write!(f, "transfer n{to}"),
+            OperatorAction::Change(ChangeRequest::Leave) => f.write_str("leave"),
+            OperatorAction::Change(ChangeRequest::Cancel) => f.write_str("cancel"),
+            OperatorAction::Change(ChangeRequest::Change(change)) => {
                 let steps: Vec<String> = change.steps.iter().map(step_text).collect();
                 // The verb `stage` means that a separate request ends the joint-consensus phase.
                 let verb = if change.leave == Leave::Explicit { "stage" } else { "change" };
@@ -156,24 +165,24 @@ fn read_step(words: &mut Words<'_>) -> Result<Step, String> {
     })
 }
 
-impl FromStr for TimedDeed {
+impl FromStr for TimedAdminAction {
     type Err = String;
 
     fn from_str(line: &str) -> Result<Self, String> {
         let mut words = Words::of(line);
         let at_us = words.time_us()?;
         let deed = match words.word("a deed")? {
-            "transfer" if !words.has_more() => Deed::Transfer(None),
-            "transfer" => Deed::Transfer(Some(NodeId(words.number("n")?))),
-            "leave" => Deed::Change(ChangeRequest::Leave),
-            "cancel" => Deed::Change(ChangeRequest::Cancel),
+            "transfer" if !words.has_more() => OperatorAction::Transfer(None),
+            "transfer" => OperatorAction::Transfer(Some(NodeId(words.number("n")?))),
+            "leave" => OperatorAction::Change(ChangeRequest::Leave),
+            "cancel" => OperatorAction::Change(ChangeRequest::Cancel),
             verb @ ("change" | "stage") => {
                 let mut steps = vec![read_step(&mut words)?];
                 while words.takes("and") {
                     steps.push(read_step(&mut words)?);
                 }
                 let leave = if verb == "stage" { Leave::Explicit } else { Leave::Automatic };
-                Deed::Change(ChangeRequest::Change(Change { steps, leave }))
+                OperatorAction::Change(ChangeRequest::Change(Change { steps, leave }))
             }
             word => return Err(words.wrong(&format!("no operator knows how to {word:?}"))),
         };
@@ -218,12 +227,14 @@ mod tests {
         is_read_back::<Operation>("12.000001 c4 browse q1 3 stale n2");
         is_read_back::<Operation>("0.012000 c0 get q1 m0.3 here n1");
         is_read_back::<Operation>("0.012000 c0 list from n1");
-        is_read_back::<TimedDeed>("1.200000 transfer");
-        is_read_back::<TimedDeed>("1.200000 transfer n2");
-        is_read_back::<TimedDeed>("1.200000 leave");
-        is_read_back::<TimedDeed>("1.200000 cancel");
-        is_read_back::<TimedDeed>("1.200000 change join node4:7000 and promote n3 and demote n1");
-        is_read_back::<TimedDeed>("1.200000 stage add node4:7000 and remove n2");
+        is_read_back::<TimedAdminAction>("1.200000 transfer");
+        is_read_back::<TimedAdminAction>("1.200000 transfer n2");
+        is_read_back::<TimedAdminAction>("1.200000 leave");
+        is_read_back::<TimedAdminAction>("1.200000 cancel");
+        is_read_back::<TimedAdminAction>(
+            "1.200000 change join node4:7000 and promote n3 and demote n1",
+        );
+        is_read_back::<TimedAdminAction>("1.200000 stage add node4:7000 and remove n2");
         is_read_back::<Stall>("n1 life 2 job 17 stalls 12000 us");
     }
 }

@@ -3,7 +3,7 @@
 //! Such a line, called a task, does not refer to the results of a particular run. Next: `workload::tasks` draws tasks
 //! and converts them to requests.
 
-use super::ask::{Id, Limit, millis};
+use super::ask::{Id, Limit, parse_millis_after};
 use crate::line_parser::Words;
 use core::fmt;
 use engine::queue::{SendOptions, Settlement};
@@ -94,13 +94,13 @@ impl Task {
             is_detailed: words.takes("detailed"),
         };
         let verb = match words.word("what is done")? {
-            "send" => TaskAction::Send(list(words, SendSpec::read)?),
+            "send" => TaskAction::Send(parse_list(words, SendSpec::read)?),
             "receive" => TaskAction::Receive {
                 max: words.number("")?,
                 lease_ms: maybe_millis(words, "for")?,
                 watch_ms: maybe_millis(words, "within")?,
             },
-            "settle" => TaskAction::Settle(list(words, read_settlement)?),
+            "settle" => TaskAction::Settle(parse_list(words, read_settlement)?),
             "purge" => TaskAction::Purge,
             "create" => TaskAction::Create(Settings::read(words)?),
             "update" => TaskAction::Update(Settings::read(words)?),
@@ -120,7 +120,7 @@ impl Task {
 const PRECONDITION_KEYWORDS: [(&str, TaskPrecondition); 2] =
     [("if-exists", TaskPrecondition::Exists), ("if-unchanged", TaskPrecondition::Unchanged)];
 
-fn list<T>(
+fn parse_list<T>(
     words: &mut Words<'_>,
     read: fn(&mut Words<'_>) -> Result<T, String>,
 ) -> Result<Vec<T>, String> {
@@ -132,17 +132,17 @@ fn list<T>(
 }
 
 fn maybe_millis(words: &mut Words<'_>, word: &str) -> Result<Option<u64>, String> {
-    words.clone().takes(word).then(|| millis(words, word)).transpose()
+    words.clone().takes(word).then(|| parse_millis_after(words, word)).transpose()
 }
 
 fn read_settlement(words: &mut Words<'_>) -> Result<Settlement, String> {
     Ok(match words.word("a settlement")? {
         "acknowledge" => Settlement::Acknowledge,
-        "release" => Settlement::Release { delay_millis: millis(words, "after")? },
-        "extend" => Settlement::Extend { lease_millis: millis(words, "by")? },
+        "release" => Settlement::Release { delay_millis: parse_millis_after(words, "after")? },
+        "extend" => Settlement::Extend { lease_millis: parse_millis_after(words, "by")? },
         "return" => Settlement::Return,
         "remove" => Settlement::Remove,
-        "hide" => Settlement::Hide { millis: millis(words, "for")? },
+        "hide" => Settlement::Hide { millis: parse_millis_after(words, "for")? },
         word => {
             let known = "acknowledge, release, extend, return, remove or hide";
             return Err(words.wrong(&format!("{word:?} is not {known}")));
@@ -175,7 +175,7 @@ impl SendSpec {
             options = options.in_group(words.word("a group")?);
         }
         if words.takes("key") {
-            options = options.keyed(words.word("a key")?, millis(words, "for")?);
+            options = options.keyed(words.word("a key")?, parse_millis_after(words, "for")?);
         }
         Ok(Self { id, bytes: bytes.unwrap_or(0), is_wide, options })
     }

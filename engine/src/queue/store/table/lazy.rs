@@ -72,14 +72,14 @@ impl LazyTable {
         is_it: impl FnMut(&u32) -> bool,
         hash_of: impl Fn(&u32) -> Option<u64> + Copy,
     ) -> Entry<'_, u32> {
-        if let Some(from) = self.table.before_insert() {
-            self.sweep(from, hash_of);
+        if let Some(from) = self.table.count_insert_and_pick_split() {
+            self.remove_stale_from_shard(from, hash_of);
             self.table.split(from, hasher_without_stale_values(hash_of));
             self.stale.push(0);
         }
         let at = self.table.shard(hash);
         if self.table.shards[at].len() == self.table.shards[at].capacity() {
-            self.grow(at, hash_of);
+            self.rebuild_full_shard(at, hash_of);
         }
         self.table.shards[at].entry(hash, is_it, hasher_without_stale_values(hash_of))
     }
@@ -108,21 +108,21 @@ impl LazyTable {
         // The fraction of stale values that triggers a sweep varies from 26/32 to 31/32, so that the shards of a
         // draining table are not all swept at once.
         if *stale as usize * 32 > len * (26 + at % 6) {
-            self.sweep(at, hash_of);
+            self.remove_stale_from_shard(at, hash_of);
         }
     }
 
     /// Rebuilds a full shard, and its neighbours that are nearly full. The keys of all shards are in the same memory
     /// pages, so rebuilding them together amortises the TLB misses, which are most of the cost.
     #[cold]
-    fn grow(&mut self, full: usize, hash_of: impl Fn(&u32) -> Option<u64> + Copy) {
+    fn rebuild_full_shard(&mut self, full: usize, hash_of: impl Fn(&u32) -> Option<u64> + Copy) {
         let (first, mut values) =
             (full.saturating_sub(NEIGHBOUR_SHARDS_SWEPT / 2), self.table.shards[full].len());
-        self.sweep(full, hash_of);
+        self.remove_stale_from_shard(full, hash_of);
         for at in (first..self.stale.len()).take(NEIGHBOUR_SHARDS_SWEPT) {
             let (len, capacity) = (self.table.shards[at].len(), self.table.shards[at].capacity());
             if len * 16 > capacity * 15 && values + len <= 4 * VALUES_PER_SHARD_MAX.get() {
-                self.sweep(at, hash_of);
+                self.remove_stale_from_shard(at, hash_of);
                 values += len;
             }
         }
@@ -130,7 +130,7 @@ impl LazyTable {
 
     /// Rebuilds a shard without its stale values, with at least 50% spare capacity.
     #[cold]
-    fn sweep(&mut self, at: usize, hash_of: impl Fn(&u32) -> Option<u64> + Copy) {
+    fn remove_stale_from_shard(&mut self, at: usize, hash_of: impl Fn(&u32) -> Option<u64> + Copy) {
         let stale = core::mem::take(&mut self.stale[at]) as usize;
         let old = core::mem::take(&mut self.table.shards[at]);
         let live = old.len() - stale;
@@ -168,7 +168,7 @@ fn hasher_without_stale_values(
 
 #[cfg(test)]
 mod tests {
-    use super::super::fold;
+    use super::super::folded_multiply;
     use super::*;
     use proptest::prelude::*;
 
@@ -213,7 +213,7 @@ mod tests {
     #[test]
     fn a_table_whose_keys_come_and_go_stays_small_and_gives_its_memory_back() {
         let count = 200_000;
-        let mut keyed = TableFixture::new(count, |key| fold(key, 0));
+        let mut keyed = TableFixture::new(count, |key| folded_multiply(key, 0));
         (0..4 * count).for_each(|key| keyed.set(key % count, Some(key as u64)));
         assert!(keyed.has_all_keys() && keyed.capacity() < 3 * count, "{}", keyed.capacity());
         (0..count).for_each(|number| keyed.set(number, None));
@@ -226,7 +226,7 @@ mod tests {
         fn every_key_is_found_whichever_numbers_are_reused(
             steps in prop::collection::vec((0..600_usize, prop::option::weighted(0.8, 0..2_000_u64)), 0..3_000),
         ) {
-            let mut keyed = TableFixture::new(600, |key| fold(key, 0) & (1 << 55 | 0xffff));
+            let mut keyed = TableFixture::new(600, |key| folded_multiply(key, 0) & (1 << 55 | 0xffff));
             steps.into_iter().for_each(|(number, key)| keyed.set(number, key));
             prop_assert!(keyed.has_all_keys());
         }

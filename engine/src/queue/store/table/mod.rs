@@ -24,14 +24,14 @@ const SHRINK_THRESHOLD_BYTES: usize = SHARDS * 16 * 1_024;
 
 /// Folds two words into 64 well-mixed bits: one multiplication, the same on every platform.
 #[inline]
-pub(crate) fn fold(left: u64, right: u64) -> u64 {
+pub(crate) fn folded_multiply(left: u64, right: u64) -> u64 {
     let (left, right) = (left ^ 0x9e37_79b9_7f4a_7c15, right ^ 0xd6e8_feb8_6659_fd93);
     let product = u128::from(left) * u128::from(right);
     product as u64 ^ (product >> 64) as u64
 }
 
 /// The bits of a hash that choose its shard. Buckets use the lowest bits, and tags the highest.
-const SHARD_BITS: u64 = (HASH_RANGE as u64 - 1) << 40;
+const SHARD_MASK: u64 = (HASH_RANGE as u64 - 1) << 40;
 
 /// The 16 hash bits from this shift upwards choose among the parts of a split shard.
 const SPLIT_SHIFT: u32 = 24;
@@ -39,7 +39,7 @@ const SPLIT_SHIFT: u32 = 24;
 /// `hash`, changed so that it falls into the shard of `neighbour`. Values that are used together then share cache lines.
 #[inline]
 pub(crate) fn with_shard_bits_of(neighbour: u64, hash: u64) -> u64 {
-    neighbour & SHARD_BITS | hash & !SHARD_BITS
+    neighbour & SHARD_MASK | hash & !SHARD_MASK
 }
 
 /// A sharded hash table that stores only values; the caller derives each value's key and hash.
@@ -63,7 +63,7 @@ impl<T> Table<T> {
 
     #[inline]
     fn shard(&self, hash: u64) -> usize {
-        let even = ((hash & SHARD_BITS) >> SHARD_BITS.trailing_zeros()) as usize;
+        let even = ((hash & SHARD_MASK) >> SHARD_MASK.trailing_zeros()) as usize;
         // Skews the uniform hash by roughly log2(1 + even / HASH_RANGE), so that each shard gets slightly more hashes
         // than the one before.
         let bent = even + even * (HASH_RANGE - even) / HASH_RANGE * 11 / 32;
@@ -79,7 +79,7 @@ impl<T> Table<T> {
 
     /// Counts an insert. Returns the shard that has to be [split](Self::split) first, if any (linear hashing).
     #[inline]
-    fn before_insert(&mut self) -> Option<usize> {
+    fn count_insert_and_pick_split(&mut self) -> Option<usize> {
         self.inserts += 1;
         if self.inserts <= VALUES_PER_SHARD_MAX.get() / 2 {
             return None;
@@ -149,7 +149,7 @@ impl<T> Table<T> {
 
     /// Adds a value that is not yet present; `rehash` computes the hash of any value.
     pub(crate) fn insert(&mut self, hash: u64, value: T, rehash: impl Fn(&T) -> u64) {
-        if let Some(from) = self.before_insert() {
+        if let Some(from) = self.count_insert_and_pick_split() {
             self.split(from, &rehash);
         }
         let at = self.shard(hash);

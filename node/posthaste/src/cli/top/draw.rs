@@ -1,7 +1,7 @@
 //! Draws the screen: the health summary, the nodes, the queues, and the key bindings.
 
 use super::view::View;
-use super::words::{age, escape_for_terminal, time};
+use super::words::{age, escape_for_terminal, format_time_of_day};
 use super::{nodes, queues};
 use node::cli::console::DatedFinding;
 use node::cli::doctor::Urgency;
@@ -35,7 +35,11 @@ pub(super) fn draw(frame: &mut Frame<'_>, view: &mut View) {
 
 fn health_summary_lines(View { state, trouble, .. }: &View) -> Vec<Line<'static>> {
     if let Some(trouble) = trouble {
-        let old = format!("This is what node {} knew at {}.", state.node, time(state.now_millis));
+        let old = format!(
+            "This is what node {} knew at {}.",
+            state.node,
+            format_time_of_day(state.now_millis)
+        );
         return vec![escape_for_terminal(trouble).red().bold().into(), old.into()];
     }
     let finding = |it: &DatedFinding| {
@@ -67,7 +71,7 @@ fn key_bindings_line(View { wanted, state, is_searching, .. }: &View) -> Line<'s
     let place = if *is_searching || !search.is_empty() {
         format!("/{search}  {} of {}  ", page.matching, page.total)
     } else {
-        format!("node {} at {}  ", state.node, time(state.now_millis))
+        format!("node {} at {}  ", state.node, format_time_of_day(state.now_millis))
     };
     Line::from(vec![place.into(), keys.dim()])
 }

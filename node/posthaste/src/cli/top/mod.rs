@@ -33,7 +33,7 @@ pub(super) async fn top(client: &Client, pass: Option<Pass>, printer: Printer) -
         ));
     }
     let (mut source, mut view) = (Source::new(client, pass), View::default());
-    view.show(Ok(source.read(&view.wanted).await.map_err(Failure::Refused)?));
+    view.apply_fetch_result(Ok(source.read(&view.wanted).await.map_err(Failure::Refused)?));
     if printer.is_json() {
         return Ok(printer.record(&view.state, &[], Vec::new())?);
     }
@@ -61,7 +61,7 @@ async fn run(mut terminal: DefaultTerminal, mut source: Source, mut view: View) 
             }
             tokio::select! {
                 read = &mut reading => {
-                    view.show(read);
+                    view.apply_fetch_result(read);
                     break REFRESH_INTERVAL;
                 }
                 Some(event) = events.recv() => {

@@ -1,6 +1,6 @@
 //! Draws the table of nodes, each with a timeline of its last hour, and the latest events.
 
-use super::words::{age, count, escape_for_terminal, time};
+use super::words::{age, count, escape_for_terminal, format_time_of_day};
 use engine::time::Micros;
 use indicatif::HumanBytes;
 use node::cli::console::{Node, Phase, State};
@@ -27,11 +27,9 @@ pub(super) fn draw(frame: &mut Frame<'_>, state: &State, area: Rect) {
     let (titles, widths): (Vec<_>, Vec<_>) = COLUMNS.into_iter().chain([(&*last, width)]).unzip();
     let rows = state.nodes.iter().map(|node| row(node, state, width));
     frame.render_widget(Table::new(rows, widths).header(Row::new(titles).reversed()), table);
-    let lines = state
-        .events
-        .iter()
-        .rev()
-        .map(|it| format!("{} {}", time(it.at_millis), escape_for_terminal(&it.text)));
+    let lines = state.events.iter().rev().map(|it| {
+        format!("{} {}", format_time_of_day(it.at_millis), escape_for_terminal(&it.text))
+    });
     frame.render_widget(Text::from_iter(lines).dim(), events);
 }
 

@@ -1,10 +1,10 @@
 //! The table of queues, and the view of one queue's first messages.
 
 use super::view::View;
-use super::words::{age, count, escape_for_terminal, peak, rate, sparkline, time};
+use super::words::{age, count, escape_for_terminal, format_time_of_day, peak, rate, sparkline};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use node::cli::console::{Figures, SORTS};
+use node::cli::console::{QueueStats, SORTS};
 use ratatui::Frame;
 use ratatui::layout::Constraint::{Fill, Length};
 use ratatui::layout::{Layout, Rect};
@@ -22,7 +22,7 @@ pub(super) fn draw_queue_list(frame: &mut Frame<'_>, view: &mut View, area: Rect
     let all = page.sampled_millis.map_or("counting".to_owned(), |_| format!("all {}", page.total));
     let mut rows = vec![row(all, &page.sum, view, area).bold()];
     for (at, queue) in page.rows.iter().enumerate() {
-        let is_selected = view.row() == Some(at);
+        let is_selected = view.cursor_row_in_page() == Some(at);
         let row = row(
             format!("{}{}", if is_selected { '>' } else { ' ' }, queue_label(queue)),
             queue,
@@ -50,7 +50,7 @@ pub(super) fn draw_queue_details(frame: &mut Frame<'_>, view: &mut View, area: R
             };
             json_array_items(&page["messages"])
                 .iter()
-                .flat_map(message)
+                .flat_map(message_lines)
                 .chain([end.dim().into()])
                 .collect()
         }
@@ -62,7 +62,7 @@ pub(super) fn draw_queue_details(frame: &mut Frame<'_>, view: &mut View, area: R
     );
 }
 
-fn queue_label(queue: &Figures) -> String {
+fn queue_label(queue: &QueueStats) -> String {
     format!("{}{}", if queue.paused { "(paused) " } else { "" }, escape_for_terminal(&queue.queue))
 }
 
@@ -83,7 +83,7 @@ fn table(rows: Vec<Row<'static>>, View { wanted, .. }: &View, area: Rect) -> Tab
     Table::new(rows, widths).header(right_aligned_row(titles.into_iter()).reversed())
 }
 
-fn row(name: String, it: &Figures, view: &View, area: Rect) -> Row<'static> {
+fn row(name: String, it: &QueueStats, view: &View, area: Rect) -> Row<'static> {
     let (top, width) = (peak(&it.curve_in).max(peak(&it.curve_out)), sparkline_width(area).into());
     let cells = [
         name,
@@ -102,14 +102,16 @@ fn json_array_items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn message(it: &Value) -> Vec<Line<'static>> {
+fn message_lines(it: &Value) -> Vec<Line<'static>> {
     let text = |value: &Value| escape_for_terminal(value.as_str().unwrap_or_default());
     let mut state = text(&it["state"]);
     if let Some(holder) = it.get("holder") {
         let user = escape_for_terminal(holder["user"].as_str().unwrap_or("the client"));
         state += &format!(" by {user} at {}", text(&holder["address"]));
     }
-    state.extend(it["until_millis"].as_u64().map(|until| format!(" until {}", time(until))));
+    state.extend(
+        it["until_millis"].as_u64().map(|until| format!(" until {}", format_time_of_day(until))),
+    );
     let facts =
         format!("  {}, {} bytes, attempts {}", text(&it["id"]), it["body_bytes"], it["attempts"]);
     let mut lines = vec![Line::from(vec![state.cyan(), facts.dim()])];

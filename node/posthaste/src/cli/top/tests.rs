@@ -3,7 +3,7 @@
 
 use super::draw::draw;
 use super::view::View;
-use node::cli::console::{Figures, Node, Period, Phase};
+use node::cli::console::{Node, Period, Phase, QueueStats};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::crossterm::event::KeyCode::{self, Char, End, Enter, Esc};
@@ -22,13 +22,13 @@ fn view() -> View {
         ..Node::default()
     });
     state.queues.matching = 100;
-    state.queues.rows.push(Figures {
+    state.queues.rows.push(QueueStats {
         queue: "a\x1b[2J".into(),
         available: 250_000,
         oldest_millis: Some(15_000),
         rate_in: 8.0,
         curve_in: vec![1.0, 4.0, 8.0],
-        ..Figures::default()
+        ..QueueStats::default()
     });
     view
 }
@@ -75,7 +75,7 @@ fn messages_are_escaped_and_stay_on_screen_when_no_node_answers() {
         {"state": "leased", "holder": {"user": "shop", "address": "a:1"}, "until_millis": 0, "body_base64": "/wA="},
         {"headers": [["\x1b", "\u{9b}"]], "body": "\x07"},
     ]})));
-    view.show(Err("no node serves".into()));
+    view.apply_fetch_result(Err("no node serves".into()));
     let held = "leased by shop at a:1 until 00:00:00Z";
     assert_shows(view, &[], &["no node serves", held, "ff 00", r"\u{1b}: \u{9b}", r"\u{7}"]);
 }

@@ -21,7 +21,7 @@ pub(super) struct View {
 }
 
 impl View {
-    pub(super) fn show(&mut self, read: Result<FetchedState, String>) {
+    pub(super) fn apply_fetch_result(&mut self, read: Result<FetchedState, String>) {
         self.trouble = read.map(|reading| (self.state, self.messages) = reading).err();
     }
 
@@ -33,7 +33,7 @@ impl View {
     }
 
     /// The cursor's row index within the most recently fetched page.
-    pub(super) fn row(&self) -> Option<usize> {
+    pub(super) fn cursor_row_in_page(&self) -> Option<usize> {
         let page = &self.state.queues;
         self.cursor.checked_sub(page.offset).filter(|row| *row < page.rows.len())
     }
@@ -44,13 +44,13 @@ impl View {
             KeyCode::Char('c') if key.modifiers == KeyModifiers::CONTROL => {
                 return ControlFlow::Break(());
             }
-            KeyCode::Char(letter) if self.is_searching => self.change_query().search.push(letter),
-            KeyCode::Backspace if self.is_searching => _ = self.change_query().search.pop(),
+            KeyCode::Char(letter) if self.is_searching => self.edit_query().search.push(letter),
+            KeyCode::Backspace if self.is_searching => _ = self.edit_query().search.pop(),
             KeyCode::Enter if self.is_searching => self.is_searching = false,
             KeyCode::Char('q') => return ControlFlow::Break(()),
             KeyCode::Char('/') => (self.is_searching, self.wanted.queue) = (true, None),
-            KeyCode::Char('s') => self.change_query().sort = (self.wanted.sort + 1) % SORTS.len(),
-            KeyCode::Char('r') => self.change_query().reverse ^= true,
+            KeyCode::Char('s') => self.edit_query().sort = (self.wanted.sort + 1) % SORTS.len(),
+            KeyCode::Char('r') => self.edit_query().reverse ^= true,
             KeyCode::Up | KeyCode::Char('k') => self.move_cursor_or_scroll(-1),
             KeyCode::Down | KeyCode::Char('j') => self.move_cursor_or_scroll(1),
             KeyCode::PageUp => self.move_cursor_or_scroll(-page),
@@ -61,19 +61,18 @@ impl View {
                 self.wanted.queue = None
             }
             KeyCode::Enter => {
-                self.state.selected = self.row().map(|row| self.state.queues.rows[row].clone());
+                self.state.selected =
+                    self.cursor_row_in_page().map(|row| self.state.queues.rows[row].clone());
                 self.wanted.queue = self.state.selected.as_ref().map(|it| it.queue.clone());
                 (self.messages, self.scroll) = (None, 0);
             }
-            KeyCode::Esc => {
-                (self.change_query().search, self.is_searching) = (String::new(), false)
-            }
+            KeyCode::Esc => (self.edit_query().search, self.is_searching) = (String::new(), false),
             _ => {}
         }
         ControlFlow::Continue(())
     }
 
-    fn change_query(&mut self) -> &mut StateQuery {
+    fn edit_query(&mut self) -> &mut StateQuery {
         self.cursor = 0;
         &mut self.wanted
     }

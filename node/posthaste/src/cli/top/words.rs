@@ -8,7 +8,7 @@ pub(super) fn escape_for_terminal(text: &str) -> String {
     escape(text.as_bytes())
 }
 
-pub(super) fn time(millis: u64) -> String {
+pub(super) fn format_time_of_day(millis: u64) -> String {
     format!("{}Z", &Hlc::from_millis(millis).to_rfc3339()[11..19])
 }
 

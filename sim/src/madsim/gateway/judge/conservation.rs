@@ -4,9 +4,9 @@
 //! The final drain shows which messages are still queued. A message with an age limit has expired by then, so its
 //! earlier availability is checked against the queue counts and empty receives observed during the run.
 
-use super::super::history::{Action, Call, Queue, QueueDescription, Reply};
+use super::super::history::{Action, Call, QueueDescription, Reply, TestQueue};
 use super::model::{Message, Model};
-use super::sends::copies_max;
+use super::sends::stored_copies_max;
 use crate::oracle::{Rule, Violation};
 
 /// Without faults, a long poll must not end empty if a message has been available for this many microseconds.
@@ -40,7 +40,7 @@ fn loss_violation(
     at_us: u64,
     witness: &str,
 ) -> Violation {
-    let (stored_us, delay_us) = (message.stored_by_us(), message.delay_us);
+    let (stored_us, delay_us) = (message.latest_store_time_us(), message.delay_us);
     let what =
         format!("{message} was stored by {stored_us} us with a delay of {delay_us} us; {witness}");
     match model.possible_delayed_removal(message.queue, message.sent_us) {
@@ -83,7 +83,8 @@ fn check_counts(model: &Model<'_>, call: &Call, told: QueueDescription) -> Resul
     }
 
     let offers = model.offers.iter().filter(|(_, offer)| offer.queue == call.queue.source_queue());
-    let stored: usize = offers.map(|(content, _)| copies_max(model, *content, until_us)).sum();
+    let stored: usize =
+        offers.map(|(content, _)| stored_copies_max(model, *content, until_us)).sum();
     let all = model.messages.values().filter(|it| it.queue == call.queue.source_queue());
     let gone = all.filter(|it| model.removing_call(it, call.queue, from_us).is_some()).count();
     let max = stored.saturating_sub(gone) as u64;
@@ -102,7 +103,7 @@ fn check_empty_receive(model: &Model<'_>, call: &Call) -> Result<(), Violation> 
         .filter(|it| it.asked_us <= until_us && attempt.began_us <= it.restarted_us);
     let is_calm = until_us < conditions.calm_until_us && stops.clone().next().is_none();
     // A stopping node gives empty answers to long polls, even if messages are available.
-    if stops.any(|stop| stop.node == attempt.node) || call.queue == Queue::DeadLetters {
+    if stops.any(|stop| stop.node == attempt.node) || call.queue == TestQueue::DeadLetters {
         return Ok(());
     }
     let from_us = if is_calm {

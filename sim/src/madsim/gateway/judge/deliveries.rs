@@ -1,6 +1,6 @@
 //! Checks deliveries: no hidden or removed message is delivered, each delivery counts once, and FIFO groups keep order.
 
-use super::super::history::{Action, Queue, Reply};
+use super::super::history::{Action, Reply, TestQueue};
 use super::model::{Message, Model, ObservedDelivery, PossibleSettlement};
 use crate::oracle::{Rule, Violation};
 
@@ -31,8 +31,8 @@ fn check_not_removed<'a>(
     if let Some(remover) = model.removing_call(message, seen.receive.queue, seen.from_us) {
         return Some((Rule::Linearizability, format!("after {} has succeeded", remover.call())));
     }
-    let mut dead = message.deliveries_from(Queue::DeadLetters);
-    (seen.receive.queue == Queue::Redriven && dead.any(|dead| dead.until_us <= seen.from_us))
+    let mut dead = message.deliveries_from(TestQueue::DeadLetters);
+    (seen.receive.queue == TestQueue::Redriven && dead.any(|dead| dead.until_us <= seen.from_us))
         .then(|| (Rule::Linearizability, "which is a dead letter by now".to_owned()))
 }
 
@@ -52,9 +52,9 @@ fn check_receive_count(
         message.deliveries_from(queue).filter(is_other).find(is_not_lower)
     {
         format!("and {} got {}", other.receive.call(), other.delivery)
-    } else if queue == Queue::DeadLetters {
+    } else if queue == TestQueue::DeadLetters {
         (max < limit).then(|| format!("a dead letter after at most {max} of {limit} deliveries"))?
-    } else if queue == Queue::Redriven && count > limit {
+    } else if queue == TestQueue::Redriven && count > limit {
         format!("beyond the limit of {limit} deliveries")
     } else {
         (count == 0 || count > max).then(|| format!("after at most {max} deliveries"))?
@@ -128,7 +128,7 @@ fn check_group_order(
     let is_overtaken = |other: &&Message<'_>| {
         let content = other.key.0;
         content.group == Some(group)
-            && (other.stored_by_us() < message.sent_us || batch.contains(&content))
+            && (other.latest_store_time_us() < message.sent_us || batch.contains(&content))
             && !ahead.contains(&content)
             && !model.may_be_removed(other, seen.until_us)
     };

@@ -5,7 +5,7 @@
 //! the messages may be stored twice. Without an id, each attempt that was written and not answered may take effect at
 //! any later time.
 
-use super::super::history::{Action, Attempt, AttemptResult, Call, NEVER, Reply, SECOND_US};
+use super::super::history::{Action, Attempt, AttemptResult, Call, NEVER_US, Reply, SECOND_US};
 use std::ops::Deref;
 
 /// A call, with what its attempts imply about when and how often it took effect.
@@ -20,7 +20,7 @@ pub(super) struct Effect<'a> {
 }
 
 impl<'a> Effect<'a> {
-    pub(super) fn of(call: &'a Call, calls: &[Call]) -> Self {
+    pub(super) fn from_call(call: &'a Call, calls: &[Call]) -> Self {
         let is_twin = |other: &&Call| {
             other.number != call.number
                 && call.invocation.is_some()
@@ -76,7 +76,7 @@ impl<'a> Effect<'a> {
         {
             self.ended_us()
         } else {
-            NEVER
+            NEVER_US
         }
     }
 

@@ -3,8 +3,8 @@
 //! Next: `conservation` and `deliveries`, which check answers against the model.
 
 use super::super::history::{
-    Action, Attempt, Content, Delivery, FaultSummary, History, Limits, NEVER, Queue, Reply,
-    SECOND_US, Settlement,
+    Action, Attempt, Content, Delivery, FaultSummary, History, Limits, NEVER_US, Reply, SECOND_US,
+    Settlement, TestQueue,
 };
 use super::effects::Effect;
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ pub(super) struct Model<'a> {
 }
 
 pub(super) struct SendsOfContent<'a> {
-    pub(super) queue: Queue,
+    pub(super) queue: TestQueue,
     pub(super) delay_us: u64,
     pub(super) sends: Vec<Effect<'a>>,
 }
@@ -49,7 +49,7 @@ fn key(content: Content, id: &str) -> Key<'_> {
 pub(super) struct Message<'a> {
     pub(super) key: Key<'a>,
     /// The queue to which the message was sent.
-    pub(super) queue: Queue,
+    pub(super) queue: TestQueue,
     /// The earliest time at which the message can have been stored.
     pub(super) sent_us: u64,
     pub(super) delay_us: u64,
@@ -80,7 +80,7 @@ pub(super) struct PossibleSettlement<'a> {
 
 /// A receive request that was sent but not answered, so it is unknown which messages it leased.
 struct UnansweredReceive {
-    queue: Queue,
+    queue: TestQueue,
     began_us: u64,
     /// Only messages that were sent before this time can have had their receive count raised by this request.
     counts_until_us: u64,
@@ -90,7 +90,7 @@ struct UnansweredReceive {
 impl<'a> Model<'a> {
     pub(super) fn new(history: &'a History, conditions: &'a FaultSummary) -> Self {
         let calls = &history.calls;
-        let effects = Vec::from_iter(calls.iter().map(|call| Effect::of(call, calls)));
+        let effects = Vec::from_iter(calls.iter().map(|call| Effect::from_call(call, calls)));
         let mut model = Self {
             limits: history.limits,
             conditions,
@@ -175,9 +175,9 @@ impl<'a> Model<'a> {
         Some(self.messages.entry(key).or_insert_with(|| Message {
             key,
             queue: offer.queue,
-            sent_us: offer.sends.iter().map(|send| send.began_us()).fold(NEVER, u64::min),
+            sent_us: offer.sends.iter().map(|send| send.began_us()).fold(NEVER_US, u64::min),
             delay_us: offer.delay_us,
-            acknowledged_us: NEVER,
+            acknowledged_us: NEVER_US,
             seen: Vec::new(),
             settlements: Vec::new(),
         }))
@@ -185,7 +185,7 @@ impl<'a> Model<'a> {
 
     /// Records an unanswered receive. Without faults it ends when its caller disconnects, and the node releases the
     /// messages that it could not write to the caller.
-    fn add_lost_receive(&mut self, queue: Queue, attempt: &Attempt, visibility_us: u64) {
+    fn add_lost_receive(&mut self, queue: TestQueue, attempt: &Attempt, visibility_us: u64) {
         let Attempt { began_us, closed_us, .. } = *attempt;
         let mut stops = self.conditions.stops.iter();
         let is_at_stop = stops.any(|it| {
@@ -196,7 +196,7 @@ impl<'a> Model<'a> {
         let (counts_until_us, hides_until_us) =
             match ends_us + SECOND_US < self.conditions.calm_until_us {
                 true => (closed_us + DISCONNECT_DETECTION_US, ends_us + visibility_us),
-                false => (NEVER, NEVER),
+                false => (NEVER_US, NEVER_US),
             };
         self.lost_receives.push(UnansweredReceive {
             queue,
@@ -244,7 +244,7 @@ impl<'a> Model<'a> {
         let aged_us = message.age_begins_us() + self.limits.age_us;
         message.settlements.iter().any(deletes)
             || self.removals.iter().any(removes)
-            || message.queue == Queue::Aging && !self.is_timer_surely_running(until_us, aged_us)
+            || message.queue == TestQueue::Aging && !self.is_timer_surely_running(until_us, aged_us)
     }
 
     /// Whether a message must be in the queue to which it was sent, throughout the interval.
@@ -254,9 +254,11 @@ impl<'a> Model<'a> {
         from_us: u64,
         until_us: u64,
     ) -> bool {
-        let may_be_dead = message.queue == Queue::Redriven
+        let may_be_dead = message.queue == TestQueue::Redriven
             && self.deliveries_max(message, until_us) >= self.limits.receives_max;
-        message.stored_by_us() <= from_us && !may_be_dead && !self.may_be_removed(message, until_us)
+        message.latest_store_time_us() <= from_us
+            && !may_be_dead
+            && !self.may_be_removed(message, until_us)
     }
 
     /// Whether a message must be available throughout the interval. Always false in a FIFO queue, where earlier
@@ -273,7 +275,7 @@ impl<'a> Model<'a> {
         let is_due = message.delay_us == 0
             || self.is_surely_expired(
                 from_us,
-                message.stored_by_us().saturating_add(message.delay_us),
+                message.latest_store_time_us().saturating_add(message.delay_us),
             );
         let is_settlement_clear = |it: &PossibleSettlement<'_>| {
             is_clear(
@@ -282,7 +284,7 @@ impl<'a> Model<'a> {
             )
         };
         let mut lost = self.lost_receives.iter().filter(|lost| lost.queue == message.queue);
-        message.queue != Queue::Fifo
+        message.queue != TestQueue::Fifo
             && is_due
             && self.is_surely_present(message, from_us, until_us)
             && message.seen.iter().all(|it| is_clear(it.from_us, it.until_us + it.visibility_us))
@@ -296,13 +298,14 @@ impl<'a> Model<'a> {
     pub(super) fn removing_call(
         &self,
         message: &Message<'a>,
-        queue: Queue,
+        queue: TestQueue,
         at_us: u64,
     ) -> Option<Effect<'a>> {
         let deletes = message.settlements.iter().filter(|it| it.is_sure && it.hides_us.is_none());
         let removals = self.removals.iter().copied();
-        let removals = removals
-            .filter(|it| it.surely_took_effect() && message.stored_by_us() <= it.began_us());
+        let removals = removals.filter(|it| {
+            it.surely_took_effect() && message.latest_store_time_us() <= it.began_us()
+        });
         let mut all = deletes.map(|it| it.effect).chain(removals);
         all.find(|it| it.queue == queue && it.ended_us() <= at_us)
     }
@@ -310,7 +313,7 @@ impl<'a> Model<'a> {
     /// A purge or queue deletion that ended before `sent_us`, but has an unanswered attempt that may have run later.
     pub(super) fn possible_delayed_removal(
         &self,
-        queue: Queue,
+        queue: TestQueue,
         sent_us: u64,
     ) -> Option<Effect<'a>> {
         let is_suspect =
@@ -325,7 +328,7 @@ impl<'a> Model<'a> {
 
 impl<'a> Message<'a> {
     /// The time by which the message must have been stored.
-    pub(super) fn stored_by_us(&self) -> u64 {
+    pub(super) fn latest_store_time_us(&self) -> u64 {
         self.seen.iter().map(|seen| seen.until_us).fold(self.acknowledged_us, u64::min)
     }
 
@@ -347,7 +350,7 @@ impl<'a> Message<'a> {
 
     pub(super) fn deliveries_from(
         &self,
-        queue: Queue,
+        queue: TestQueue,
     ) -> impl Iterator<Item = &ObservedDelivery<'a>> {
         self.seen.iter().filter(move |seen| seen.receive.queue == queue)
     }

@@ -3,7 +3,7 @@
 //!
 //! A read must return a value that some call can have written, and that was not surely replaced before the read.
 
-use super::super::history::{Action, Queue, Reply};
+use super::super::history::{Action, Reply, TestQueue};
 use super::effects::Effect;
 use super::model::Model;
 use crate::oracle::{Rule, Violation};
@@ -13,7 +13,7 @@ const MESSAGE_SIZE_LIMIT_DEFAULT: u64 = 1 << 20;
 
 /// What a call does to a register: the value that it may write, and the value that its response shows the register to
 /// have had.
-type RegisterAccess = (Option<u64>, Option<u64>);
+type RegisterWriteAndRead = (Option<u64>, Option<u64>);
 
 pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
     if let Some(call) =
@@ -23,15 +23,15 @@ pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
             format!("{} is refused as a repetition, and no other call is like it", call.call());
         return Err(Violation::new(Rule::DistinctCalls, call.ended_us(), what));
     }
-    for queue in Queue::ALL {
+    for queue in TestQueue::ALL {
         let calls = Vec::from_iter(model.effects.iter().filter(|call| call.queue == queue));
-        check_register("the number of such queues", &calls, existence_access)?;
-        check_register("the attribute", &calls, attribute_access)?;
+        check_register_consistency("the number of such queues", &calls, existence_access)?;
+        check_register_consistency("the attribute", &calls, attribute_access)?;
     }
     Ok(())
 }
 
-fn existence_access(call: &Effect<'_>) -> RegisterAccess {
+fn existence_access(call: &Effect<'_>) -> RegisterWriteAndRead {
     let written = match call.action {
         Action::CreateQueue => Some(1),
         Action::DeleteQueue => Some(0),
@@ -46,7 +46,7 @@ fn existence_access(call: &Effect<'_>) -> RegisterAccess {
     (written, proved)
 }
 
-fn attribute_access(call: &Effect<'_>) -> RegisterAccess {
+fn attribute_access(call: &Effect<'_>) -> RegisterWriteAndRead {
     match (&call.action, &call.reply) {
         (Action::CreateQueue, _) => (Some(MESSAGE_SIZE_LIMIT_DEFAULT), None),
         (Action::SetAttribute(value), _) => {
@@ -57,10 +57,10 @@ fn attribute_access(call: &Effect<'_>) -> RegisterAccess {
     }
 }
 
-fn check_register(
+fn check_register_consistency(
     name: &str,
     calls: &[&Effect<'_>],
-    access: fn(&Effect<'_>) -> RegisterAccess,
+    access: fn(&Effect<'_>) -> RegisterWriteAndRead,
 ) -> Result<(), Violation> {
     let possible = calls.iter().filter(|call| call.may_have_taken_effect());
     let writes = Vec::from_iter(possible.filter_map(|call| Some((*call, access(call).0?))));

@@ -67,10 +67,10 @@ fn check_copies(model: &Model<'_>) -> Result<(), Violation> {
     for message in model.messages.values() {
         let (ids, at_us) = copies.entry(message.key.0).or_default();
         ids.extend(message.key.1.into_iter().chain(message.seen.iter().map(|it| &*it.delivery.id)));
-        *at_us = message.stored_by_us().max(*at_us);
+        *at_us = message.latest_store_time_us().max(*at_us);
     }
     for (content, (ids, at_us)) in copies {
-        let max = copies_max(model, content, u64::MAX);
+        let max = stored_copies_max(model, content, u64::MAX);
         if ids.len() > max {
             let send = model.offers[&content].sends[0].call();
             let what = format!("{send} may store {content} {max} times, and there are {ids:?}");
@@ -81,7 +81,7 @@ fn check_copies(model: &Model<'_>) -> Result<(), Violation> {
 }
 
 /// The most copies of a message payload that may have been stored by `until_us`.
-pub(super) fn copies_max(model: &Model<'_>, content: Content, until_us: u64) -> usize {
+pub(super) fn stored_copies_max(model: &Model<'_>, content: Content, until_us: u64) -> usize {
     let sends = model.offers[&content].sends.iter().filter(|send| send.began_us() <= until_us);
     let copies: usize = sends.map(|send| send.effects_max()).sum();
     if content.group.is_some() { copies.min(1) } else { copies }

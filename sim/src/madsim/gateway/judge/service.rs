@@ -5,8 +5,8 @@
 //! met.
 
 use super::super::history::{
-    Attempt, AttemptResult, Call, FaultSummary, GracefulShutdown, History, NEVER, ReadinessProbe,
-    SECOND_US,
+    Attempt, AttemptResult, Call, FaultSummary, GracefulShutdown, History, NEVER_US,
+    ReadinessProbe, SECOND_US,
 };
 use crate::oracle::{Rule, Violation};
 
@@ -33,7 +33,7 @@ pub(super) fn check(history: &History, conditions: &FaultSummary) -> Result<(), 
 
 /// Whether an attempt was refused, lost its connection, or had no answer `limit_us` after it was written.
 fn is_unserved(call: &Call, attempt: &Attempt, limit_us: u64) -> bool {
-    let due_us = attempt.written_us.map_or(NEVER, |at_us| at_us + call.wait_us() + limit_us);
+    let due_us = attempt.written_us.map_or(NEVER_US, |at_us| at_us + call.wait_us() + limit_us);
     attempt.ended_us > due_us
         || match attempt.end {
             AttemptResult::Answered { status, .. } => status >= 500 || matches!(status, 408 | 429),
@@ -46,7 +46,7 @@ fn is_unserved(call: &Call, attempt: &Attempt, limit_us: u64) -> bool {
 fn first_ready_us(probes: &[ReadinessProbe], node: u64, life_us: u64) -> u64 {
     let mut ready =
         probes.iter().filter(|it| it.node == node && it.is_ready && it.ended_us >= life_us);
-    ready.next().map_or(NEVER, |probe| probe.ended_us)
+    ready.next().map_or(NEVER_US, |probe| probe.ended_us)
 }
 
 /// Checks that, without faults, a node that has reported ready serves every request in time, until it stops accepting.

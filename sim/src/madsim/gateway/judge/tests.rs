@@ -11,7 +11,7 @@ const NUMBERED_INVOCATION: Option<Invocation> = Some(Invocation { id: 7, is_numb
 struct Run {
     history: History,
     conditions: FaultSummary,
-    queue: Queue,
+    queue: TestQueue,
 }
 
 /// An HTTP request to node 1 that takes 10 ms.
@@ -21,8 +21,8 @@ fn attempt(at_ms: u64, end: AttemptResult) -> Attempt {
     Attempt { node: 1, connected_us: 0, began_us, written_us, ended_us, closed_us: ended_us, end }
 }
 
-fn delivery(body: u64, queue: Queue, receive_count: u64) -> Delivery {
-    let content = Content { body, customer: 0, group: (queue == Queue::Fifo).then_some(0) };
+fn delivery(body: u64, queue: TestQueue, receive_count: u64) -> Delivery {
+    let content = Content { body, customer: 0, group: (queue == TestQueue::Fifo).then_some(0) };
     Delivery { id: format!("id {body}"), content, handle: String::new(), receive_count }
 }
 
@@ -40,13 +40,13 @@ impl Call {
 }
 
 impl Run {
-    fn on(queue: Queue) -> Self {
+    fn on(queue: TestQueue) -> Self {
         let limits = Limits { receives_max: 2, age_us: 2 * SECOND_US };
         let probes = vec![ReadinessProbe { node: 1, began_us: 0, ended_us: 0, is_ready: true }];
         let conditions = FaultSummary {
             slowness_us: 0,
             nodes: 3,
-            calm_until_us: NEVER,
+            calm_until_us: NEVER_US,
             steady_until_us: 0,
             are_clocks_sound: true,
             has_greedy_caller: false,
@@ -67,7 +67,7 @@ impl Run {
 
     fn send(&mut self, at_ms: u64, body: u64, delay_s: u64) -> &mut Call {
         let Delivery { id, content, .. } = delivery(body, self.queue, 0);
-        self.call(at_ms, Action::Send(vec![Entry { content, delay_s }]), Reply::Sent(vec![id]))
+        self.call(at_ms, Action::Send(vec![SendEntry { content, delay_s }]), Reply::Sent(vec![id]))
     }
 
     /// A receive with a visibility timeout of 2 s.
@@ -117,14 +117,14 @@ impl Run {
         self.conditions.stops.push(GracefulShutdown {
             node: 1,
             asked_us: at_ms * 1_000,
-            restarted_us: NEVER,
+            restarted_us: NEVER_US,
         });
     }
 }
 
 /// Asserts that the history that `story` builds is valid if its flag is false, and violates `rule` if it is true.
 #[track_caller]
-fn assert_detects(queue: Queue, rule: Rule, story: impl Fn(&mut Run, bool)) {
+fn assert_detects(queue: TestQueue, rule: Rule, story: impl Fn(&mut Run, bool)) {
     let [right, doctored] = [false, true].map(|is_doctored| {
         let mut run = Run::on(queue);
         story(&mut run, is_doctored);
@@ -136,7 +136,7 @@ fn assert_detects(queue: Queue, rule: Rule, story: impl Fn(&mut Run, bool)) {
 
 #[test]
 fn an_acknowledged_message_must_be_delivered() {
-    assert_detects(Queue::Standard, Rule::Conservation, |run, is_doctored| {
+    assert_detects(TestQueue::Standard, Rule::Conservation, |run, is_doctored| {
         run.send(100, 1, 0);
         if !is_doctored {
             run.consume(200, 1, 1);
@@ -147,7 +147,7 @@ fn an_acknowledged_message_must_be_delivered() {
 #[test]
 fn a_purge_removes_no_message_sent_after_its_response() {
     for invocation in [NUMBERED_INVOCATION, None] {
-        assert_detects(Queue::Purged, Rule::NoLateEffect, |run, is_doctored| {
+        assert_detects(TestQueue::Purged, Rule::NoLateEffect, |run, is_doctored| {
             run.call(500, Action::Purge, Reply::Done)
                 .after_hang_up(100)
                 .with_invocation(invocation);
@@ -158,7 +158,7 @@ fn a_purge_removes_no_message_sent_after_its_response() {
 
 #[test]
 fn a_purge_without_an_invocation_id_may_apply_until_its_disconnect_is_seen() {
-    assert_detects(Queue::Purged, Rule::NoLateEffect, |run, is_doctored| {
+    assert_detects(TestQueue::Purged, Rule::NoLateEffect, |run, is_doctored| {
         let purge = run.call(500, Action::Purge, Reply::Done).after_hang_up(100);
         purge.with_invocation(NUMBERED_INVOCATION.filter(|_| is_doctored)).attempts[0].closed_us =
             SECOND_US;
@@ -168,7 +168,7 @@ fn a_purge_without_an_invocation_id_may_apply_until_its_disconnect_is_seen() {
 
 #[test]
 fn a_purge_leaves_nothing_that_was_stored_before() {
-    assert_detects(Queue::Purged, Rule::Linearizability, |run, is_doctored| {
+    assert_detects(TestQueue::Purged, Rule::Linearizability, |run, is_doctored| {
         run.send(if is_doctored { 100 } else { 200 }, 1, 0);
         run.call(200, Action::Purge, Reply::Done);
         run.consume(300, 1, 1);
@@ -177,7 +177,7 @@ fn a_purge_leaves_nothing_that_was_stored_before() {
 
 #[test]
 fn a_queue_deletion_does_not_affect_a_recreated_queue() {
-    assert_detects(Queue::Recreated, Rule::NoLateEffect, |run, is_doctored| {
+    assert_detects(TestQueue::Recreated, Rule::NoLateEffect, |run, is_doctored| {
         run.call(500, Action::DeleteQueue, Reply::Done).after_hang_up(100);
         run.call(600, Action::CreateQueue, Reply::Done);
         run.call(if is_doctored { 700 } else { 550 }, Action::Describe, Reply::NoQueue);
@@ -186,7 +186,7 @@ fn a_queue_deletion_does_not_affect_a_recreated_queue() {
 
 #[test]
 fn a_delayed_attempt_does_not_revert_an_attribute() {
-    assert_detects(Queue::Standard, Rule::NoLateEffect, |run, is_doctored| {
+    assert_detects(TestQueue::Standard, Rule::NoLateEffect, |run, is_doctored| {
         let set = run.call(500, Action::SetAttribute(1), Reply::Done).after_hang_up(100);
         set.with_invocation(NUMBERED_INVOCATION.filter(|_| is_doctored));
         run.call(600, Action::SetAttribute(2), Reply::Done);
@@ -196,7 +196,7 @@ fn a_delayed_attempt_does_not_revert_an_attribute() {
 
 #[test]
 fn equal_sends_with_one_invocation_id_merge_only_if_one_was_retried() {
-    assert_detects(Queue::Standard, Rule::DistinctCalls, |run, is_doctored| {
+    assert_detects(TestQueue::Standard, Rule::DistinctCalls, |run, is_doctored| {
         run.send(100, 1, 0).with_invocation(NUMBERED_INVOCATION);
         let second = run.send(300, 1, 0).with_invocation(NUMBERED_INVOCATION);
         if !is_doctored {
@@ -208,7 +208,7 @@ fn equal_sends_with_one_invocation_id_merge_only_if_one_was_retried() {
 
 #[test]
 fn sends_with_different_attributes_never_merge() {
-    assert_detects(Queue::Standard, Rule::DistinctCalls, |run, is_doctored| {
+    assert_detects(TestQueue::Standard, Rule::DistinctCalls, |run, is_doctored| {
         run.send(100, 1, 0).with_invocation(NUMBERED_INVOCATION);
         let second = run.send(300, 1, 0).with_invocation(NUMBERED_INVOCATION).after_hang_up(200);
         if let Action::Send(entries) = &mut second.action {
@@ -220,7 +220,7 @@ fn sends_with_different_attributes_never_merge() {
 
 #[test]
 fn a_call_is_refused_as_a_duplicate_only_if_an_identical_call_exists() {
-    assert_detects(Queue::Purged, Rule::DistinctCalls, |run, is_doctored| {
+    assert_detects(TestQueue::Purged, Rule::DistinctCalls, |run, is_doctored| {
         run.call(100, Action::Purge, Reply::Done)
             .with_invocation(NUMBERED_INVOCATION.filter(|_| !is_doctored));
         run.call(200, Action::Purge, Reply::Refused).with_invocation(NUMBERED_INVOCATION);
@@ -230,7 +230,7 @@ fn a_call_is_refused_as_a_duplicate_only_if_an_identical_call_exists() {
 #[test]
 fn a_retried_send_is_stored_twice_only_without_an_id_or_after_a_delayed_disconnect() {
     for (invocation, closed_us) in [(None, 110_000), (NUMBERED_INVOCATION, SECOND_US)] {
-        assert_detects(Queue::Standard, Rule::ExactlyOnce, |run, is_doctored| {
+        assert_detects(TestQueue::Standard, Rule::ExactlyOnce, |run, is_doctored| {
             let send = run.send(200, 1, 0).after_hang_up(100).with_invocation(NUMBERED_INVOCATION);
             if !is_doctored {
                 send.with_invocation(invocation).attempts[0].closed_us = closed_us;
@@ -249,7 +249,7 @@ fn a_retried_send_is_stored_twice_only_without_an_id_or_after_a_delayed_disconne
 
 #[test]
 fn only_sent_messages_are_delivered() {
-    assert_detects(Queue::Standard, Rule::Integrity, |run, is_doctored| {
+    assert_detects(TestQueue::Standard, Rule::Integrity, |run, is_doctored| {
         run.send(if is_doctored { 300 } else { 100 }, 1, 0);
         run.consume(200, 1, 1);
     });
@@ -257,7 +257,7 @@ fn only_sent_messages_are_delivered() {
 
 #[test]
 fn a_delayed_message_becomes_available_before_it_expires() {
-    assert_detects(Queue::Aging, Rule::Conservation, |run, is_doctored| {
+    assert_detects(TestQueue::Aging, Rule::Conservation, |run, is_doctored| {
         run.send(100, 1, 4);
         run.receive(if is_doctored { 5_000 } else { 6_500 }, &[]);
     });
@@ -265,7 +265,7 @@ fn a_delayed_message_becomes_available_before_it_expires() {
 
 #[test]
 fn a_nacked_message_becomes_available_before_it_expires() {
-    assert_detects(Queue::Aging, Rule::Conservation, |run, is_doctored| {
+    assert_detects(TestQueue::Aging, Rule::Conservation, |run, is_doctored| {
         run.send(100, 1, 0);
         run.deliver(200, 1, 1);
         run.settle(300, 1, Settlement::Nack { delay_s: 4 });
@@ -276,7 +276,7 @@ fn a_nacked_message_becomes_available_before_it_expires() {
 #[test]
 fn message_counts_have_lower_and_upper_bounds() {
     for wrong in [0, 2] {
-        assert_detects(Queue::Standard, Rule::Counts, |run, is_doctored| {
+        assert_detects(TestQueue::Standard, Rule::Counts, |run, is_doctored| {
             run.send(100, 1, 0);
             run.describe(200, if is_doctored { wrong } else { 1 }, None);
             run.consume(300, 1, 1);
@@ -286,7 +286,7 @@ fn message_counts_have_lower_and_upper_bounds() {
 
 #[test]
 fn a_receive_gets_available_messages_unless_an_unanswered_receive_leased_them() {
-    assert_detects(Queue::Standard, Rule::Visibility, |run, is_doctored| {
+    assert_detects(TestQueue::Standard, Rule::Visibility, |run, is_doctored| {
         run.send(100, 1, 0);
         let receive = run.receive(300, &[]);
         if !is_doctored {
@@ -299,7 +299,7 @@ fn a_receive_gets_available_messages_unless_an_unanswered_receive_leased_them() 
 #[test]
 fn a_message_is_hidden_for_its_delay_its_timeout_and_an_extension() {
     for early in 0..3 {
-        assert_detects(Queue::Standard, Rule::Visibility, |run, is_doctored| {
+        assert_detects(TestQueue::Standard, Rule::Visibility, |run, is_doctored| {
             let at_ms =
                 |step, at_ms| if is_doctored && step == early { at_ms - 1_000 } else { at_ms };
             run.send(100, 1, 2);
@@ -313,7 +313,7 @@ fn a_message_is_hidden_for_its_delay_its_timeout_and_an_extension() {
 
 #[test]
 fn a_deleted_message_stays_gone() {
-    assert_detects(Queue::Standard, Rule::Linearizability, |run, is_doctored| {
+    assert_detects(TestQueue::Standard, Rule::Linearizability, |run, is_doctored| {
         run.send(100, 1, 0);
         run.consume(200, 1, 1);
         if is_doctored {
@@ -324,7 +324,7 @@ fn a_deleted_message_stays_gone() {
 
 #[test]
 fn a_receive_that_hung_up_before_a_send_does_not_count_as_its_delivery() {
-    assert_detects(Queue::Standard, Rule::Counts, |run, is_doctored| {
+    assert_detects(TestQueue::Standard, Rule::Counts, |run, is_doctored| {
         run.send(500, 1, 0);
         run.deliver(3_000, 1, 2).after_hang_up(if is_doctored { 100 } else { 600 });
         run.settle(3_100, 1, Settlement::Delete);
@@ -333,13 +333,13 @@ fn a_receive_that_hung_up_before_a_send_does_not_count_as_its_delivery() {
 
 #[test]
 fn a_message_is_dead_lettered_only_after_its_maximum_deliveries() {
-    assert_detects(Queue::Redriven, Rule::Counts, |run, is_doctored| {
+    assert_detects(TestQueue::Redriven, Rule::Counts, |run, is_doctored| {
         run.send(100, 1, 0);
         run.deliver(200, 1, 1);
         if !is_doctored {
             run.deliver(2_200, 1, 2);
         }
-        run.queue = Queue::DeadLetters;
+        run.queue = TestQueue::DeadLetters;
         run.call(20, Action::CreateQueue, Reply::Done);
         run.consume(5_000, 1, 1);
     });
@@ -347,7 +347,7 @@ fn a_message_is_dead_lettered_only_after_its_maximum_deliveries() {
 
 #[test]
 fn a_fifo_group_delivers_in_order() {
-    assert_detects(Queue::Fifo, Rule::QueueOrder, |run, is_doctored| {
+    assert_detects(TestQueue::Fifo, Rule::QueueOrder, |run, is_doctored| {
         run.send(100, 1, 0);
         run.send(200, 2, 0);
         run.consume(if is_doctored { 500 } else { 300 }, 1, 1);
@@ -357,7 +357,7 @@ fn a_fifo_group_delivers_in_order() {
 
 #[test]
 fn a_graceful_shutdown_answers_requests_sent_before_it_stopped_accepting() {
-    assert_detects(Queue::Standard, Rule::OrderlyStop, |run, is_doctored| {
+    assert_detects(TestQueue::Standard, Rule::OrderlyStop, |run, is_doctored| {
         run.stop(1_000);
         run.fail(if is_doctored { 900 } else { 4_000 }, 200, AttemptResult::Broken);
     });
@@ -365,11 +365,11 @@ fn a_graceful_shutdown_answers_requests_sent_before_it_stopped_accepting() {
 
 #[test]
 fn a_node_that_stops_says_so_to_balancers_and_callers() {
-    assert_detects(Queue::Standard, Rule::OrderlyStop, |run, is_doctored| {
+    assert_detects(TestQueue::Standard, Rule::OrderlyStop, |run, is_doctored| {
         run.stop(1_000);
         run.probe(1_100, is_doctored);
     });
-    assert_detects(Queue::Standard, Rule::OrderlyStop, |run, is_doctored| {
+    assert_detects(TestQueue::Standard, Rule::OrderlyStop, |run, is_doctored| {
         run.stop(1_000);
         run.receive(1_100, &[]).attempts[0].end =
             AttemptResult::Answered { status: 200, closes: !is_doctored };
@@ -378,8 +378,8 @@ fn a_node_that_stops_says_so_to_balancers_and_callers() {
 
 #[test]
 fn a_node_that_is_cut_off_does_not_go_on_saying_ready() {
-    assert_detects(Queue::Standard, Rule::ReadyServes, |run, is_doctored| {
-        (run.conditions.calm_until_us, run.conditions.steady_until_us) = (50_000, NEVER);
+    assert_detects(TestQueue::Standard, Rule::ReadyServes, |run, is_doctored| {
+        (run.conditions.calm_until_us, run.conditions.steady_until_us) = (50_000, NEVER_US);
         run.fail(100, 5_000, AttemptResult::GaveUp);
         run.probe(3_000, is_doctored);
     });
@@ -387,7 +387,7 @@ fn a_node_that_is_cut_off_does_not_go_on_saying_ready() {
 
 #[test]
 fn an_overloading_client_does_not_delay_other_clients() {
-    assert_detects(Queue::Standard, Rule::Isolation, |run, is_doctored| {
+    assert_detects(TestQueue::Standard, Rule::Isolation, |run, is_doctored| {
         run.conditions.has_greedy_caller = true;
         run.fail(100, if is_doctored { 1_200 } else { 300 }, AttemptResult::GaveUp);
     });
