@@ -23,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long a member's reported time interval can affect others: it is used for ten seconds, and is up to a second old
 /// on arrival.
 const TIME_REPORT_LIFETIME_US: u64 = 12_000_000;
+const LEAP_SECOND: Micros = Micros::from_secs(1);
 /// Tolerance for the time that passes during an event-loop turn, which is zero or nearly zero.
 const TURN_DURATION_TOLERANCE: Micros = Micros(100);
 /// How much further log time may get ahead of true time from one entry to the next. Allows for the drift of monotonic
@@ -97,7 +98,10 @@ impl TrueTime {
         self.spans.on_turn_ended(moment, replica);
         let report = replica.time_report(now);
         let is_right = report.claim.allows(truth);
-        if !is_steady_sound || !is_right {
+        // Near a leap second an interval is a second wider. That hides a wrong wall clock until the leap, when the
+        // interval that other members have kept turns out to be wrong. A clock that misses the leap is not wrong.
+        let is_wall_right = report.wall.allows(truth) || report.wall.allows(truth + LEAP_SECOND);
+        if !is_steady_sound || !is_right || !report.is_known && !is_wall_right {
             self.wrong_us.insert(node, at_us);
         }
         if report.is_known && !is_right && are_servers_sound && !self.unsteady.contains(&node) {

@@ -5,20 +5,25 @@ use engine::agreement::LEVEL_OPERATIONS;
 use engine::bound::lowered::LoweredBoundsGuard;
 use engine::limits::Limits;
 use engine::queue::{Command, Invalid, ReceiveMode, Reply, Retention};
-use engine::state_machine::StateMachine;
+use engine::state_machine::{BodyChanges, StateMachine};
 use engine::usage::{Pool, Usage};
 use proptest::prelude::*;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use tests::queues::{CheckedQueues, message};
 
-fn send_transient(queues: &mut CheckedQueues, queue: &str, numbers: Range<u64>) -> Reply {
+fn encode_transient(queue: &str, numbers: Range<u64>) -> Vec<u8> {
     let mut bytes = Vec::new();
     Command::encode_send_with_transient_ids(
         &Vec::from_iter(numbers.map(|it| message(queue, it))),
         &mut bytes,
     );
+    bytes
+}
+
+fn send_transient(queues: &mut CheckedQueues, queue: &str, numbers: Range<u64>) -> Reply {
     queues.wait(1);
-    queues.feeder.apply(&bytes)
+    queues.feeder.apply(&encode_transient(queue, numbers))
 }
 
 fn take(queue: &str, max: u32) -> Command {
@@ -58,6 +63,34 @@ fn step(queues: &mut CheckedQueues, at: u64, (kind, queue, count): (u8, usize, u
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn an_entry_is_reported_live_while_it_has_a_message_however_often_it_is_emptied(
+        steps in prop::collection::vec((0..7_u8, 1..3_u32), 1..60),
+    ) {
+        let mut queues = CheckedQueues::new(Limits::default());
+        queues.agree();
+        queues.wait(1);
+        let mut reported = BTreeSet::new();
+        for (at, (kind, count)) in (0..).zip(steps.into_iter().chain([(6, 0)])) {
+            let numbers = at * 10..at * 10 + u64::from(count);
+            let send = Command::Send { messages: numbers.clone().map(|it| message("q", it)).collect() };
+            match kind {
+                0..2 => drop(queues.feeder.apply(&encode_transient("q", numbers))),
+                2 => drop(queues.feeder.apply(&engine::host::encode(&send))),
+                3..5 => drop(queues.feeder.apply(&engine::host::encode(&take("q", 2 * count)))),
+                5 => queues.wait(1),
+                _ => {
+                    let (mut changes, mut live) = (BodyChanges::default(), Vec::new());
+                    queues.feeder.machine.take_body_changes(&mut changes);
+                    reported.extend(changes.begun);
+                    changes.ended.iter().for_each(|index| _ = reported.remove(index));
+                    queues.feeder.machine.live_entries(&mut live);
+                    prop_assert_eq!(Vec::from_iter(reported.iter().copied()), live);
+                }
+            }
+        }
+    }
 
     #[test]
     fn any_mix_of_ids_survives_a_snapshot_that_is_written_while_the_queues_change(

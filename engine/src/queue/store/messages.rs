@@ -95,6 +95,8 @@ pub(crate) struct Messages {
     is_frozen: bool,
     /// Changes to the set of live entries that have not been collected yet.
     changes: BodyChanges,
+    /// The entry that last became live. Outlives the entry's record, which is freed with its last transient id.
+    live_latest: LogIndex,
     /// Measures the work done by the whole state machine. It is here because every loop over messages has access to
     /// `Messages`.
     pub(crate) work: WorkMeter,
@@ -290,7 +292,8 @@ impl Messages {
     /// Records that a log entry now has live bodies. If its earlier messages were taken between two of its sends, the
     /// entry is already in the `ended` list; it is then removed from that list instead, because the `begun` and `ended`
     /// lists have no relative order. The search is cheap: it scans only the entries that ended since.
-    fn mark_entry_live(&mut self, index: LogIndex, is_new: bool) {
+    fn mark_entry_live(&mut self, index: LogIndex, is_new_record: bool) {
+        let is_new = core::mem::replace(&mut self.live_latest, index) != index && is_new_record;
         let ended = &mut self.changes.ended;
         let at = if is_new { None } else { ended.iter().rposition(|ended| *ended == index) };
         match at {
