@@ -12,7 +12,9 @@ use crate::support::{
     Cluster, TEST_TIMEOUT, assert_contains, free_addresses, posthaste, stderr_of_failure,
     stdout_of_success, until,
 };
-use client::{CallError, Client, Full, NewMessage, Pool, QueueError, QueueSettings, SendOptions};
+use client::{
+    CallError, Client, LimitReached, NewMessage, Pool, QueueError, QueueSettings, SendOptions,
+};
 use engine::ids::NodeId;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -39,7 +41,7 @@ enum Load {
 }
 
 /// Sends the messages from number `first` on.
-async fn send(client: &Client, load: Load, first: u64) -> Result<(), Full> {
+async fn send(client: &Client, load: Load, first: u64) -> Result<(), LimitReached> {
     let (numbers, plain) = (first..first + BATCH, SendOptions::default);
     let message = |to: String| NewMessage::to(to).body([7; 16]);
     if let Load::Plain | Load::NewQueues = load {
@@ -61,7 +63,7 @@ async fn send(client: &Client, load: Load, first: u64) -> Result<(), Full> {
 }
 
 /// Sends from many tasks until each has been refused for `span`. Returns a refusal.
-async fn flood(client: &Client, load: Load, next: &Arc<AtomicU64>, span: Duration) -> Full {
+async fn flood(client: &Client, load: Load, next: &Arc<AtomicU64>, span: Duration) -> LimitReached {
     let mut senders = JoinSet::new();
     for _ in 0..SENDERS {
         let (client, next) = (client.clone(), next.clone());
