@@ -41,7 +41,7 @@ pub(crate) struct Connection<S = ProgressReportingStream> {
     is_flushed: bool,
     /// The round-trip time measured while connecting.
     round_trip: Duration,
-    /// Whether data has arrived since the last call of [`take_liveness_flag`](Self::take_received_flag).
+    /// Whether data has arrived since the last call of [`take_liveness_flag`](Self::take_liveness_flag).
     has_heard: bool,
 }
 

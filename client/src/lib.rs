@@ -24,8 +24,8 @@
 //! # }
 //! ```
 //!
-//! For throughput use [`Queue::start_push`]: it returns as soon as the message is queued, and thousands may be in flight
-//! at once. [`Queue`] also has delays, groups, deduplication keys and settings.
+//! For throughput use [`Queue::start_push`]: it returns as soon as the message is queued, and thousands may be in
+//! flight at once. [`Queue`] also has delays, groups, deduplication keys and settings.
 //! Next: `queue` and `api` for the calls, `session` for the window.
 #![warn(unnameable_types)]
 

@@ -169,7 +169,8 @@ impl Client {
     /// bound of cluster time. After that, every observer with a correct clock sees the timestamp as past.
     ///
     /// # Errors
-    /// See [`CallError`]. [`Unknown::Deadline`] if the cluster does not know the time: the message is stored all the same.
+    /// See [`CallError`]. [`Unknown::Deadline`] if the cluster does not know the time: the message is stored all the
+    /// same.
     pub async fn wait_until_past(&self, receipt: &Receipt) -> Result<(), OperateError> {
         let (start, timeout) = (Instant::now(), self.timeout());
         let stamp = match self.timeline_status(None).await {
@@ -197,8 +198,8 @@ impl Client {
     /// Changes the replicated settings. The change takes effect on all nodes at the same log index.
     ///
     /// # Errors
-    /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or if a value
-    /// is outside its range.
+    /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or if a
+    /// value is outside its range.
     pub async fn change_settings(&self, change: SettingsChange) -> Result<Changed, OperateError> {
         self.request_admin_change(AdminRequest::Ask(Ask::Settings(change))).await
     }

@@ -2,7 +2,8 @@
 //!
 //! Keeps a connection open to every known node, so that leader changes are pushed to the client, and redials broken
 //! connections with exponential back-off. The addresses of a name are tried in turn, each with a timeout. Detects dead
-//! connections with pings; any byte that arrives counts as an answer. Never inspects calls. Next: `driver`, which owns this.
+//! connections with pings; any byte that arrives counts as an answer. Never inspects calls. Next: `driver`, which owns
+//! this.
 
 use crate::connection::{Connection, DialError, Handshake, TIMEOUT_EXTRA_ROUND_TRIPS, dial};
 use crate::entropy::Entropy;

@@ -325,8 +325,8 @@ impl<T> Window<T> {
         self.on_refused(request, command, CommandOutcome::Refused(refusal))
     }
 
-    /// Like `on_invalid_command`, for a command that was refused for lack of rights. An earlier transmission may have been
-    /// permitted and applied; then the caller gets that reply.
+    /// Like `on_invalid_command`, for a command that was refused for lack of rights. An earlier transmission may have
+    /// been permitted and applied; then the caller gets that reply.
     pub(crate) fn on_denied(&mut self, request: u64, denied: Denied) -> ResponseEffect {
         let command = denied.command.map_or(usize::MAX, |command| command as usize);
         self.on_refused(request, command, CommandOutcome::Denied(denied))
@@ -352,8 +352,8 @@ impl<T> Window<T> {
     }
 
     /// Handles the leader's refusal of the block sent as `request` for lack of disk space. From that block on, no-op
-    /// placeholders replace the commands that match `refused`, as in [`on_invalid_command`](Self::on_invalid), so that later
-    /// commands, which may free space, can proceed.
+    /// placeholders replace the commands that match `refused`, as in [`on_invalid_command`](Self::on_invalid_command),
+    /// so that later commands, which may free space, can proceed.
     pub(crate) fn on_disk_space_refusal(
         &mut self,
         request: u64,

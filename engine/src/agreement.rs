@@ -67,7 +67,7 @@ pub const LEVEL_OPERATIONS: u16 = 7;
 pub const LEVEL_IDEMPOTENT_CALLS: u16 = 8;
 /// The first cluster level (feature version) that records jumps of log time, in a
 /// [`Timeline`](crate::timekeeping::Timeline).
-pub const LEVEL_WITH_TIME_JUMPS: u16 = 8;
+pub const LEVEL_TIMELINE: u16 = 8;
 /// The first cluster level (feature version) at which long log records have a checksum for each page; see
 /// [`record`](crate::record).
 pub const LEVEL_PAGE_CHECKSUMS: u16 = 8;

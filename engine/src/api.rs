@@ -341,7 +341,7 @@ pub enum Rejection {
         /// The limit, in the same unit.
         max: u64,
     },
-    /// The request is malformed. This variant is also used for a missing right; see [`denied`](Self::denied).
+    /// The request is malformed. This variant is also used for a missing right; see [`as_denial`](Self::as_denial).
     #[error("malformed request: {reason}")]
     Malformed {
         /// A description of the fault.

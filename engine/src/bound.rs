@@ -1,7 +1,7 @@
 //! Limits that the simulator can lower, so that even small simulations exercise the code that handles reaching them.
 //!
-//! In a real build a [`TunableLimit`] is its constant and costs nothing. With the feature `lowered-bounds`, a simulated run
-//! may lower some for its thread, and learns which ones were reached. All nodes of a run see the same values.
+//! In a real build a [`TunableLimit`] is its constant and costs nothing. With the feature `lowered-bounds`, a simulated
+//! run may lower some for its thread, and learns which ones were reached. All nodes of a run see the same values.
 //!
 //! Next: `limits::bounds` for the engine's table, `sim::bounds` for how values are chosen from a seed.
 

@@ -103,8 +103,8 @@ pub(crate) fn month_end(time: Micros) -> Micros {
 const FAST_SLEW_DIVISOR: u64 = 8;
 /// The rate at which log time is corrected while it is within the time source's error interval: 500 parts per million.
 const SLOW_SLEW_DIVISOR: u64 = 2_000;
-/// How long the clock keeps its `ReferencePoint` before renewing it. Renewing it for every timestamp would round the gradual
-/// correction to zero, as timestamps are often only microseconds apart.
+/// How long the clock keeps its `ReferencePoint` before renewing it. Renewing it for every timestamp would round the
+/// gradual correction to zero, as timestamps are often only microseconds apart.
 const REFERENCE_AGE_MAX: Micros = Micros::from_millis(10);
 
 /// The time source towards which log time is gradually corrected (slewed).

@@ -138,16 +138,16 @@ const SCRUB_START_DELAY: Micros = Micros::from_millis(10);
 /// A driver needs only `open`, `step` and `next_deadline`. All methods, by kind and in the order of their calls:
 ///
 /// 1. **Opening**, once: [`open`](Self::open) or [`open_telling`](Self::open_telling); then, before the first step,
-///    [`merge_reported_positions`](Self::merge_reported_positions), [`set_time_servers`](Self::set_time_servers),
+///    [`remember_vouched`](Self::remember_vouched), [`set_time_servers`](Self::set_time_servers),
 ///    [`set_adaptive_timeout`](Self::set_adaptive_timeout).
 /// 2. **Inputs**, any number in a turn: [`step`](Self::step), and for what [`Input`] has no variant for,
 ///    [`request_of`](Self::request_of), [`ask`](Self::ask), [`on_time_message`](Self::on_time_message),
 ///    [`on_time_server`](Self::on_time_server).
 /// 3. **What the driver knows**: [`note_steady`](Self::note_steady) at the start of a turn,
-///    [`note_level`](Self::note_level) at the start and on every connection, [`set_node_addresses`](Self::set_node_addresses) while
+///    [`note_level`](Self::note_level) at the start and on every connection, [`note_places`](Self::note_places) while
 ///    addresses differ, [`note_disconnected`](Self::note_disconnected) when a connection ends,
-///    [`note_round_trip`](Self::note_round_trip) when one is made, [`note_long_message_progress`](Self::note_bytes_moving)
-///    while a long message is on its way.
+///    [`note_round_trip`](Self::note_round_trip) when one is made,
+///    [`note_long_message_progress`](Self::note_long_message_progress) while a long message is on its way.
 /// 4. **Ending a turn**: `step` with [`Input::Turn`], then [`take_time_effects`](Self::take_time_effects) and
 ///    [`next_deadline`](Self::next_deadline).
 /// 5. **Looking**, at any time and without effect: all methods that take `&self`, such as [`status`](Self::status),
@@ -361,7 +361,7 @@ impl<S: StateMachine> Replica<S> {
         self.engine.note_long_message_progress(now, node);
     }
 
-    /// When [`note_long_message_progress`](Self::note_bytes_moving) was last called for a member.
+    /// When [`note_long_message_progress`](Self::note_long_message_progress) was last called for a member.
     #[doc(hidden)]
     #[must_use]
     pub fn long_message_progress_at(&self) -> Option<Micros> {

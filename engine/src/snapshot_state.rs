@@ -15,8 +15,8 @@
 
 use crate::access::Access;
 use crate::agreement::{
-    Agreement, LEVEL_MAX, LEVEL_MIN, LEVEL_USER_ACCOUNTS, LEVEL_VERIFIED_SENDERS,
-    LEVEL_WITH_TIME_EXCHANGE, LEVEL_WITH_TIME_JUMPS,
+    Agreement, LEVEL_MAX, LEVEL_MIN, LEVEL_TIMELINE, LEVEL_USER_ACCOUNTS, LEVEL_VERIFIED_SENDERS,
+    LEVEL_WITH_TIME_EXCHANGE,
 };
 use crate::api::Shortage;
 use crate::encoding::encode;
@@ -146,7 +146,7 @@ pub(crate) fn encode_agreement_section(
         LEVEL_USER_ACCOUNTS..LEVEL_VERIFIED_SENDERS => {
             encode(&(VERSION_WITH_USERS, agreement, bounds, access))
         }
-        LEVEL_VERIFIED_SENDERS..LEVEL_WITH_TIME_JUMPS => {
+        LEVEL_VERIFIED_SENDERS..LEVEL_TIMELINE => {
             encode(&(VERSION_WITH_VERIFIED_SENDERS, agreement, bounds, access, verified_since))
         }
         _ => encode(&(VERSION_WITH_TIMELINE, agreement, bounds, access, verified_since, timeline)),

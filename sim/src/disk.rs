@@ -523,8 +523,8 @@ impl SimDisk {
     }
 
     /// Every disk state that a power failure may leave now: all combinations of each pending operation lost, kept, cut
-    /// at each sector boundary, or torn into each subset of its sectors. Above [`EXHAUSTIVE_SUBSET_SECTORS_MAX`] sectors, only
-    /// the subsets that keep or lose exactly one sector are used.
+    /// at each sector boundary, or torn into each subset of its sectors. Above [`EXHAUSTIVE_SUBSET_SECTORS_MAX`]
+    /// sectors, only the subsets that keep or lose exactly one sector are used.
     ///
     /// # Panics
     /// If there are more than 65,536 of them.

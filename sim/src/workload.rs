@@ -3,7 +3,8 @@
 //! Owns one client's view of the queues: the ids it has sent and the leases it holds. Used by the clients of every
 //! runner; knows nothing of sessions, nodes or retries. A body is derived from its message's id, so any receiver can
 //! verify it.
-//! Next: [`ClientOperation`] for the operations, [`Workload`] for the parameters, `lockstep::queues::client` for a caller.
+//! Next: [`ClientOperation`] for the operations, [`Workload`] for the parameters, `lockstep::queues::client` for a
+//! caller.
 
 mod tasks;
 

@@ -96,7 +96,7 @@ pub struct Received {
     pub first_delivered: Hlc,
     /// For a dead letter, the queue in which it last failed. Always `None` in a cluster below level 8.
     pub source: Option<String>,
-    /// Whether an earlier attempt of the same call also received this message; see [`Queue::once`].
+    /// Whether an earlier attempt of the same call also received this message; see [`Queue::with_idempotency_key`].
     #[doc(hidden)]
     pub is_repeated: bool,
 }
@@ -295,8 +295,8 @@ impl Queue {
         self.enqueue(messages).await?.await
     }
 
-    /// Like [`send_many`](Self::send_many), but returns once the send is queued after this client's earlier calls. Await
-    /// the returned future for the result; dropping it does not cancel the send.
+    /// Like [`send_many`](Self::send_many), but returns once the send is queued after this client's earlier calls.
+    /// Await the returned future for the result; dropping it does not cancel the send.
     pub async fn enqueue(
         &self,
         messages: Vec<(NewMessage, SendOptions)>,
@@ -315,8 +315,8 @@ impl Queue {
         })
     }
 
-    /// Waits at most `wait` for a message that a receive would get, and returns whether one came. Each message wakes one
-    /// waiter, and another receiver may be quicker. Writes to the log only to prevent the queue's deletion for
+    /// Waits at most `wait` for a message that a receive would get, and returns whether one came. Each message wakes
+    /// one waiter, and another receiver may be quicker. Writes to the log only to prevent the queue's deletion for
     /// inactivity.
     pub async fn wait(&self, wait: Duration) -> Result<bool, QueueError> {
         let wait = Duration::from_millis(millis(wait).min(limits::RETENTION_MILLIS_MAX));

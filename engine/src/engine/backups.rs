@@ -1,9 +1,9 @@
 //! Serves the requests of a client that downloads a backup.
 //!
 //! Owns the pin, which protects the snapshot and the records of a backup: while it is set, no further snapshot is taken
-//! and nothing is purged or released. The pin ends on the client's request, after [`limits::BACKUP_IDLE_TIMEOUT`] without a
-//! request, or when a leader's snapshot is installed. Never trusts a client: a read request is bounded in count and
-//! bytes, and a record that is not here is just reported as absent.
+//! and nothing is purged or released. The pin ends on the client's request, after [`limits::BACKUP_IDLE_TIMEOUT`]
+//! without a request, or when a leader's snapshot is installed. Never trusts a client: a read request is bounded in
+//! count and bytes, and a record that is not here is just reported as absent.
 //!
 //! Next: `crate::backup` for the client's side, `fetches` for the reads.
 

@@ -7,7 +7,7 @@
 //! `timekeeping::trust` for how far it may leap.
 
 use super::Engine;
-use crate::agreement::LEVEL_WITH_TIME_JUMPS;
+use crate::agreement::LEVEL_TIMELINE;
 use crate::api::{AskError, Token};
 use crate::hlc::Hlc;
 use crate::limits::bounds::LEAP_MILLIS_MAX;
@@ -35,8 +35,8 @@ pub(super) struct LogTimeJumpState {
     /// Whether this process has initialised its log time since it started.
     is_settled: bool,
     /// Whether the initialisation of log time must be repeated once the cluster supports clock synchronisation
-    /// (`LEVEL_WITH_TIME_EXCHANGE`). Set if log time was initialised, or taken from a peer's timestamps, before then, and this
-    /// process has timestamped no commands.
+    /// (`LEVEL_WITH_TIME_EXCHANGE`). Set if log time was initialised, or taken from a peer's timestamps, before then,
+    /// and this process has timestamped no commands.
     is_provisional: bool,
     /// Whether this process has seen a timestamp issued by another member.
     has_observed: bool,
@@ -81,7 +81,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     fn cluster_supports_timeline(&self) -> bool {
-        self.agreement().level >= LEVEL_WITH_TIME_JUMPS
+        self.agreement().level >= LEVEL_TIMELINE
     }
 
     /// Whether this process has initialised its log time. A provisional value stops counting once the cluster reaches
@@ -225,7 +225,7 @@ impl<S: StateMachine> Engine<S> {
         token: Token,
         request: TimeRequest,
     ) -> Result<(), AskError> {
-        self.check_level(now, LEVEL_WITH_TIME_JUMPS)?;
+        self.check_level(now, LEVEL_TIMELINE)?;
         self.check_may_append_control_entry()?;
         if self.is_waiting_for_cluster_time(now) {
             return Err(AskError::Pending);

@@ -18,7 +18,7 @@ impl<S: StateMachine> Engine<S> {
         self.raft.on_round_trip(node, round_trip, now.monotonic);
     }
 
-    /// See [`Replica::note_long_message_progress`](crate::replica::Replica::note_bytes_moving).
+    /// See [`Replica::note_long_message_progress`](crate::replica::Replica::note_long_message_progress).
     pub fn note_long_message_progress(&mut self, now: Now, node: NodeId) {
         let membership = self.raft.membership();
         self.moved_at.insert(node, now.monotonic);

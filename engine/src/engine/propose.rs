@@ -103,8 +103,8 @@ impl<S: StateMachine> Engine<S> {
         let block = Block::parse(bytes).map_err(|error| {
             Response::Rejected(Rejection::Malformed { reason: error.to_string() })
         })?;
-        // Refuse a session for an unknown user. As users exist only from `LEVEL_USER_ACCOUNTS` on, this also keeps owned
-        // sessions out of the log while older builds, which cannot apply them, are members.
+        // Refuse a session for an unknown user. As users exist only from `LEVEL_USER_ACCOUNTS` on, this also keeps
+        // owned sessions out of the log while older builds, which cannot apply them, are members.
         if block.kind == BlockKind::OpenSession
             && block.owner() != UserId::ZERO
             && self.access().user(block.owner()).is_none()

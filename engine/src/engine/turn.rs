@@ -13,8 +13,8 @@ use crate::work::WorkAmount;
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct TurnStepCounter {
     units: u64,
-    /// The most work that any single step was allowed by a known limit (see `WorkAmount::allowed`). This is a maximum and not
-    /// a sum, because only the last step can overrun the turn's budget.
+    /// The most work that any single step was allowed by a known limit (see `WorkAmount::allowed`). This is a maximum
+    /// and not a sum, because only the last step can overrun the turn's budget.
     allowed_max: u64,
 }
 

@@ -1,4 +1,5 @@
-//! The engine's size limits and per-turn work budgets that the simulator can lower; see [`Bound`](crate::bound::Bound).
+//! The engine's size limits and per-turn work budgets that the simulator can lower; see
+//! [`TunableLimit`](crate::bound::TunableLimit).
 
 pub mod gateway;
 pub mod network;

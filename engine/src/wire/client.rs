@@ -90,9 +90,9 @@ pub enum ServerFrame {
     },
     /// The list of nodes and their reachability, pushed whenever it changes.
     View(ClusterView),
-    /// The answer to a ping. From protocol [`PROTOCOL_LONG_FRAME_KEEPALIVE`](super::PROTOCOL_RECEIVING) on, the node also sends
-    /// unsolicited pongs with the number 0 while it receives a long frame, because the client's ping would be queued
-    /// behind that frame.
+    /// The answer to a ping. From protocol [`PROTOCOL_LONG_FRAME_KEEPALIVE`](super::PROTOCOL_LONG_FRAME_KEEPALIVE) on,
+    /// the node also sends unsolicited pongs with the number 0 while it receives a long frame, because the client's
+    /// ping would be queued behind that frame.
     Pong(u64),
 }
 

@@ -81,7 +81,8 @@ pub enum AdminRequest {
     Security,
     /// The certificate authority that clients of this cluster should trust.
     Authority,
-    /// The range of entries whose senders are verified; any node answers. Since protocol [`PROTOCOL_WITH_VERIFIED_SENDERS`].
+    /// The range of entries whose senders are verified; any node answers. Since protocol
+    /// [`PROTOCOL_WITH_VERIFIED_SENDERS`].
     Senders,
     /// The timestamps of the leased messages at these positions; sent to the leader. Since protocol
     /// [`PROTOCOL_WITH_VERIFIED_SENDERS`].
@@ -99,7 +100,8 @@ pub enum AdminRequest {
         /// The client's number for the watch.
         request: u64,
     },
-    /// The node's election timeout and round-trip times; any node answers. Since protocol [`PROTOCOL_WITH_TIMEOUT_QUERY`].
+    /// The node's election timeout and round-trip times; any node answers. Since protocol
+    /// [`PROTOCOL_WITH_TIMEOUT_QUERY`].
     Timeout,
     /// The usage and the limit of each resource pool; sent to the leader. Since protocol [`PROTOCOL_USAGE`].
     Usage,

@@ -25,9 +25,9 @@ pub const ACK_DATA_RECEIVED: u8 = 0;
 
 #[doc(hidden)]
 pub use ACK_DATA_RECEIVED as HEARD;
-/// An acknowledgement byte like [`ACK_DATA_RECEIVED`], which also says that a long message is still arriving. Sent once a heartbeat
-/// interval, from protocol [`PROTOCOL_LONG_FRAME_KEEPALIVE`](super::PROTOCOL_RECEIVING) on. It is sent in the opposite direction
-/// to the messages, so it is never queued behind one.
+/// An acknowledgement byte like [`ACK_DATA_RECEIVED`], which also says that a long message is still arriving. Sent once
+/// a heartbeat interval, from protocol [`PROTOCOL_LONG_FRAME_KEEPALIVE`](super::PROTOCOL_LONG_FRAME_KEEPALIVE) on. It
+/// is sent in the opposite direction to the messages, so it is never queued behind one.
 pub const ACK_STILL_RECEIVING: u8 = 1;
 
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]

@@ -106,9 +106,9 @@ impl Caller {
         Ok(fetched)
     }
 
-    /// Like [`fetch_within_budget`](Self::fetch_within_budget), for a small receive that is expected to return at most `guess` bytes. Many of these
-    /// run at once, so one that returns more must not hold its messages while it waits for memory: unless its response
-    /// can be reserved at once, its result is dropped and this returns `None`.
+    /// Like [`fetch_within_budget`](Self::fetch_within_budget), for a small receive that is expected to return at most
+    /// `guess` bytes. Many of these run at once, so one that returns more must not hold its messages while it waits for
+    /// memory: unless its response can be reserved at once, its result is dropped and this returns `None`.
     pub(crate) async fn fetch_small_receive<T, E: From<CallError>>(
         &self,
         traffic: &QueueTraffic,

@@ -94,7 +94,8 @@ pub struct Examination {
 }
 
 impl Examination {
-    /// Sends all diagnostic queries concurrently, so it takes at most the timeout [`HEALTHY_RESPONSE_TIME_MAX`] plus a few round trips.
+    /// Sends all diagnostic queries concurrently, so it takes at most the timeout [`HEALTHY_RESPONSE_TIME_MAX`] plus a
+    /// few round trips.
     pub async fn of(client: &Client) -> Self {
         let client =
             client.with_timeout(client.extend_timeout_for_latency(HEALTHY_RESPONSE_TIME_MAX));

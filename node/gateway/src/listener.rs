@@ -18,7 +18,8 @@ const SPARE_SLOTS: usize = 8;
 const IDLE_TIME_BEFORE_EVICTION: Duration = Duration::from_millis(100);
 /// Pause while no slot is free, or after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
-/// At shutdown, the listener closes once no connection has come for this long, or after [`BACKLOG_DRAIN_ACCEPTS_MAX`] more.
+/// At shutdown, the listener closes once no connection has come for this long, or after [`BACKLOG_DRAIN_ACCEPTS_MAX`]
+/// more.
 const BACKLOG_DRAIN_TIMEOUT: Duration = Duration::from_millis(1);
 const BACKLOG_DRAIN_ACCEPTS_MAX: usize = 4_096;
 

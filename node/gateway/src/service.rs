@@ -1,4 +1,5 @@
-//! How a gateway starts and stops with its node: [`Service`] serves requests, and [`GatewayHandle`] hooks into the node.
+//! How a gateway starts and stops with its node: [`Service`] serves requests, and [`GatewayHandle`] hooks into the
+//! node.
 //!
 //! The gateway stops before its node, so that the last requests can still be served. It reports "not ready" and keeps
 //! accepting connections until load balancers have noticed. Then it closes the listening socket, finishes running

@@ -309,8 +309,8 @@ impl Dialer {
     }
 
     /// Waits until the connection has ended, or is half open: sent data has not been answered by a keepalive
-    /// ([`ACK_DATA_RECEIVED`](engine::wire::peer::ACK_DATA_RECEIVED)) for `silence_max`. TCP itself would go on for a quarter of an hour, and a
-    /// few such connections can cost a cluster its majority.
+    /// ([`ACK_DATA_RECEIVED`](engine::wire::peer::ACK_DATA_RECEIVED)) for `silence_max`. TCP itself would go on for a
+    /// quarter of an hour, and a few such connections can cost a cluster its majority.
     async fn wait_for_end(&self, reader: &mut (impl AsyncRead + Unpin), silence_max: Duration) {
         let DialTarget { node, ref outbound, .. } = self.callee;
         let mut signs = [0; 16];

@@ -108,8 +108,8 @@ pub async fn run_with<D: DiskPort, C: ClockPort>(
         .await
 }
 
-/// Spawns [`run_with`] on real files and clocks. Not generic, so that the loop and the engine are compiled here, with this
-/// crate's optimisations.
+/// Spawns [`run_with`] on real files and clocks. Not generic, so that the loop and the engine are compiled here, with
+/// this crate's optimisations.
 #[inline(never)]
 pub fn spawn(
     config: NodeConfig,

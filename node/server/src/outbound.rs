@@ -135,7 +135,7 @@ impl Outbound {
         self.ready.notify_one();
     }
 
-    /// Ends the connection now; see [`wait_until_aborted`](Self::wait_until_cut).
+    /// Ends the connection now; see [`wait_until_aborted`](Self::wait_until_aborted).
     pub(crate) fn abort(&self) {
         self.close();
         self.cut.notify_one();

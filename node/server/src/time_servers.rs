@@ -27,7 +27,8 @@ const DEFAULT_POLL_INTERVAL: Micros = Micros::from_secs(64);
 /// The poll interval for a server on this machine. Polls must be 15 seconds apart, and jitter may shorten an interval
 /// by a tenth.
 const LOCALHOST_POLL_INTERVAL: Micros = Micros::from_secs(17);
-/// The domain of the NTP Pool. Volunteers run its servers, and ask simple clients to poll as rarely as `NTP_POOL_POLL_INTERVAL`.
+/// The domain of the NTP Pool. Volunteers run its servers, and ask simple clients to poll as rarely as
+/// `NTP_POOL_POLL_INTERVAL`.
 const NTP_POOL_DOMAIN: &str = "pool.ntp.org";
 const NTP_POOL_POLL_INTERVAL: Micros = Micros::from_secs(30 * 60);
 

@@ -1,7 +1,8 @@
 //! Flow control for simulated connections.
 //!
 //! On a real network this module only passes writes through. The simulated network accepts any amount, so a writer
-//! would never wait for a slow reader; there a [`FlowControlPort`] sets the limit. Next: `outbound` for the queued bytes.
+//! would never wait for a slow reader; there a [`FlowControlPort`] sets the limit. Next: `outbound` for the queued
+//! bytes.
 
 use crate::ports::FlowControlPort;
 use std::io;

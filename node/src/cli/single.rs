@@ -30,7 +30,8 @@ const MARKER_FILE: &str = "single";
 
 /// Run one node for a test suite, with SQS, plain HTTP and the console.
 ///
-/// It serves them on port 9324 of the host of --listen, which is 127.0.0.1:7400 here, and is up once GET /readyz answers
+/// It serves them on port 9324 of the host of --listen, which is 127.0.0.1:7400 here, and is up once GET /readyz
+/// answers
 /// 200. Without --data its messages are removed at the end. It has no replica; `start` runs a node of a real cluster.
 #[derive(Debug, clap::Args)]
 pub(super) struct SingleNodeArgs {

@@ -15,7 +15,8 @@ const STOP_DELAY_RANGE: [Span; 2] = [Span(Micros::from_secs(0)), Span(Micros::fr
 #[serde(default)]
 #[non_exhaustive]
 pub struct HttpSettings {
-    /// Where to serve the SQS API, plain HTTP and the console, HOST:PORT; the customary port is 9324 [default: nowhere].
+    /// Where to serve the SQS API, plain HTTP and the console, HOST:PORT; the customary port is 9324 [default:
+    /// nowhere].
     #[arg(long, visible_alias = "http", value_name = "ADDR")]
     #[serde(alias = "http")]
     pub sqs: Option<String>,

@@ -203,8 +203,8 @@ impl Catalog {
         self.members.intern(digests.unpermuted_digest(), entry)
     }
 
-    /// Saves `member` for `assert_canonical_forms_sound` if it has the canonical form of interned member `number` but is not identical
-    /// to it. Audits run on one thread.
+    /// Saves `member` for `assert_canonical_forms_sound` if it has the canonical form of interned member `number` but
+    /// is not identical to it. Audits run on one thread.
     fn save_alias_for_audit(&self, number: u32, member: Member) {
         let Some(aliases) = &self.aliases else { return };
         let text = format!("{member:?}");

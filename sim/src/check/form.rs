@@ -286,8 +286,8 @@ impl<'a> DebugParser<'a> {
         item
     }
 
-    /// Digests a time value: a duration unchanged, an instant as its offset from now, clamped to `DISTINGUISHABLE_AGE_MICROS_MAX` in the
-    /// past.
+    /// Digests a time value: a duration unchanged, an instant as its offset from now, clamped to
+    /// `DISTINGUISHABLE_AGE_MICROS_MAX` in the past.
     fn digest_time(&self, micros: u64) -> u64 {
         let (now, is_span) = (self.frame.now.0, micros < CLOCK_START.0 / 2 || micros == u64::MAX);
         if is_span {

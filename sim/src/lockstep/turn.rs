@@ -1,7 +1,7 @@
 //! Runs the nodes' event loops: schedules each iteration (turn) and performs its effects.
 //!
-//! Owns turns, deadlines and disk jobs. Events, messages and responses are passed to the test (`SimulationTest`). Next: `node`
-//! for the machine.
+//! Owns turns, deadlines and disk jobs. Events, messages and responses are passed to the test (`SimulationTest`). Next:
+//! `node` for the machine.
 
 use super::event::Event;
 use super::node::{DownReason, NodeInput, node_index};

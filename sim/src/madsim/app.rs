@@ -102,8 +102,8 @@ impl Simulation {
         self
     }
 
-    /// Sets the time limit of the closure given to [`spawn_host`](Self::spawn_host), in simulated time from the end of the fault
-    /// phase. The default is 120 s.
+    /// Sets the time limit of the closure given to [`spawn_host`](Self::spawn_host), in simulated time from the end of
+    /// the fault phase. The default is 120 s.
     #[must_use]
     pub fn limit(mut self, limit: Duration) -> Self {
         self.limit = limit;

@@ -7,8 +7,8 @@
 use super::{Rule, Violation};
 use engine::access::ResolvedAccessChange;
 use engine::agreement::{
-    Agreement, LEVEL_MIN, LEVEL_PAGE_CHECKSUMS, LEVEL_USER_ACCOUNTS, LEVEL_WITH_TIME_EXCHANGE,
-    LEVEL_WITH_TIME_JUMPS,
+    Agreement, LEVEL_MIN, LEVEL_PAGE_CHECKSUMS, LEVEL_TIMELINE, LEVEL_USER_ACCOUNTS,
+    LEVEL_WITH_TIME_EXCHANGE,
 };
 use engine::ids::NodeId;
 use engine::record::Record;
@@ -33,7 +33,7 @@ fn level_needed_by_payload(record: &Record) -> u16 {
         return LEVEL_USER_ACCOUNTS;
     }
     if !matches!(TimeChange::read(record.kind(), record.payload()), Ok(None)) {
-        return LEVEL_WITH_TIME_JUMPS;
+        return LEVEL_TIMELINE;
     }
     match Agreement::read(record.kind(), record.payload()) {
         Ok(agreement) => agreement.map_or(LEVEL_MIN, |agreement| agreement.level),

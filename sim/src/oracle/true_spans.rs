@@ -12,7 +12,7 @@ use super::queues::Expiry;
 use super::true_time::ClockSample;
 use super::{Rule, Violation};
 use crate::history::{CommittedEntry, CommittedLog};
-use engine::agreement::{LEVEL_WITH_TIME_EXCHANGE, LEVEL_WITH_TIME_JUMPS};
+use engine::agreement::{LEVEL_TIMELINE, LEVEL_WITH_TIME_EXCHANGE};
 use engine::hlc::Hlc;
 use engine::ids::{NodeId, Term};
 use engine::limits::bounds::LEAP_MILLIS_MAX;
@@ -102,8 +102,8 @@ impl EarlyExpiryOracle {
             return Ok(());
         }
         let off_us = off_us(replica.timeline().ahead_millis());
-        // Timestamps may be inaccurate in two cases: below `LEVEL_WITH_TIME_EXCHANGE`, where a leader takes an outdated timestamp as
-        // the current time, and after a leader has stopped waiting for the members to agree on the time.
+        // Timestamps may be inaccurate in two cases: below `LEVEL_WITH_TIME_EXCHANGE`, where a leader takes an outdated
+        // timestamp as the current time, and after a leader has stopped waiting for the members to agree on the time.
         let since_us = self.unsettled_us.get(&replica.raft().node());
         let has_waited =
             since_us.is_some_and(|since_us| moment.at_us - since_us >= CLUSTER_TIME_WAIT_US);
@@ -128,7 +128,7 @@ impl EarlyExpiryOracle {
         expiries: &[Expiry],
     ) -> Result<(), Violation> {
         let has_timeline = |it: &&CommittedEntry| {
-            it.agreement().is_some_and(|agreed| agreed.level >= LEVEL_WITH_TIME_JUMPS)
+            it.agreement().is_some_and(|agreed| agreed.level >= LEVEL_TIMELINE)
         };
         let start = log.entries().iter().find(has_timeline).filter(|_| !self.has_bad_crystal);
         let Some(start) = start.map(|entry| entry.stamp) else { return Ok(()) };

@@ -56,7 +56,8 @@ struct LeaderProgress {
     term: Term,
     last: LogIndex,
     bound: Option<StampBound>,
-    /// Whether the cluster's feature level was at least `LEVEL_WITH_TIME_EXCHANGE` in the leader's last event-loop turn.
+    /// Whether the cluster's feature level was at least `LEVEL_WITH_TIME_EXCHANGE` in the leader's last event-loop
+    /// turn.
     speaks_of_time: bool,
     /// Whether the leader's log time was initialised after its last turn.
     is_settled: bool,

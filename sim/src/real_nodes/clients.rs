@@ -235,8 +235,8 @@ impl<C: Caller> Clients<C> {
         self.actors.iter().for_each(|actor| actor.is_stopped.store(true, Relaxed));
     }
 
-    /// The task of the final liveness probe: sends a message, waits until [`poll_client_states`](Self::poll_client_states) finds the other clients
-    /// idle, and drains all queues.
+    /// The task of the final liveness probe: sends a message, waits until
+    /// [`poll_client_states`](Self::poll_client_states) finds the other clients idle, and drains all queues.
     pub(crate) async fn run_liveness_probe(self: Arc<Self>) {
         let client = self.probe.connect().await.expect("the probe is never stopped");
         let id = mint(self.probe.number, 1);

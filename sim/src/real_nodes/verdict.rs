@@ -17,7 +17,8 @@ pub(crate) const LIST_ALL_QUEUES: Query = Query::List { after: None, max: PAGE_M
 /// A node's replies to [`LIST_ALL_QUEUES`] and to its [`browse_queries`].
 pub(crate) type QueueContentReplies = Vec<(Query, Reply)>;
 
-/// The queries that browse each queue in the reply to [`LIST_ALL_QUEUES`], and each reorder buffer that may contain messages.
+/// The queries that browse each queue in the reply to [`LIST_ALL_QUEUES`], and each reorder buffer that may contain
+/// messages.
 pub(crate) fn browse_queries(listed: &Reply) -> Vec<Query> {
     let Reply::Queues(queues) = listed else { return Vec::new() };
     let names = queues.iter().map(|queue| queue.name.clone());

@@ -258,14 +258,15 @@ pub enum Fault {
         /// The id of the affected node.
         node: u64,
     },
-    /// A [whole-run setting](Self::is_condition): lowers one of the code's size or work limits, on all nodes.
+    /// A [whole-run setting](Self::is_whole_run_setting): lowers one of the code's size or work limits, on all nodes.
     LowerBound {
         /// The bound's name, as `sim run --coverage` lists it.
         name: String,
         /// The bound's lowered value.
         value: u64,
     },
-    /// A [whole-run setting](Self::is_condition): the round-trip time and bandwidth of each connection between nodes.
+    /// A [whole-run setting](Self::is_whole_run_setting): the round-trip time and bandwidth of each connection between
+    /// nodes.
     PeerLinks {
         /// The round trip of an idle connection, in milliseconds.
         round_trip_ms: u64,
@@ -275,20 +276,21 @@ pub enum Fault {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         node: Option<u64>,
     },
-    /// A [whole-run setting](Self::is_condition): the round-trip time and bandwidth of each client connection.
+    /// A [whole-run setting](Self::is_whole_run_setting): the round-trip time and bandwidth of each client connection.
     ClientLinks {
         /// The round trip of an idle connection, in milliseconds.
         round_trip_ms: u64,
         /// The rate in each direction; 0 for no limit.
         bytes_per_second: u64,
     },
-    /// A [whole-run setting](Self::is_condition): the read bandwidth of each disk. Transfer time adds to its latency.
+    /// A [whole-run setting](Self::is_whole_run_setting): the read bandwidth of each disk. Transfer time adds to its
+    /// latency.
     DiskReads {
         /// The rate, which all reads of a node share; 0 for no limit.
         bytes_per_second: u64,
     },
-    /// A [whole-run setting](Self::is_condition): each iteration of a node's event loop takes time in proportion to its
-    /// work.
+    /// A [whole-run setting](Self::is_whole_run_setting): each iteration of a node's event loop takes time in
+    /// proportion to its work.
     WorkPrice {
         /// The time that one unit of work takes, in nanoseconds. A unit is roughly the handling of one stored message.
         unit_ns: u64,

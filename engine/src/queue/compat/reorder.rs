@@ -23,7 +23,8 @@ pub const ORDER_WINDOW_MILLIS_MAX: u64 = 60_000;
 pub const ORDERED_NAME_BYTES_MAX: usize = limits::NAME_BYTES_MAX - REORDER_BUFFER_PREFIX.len();
 
 /// The command that sets or removes a queue's ordering window. Messages already in the reorder buffer are still
-/// delivered in order. Takes effect once the members agree on [`LEVEL_WITH_TIME_EXCHANGE`](crate::agreement::LEVEL_WITH_TIME_EXCHANGE).
+/// delivered in order. Takes effect once the members agree on
+/// [`LEVEL_WITH_TIME_EXCHANGE`](crate::agreement::LEVEL_WITH_TIME_EXCHANGE).
 #[must_use]
 pub fn order_by_sent_at(queue: &str, window_millis: Option<u64>) -> Command {
     let retention = Retention {

@@ -1,6 +1,7 @@
 //! The requests and responses of the queues, and their encodings. Never looks at state.
 //!
-//! Every command is decoded into a `request`, and answered with a `response`. Next: `compat` for the first release's forms.
+//! Every command is decoded into a `request`, and answered with a `response`. Next: `compat` for the first release's
+//! forms.
 
 pub(crate) mod invalid;
 pub(crate) mod message;

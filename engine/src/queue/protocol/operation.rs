@@ -52,11 +52,12 @@ pub struct CallOptions {
     /// update or redrive, if the queue may have been created or deleted later; a redrive, if another began later. Other
     /// actions ignore it.
     pub as_of: Option<LogIndex>,
-    /// Whether the outcome may be followed by [`OutcomeDetail`](crate::queue::OutcomeDetail)s, which older clients cannot read.
+    /// Whether the outcome may be followed by [`OutcomeDetail`](crate::queue::OutcomeDetail)s, which older clients
+    /// cannot read.
     pub is_detailed: bool,
     /// A bit mask of the tagged settings (see [`Setting`](crate::queue::Setting)) that an update resets to their
-    /// defaults, with bits as in [`QueueSettings::non_default_settings_mask`]. Other tagged settings that the update omits keep their
-    /// values.
+    /// defaults, with bits as in [`QueueSettings::non_default_settings_mask`]. Other tagged settings that the update
+    /// omits keep their values.
     pub resets: u32,
 }
 
@@ -118,7 +119,8 @@ pub enum Action {
     /// Removes all messages and invalidates all deduplication keys. Gives
     /// [`Outcome::Removed`](crate::queue::Outcome::Removed).
     Purge,
-    /// Creates the queue, and its dead-letter queue if that does not exist. Gives [`Outcome::Done`](crate::queue::Outcome::Done).
+    /// Creates the queue, and its dead-letter queue if that does not exist. Gives
+    /// [`Outcome::Done`](crate::queue::Outcome::Done).
     Create(Box<QueueSettings>),
     /// Replaces the settings of an existing queue. A newly named dead-letter queue is created if it does not exist.
     /// Gives [`Outcome::Done`](crate::queue::Outcome::Done).
@@ -127,8 +129,8 @@ pub enum Action {
     /// for the dedup window. A later send or dead letter to the queue recreates it. Gives
     /// [`Outcome::Removed`](crate::queue::Outcome::Removed).
     Delete,
-    /// Starts to move as many messages as are available now out of an existing queue; see [`Redrive`](crate::queue::Redrive). Gives
-    /// [`Outcome::Redrive`](crate::queue::Outcome::Redrive).
+    /// Starts to move as many messages as are available now out of an existing queue; see
+    /// [`Redrive`](crate::queue::Redrive). Gives [`Outcome::Redrive`](crate::queue::Outcome::Redrive).
     StartRedrive {
         /// The destination, which must be another existing queue. `None` moves each dead letter to the queue in which
         /// it failed.

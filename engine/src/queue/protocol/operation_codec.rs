@@ -180,7 +180,8 @@ impl Operation {
         encoding::decode("an operation", rest).map_err(|_| Invalid::Undecodable)
     }
 
-    /// Decodes an operation that acts on a whole queue; `None` for a send, a receive, a settlement, a touch or other bytes.
+    /// Decodes an operation that acts on a whole queue; `None` for a send, a receive, a settlement, a touch or other
+    /// bytes.
     #[must_use]
     pub fn of_queue(bytes: &[u8]) -> Option<Self> {
         let operation = (!Self::is_send(bytes)).then(|| Self::decode(bytes).ok())??;

@@ -215,8 +215,8 @@ pub struct Description {
     pub is_ready: bool,
     /// The last ten redrives, the newest first.
     pub redrives: Vec<Redrive>,
-    /// The skipped messages of each listed redrive that has any, the newest first. Transmitted as [`OutcomeDetail`]s, not as
-    /// part of the encoded description.
+    /// The skipped messages of each listed redrive that has any, the newest first. Transmitted as [`OutcomeDetail`]s,
+    /// not as part of the encoded description.
     pub redrive_skipped: Vec<RedriveSkippedMessages>,
     /// The bytes of replicated state that the queue's messages, deduplication keys and settings use; `None` below
     /// cluster level 8. Transmitted as a [`OutcomeDetail`], not as part of the encoded description.

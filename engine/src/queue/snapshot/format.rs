@@ -32,18 +32,18 @@
 //! ```
 //!
 //! Version 5 is written from level 2 on, where ids are per queue. It begins with the secret and the entry that define
-//! the keys (see `store::key`), and records the original queue of each dead letter sent after that entry. In version 4 a key
-//! is an id.
+//! the keys (see `store::key`), and records the original queue of each dead letter sent after that entry. In version 4
+//! a key is an id.
 //!
 //! Version 6 is written from level 7 on. After `since` it has the last serial number, the last rank of a ready group,
 //! the last namespace of deduplication keys, and the number of those keys. Each queue ends with its `QueueMeta`;
 //! tombstones count as queues. The attempts field is `attempts * 8 + 4e + 2m + d`; if e is 1, the message has its
 //! `OptionalMessageFields` before its lease or delay. The `DedupKeyRecord`s follow the messages, in order of expiry.
 //!
-//! Version 7 is written from level 8 on. After the number of keys it has the `QueueDeletionTable`, and the numbers of calls and
-//! of receives, whose records follow the keys. Each queue ends with its `QueueHistory` and its tagged settings,
-//! and each dead letter with the queue
-//! in which it failed, counted from 1. `OptionalMessageFields` are longer, and each key ends with its scope.
+//! Version 7 is written from level 8 on. After the number of keys it has the `QueueDeletionTable`, and the numbers of
+//! calls and of receives, whose records follow the keys. Each queue ends with its `QueueHistory` and its tagged
+//! settings, and each dead letter with the queue in which it failed, counted from 1. `OptionalMessageFields` are
+//! longer, and each key ends with its scope.
 //!
 //! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those
 //! were dropped and dead-lettered, and its limits (0 or an empty name for none). Queues are ordered and numbered by

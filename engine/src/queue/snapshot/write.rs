@@ -532,8 +532,8 @@ impl SnapshotWriter {
         extras.into_iter().for_each(|extras| extras.write(self.features, out));
     }
 
-    /// Writes the current message's deadline and lease token, unless they equal the last ones written. Returns `FLAG_LEASE_OR_DELAY_CHANGED`
-    /// if it wrote them, else 0.
+    /// Writes the current message's deadline and lease token, unless they equal the last ones written. Returns
+    /// `FLAG_LEASE_OR_DELAY_CHANGED` if it wrote them, else 0.
     fn write_lease_or_delay(&mut self, state: &State, out: &mut Vec<u8>) -> u8 {
         let Receipt { position, stamp, .. } = self.last.receipt;
         let hold = match self.at {

@@ -1,9 +1,9 @@
 //! Grouped queues: in order within a group, in parallel across groups.
 //!
-//! Owns the members of each group and the order of ready groups; [`QueueSettings::grouped`](crate::queue::QueueSettings)
-//! has the rule. The cost of a receive depends on the messages that it delivers, not on the backlog. A *turn* is a
-//! group's rank among the ready groups. Both maps are derived: a message's group, and the turn of a group's first
-//! message, are among its extras.
+//! Owns the members of each group and the order of ready groups;
+//! [`QueueSettings::grouped`](crate::queue::QueueSettings) has the rule. The cost of a receive depends on the messages
+//! that it delivers, not on the backlog. A *turn* is a group's rank among the ready groups. Both maps are derived: a
+//! message's group, and the turn of a group's first message, are among its extras.
 //!
 //! A group is a keyed hash of its name. If two names collide, their messages are delivered in one order, which still
 //! preserves the order within each group. A message in a grouped queue costs about 90 more bytes.

@@ -450,7 +450,7 @@ impl Queue {
         in_order.into_iter().chain(aging).min()
     }
 
-    /// Checks that [`oldest_by_age`](Self::longest_waiting) agrees with a full scan, and that the age index is up to
+    /// Checks that [`oldest_by_age`](Self::oldest_by_age) agrees with a full scan, and that the age index is up to
     /// date.
     pub(crate) fn check_age_index(&self, messages: &Messages) {
         let may_be_dropped = |slot: &Slot| match self.groups {

@@ -34,8 +34,8 @@ pub(crate) struct LogEntryInfo {
     /// The reference count: the number of messages and relocated bodies that refer to this record.
     pub(crate) known: u32,
     /// The total size of the entry's live bodies, i.e. of messages still in a queue. It is 0 only if there are none, as
-    /// no encoded message is empty. For a run of entries it instead holds the [`ENTRY_RUN_FLAG`] bit and the offset that the run's
-    /// messages share.
+    /// no encoded message is empty. For a run of entries it instead holds the [`ENTRY_RUN_FLAG`] bit and the offset
+    /// that the run's messages share.
     live_bytes: u32,
 }
 

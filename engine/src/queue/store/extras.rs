@@ -1,4 +1,5 @@
-//! Reads and changes the [`OptionalMessageFields`] of messages, and maintains the index of ended leases that can still be settled.
+//! Reads and changes the [`OptionalMessageFields`] of messages, and maintains the index of ended leases that can still
+//! be settled.
 
 use super::message::{MessageState, OptionalMessageFields, Slot};
 use super::messages::Messages;

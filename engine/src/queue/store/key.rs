@@ -3,10 +3,10 @@
 //! At level 1 ids are global. After the entry in which the members agree on level 2, ids are per queue: the same id in
 //! two queues is two messages. Messages sent earlier keep a *plain* key, the bare id.
 //!
-//! Scoping costs no memory per message. Each queue has a [`MessageIdMask`], and a message's [`MessageKey`] is its id XOR the mask of
-//! the queue that it was sent to. Masks are derived from a secret that only cluster members know, so clients cannot
-//! choose ids whose keys collide across queues. Next: `state::dedup` finds keys, `verbs::lookup` has the rule for
-//! duplicates.
+//! Scoping costs no memory per message. Each queue has a [`MessageIdMask`], and a message's [`MessageKey`] is its id
+//! XOR the mask of the queue that it was sent to. Masks are derived from a secret that only cluster members know, so
+//! clients cannot choose ids whose keys collide across queues. Next: `state::dedup` finds keys, `verbs::lookup` has the
+//! rule for duplicates.
 
 use super::expiring::ScopedKeyHash;
 use super::table::folded_multiply;

@@ -4,8 +4,8 @@
 //! remembered, and is then reused. An entry's index and stamp are stored once for all its messages, a term once for all
 //! its entries. Also tracks which entries have live bodies, and the positions of bodies relocated out of sparse
 //! entries.
-//! Next: `entries` for entry metadata, `state::queue` links messages into queues, `state::dedup` finds them by id, `slab` has the
-//! columns.
+//! Next: `entries` for entry metadata, `state::queue` links messages into queues, `state::dedup` finds them by id,
+//! `slab` has the columns.
 //!
 //! ```text
 //!          known: key, place  queued   table of ids    entry, shared by a batch's messages,
@@ -494,8 +494,8 @@ impl Messages {
         self.queue_position_of(slot, &self[slot])
     }
 
-    /// Like [`queue_position`](Self::queue_position), for a message that may be gone; `message` is a copy of its record from before the
-    /// removal.
+    /// Like [`queue_position`](Self::queue_position), for a message that may be gone; `message` is a copy of its record
+    /// from before the removal.
     pub(crate) fn queue_position_of(&self, slot: Slot, message: &QueuedMessage) -> Position {
         match message.is_dead_letter() {
             true => self.dead_letters[slot].queue_position(),

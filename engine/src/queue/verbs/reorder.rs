@@ -1,8 +1,8 @@
 //! Queues that deliver in order of send time instead of log order.
 //!
-//! Such a queue has a *reorder buffer*, a hidden queue. A message is delayed there for the window minus its transit time,
-//! then moves to the end of the real queue like a dead letter. Delays expire in deadline order, so messages leave in
-//! send order.
+//! Such a queue has a *reorder buffer*, a hidden queue. A message is delayed there for the window minus its transit
+//! time, then moves to the end of the real queue like a dead letter. Delays expire in deadline order, so messages leave
+//! in send order.
 //!
 //! A message that arrives at log time `a` counts as sent at `k`: its `sent_at`, clamped between `a - window` and `a`.
 //! It becomes available at `k + window`, so it waits no longer than the window, whatever the sender's clock says.

@@ -199,8 +199,8 @@ impl State {
         })
     }
 
-    /// Prefetches the dedup buckets of up to [`PREFETCH_MAX`] upcoming sends, each an id and a queue's name. Every bucket
-    /// is a random access into a table of many megabytes.
+    /// Prefetches the dedup buckets of up to [`PREFETCH_MAX`] upcoming sends, each an id and a queue's name. Every
+    /// bucket is a random access into a table of many megabytes.
     pub(crate) fn prefetch_sends<'a>(&self, sends: impl Iterator<Item = (MessageId, &'a [u8])>) {
         let (mut hashes, mut count) = ([0; PREFETCH_MAX], 0);
         let (mut name, mut mask) = (&[][..], MessageIdMask::IDENTITY);

@@ -204,8 +204,8 @@ impl<'a> Signature<'a> {
         format!("{ALGORITHM}\n{}\n{}\n{hash}", self.time, self.scope())
     }
 
-    /// The canonical request as it arrived, and as it may have been before a proxy changed its host or path. None unless
-    /// the signature covers all headers that decide what the request does.
+    /// The canonical request as it arrived, and as it may have been before a proxy changed its host or path. None
+    /// unless the signature covers all headers that decide what the request does.
     fn canonical_requests(&self, request: &Request) -> Vec<Vec<u8>> {
         let names: Vec<&str> = self.signed_headers.split(';').collect();
         let is_covered = |name| names.contains(&name) || !request.headers().contains_key(name);

@@ -40,8 +40,8 @@ pub(super) enum QueueCommand {
     Resume(QueueNameArg),
     /// Move the available messages of a dead-letter queue back to the queues that they were sent to
     ///
-    /// The cluster does the work, and goes on if this command is interrupted. Deliveries and age of a moved message count
-    /// from zero.
+    /// The cluster does the work, and goes on if this command is interrupted. Deliveries and age of a moved message
+    /// count from zero.
     Redrive(RedriveArgs),
     /// Delete a queue with its messages and settings
     Delete(QueueNameArg),

@@ -336,8 +336,8 @@ impl World<'_, QueueTest> {
         Err(no_progress_violation(self.now_us, self.scenario.healed_us(), &found))
     }
 
-    /// Lists the members that support timekeeping (`LEVEL_WITH_TIME_EXCHANGE`) but do not know the cluster time yet. Empty if too
-    /// many time servers are wrong.
+    /// Lists the members that support timekeeping (`LEVEL_WITH_TIME_EXCHANGE`) but do not know the cluster time yet.
+    /// Empty if too many time servers are wrong.
     fn members_without_time(&self) -> Vec<String> {
         let knows = |machine: &Node, replica: &Replica<Queues>| {
             let now = machine.clock.now(self.now_us);

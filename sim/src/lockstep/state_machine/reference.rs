@@ -6,7 +6,7 @@
 use crate::history::CommittedEntry;
 use crate::oracle::{Rule, Violation};
 use crate::sweep;
-use engine::agreement::{Agreement, LEVEL_WITH_TIME_JUMPS};
+use engine::agreement::{Agreement, LEVEL_TIMELINE};
 use engine::block::{self, Block, BlockKind};
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Sequence, SessionId};
@@ -114,7 +114,7 @@ impl<'r, S: StateMachine> Reference<'r, S> {
 
     fn record_entry_time(&mut self, entry: &CommittedEntry) {
         let from = core::mem::replace(&mut self.stamp, entry.stamp);
-        let has_timeline = self.agreement.is_some_and(|it| it.level >= LEVEL_WITH_TIME_JUMPS);
+        let has_timeline = self.agreement.is_some_and(|it| it.level >= LEVEL_TIMELINE);
         match entry.time_change() {
             Some(change) => self.timeline.apply(change, from, entry.stamp),
             None if has_timeline && entry.kind == EntryKind::Noop => {

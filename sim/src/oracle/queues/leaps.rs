@@ -2,7 +2,7 @@
 
 use super::QueueModel;
 use crate::history::CommittedEntry;
-use engine::agreement::LEVEL_WITH_TIME_JUMPS;
+use engine::agreement::LEVEL_TIMELINE;
 use engine::hlc::Hlc;
 use engine::limits::bounds::LEAP_MILLIS_MAX;
 use engine::record::EntryKind;
@@ -72,7 +72,7 @@ impl QueueModel {
             Some(TimeChange::Keep) => leaps.restart_ages_after_time_jump(),
             Some(other) => unimplemented!("the model does not know {other:?}"),
         }
-        if begins_hold && self.level >= LEVEL_WITH_TIME_JUMPS {
+        if begins_hold && self.level >= LEVEL_TIMELINE {
             let from = leaps.latest.filter(|_| leaps.is_held).map_or(self.now, |(from, _)| from);
             (leaps.latest, leaps.is_held) = (Some((from, entry.stamp)), true);
         }

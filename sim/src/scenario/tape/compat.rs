@@ -1,11 +1,12 @@
-//! Encodes a queue operation ([`Task`]) as text in an [`ClientOperation::Send`], because a new variant would break programs that
-//! match on [`ClientOperation`].
+//! Encodes a queue operation ([`Task`]) as text in an [`ClientOperation::Send`], because a new variant would break
+//! programs that match on [`ClientOperation`].
 
 use super::ask::{ClientOperation, Id, MessageToSend};
 use super::task::Task;
 use crate::line_parser::Words;
 
-/// The reserved queue number that marks an encoded task. Each [`MessageToSend`] to it holds eight bytes of the task's text.
+/// The reserved queue number that marks an encoded task. Each [`MessageToSend`] to it holds eight bytes of the task's
+/// text.
 const ENCODED_TASK_QUEUE: u64 = u64::MAX;
 
 impl Task {

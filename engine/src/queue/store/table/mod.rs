@@ -36,7 +36,8 @@ const SHARD_MASK: u64 = (HASH_RANGE as u64 - 1) << 40;
 /// The 16 hash bits from this shift upwards choose among the parts of a split shard.
 const SPLIT_SHIFT: u32 = 24;
 
-/// `hash`, changed so that it falls into the shard of `neighbour`. Values that are used together then share cache lines.
+/// `hash`, changed so that it falls into the shard of `neighbour`. Values that are used together then share cache
+/// lines.
 #[inline]
 pub(crate) fn with_shard_bits_of(neighbour: u64, hash: u64) -> u64 {
     neighbour & SHARD_MASK | hash & !SHARD_MASK
