@@ -14,6 +14,7 @@ use crate::support::{
 };
 use client::{
     CallError, Client, LimitReached, NewMessage, Pool, QueueError, QueueSettings, SendOptions,
+    SettingsChange,
 };
 use engine::ids::NodeId;
 use std::io::{Read, Write};
@@ -181,6 +182,10 @@ async fn memory_freed_by_a_purge_is_returned_to_the_operating_system() {
     let resident = || metric(&metrics, "posthaste_resident_bytes");
     flood(&client, Load::Delayed, &Arc::default(), Duration::ZERO).await;
     let (full, messages) = (resident(), client.purge("big").await.unwrap());
+    // A delayed message takes 143 bytes, of which its id keeps 33 until the window has passed.
+    let mut change = SettingsChange::default();
+    change.dedup_window_millis = Some(1_000);
+    client.change_settings(change).await.unwrap();
     until("100 bytes a message are returned", async || resident() + 100 * messages < full).await;
 }
 
