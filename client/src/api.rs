@@ -6,6 +6,7 @@
 use crate::connection::TIMEOUT_EXTRA_ROUND_TRIPS;
 use crate::driver::{Driver, DriverChannels, DriverStatus};
 use crate::entropy::Entropy;
+use crate::error::compat::no_queues;
 use crate::error::{
     CallError, ConnectError, Rejected, client_closed_error, entropy_unavailable_error,
     full_or_unexpected_error, invalid,
@@ -26,6 +27,7 @@ use engine::ids::{MessageId, NodeId};
 use engine::limits;
 use engine::queue::{Command, Message, Query, Reply, Sent};
 use engine::raft::ChangeRequest;
+use engine::state_machine::MachineName;
 use engine::wire::client::NodeStatus;
 use std::future::Future;
 use std::pin::Pin;
@@ -179,6 +181,18 @@ impl Client {
         let _in_time = tokio::time::timeout(timeout, ended).await;
     }
 
+    /// The state machine that the cluster replicates instead of queues, if its nodes announce one. Calls on queues are
+    /// then rejected; those on members, users and time work.
+    #[must_use]
+    pub fn custom_machine(&self) -> Option<&MachineName> {
+        self.ports.custom_machine.get()
+    }
+
+    /// Rejects a call on queues that another state machine would take for one of its own.
+    pub(crate) fn check_has_queues(&self) -> Result<(), CallError> {
+        self.custom_machine().map_or(Ok(()), |machine| Err(no_queues(machine).into()))
+    }
+
     pub(crate) fn credentials(&self) -> Option<&Pass> {
         self.pass.as_deref()
     }
@@ -217,6 +231,7 @@ impl Client {
     }
 
     pub(crate) async fn watch(&self, queue: &str, until: Instant) -> Result<bool, CallError> {
+        self.check_has_queues()?;
         let (watches, now) = (&self.unfinished.watches, Instant::now());
         let fits =
             |asked: &InFlightRequest<bool>| asked.queue == queue && asked.until <= Some(until);
@@ -356,6 +371,17 @@ impl Client {
     }
 
     pub(crate) async fn submit_payload(
+        &self,
+        payload: Payload,
+        bytes_max: usize,
+        reply: ReplySize,
+    ) -> Result<Answer, CallError> {
+        self.check_has_queues()?;
+        self.hand_over(payload, bytes_max, reply).await
+    }
+
+    /// Passes a command of any state machine to the background task.
+    pub(crate) async fn hand_over(
         &self,
         payload: Payload,
         bytes_max: usize,

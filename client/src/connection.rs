@@ -9,8 +9,11 @@ use crate::tls::{MIN_BYTES_PROVING_LIVENESS, ProgressReportingStream, Wire};
 use bytes::{Buf, Bytes, BytesMut};
 use engine::ids::ClusterId;
 use engine::limits::bounds::network as bounds;
+use engine::state_machine::MachineName;
 use engine::wire::access::read_denial;
-use engine::wire::client::{Caller, ClientFrame, Greeting, Hello, Welcome, write_client_frame};
+use engine::wire::client::{
+    Caller, ClientFrame, Greeting, Hello, MachineBuild, Welcome, write_client_frame,
+};
 use engine::wire::operator::{AdminRequest, write_question};
 use engine::wire::{self, Frame, TailCheck, encode};
 use rustls::AlertDescription;
@@ -43,6 +46,8 @@ pub(crate) struct Connection<S = ProgressReportingStream> {
     round_trip: Duration,
     /// Whether data has arrived since the last call of [`take_liveness_flag`](Self::take_liveness_flag).
     has_heard: bool,
+    /// The node's state machine; `None` if its build does not tell.
+    pub(crate) machine: Option<MachineName>,
 }
 
 /// Why a connection failed.
@@ -106,6 +111,8 @@ pub(crate) struct Handshake {
     pub(crate) cluster: Option<ClusterId>,
     /// The client's credentials; `None` connects anonymously, without TLS.
     pub(crate) pass: Option<Arc<Pass>>,
+    /// The state machine that the client is for; `None` accepts any.
+    pub(crate) machine: Option<MachineName>,
 }
 
 /// Connects and performs the handshake, within the timeout `patience` plus the round trips that the handshake needs.
@@ -128,7 +135,7 @@ pub(crate) async fn dial(
     let connected_in = begun_at.elapsed();
     // Disable Nagle's algorithm, so that small frames do not wait for the acknowledgement of earlier ones.
     stream.set_nodelay(true).map_err(|error| format!("cannot set up the socket: {error}"))?;
-    let Handshake { cluster, pass } = handshake;
+    let Handshake { cluster, pass, machine } = handshake;
     let patience = patience + connected_in * TIMEOUT_EXTRA_ROUND_TRIPS;
     let greeted = timeout(patience.saturating_sub(connected_in), async {
         let Some(pass) = pass else {
@@ -138,6 +145,13 @@ pub(crate) async fn dial(
         perform_handshake(wire, cluster, encode(&pass.credentials()).into()).await
     });
     let (mut connection, welcome) = greeted.await.map_err(|_| DialError::timed_out(patience))??;
+    if let Some((own, found)) = machine.zip(connection.machine.as_ref())
+        && !own.accepts(found)
+    {
+        return Err(DialError::denial(format!(
+            "this cluster replicates {found}, and the client is for {own}; check the addresses"
+        )));
+    }
     // Estimate the round-trip time as the shorter of the TCP connect time and the handshake time: packet loss or a busy
     // node inflates only one of them.
     connection.round_trip = connection.round_trip.min(connected_in);
@@ -174,14 +188,17 @@ async fn perform_handshake(
             return Err("closed during the handshake".to_owned().into());
         }
     };
-    if let Some(denial) = read_denial(&frame) {
-        return Err(DialError::denial(denial.to_string()));
-    }
     match wire::decode("a greeting", &frame.head).map_err(|error| error.to_string())? {
         Greeting::Welcome(welcome) => {
-            Ok((Connection::new(stream.into(), inbound, asked_at.elapsed()), welcome))
+            let mut connection = Connection::new(stream.into(), inbound, asked_at.elapsed());
+            let build = MachineBuild::from_tail(welcome.protocol, &frame.tail);
+            connection.machine = build.map_err(|error| error.to_string())?.map(|it| it.name);
+            Ok((connection, welcome))
         }
-        Greeting::Refused(refusal) => Err(refusal.to_string().into()),
+        Greeting::Refused(refusal) => Err(match read_denial(&frame) {
+            Some(denial) => DialError::denial(denial.to_string()),
+            None => refusal.to_string().into(),
+        }),
     }
 }
 
@@ -197,6 +214,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             is_flushed: true,
             round_trip,
             has_heard: false,
+            machine: None,
         }
     }
 

@@ -18,18 +18,21 @@ use crate::options::{Cluster, Node, Options};
 use crate::pass::Pass;
 use crate::peers::{LinkId, PeerEvent, Peers};
 use crate::sending_clock::SendTimestampClock;
-use crate::session::Window;
+use crate::session::{CommandOutcome, Window};
 use bytes::Bytes;
 use engine::api::{AskError, Rejection, Response};
 use engine::ids::{LogIndex, NodeId};
+use engine::state_machine::MachineName;
 use engine::time::{Micros, Now};
-use engine::wire::client::{ClusterView, NodeView, ServerFrame, join_response, read_server_frame};
+use engine::wire::client::{
+    Answer, ClusterView, NodeView, ServerFrame, join_response, read_server_frame,
+};
 use engine::wire::operator::{self, AdminRequest, AdminResponse};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -64,6 +67,8 @@ pub(crate) struct DriverChannels {
     pub(crate) withdrawals: mpsc::Sender<()>,
     pub(crate) keeps_to_leader: Arc<AtomicBool>,
     pub(crate) published: watch::Receiver<DriverStatus>,
+    /// Set once a node has announced that it replicates no queues.
+    pub(crate) custom_machine: Arc<OnceLock<MachineName>>,
 }
 
 enum Session {
@@ -83,6 +88,7 @@ pub(crate) struct Driver {
     withdrawals: mpsc::Receiver<()>,
     keeps_to_leader: Arc<AtomicBool>,
     published: watch::Sender<DriverStatus>,
+    custom_machine: Arc<OnceLock<MachineName>>,
     peers: Peers,
     leadership: Leadership,
     /// The connection last used for command batches and other requests to the leader.
@@ -132,6 +138,7 @@ impl Driver {
             withdrawals: withdrawals_in,
             keeps_to_leader: Arc::default(),
             published: published_out,
+            custom_machine: Arc::default(),
         };
         let driver = Self {
             peers: Peers::new(addresses, &options, pass, Arc::clone(&entropy)),
@@ -142,6 +149,7 @@ impl Driver {
             withdrawals,
             keeps_to_leader: ports.keeps_to_leader.clone(),
             published,
+            custom_machine: ports.custom_machine.clone(),
             leadership: Leadership::default(),
             target: None,
             waiting: VecDeque::new(),
@@ -192,7 +200,10 @@ impl Driver {
 
     fn on_event(&mut self, now: Instant, event: PeerEvent) {
         match event {
-            PeerEvent::Up { welcome } => {
+            PeerEvent::Up { welcome, machine } => {
+                if let Some(machine) = machine.filter(|it| *it != MachineName::Queues) {
+                    self.custom_machine.get_or_init(|| machine);
+                }
                 self.has_answer = true;
                 self.on_view(now, welcome.view);
             }
@@ -272,6 +283,13 @@ impl Driver {
                 }
             }
             ServerFrame::Response { request, answer, .. } => {
+                if let Answer::Invalid { command, reply } = &answer
+                    && self.custom_machine.get().is_some()
+                    && self.target == Some(link)
+                {
+                    let refusal = CommandOutcome::RefusedByMachine(reply.clone(), bodies);
+                    return self.on_refusal_by_machine(request, *command as usize, refusal);
+                }
                 let response = join_response(answer, bodies);
                 self.body_trouble = None;
                 match &response {

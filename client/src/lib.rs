@@ -61,6 +61,7 @@ mod session;
 #[doc(hidden)]
 pub mod tls;
 mod transient;
+mod typed;
 mod unfinished;
 mod users;
 mod withdrawal;
@@ -94,6 +95,7 @@ pub use engine::raft::{
     Change, ChangeError, ChangeRequest, Claim, FlowStatus, FollowerStatus, Leave, Member,
     Membership, SnapshotMeta, Step, TimeoutStatus,
 };
+pub use engine::state_machine::MachineName;
 pub use engine::time::Micros;
 pub use engine::timekeeping::{
     Claim as TimeClaim, ClusterTime, MemberTime, Report as TimeReport, ServerFault, StampBound,

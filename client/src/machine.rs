@@ -8,6 +8,7 @@ mod conversation;
 
 use crate::error::ConnectError;
 use crate::options::Options;
+use crate::pass::Pass;
 use bytes::Bytes;
 use conversation::LeaderRequester;
 use engine::api::{CommandError, Rejection, Shortage};
@@ -15,7 +16,7 @@ use engine::block::{BLOCK_HEADER_BYTES, BlockBuilder, LENGTH_BYTES};
 use engine::ids::{LogIndex, NodeId, Sequence, SessionId};
 use engine::limits::{BLOCK_BYTES_MAX, COMMANDS_PER_BLOCK_MAX};
 use engine::queue::Reply;
-use engine::state_machine::StateMachine;
+use engine::state_machine::{MachineName, StateMachine};
 use engine::wire::WireError;
 use engine::wire::client::{Answer, Call};
 use engine::wire::machine::read_reply;
@@ -168,9 +169,27 @@ impl<M: StateMachine> MachineClient<M> {
     /// Connects to a cluster of which at least one address (`host:port`) answers; the others are learned from it.
     ///
     /// # Errors
-    /// Nobody answered within [`Options::connect_timeout`].
+    /// Nobody answered within [`Options::connect_timeout`], or the cluster [denies](ConnectError::denied) access: it is
+    /// secured, or replicates another machine.
     pub async fn connect(addresses: &[String], options: Options) -> Result<Self, ConnectError> {
-        let conversation = LeaderRequester::begin(addresses, &options).await?;
+        Self::begin(addresses, options, None).await
+    }
+
+    /// As [`connect`](Self::connect), to a secured cluster, with the credentials in `pass`.
+    ///
+    /// # Errors
+    /// As [`connect`](Self::connect).
+    pub async fn connect_as(pass: Pass, options: Options) -> Result<Self, ConnectError> {
+        Self::begin(&pass.nodes.clone(), options, Some(pass)).await
+    }
+
+    async fn begin(
+        addresses: &[String],
+        options: Options,
+        pass: Option<Pass>,
+    ) -> Result<Self, ConnectError> {
+        let conversation =
+            LeaderRequester::begin(addresses, &options, pass, MachineName::of::<M>()).await?;
         let (session, timeout) = (Session::Closed, options.timeout);
         Ok(Self { conversation, session, timeout, machine: PhantomData })
     }

@@ -11,6 +11,7 @@ use crate::options::Options;
 use crate::pass::Pass;
 use crate::resolver::Resolver;
 use engine::ids::{ClusterId, NodeId};
+use engine::state_machine::MachineName;
 use engine::wire::Frame;
 use engine::wire::client::{ClientFrame, ClusterView, NodeView, Welcome};
 use engine::wire::operator::AdminRequest;
@@ -52,7 +53,7 @@ pub(crate) struct LinkId(u64);
 #[derive(Debug)]
 pub(crate) enum PeerEvent {
     /// A handshake with a node has completed.
-    Up { welcome: Welcome },
+    Up { welcome: Welcome, machine: Option<MachineName> },
     /// A connection has closed; frames sent on it may or may not have arrived.
     Down { link: LinkId },
     /// A node sent a frame.
@@ -153,7 +154,7 @@ impl Peers {
         }
         Self {
             list,
-            handshake: Handshake { cluster: options.cluster, pass },
+            handshake: Handshake { cluster: options.cluster, pass, machine: None },
             links_opened: 0,
             frames: Vec::new(),
             events: VecDeque::new(),
@@ -161,6 +162,12 @@ impl Peers {
             turns: 0,
             entropy,
         }
+    }
+
+    /// Refuses the nodes of other state machines.
+    pub(crate) fn for_machine(mut self, machine: MachineName) -> Self {
+        self.handshake.machine = Some(machine);
+        self
     }
 
     /// The cluster id, once known.
@@ -418,13 +425,13 @@ impl Peers {
         }
         self.links_opened += 1;
         let id = LinkId(self.links_opened);
-        let protocol = welcome.protocol;
+        let (protocol, machine) = (welcome.protocol, connection.machine.clone());
         let (quiet, keepalive_at) =
             (PING_INTERVAL_UNUSED_CONNECTION, now + PING_INTERVAL_UNUSED_CONNECTION);
         let link =
             Link { id, connection, protocol, heard_at: now, quiet, pinged_at: None, keepalive_at };
         self.list[at].state = State::Up(Box::new(link));
-        self.events.push_back(PeerEvent::Up { welcome });
+        self.events.push_back(PeerEvent::Up { welcome, machine });
     }
 
     fn poll_link(&mut self, at: usize, cx: &mut Context<'_>, now: Instant) {

@@ -132,6 +132,7 @@ impl Reader {
     }
 
     async fn query(&self, query: Query) -> Result<Read<ReplyWithBodies>, CallError> {
+        self.client.check_has_queues()?;
         let query = query.encode().into();
         self.client
             .send_sessionless_request(|caller| IdempotentRequest::Query {

@@ -30,6 +30,8 @@ pub(crate) struct Window<T> {
     session: SessionId,
     /// An encoded no-op command, sent in place of a command that was abandoned or refused.
     placeholder: Vec<u8>,
+    /// Whether each reply is one part of the frame's tail; see `typed`.
+    is_typed: bool,
     next: Sequence,
     blocks: VecDeque<InFlightBlock<T>>,
     /// The number of leading blocks (command batches) that were sent to the current leader or are answered. A block
@@ -61,6 +63,9 @@ struct Slot<T> {
     refusal: Option<Box<CommandOutcome>>,
 }
 
+/// A typed machine's reply to the no-op, in a frame's tail: no bodies, and a length of 0.
+const NO_OP_REPLY: &[u8] = &[0; 8];
+
 /// The outcome of a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum CommandOutcome {
@@ -68,6 +73,8 @@ pub(crate) enum CommandOutcome {
     Applied(Reply, Vec<Bytes>),
     /// The command was refused with this reply, and has no effect.
     Refused(Reply),
+    /// A typed state machine refused the command. Its reply, in the frame's tail, says why.
+    RefusedByMachine(Reply, Vec<Bytes>),
     /// Refused because disks are nearly full; it has no effect.
     NoSpace(Shortage),
     /// Refused for lack of rights; it has no effect.
@@ -110,7 +117,11 @@ impl<T> Window<T> {
     /// Creates the sliding window of a new session. `placeholder` encodes a command without effect.
     pub(crate) fn new(session: SessionId, placeholder: Vec<u8>) -> Self {
         let next = Sequence(1);
-        Self { session, placeholder, next, blocks: VecDeque::new(), sent: 0 }
+        Self { session, placeholder, is_typed: false, next, blocks: VecDeque::new(), sent: 0 }
+    }
+
+    pub(crate) fn of_typed_machine(session: SessionId) -> Self {
+        Self { is_typed: true, ..Self::new(session, Vec::new()) }
     }
 
     pub(crate) fn session(&self) -> SessionId {
@@ -221,17 +232,17 @@ impl<T> Window<T> {
         let mut bodies = bodies.into_iter();
         for (slot, result) in std::mem::take(&mut block.slots).into_iter().zip(results) {
             let Ok(reply) = result else {
-                slot.end(CommandOutcome::Forgotten, &mut ended);
+                slot.end(CommandOutcome::Forgotten, self.is_typed, &mut ended);
                 continue;
             };
-            let wanted = reply.body_count();
+            let wanted = if self.is_typed { 1 } else { reply.body_count() };
             let own: Vec<Bytes> = bodies.by_ref().take(wanted).collect();
             let how = if own.len() == wanted {
                 CommandOutcome::Applied(reply, own)
             } else {
                 CommandOutcome::BodiesMissing
             };
-            slot.end(how, &mut ended);
+            slot.end(how, self.is_typed, &mut ended);
         }
         self.mark_block_answered(at)
     }
@@ -332,7 +343,7 @@ impl<T> Window<T> {
         self.on_refused(request, command, CommandOutcome::Denied(denied))
     }
 
-    fn on_refused(
+    pub(crate) fn on_refused(
         &mut self,
         request: u64,
         command: usize,
@@ -477,11 +488,15 @@ impl<T> InFlightBlock<T> {
 }
 
 impl<T> Slot<T> {
-    fn end(self, how: CommandOutcome, ended: &mut impl FnMut(T, CommandOutcome)) {
+    fn end(self, how: CommandOutcome, is_typed: bool, ended: &mut impl FnMut(T, CommandOutcome)) {
         let Some(caller) = self.caller else { return };
-        // The no-op placeholder is a delete that finds nothing. Any other reply belongs to the original command,
-        // applied from an earlier transmission.
-        let has_no_effect = matches!(&how, CommandOutcome::Applied(Reply::Deleted(found), _) if !found.contains(&true));
+        // Any reply but that to the no-op belongs to the original command, applied from an earlier transmission.
+        let has_no_effect = match &how {
+            // The no-op of the queues is a delete that finds nothing.
+            CommandOutcome::Applied(Reply::Deleted(found), _) => !found.contains(&true),
+            CommandOutcome::Applied(_, tail) => is_typed && *tail == [NO_OP_REPLY],
+            _ => false,
+        };
         match self.refusal {
             Some(refusal) if has_no_effect => ended(caller, *refusal),
             Some(_) | None => ended(caller, how),

@@ -15,7 +15,7 @@
 //! | 5 | the state records from which entry senders are verified |
 //! | 6 | a queue keeps its reorder buffer after it has returned to log order |
 //! | 7 | operations on queues: delays, groups, keys, late settlement, settings, deletion, redrive |
-//! | 8 | calls that are safe to repeat or to arrive late; returned deliveries; the sources of dead letters; watches can be taken back; a bound on the state, shares, and transient ids; holds after a leap of time; page checksums in long records |
+//! | 8 | calls that are safe to repeat or to arrive late; returned deliveries; the sources of dead letters; watches can be taken back; a bound on the state, shares, and transient ids; holds after a leap of time; page checksums in long records; the name and version of a custom state machine |
 //!
 //! Owns the values. Next: `crate::engine::agreement` for when the level is raised, `wire::operator` for the related
 //! requests.
@@ -71,6 +71,8 @@ pub const LEVEL_TIMELINE: u16 = 8;
 /// The first cluster level (feature version) at which long log records have a checksum for each page; see
 /// [`record`](crate::record).
 pub const LEVEL_PAGE_CHECKSUMS: u16 = 8;
+/// The first cluster level with the name and version of a custom state machine.
+pub const LEVEL_MACHINE_VERSIONS: u16 = 8;
 
 /// Settings that affect the behaviour of the replicated state machine, and so must be equal on every member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
@@ -189,6 +191,9 @@ pub struct Agreement {
     /// [`Usage`](crate::usage::Usage) report.
     #[doc(hidden)]
     pub state: StateSizeLimit,
+    /// The [version](crate::state_machine::StateMachine::VERSION) of the state machine that all members have. It begins
+    /// at 1 and only rises. It is not sent in an [`AgreementStatus`].
+    pub machine_version: u8,
 }
 
 /// The fields of an [`Agreement`] that are encoded at every cluster level. Clients receive only these.
@@ -200,7 +205,14 @@ impl Agreement {
     }
 
     fn from_base_fields((level, since, settings, id_secret): AgreementBaseFields) -> Self {
-        Self { level, since, settings, id_secret, state: StateSizeLimit::UNLIMITED }
+        Self {
+            level,
+            since,
+            settings,
+            id_secret,
+            state: StateSizeLimit::UNLIMITED,
+            machine_version: 1,
+        }
     }
 }
 
@@ -208,7 +220,7 @@ impl Encode for Agreement {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         self.base_fields().encode(encoder)?;
         let has_bound = (LEVEL_IDEMPOTENT_CALLS..=LEVEL_MAX).contains(&self.level);
-        if has_bound { self.state.encode(encoder) } else { Ok(()) }
+        if has_bound { (self.state, self.machine_version).encode(encoder) } else { Ok(()) }
     }
 }
 
@@ -218,7 +230,7 @@ impl<Context> Decode<Context> for Agreement {
         // Above `LEVEL_MAX` the remaining fields have an unknown format. Skip them: the caller rejects such a level
         // anyway.
         if (LEVEL_IDEMPOTENT_CALLS..=LEVEL_MAX).contains(&agreement.level) {
-            agreement.state = Decode::decode(decoder)?;
+            (agreement.state, agreement.machine_version) = Decode::decode(decoder)?;
         }
         Ok(agreement)
     }
@@ -234,7 +246,14 @@ impl Agreement {
         let settings = ReplicatedSettings::of(limits);
         let state =
             StateSizeLimit { bytes_max: limits::bounds::STATE_BYTES_MAX.get(), is_set: false };
-        Self { level: LEVEL_MAX, since: LogIndex(1), settings, id_secret: 200, state }
+        Self {
+            level: LEVEL_MAX,
+            since: LogIndex(1),
+            settings,
+            id_secret: 200,
+            state,
+            machine_version: 1,
+        }
     }
 
     /// Encodes the cluster level and settings as the payload of a log entry.

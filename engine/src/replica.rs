@@ -147,6 +147,7 @@ const SCRUB_START_DELAY: Micros = Micros::from_millis(10);
 ///    [`note_level`](Self::note_level) at the start and on every connection, [`note_places`](Self::note_places) while
 ///    addresses differ, [`note_disconnected`](Self::note_disconnected) when a connection ends,
 ///    [`note_round_trip`](Self::note_round_trip) when one is made,
+///    [`note_machine_version`](Self::note_machine_version) at both,
 ///    [`note_long_message_progress`](Self::note_long_message_progress) while a long message is on its way.
 /// 4. **Ending a turn**: `step` with [`Input::Turn`], then [`take_time_effects`](Self::take_time_effects) and
 ///    [`next_deadline`](Self::next_deadline).
@@ -319,6 +320,12 @@ impl<S: StateMachine> Replica<S> {
     /// rises once all members support it. A driver that never calls this stays at level 1.
     pub fn note_level(&mut self, node: NodeId, level: u16) {
         self.engine.note_level(node, level);
+    }
+
+    /// Records the [version](StateMachine::VERSION) of a peer's state machine on every connection, and `None` when that
+    /// ends. The cluster's version rises once all members have a higher one.
+    pub fn note_machine_version(&mut self, node: NodeId, version: Option<u8>) {
+        self.engine.note_machine_version(node, version);
     }
 
     /// Records the bytes of memory that a member may use. Call it for this member before its first turn, and for a peer

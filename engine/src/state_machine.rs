@@ -80,6 +80,7 @@
 //!
 //! # What most machines can leave out
 //!
+//! - *Upgrades*: `NAME` keeps other programs out. `VERSION` and `agree` tell when every member knows a new command.
 //! - *Time*: `advance` and `next_deadline` are for machines in which something expires. With `note_timeline` and
 //!   `is_holding_back` a wrong clock destroys nothing.
 //! - *Bodies*: a reply may refer to parts of log entries instead of holding copies. `bodies` lists the parts, and the
@@ -98,8 +99,10 @@
 //! large machine; `examples/` for two small ones, a map and a list, driven by three members in one thread;
 //! `sim::state_machine` to test yours against these rules on a cluster with faults.
 
+mod name;
 mod restore;
 
+pub use name::MachineName;
 pub use restore::{RestoreError, RestoreProgress, SnapshotReader, read_value};
 
 use crate::access::{Denied, User};
@@ -125,6 +128,14 @@ pub trait StateMachine {
     /// The reply to a command or a query. Sessions remember replies, so it should be small and refer to bodies instead
     /// of holding them.
     type Reply: Clone + PartialEq + Debug;
+
+    /// A name of 1 to 64 bytes that never changes. Nodes, clients and data directories of other machines are refused.
+    const NAME: Option<&'static str> = None;
+
+    /// The version of this build of the machine, from 1. Once all members have it, the cluster agrees on it: see
+    /// [`Agreement::machine_version`]. Refuse newer commands in [`validate`](Self::validate) until then, and newer
+    /// snapshots in [`restore`](Self::restore).
+    const VERSION: u8 = 1;
 
     /// Checks a command before it enters the log; a refused command is never proposed.
     ///

@@ -179,7 +179,10 @@ impl Driver {
                 }
             }
             Response::Rejected(Rejection::NoSpace(shortage)) => {
-                window.on_disk_space_refusal(request, &shortage, Command::is_send)
+                let is_custom = self.custom_machine.get().is_some();
+                window.on_disk_space_refusal(request, &shortage, |it| {
+                    is_custom || Command::is_send(it)
+                })
             }
             Response::TooLarge { bytes, .. } => {
                 let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -197,6 +200,21 @@ impl Driver {
             | Response::Ready
             | Response::TimedOut => ResponseEffect::Contradiction,
         };
+        self.on_window_changed(request, progress)
+    }
+
+    pub(super) fn on_refusal_by_machine(
+        &mut self,
+        request: u64,
+        command: usize,
+        refusal: CommandOutcome,
+    ) -> Result<(), String> {
+        let Session::Open(window) = &mut self.session else { return Ok(()) };
+        let progress = window.on_refused(request, command, refusal);
+        self.on_window_changed(request, progress)
+    }
+
+    fn on_window_changed(&mut self, request: u64, progress: ResponseEffect) -> Result<(), String> {
         match progress {
             ResponseEffect::Answered | ResponseEffect::Rewound | ResponseEffect::Stale => Ok(()),
             ResponseEffect::Expired => {
@@ -214,6 +232,10 @@ impl Driver {
         self.session = Session::Closed { opening: None };
         match response {
             Response::SessionOpened(session) if session != SessionId::ZERO => {
+                if self.custom_machine.get().is_some() {
+                    self.session = Session::Open(Window::of_typed_machine(session));
+                    return Ok(());
+                }
                 let mut placeholder = Vec::new();
                 Command::noop(self.entropy.message_id()).encode_into(&mut placeholder);
                 self.session = Session::Open(Window::new(session, placeholder));
@@ -273,7 +295,8 @@ fn answer_command(caller: WaitingCaller, ended: CommandOutcome) {
         | CommandOutcome::Refused(Reply::Invalid(invalid)) => {
             Err(Rejected::Invalid(invalid).into())
         }
-        CommandOutcome::Applied(reply, bodies) => Ok((reply, bodies)),
+        CommandOutcome::Applied(reply, bodies)
+        | CommandOutcome::RefusedByMachine(reply, bodies) => Ok((reply, bodies)),
         CommandOutcome::Refused(_) => Err(Rejected::Invalid(Invalid::Undecodable).into()),
         CommandOutcome::NoSpace(shortage) => Err(Rejected::NoSpace(shortage).into()),
         CommandOutcome::Denied(denied) => Err(rejection_for_denial(&denied).into()),

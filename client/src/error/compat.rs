@@ -2,15 +2,18 @@
 //!
 //! Adding a variant to [`Rejected`] would break them. So an access denial is encoded in the text of
 //! [`Rejected::Malformed`], and so is a refusal because a resource is full: a readable message, followed by the refusal
-//! in hexadecimal. A cluster whose feature level is too low rejects a request as undecodable.
+//! in hexadecimal. So is a call on queues to a cluster of another state machine. A cluster whose feature level is too
+//! low rejects a request as undecodable.
 
 use super::{CallError, ConnectError, Rejected};
 use engine::access::Denied;
 use engine::queue::Invalid;
+use engine::state_machine::MachineName;
 use engine::usage::LimitReached;
 use engine::wire;
 
 const FULL_ERROR_MARKER: &str = " [posthaste:full:";
+const NO_QUEUES_PREFIX: &str = "this cluster has no queues: ";
 
 impl CallError {
     /// The reason for the denial, if the call was rejected for lack of rights, or because the credentials are no longer
@@ -46,6 +49,7 @@ pub(super) fn malformed_error_text(reason: &str) -> String {
     match (Denied::of_text(reason), parse_full_error(reason)) {
         (Some(denied), _) => denied.reason,
         (None, Some(full)) => full.to_string(),
+        (None, None) if reason.starts_with(NO_QUEUES_PREFIX) => reason.to_owned(),
         (None, None) => format!("the leader could not read the request: {reason}"),
     }
 }
@@ -54,8 +58,15 @@ pub(super) fn remedy_for_malformed_error(reason: &str) -> &'static str {
     match (Denied::of_text(reason), parse_full_error(reason)) {
         (Some(_), _) => "`posthaste whoami` shows what this user may do",
         (None, Some(full)) => full.usage.pool.remedy(),
+        (None, None) if reason.starts_with(NO_QUEUES_PREFIX) => {
+            "check the addresses, or use the client of that machine"
+        }
         (None, None) => "check that client and nodes are of compatible versions",
     }
+}
+
+pub(crate) fn no_queues(machine: &MachineName) -> Rejected {
+    Rejected::Malformed { reason: format!("{NO_QUEUES_PREFIX}it replicates {machine}") }
 }
 
 pub(crate) fn denied(why: &str) -> Rejected {

@@ -4,12 +4,14 @@
 //! Next: `peers` for the connections, `leadership` for whom to ask.
 
 use crate::entropy::Entropy;
-use crate::error::{ConnectError, entropy_unavailable_error};
+use crate::error::{ConnectError, entropy_unavailable_error, mark_access_denied_attempts};
 use crate::leadership::{Leadership, REDIRECT_RETRY_DELAY};
 use crate::options::Options;
+use crate::pass::Pass;
 use crate::peers::{LinkId, PeerEvent, Peers};
 use bytes::Bytes;
 use engine::ids::NodeId;
+use engine::state_machine::MachineName;
 use engine::wire::client::{
     Answer, Call, ClientFrame, ClusterView, ServerFrame, read_server_frame,
 };
@@ -46,16 +48,21 @@ impl LeaderRequester {
     pub(super) async fn begin(
         addresses: &[String],
         options: &Options,
+        pass: Option<Pass>,
+        machine: MachineName,
     ) -> Result<Self, ConnectError> {
         let begun = Instant::now();
         let entropy = Arc::new(Entropy::new(options.seed).map_err(entropy_unavailable_error)?);
-        let peers = Peers::new(addresses, options, None, Arc::clone(&entropy));
+        let peers = Peers::new(addresses, options, pass.map(Arc::new), Arc::clone(&entropy))
+            .for_machine(machine);
         let mut conversation =
             Self { peers, entropy, leadership: Leadership::default(), requests: 0 };
         let until = begun + options.connect_timeout;
         while conversation.peers.connected().next().is_none() {
-            if Instant::now() >= until {
-                let attempts = conversation.peers.dial_errors().collect();
+            let denial = conversation.peers.denial();
+            if denial.is_some() || Instant::now() >= until {
+                let mut attempts: Vec<_> = conversation.peers.dial_errors().collect();
+                denial.inspect(|denial| mark_access_denied_attempts(&mut attempts, denial.words));
                 return Err(ConnectError { waited: begun.elapsed(), attempts });
             }
             conversation.poll_connections(until).await;
@@ -139,13 +146,19 @@ impl LeaderRequester {
     async fn poll_connections(&mut self, until: Instant) {
         let peers = &mut self.peers;
         let wake_at = peers.next_deadline().map_or(until, |deadline| deadline.min(until));
+        let was_denied = peers.denial().is_some();
         let worked = poll_fn(|cx| {
             let now = Instant::now();
             peers.poll(cx, now);
             peers.poll_write(cx, now);
             // Polling the connections may have moved their next deadline before `wake_at`; if so, return at once.
             let is_late = peers.next_deadline().is_some_and(|deadline| deadline < wake_at);
-            if peers.events().is_empty() && !is_late { Poll::Pending } else { Poll::Ready(()) }
+            let is_newly_denied = !was_denied && peers.denial().is_some();
+            if peers.events().is_empty() && !is_late && !is_newly_denied {
+                Poll::Pending
+            } else {
+                Poll::Ready(())
+            }
         });
         tokio::select! {
             biased;
@@ -163,7 +176,7 @@ impl LeaderRequester {
         let mut found = None;
         while let Some(event) = self.peers.events().pop_front() {
             match event {
-                PeerEvent::Up { welcome } => self.on_view(welcome.view),
+                PeerEvent::Up { welcome, .. } => self.on_view(welcome.view),
                 PeerEvent::Down { link } => self.on_connection_closed(link, sent),
                 PeerEvent::Frame { link, node, frame } => match read_server_frame(&frame) {
                     Ok((ServerFrame::View(view), _)) => self.on_view(view),

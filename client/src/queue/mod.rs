@@ -196,6 +196,7 @@ impl Queue {
     #[doc(hidden)]
     pub async fn read_index(&self) -> Result<LogIndex, QueueError> {
         check_queue(&self.name).map_err(invalid)?;
+        self.client.check_has_queues()?;
         let query = Inquiry::Describe { queue: self.name.clone() }.encode().into();
         let read = self.client.send_sessionless_request(|caller| IdempotentRequest::Query {
             query,
@@ -475,6 +476,7 @@ impl Queue {
         inquiry: Inquiry,
     ) -> Result<(Outcome, Vec<OutcomeDetail>), QueueError> {
         check_queue(&self.name).map_err(invalid)?;
+        self.client.check_has_queues()?;
         let query = inquiry.encode().into();
         let read = self.client.send_sessionless_request(|caller| IdempotentRequest::Query {
             query,

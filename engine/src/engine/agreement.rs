@@ -8,7 +8,8 @@
 use super::apply::ApplyError;
 use super::{Effects, Engine, respond_all};
 use crate::agreement::{
-    Agreement, AgreementStatus, LEVEL_MAX, LEVEL_MIN, LEVEL_SETTINGS, MemberLevel, SettingsChange,
+    Agreement, AgreementStatus, LEVEL_MACHINE_VERSIONS, LEVEL_MAX, LEVEL_MIN, LEVEL_SETTINGS,
+    MemberLevel, SettingsChange,
 };
 use crate::api::{AskError, Response, Token};
 use crate::ids::{LogIndex, NodeId};
@@ -30,6 +31,8 @@ pub(super) struct AgreementState {
     own_level: Option<u16>,
     /// The highest supported cluster level that each other member last reported.
     levels: BTreeMap<NodeId, u16>,
+    /// The version of the state machine on each connected member.
+    machine_versions: BTreeMap<NodeId, u8>,
     /// On a leader: the index of the last control entry (such as a settings or user change) that it appended.
     appended: Option<LogIndex>,
     /// The request that waits for the `appended` entry to be applied.
@@ -44,6 +47,7 @@ impl AgreementState {
             agreed: Agreement::of_release(limits),
             own_level: None,
             levels: BTreeMap::new(),
+            machine_versions: BTreeMap::new(),
             appended: None,
             waiting: None,
             leads_since: None,
@@ -64,6 +68,13 @@ impl<S: StateMachine> Engine<S> {
         } else {
             self.agreeing.levels.insert(node, level);
         }
+    }
+
+    pub(crate) fn note_machine_version(&mut self, node: NodeId, version: Option<u8>) {
+        match version {
+            Some(version) => self.agreeing.machine_versions.insert(node, version),
+            None => self.agreeing.machine_versions.remove(&node),
+        };
     }
 
     /// The cluster level and the replicated settings, as of the last applied entry.
@@ -100,7 +111,30 @@ impl<S: StateMachine> Engine<S> {
         if self.agreeing.own_level > Some(self.agreeing.agreed.level) {
             self.raise_level(now);
         }
+        if S::VERSION > self.agreeing.agreed.machine_version {
+            self.raise_machine_version(now);
+        }
         self.append_state_size_limit_if_changed(now);
+    }
+
+    /// Raises the state machine's version to the lowest among the members, if all are reachable.
+    #[cold]
+    fn raise_machine_version(&mut self, now: Now) {
+        let agreed = self.agreeing.agreed;
+        if agreed.level < LEVEL_MACHINE_VERSIONS || !self.may_append_control_entry() {
+            return;
+        }
+        let members = self.raft.membership().members().iter().map(|member| member.node);
+        let others = members.chain(self.raft.followed()).filter(|node| *node != self.raft.node());
+        let versions = others.map(|node| match self.agreeing.machine_versions.get(&node) {
+            Some(version) if self.raft.is_near(node, now.monotonic) => *version,
+            _ => agreed.machine_version,
+        });
+        let machine_version = versions.fold(S::VERSION, u8::min);
+        if machine_version > agreed.machine_version {
+            let next = Agreement { machine_version, ..agreed };
+            self.append_control_entry(now, None, |payload| next.write(payload));
+        }
     }
 
     #[cold]
@@ -188,11 +222,19 @@ impl<S: StateMachine> Engine<S> {
         may.then_some(()).ok_or(AskError::Pending)
     }
 
-    /// Checks that this member supports `level`, the cluster level in a committed entry.
-    pub(super) fn check_level_supported(&self, level: u16) -> Result<(), ApplyError> {
+    /// Checks that this member supports the cluster level and the machine's version in a committed entry.
+    pub(super) fn check_agreement_supported(&self, agreed: &Agreement) -> Result<(), ApplyError> {
+        let Agreement { level, machine_version, .. } = *agreed;
         let spoken = self.agreeing.own_level.unwrap_or(LEVEL_MAX);
         if level > spoken {
             let why = format!("the members agree on level {level}, and this build speaks {spoken}");
+            return Err(why.into());
+        }
+        if machine_version > S::VERSION {
+            let why = format!(
+                "the members agree on version {machine_version} of the state machine, and this build has version {}",
+                S::VERSION
+            );
             return Err(why.into());
         }
         Ok(())

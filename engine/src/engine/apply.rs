@@ -252,7 +252,7 @@ impl<S: StateMachine> Engine<S> {
                 .for_each(|it| self.apply_access_change(index, it)),
             Some(Control::Agreement) => {
                 let agreed = Agreement::read(kind, payload)?.expect("the tag is its own");
-                self.check_level_supported(agreed.level)?;
+                self.check_agreement_supported(&agreed)?;
                 self.apply_level_and_settings(index, agreed);
             }
             // Only checks that the change decodes: `apply_to_timeline` has already applied it.

@@ -18,7 +18,7 @@ use bincode::{Decode, Encode};
 use bytes::{Bytes, BytesMut};
 
 pub use super::handshake::{
-    Caller, DirectoryIds, Greeting, Hello, PEER_ADDRESS_BYTES_MAX, Refusal, Welcome,
+    Caller, DirectoryIds, Greeting, Hello, MachineBuild, PEER_ADDRESS_BYTES_MAX, Refusal, Welcome,
 };
 pub use super::status::{ClusterView, Health, NodeStatus, NodeView};
 

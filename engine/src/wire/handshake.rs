@@ -3,11 +3,14 @@
 //! Next: `access` for the credentials in their tails, `client` and `peer` for what follows.
 
 use super::status::ClusterView;
-use super::{MAGIC, PROTOCOL_MAX, PROTOCOL_MIN};
+use super::{MAGIC, PROTOCOL_MAX, PROTOCOL_MIN, WireError, decode, encode};
+use crate::agreement::LEVEL_MACHINE_VERSIONS;
 use crate::ids::{ClusterId, GroupId, NodeId};
 use crate::raft::Claim;
+use crate::state_machine::{MachineName, StateMachine};
 use alloc::string::String;
 use bincode::{Decode, Encode};
+use bytes::Bytes;
 
 /// The first frame on every connection, sent by the caller.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
@@ -95,6 +98,47 @@ pub struct Welcome {
     pub node: NodeId,
     /// The cluster's nodes and their reachability, as the answering node sees them.
     pub view: ClusterView,
+}
+
+/// The state machine that a node runs. A custom one is announced in the tail of a [`Welcome`].
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct MachineBuild {
+    /// Which machine it is.
+    pub name: MachineName,
+    /// The [version](crate::state_machine::StateMachine::VERSION) that this build has.
+    pub version: u8,
+}
+
+impl MachineBuild {
+    /// What a node announces by an empty tail.
+    pub const QUEUES: Self = Self { name: MachineName::Queues, version: 1 };
+
+    /// This build of the custom state machine `M`.
+    #[must_use]
+    pub fn of<M: StateMachine>() -> Self {
+        const { assert!(M::VERSION >= 1, "VERSION counts from 1") };
+        Self { name: MachineName::of::<M>(), version: M::VERSION }
+    }
+
+    /// The tail of a welcome in `protocol`.
+    #[must_use]
+    pub fn to_tail(&self, protocol: u16) -> Bytes {
+        let is_announced = protocol >= LEVEL_MACHINE_VERSIONS && *self != Self::QUEUES;
+        if is_announced { encode(self).into() } else { Bytes::new() }
+    }
+
+    /// Reads the tail of a welcome; `None` if `protocol` is too old to tell.
+    ///
+    /// # Errors
+    /// The tail does not decode.
+    pub fn from_tail(protocol: u16, tail: &[u8]) -> Result<Option<Self>, WireError> {
+        match tail {
+            _ if protocol < LEVEL_MACHINE_VERSIONS => Ok(None),
+            [] => Ok(Some(Self::QUEUES)),
+            _ => decode("a state machine's name", tail).map(Some),
+        }
+    }
 }
 
 /// Why a connection is refused.

@@ -9,7 +9,7 @@
 //!
 //! A directory may also have been restored from an older copy. The members remember how far each one's log has reached
 //! (`raft::promises`), and a node persists this at shutdown, since all nodes may be stopped together. Owns the files
-//! `claim`, `known`, `vouched`, `settings` and `address`, beside the engine's.
+//! `claim`, `known`, `vouched`, `settings`, `address` and `machine`, beside the engine's.
 //!
 //! Also records the settings under which the log was written before the cluster agreed on any: see
 //! `DirectoryIdRegistry::restore_initial_settings`.
@@ -20,6 +20,7 @@
 //! Next: `listener` and `dialer`, for the handshake; `files` for the bytes.
 
 mod files;
+mod machine;
 
 use crate::address_book::GivenAddresses;
 use crate::log;
@@ -31,8 +32,8 @@ use engine::storage::Identity;
 use engine::wire::client::DirectoryIds;
 use engine::wire::encode;
 use files::{
-    ADDRESS_FILE, MEMBER_LOG_POSITIONS, NodeDirectory, OWN_DIRECTORY_ID, PEER_DIRECTORY_IDS,
-    SETTINGS,
+    ADDRESS_FILE, MACHINE, MEMBER_LOG_POSITIONS, NodeDirectory, OWN_DIRECTORY_ID,
+    PEER_DIRECTORY_IDS, SETTINGS,
 };
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -41,6 +42,8 @@ use std::path::Path;
 use std::sync::Mutex;
 
 pub use files::ClaimError;
+#[doc(hidden)]
+pub use machine::{OtherMachine, custom_machine_of, set_machine};
 
 /// How many peers' directory ids (claims) are remembered. Beyond this the lowest node numbers, the likeliest to be
 /// gone, are dropped.
@@ -67,6 +70,7 @@ pub fn inspect(data: &Path, identity: &Identity) -> Vec<ClaimError> {
         home.read_member_log_positions().err(),
         home.read_settings().err(),
         home.read_address().err(),
+        home.read_machine().err(),
     ];
     claim.err().into_iter().chain(others.into_iter().flatten()).collect()
 }
@@ -196,9 +200,14 @@ impl DirectoryIdRegistry {
     /// # Errors
     /// A file cannot be deleted, or the directory cannot be synced.
     pub fn clear(data: &Path) -> io::Result<()> {
-        for kind in
-            [OWN_DIRECTORY_ID, PEER_DIRECTORY_IDS, MEMBER_LOG_POSITIONS, SETTINGS, ADDRESS_FILE]
-        {
+        for kind in [
+            OWN_DIRECTORY_ID,
+            PEER_DIRECTORY_IDS,
+            MEMBER_LOG_POSITIONS,
+            SETTINGS,
+            ADDRESS_FILE,
+            MACHINE,
+        ] {
             match fs::remove_file(data.join(kind.name)) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 Ok(()) | Err(_) => {}

@@ -9,14 +9,14 @@ use crate::log;
 use crate::log_limit::LogLimit;
 use crate::outbound::Outbound;
 use crate::proposal_room::ProposalReservation;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use engine::access::{Denied, TokenHash, Who};
 use engine::api::{AskError, LimitedResource, Rejection, Token};
 use engine::ids::UserId;
 use engine::limits::bounds::network as bounds;
 use engine::time::Micros;
 use engine::wire::access::{Denial, write_denial};
-use engine::wire::client::{Greeting, Refusal, ServerFrame, Welcome};
+use engine::wire::client::{Greeting, MachineBuild, Refusal, ServerFrame, Welcome};
 use engine::wire::operator::{AdminResponse, write_admin_response};
 use engine::wire::{self, PROTOCOL_LONG_FRAME_KEEPALIVE, TailCheck};
 use std::collections::BTreeMap;
@@ -148,6 +148,7 @@ impl Clients {
         newcomer: PendingClient,
         standing: ClientIdentity,
         welcome: Welcome,
+        machine: &MachineBuild,
     ) {
         let PendingClient { connection, address, protocol, outbound } = newcomer;
         let is_full = self.connections.len() >= self.connections_max;
@@ -157,11 +158,11 @@ impl Clients {
             if let Some(suppressed) = self.log_limit.try_admit_line(now) {
                 log::warn!(suppressed, "refused the connection from {address}: {refusal}");
             }
-            greet(&outbound, &Greeting::Refused(refusal));
+            greet(&outbound, &Greeting::Refused(refusal), Bytes::new());
             outbound.finish();
             return;
         }
-        greet(&outbound, &Greeting::Welcome(welcome));
+        greet(&outbound, &Greeting::Welcome(welcome), machine.to_tail(protocol));
         self.strangers += u64::from(standing == ClientIdentity::Anybody);
         let client = Client { standing, address, protocol, outbound, unanswered: 0, heard_at: now };
         self.connections.insert(connection, client);
@@ -448,9 +449,9 @@ impl Client {
 }
 
 /// Sends the greeting: the server's handshake reply, and the first frame on a connection.
-pub(crate) fn greet(outbound: &Outbound, greeting: &Greeting) {
+pub(crate) fn greet(outbound: &Outbound, greeting: &Greeting, tail: Bytes) {
     outbound
-        .append(|out| wire::write_frame(out, greeting, &[], TailCheck::Frame))
+        .append(|out| wire::write_frame(out, greeting, &[tail], TailCheck::Frame))
         .expect("an empty queue takes a frame");
 }
 
@@ -487,7 +488,7 @@ mod tests {
         let (connection, address) = (ConnectionId(connection), address());
         let newcomer =
             PendingClient { connection, address, protocol: 1, outbound: outbound.clone() };
-        clients.on_opened(now, newcomer, ClientIdentity::Anybody, welcome());
+        clients.on_opened(now, newcomer, ClientIdentity::Anybody, welcome(), &MachineBuild::QUEUES);
         outbound
     }
 

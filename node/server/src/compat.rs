@@ -1,4 +1,29 @@
-//! Makes this crate's log targets begin with `node` instead of `server`, as log filters and collectors expect.
+//! Makes this crate's log targets begin with `node` instead of `server`, as log filters and collectors expect, and fits
+//! newer errors into [`NodeError`](crate::NodeError), which released programs match on.
+
+use crate::claims::OtherMachine;
+use engine::replica::OpenError;
+use engine::storage::StorageError;
+use engine::storage::disk::DiskError;
+
+/// The `operation` of a disk error that stands for an [`OtherMachine`].
+const CHECK_MACHINE: &str = "checking the name";
+
+pub(crate) fn other_machine_error(error: OtherMachine) -> OpenError {
+    let (file, reason) = ("the state machine".to_owned(), error.to_string());
+    let error =
+        DiskError { operation: CHECK_MACHINE, file, reason, is_full: false, is_medium: false };
+    OpenError::Storage(error.into())
+}
+
+pub(crate) fn open_error_text(error: &OpenError) -> String {
+    match error {
+        OpenError::Storage(StorageError::Disk(error)) if error.operation == CHECK_MACHINE => {
+            error.reason.clone()
+        }
+        error => format!("cannot open the data directory: {error}"),
+    }
+}
 
 /// The length of the log target for a module's path.
 pub(crate) const fn log_target_len(module: &str) -> usize {

@@ -70,8 +70,8 @@ pub(crate) enum Inbound {
     PeerClosed { from: NodeId },
     /// An outgoing connection was established, or has ended (`reached` is `None`).
     Dialled { dialer: DialerId, to: NodeId, reached: Option<DialledAddresses> },
-    /// A peer announced its protocol level in the handshake.
-    Speaks { node: NodeId, level: u16 },
+    /// A peer announced its protocol level and, unless its build is too old, its state machine's version.
+    Speaks { node: NodeId, level: u16, machine_version: Option<u8> },
     /// A packet from the time server with this index.
     ServerTime { server: usize, packet: Vec<u8> },
     /// Peer `by` has recorded a different data directory id for this node, so this node has lost its earlier data.

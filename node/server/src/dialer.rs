@@ -21,9 +21,10 @@ use crate::window::FlowControlWindow;
 use bytes::{Bytes, BytesMut};
 use client::tls::Wire;
 use engine::ids::{GroupId, NodeId};
+use engine::state_machine::MachineName;
 use engine::storage::Identity;
 use engine::wire::access::{Denial, read_denial};
-use engine::wire::client::{Caller, DirectoryIds, Greeting, Hello, Refusal, Welcome};
+use engine::wire::client::{Caller, DirectoryIds, Greeting, Hello, MachineBuild, Refusal, Welcome};
 use engine::wire::peer::ACK_STILL_RECEIVING;
 use engine::wire::{self, TailCheck};
 use rand::rngs::Xoshiro256PlusPlus;
@@ -60,6 +61,7 @@ pub(crate) struct DialerContext {
     pub(crate) window: Option<Arc<dyn FlowControlPort>>,
     pub(crate) seed: u64,
     pub(crate) security: Option<Security>,
+    pub(crate) machine: MachineBuild,
 }
 
 impl DialerContext {
@@ -107,6 +109,8 @@ pub(crate) enum DialError {
         "its build speaks level {level}, and the cluster speaks level {agreed}; upgrade that node"
     )]
     TooOld { level: u16, agreed: u16 },
+    #[error("it replicates {theirs}, and this node {own}; start the same program on all members")]
+    OtherMachine { theirs: MachineName, own: MachineName },
 }
 
 impl From<std::io::Error> for DialError {
@@ -236,11 +240,11 @@ impl Dialer {
             let welcome = self.shake_hands(&mut stream).await?;
             Ok::<_, DialError>((stream, welcome, asked_at.elapsed()))
         });
-        let (stream, Welcome { protocol: level, view, .. }, round_trip) =
+        let (stream, (Welcome { protocol: level, view, .. }, machine_version), round_trip) =
             shaken.await.map_err(|_| HANDSHAKE_TIMEOUT_ERROR)??;
         // If the node is stopping, `serve` notices it.
         let node = self.callee.node;
-        let _ = self.shared.inbox.send(Inbound::Speaks { node, level }).await;
+        let _ = self.shared.inbox.send(Inbound::Speaks { node, level, machine_version }).await;
         // Report the round trip of the handshake, not of the TCP connect: a proxy accepts sooner than the node behind
         // it could.
         let _ = self.shared.inbox.send(Inbound::RoundTrip { node, round_trip }).await;
@@ -267,11 +271,14 @@ impl Dialer {
         Ok(security.connect(self.callee.node, stream).await?)
     }
 
-    async fn shake_hands(&self, stream: &mut Wire) -> Result<Welcome, DialError> {
-        let DialerContext { identity, claims, levels, .. } = &self.shared;
+    /// Returns the peer's welcome and the version of its state machine.
+    async fn shake_hands(&self, stream: &mut Wire) -> Result<(Welcome, Option<u8>), DialError> {
+        let DialerContext { identity, claims, levels, machine, .. } = &self.shared;
         let (cluster, to) = (identity.cluster, self.callee.node);
         let hello = Hello { protocol_max: levels.max, ..hello_for_peer(to, identity) };
-        match initiate_handshake(stream, &hello, claims.directory_ids_for(to)).await? {
+        let (greeting, tail) =
+            initiate_handshake(stream, &hello, claims.directory_ids_for(to)).await?;
+        match greeting {
             Greeting::Refused(refusal) => Err(DialError::Refused(refusal)),
             Greeting::Welcome(welcome) => {
                 let Welcome { cluster: theirs, node, protocol: level, .. } = welcome;
@@ -281,7 +288,12 @@ impl Dialer {
                 } else if level < agreed {
                     Err(DialError::TooOld { level, agreed })
                 } else {
-                    Ok(welcome)
+                    let theirs =
+                        MachineBuild::from_tail(level, &tail).map_err(ConnectionError::from)?;
+                    Ok((
+                        welcome,
+                        theirs.map(|theirs| version_if_same(machine, theirs)).transpose()?,
+                    ))
                 }
             }
         }
@@ -332,18 +344,26 @@ impl Dialer {
     }
 }
 
+/// The version of a peer's state machine, if it is this node's machine. Either build may be the one that names it.
+fn version_if_same(own: &MachineBuild, theirs: MachineBuild) -> Result<u8, DialError> {
+    if own.name.accepts(&theirs.name) || theirs.name.accepts(&own.name) {
+        return Ok(theirs.version);
+    }
+    Err(DialError::OtherMachine { theirs: theirs.name, own: own.name.clone() })
+}
+
 /// The first handshake message (hello) that the node of `identity` sends when it dials peer `to`.
 pub(crate) fn hello_for_peer(to: NodeId, identity: &Identity) -> Hello {
     let Identity { cluster, group, node: from, .. } = *identity;
     Hello::new(Caller::Peer { cluster, group, from, to, address: identity.address.clone() })
 }
 
-/// The caller's side of the handshake: sends the hello, and reads the greeting.
+/// The caller's side of the handshake: sends the hello, and reads the greeting and its tail.
 pub(crate) async fn initiate_handshake(
     stream: &mut Wire,
     hello: &Hello,
     acquaintance: Option<DirectoryIds>,
-) -> Result<Greeting, DialError> {
+) -> Result<(Greeting, Bytes), DialError> {
     let tail: Vec<Bytes> = acquaintance.iter().map(|said| wire::encode(said).into()).collect();
     let mut bytes = BytesMut::new();
     wire::write_frame(&mut bytes, hello, &tail, TailCheck::Frame);
@@ -351,10 +371,11 @@ pub(crate) async fn initiate_handshake(
     stream.flush().await?;
     let mut reader = FrameReader::new(stream);
     let frame = reader.first_frame(HANDSHAKE_BYTES_MAX).await?.ok_or(DialError::NoGreeting)?;
-    if let Some(denial) = read_denial(&frame) {
+    let greeting = wire::decode("a greeting", &frame.head).map_err(ConnectionError::from)?;
+    if let (Greeting::Refused(_), Some(denial)) = (&greeting, read_denial(&frame)) {
         return Err(DialError::Denied(denial));
     }
-    Ok(wire::decode("a greeting", &frame.head).map_err(ConnectionError::from)?)
+    Ok((greeting, frame.tail))
 }
 
 /// How long to wait before the next attempt: doubling, jittered so that members which start together

@@ -25,6 +25,7 @@ mod time;
 
 use crate::clients::{Clients, PendingClient, greet};
 use crate::clock::SystemClock;
+use crate::compat::other_machine_error;
 use crate::config::NodeConfig;
 use crate::connection::{AdmittedCaller, ConnectionId, DecodedFrame, Inbound};
 use crate::descriptors::{self, ConnectionLimits};
@@ -161,6 +162,8 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     served: MachineWithService<S>,
     options: RunOptions,
 ) -> Result<(), NodeError> {
+    let machine = S::machine_build();
+    ports.claims.check_machine(&machine.name).map_err(other_machine_error)?;
     let listener = listener::bind(&config.listen).await?;
     let ConnectionLimits { clients, handshakes } =
         descriptors::connection_limits(config.client_connections_max);
@@ -174,7 +177,8 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let clock = Clock::new(ports.clock, options.clock_error);
     let (identity, window, seed) = (config.identity.clone(), ports.window, ports.seed);
     let security = options.security;
-    let dialling = DialerContext { identity, claims, levels, inbox, window, seed, security };
+    let dialling =
+        DialerContext { identity, claims, levels, inbox, window, seed, security, machine };
     let (disk, settings) = (ports.disk, config.clone());
     let open = move |cancellation: &Cancellation| {
         Driver::open(&settings, clock, disk, cancellation, done, dialling, served)
@@ -306,6 +310,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             elapsed,
             RecoveryProgress::log_progress,
         )?;
+        dialling.claims.record_machine(&dialling.machine.name);
         replica.remember_vouched(dialling.claims.saved_log_positions());
         replica.note_level(config.identity.node, dialling.levels.max);
         replica.note_steady(now, clock.steady_now());
@@ -565,8 +570,14 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             }
             Inbound::PeerClosed { from } => self.replica.note_disconnected(self.now, from),
             Inbound::Disowned { by } => self.disowned_by = Some(by),
-            Inbound::Speaks { node, level } => self.replica.note_level(node, level),
+            Inbound::Speaks { node, level, machine_version } => {
+                self.replica.note_level(node, level);
+                self.replica.note_machine_version(node, machine_version);
+            }
             Inbound::Dialled { dialer, to, reached } => {
+                if reached.is_none() {
+                    self.replica.note_machine_version(to, None);
+                }
                 self.peers.on_dialled(self.now.monotonic, dialer, to, reached);
                 self.view_check_at = self.now.monotonic;
             }
@@ -585,7 +596,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 self.on_client_identity(newcomer, claimed);
             }
             AdmittedCaller::Peer { from, address, protocol } => {
-                greet(&outbound, &Greeting::Welcome(self.welcome_message(protocol)));
+                let tail = self.dialling.machine.to_tail(protocol);
+                greet(&outbound, &Greeting::Welcome(self.welcome_message(protocol)), tail);
                 self.peers.on_peer_connected(self.now.monotonic, from, address);
                 self.replica.note_level(from, protocol);
             }

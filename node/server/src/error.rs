@@ -8,8 +8,8 @@ use std::io;
 /// Why [`run`](crate::run) ended without a shutdown signal.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The data directory cannot be used.
-    #[error("cannot open the data directory: {0}")]
+    /// The data directory cannot be used, or belongs to another state machine.
+    #[error("{}", crate::compat::open_error_text(.0))]
     Open(#[from] OpenError),
     /// The listening address is already in use.
     #[error(

@@ -23,9 +23,11 @@ use crate::security::{PresentedIdentity, PresentedTlsIdentity};
 use crate::window::FlowControlWindow;
 use bytes::{BufMut, BytesMut};
 use client::tls::{ProgressReportingStream, Wire};
+use engine::agreement::LEVEL_MACHINE_VERSIONS;
 use engine::ids::NodeId;
 use engine::limits::bounds::network as bounds;
 use engine::record::ChecksumSeed;
+use engine::state_machine::MachineName;
 use engine::storage::Identity;
 use engine::time::Micros;
 use engine::wire::access::{Credentials, Denial, write_denial};
@@ -188,8 +190,10 @@ impl Shared {
             Ok(claimed) => claimed,
             Err(denial) => return self.deny(&mut writer, address, &denial).await,
         };
-        let DialerContext { identity, claims, levels, .. } = &self.node;
-        let (protocol, admission) = match admit(identity, claims, levels, &hello, acquaintance) {
+        let DialerContext { identity, claims, levels, machine, .. } = &self.node;
+        let admitted = check_client_reads_names(&machine.name, &hello)
+            .and_then(|()| admit(identity, claims, levels, &hello, acquaintance));
+        let (protocol, admission) = match admitted {
             Ok(admitted) => admitted,
             Err(refusal) => {
                 self.warn(format_args!("refused the connection from {address}: {refusal}"));
@@ -418,6 +422,18 @@ async fn read_hello(stream: &mut Wire) -> Result<Option<DecodedHello>, Connectio
     }
     let read = reader.into_unread_bytes();
     Ok(Some(DecodedHello { hello, acquaintance, credentials, read }))
+}
+
+/// Keeps older clients away from a named state machine: they cannot tell that it is not theirs.
+fn check_client_reads_names(machine: &MachineName, hello: &Hello) -> Result<(), Refusal> {
+    match (machine, &hello.caller) {
+        (MachineName::Named(_), Caller::Client { .. })
+            if hello.protocol_max < LEVEL_MACHINE_VERSIONS =>
+        {
+            Err(Refusal::Protocol { min: LEVEL_MACHINE_VERSIONS, max: wire::PROTOCOL_MAX })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Validates a hello. Returns the protocol version and the kind of the caller, or a refusal. Membership is not checked:

@@ -293,7 +293,7 @@ async fn dial_founder(
         initiate_handshake(&mut stream, &hello_for_peer(to, &identity), Some(said)).await
     };
     let greeting = match timeout(HANDSHAKE_TIMEOUT, greeted).await {
-        Ok(Ok(greeting)) => greeting,
+        Ok(Ok((greeting, _))) => greeting,
         Ok(Err(DialError::Denied(denial))) => return HandshakeOutcome::Nothing(denial.to_string()),
         Ok(Err(error)) => return HandshakeOutcome::Nothing(error.to_string()),
         Err(_) => {

@@ -14,7 +14,7 @@ use engine::replica::{Effect, Input, Replica};
 use engine::state_machine::StateMachine;
 use engine::time::Now;
 use engine::wire;
-use engine::wire::client::ClusterView;
+use engine::wire::client::{ClusterView, MachineBuild};
 use std::marker::PhantomData;
 
 /// The reply type of a service's state machine.
@@ -30,6 +30,9 @@ pub(crate) struct MachineWithService<S: Service> {
 pub(crate) trait Service: Send + 'static {
     /// The replicated state machine.
     type Machine: StateMachine<Reply: Send> + Send + 'static;
+
+    /// The name and version of the state machine.
+    fn machine_build() -> MachineBuild;
 
     /// Encodes a response into a connection's send buffer.
     fn write_response(out: &mut BytesMut, request: u64, response: Response<ReplyOf<Self>>);
@@ -78,6 +81,10 @@ pub(crate) struct QueueService(pub(crate) Option<Box<dyn Observer>>);
 
 impl Service for QueueService {
     type Machine = Queues;
+
+    fn machine_build() -> MachineBuild {
+        MachineBuild::QUEUES
+    }
 
     fn write_response(out: &mut BytesMut, request: u64, response: Response<Reply>) {
         wire::client::write_response(out, request, response);
@@ -162,6 +169,10 @@ impl<M> MachineService<M> {
 
 impl<M: StateMachine<Reply: Send> + Send + 'static> Service for MachineService<M> {
     type Machine = M;
+
+    fn machine_build() -> MachineBuild {
+        MachineBuild::of::<M>()
+    }
 
     fn write_response(out: &mut BytesMut, request: u64, response: Response<M::Reply>) {
         wire::machine::write_response::<M>(out, request, response);

@@ -122,6 +122,12 @@ async fn request_join(
     nodes: &[String],
 ) -> Result<Identity, Failure> {
     let (client, address) = (connect(data, nodes).await?, &request.address);
+    if let Some(machine) = client.custom_machine() {
+        return Err(format!(
+            "this cluster replicates {machine}, not queues; join it with that machine's program"
+        )
+        .into());
+    }
     let cluster = client.nodes().cluster.expect("a connected client knows its cluster");
     tracing::info!("asking cluster {cluster} for a place at {address}");
     let identity = loop {

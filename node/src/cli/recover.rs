@@ -12,6 +12,7 @@ use crate::security::Secret;
 use engine::backup::State;
 use engine::ids::{ClusterId, LogIndex};
 use engine::storage::{Findings, Identity, Rescue};
+use server::claims::{custom_machine_of, set_machine};
 use server::program::program;
 use server::shell::quoted;
 use std::fs;
@@ -158,6 +159,10 @@ impl Recover {
         let data = self.data.display();
         // A secured cluster stays secured, and existing credentials files stay valid.
         let mut target = data::create(&self.data, Secret::of(&self.from)?.as_ref())?;
+        let machine = custom_machine_of(&self.from, &rescue.findings().identity);
+        if let Some(machine) = &machine {
+            set_machine(&self.data, &identity, machine)?;
+        }
         let last = rescue.findings().last.index;
         let bar = indicatif::ProgressBar::new(last.0);
         rescue.copy(target.recovery(), &identity, |index| bar.set_position(index.0)).map_err(
@@ -168,6 +173,12 @@ impl Recover {
         bar.finish_and_clear();
         say!("{BOLD_STYLE}cluster {}{BOLD_STYLE:#}", identity.cluster);
         say!("Copied all entries up to {last} to {data}, for node {node} at {address}.\n");
+        if let Some(machine) = machine {
+            say!(
+                "Never start a node of the old cluster again. Start the program of {machine} on {data}, and let others join."
+            );
+            return Ok(ExitCode::SUCCESS);
+        }
         say!(
             "Never start a node of the old cluster again. Start this one:\n\n  \
              {program} start --data {data}\n\n\

@@ -16,6 +16,7 @@ use crate::settings::{
     TimeSettings,
 };
 use crate::{NodeConfig, Observer, Ports};
+use engine::state_machine::MachineName;
 use engine::storage::Identity;
 use gateway::Lifecycle;
 use server::program::program;
@@ -317,6 +318,7 @@ impl ValidatedSettings {
     ) -> Result<ExitCode, Failure> {
         identity.check_founders()?;
         let mut claims = DirectoryIdRegistry::open(&self.data, &identity)?;
+        claims.check_machine(&MachineName::Queues)?;
         let MemberAddresses { own, others } = std::mem::take(&mut self.places);
         let identity = claims.locate(identity, own, others)?;
         let security = self.load_security(&identity)?;

@@ -20,6 +20,7 @@ use crate::streams::Stream;
 use crate::trace::Role;
 use bytes::Bytes;
 use engine::access::{AccessChange, Denied, Who};
+use engine::agreement::LEVEL_MAX;
 use engine::api::{Ask, AskError, Request, Response, Token};
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId, Term, UserId};
@@ -272,6 +273,13 @@ impl<S: StateMachine> Node<S> {
         match Replica::open(config, machine, self.clock.now(now_us), &mut self.drive.disk) {
             Ok(mut replica) => {
                 replica.note_level(self.id, scenario.level(self.id, self.life));
+                if S::VERSION > 1 {
+                    // A machine with versions needs the newest level, and runs in one build on all nodes.
+                    for node in (1..=scenario.machines()).map(NodeId) {
+                        replica.note_level(node, LEVEL_MAX);
+                        replica.note_machine_version(node, Some(S::VERSION));
+                    }
+                }
                 replica.set_adaptive_timeout(scenario.has_adaptive_timeout());
                 self.role = (RoleName::Follower, replica.raft().term());
                 let membership = Arc::new(replica.raft().membership().clone());

@@ -2,15 +2,20 @@
 
 use super::block_on;
 use super::time::time_server;
-use crate::support::{connect_to, free_addresses, options_with_test_timeout, until};
+use crate::support::{
+    Cluster, assert_contains, connect_to, free_addresses, options_with_test_timeout, posthaste,
+    run, stderr_of_failure, stdout_of_success, until,
+};
 use bytes::Bytes;
 use client::{Client, MachineClient, MachineError, MemberRole, Options};
 use engine::ids::{LogIndex, NodeId, Position};
 use engine::state_machine::{BodyRef, CommandContext, RestoreError, StateMachine, read_value};
 use engine::wire;
 use node::{DataDirectory, RunOptions, SetupError};
-use std::path::Path;
-use tokio::task::{JoinHandle, yield_now};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use tokio::task::{JoinHandle, spawn_blocking, yield_now};
 
 #[path = "../../../examples/map_service.rs"]
 #[allow(dead_code, reason = "its `main` is for people")]
@@ -164,6 +169,90 @@ async fn a_node_that_joins_gets_the_state_and_votes() {
     until("the members know the time from their servers", knows).await;
     assert_eq!(client.transfer(Some(node)).await.unwrap(), node);
     assert_eq!(machine.command(b"after").await.unwrap().reply.0, 2);
+}
+
+/// The files of a directory, with their bytes.
+fn files_of(data: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path());
+    paths
+        .filter(|path| !path.ends_with("lock"))
+        .map(|path| (path.clone(), fs::read(path).unwrap()))
+        .collect()
+}
+
+#[tokio::test]
+async fn the_programs_of_the_queues_are_refused_by_another_machine_and_change_nothing() {
+    let (home, addresses) = (tempfile::tempdir().unwrap(), free_addresses(2));
+    let node = start(init(home.path(), NodeId(1), &addresses[..1]));
+    let mut machine = connect(&addresses[..1]).await;
+    machine.command(b"one").await.unwrap();
+    let path = |name: &str| home.path().join(name).display().to_string();
+    let (nodes, other, data, rescued) =
+        (addresses[0].clone(), addresses[1].clone(), path("1"), path("rescued"));
+    let joined = path("joined");
+    let is_refused =
+        |output| assert_contains(&stderr_of_failure(1, &output), "a custom state machine");
+    let commands = spawn_blocking(move || {
+        for command in [
+            &["send", "orders", "boots"][..],
+            &["receive", "orders"],
+            &["list"],
+            &["queue", "show", "orders"],
+        ] {
+            is_refused(posthaste(&[&["--nodes", &nodes], command].concat()));
+        }
+        is_refused(run(&[
+            "join",
+            "--data",
+            &joined,
+            "--address",
+            &other,
+            "--cluster-address",
+            &nodes,
+        ]));
+    });
+    commands.await.unwrap();
+    assert_eq!(machine.query(b"").await.unwrap().reply.0, 1);
+    let client = connect_to(&addresses[..1], None).await;
+    assert_eq!(client.nodes().nodes.len(), 1);
+
+    node.abort();
+    node.await.unwrap_err();
+    until("the directory is free", async || DataDirectory::open(Path::new(&data)).is_ok()).await;
+    let before = files_of(Path::new(&data));
+    is_refused(run(&["start", "--data", &data]));
+    assert!(files_of(Path::new(&data)) == before);
+
+    let cluster = client.nodes().cluster.unwrap().to_string();
+    let recover = [
+        "recover-from-lost-quorum",
+        "--from",
+        &data,
+        "--data",
+        &rescued,
+        "--confirm-cluster",
+        &cluster,
+    ];
+    assert_contains(
+        &stdout_of_success(&run(&recover)),
+        "Start the program of a custom state machine",
+    );
+    is_refused(run(&["start", "--data", &rescued]));
+}
+
+#[tokio::test]
+async fn another_machine_is_refused_by_the_nodes_and_directories_of_the_queues() {
+    let (mut cluster, client) = Cluster::with_client(1, &[]).await;
+    let error = MachineClient::<Echo>::connect(&cluster.addresses, options_with_test_timeout())
+        .await
+        .unwrap_err();
+    assert_contains(&error.denied().unwrap(), "replicates Posthaste's queues");
+    assert_eq!(client.custom_machine(), None);
+    cluster.kill_all();
+    let directory = DataDirectory::open(Path::new(&cluster.data(NodeId(1)))).unwrap();
+    let (config, ports) = directory.into_ports(Box::pin(async {})).unwrap();
+    let error = node::run_machine(config, ports, Echo::default()).await.unwrap_err();
+    assert_contains(&error.to_string(), "belongs to Posthaste's queues");
 }
 
 #[tokio::test]

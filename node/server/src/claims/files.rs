@@ -30,6 +30,12 @@
 //!  +--------+-----+---+---------------------+
 //!  |checksum|"PHA"|ver| bincode of `String` |
 //!  +--------+-----+---+---------------------+
+//!
+//!  machine: the state machine that the log belongs to
+//!  0        8     11  12
+//!  +--------+-----+---+--------------------------+
+//!  |checksum|"PHM"|ver| bincode of `MachineName` |
+//!  +--------+-----+---+--------------------------+
 //! ```
 //!
 //! The checksum is seeded with cluster, node and group, like that of a flush. A joining node has no number yet; until
@@ -38,6 +44,7 @@
 use engine::agreement::ReplicatedSettings;
 use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::raft::{Claim, LogPosition};
+use engine::state_machine::MachineName;
 use engine::storage::Identity;
 use engine::storage::format::Owner;
 use engine::wire::{decode, encode};
@@ -81,6 +88,12 @@ pub(super) const ADDRESS_FILE: MetadataFile = MetadataFile {
     name: "address",
     magic: *b"PHA",
     remedy: "the node says that it is where it was made, until it is started with --address HOST:PORT",
+};
+/// The file that names the state machine.
+pub(super) const MACHINE: MetadataFile = MetadataFile {
+    name: "machine",
+    magic: *b"PHM",
+    remedy: "the next program that opens the directory names its own state machine",
 };
 /// The format version of all the metadata files.
 pub(super) const VERSION: u8 = 1;
@@ -149,7 +162,7 @@ impl NodeDirectory {
         Self { data: data.to_owned(), owner }
     }
 
-    fn path_of(&self, kind: MetadataFile) -> String {
+    pub(super) fn path_of(&self, kind: MetadataFile) -> String {
         self.data.join(kind.name).display().to_string()
     }
 
@@ -241,6 +254,17 @@ impl NodeDirectory {
         let Some(content) = self.read(SETTINGS)? else { return Ok(None) };
         let settings = decode("settings", &content);
         settings.map(Some).map_err(|error| self.damaged_file_error(SETTINGS, error.to_string()))
+    }
+
+    pub(super) fn read_machine(&self) -> Result<Option<MachineName>, ClaimError> {
+        let Some(content) = self.read(MACHINE)? else { return Ok(None) };
+        let machine = decode("a state machine's name", &content);
+        machine.map(Some).map_err(|error| self.damaged_file_error(MACHINE, error.to_string()))
+    }
+
+    pub(super) fn write_machine(&self, machine: &MachineName) -> Result<(), ClaimError> {
+        let written = self.write(MACHINE, &encode(machine));
+        written.map_err(|error| ClaimError::Io { file: self.path_of(MACHINE), error })
     }
 
     pub(super) fn read_address(&self) -> Result<Option<String>, ClaimError> {

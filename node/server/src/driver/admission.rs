@@ -73,7 +73,13 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     fn admit_client(&mut self, newcomer: PendingClient, standing: ClientIdentity) {
         let welcome = self.welcome_message(newcomer.protocol);
         let connection = newcomer.connection;
-        self.clients.on_opened(self.now.monotonic, newcomer, standing, welcome);
+        self.clients.on_opened(
+            self.now.monotonic,
+            newcomer,
+            standing,
+            welcome,
+            &self.dialling.machine,
+        );
         self.audit_login(connection);
     }
 

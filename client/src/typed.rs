@@ -1,0 +1,46 @@
+//! Pipelined calls to a typed state machine, for the crate `embed`, which encodes and decodes them.
+//!
+//! Such a machine takes an empty command as a no-op, replies to that with a length of 0, and refers to no bodies. So
+//! the background task can serve it as it serves the queues.
+
+use crate::api::Client;
+use crate::error::{CallError, Unknown, client_closed_error};
+use crate::freshness::ReadFrom;
+use crate::handover::{IdempotentRequest, Payload, ReplySize, ReplyWithBodies};
+use bytes::Bytes;
+use engine::state_machine::StateMachine;
+use engine::wire::machine::read_reply;
+
+impl Client {
+    /// Applies a command at most once. The reply may also be the machine's refusal.
+    #[doc(hidden)]
+    pub async fn typed_command<M: StateMachine>(
+        &self,
+        command: Bytes,
+    ) -> Result<M::Reply, CallError> {
+        let bytes = command.len();
+        let answer = self.hand_over(Payload::Encoded(command), bytes, ReplySize::Items(1)).await?;
+        decode::<M>(answer.await.map_err(client_closed_error)??)
+    }
+
+    /// Runs a query on a node that `from` selects.
+    #[doc(hidden)]
+    pub async fn typed_query<M: StateMachine>(
+        &self,
+        query: Bytes,
+        from: ReadFrom,
+    ) -> Result<M::Reply, CallError> {
+        let read = self.send_sessionless_request(|caller| IdempotentRequest::Query {
+            query,
+            from,
+            caller,
+        });
+        decode::<M>(read.await?.value)
+    }
+}
+
+fn decode<M: StateMachine>((placeholder, tail): ReplyWithBodies) -> Result<M::Reply, CallError> {
+    let (reply, _) = read_reply::<M>(&placeholder, &mut tail.into_iter())
+        .map_err(|error| Unknown::Reply { reason: error.to_string() })?;
+    Ok(reply)
+}
