@@ -45,6 +45,6 @@ pub mod work;
 
 /// Compiles the code examples in the embedding guide as doctests.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/guide/embedding.md")]
+#[doc = include_str!("../../docs/guide/state-machine.md")]
 #[doc(test(attr(allow(dead_code))))]
 struct EmbeddingGuideDoctests;

@@ -9,8 +9,16 @@ use std::path::Path;
 /// For each module, such as `raft::log`, the modules that it imports. The crate's root is the empty string.
 type Graph = BTreeMap<String, BTreeSet<String>>;
 
-const CRATES: [&str; 7] =
-    ["engine", "client", "node", "node/server", "node/gateway", "node/posthaste", "sim"];
+const CRATES: [&str; 8] = [
+    "engine",
+    "client",
+    "node",
+    "node/server",
+    "node/gateway",
+    "node/embed",
+    "node/posthaste",
+    "sim",
+];
 
 fn join(module: &str, name: &str) -> String {
     format!("{module}::{name}").trim_matches(':').to_owned()

@@ -16,10 +16,12 @@
 //!
 //! The package also has the programs: `posthaste`, the command line, whose code is beside this file in `cli`, and
 //! `posthasted`, the server, whose code is in the crate `node`. Without its default features only
-//! the library is built.
+//! the library is built. The feature `machine` adds the module `machine`, which replicates a state machine of your own.
 #![warn(unnameable_types)]
 
 pub use client::*;
+#[cfg(feature = "machine")]
+pub use embed as machine;
 
 /// Compiles the examples of the page on the Rust client as doctests.
 #[cfg(doctest)]

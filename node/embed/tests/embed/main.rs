@@ -1,0 +1,46 @@
+//! Typed machines: alone, on the simulator, and on real nodes.
+#![allow(clippy::unwrap_used, reason = "a test may fail")]
+
+#[cfg(not(feature = "sim"))]
+mod nodes;
+mod simulated;
+mod values;
+
+use embed::{CommandContext, Machine};
+use engine::access::User;
+use serde::{Deserialize, Serialize};
+
+/// A sum, as build `V` has it. Version 2 adds `Double`.
+#[derive(Default, Debug, Serialize, Deserialize)]
+struct Sum<const V: u8>(u64);
+
+#[derive(Serialize, Deserialize)]
+enum Change {
+    Add(u64),
+    Double,
+}
+
+impl<const V: u8> Machine for Sum<V> {
+    const NAME: &str = "sum";
+    const VERSION: u8 = V;
+    type Command = Change;
+    type Query = ();
+    type Reply = u64;
+
+    fn apply(&mut self, _: CommandContext, change: Change) -> u64 {
+        self.0 = self.0.wrapping_add(if let Change::Add(more) = change { more } else { self.0 });
+        self.0
+    }
+
+    fn query(&self, (): ()) -> u64 {
+        self.0
+    }
+
+    fn version_of(change: &Change) -> u8 {
+        if matches!(change, Change::Double) { 2 } else { 1 }
+    }
+
+    fn permits(_: &User, change: &Change) -> bool {
+        matches!(change, Change::Add(1))
+    }
+}
