@@ -1,15 +1,14 @@
 //! Makes this crate's log targets begin with `node` instead of `server`, as log filters and collectors expect, and fits
 //! newer errors into [`NodeError`](crate::NodeError), which released programs match on.
 
-use crate::claims::OtherMachine;
 use engine::replica::OpenError;
 use engine::storage::StorageError;
 use engine::storage::disk::DiskError;
 
-/// The `operation` of a disk error that stands for an [`OtherMachine`].
+/// The `operation` of a disk error that stands for a directory of another state machine.
 const CHECK_MACHINE: &str = "checking the name";
 
-pub(crate) fn other_machine_error(error: OtherMachine) -> OpenError {
+pub(crate) fn other_machine_error(error: impl std::error::Error) -> OpenError {
     let (file, reason) = ("the state machine".to_owned(), error.to_string());
     let error =
         DiskError { operation: CHECK_MACHINE, file, reason, is_full: false, is_medium: false };
