@@ -200,8 +200,9 @@ fn many_sessions_scenario(recorder: &mut Recorder, count: u64) {
             session.clone().request(&receive(10, ReceiveMode::Take))
         }));
     }
-    rig.begin_phase("sessions: snapshots, expiry".into());
+    rig.begin_phase("sessions: snapshots".into());
     rig.take_snapshots();
+    rig.begin_phase("sessions: expiry".into());
     rig.cluster.advance(Micros::from_millis(HOUR_MILLIS));
     rig.ask([Session::open_request()]);
     assert_eq!(rig.replica().status().sessions, 1);
