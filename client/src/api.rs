@@ -243,7 +243,7 @@ impl Client {
             return watches.await_answer(asked).await;
         }
         let queue = queue.to_owned();
-        let query = Query::Available { queue: queue.clone() };
+        let query = Query::Available { queue: queue.clone() }.encode().into();
         let timeout = until.saturating_duration_since(now) + self.timeout;
         let (caller, answer) = WaitingCaller::new(timeout, self.withdrawal.clone());
         send_to_driver(

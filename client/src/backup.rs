@@ -8,9 +8,10 @@ use crate::api::Client;
 use crate::error::CallError;
 use crate::freshness::ReadFrom;
 use crate::handover::IdempotentRequest;
+use crate::operate::OperateError;
 use bytes::Bytes;
 use engine::api::{BackupAnswer, BackupRequest};
-use engine::backup::{Encoder, Header, StateReader};
+use engine::backup::{CustomMachine, Encoder, Header, StateReader};
 use engine::ids::{GroupId, LogIndex, NodeId};
 use engine::limits;
 use engine::queue::Query;
@@ -20,6 +21,7 @@ use engine::time::Micros;
 use std::io;
 use std::time::Duration;
 use tokio::time::Instant;
+use xxhash_rust::xxh3::Xxh3;
 
 /// Pause before a member is asked again whether its snapshot is ready.
 const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -147,9 +149,26 @@ impl BackupDownload<'_> {
         let (group, meta) = self.begin(wanted, tell).await?;
         let cluster = self.client.nodes().cluster.unwrap_or_default();
         let header = Header { cluster, group, node: self.node, meta };
-        let (mut encoder, bytes) = Encoder::new(&header);
+        let machine = self.custom_machine().await?;
+        let (mut encoder, bytes) = Encoder::for_machine(&header, machine.as_ref());
         write(&bytes)?;
-        let state = self.download_snapshot(&header.meta, &mut encoder, write, tell).await?;
+        if machine.is_some() {
+            let mut checksum = Xxh3::new();
+            self.download_snapshot(&header.meta, &mut encoder, write, tell, |it| {
+                checksum.update(it)
+            })
+            .await?;
+            if checksum.digest() != header.meta.checksum {
+                return Err(
+                    self.invalid_response("a state that does not have its checksum".to_owned())
+                );
+            }
+            write(&encoder.finish())?;
+            return Ok(header);
+        }
+        let mut state = StateReader::new(&header.meta);
+        self.download_snapshot(&header.meta, &mut encoder, write, tell, |it| state.push(it))
+            .await?;
         let state = state.finish().map_err(|error| self.invalid_response(error.to_string()))?;
         let live = state.live_entries();
         // Free the snapshot's memory early: downloading the log records, which may take long, needs only the list of
@@ -158,6 +177,15 @@ impl BackupDownload<'_> {
         self.download_log_records(header.record_seed(), &live, &mut encoder, write, tell).await?;
         write(&encoder.finish())?;
         Ok(header)
+    }
+
+    async fn custom_machine(&self) -> Result<Option<CustomMachine>, BackupError> {
+        let Some(name) = self.client.custom_machine() else { return Ok(None) };
+        match self.client.security(self.node).await {
+            Ok(status) => Ok(Some(CustomMachine::new(name.clone(), status.fingerprint.is_some()))),
+            Err(OperateError::Call(error)) => Err(error.into()),
+            Err(error) => Err(self.invalid_response(error.to_string())),
+        }
     }
 
     async fn begin(
@@ -200,8 +228,9 @@ impl BackupDownload<'_> {
         encoder: &mut Encoder,
         write: &mut impl FnMut(&[u8]) -> io::Result<()>,
         tell: &mut impl FnMut(BackupProgress),
-    ) -> Result<StateReader, BackupError> {
-        let (mut state, backup, mut offset) = (StateReader::new(meta), self.backup, 0);
+        mut verify: impl FnMut(&[u8]),
+    ) -> Result<(), BackupError> {
+        let (backup, mut offset) = (self.backup, 0);
         while offset < meta.bytes {
             tell(BackupProgress::State(offset, meta.bytes));
             let len = u32::try_from(limits::SNAPSHOT_CHUNK_BYTES_MAX).expect("1 MiB fits a u32");
@@ -214,10 +243,10 @@ impl BackupDownload<'_> {
             }
             write(&encoder.state(piece))?;
             write(piece)?;
-            state.push(piece);
+            verify(piece);
             offset += piece.len() as u64;
         }
-        Ok(state)
+        Ok(())
     }
 
     async fn download_log_records(

@@ -8,7 +8,7 @@ use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
 use engine::api::{AskError, BackupAnswer, BackupRequest};
 use engine::ids::NodeId;
-use engine::queue::{Command, Message, Operation, Query, Reply};
+use engine::queue::{Command, Message, Operation, Reply};
 use engine::raft::ChangeRequest;
 use engine::time::Micros;
 use engine::wire::client::NodeStatus;
@@ -124,7 +124,7 @@ pub(crate) enum IdempotentRequest {
     /// A read-only query, answered by a node that `from` selects.
     Query { query: Bytes, from: ReadFrom, caller: WaitingCaller<Read<ReplyWithBodies>> },
     /// A long poll, answered by the leader: true once a message is available, false at `until`.
-    Watch { query: Query, until: Instant, caller: WaitingCaller<bool> },
+    Watch { query: Bytes, until: Instant, caller: WaitingCaller<bool> },
     /// A status request, answered from local state by `node`, or by the leader if `None`.
     Status { node: Option<NodeId>, caller: WaitingCaller<NodeStatus> },
     /// One request of a backup download, answered by `node`.

@@ -9,6 +9,7 @@ use crate::members::Changed;
 use crate::message::Delivery;
 use engine::agreement::{AgreementStatus, SettingsChange};
 use engine::api::{Ask, AskError};
+use engine::divergence::StateChecks;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, NodeId};
 use engine::queue::Receipt;
@@ -161,6 +162,17 @@ impl Client {
     pub async fn timeout_status(&self, node: NodeId) -> Result<TimeoutStatus, OperateError> {
         match self.admin_query(AdminRequest::Timeout, Some(node)).await? {
             AdminResponse::Timeout(status) => Ok(status),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    /// What a node knows from comparing its state with the other members'. Needs the right to observe.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Also, the node's release may be too old.
+    pub async fn state_checks(&self, node: NodeId) -> Result<StateChecks, OperateError> {
+        match self.admin_query(AdminRequest::StateChecks, Some(node)).await? {
+            AdminResponse::StateChecks(checks) => Ok(checks),
             other => Err(OperateError::unexpected(&other)),
         }
     }

@@ -10,6 +10,8 @@ use crate::handover::{IdempotentRequest, Payload, ReplySize, ReplyWithBodies};
 use bytes::Bytes;
 use engine::state_machine::StateMachine;
 use engine::wire::machine::read_reply;
+use std::time::Duration;
+use tokio::time::Instant;
 
 impl Client {
     /// Applies a command at most once. The reply may also be the machine's refusal.
@@ -36,6 +38,15 @@ impl Client {
             caller,
         });
         decode::<M>(read.await?.value)
+    }
+
+    /// Waits until the leader's machine finds a watch ready, or for `wait`. Returns whether it was ready.
+    #[doc(hidden)]
+    pub async fn typed_watch(&self, query: Bytes, wait: Duration) -> Result<bool, CallError> {
+        let (until, patient) = (Instant::now() + wait, self.with_timeout(self.timeout() + wait));
+        patient
+            .send_sessionless_request(|caller| IdempotentRequest::Watch { query, until, caller })
+            .await
     }
 }
 

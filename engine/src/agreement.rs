@@ -15,7 +15,7 @@
 //! | 5 | the state records from which entry senders are verified |
 //! | 6 | a queue keeps its reorder buffer after it has returned to log order |
 //! | 7 | operations on queues: delays, groups, keys, late settlement, settings, deletion, redrive |
-//! | 8 | calls that are safe to repeat or to arrive late; returned deliveries; the sources of dead letters; watches can be taken back; a bound on the state, shares, and transient ids; holds after a leap of time; page checksums in long records; the name and version of a custom state machine |
+//! | 8 | calls that are safe to repeat or to arrive late; returned deliveries; the sources of dead letters; watches can be taken back; a bound on the state, shares, and transient ids; holds after a leap of time; page checksums in long records; the name and version of a custom state machine; members compare their states |
 //!
 //! Owns the values. Next: `crate::engine::agreement` for when the level is raised, `wire::operator` for the related
 //! requests.
@@ -73,6 +73,8 @@ pub const LEVEL_TIMELINE: u16 = 8;
 pub const LEVEL_PAGE_CHECKSUMS: u16 = 8;
 /// The first cluster level with the name and version of a custom state machine.
 pub const LEVEL_MACHINE_VERSIONS: u16 = 8;
+/// The first cluster level at which members compare their states; see [`divergence`](crate::divergence).
+pub const LEVEL_STATE_CHECKS: u16 = 8;
 
 /// Settings that affect the behaviour of the replicated state machine, and so must be equal on every member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]

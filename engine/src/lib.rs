@@ -18,6 +18,7 @@ pub mod block;
 pub mod bound;
 mod checksum;
 mod damage;
+pub mod divergence;
 mod encoding;
 pub mod engine;
 mod file_name;

@@ -18,6 +18,7 @@
 mod reads;
 mod snapshots;
 mod space;
+mod state_checks;
 
 use crate::access::{Access, Denied, User, VerifiedSenders, Who};
 use crate::agreement::{Agreement, AgreementStatus};
@@ -139,18 +140,18 @@ const SCRUB_START_DELAY: Micros = Micros::from_millis(10);
 ///
 /// 1. **Opening**, once: [`open`](Self::open) or [`open_telling`](Self::open_telling); then, before the first step,
 ///    [`remember_vouched`](Self::remember_vouched), [`set_time_servers`](Self::set_time_servers),
-///    [`set_adaptive_timeout`](Self::set_adaptive_timeout).
+///    [`set_adaptive_timeout`](Self::set_adaptive_timeout), [`enable_state_checks`](Self::enable_state_checks).
 /// 2. **Inputs**, any number in a turn: [`step`](Self::step), and for what [`Input`] has no variant for,
 ///    [`request_of`](Self::request_of), [`ask`](Self::ask), [`on_time_message`](Self::on_time_message),
-///    [`on_time_server`](Self::on_time_server).
+///    [`on_time_server`](Self::on_time_server), [`on_state_digest`](Self::on_state_digest).
 /// 3. **What the driver knows**: [`note_steady`](Self::note_steady) at the start of a turn,
 ///    [`note_level`](Self::note_level) at the start and on every connection, [`note_places`](Self::note_places) while
 ///    addresses differ, [`note_disconnected`](Self::note_disconnected) when a connection ends,
 ///    [`note_round_trip`](Self::note_round_trip) when one is made,
 ///    [`note_machine_version`](Self::note_machine_version) at both,
 ///    [`note_long_message_progress`](Self::note_long_message_progress) while a long message is on its way.
-/// 4. **Ending a turn**: `step` with [`Input::Turn`], then [`take_time_effects`](Self::take_time_effects) and
-///    [`next_deadline`](Self::next_deadline).
+/// 4. **Ending a turn**: `step` with [`Input::Turn`], then [`take_time_effects`](Self::take_time_effects),
+///    [`take_state_digest`](Self::take_state_digest) and [`next_deadline`](Self::next_deadline).
 /// 5. **Looking**, at any time and without effect: all methods that take `&self`, such as [`status`](Self::status),
 ///    [`machine`](Self::machine), [`agreement_status`](Self::agreement_status), [`access`](Self::access),
 ///    [`time_status`](Self::time_status), [`wear`](Self::wear), [`failure`](Self::failure).
@@ -218,7 +219,9 @@ impl<S: StateMachine> Replica<S> {
         let seal_at = (!store.is_sealed()).then(|| now.monotonic + IDLE_SEAL_DELAY);
         let mut engine = Engine::new_without_snapshot(config, machine, &recovered, now);
         engine.enable_snapshot_streaming();
-        if let Some(snapshot) = &recovered.snapshot {
+        if !engine.resume_from_checkpoint()?
+            && let Some(snapshot) = &recovered.snapshot
+        {
             snapshots::load(&mut engine, &store, disk, &snapshot.meta, tell)?;
         }
         Ok(Self {
@@ -352,6 +355,13 @@ impl<S: StateMachine> Replica<S> {
     /// [`Raft::timeout_status`] returns the current timeout.
     pub fn set_adaptive_timeout(&mut self, is_adaptive: bool) {
         self.engine.set_adaptive_timeout(is_adaptive);
+    }
+
+    /// Declares that the clients of backups cannot read this machine's state, and so pull no records. Backups are then
+    /// refused if the state refers to any.
+    #[doc(hidden)]
+    pub fn serve_backups_without_records(&mut self) {
+        self.engine.serve_backups_without_records();
     }
 
     /// Reports a round-trip time to a member, such as that of a handshake. Clock synchronisation measures further ones,
@@ -687,6 +697,12 @@ impl<S: StateMachine> Replica<S> {
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
         self.engine.failure()
+    }
+
+    /// Whether the [`failure`](Self::failure) is one of the disk.
+    #[must_use]
+    pub fn has_disk_failed(&self) -> bool {
+        self.engine.has_disk_failed()
     }
 
     /// The term of an entry, if it is in the log.

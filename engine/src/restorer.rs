@@ -213,7 +213,10 @@ impl<R: Clone> Restorer<R> {
                 RestoreProgress::Done
             }
             Stage::AgreementSection => {
-                read_small_section(&mut bytes, is_end, read_agreed, &mut self.agreed)?
+                let progress =
+                    read_small_section(&mut bytes, is_end, read_agreed, &mut self.agreed)?;
+                self.agreed.check_machine_version(machine.version())?;
+                progress
             }
             Stage::Sessions => {
                 let limits = || self.agreed.limits(&self.limits);

@@ -75,6 +75,12 @@ impl AgreementSection {
         self.agreement.unwrap_or_else(|| Agreement::of_release(own))
     }
 
+    /// Checks that the members have agreed on no newer version of the state machine than `own`.
+    pub(crate) fn check_machine_version(&self, own: u8) -> Result<(), RestoreError> {
+        let newer = self.agreement.map(|it| it.machine_version).filter(|agreed| *agreed > own);
+        newer.map_or(Ok(()), |version| Err(RestoreError::Version { version }))
+    }
+
     /// A node's configured limits, overridden by the snapshot's replicated settings.
     pub(crate) fn limits(&self, own: &Limits) -> Limits {
         let mut limits = own.clone();

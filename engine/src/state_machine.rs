@@ -112,6 +112,7 @@ use crate::ids::{LogIndex, Position, Term};
 use crate::timekeeping::Timeline;
 use crate::usage::Usage;
 use crate::work::WorkAmount;
+use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use core::fmt::Debug;
@@ -366,6 +367,63 @@ pub trait StateMachine {
     fn is_tidy(&self) -> bool {
         true
     }
+
+    // ---- Only for a machine that does its work beside the loop, as those of `posthaste::machine` do. Unstable.
+
+    /// Whether the machine does its work beside the loop. Its driver must run a turn whenever that work progresses.
+    #[doc(hidden)]
+    const IS_DETACHED: bool = false;
+
+    /// Whether `reply` is not computed yet. Replies are completed in order, and the engine holds back their responses.
+    #[doc(hidden)]
+    fn is_pending(reply: &Self::Reply) -> bool {
+        false
+    }
+
+    /// Whether a call has made no progress, and cannot until the work beside the loop has.
+    #[doc(hidden)]
+    fn is_waiting(&self) -> bool {
+        false
+    }
+
+    /// Blocks until the machine no longer [waits](Self::is_waiting). Called only before the loop runs.
+    #[doc(hidden)]
+    fn wait(&mut self) {}
+
+    /// Why the machine cannot go on, if it cannot. The engine then stops.
+    #[doc(hidden)]
+    fn failure(&self) -> Option<String> {
+        None
+    }
+
+    /// Nobody waits for this wake-up key any more.
+    #[doc(hidden)]
+    fn unwatch(&mut self, key: u64) {}
+
+    /// [`VERSION`](Self::VERSION), unless one type stands for several builds, as in a simulated upgrade.
+    #[doc(hidden)]
+    fn version(&self) -> u8 {
+        Self::VERSION
+    }
+
+    /// Whether the machine keeps its state across restarts, as of its last [`checkpoint`](Self::checkpoint).
+    #[doc(hidden)]
+    const KEEPS_STATE: bool = false;
+
+    /// Makes the state durable, atomically with the engine's `mark`. Called once
+    /// [`prepare_snapshot`](Self::prepare_snapshot) is complete, and always before a snapshot begins.
+    #[doc(hidden)]
+    fn checkpoint(&mut self, mark: Vec<u8>) {}
+
+    /// The mark of the checkpoint that the machine was opened with; empty without one.
+    #[doc(hidden)]
+    fn take_checkpoint(&mut self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    /// Empties the state that the machine was opened with, because the log does not continue it.
+    #[doc(hidden)]
+    fn discard_checkpoint(&mut self) {}
 
     // ---- Only for machines that leave bodies in the log, as the queues do.
 

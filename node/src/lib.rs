@@ -53,9 +53,9 @@ pub use server::Wall;
 pub use server::WindowPort;
 #[doc(inline)]
 pub use server::{
-    ClockPort, DataDirectory, DiskPort, FlowControlPort, MachinePorts, NodeConfig, NodeError,
-    Observer, Ports, RunOptions, SetupError, Shutdown, WallClockReading, WriteCreditFuture, claims,
-    clock, disk, run, run_machine, run_machine_with, run_with, security,
+    ClockPort, DataDirectory, DiskPort, FlowControlPort, MachinePorts, Monitor, NodeConfig,
+    NodeError, NotReady, Observer, Ports, RunOptions, SetupError, Shutdown, WallClockReading,
+    WriteCreditFuture, claims, clock, disk, run, run_machine, run_machine_with, run_with, security,
 };
 
 // `WriteCreditFuture` was called `Room` in earlier releases.

@@ -13,6 +13,7 @@ mod bounds;
 mod conformance;
 mod crash_points;
 mod dead_letters;
+mod divergence;
 mod faults;
 mod full_disk;
 mod gateway_world;

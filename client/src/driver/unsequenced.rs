@@ -311,7 +311,7 @@ fn encode(ask: &mut IdempotentRequest, node: NodeId, request: u64, now: Instant)
         }
         IdempotentRequest::Watch { query, until, .. } => {
             let timeout = micros(until.saturating_duration_since(now));
-            (Call::Watch { timeout }, Bytes::from(query.encode()))
+            (Call::Watch { timeout }, query.clone())
         }
         IdempotentRequest::Status { .. } => (Call::Status, Bytes::new()),
         IdempotentRequest::Backup { request, .. } => (Call::Backup(request.clone()), Bytes::new()),

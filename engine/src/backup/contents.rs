@@ -3,7 +3,8 @@
 //! Verifies a whole backup file. Records are not kept in memory: they are streamed and matched, in order, against the
 //! indices that the state refers to. Next: `state_machine` for `live_entries`.
 
-use super::format::{FormatError, Header, ReadError, Reader, Section};
+use super::format::{CustomMachine, FormatError, Header, ReadError, Reader, Section};
+use crate::checksum::RunningChecksum;
 use crate::ids::LogIndex;
 use crate::limits::{self, Limits};
 use crate::queue::{Query, QueueInfo, Queues, Reply};
@@ -11,7 +12,7 @@ use crate::raft::SnapshotMeta;
 use crate::record::Record;
 use crate::restorer::{RestoreFailure, RestoredSections, Restorer};
 use crate::session::Sessions;
-use crate::state_machine::{RestoreError, StateMachine};
+use crate::state_machine::{MachineName, RestoreError, StateMachine};
 use crate::timekeeping::Timeline;
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -28,6 +29,7 @@ pub struct State {
     sessions: Sessions<Reply>,
     has_users: bool,
     timeline: Timeline,
+    custom_machine: Option<MachineName>,
 }
 
 impl State {
@@ -39,6 +41,12 @@ impl State {
         let mut reader = StateReader::new(meta);
         bytes.chunks(limits::SNAPSHOT_CHUNK_BYTES_MAX).for_each(|piece| reader.push(piece));
         reader.finish()
+    }
+
+    /// The machine that wrote the state, unless that is the queues. Its state is not read, so it has no queues here.
+    #[must_use]
+    pub fn custom_machine(&self) -> Option<&MachineName> {
+        self.custom_machine.as_ref()
     }
 
     /// The backed-up cluster's record of log time jumps, which is needed to convert its timestamps to UTC.
@@ -132,7 +140,14 @@ impl StateReader {
                 let access = agreed.access;
                 let has_users =
                     access.admits_strangers.is_some() || access.users().next().is_some();
-                Ok(State { queues: self.queues, sessions, has_users, timeline: agreed.timeline })
+                let timeline = agreed.timeline;
+                Ok(State {
+                    queues: self.queues,
+                    sessions,
+                    has_users,
+                    timeline,
+                    custom_machine: None,
+                })
             }
             Some(Err(RestoreFailure::Invalid(error))) => Err(error),
             Some(Err(RestoreFailure::Damaged)) | None => {
@@ -183,6 +198,9 @@ pub fn check_with_state<E: core::error::Error + 'static>(
     mut tell: impl FnMut(u64),
 ) -> Result<(Contents, State), ReadError<E>> {
     let (mut reader, header) = Reader::open(read)?;
+    if let Some(machine) = reader.custom_machine().cloned() {
+        return check_custom(reader, header, machine, tell);
+    }
     let mut state = Some(StateReader::new(&header.meta));
     let mut expected = None;
     let (mut records, mut record_bytes) = (0, 0);
@@ -213,6 +231,54 @@ pub fn check_with_state<E: core::error::Error + 'static>(
     let (queues, file_bytes) = (state.queues(), reader.at());
     let (messages, sessions) = (state.queues.message_count(), state.sessions.len() as u64);
     Ok((Contents { header, queues, messages, sessions, records, record_bytes, file_bytes }, state))
+}
+
+fn check_custom<E: core::error::Error + 'static>(
+    mut reader: Reader<impl FnMut(usize) -> Result<Bytes, E>>,
+    header: Header,
+    CustomMachine { name, is_secured }: CustomMachine,
+    mut tell: impl FnMut(u64),
+) -> Result<(Contents, State), ReadError<E>> {
+    let (mut checksum, mut bytes) = (RunningChecksum::default(), 0);
+    while let Some(section) = reader.next_section()? {
+        tell(reader.at());
+        let Section::State(piece) = section else {
+            return Err(FormatError::Damaged {
+                at: reader.at(),
+                what: "a custom state has no records",
+            }
+            .into());
+        };
+        checksum.update(&piece);
+        bytes += piece.len() as u64;
+    }
+    let (file_bytes, limits) = (reader.at(), Limits::default());
+    if (bytes, checksum.value()) != (header.meta.bytes, header.meta.checksum) {
+        return Err(FormatError::Damaged {
+            at: file_bytes,
+            what: "the state is not what the header says",
+        }
+        .into());
+    }
+    let state = State {
+        queues: Queues::new(&limits),
+        sessions: Sessions::new(&limits),
+        has_users: is_secured,
+        timeline: Timeline::default(),
+        custom_machine: Some(name),
+    };
+    Ok((
+        Contents {
+            header,
+            queues: Vec::new(),
+            messages: 0,
+            sessions: 0,
+            records: 0,
+            record_bytes: 0,
+            file_bytes,
+        },
+        state,
+    ))
 }
 
 /// The records that the state refers to, and how many of them were found so far.

@@ -17,7 +17,7 @@
 //! Little-endian. A checksum is XXH3-64 over everything after itself. A section's checksum is seeded with the header's,
 //! and sections are numbered from 1, which detects missing, duplicated, reordered and foreign sections. The state's
 //! sections come first, then the records in index order. A trailer with the counts ends the file, so truncation at any
-//! point is detected.
+//! point is detected. The backup of a custom state machine has version 2, and a `CustomMachine` after the `Header`.
 //!
 //! Next: `contents` for the checks across sections.
 
@@ -25,6 +25,7 @@ use crate::ids::{ClusterId, GroupId, NodeId};
 use crate::limits;
 use crate::raft::SnapshotMeta;
 use crate::record::{ChecksumSeed, RECORD_HEADER_BYTES, Record, RecordError};
+use crate::state_machine::MachineName;
 use crate::wire;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
@@ -33,6 +34,8 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 const MAGIC: &[u8; 3] = b"PHB";
 const VERSION: u8 = 1;
+/// The version whose header is followed by a [`CustomMachine`].
+const VERSION_WITH_MACHINE: u8 = 2;
 const FILE_HEAD_BYTES: usize = 16;
 const SECTION_HEAD_BYTES: usize = 24;
 const CHECKSUM_BYTES: usize = 8;
@@ -61,6 +64,24 @@ impl Header {
     #[must_use]
     pub fn record_seed(&self) -> ChecksumSeed {
         ChecksumSeed::of(self.cluster, self.group)
+    }
+}
+
+/// What a backup says of a state that only another program can read.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct CustomMachine {
+    /// The machine that wrote the state.
+    pub name: MachineName,
+    /// Whether the cluster was secured.
+    pub is_secured: bool,
+}
+
+impl CustomMachine {
+    /// Describes the machine of a cluster.
+    #[must_use]
+    pub fn new(name: MachineName, is_secured: bool) -> Self {
+        Self { name, is_secured }
     }
 }
 
@@ -145,11 +166,18 @@ impl Encoder {
     /// Returns an encoder and the encoded header, which must be written first.
     #[must_use]
     pub fn new(header: &Header) -> (Self, Vec<u8>) {
+        Self::for_machine(header, None)
+    }
+
+    /// Like [`new`](Self::new), for the state of `machine` if that is given.
+    #[must_use]
+    pub fn for_machine(header: &Header, machine: Option<&CustomMachine>) -> (Self, Vec<u8>) {
         let mut bytes = alloc::vec![0; FILE_HEAD_BYTES];
         wire::encode_into(header, &mut bytes);
+        machine.into_iter().for_each(|machine| wire::encode_into(machine, &mut bytes));
         let len = u32::try_from(bytes.len() - FILE_HEAD_BYTES).expect("members are bounded");
         bytes[8..11].copy_from_slice(MAGIC);
-        bytes[11] = VERSION;
+        bytes[11] = if machine.is_some() { VERSION_WITH_MACHINE } else { VERSION };
         bytes[12..16].copy_from_slice(&len.to_le_bytes());
         let seed = xxh3_64(&bytes[CHECKSUM_BYTES..]);
         bytes[..CHECKSUM_BYTES].copy_from_slice(&seed.to_le_bytes());
@@ -224,6 +252,7 @@ pub struct Reader<F> {
     number: u64,
     counts: TrailerTotals,
     is_ended: bool,
+    machine: Option<CustomMachine>,
 }
 
 impl<E: core::error::Error + 'static, F: FnMut(usize) -> Result<Bytes, E>> Reader<F> {
@@ -256,18 +285,28 @@ impl<E: core::error::Error + 'static, F: FnMut(usize) -> Result<Bytes, E>> Reade
         if seed.to_le_bytes() != head[..CHECKSUM_BYTES] {
             return Err(damaged.into());
         }
-        if head[11] != VERSION {
-            return Err(FormatError::Version { version: head[11] }.into());
-        }
-        let header: Header =
-            wire::decode("a backup's header", &body).map_err(|_| damaged.clone())?;
+        let what = "a backup's header";
+        let decoded: Result<(Header, _), _> = match head[11] {
+            VERSION => wire::decode(what, &body).map(|header| (header, None)),
+            VERSION_WITH_MACHINE => {
+                wire::decode(what, &body).map(|(header, machine)| (header, Some(machine)))
+            }
+            version => return Err(FormatError::Version { version }.into()),
+        };
+        let (header, machine) = decoded.map_err(|_| damaged.clone())?;
         if !header.meta.is_sound() {
             return Err(damaged.into());
         }
         let at = (FILE_HEAD_BYTES + len) as u64;
         let record_seed = header.record_seed();
         let (number, counts, is_ended) = (0, TrailerTotals::default(), false);
-        Ok((Self { read, at, seed, record_seed, number, counts, is_ended }, header))
+        Ok((Self { read, at, seed, record_seed, number, counts, is_ended, machine }, header))
+    }
+
+    /// The machine whose state the backup holds, unless that is the queues.
+    #[must_use]
+    pub fn custom_machine(&self) -> Option<&CustomMachine> {
+        self.machine.as_ref()
     }
 
     /// The number of bytes read so far.

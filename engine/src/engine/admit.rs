@@ -137,6 +137,7 @@ impl<S: StateMachine> Engine<S> {
         self.proposals.pending_request_count()
             + self.reads.pending_request_count()
             + self.bodies.pending_request_count()
+            + self.held.len()
             + self.backups.pending_request_count()
             + self.changes.pending_request_count()
             + self.agreeing.pending_request_count()

@@ -111,7 +111,7 @@ impl<S: StateMachine> Engine<S> {
         if self.agreeing.own_level > Some(self.agreeing.agreed.level) {
             self.raise_level(now);
         }
-        if S::VERSION > self.agreeing.agreed.machine_version {
+        if self.machine.version() > self.agreeing.agreed.machine_version {
             self.raise_machine_version(now);
         }
         self.append_state_size_limit_if_changed(now);
@@ -130,7 +130,7 @@ impl<S: StateMachine> Engine<S> {
             Some(version) if self.raft.is_near(node, now.monotonic) => *version,
             _ => agreed.machine_version,
         });
-        let machine_version = versions.fold(S::VERSION, u8::min);
+        let machine_version = versions.fold(self.machine.version(), u8::min);
         if machine_version > agreed.machine_version {
             let next = Agreement { machine_version, ..agreed };
             self.append_control_entry(now, None, |payload| next.write(payload));
@@ -230,10 +230,10 @@ impl<S: StateMachine> Engine<S> {
             let why = format!("the members agree on level {level}, and this build speaks {spoken}");
             return Err(why.into());
         }
-        if machine_version > S::VERSION {
+        if machine_version > self.machine.version() {
             let why = format!(
                 "the members agree on version {machine_version} of the state machine, and this build has version {}",
-                S::VERSION
+                self.machine.version()
             );
             return Err(why.into());
         }

@@ -145,7 +145,8 @@ impl<S: StateMachine> Engine<S> {
     /// reads are too large in total, because each entry may add more.
     fn may_apply(&self) -> bool {
         let has_room = self.bodies.waiting_bytes() < self.limits.waiting_bytes_max as u64;
-        self.has_unapplied() && has_room && !self.is_installing() && !self.snapshots.is_preparing
+        let is_paused = self.snapshots.is_preparing || self.checks.is_due;
+        self.has_unapplied() && has_room && !self.is_installing() && !is_paused
     }
 
     /// Whether more can be applied right away, so that the next turn should not wait for an input.
@@ -185,7 +186,7 @@ impl<S: StateMachine> Engine<S> {
         }
         while !self.machine.prepare_advance(hlc) {
             self.turn.applying.add(self.machine.take_work());
-            if self.turn.applying.has_spent_twice_budget() {
+            if self.turn.applying.has_spent_twice_budget() || self.machine.is_waiting() {
                 return false;
             }
         }
@@ -219,9 +220,10 @@ impl<S: StateMachine> Engine<S> {
             Err(error) => {
                 // Skipping the entry would make the members diverge.
                 let reason = format!("entry {index} cannot be applied: {error}; upgrade this node");
-                return self.fail(reason, effects);
+                return self.fail_without_disk_fault(reason, effects);
             }
         }
+        self.schedule_state_check(hlc);
         self.applied_index = index;
         self.applied_stamp = hlc;
         if self.applying.fetched.back().is_some_and(|last| last.index() <= index) {
@@ -229,6 +231,7 @@ impl<S: StateMachine> Engine<S> {
         }
         self.send_responses(effects);
         self.snapshots.on_applied(record.bytes().len());
+        self.checkpoints.applied_bytes += record.bytes().len() as u64;
         effects.push(Effect::Event(Event::Applied { index, term, hlc }));
     }
 

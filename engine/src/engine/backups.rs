@@ -29,6 +29,10 @@ const BACKUP_READS_MAX: usize = 4;
 #[derive(Debug, Default)]
 pub(super) struct Backups {
     pin: Option<BackupPin>,
+    /// Whether clients cannot read the state, and so pull no records.
+    is_state_opaque: bool,
+    /// Whether such a state was seen to refer to records.
+    has_unlisted_bodies: bool,
     pulls: BTreeMap<u64, BackupRead>,
     last_pull: u64,
 }
@@ -116,7 +120,16 @@ impl<S: StateMachine> Engine<S> {
         self.backups.expire(now);
         match request {
             BackupRequest::Begin { backup, at_least } => {
-                Err(backup_response(self.begin_backup(now, backup, at_least)))
+                let answer = self.begin_backup(now, backup, at_least);
+                self.note_bodies_for_backup();
+                if self.backups.has_unlisted_bodies {
+                    self.backups.pin = None;
+                    let reason =
+                        "this state machine leaves bodies in the log, which its backup would lack"
+                            .into();
+                    return Err(Response::Rejected(Rejection::Malformed { reason }));
+                }
+                Err(backup_response(answer))
             }
             BackupRequest::End { backup } => {
                 self.backups.pin.take_if(|pin| pin.backup == backup);
@@ -147,6 +160,20 @@ impl<S: StateMachine> Engine<S> {
                 self.continue_backup_read(pull, effects);
                 Ok(())
             }
+        }
+    }
+
+    pub(crate) fn serve_backups_without_records(&mut self) {
+        self.backups.is_state_opaque = true;
+    }
+
+    /// Notes whether a backup of the current state would need records that its client cannot know of.
+    pub(super) fn note_bodies_for_backup(&mut self) {
+        if self.backups.is_state_opaque && self.backups.is_in_progress() && !self.is_installing() {
+            let mut entries = Vec::new();
+            self.machine.live_entries(&mut entries);
+            entries.extend(self.cached_reply_entries_up_to(LogIndex(u64::MAX)));
+            self.backups.has_unlisted_bodies |= !entries.is_empty();
         }
     }
 

@@ -301,7 +301,7 @@ impl<S: StateMachine> Engine<S> {
         effects: &mut Effects<S>,
     ) {
         if wanted.is_empty() {
-            return effects.push(Effect::Respond { token, response });
+            return self.respond_when_computed(token, response, effects);
         }
         let bytes: u64 = wanted.iter().map(|body| u64::from(body.len)).sum();
         let max = limits::ANSWER_BODIES_BYTES_MAX as u64;

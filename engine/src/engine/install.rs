@@ -6,6 +6,7 @@
 //!
 //! Next: `restorer` for the reading, `raft::install` for how the snapshot came, `repair` for the bodies.
 
+use super::checkpoints::Checkpoints;
 use super::fetches::FetchPurpose;
 use super::index_set::IndexSet;
 use super::referenced::ReferencedEntries;
@@ -120,6 +121,8 @@ impl<S: StateMachine> Engine<S> {
     fn abandon_work_on_old_state(&mut self, meta: &SnapshotMeta, effects: &mut Effects<S>) {
         self.snapshots.on_installed(meta);
         self.applying.abandon();
+        self.checks.abandon();
+        self.checkpoints = Checkpoints::default();
         self.live.abandon_purge();
         self.abandon_pending_responses(effects);
         self.abandon_backup(effects);
@@ -250,14 +253,14 @@ impl<S: StateMachine> Engine<S> {
     }
 
     fn refuse_snapshot(&mut self, index: LogIndex, error: RestoreError, effects: &mut Effects<S>) {
-        self.fail(
+        self.fail_without_disk_fault(
             format!("the leader's snapshot of entry {index} cannot be used: {error}"),
             effects,
         );
     }
 
     /// Adopts the engine's own parts of a snapshot: everything except the state machine.
-    fn adopt_state(
+    pub(super) fn adopt_state(
         &mut self,
         index: LogIndex,
         shortage: Option<Shortage>,
@@ -283,6 +286,7 @@ impl<S: StateMachine> Engine<S> {
         let mut restorer = Restorer::begin(meta, &self.limits, &mut self.machine);
         loop {
             let before = restorer.position();
+            self.machine.wait();
             if let Some((offset, len)) = restorer.next_chunk_range() {
                 restorer.feed(len, &read(offset, len)?);
             }
@@ -326,6 +330,7 @@ impl<S: StateMachine> Engine<S> {
     ) -> Result<(), RestoreError> {
         let SnapshotSections { shortage, agreed, machine, sessions } =
             split_sections(&snapshot.bytes)?;
+        agreed.check_machine_version(self.machine.version())?;
         // Restore the state machine first: it can distinguish a newer version from damage, and its version also covers
         // the replies cached in the sessions.
         self.machine.restore_telling(machine, tell)?;

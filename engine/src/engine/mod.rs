@@ -13,6 +13,8 @@
 //! | missing entries | `repair`, `repair_server`, `repair_count` |
 //! | clocks, disks and links | `stamping`, `leaps`, `fitness`, `space`, `links` |
 //! | memory | `memory` |
+//! | equal states | `state_checks` |
+//! | a machine beside the loop, or on disk | `detached`, `checkpoints` |
 
 mod access;
 mod admit;
@@ -20,7 +22,9 @@ mod agreement;
 mod apply;
 mod backups;
 mod change;
+mod checkpoints;
 mod config;
+mod detached;
 mod event;
 mod excerpts;
 mod fetches;
@@ -44,6 +48,7 @@ mod repair_server;
 mod snapshots;
 mod space;
 mod stamping;
+mod state_checks;
 mod turn;
 
 pub use crate::raft::RoleName;
@@ -75,6 +80,8 @@ use alloc::vec::Vec;
 use apply::ApplyState;
 use backups::Backups;
 use change::MembershipRequests;
+use checkpoints::Checkpoints;
+use detached::HeldResponses;
 use excerpts::ReadAheadCredit;
 use fetches::{FetchPurpose, Fetches, PendingBodyReads};
 use fitness::HealthMonitor;
@@ -91,6 +98,7 @@ use repair_server::RepairServer;
 use snapshots::Snapshots;
 use space::DiskSpaceState;
 use stamping::TimestampErrorTracker;
+use state_checks::StateCheckState;
 use turn::Turn;
 
 /// The sans-IO core of a node: combines Raft, client sessions and a state machine.
@@ -109,6 +117,8 @@ pub struct Engine<S: StateMachine> {
     /// Whether anything was applied since watchers were last woken.
     has_applied: bool,
     snapshots: Snapshots,
+    checkpoints: Checkpoints,
+    checks: StateCheckState,
     install: Option<Box<Install<S::Reply>>>,
     reclaim: ReclaimSchedule,
     backups: Backups,
@@ -129,6 +139,7 @@ pub struct Engine<S: StateMachine> {
     proposals: Proposals,
     reads: ReadQueue,
     bodies: PendingBodyReads<S::Reply>,
+    held: HeldResponses<S::Reply>,
     fetches: Fetches,
     read_credit: ReadAheadCredit,
     live: ReferencedEntries,
@@ -146,6 +157,8 @@ pub struct Engine<S: StateMachine> {
     limits: Limits,
     /// The fatal error that stopped the engine.
     failure: Option<String>,
+    /// Whether that error comes from the state or the program, and not from the disk.
+    is_disk_innocent: bool,
     /// A buffer for Raft's outputs, reused from step to step.
     outputs: Vec<Output>,
 }
@@ -220,6 +233,8 @@ impl<S: StateMachine> Engine<S> {
             reclaim: ReclaimSchedule::default(),
             snapshots: Snapshots::from_recovered(recovered.snapshot.as_ref()),
             install: None,
+            checkpoints: Checkpoints::default(),
+            checks: StateCheckState::default(),
             backups: Backups::default(),
             fitness: HealthMonitor::default(),
             space: DiskSpaceState::default(),
@@ -234,6 +249,7 @@ impl<S: StateMachine> Engine<S> {
             proposals: Proposals::default(),
             reads: ReadQueue::default(),
             bodies: PendingBodyReads::default(),
+            held: HeldResponses::new(),
             fetches: Fetches::default(),
             read_credit: ReadAheadCredit::default(),
             live: ReferencedEntries::default(),
@@ -246,6 +262,7 @@ impl<S: StateMachine> Engine<S> {
             seed: ChecksumSeed::of(config.cluster, config.group),
             limits: config.limits,
             failure: None,
+            is_disk_innocent: false,
             outputs: Vec::new(),
         };
         let own = *engine.agreement();
@@ -311,19 +328,27 @@ impl<S: StateMachine> Engine<S> {
         effects.push(Effect::Event(Event::Fatal { reason }));
     }
 
+    #[cold]
+    fn fail_without_disk_fault(&mut self, reason: String, effects: &mut Effects<S>) {
+        self.is_disk_innocent = true;
+        self.fail(reason, effects);
+    }
+
+    pub(crate) fn has_disk_failed(&self) -> bool {
+        self.failure.is_some() && !self.is_disk_innocent
+    }
+
     /// When [`Input::Turn`] must come at the latest, on the monotonic clock; never after a failure.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Micros> {
         if self.failure.is_some() {
             return None;
         }
-        if self.can_apply_more() || self.can_answer_more_queries() || !self.machine.is_tidy() {
+        if self.can_answer_more_queries() || !self.machine.is_tidy() {
             return Some(Micros::ZERO);
         }
-        if self.live.is_purging() || self.snapshots.is_writing() || self.snapshots.is_preparing {
-            return Some(Micros::ZERO);
-        }
-        if self.install.as_ref().is_some_and(|install| install.has_work()) {
+        // A machine that waits for its own work ends the wait with a turn.
+        if self.has_background_work() && !self.machine.is_waiting() {
             return Some(Micros::ZERO);
         }
         let raft = self.raft.next_deadline();
@@ -339,13 +364,26 @@ impl<S: StateMachine> Engine<S> {
         Some(deadlines.into_iter().flatten().fold(raft, Micros::min))
     }
 
+    /// Whether another turn could at once go on with entries, a snapshot or the log's purge.
+    fn has_background_work(&self) -> bool {
+        self.can_apply_more()
+            || self.live.is_purging()
+            || self.snapshots.is_writing()
+            || self.snapshots.is_preparing
+            || self.checks.is_hashing()
+            || self.install.as_ref().is_some_and(|install| install.has_work())
+    }
+
     fn on_turn(&mut self, now: Now, effects: &mut Effects<S>) {
         self.turned_at = now.monotonic;
         self.reads.expire_watches(now.monotonic, effects);
         self.backups.expire(now.monotonic);
         self.expire_repair_waits(now.monotonic, effects);
         self.run_timekeeping(now);
-        self.continue_install(effects);
+        self.poll_detached_machine(effects);
+        if self.failure.is_none() {
+            self.continue_install(effects);
+        }
         if self.failure.is_some() {
             return;
         }
@@ -388,9 +426,11 @@ impl<S: StateMachine> Engine<S> {
             return;
         }
         let applied = self.applied_index;
-        // An entry that takes many turns to apply is not a stall: another leader would need just as long.
-        let commit =
-            if self.is_entry_partly_applied() { applied } else { self.raft.commit_index() };
+        // An entry that takes many turns to apply is not a stall: another leader would need just as long. Nor is
+        // the wait for a machine that works beside the loop.
+        let is_working =
+            self.is_entry_partly_applied() || S::IS_DETACHED && self.snapshots.is_preparing;
+        let commit = if is_working { applied } else { self.raft.commit_index() };
         let cluster = self.time.cluster_time(now).map(|time| time.claim);
         let handicap = self.fitness.check_health(
             now,
@@ -523,7 +563,8 @@ impl<S: StateMachine> Engine<S> {
         if self.raft.transferring_to().is_some() {
             return None;
         }
-        let due = self.machine.next_deadline().into_iter().chain(self.idle_tick_due()).min()?;
+        let due = [self.machine.next_deadline(), self.idle_tick_due(), self.state_check_due()];
+        let due = due.into_iter().flatten().min()?;
         // Wait one more millisecond: the deadline is a hybrid logical timestamp, and its logical counter may be above
         // zero.
         let wait = (due.millis() + 1).saturating_sub(self.log_time(now).as_millis());

@@ -62,6 +62,8 @@ pub(super) struct ReadQueue {
     looks: BTreeSet<(Micros, u64)>,
     /// Keys for which a watcher was woken since the last turn.
     woken: Vec<u64>,
+    /// Keys that have lost their last watcher since the last turn.
+    pub(super) unwatched: Vec<u64>,
 }
 
 pub(crate) fn request_bytes(request: &Request) -> usize {
@@ -128,6 +130,7 @@ impl ReadQueue {
             }
             if tokens.is_empty() {
                 self.watchers.remove(&key);
+                self.unwatched.push(key);
                 self.cancel_wake_up_check(key);
             }
         }
@@ -184,7 +187,7 @@ impl ReadQueue {
         leader: Option<NodeId>,
         effects: &mut Vec<Effect<R>>,
     ) {
-        self.watchers.clear();
+        self.unwatched.extend(core::mem::take(&mut self.watchers).into_keys());
         self.deadlines.clear();
         self.announced.clear();
         self.looks.clear();

@@ -47,6 +47,14 @@ pub(super) struct Snapshots {
     is_disk_behind: bool,
 }
 
+/// A reason to capture the state between two entries.
+#[derive(Clone, Copy, Debug)]
+enum Capture {
+    Digest,
+    Snapshot,
+    Checkpoint,
+}
+
 /// A partly serialised snapshot.
 #[derive(Debug)]
 struct SnapshotInProgress {
@@ -163,6 +171,27 @@ impl Snapshots {
         self.applied_bytes += bytes as u64;
     }
 
+    /// The last entry of the snapshot that was begun last, and the size of the entries applied since. `saved` is the
+    /// last entry of the newest durable one.
+    pub(super) fn schedule(&self, saved: LogIndex) -> (LogIndex, u64) {
+        let unsaved = self.writing.as_ref().map(|it| &it.meta).or(self.saving.as_ref());
+        (unsaved.map_or(saved, |meta| meta.last.index), self.applied_bytes)
+    }
+
+    /// After a restart: goes on with a [`schedule`](Self::schedule), and repeats a snapshot that was not saved.
+    pub(super) fn resume_schedule(
+        &mut self,
+        (begun, applied_bytes): (LogIndex, u64),
+        saved: LogIndex,
+    ) {
+        if begun >= saved {
+            self.applied_bytes = applied_bytes;
+        }
+        if begun > saved {
+            self.request_snapshot_covering(begun);
+        }
+    }
+
     /// The size of the newest snapshot.
     pub(super) fn newest_bytes(&self) -> u64 {
         self.newest_bytes
@@ -185,35 +214,50 @@ impl Snapshots {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Takes a snapshot if one is due, and purges the entries that the last one made obsolete.
+    /// Takes a snapshot, a digest or a checkpoint if one is due, and purges the entries that the last snapshot made
+    /// obsolete.
     pub(super) fn maintain_snapshots(&mut self, effects: &mut Effects<S>) {
-        let newest = self.snapshot_index();
-        let is_new = self.applied_index > newest;
-        // Snapshot only durable entries: applied entries that are not durable here would be missing from the log after
-        // a crash.
-        let is_durable = self.applied_index <= self.raft.durable_index();
         self.snapshots.is_preparing = false;
-        if is_new
-            && is_durable
-            && self.may_begin_snapshot()
-            && !self.raft.is_receiving()
-            && self.snapshots.saving.is_none()
-            && self.snapshots.writing.is_none()
-            && self.is_snapshot_due(newest)
-        {
-            if self.machine.prepare_snapshot(SNAPSHOT_BYTES_PER_TURN.get()) {
-                self.begin_snapshot();
-            } else {
-                self.snapshots.is_preparing = true;
+        if let Some(capture) = self.next_capture() {
+            self.snapshots.is_preparing =
+                !self.machine.prepare_snapshot(SNAPSHOT_BYTES_PER_TURN.get());
+            if !self.snapshots.is_preparing {
+                self.checkpoint();
+                match capture {
+                    Capture::Digest => self.begin_digest(),
+                    Capture::Snapshot => self.begin_snapshot(),
+                    Capture::Checkpoint => {}
+                }
             }
         }
         self.write_snapshot(effects);
+        self.continue_digest(effects);
         if let Some(base) = self.raft.deferred_base()
             && self.log_retention_index().is_none_or(|kept| kept >= base)
         {
             self.snapshots.purge = Some(self.raft.purge(None));
         }
         self.purge_log(effects);
+    }
+
+    /// What to begin at the applied entry. The machine serialises its state for one reader at a time.
+    fn next_capture(&mut self) -> Option<Capture> {
+        let is_free = self.snapshots.writing.is_none() && !self.checks.is_hashing();
+        self.checks.is_due &= is_free && self.may_begin_snapshot();
+        // Applied entries that are not durable here would be missing from the log after a crash.
+        let is_durable = self.applied_index <= self.raft.durable_index();
+        if self.checks.is_due {
+            return (is_durable || !S::KEEPS_STATE).then_some(Capture::Digest);
+        }
+        if !is_durable || !self.may_begin_snapshot() {
+            return None;
+        }
+        let newest = self.snapshot_index();
+        let has_file = !self.raft.is_receiving() && self.snapshots.saving.is_none();
+        if self.applied_index > newest && is_free && has_file && self.is_snapshot_due(newest) {
+            return Some(Capture::Snapshot);
+        }
+        self.is_checkpoint_due().then_some(Capture::Checkpoint)
     }
 
     /// Does one turn's worth of the pending log purge, unless a backup in progress needs the entries.
@@ -258,16 +302,14 @@ impl<S: StateMachine> Engine<S> {
 
     /// Begins a snapshot of the current state. Its first slice is written before another entry is applied.
     fn begin_snapshot(&mut self) {
+        self.note_bodies_for_backup();
         self.machine.begin_snapshot();
         self.sessions.begin_snapshot(S::write_reply);
         let (last, base) = (self.applied_index, self.raft.base().index);
         let applied_bytes = core::mem::take(&mut self.snapshots.applied_bytes);
         self.snapshots.log_sizes.push(base, last, applied_bytes);
         self.snapshots.wanted = None;
-        let verified_since = self.verified_senders().since;
-        let time = (&self.stamping.bounds, self.timeline());
-        let agreed =
-            encode_agreement_section(self.agreement(), time, self.access(), verified_since);
+        let agreed = self.agreement_section();
         let meta = self.raft.describe_snapshot(last, self.applied_stamp);
         self.snapshots.sink.push(SnapshotWrite::Begin(Box::new(meta.clone())));
         self.snapshots.writing = Some(SnapshotInProgress {
@@ -279,6 +321,16 @@ impl<S: StateMachine> Engine<S> {
             is_abandoned: false,
             has_begun: false,
         });
+    }
+
+    pub(super) fn agreement_section(&self) -> Vec<u8> {
+        let time = (&self.stamping.bounds, self.timeline());
+        encode_agreement_section(
+            self.agreement(),
+            time,
+            self.access(),
+            self.verified_senders().since,
+        )
     }
 
     /// Serialises the next slice of the snapshot, and outputs the buffered chunk if it is full or the snapshot is

@@ -141,6 +141,8 @@ crate::bounds! {
     /// Bytes of log that a leader keeps for a follower that gets a snapshot, in addition to four snapshot intervals of
     /// log. A follower that falls further behind starts over with a newer snapshot.
     KEPT_LOG_BYTES_MAX: u64 = 1024 * 1024 * 1024, lowest 1;
+    /// The log time between two comparisons of the members' states, in milliseconds. It is longer for states over 30 MB.
+    STATE_CHECK_MILLIS: u64 = 15_000, lowest 1_000;
 
     // ---- Reading bodies.
 

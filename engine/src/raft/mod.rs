@@ -223,6 +223,13 @@ impl Raft {
         self.agreed_at = at;
     }
 
+    /// Before the first input: records that an entry of the log had been applied, and so is committed.
+    pub(crate) fn note_committed_before_restart(&mut self, index: LogIndex) {
+        assert!(index <= self.log.last_index());
+        self.commit_index = self.commit_index.max(index);
+        self.validated_index = self.validated_index.max(index);
+    }
+
     /// Draws a random number from the seeded generator.
     pub fn mint(&mut self) -> u64 {
         self.rng.random()

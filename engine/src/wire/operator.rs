@@ -10,6 +10,7 @@ use super::{Frame, TailCheck, WireError, decode, write_frame};
 use crate::access::{User, VerifiedSenders};
 use crate::agreement::AgreementStatus;
 use crate::api::{Ask, AskError};
+use crate::divergence::StateChecks;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use crate::raft::TimeoutStatus;
@@ -50,6 +51,8 @@ pub const PROTOCOL_WITH_TIMEOUT_QUERY: u16 = 8;
 pub const PROTOCOL_USAGE: u16 = 8;
 /// The first protocol version with requests about large jumps of log time.
 pub const PROTOCOL_WITH_TIME_JUMPS: u16 = 8;
+/// The first protocol version with the request for the results of comparing states.
+pub const PROTOCOL_WITH_STATE_CHECKS: u16 = 8;
 
 const ADMIN_REQUEST_TAG: u8 = 2;
 const ADMIN_RESPONSE_TAG: u8 = 4;
@@ -108,6 +111,8 @@ pub enum AdminRequest {
     /// The record of log time jumps, and the state of the node's time servers; any node answers. Since protocol
     /// [`PROTOCOL_WITH_TIME_JUMPS`].
     Timeline,
+    /// What the node knows from comparing states; any node answers. Since protocol [`PROTOCOL_WITH_STATE_CHECKS`].
+    StateChecks,
 }
 
 impl AdminRequest {
@@ -129,6 +134,7 @@ impl AdminRequest {
             Self::SecretKey => PROTOCOL_WITH_ACCESS_KEYS,
             Self::Unwatch { .. } => PROTOCOL_WITH_UNWATCH,
             Self::Timeout => PROTOCOL_WITH_TIMEOUT_QUERY,
+            Self::StateChecks => PROTOCOL_WITH_STATE_CHECKS,
         }
     }
 }
@@ -174,6 +180,8 @@ pub enum AdminResponse {
     Usage(Box<Usage>),
     /// The record of log time jumps, and the state of the node's time servers.
     Timeline(Box<TimelineStatus>),
+    /// What the node knows from comparing states.
+    StateChecks(StateChecks),
 }
 
 /// The client that received a message and so holds its lease.

@@ -5,6 +5,7 @@
 //! their on-disk format. Next: `raft::message` for what the messages mean.
 
 use super::{Frame, TailCheck, WireError, decode, write_frame};
+use crate::divergence::StateDigest;
 use crate::ids::{GroupId, LogIndex, NodeId, Term};
 use crate::limits;
 use crate::raft::{AppendOutcome, Body, LogPosition, Message, SnapshotMeta, Standing};
@@ -38,8 +39,8 @@ struct PeerHead {
 }
 
 /// A [`Body`] without its records or snapshot chunk, which travel in the frame's tail. It is a separate type because
-/// the order of its variants and fields defines the wire format. `Time` exists since level 3, and `Memory` since level
-/// 8; both ignore the head's term.
+/// the order of its variants and fields defines the wire format. `Time` exists since level 3, `Memory` and `Digest` since
+/// level 8; they ignore the head's term.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 enum PeerBody {
     PreVoteRequest { last: LogPosition },
@@ -60,6 +61,7 @@ enum PeerBody {
     Vouched { by: BTreeMap<NodeId, LogPosition> },
     Time(TimeMessage),
     Memory { bytes: u64 },
+    Digest(StateDigest),
 }
 
 // The name of [`PeerMessage`] in earlier releases, kept for compatibility.
@@ -76,11 +78,19 @@ pub enum PeerMessage {
     Time(TimeMessage),
     /// The bytes of memory that the sender may use.
     Memory(u64),
+    /// A digest of the sender's state.
+    Digest(StateDigest),
 }
 
 /// Appends a frame that reports how many bytes of memory this member may use.
 pub fn write_memory_report(out: &mut BytesMut, group: GroupId, bytes: u64) {
     let head = PeerHead { group, term: Term::ZERO, body: PeerBody::Memory { bytes } };
+    write_frame(out, &head, &[], TailCheck::Records);
+}
+
+/// Appends a frame with a digest of this member's state.
+pub fn write_state_digest(out: &mut BytesMut, group: GroupId, digest: StateDigest) {
+    let head = PeerHead { group, term: Term::ZERO, body: PeerBody::Digest(digest) };
     write_frame(out, &head, &[], TailCheck::Records);
 }
 
@@ -144,8 +154,8 @@ pub fn read_message(
 ) -> Result<Message, WireError> {
     match read_peer_message(seed, group, frame)? {
         PeerMessage::Raft(message) => Ok(message),
-        PeerMessage::Time(_) | PeerMessage::Memory(_) => {
-            let reason = "it is about the time or memory".to_owned();
+        PeerMessage::Time(_) | PeerMessage::Memory(_) | PeerMessage::Digest(_) => {
+            let reason = "it is about the time, memory or the state".to_owned();
             Err(WireError::Decode { what: "a message of Raft", reason })
         }
     }
@@ -204,6 +214,7 @@ pub fn read_peer_message(
         PeerBody::Vouched { by } => Body::Vouched { by },
         PeerBody::Time(message) => return Ok(PeerMessage::Time(message)),
         PeerBody::Memory { bytes } => return Ok(PeerMessage::Memory(bytes)),
+        PeerBody::Digest(digest) => return Ok(PeerMessage::Digest(digest)),
     };
     if !tail.is_empty() {
         return Err(tail_error(alloc::format!("{} bytes after the last record", tail.len())));

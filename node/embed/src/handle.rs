@@ -1,7 +1,12 @@
 //! The client of a typed machine.
 
-use crate::machine::Machine;
-use crate::typed::{Refusal, Typed, TypedReply};
+use crate::codec::{self, Refusal, TypedReply};
+use crate::disk::DiskMachine;
+use crate::host::Hosted;
+use crate::host::reply::DeferredReply;
+use crate::machine::Data;
+use crate::replicable::Replicable;
+use bytes::Bytes;
 use client::{CallError, Client, Invalid, MachineName, ReadFrom, Rejected, Unknown};
 use std::fmt;
 use std::marker::PhantomData;
@@ -60,15 +65,15 @@ impl<M> fmt::Debug for Handle<M> {
     }
 }
 
-impl<M: Machine> Handle<M> {
+impl<M: Replicable> Handle<M> {
     /// Calls the machine through a connected client, with its credentials and its timeout.
     ///
     /// # Errors
     /// [`Error::OtherMachine`].
     pub fn new(client: Client) -> Result<Self, Error> {
         let found = client.custom_machine().cloned().unwrap_or(MachineName::Queues);
-        if found != MachineName::of::<Typed<M>>() {
-            return Err(Error::OtherMachine { own: M::NAME, found });
+        if found != MachineName::of::<Hosted<M>>() {
+            return Err(Error::OtherMachine { own: M::Store::NAME, found });
         }
         Ok(Self { client, from: ReadFrom::Leader, machine: PhantomData })
     }
@@ -90,8 +95,8 @@ impl<M: Machine> Handle<M> {
     /// # Errors
     /// See [`Error`]: [`has_no_effect`](Error::has_no_effect) tells whether it can be repeated.
     pub async fn command(&self, command: M::Command) -> Result<M::Reply, Error> {
-        let bytes = Typed::<M>::encode_command(&command).into();
-        own_reply(self.client.typed_command::<Typed<M>>(bytes).await?)
+        let bytes = codec::encode_command::<M::Store>(&command).into();
+        own_reply(&self.client.typed_command::<Hosted<M>>(bytes).await?)
     }
 
     /// Runs a query. Unless it is [stale](ReadFrom::Stale), it sees every command that any client has seen answered.
@@ -99,21 +104,25 @@ impl<M: Machine> Handle<M> {
     /// # Errors
     /// See [`Error`].
     pub async fn query(&self, query: M::Query) -> Result<M::Reply, Error> {
-        let bytes = Typed::<M>::encode_query(&query).into();
-        match self.client.typed_query::<Typed<M>>(bytes, self.from).await {
-            Err(CallError::Rejected(Rejected::Invalid(Invalid::Undecodable))) => {
-                Err(Error::ReplyTooLarge)
-            }
-            reply => own_reply(reply?),
-        }
+        own_reply(&self.encoded_query(codec::encode_query(&query).into()).await?)
+    }
+
+    pub(crate) async fn encoded_query(
+        &self,
+        query: Bytes,
+    ) -> Result<DeferredReply<M::Reply>, Error> {
+        self.client.typed_query::<Hosted<M>>(query, self.from).await.map_err(|error| match error {
+            CallError::Rejected(Rejected::Invalid(Invalid::Undecodable)) => Error::ReplyTooLarge,
+            error => error.into(),
+        })
     }
 }
 
-fn own_reply<R: fmt::Debug>(reply: TypedReply<R>) -> Result<R, Error> {
-    match reply {
-        TypedReply::Done(reply) => Ok(reply),
-        TypedReply::Refused(refusal) => Err(refusal.into()),
-        TypedReply::NoOp => Err(unexpected(&reply)),
+pub(crate) fn own_reply<R: Data>(reply: &DeferredReply<R>) -> Result<R, Error> {
+    match codec::decode_reply(reply.bytes()) {
+        Ok(TypedReply::Done(reply)) => Ok(reply),
+        Ok(TypedReply::Refused(refusal)) => Err(refusal.into()),
+        Err(reason) => Err(Error::Call(Unknown::Reply { reason }.into())),
     }
 }
 

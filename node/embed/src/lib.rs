@@ -1,26 +1,52 @@
 //! Replicates a state machine that is written with plain types. Programs use this as `posthaste::machine`.
 //!
-//! Implement [`Machine`], or take a [`ReplicatedMap`] or a [`ReplicatedList`]. Each process of the service starts a
-//! node with `replicate`, and other processes connect a [`Handle`]. [`Typed`] is the adapter to the engine's
-//! [`StateMachine`](engine::state_machine::StateMachine), for the simulator or for a loop of your own.
+//! Implement [`Machine`], or [`DiskMachine`] for a state that does not fit in memory, or take a [`ReplicatedMap`] or a
+//! [`ReplicatedList`]. Each process of the service starts a node with `replicate`, and other processes connect a
+//! [`Handle`]. With the feature `simulator`, `simulate` tests the machine on clusters with faults.
+//!
+//! To follow a command, read `handle`, `codec`, `host` and `host::worker`.
 
+mod backup;
+mod codec;
+mod disk;
+#[cfg(not(feature = "sim"))]
+mod feed;
 mod handle;
+#[cfg_attr(feature = "sim", allow(dead_code, reason = "there is no real node"))]
+mod host;
 mod list;
 mod machine;
 mod map;
 #[cfg(not(feature = "sim"))]
 mod node;
-mod typed;
+mod replicable;
+#[cfg(feature = "simulator")]
+mod simulation;
+#[cfg_attr(feature = "sim", allow(dead_code, reason = "there is no real node"))]
+mod storage;
+mod watch;
 
+pub use codec::Refusal;
+pub use disk::{DiskMachine, OnDisk, Records, StoreError};
+pub use engine::access::User;
+pub use engine::hlc::Hlc;
 pub use engine::state_machine::CommandContext;
+#[cfg(not(feature = "sim"))]
+pub use feed::{Committed, Feed};
 pub use handle::{Error, Handle};
+pub use host::worker::LocalError;
 pub use list::{ListCommand, ListQuery, ListReply, ReplicatedList};
 pub use machine::{Data, Machine};
 pub use map::{Entry, MapCommand, MapQuery, MapReply, ReplicatedMap};
 #[cfg(not(feature = "sim"))]
 pub use node::{Builder, Node, StartError, replicate};
+pub use replicable::Replicable;
 pub use server::security::Secret;
-pub use typed::{Refusal, Typed, TypedReply};
+pub use server::{Monitor, NodeError, NotReady};
+#[cfg(feature = "simulator")]
+pub use simulation::{Caller, Failure, Model, Simulated, Simulation, simulate};
+pub use storage::{Storage, StoreFile};
+pub use watch::Watch;
 
 /// Compiles the examples of the page on embedding as doctests.
 #[cfg(all(doctest, not(feature = "sim")))]

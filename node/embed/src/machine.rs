@@ -15,12 +15,13 @@ impl<T: Serialize + DeserializeOwned + Clone + PartialEq + Debug + Send + 'stati
 /// A deterministic state machine: equal commands in equal order give equal states and replies on every node.
 ///
 /// It begins as its [`Default`], and its serialised form is its snapshot. Its methods may read only their arguments: no
-/// clock, no entropy, no order of a hash map. They run on the node's loop, so they should take microseconds.
+/// clock, no entropy, no order of a hash map. They run on a thread of the node, one at a time, so a slow one delays
+/// other calls, and costs no election. A panic stops the node.
 #[allow(unused_variables, reason = "the defaults ignore their arguments")]
 pub trait Machine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// A name of 1 to 64 bytes that never changes. Nodes, clients and data directories of other machines are refused.
     const NAME: &'static str;
-    /// The version of this build, from 1. Raise it with every new command, or new field of one; see
+    /// The version of this build, from 1. Raise it with every new command, and every new field of one or of the state; see
     /// [`version_of`](Self::version_of).
     const VERSION: u8 = 1;
 

@@ -2,6 +2,7 @@
 
 use crate::handle::{Error, Handle, unexpected};
 use crate::machine::{Data, Machine};
+use crate::watch::Watch;
 use engine::hlc::Hlc;
 use engine::state_machine::CommandContext;
 use serde::{Deserialize, Serialize};
@@ -160,6 +161,22 @@ impl<K: Data + Ord, V: Data> Machine for ReplicatedMap<K, V> {
     }
 }
 
+type Page<K, V> = Vec<(K, Entry<V>)>;
+
+impl<K: Data, V: Data> MapReply<K, V> {
+    fn into_entry(self) -> Result<Option<Entry<V>>, Error> {
+        if let Self::Found(entry) = self { Ok(entry) } else { Err(unexpected(&self)) }
+    }
+
+    fn into_page(self) -> Result<Page<K, V>, Error> {
+        if let Self::Page(page) = self { Ok(page) } else { Err(unexpected(&self)) }
+    }
+}
+
+fn range_query<K: Clone>(keys: impl RangeBounds<K>, max: usize) -> MapQuery<K> {
+    MapQuery::Range { start: keys.start_bound().cloned(), end: keys.end_bound().cloned(), max }
+}
+
 fn millis(ttl: Option<Duration>) -> Option<u64> {
     ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX))
 }
@@ -168,10 +185,13 @@ fn millis(ttl: Option<Duration>) -> Option<u64> {
 impl<K: Data + Ord, V: Data> Handle<ReplicatedMap<K, V>> {
     /// The entry of `key`.
     pub async fn get(&self, key: K) -> Result<Option<Entry<V>>, Error> {
-        match self.query(MapQuery::Get { key }).await? {
-            MapReply::Found(entry) => Ok(entry),
-            other => Err(unexpected(&other)),
-        }
+        self.query(MapQuery::Get { key }).await?.into_entry()
+    }
+
+    /// Watches the entry of `key`, which also changes when it expires.
+    #[must_use]
+    pub fn watch_key(&self, key: K) -> Watch<ReplicatedMap<K, V>, Option<Entry<V>>> {
+        self.watch_as(&MapQuery::Get { key }, MapReply::into_entry)
     }
 
     /// The first `max` entries in a range of keys, and at most 1,024. For the next page, begin after the last key.
@@ -180,11 +200,17 @@ impl<K: Data + Ord, V: Data> Handle<ReplicatedMap<K, V>> {
         keys: impl RangeBounds<K>,
         max: usize,
     ) -> Result<Vec<(K, Entry<V>)>, Error> {
-        let (start, end) = (keys.start_bound().cloned(), keys.end_bound().cloned());
-        match self.query(MapQuery::Range { start, end, max }).await? {
-            MapReply::Page(page) => Ok(page),
-            other => Err(unexpected(&other)),
-        }
+        self.query(range_query(keys, max)).await?.into_page()
+    }
+
+    /// Watches what [`range`](Self::range) returns.
+    #[must_use]
+    pub fn watch_range(
+        &self,
+        keys: impl RangeBounds<K>,
+        max: usize,
+    ) -> Watch<ReplicatedMap<K, V>, Page<K, V>> {
+        self.watch_as(&range_query(keys, max), MapReply::into_page)
     }
 
     /// Sets the value of `key` for good, and returns its revision.

@@ -5,7 +5,8 @@
 use Urgency::{Later, Now, Soon};
 use client::{CallError, Client, Members, Node, OperateError};
 use engine::agreement::AgreementStatus;
-use engine::ids::NodeId;
+use engine::divergence::StateChecks;
+use engine::ids::{LogIndex, NodeId};
 use engine::raft::TimeoutStatus;
 use engine::timekeeping::{TimeStatus, TimelineStatus};
 use engine::usage::{LimitReached, Pool, PoolUse, Usage};
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use server::quantities::Span;
 use server::shell::quoted;
 use server::time_findings::{self, TimeWarning};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::Duration;
 use tokio::net::lookup_host;
@@ -80,6 +81,8 @@ pub(crate) struct NodeReport {
     timeout: Option<TimeoutStatus>,
     /// The state of the clock that timestamps the node's log, such as recent jumps; `None` from an older build.
     timeline: Option<TimelineStatus>,
+    /// What the node knows from comparing states; `None` from an older build.
+    checks: Option<StateChecks>,
     /// Whether other machines can reach the node's address.
     is_exposed: bool,
 }
@@ -91,6 +94,8 @@ pub struct Examination {
     pub(crate) time: Result<TimeStatus, OperateError>,
     agreement: Result<AgreementStatus, OperateError>,
     usage: Result<Usage, OperateError>,
+    /// Whether the nodes are those of another program than `posthasted`.
+    is_embedded: bool,
 }
 
 impl Examination {
@@ -103,12 +108,13 @@ impl Examination {
         for Node { node, address, .. } in client.nodes().nodes {
             let client = client.clone();
             asked.push(tokio::spawn(async move {
-                let (status, security, url, timeout, timeline) = tokio::join!(
+                let (status, security, url, timeout, timeline, checks) = tokio::join!(
                     client.status(node),
                     client.security(node),
                     client.http_url(node),
                     client.timeout_status(node),
-                    client.timeline_status(Some(node))
+                    client.timeline_status(Some(node)),
+                    client.state_checks(node)
                 );
                 let is_exposed = is_reachable_from_other_machines(&address).await;
                 NodeReport {
@@ -119,6 +125,7 @@ impl Examination {
                     security,
                     timeout: timeout.ok(),
                     timeline: timeline.ok(),
+                    checks: checks.ok(),
                     is_exposed,
                 }
             }));
@@ -129,13 +136,29 @@ impl Examination {
         for examined in asked {
             nodes.push(examined.await.expect("asking a node does not panic"));
         }
-        Self { nodes, members, time, agreement, usage }
+        Self {
+            nodes,
+            members,
+            time,
+            agreement,
+            usage,
+            is_embedded: client.custom_machine().is_some(),
+        }
     }
 
     /// A finding for each query that got no answer.
     pub fn of_failures(&self) -> Vec<Finding> {
         let silent = |it: &NodeReport| {
-            Some(no_answer_finding(it.node, &it.address).with_cause(it.status.as_ref().err()?))
+            let mut finding =
+                no_answer_finding(it.node, &it.address).with_cause(it.status.as_ref().err()?);
+            if self.is_embedded {
+                finding.remedy = format!(
+                    "start its program; if its disk is lost, `posthaste members remove {}`, and let it join",
+                    it.node
+                );
+            }
+            // A node whose state has diverged must not be started, and has a finding of its own.
+            self.diverged().iter().all(|(node, _)| *node != it.node).then_some(finding)
         };
         let of_leader = [
             self.members.as_ref().err().map(|error| no_leader_finding().with_cause(error)),
@@ -167,7 +190,8 @@ impl Examination {
                 .iter()
                 .filter_map(|it| election_timeout_finding(it.node, it.timeout.as_ref()?)),
         );
-        found.extend(self.members.iter().flat_map(membership_findings));
+        found.extend(self.members.iter().flat_map(|it| membership_findings(it, self.is_embedded)));
+        found.extend(self.divergence_findings());
         let timelines = self.nodes.iter().filter_map(|it| Some((it.node, it.timeline.as_ref()?)));
         let timelines = Vec::from_iter(timelines);
         found.extend(log_time_findings(&timelines));
@@ -179,6 +203,29 @@ impl Examination {
         found.extend(self.agreement.iter().flat_map(version_findings));
         found.extend(self.usage.iter().flat_map(usage_findings));
         found
+    }
+
+    /// The members that any node has seen to differ from a majority, each with the entry after which it did.
+    fn diverged(&self) -> Vec<(NodeId, LogIndex)> {
+        let all =
+            self.nodes.iter().flat_map(|it| &it.checks).flat_map(|it| it.diverged.iter().copied());
+        Vec::from_iter(BTreeMap::from_iter(all))
+    }
+
+    fn divergence_findings(&self) -> Vec<Finding> {
+        let named = self.diverged().into_iter().map(|(node, index)| {
+            Now.new_finding(
+                format!("the state of node {node} has diverged: after entry {index} it differed from that of a majority"),
+                format!("`posthaste members remove {node}`, check its memory, and let it join with an empty directory"),
+            )
+        });
+        let disputed = self.nodes.iter().flat_map(|it| &it.checks).find_map(|it| it.disputed_at).map(|index| {
+            Now.new_finding(
+                format!("the states of the voters have diverged after entry {index}, and no majority has the same"),
+                "take a backup from each with `--from`; a state machine of your own is not deterministic, or has a `HashMap`",
+            )
+        });
+        named.chain(disputed).collect()
     }
 }
 
@@ -266,7 +313,7 @@ fn usage_findings(usage: &Usage) -> Vec<Finding> {
     near.chain(small).collect()
 }
 
-fn membership_findings(members: &Members) -> Vec<Finding> {
+fn membership_findings(members: &Members, is_embedded: bool) -> Vec<Finding> {
     let mut found = Vec::new();
     for member in members.list.iter().filter(|member| member.is_in_touch()) {
         let node = member.node;
@@ -290,7 +337,11 @@ fn membership_findings(members: &Members) -> Vec<Finding> {
     if voters < 3 {
         found.push(Later.new_finding(
             format!("the cluster has {voters} voting node(s), and stops when one fails"),
-            "add nodes until there are three: `posthasted join --help`",
+            if is_embedded {
+                "let further nodes join, until there are three"
+            } else {
+                "add nodes until there are three: `posthasted join --help`"
+            },
         ));
     }
     found.extend(

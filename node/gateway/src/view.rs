@@ -5,12 +5,11 @@ use engine::engine::Status;
 use engine::ids::LogIndex;
 use engine::limits::bounds::gateway as bounds;
 use engine::queue::{Queues, Reply};
-use engine::raft::{Body, Message};
 use engine::replica::{Effect, Event, Input, Replica};
-use engine::storage::disk::{DiskOp, Lane};
 use engine::time::{Micros, Now};
 use engine::timekeeping::Timeline;
 use server::Observer;
+use server::monitor::{is_flush, leader_commit_in};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -133,19 +132,14 @@ impl Observer for Publisher {
     }
 
     fn on_input(&mut self, _: Now, input: &Input) {
-        if let Input::Peer { message: Message { body: Body::Append { commit, .. }, .. }, .. } =
-            input
-        {
+        if let Some(commit) = leader_commit_in(input) {
             self.facts.leader_commit.fetch_max(commit.0, Ordering::Relaxed);
         }
     }
 
     fn on_effect(&mut self, _: Now, effect: &Effect<Reply>) {
         match effect {
-            Effect::Disk(job) if job.lane == Lane::Write => {
-                let is_flush = job.ops.iter().any(|op| matches!(op, DiskOp::Sync { .. }));
-                self.facts.flushes.fetch_add(is_flush.into(), Ordering::Relaxed);
-            }
+            _ if is_flush(effect) => _ = self.facts.flushes.fetch_add(1, Ordering::Relaxed),
             Effect::Event(Event::Removed { .. }) => {
                 self.facts.is_removed.store(true, Ordering::Relaxed)
             }

@@ -16,7 +16,8 @@
 //!
 //! The package also has the programs: `posthaste`, the command line, whose code is beside this file in `cli`, and
 //! `posthasted`, the server, whose code is in the crate `node`. Without its default features only
-//! the library is built. The feature `machine` adds the module `machine`, which replicates a state machine of your own.
+//! the library is built. The feature `machine` adds the module `machine`, which replicates a state machine of your own,
+//! and `simulator` tests it.
 #![warn(unnameable_types)]
 
 pub use client::*;

@@ -19,6 +19,7 @@
 //!
 //! Next: `listener` and `dialer`, for the handshake; `files` for the bytes.
 
+mod diverged;
 mod files;
 mod machine;
 
@@ -207,6 +208,7 @@ impl DirectoryIdRegistry {
             SETTINGS,
             ADDRESS_FILE,
             MACHINE,
+            files::DIVERGED,
         ] {
             match fs::remove_file(data.join(kind.name)) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),

@@ -5,22 +5,40 @@ use engine::replica::OpenError;
 use engine::storage::StorageError;
 use engine::storage::disk::DiskError;
 
-/// The `operation` of a disk error that stands for a directory of another state machine.
-const CHECK_MACHINE: &str = "checking the name";
+/// The `operation` of a disk error that stands for a directory which must not be used.
+const CHECK_DIRECTORY: &str = "checking the state";
+/// What the `reason` of a [`NodeError::Disk`](crate::NodeError::Disk) begins with if the disk is sound.
+const SOUND_DISK: &str = "not by a fault of the disk: ";
 
-pub(crate) fn other_machine_error(error: impl std::error::Error) -> OpenError {
+/// The error for a directory of another state machine, or one whose state has diverged.
+pub(crate) fn refused_directory_error(error: impl std::error::Error) -> OpenError {
     let (file, reason) = ("the state machine".to_owned(), error.to_string());
     let error =
-        DiskError { operation: CHECK_MACHINE, file, reason, is_full: false, is_medium: false };
+        DiskError { operation: CHECK_DIRECTORY, file, reason, is_full: false, is_medium: false };
     OpenError::Storage(error.into())
 }
 
 pub(crate) fn open_error_text(error: &OpenError) -> String {
     match error {
-        OpenError::Storage(StorageError::Disk(error)) if error.operation == CHECK_MACHINE => {
+        OpenError::Storage(StorageError::Disk(error)) if error.operation == CHECK_DIRECTORY => {
             error.reason.clone()
         }
         error => format!("cannot open the data directory: {error}"),
+    }
+}
+
+/// The `reason` with which a node stops because of its state or its build.
+pub(crate) fn reason_with_sound_disk(reason: impl std::fmt::Display) -> String {
+    format!("{SOUND_DISK}{reason}")
+}
+
+pub(crate) fn stop_error_text(reason: &str) -> String {
+    match reason.strip_prefix(SOUND_DISK) {
+        Some(reason) => format!("the node has stopped: {reason}"),
+        None => format!(
+            "the node stopped because its disk failed: {reason}; whatever was acknowledged is on a majority of the \
+             nodes. Check the disk, then start the node again"
+        ),
     }
 }
 

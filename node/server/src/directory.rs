@@ -4,16 +4,20 @@
 //! real node. Never creates a missing directory unasked: only an operator knows whether it was lost. Next: `disk` for
 //! the files, `claims` for how peers recognise them, `engine::raft::membership` for how a node is added.
 
-use crate::claims::{ClaimError, DirectoryIdRegistry, address_of, read_or_make_claim};
+use crate::claims::{ClaimError, DirectoryIdRegistry, address_of, read_or_make_claim, set_machine};
 use crate::clock::SystemClock;
 use crate::config::NodeConfig;
 use crate::disk::{DirectoryError, FileDisk};
 use crate::ports::{DiskPort, MachinePorts, Shutdown};
+use bytes::Bytes;
 use client::{CallError, Client};
+use engine::backup::{Header, restore, restored_node};
 use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::limits::VOTERS_MAX;
 use engine::raft::{Change, ChangeRequest, Claim, Step};
+use engine::state_machine::MachineName;
 use engine::storage::{FoundersError, Identity, StorageError, Store};
+use std::io;
 use std::path::Path;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -179,6 +183,30 @@ impl DataDirectory {
         };
         Store::format(disk.recovery(), &identity).map_err(|error| storage_error(path, error))?;
         Self::open_with_identity(path, disk, identity)
+    }
+
+    /// Creates the directory of a new cluster of one node at `address` from a backup that has been
+    /// [checked](engine::backup::check). `read(n)` returns its next `n` bytes.
+    #[doc(hidden)]
+    pub fn restore(
+        path: &Path,
+        address: &str,
+        (header, machine): (&Header, &MachineName),
+        read: impl FnMut(usize) -> io::Result<Bytes>,
+    ) -> Result<Self, Box<dyn std::error::Error + Send + Sync>> {
+        let (node, group) = (restored_node(header), header.group);
+        let founders = vec![(node, address.to_owned())];
+        let identity = Identity::founder(
+            ClusterId::mint(entropy()?.to_le_bytes(), group, &founders),
+            group,
+            node,
+            founders,
+        );
+        let mut disk = FileDisk::create(path)?;
+        DirectoryIdRegistry::clear(path)?;
+        set_machine(path, &identity, machine)?;
+        restore(disk.recovery(), &identity, read, drop)?;
+        Ok(Self::open_with_identity(path, disk, identity)?)
     }
 
     fn open_with_identity(

@@ -15,6 +15,7 @@ mod audit;
 mod calls;
 mod clock;
 mod damage;
+mod divergence;
 mod holders;
 mod links;
 mod memory;
@@ -25,7 +26,7 @@ mod time;
 
 use crate::clients::{Clients, PendingClient, greet};
 use crate::clock::SystemClock;
-use crate::compat::other_machine_error;
+use crate::compat::refused_directory_error;
 use crate::config::NodeConfig;
 use crate::connection::{AdmittedCaller, ConnectionId, DecodedFrame, Inbound};
 use crate::descriptors::{self, ConnectionLimits};
@@ -49,6 +50,7 @@ use agreement::LoggedClusterSettings;
 use clock::Clock;
 use engine::agreement::ReplicatedSettings;
 use engine::api::{Response, Token};
+use engine::divergence::StateChecks;
 use engine::engine::RoleName;
 use engine::hlc::Hlc;
 use engine::ids::{ClusterId, LogIndex, NodeId};
@@ -57,7 +59,7 @@ use engine::limits::bounds::network as bounds;
 use engine::queue::Queues;
 use engine::raft::Membership;
 use engine::replica::{Effect, Event, Input, Replica};
-use engine::state_machine::StateMachine;
+use engine::state_machine::{MachineName, StateMachine};
 use engine::storage::Identity;
 use engine::storage::disk::JobDone;
 use engine::time::{Micros, Now};
@@ -69,14 +71,17 @@ use memory::MemoryReportState;
 use opener::{Cancellation, open_unless_stopped};
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 use stop::Stopping;
 use time::LoggedTimeProblems;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// How many times the driver yields after stopping, so that connection tasks can write their queued bytes.
 const YIELDS_AFTER_STOP: usize = 8;
+/// How long a node whose state has diverged keeps its connections, so that the others get its digest and can name it.
+const DIVERGED_LINGER: Duration = Duration::from_millis(200);
 
 /// Runs a node until its shutdown signal, or until its disk fails.
 ///
@@ -103,7 +108,7 @@ pub async fn run_with<D: DiskPort, C: ClockPort>(
     options: RunOptions,
 ) -> Result<(), NodeError> {
     let Ports { disk, claims, clock, seed, shutdown, window, observer } = ports;
-    let ports = MachinePorts { disk, claims, clock, seed, shutdown, window };
+    let ports = MachinePorts { window, ..MachinePorts::new(disk, claims, clock, seed, shutdown) };
     let machine = Queues::new(&config.limits);
     serve(config, ports, MachineWithService { machine, service: QueueService(observer) }, options)
         .await
@@ -145,15 +150,15 @@ where
 /// Those of [`run`].
 pub async fn run_machine_with<D: DiskPort, C: ClockPort, M>(
     config: NodeConfig,
-    ports: MachinePorts<D, C>,
+    mut ports: MachinePorts<D, C>,
     machine: M,
     options: RunOptions,
 ) -> Result<(), NodeError>
 where
     M: StateMachine<Reply: Send> + Send + 'static,
 {
-    serve(config, ports, MachineWithService { machine, service: MachineService::new() }, options)
-        .await
+    let service = MachineService::new(ports.monitored.take(), options.security.clone());
+    serve(config, ports, MachineWithService { machine, service }, options).await
 }
 
 async fn serve<D: DiskPort, C: ClockPort, S: Service>(
@@ -163,7 +168,8 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     options: RunOptions,
 ) -> Result<(), NodeError> {
     let machine = S::machine_build();
-    ports.claims.check_machine(&machine.name).map_err(other_machine_error)?;
+    ports.claims.check_machine(&machine.name).map_err(refused_directory_error)?;
+    ports.claims.check_not_diverged(config.identity.node).map_err(refused_directory_error)?;
     let listener = listener::bind(&config.listen).await?;
     let ConnectionLimits { clients, handshakes } =
         descriptors::connection_limits(config.client_connections_max);
@@ -222,6 +228,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
             () = &mut shutdown, if driver.stopping.is_none() => is_asked_to_stop = true,
             _ = disk_done.recv_many(&mut reports, inputs_max) => {}
             _ = inbound.recv_many(&mut batches, inputs_max) => {}
+            () = ports.wake.notified(), if S::IS_WOKEN => {}
             () = &mut timer, if deadline.is_some() => {}
         }
         while reports.len() < inputs_max
@@ -242,7 +249,13 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
         if std::mem::take(&mut is_asked_to_stop) {
             driver.begin_to_stop();
         }
-        driver.run_turn()?;
+        if let Err(error) = driver.run_turn() {
+            if driver.replica.diverged_at().is_some() {
+                drop(driver.replica);
+                sleep(DIVERGED_LINGER).await;
+            }
+            return Err(error);
+        }
     }
     driver.dialling.claims.save_log_positions(driver.replica.raft().vouched_by());
     for _ in 0..YIELDS_AFTER_STOP {
@@ -278,6 +291,7 @@ struct Driver<D, C, S: Service> {
     /// Set once the node was asked to stop.
     stopping: Option<Stopping>,
     logged_agreement: LoggedClusterSettings,
+    logged_checks: StateChecks,
     admission: Admission,
     time_servers: TimeServers,
     logged_timeout: LoggedElectionTimeout,
@@ -312,6 +326,13 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         )?;
         dialling.claims.record_machine(&dialling.machine.name);
         replica.remember_vouched(dialling.claims.saved_log_positions());
+        // A released machine has no name, and may have got by with snapshots whose bytes differ.
+        if dialling.machine.name != MachineName::Unnamed {
+            replica.enable_state_checks();
+        }
+        if dialling.machine.name != MachineName::Queues {
+            replica.serve_backups_without_records();
+        }
         replica.note_level(config.identity.node, dialling.levels.max);
         replica.note_steady(now, clock.steady_now());
         let opened_in_ms = elapsed().as_millis();
@@ -363,6 +384,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             stopping: None,
             logged_agreement: LoggedClusterSettings::new(ReplicatedSettings::of(&config.limits)),
             admission: Admission::default(),
+            logged_checks: StateChecks::default(),
             time_servers: TimeServers::default(),
             logged_timeout: LoggedElectionTimeout::new(config.election_timeout),
             logged_time: LoggedTimeProblems::default(),
@@ -410,6 +432,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             return Err(NodeError::Forgetful { node, address, by });
         }
         self.step(Input::Turn);
+        self.send_state_digest();
         let mut effects = core::mem::take(&mut self.effects);
         let performed = effects.drain(..).try_for_each(|effect| self.perform(effect));
         self.effects = effects;
@@ -510,7 +533,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             Event::Space { shortage: None } => {
                 log::info!("there is space again: sends are taken");
             }
-            Event::Fatal { reason } => return Err(NodeError::Disk { reason }),
+            Event::Fatal { reason } => return Err(self.stop_error(reason)),
         }
         Ok(())
     }
@@ -526,6 +549,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                             self.replica.on_time_message(self.now, from, &message);
                         }
                         PeerMessage::Memory(bytes) => self.replica.note_memory(from, bytes),
+                        PeerMessage::Digest(digest) => self.on_state_digest(from, digest),
                         _ => {}
                     }
                 }

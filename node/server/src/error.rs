@@ -8,7 +8,7 @@ use std::io;
 /// Why [`run`](crate::run) ended without a shutdown signal.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The data directory cannot be used, or belongs to another state machine.
+    /// The data directory cannot be used, belongs to another state machine, or holds a state that has diverged.
     #[error("{}", crate::compat::open_error_text(.0))]
     Open(#[from] OpenError),
     /// The listening address is already in use.
@@ -48,11 +48,8 @@ pub enum NodeError {
         /// The peer that remembers the other directory.
         by: NodeId,
     },
-    /// The disk failed while the node ran.
-    #[error(
-        "the node stopped because its disk failed: {reason}; whatever was acknowledged is on a \
-         majority of the nodes. Check the disk, then start the node again"
-    )]
+    /// The disk failed while the node ran, or its state machine cannot go on.
+    #[error("{}", crate::compat::stop_error_text(.reason))]
     Disk {
         /// The failed operation and its error.
         reason: String,

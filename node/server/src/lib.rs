@@ -39,6 +39,10 @@ mod log;
 pub mod log_limit;
 #[doc(hidden)]
 pub mod memory;
+#[doc(hidden)]
+pub mod metrics;
+#[doc(hidden)]
+pub mod monitor;
 mod opening;
 mod options;
 mod outbound;
@@ -68,6 +72,7 @@ pub use config::NodeConfig;
 pub use directory::{DataDirectory, SetupError};
 pub use driver::{run, run_machine, run_machine_with, run_with, spawn};
 pub use error::NodeError;
+pub use monitor::{Monitor, NotReady};
 pub use options::RunOptions;
 #[doc(hidden)]
 pub use ports::Wall;

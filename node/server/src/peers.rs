@@ -10,6 +10,7 @@ use crate::config::NodeConfig;
 use crate::log;
 use crate::outbound::Outbound;
 use crate::task::AbortOnDrop;
+use engine::divergence::StateDigest;
 use engine::engine::Status;
 use engine::ids::{GroupId, NodeId};
 use engine::limits::bounds::network as bounds;
@@ -17,7 +18,7 @@ use engine::raft::{Membership, Message};
 use engine::time::Micros;
 use engine::timekeeping::TimeMessage;
 use engine::wire::client::{ClusterView, Health, NodeView};
-use engine::wire::peer::{write_memory_report, write_message, write_time};
+use engine::wire::peer::{write_memory_report, write_message, write_state_digest, write_time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -275,6 +276,13 @@ impl Peers {
     pub(crate) fn send_memory_report(&self, to: NodeId, bytes: u64) {
         if let Some(peer) = self.peers.get(&to).filter(|peer| peer.is_connected) {
             let _ = peer.outbound.append(|out| write_memory_report(out, self.group, bytes));
+        }
+    }
+
+    /// Sends a digest of this node's state to all connected members.
+    pub(crate) fn broadcast_state_digest(&self, digest: StateDigest) {
+        for peer in self.peers.values().filter(|peer| peer.is_connected && peer.until.is_none()) {
+            let _ = peer.outbound.append(|out| write_state_digest(out, self.group, digest));
         }
     }
 

@@ -4,6 +4,7 @@
 //! Next: `disk` and `clock` for the real ones.
 
 use crate::claims::DirectoryIdRegistry;
+use crate::monitor::{Monitor, Monitored};
 use engine::engine::Status;
 use engine::queue::{Queues, Reply};
 use engine::replica::{Effect, Input, Replica};
@@ -16,6 +17,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
 /// Access to a data directory: blocking calls during recovery, then a queue of asynchronous jobs.
@@ -158,6 +160,8 @@ pub struct MachinePorts<D, C> {
     pub shutdown: Shutdown,
     /// Simulated flow control; `None`, the default, on a real network.
     pub window: Option<Arc<dyn FlowControlPort>>,
+    pub(crate) wake: Arc<Notify>,
+    pub(crate) monitored: Option<Monitored>,
 }
 
 impl<D, C> MachinePorts<D, C> {
@@ -170,7 +174,30 @@ impl<D, C> MachinePorts<D, C> {
         seed: u64,
         shutdown: Shutdown,
     ) -> Self {
-        Self { disk, claims, clock, seed, shutdown, window: None }
+        Self {
+            disk,
+            claims,
+            clock,
+            seed,
+            shutdown,
+            window: None,
+            wake: Arc::default(),
+            monitored: None,
+        }
+    }
+
+    /// A handle for the metrics and the health of the node that will run on these ports. It replaces an earlier one.
+    pub fn monitor(&mut self) -> Monitor {
+        let (monitor, monitored) = Monitor::new(self.waker());
+        self.monitored = Some(monitored);
+        monitor
+    }
+
+    /// What makes the node's loop turn, for a machine that works beside it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waker(&self) -> Arc<Notify> {
+        self.wake.clone()
     }
 }
 

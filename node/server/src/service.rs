@@ -3,7 +3,9 @@
 //!
 //! There are two services: the built-in queues, and any embedded machine. Next: `driver`, which is the same for both.
 
+use crate::monitor::Monitored;
 use crate::ports::Observer;
+use crate::security::Security;
 use bytes::BytesMut;
 use engine::api::Response;
 use engine::engine::Status;
@@ -30,6 +32,9 @@ pub(crate) struct MachineWithService<S: Service> {
 pub(crate) trait Service: Send + 'static {
     /// The replicated state machine.
     type Machine: StateMachine<Reply: Send> + Send + 'static;
+
+    /// Whether anything uses the loop's waker.
+    const IS_WOKEN: bool = false;
 
     /// The name and version of the state machine.
     fn machine_build() -> MachineBuild;
@@ -159,16 +164,22 @@ impl Service for QueueService {
 }
 
 /// The service for a custom state machine. [`wire::machine`] encodes its responses.
-pub(crate) struct MachineService<M>(PhantomData<fn(M)>);
+pub(crate) struct MachineService<M> {
+    monitored: Option<Monitored>,
+    security: Option<Security>,
+    machine: PhantomData<fn(M)>,
+}
 
 impl<M> MachineService<M> {
-    pub(crate) fn new() -> Self {
-        Self(PhantomData)
+    pub(crate) fn new(monitored: Option<Monitored>, security: Option<Security>) -> Self {
+        Self { monitored, security, machine: PhantomData }
     }
 }
 
 impl<M: StateMachine<Reply: Send> + Send + 'static> Service for MachineService<M> {
     type Machine = M;
+
+    const IS_WOKEN: bool = true;
 
     fn machine_build() -> MachineBuild {
         MachineBuild::of::<M>()
@@ -176,5 +187,23 @@ impl<M: StateMachine<Reply: Send> + Send + 'static> Service for MachineService<M
 
     fn write_response(out: &mut BytesMut, request: u64, response: Response<M::Reply>) {
         wire::machine::write_response::<M>(out, request, response);
+    }
+
+    fn on_input(&mut self, _: Now, input: &Input) {
+        self.monitored.iter_mut().for_each(|it| it.on_input(input));
+    }
+
+    fn on_effect(&mut self, _: Now, effect: &Effect<M::Reply>) {
+        self.monitored.iter_mut().for_each(|it| it.on_effect(effect));
+    }
+
+    fn on_leader_link(&mut self, is_up: bool) {
+        self.monitored.iter_mut().for_each(|it| it.is_leader_link_up = is_up);
+    }
+
+    fn on_turn(&mut self, now: Now, replica: &Replica<M>) {
+        self.monitored
+            .iter_mut()
+            .for_each(|it| it.answer_probes(now, replica, self.security.as_ref()));
     }
 }

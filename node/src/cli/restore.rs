@@ -13,6 +13,7 @@ use bytes::Bytes;
 use engine::backup::{Contents, State, check_with_state};
 use engine::storage::{Identity, restore, restored_node};
 use indicatif::{ProgressBar, ProgressStyle};
+use server::claims::set_machine;
 use server::program::program;
 use server::shell::quoted;
 use server::time_findings::RESUME_EXPIRY_ADVICE;
@@ -56,6 +57,9 @@ impl Restore {
         let is_new = given.is_none() && state.has_users();
         let secret = if is_new { Some(Secret::mint()?) } else { given };
         let mut target = data::create(&self.data, secret.as_ref())?;
+        if let Some(machine) = state.custom_machine() {
+            set_machine(&self.data, &identity, machine)?;
+        }
         let bar = progress_bar("writing", contents.file_bytes)?;
         let tell = |at| bar.set_position(at);
         restore(target.recovery(), &identity, self.open_backup_reader()?, tell).map_err(
@@ -69,10 +73,11 @@ impl Restore {
             state.timeline().utc(header.meta.stamp).to_rfc3339(),
         );
         say!("{BOLD_STYLE}cluster {}{BOLD_STYLE:#}", identity.cluster);
+        let what = state
+            .custom_machine()
+            .map_or(format!("{messages} messages in {} queues", queues.len()), ToString::to_string);
         say!(
-            "Restored {messages} messages in {} queues from {file}, cluster {of} up to entry {last} of \
-             {at}, to {data}, for node {node} at {}.\n",
-            queues.len(),
+            "Restored {what} from {file}, cluster {of} up to entry {last} of {at}, to {data}, for node {node} at {}.\n",
             self.address
         );
         let expiring = state.expiring_queues();
@@ -83,13 +88,7 @@ impl Restore {
                  decide. {RESUME_EXPIRY_ADVICE}.\n"
             );
         }
-        say!(
-            "Start it:\n\n  {program} start --data {}\n\nThen let others join, each on its machine:\n\n  \
-             {program} join --data DIR --address HOST:PORT --cluster-address {}",
-            quoted(&self.data),
-            quoted(&self.address),
-            program = program()
-        );
+        self.print_next_steps(state.custom_machine().is_some());
         if secret.is_some() {
             set_up_security(&self.data, &identity)?;
             let file = quoted(self.data.join("secret"));
@@ -105,6 +104,22 @@ impl Restore {
             );
         }
         Ok(ExitCode::SUCCESS)
+    }
+
+    fn print_next_steps(&self, is_embedded: bool) {
+        if is_embedded {
+            return say!(
+                "Start that machine's own program on {}, and let others join.",
+                quoted(&self.data)
+            );
+        }
+        say!(
+            "Start it:\n\n  {program} start --data {}\n\nThen let others join, each on its machine:\n\n  \
+             {program} join --data DIR --address HOST:PORT --cluster-address {}",
+            quoted(&self.data),
+            quoted(&self.address),
+            program = program()
+        );
     }
 
     fn verify_backup_file(&self) -> Result<(Contents, State), Failure> {

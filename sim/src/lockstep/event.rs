@@ -1,6 +1,7 @@
 //! The simulation's events, and the queue that orders them.
 
 use crate::scenario::Fault;
+use engine::divergence::StateDigest;
 use engine::storage::disk::JobId;
 use std::collections::VecDeque;
 
@@ -15,6 +16,8 @@ pub(super) enum Event<E> {
     Deadline { node: u64, life: u64 },
     /// A disk job is done.
     DiskDone { node: u64, life: u64, job: JobId },
+    /// The digest of a node's state reaches another node.
+    Digest { from: u64, to: u64, digest: StateDigest },
     /// The scenario's next fault is due.
     Fault(usize),
     /// A later step of a multi-step fault is due, usually the step that undoes the fault.

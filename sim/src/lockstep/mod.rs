@@ -16,6 +16,7 @@ mod power;
 mod queues;
 pub mod state_machine;
 pub(crate) mod time_servers;
+mod tracing;
 mod turn;
 mod world;
 

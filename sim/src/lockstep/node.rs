@@ -20,8 +20,8 @@ use crate::streams::Stream;
 use crate::trace::Role;
 use bytes::Bytes;
 use engine::access::{AccessChange, Denied, Who};
-use engine::agreement::LEVEL_MAX;
 use engine::api::{Ask, AskError, Request, Response, Token};
+use engine::divergence::StateDigest;
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId, Term, UserId};
 use engine::limits::Limits;
@@ -113,6 +113,8 @@ pub(super) enum NodeInput {
     Peer(NodeId, Message),
     /// A timekeeping message from another node.
     Time(NodeId, TimeMessage),
+    /// The digest of another node's state.
+    Digest(NodeId, StateDigest),
     /// A time server's reply, with the server's index.
     ServerTime(usize, [u8; PACKET_BYTES]),
     /// A request, with the client's number and the request's number.
@@ -273,13 +275,7 @@ impl<S: StateMachine> Node<S> {
         match Replica::open(config, machine, self.clock.now(now_us), &mut self.drive.disk) {
             Ok(mut replica) => {
                 replica.note_level(self.id, scenario.level(self.id, self.life));
-                if S::VERSION > 1 {
-                    // A machine with versions needs the newest level, and runs in one build on all nodes.
-                    for node in (1..=scenario.machines()).map(NodeId) {
-                        replica.note_level(node, LEVEL_MAX);
-                        replica.note_machine_version(node, Some(S::VERSION));
-                    }
-                }
+                replica.enable_state_checks();
                 replica.set_adaptive_timeout(scenario.has_adaptive_timeout());
                 self.role = (RoleName::Follower, replica.raft().term());
                 let membership = Arc::new(replica.raft().membership().clone());
@@ -404,6 +400,7 @@ impl<S: StateMachine> Node<S> {
                     replica.on_time_server(now, server, &packet)
                 }
                 NodeInput::Time(from, message) => replica.on_time_message(now, from, &message),
+                NodeInput::Digest(from, digest) => replica.on_state_digest(from, digest, effects),
                 NodeInput::Peer(from, message) => {
                     replica.step(now, Input::Peer { from, message }, effects)
                 }

@@ -9,10 +9,14 @@ use super::world::{CheckResult, SimulationTest, World, kind};
 use crate::oracle::Rule;
 use crate::oracle::excuses::AcceptedDownReason;
 use crate::scenario::Fault;
+use crate::scenario::tape::Address;
 use crate::streams::Stream;
 use crate::trace::{Party, format};
 use engine::replica::{Effect, Replica};
 use engine::storage::disk::{Job, JobId};
+
+/// How long the digest of a state takes to reach another node, in microseconds.
+const DIGEST_LATENCY_US: u64 = 1_000;
 
 impl<T: SimulationTest> World<'_, T> {
     /// Queues an input for a node's next turn.
@@ -102,6 +106,7 @@ impl<T: SimulationTest> World<'_, T> {
         }
         self.effects = effects;
         T::end_turn(self, node)?;
+        self.send_state_digest(node)?;
         // A failed replica stopped mid-step, so its state is not checked.
         if let Some(reason) =
             self.nodes[node_index(node)].replica.as_ref().and_then(Replica::failure)
@@ -113,6 +118,25 @@ impl<T: SimulationTest> World<'_, T> {
             self.schedule_turn(node);
         }
         self.schedule_deadline(node);
+        Ok(())
+    }
+
+    /// Sends a node's new digest to the others. No fault excuses a node that finds its own state to differ.
+    fn send_state_digest(&mut self, from: u64) -> CheckResult {
+        let Some(replica) = &mut self.node(from).replica else { return Ok(()) };
+        if let Some(index) = replica.diverged_at() {
+            return self.fail(
+                Rule::EqualState,
+                format!("node {from} finds its snapshot after entry {index} unlike the others'"),
+            );
+        }
+        let Some(digest) = replica.take_state_digest() else { return Ok(()) };
+        for to in (1..=self.scenario.machines()).filter(|to| *to != from) {
+            if self.links.is_up(Address::Node(from), Address::Node(to)) {
+                self.events
+                    .push(self.now_us + DIGEST_LATENCY_US, Event::Digest { from, to, digest });
+            }
+        }
         Ok(())
     }
 

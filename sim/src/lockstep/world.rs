@@ -6,7 +6,7 @@
 
 use super::event::{Event, EventQueue};
 use super::network::{ArrivalDelays, Links};
-use super::node::{Node, address, node_index};
+use super::node::{Node, NodeInput, address, node_index};
 use crate::coverage::Coverage;
 use crate::oracle::committed::CommitTracker;
 use crate::oracle::digests::Digests;
@@ -187,6 +187,9 @@ impl<'s, T: SimulationTest> World<'s, T> {
             Event::Turn { node, life } => self.on_turn(node, life)?,
             Event::Deadline { node, life } => self.on_deadline(node, life)?,
             Event::DiskDone { node, life, job } => self.on_disk_done(node, life, job),
+            Event::Digest { from, to, digest } => {
+                self.queue_input(to, NodeInput::Digest(NodeId(from), digest))
+            }
             Event::Fault(ordinal) => {
                 self.add_to_trace_hash(kind::FAULT_TAG, 0, [ordinal as u64, 0]);
                 self.on_fault(self.scenario.faults[ordinal].fault.clone())?;

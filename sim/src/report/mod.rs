@@ -32,6 +32,15 @@ const FOCUS_AFTER_ELECTION_US: u64 = 20_000;
 /// If a reader of the trace panics.
 #[must_use]
 pub fn report(scenario: &Scenario, caption: &Caption, traced: TracedRunner) -> (Outcome, String) {
+    report_of(scenario, caption, &traced)
+}
+
+/// Like [`report`], with a closure.
+pub(crate) fn report_of(
+    scenario: &Scenario,
+    caption: &Caption,
+    traced: &dyn Fn(&Scenario, Trace) -> Outcome,
+) -> (Outcome, String) {
     let elected_us = Arc::new(AtomicU64::new(0));
     let reader = elected_us.clone();
     let first = run(scenario, traced, move |step| {
@@ -59,7 +68,7 @@ pub fn report(scenario: &Scenario, caption: &Caption, traced: TracedRunner) -> (
 
 fn run(
     scenario: &Scenario,
-    traced: TracedRunner,
+    traced: &dyn Fn(&Scenario, Trace) -> Outcome,
     reader: impl FnMut(Step) + Send + 'static,
 ) -> Outcome {
     sweep::outcome_catching_panic(scenario.seed, || {

@@ -92,7 +92,7 @@ impl Scenario {
         self
     }
 
-    fn add_restart(&mut self, node: u64, at_ms: u64, back_ms: u64) {
+    pub(crate) fn add_restart(&mut self, node: u64, at_ms: u64, back_ms: u64) {
         let restart = [(at_ms, Fault::Kill { node }), (back_ms, Fault::Restart { node })];
         let restart = restart.into_iter().filter(|(at_ms, _)| *at_ms < self.faults_ms);
         self.faults.extend(restart.map(|(at_ms, fault)| TimedFault { at_ms, fault }));

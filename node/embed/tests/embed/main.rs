@@ -2,8 +2,18 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
 #[cfg(not(feature = "sim"))]
+mod hosts;
+#[cfg(not(feature = "sim"))]
 mod nodes;
+#[cfg(not(feature = "sim"))]
+mod operating;
+// The simulator is the same with both runtimes, and its seeds need to run once.
+#[cfg(feature = "sim")]
+mod planted;
+#[cfg(feature = "sim")]
 mod simulated;
+#[path = "../../examples/disk_store/store.rs"]
+mod store;
 mod values;
 
 use embed::{CommandContext, Machine};
@@ -14,7 +24,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Default, Debug, Serialize, Deserialize)]
 struct Sum<const V: u8>(u64);
 
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 enum Change {
     Add(u64),
     Double,

@@ -1,59 +1,55 @@
 //! Typed machines over real sockets, with real files.
 
+use crate::hosts::{Hosts, until};
 use crate::{Change, Sum};
 use client::{Client, MachineClient, MemberRole, Options, ReadFrom, Rights};
 use embed::{
-    Error, Handle, Machine, Node, Refusal, ReplicatedList, ReplicatedMap, Secret, Typed,
-    TypedReply, replicate,
+    Error, Handle, LocalError, MapCommand, MapReply, Refusal, ReplicatedList, ReplicatedMap,
+    Secret, replicate,
 };
+use engine::state_machine::{CommandContext, RestoreError, StateMachine};
 use engine::wire::client::{Caller, Greeting, Hello};
 use engine::wire::{self, TailCheck};
-use std::net::TcpListener;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
 
 type Map = ReplicatedMap<String, u64>;
 
-/// Directories and addresses for nodes 1 to 4.
-struct Hosts {
-    home: tempfile::TempDir,
-    addresses: Vec<String>,
-}
+/// What a client without the types knows of the machine `sum`: its name, and that a reply follows its length.
+struct AnySum;
 
-impl Hosts {
-    fn new() -> Self {
-        // Each test has a loopback address of its own, so that nobody takes the port of a node that is down.
-        static TESTS: AtomicU8 = AtomicU8::new(1);
-        let host = format!(
-            "127.77.{}.{}:0",
-            std::process::id() % 256,
-            TESTS.fetch_add(1, Ordering::Relaxed)
-        );
-        let listeners = [(); 4].map(|()| TcpListener::bind(&host).unwrap());
-        let addresses = listeners.iter().map(|it| it.local_addr().unwrap().to_string()).collect();
-        Self { home: tempfile::tempdir().unwrap(), addresses }
+impl StateMachine for AnySum {
+    type Reply = Vec<u8>;
+    const NAME: Option<&str> = Some("sum");
+
+    fn read_reply(bytes: &mut &[u8]) -> Result<Vec<u8>, RestoreError> {
+        Ok(std::mem::take(bytes)[4..].to_vec())
     }
 
-    fn data(&self, node: u64) -> PathBuf {
-        self.home.path().join(node.to_string())
+    fn validate(&self, _: &[u8]) -> Result<(), Vec<u8>> {
+        unreachable!("it is only a client")
     }
 
-    async fn start<M: Machine>(&self, node: u64, founders: usize) -> Node<M> {
-        replicate(self.data(node)).founder(node, &self.addresses[..founders]).start().await.unwrap()
+    fn apply(&mut self, _: CommandContext, _: &[u8]) -> Vec<u8> {
+        unreachable!("it is only a client")
     }
-}
 
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let wait = async {
-        while !is_so().await {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(Duration::from_secs(30), wait).await.expect(what);
+    fn query(&self, _: &[u8]) -> Vec<u8> {
+        unreachable!("it is only a client")
+    }
+
+    fn snapshot(&self, _: &mut Vec<u8>) {
+        unreachable!("it is only a client")
+    }
+
+    fn restore(&mut self, _: &[u8]) -> Result<(), RestoreError> {
+        unreachable!("it is only a client")
+    }
+
+    fn write_reply(_: &Vec<u8>, _: &mut Vec<u8>) {
+        unreachable!("it is only a client")
+    }
 }
 
 #[tokio::test]
@@ -169,10 +165,10 @@ async fn a_user_may_do_only_what_the_machine_permits() {
             "{result:?}"
         );
     }
-    let mut untyped =
-        MachineClient::<Typed<Sum<1>>>::connect_as(pass, Options::default()).await.unwrap();
-    let answer = untyped.command(&Typed::<Sum<1>>::encode_command(&Change::Add(1))).await.unwrap();
-    assert_eq!(answer.reply, TypedReply::Done(7));
+    let watched = till.watch(()).next().await;
+    assert!(matches!(&watched, Err(Error::Call(error)) if error.denied().is_some()), "{watched:?}");
+    let mut untyped = MachineClient::<AnySum>::connect_as(pass, Options::default()).await.unwrap();
+    assert_eq!(untyped.command(b"\x01\x81\xa3Add\x01").await.unwrap().reply, b"\x81\xa4Done\x07");
 }
 
 #[tokio::test]
@@ -186,7 +182,7 @@ async fn another_machine_gets_no_call_no_place_and_no_directory() {
     is_refused(&Handle::<Map>::new(list.client().clone()).unwrap_err());
     is_refused(&list.client().queue("orders").purge().await.unwrap_err());
     is_refused(
-        &MachineClient::<Typed<Map>>::connect(&hosts.addresses[..1], Options::default())
+        &MachineClient::<AnySum>::connect(&hosts.addresses[..1], Options::default())
             .await
             .unwrap_err(),
     );
@@ -229,4 +225,56 @@ async fn a_client_that_cannot_read_the_name_is_not_let_in() {
         matches!(greeting, Greeting::Refused(wire::client::Refusal::Protocol { min: 8, .. })),
         "{greeting:?}"
     );
+}
+
+#[tokio::test]
+async fn watches_see_writes_and_expiry_through_a_change_of_leader_and_leave_nothing_behind() {
+    let hosts = Hosts::new();
+    let (first, second) = (hosts.start::<Map>(1, 2).await, hosts.start::<Map>(2, 2).await);
+    let (mut key, mut same_key, mut range) =
+        (first.watch_key("a".into()), second.watch_key("a".into()), first.watch_range(.., 9));
+    assert_eq!(
+        (key.next().await, same_key.next().await, range.next().await),
+        (Ok(None), Ok(None), Ok(vec![]))
+    );
+    let watches = async || {
+        first.client().usage().await.unwrap().pool(engine::usage::Pool::Watches).unwrap().used
+    };
+    let write = async {
+        until("all three wait", async || watches().await == 3).await;
+        first.insert("b".into(), 1).await.unwrap();
+        until("only the range has changed", async || watches().await == 2).await;
+        first.client().transfer(None).await.unwrap();
+        first.insert("a".into(), 2).await.unwrap();
+    };
+    let (seen, also_seen, page, ()) =
+        tokio::join!(key.next(), same_key.next(), range.next(), write);
+    assert_eq!((seen.clone(), page.unwrap().len()), (also_seen, 1));
+    assert_eq!(seen.unwrap().unwrap().value, 2);
+    first.insert_for("a".into(), 3, Duration::from_millis(300)).await.unwrap();
+    while key.next().await.unwrap().is_some() {}
+    assert_eq!(watches().await, 0);
+}
+
+#[tokio::test]
+async fn a_feed_has_every_command_after_its_state_and_ends_rather_than_skip_one() {
+    let hosts = Hosts::new();
+    let node = hosts.start::<ReplicatedMap<u64, String>>(1, 1).await;
+    node.insert(0, String::new()).await.unwrap();
+    let (state, mut feed) = node.follow(|map| format!("{map:?}")).await.unwrap();
+    assert!(state.contains("revision: 1"), "{state}");
+    let ((), mut unread) = node.follow(|_| ()).await.unwrap();
+    for key in 1..=140 {
+        node.insert(key, "x".repeat(500_000)).await.unwrap();
+        let seen = feed.next().await.unwrap();
+        assert!(matches!(seen.command, MapCommand::Insert { key: seen, .. } if seen == key));
+        assert_eq!(seen.reply, MapReply::Written(key + 1));
+    }
+    let mut kept = 0;
+    while unread.next().await.is_ok() {
+        kept += 1;
+    }
+    assert_eq!((kept, unread.next().await.unwrap_err()), (135, LocalError::Lagged));
+    node.stop().await.unwrap();
+    assert_eq!(feed.next().await.unwrap_err(), LocalError::Stopped);
 }

@@ -1,61 +1,88 @@
-//! Typed machines on clusters with faults.
+//! Correct machines on clusters with faults.
 
+use crate::store::{Command, Store};
 use crate::{Change, Sum};
-use embed::{ListCommand, ListQuery, MapCommand, MapQuery, ReplicatedList, ReplicatedMap, Typed};
-use sim::state_machine::{Operation, Simulation, each_seed};
+use embed::{
+    Caller, Error, ListCommand, ListQuery, MapCommand, MapQuery, MapReply, OnDisk, Refusal,
+    ReplicatedList, ReplicatedMap, simulate,
+};
+use std::cell::Cell;
 use std::ops::Bound::Unbounded;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::rc::Rc;
+use std::time::Duration;
 
-#[test]
-fn a_map_is_equal_on_all_nodes_through_faults() {
-    type Map = Typed<ReplicatedMap<u64, String>>;
-    each_seed(0..30, |seed| {
-        Simulation::from_seed(seed, |_| Map::default()).run(|stream| {
-            let (key, value) = (stream.between(0, 3), stream.below(100).to_string());
-            let ttl_millis = stream.one_in(2).then(|| stream.between(1, 2_000));
-            Operation::Command(Map::encode_command(&match stream.below(4) {
-                0 => MapCommand::Insert { key, value, ttl_millis },
-                1 => MapCommand::CompareAndSet { key, revision: None, value, ttl_millis },
-                2 => MapCommand::Remove { key },
-                _ => {
-                    return Operation::Query(Map::encode_query(&MapQuery::Range {
-                        start: Unbounded,
-                        end: Unbounded,
-                        max: 9,
-                    }));
-                }
-            }))
-        })
-    });
+/// The seeds of each test, or as many as `SEEDS` says.
+pub(crate) fn seeds(count: u64) -> std::ops::Range<u64> {
+    0..std::env::var("SEEDS").map_or(count, |count| count.parse().unwrap())
 }
 
 #[test]
-fn a_list_is_equal_on_all_nodes_through_faults() {
-    type List = Typed<ReplicatedList<u64>>;
-    each_seed(0..10, |seed| {
-        Simulation::from_seed(seed, |_| List::default()).run(|stream| match stream.below(3) {
-            0 => Operation::Command(List::encode_command(&ListCommand::PushBack(
-                stream.between(0, 9),
-            ))),
-            1 => Operation::Command(List::encode_command(&ListCommand::PopFront)),
-            _ => Operation::Query(List::encode_query(&ListQuery::Len)),
-        })
-    });
+fn a_lock_in_a_map_has_one_holder_and_ends_without_traffic() {
+    type Map = ReplicatedMap<u64, u64>;
+    let lock = async |caller: Caller<Map>| {
+        let (key, value, ttl_millis) = (caller.below(3), caller.id(), Some(1 + caller.below(500)));
+        let set = MapCommand::CompareAndSet { key, revision: None, value, ttl_millis };
+        let MapReply::Written(revision) = caller.command(set).await? else { return Ok(()) };
+        caller.sleep(Duration::from_millis(caller.below(50))).await;
+        if let MapReply::Found(Some(entry)) = caller.query(MapQuery::Get { key }).await? {
+            assert!(entry.revision > revision || entry.value == value);
+        }
+        caller.query(MapQuery::Range { start: Unbounded, end: Unbounded, max: 9 }).await?;
+        caller
+            .command(MapCommand::CompareAndRemove { key, revision: revision + caller.below(2) })
+            .await
+            .map(drop)
+    };
+    simulate().clients(3, lock).seeds(seeds(40));
 }
 
 #[test]
-fn a_second_version_is_agreed_and_kept_through_faults() {
-    static HAS_DOUBLED: AtomicBool = AtomicBool::new(false);
-    each_seed(0..30, |seed| {
-        // One addition, so a sum above 1 has been doubled.
-        let mut changes = [Change::Add(1)].into_iter();
-        Simulation::from_seed(seed, |_| Typed::<Sum<2>>::default())
-            .invariant(|sum| _ = HAS_DOUBLED.fetch_or(sum.state().0 > 1, Ordering::Relaxed))
-            .run(|_| {
-                Operation::Command(Typed::<Sum<2>>::encode_command(
-                    &changes.next().unwrap_or(Change::Double),
-                ))
-            })
-    });
-    assert!(HAS_DOUBLED.load(Ordering::Relaxed));
+fn a_list_is_equal_on_all_nodes() {
+    let shift = async |caller: Caller<ReplicatedList<u64>>| {
+        caller
+            .command(
+                [ListCommand::PushBack(caller.id()), ListCommand::PopFront]
+                    [caller.below(2) as usize]
+                    .clone(),
+            )
+            .await?;
+        caller.query(ListQuery::Len).await.map(drop)
+    };
+    simulate().clients(2, shift).seeds(seeds(10));
+}
+
+#[test]
+fn a_newer_command_is_refused_until_all_members_are_upgraded() {
+    let counts = Rc::new([Cell::new(0), Cell::new(0)]);
+    let counted = counts.clone();
+    let double = async move |caller: Caller<Sum<2>>| {
+        caller.command(Change::Add(1)).await?;
+        let doubled = caller.command(Change::Double).await;
+        let count = &counted[usize::from(matches!(
+            doubled,
+            Err(Error::Refused(Refusal::Version { needed: 2, agreed: 1 }))
+        ))];
+        count.set(count.get() + 1);
+        Ok(())
+    };
+    simulate().clients(2, double).upgraded_from::<Sum<1>>().seeds(seeds(30));
+    assert!(counts.iter().all(|count| count.get() > 100), "taken and refused: {counts:?}");
+}
+
+pub(crate) async fn edit<D: embed::DiskMachine<Command = Command, Query = String>>(
+    caller: Caller<OnDisk<D>>,
+) -> Result<(), Error> {
+    let key = caller.below(6).to_string();
+    let command = if caller.below(3) == 0 {
+        Command::Remove(key.clone())
+    } else {
+        Command::Put(key.clone(), caller.below(100).to_string())
+    };
+    caller.command(command).await?;
+    caller.query(key).await.map(drop)
+}
+
+#[test]
+fn a_store_in_redb_survives_power_failures() {
+    simulate().clients(2, edit::<Store>).seeds(seeds(20));
 }

@@ -1,13 +1,11 @@
-//! What a typed machine makes of bytes, and the rules of the map and the list.
+//! The rules of the map and the list.
 
-use crate::{Change, Sum};
 use embed::{
     CommandContext, ListCommand, ListQuery, ListReply, Machine, MapCommand, MapQuery, MapReply,
-    Refusal, ReplicatedList, ReplicatedMap, Typed, TypedReply,
+    ReplicatedList, ReplicatedMap,
 };
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Term};
-use engine::state_machine::{RestoreError, StateMachine};
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 
 type Map = ReplicatedMap<u32, Option<()>>;
@@ -96,57 +94,4 @@ fn a_list_changes_at_both_ends() {
     assert_eq!(list.query(ListQuery::Items { start: 1, max: 9 }), ListReply::Items(vec![2, 3]));
     assert_eq!(list.apply(at(0), ListCommand::PopFront), ListReply::Items(vec![1]));
     assert_eq!(list.apply(at(0), ListCommand::PopBack), ListReply::Items(vec![3]));
-}
-
-#[test]
-fn a_command_that_is_cut_short_or_hides_its_version_is_refused() {
-    let sum = Typed::<Sum<2>>::default();
-    let whole = Typed::<Sum<2>>::encode_command(&Change::Add(1 << 40));
-    assert_eq!((sum.validate(&whole), sum.validate(&[])), (Ok(()), Ok(())));
-    let longer = [&whole[..], &[0]].concat();
-    for bytes in (1..whole.len()).map(|len| &whole[..len]).chain([&longer[..]]) {
-        assert!(
-            matches!(sum.validate(bytes), Err(TypedReply::Refused(Refusal::Undecodable(_)))),
-            "{bytes:?}"
-        );
-    }
-    let mut newer = Typed::<Sum<2>>::encode_command(&Change::Double);
-    newer[0] = 1;
-    assert_eq!(
-        sum.validate(&newer),
-        Err(TypedReply::Refused(Refusal::Version { needed: 2, agreed: 1 }))
-    );
-}
-
-#[test]
-fn an_unknown_field_is_skipped_unless_it_is_nested_without_end() {
-    let nested =
-        |depth| [&b"\x01\x81\xa6Remove\x82\xa3key\x07\xa1x"[..], &vec![0x91; depth], &[0]].concat();
-    let map = Typed::<Map>::default();
-    assert_eq!(map.validate(&nested(3)), Ok(()));
-    map.validate(&nested(1_000_000)).unwrap_err();
-}
-
-#[test]
-#[should_panic(expected = "cannot apply a command of entry 1")]
-fn a_node_stops_rather_than_skip_a_committed_command() {
-    Typed::<Map>::default().apply(at(0), &Typed::<Sum<1>>::encode_command(&Change::Add(1)));
-}
-
-#[test]
-fn a_snapshot_that_is_cut_short_or_newer_is_refused() {
-    let (mut map, mut bytes) = (Typed::<Map>::default(), Vec::new());
-    map.apply(
-        at(0),
-        &Typed::<Map>::encode_command(&MapCommand::Insert {
-            key: 1,
-            value: None,
-            ttl_millis: Some(5),
-        }),
-    );
-    map.snapshot(&mut bytes);
-    (0..bytes.len()).for_each(|len| _ = map.restore(&bytes[..len]).unwrap_err());
-    assert_eq!(map.restore(&bytes), Ok(()));
-    bytes[0] = 2;
-    assert_eq!(map.restore(&bytes), Err(RestoreError::Version { version: 2 }));
 }

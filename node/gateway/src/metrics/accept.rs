@@ -1,8 +1,8 @@
 //! Which text format a scraper wants, by its `Accept` header (RFC 9110, section 12.5.1).
 
-use super::page::Format;
 use hyper::HeaderMap;
 use hyper::header::ACCEPT;
+use server::metrics::Format;
 
 /// Chooses OpenMetrics if it is named with at least the quality of `text/plain`, and also, for compatibility, if there
 /// is no `Accept` header.

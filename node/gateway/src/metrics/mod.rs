@@ -1,10 +1,9 @@
 //! The endpoint for metrics and probes, on a port of its own.
 //!
-//! In a secured cluster metrics require HTTPS and the right to observe; the probes are public. Next: `page` for the
-//! metrics, `accept` for their format, `health` for the probes.
+//! In a secured cluster metrics require HTTPS and the right to observe; the probes are public. Next: `server::metrics`
+//! for the metrics, `accept` for their format, `health` for the probes.
 
 mod accept;
-mod page;
 
 use crate::connection::HEAD_BYTES_MAX;
 use crate::exchange::{Response, bearer_token};
@@ -21,8 +20,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
-use page::{Format, Sample};
 use server::Observer;
+use server::metrics::{self, Format, Sample};
 use server::security::{Security, matches_any_token_hash};
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -129,7 +128,9 @@ impl Endpoint {
         let (security, flushes) = (self.security.clone(), self.node.flush_count());
         let sample = self.node.inspect(move |now, replica| {
             let may = security.get().is_none_or(|it| may_observe(it, replica.access(), token));
-            may.then(|| Sample::of(now, replica, flushes, security.get()))
+            may.then(|| {
+                Sample::of(now, replica, flushes, security.get()).with_queues(replica.machine())
+            })
         });
         let Some(sample) = sample.await else { return stopping_response() };
         let Some(sample) = sample else {
@@ -139,7 +140,7 @@ impl Endpoint {
             refusal.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
             return refusal;
         };
-        let mut page = Response::new(page::write(sample, format));
+        let mut page = Response::new(metrics::write(sample, format));
         let kind = match format {
             Format::OpenMetrics => OPEN_METRICS,
             Format::Prometheus => PROMETHEUS,

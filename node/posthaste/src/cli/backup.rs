@@ -9,8 +9,9 @@ use super::{Failure, Outcome};
 use bytes::Bytes;
 use clap::Args;
 use client::{BackupError, BackupProgress, Client};
-use engine::backup::{Contents, Header, check};
+use engine::backup::{Contents, Header, check_with_state};
 use engine::ids::NodeId;
+use engine::state_machine::MachineName;
 use indicatif::{ProgressBar, ProgressStyle};
 use node::cli::quoted;
 use serde_json::json;
@@ -158,7 +159,7 @@ fn show_progress(bar: &ProgressBar, node: NodeId, progress: BackupProgress) {
             bar.set_message(format!("node {node} saves a snapshot"));
             return bar.tick();
         }
-        BackupProgress::State(done, total) => ("bytes of queues", done, total),
+        BackupProgress::State(done, total) => ("bytes of state", done, total),
         BackupProgress::Records(done, total) => ("records", done, total),
     };
     let template = "{bar:40} {human_pos}/{human_len} {msg}, {eta} left";
@@ -187,30 +188,38 @@ pub(super) fn verify(args: &BackupArgs, printer: Printer) -> Outcome {
         let mut bytes = Vec::new();
         (&mut file).take(len as u64).read_to_end(&mut bytes).map(|_| Bytes::from(bytes))
     };
-    let checked = check(read, |at| bar.set_position(at));
+    let checked = check_with_state(read, |at| bar.set_position(at));
     bar.finish_and_clear();
-    let contents = checked.map_err(|error| Failure::Backup(format!("{shown}: {error}")))?;
-    print(&contents, printer)
+    let (contents, state) =
+        checked.map_err(|error| Failure::Backup(format!("{shown}: {error}")))?;
+    print(&contents, state.custom_machine(), printer)
 }
 
-fn print(contents: &Contents, printer: Printer) -> Outcome {
+fn print(contents: &Contents, machine: Option<&MachineName>, printer: Printer) -> Outcome {
     let Contents { header, queues, messages, sessions, records, record_bytes, file_bytes } =
         contents;
     let Header { cluster, node, meta, .. } = header;
     let (index, term, at) = (meta.last.index, meta.last.term, format_timestamp(meta.stamp));
     let members = meta.membership.1.members().iter();
     let members: Vec<String> = members.map(|it| format!("{} at {}", it.node, it.address)).collect();
-    let value = json!({
+    let mut value = json!({
         "is_whole": true, "cluster": cluster.to_string(), "node": node.0, "index": index.0,
         "term": term.0, "log_time": at, "members": members, "queues": queues.len(),
         "messages": messages, "sessions": sessions, "records": records,
         "record_bytes": record_bytes, "bytes": file_bytes,
     });
+    let origin = format!(
+        "whole: cluster {cluster} up to entry {index} of term {term} and {at}, from node {node}\nmembers: {}",
+        members.join(", ")
+    );
+    if let Some(machine) = machine {
+        value["machine"] = machine.to_string().into();
+        return Ok(printer
+            .print_result(&value, &format!("{origin}\n{machine}; {file_bytes} bytes in all"))?);
+    }
     let text = format!(
-        "whole: cluster {cluster} up to entry {index} of term {term} and {at}, from node {node}\n\
-         members: {}\n{} queues, {messages} messages, {sessions} sessions; {records} records of \
-         {record_bytes} bytes; {file_bytes} bytes in all",
-        members.join(", "),
+        "{origin}\n{} queues, {messages} messages, {sessions} sessions; {records} records of {record_bytes} bytes; \
+         {file_bytes} bytes in all",
         queues.len()
     );
     printer.print_result(&value, &text)?;

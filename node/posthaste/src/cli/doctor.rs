@@ -40,7 +40,10 @@ pub(super) async fn doctor(client: &Client, printer: Printer) -> Outcome {
 
 async fn collect_findings(client: &Client) -> Vec<Finding> {
     wait_for_connections(client).await;
-    let (examination, queues) = tokio::join!(Examination::of(client), client.list());
+    let queues = async {
+        if client.custom_machine().is_some() { Ok(Vec::new()) } else { client.list().await }
+    };
+    let (examination, queues) = tokio::join!(Examination::of(client), queues);
     let now_millis = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let mut found = [examination.of_failures(), examination.of_answers(now_millis)].concat();
     match queues {

@@ -15,6 +15,7 @@ use node::{DataDirectory, RunOptions, SetupError};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_blocking, yield_now};
 
 #[path = "../../../examples/map_service.rs"]
@@ -264,4 +265,71 @@ async fn the_queue_client_reports_the_status_of_custom_state_machine_nodes() {
     let status = client.status(NodeId(1)).await.unwrap();
     assert_eq!((status.role.as_str(), status.messages, status.queues), ("leader", 0, 0));
     assert_eq!(client.members().await.unwrap().leader, NodeId(1));
+}
+
+#[tokio::test]
+async fn the_backup_of_a_machine_that_leaves_bodies_in_the_log_is_refused() {
+    let (home, addresses) = (tempfile::tempdir().unwrap(), free_addresses(1));
+    let _node = start(init(home.path(), NodeId(1), &addresses));
+    let mut machine = connect(&addresses).await;
+    let client = connect_to(&addresses, None).await;
+    let backup = || client.backup(NodeId(1), |_| Ok(()), drop);
+    machine.command(b"").await.unwrap();
+    backup().await.unwrap();
+    machine.command(b"a body").await.unwrap();
+    assert_contains(&backup().await.unwrap_err().to_string(), "leaves bodies in the log");
+}
+
+/// A machine with a name, whose snapshot is its number.
+struct Numbered(u8);
+
+impl StateMachine for Numbered {
+    type Reply = ();
+    const NAME: Option<&str> = Some("numbered");
+
+    fn validate(&self, _: &[u8]) -> Result<(), ()> {
+        Ok(())
+    }
+
+    fn apply(&mut self, _: CommandContext, _: &[u8]) {}
+
+    fn query(&self, _: &[u8]) {}
+
+    fn snapshot(&self, out: &mut Vec<u8>) {
+        out.push(self.0);
+    }
+
+    fn restore(&mut self, _: &[u8]) -> Result<(), RestoreError> {
+        Ok(())
+    }
+
+    fn write_reply((): &(), _: &mut Vec<u8>) {}
+
+    fn read_reply(_: &mut &[u8]) -> Result<(), RestoreError> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn the_doctor_names_a_member_whose_state_has_diverged_and_no_program_of_the_queues() {
+    let (home, addresses) = (tempfile::tempdir().unwrap(), free_addresses(3));
+    let [_first, _second, third] = [(1, 0), (2, 0), (3, 1)].map(|(node, number)| {
+        let (config, ports) = init(home.path(), NodeId(node), &addresses)
+            .into_ports(Box::pin(std::future::pending()))
+            .unwrap();
+        tokio::spawn(node::run_machine(config, ports, Numbered(number)))
+    });
+    tokio::time::timeout(Duration::from_secs(60), third).await.unwrap().unwrap().unwrap_err();
+    connect_to(&addresses[..1], None).await.members().await.unwrap();
+    let output = spawn_blocking(move || posthaste(&["--nodes", &addresses[0], "doctor", "--json"]))
+        .await
+        .unwrap();
+    let findings = String::from_utf8(output.stdout).unwrap();
+    assert_contains(&findings, "the state of node 3 has diverged");
+    assert!(
+        !output.status.success()
+            && !findings.contains("posthasted")
+            && !findings.contains("queues"),
+        "{findings}"
+    );
 }

@@ -36,13 +36,19 @@
 //!  +--------+-----+---+--------------------------+
 //!  |checksum|"PHM"|ver| bincode of `MachineName` |
 //!  +--------+-----+---+--------------------------+
+//!
+//!  diverged: the entry after which the state differed from a majority's
+//!  0        8     11  12
+//!  +--------+-----+---+-----------------------+
+//!  |checksum|"PHD"|ver| bincode of `LogIndex` |
+//!  +--------+-----+---+-----------------------+
 //! ```
 //!
 //! The checksum is seeded with cluster, node and group, like that of a flush. A joining node has no number yet; until
 //! it gets one, its claim uses the seed of node 0 of cluster 0.
 
 use engine::agreement::ReplicatedSettings;
-use engine::ids::{ClusterId, GroupId, NodeId};
+use engine::ids::{ClusterId, GroupId, LogIndex, NodeId};
 use engine::raft::{Claim, LogPosition};
 use engine::state_machine::MachineName;
 use engine::storage::Identity;
@@ -94,6 +100,12 @@ pub(super) const MACHINE: MetadataFile = MetadataFile {
     name: "machine",
     magic: *b"PHM",
     remedy: "the next program that opens the directory names its own state machine",
+};
+/// The file that keeps a node from starting whose state has diverged.
+pub(super) const DIVERGED: MetadataFile = MetadataFile {
+    name: "diverged",
+    magic: *b"PHD",
+    remedy: "the node is not started while it is there",
 };
 /// The format version of all the metadata files.
 pub(super) const VERSION: u8 = 1;
@@ -265,6 +277,12 @@ impl NodeDirectory {
     pub(super) fn write_machine(&self, machine: &MachineName) -> Result<(), ClaimError> {
         let written = self.write(MACHINE, &encode(machine));
         written.map_err(|error| ClaimError::Io { file: self.path_of(MACHINE), error })
+    }
+
+    pub(super) fn read_diverged_at(&self) -> Result<Option<LogIndex>, ClaimError> {
+        let Some(content) = self.read(DIVERGED)? else { return Ok(None) };
+        let index = decode("an index", &content);
+        index.map(Some).map_err(|error| self.damaged_file_error(DIVERGED, error.to_string()))
     }
 
     pub(super) fn read_address(&self) -> Result<Option<String>, ClaimError> {

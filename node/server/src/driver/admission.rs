@@ -245,6 +245,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             AdminRequest::Security
             | AdminRequest::Holders(_)
             | AdminRequest::Timeout
+            | AdminRequest::StateChecks
             | AdminRequest::Usage => self.replica.check(who, User::check_observe),
             _ => Ok(()),
         };

@@ -107,6 +107,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             }
             AdminRequest::Timeout => AdminResponse::Timeout(self.replica.raft().timeout_status()),
             AdminRequest::Usage => AdminResponse::Usage(Box::new(self.replica.usage())),
+            AdminRequest::StateChecks => AdminResponse::StateChecks(self.replica.state_checks()),
             AdminRequest::Http => AdminResponse::Http(self.http_url.clone()),
             AdminRequest::Users => AdminResponse::Users(
                 self.replica.access().users().map(User::without_tokens).collect(),

@@ -25,13 +25,13 @@ pub enum Operation {
 
 /// What a client does after an answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum NextStep {
+pub(super) enum NextStep<R> {
     /// The session is open: send the command now.
     Ask,
     /// Retry after a pause.
     Retry,
-    /// The operation is finished.
-    Rest,
+    /// The operation is finished; without a reply if its outcome is unknown.
+    Rest(Option<R>),
 }
 
 pub(super) struct Client {
@@ -46,8 +46,8 @@ pub(super) struct Client {
     /// The number of the latest request. Answers and wake-ups with another number are obsolete.
     pub(super) asked: u64,
     pub(super) is_waiting: bool,
-    /// Remaining operations; `None` for unlimited.
-    pub(super) left: Option<u64>,
+    /// The number of the current operation among those of all clients.
+    pub(super) ordinal: usize,
     pub(super) stream: Stream,
 }
 
@@ -55,13 +55,13 @@ impl Client {
     pub(super) fn new(scenario: &Scenario, id: u64) -> Self {
         Self {
             id,
-            nodes: scenario.nodes,
+            nodes: scenario.machines(),
             target: 1 + id % scenario.nodes,
             session: None,
             operation: None,
             asked: 0,
             is_waiting: false,
-            left: None,
+            ordinal: 0,
             stream: Stream::of(scenario.seed, "client of a state machine", id),
         }
     }
@@ -99,33 +99,37 @@ impl Client {
         &mut self,
         now_us: u64,
         response: Response<S::Reply>,
-        reference: &mut Reference<'_, S>,
-    ) -> Result<NextStep, Violation> {
+        reference: &mut Reference<S>,
+    ) -> Result<NextStep<S::Reply>, Violation> {
         self.is_waiting = false;
-        match response {
+        let reply = match response {
             Response::SessionOpened(session) => {
                 self.session = Some((session, Sequence(1)));
                 return Ok(NextStep::Ask);
             }
             Response::Applied { results, .. } => {
                 let (session, sequence) = self.session.expect("it has sent a command");
-                match results.first().expect("one command, one result") {
-                    Ok(reply) => reference.check_reply(now_us, session, sequence, reply)?,
+                let reply = match results.into_iter().next().expect("one command, one result") {
+                    Ok(reply) => reply,
                     // Whether the command took effect can no longer be known.
-                    Err(CommandError::SessionExpired) => return Ok(self.give_up()),
+                    Err(CommandError::SessionExpired) => return Ok(self.give_up(None)),
                     Err(error) => {
                         let explanation =
                             format!("command {sequence} of session {session} was refused: {error}");
                         return Err(Violation::new(Rule::ExactlyOnce, now_us, explanation));
                     }
-                }
+                };
+                reference.check_reply(now_us, session, sequence, &reply)?;
                 self.session = Some((session, sequence.next()));
+                reply
             }
             Response::Answer { at, reply, .. } => {
                 reference.check_read(now_us, self.id, at, &reply)?;
+                reply
             }
             // Abandon the session: an earlier copy of the command may still take effect under this sequence number.
-            Response::Invalid { .. } | Response::TooLarge { .. } => return Ok(self.give_up()),
+            Response::Invalid { reply, .. } => return Ok(self.give_up(Some(reply))),
+            Response::TooLarge { .. } => return Ok(self.give_up(None)),
             Response::Rejected(Rejection::Malformed { reason }) => {
                 let explanation = format!("client {} asks what no node takes: {reason}", self.id);
                 return Err(Violation::new(Rule::Application, now_us, explanation));
@@ -145,18 +149,13 @@ impl Client {
             | Response::Backup { .. }
             | Response::Ready
             | Response::TimedOut => unreachable!("this client sends no such request"),
-        }
-        Ok(self.finish_operation())
-    }
-
-    fn give_up(&mut self) -> NextStep {
-        self.session = None;
-        self.finish_operation()
-    }
-
-    fn finish_operation(&mut self) -> NextStep {
+        };
         self.operation = None;
-        self.left = self.left.map(|left| left.saturating_sub(1));
-        NextStep::Rest
+        Ok(NextStep::Rest(Some(reply)))
+    }
+
+    fn give_up<R>(&mut self, refusal: Option<R>) -> NextStep<R> {
+        (self.session, self.operation) = (None, None);
+        NextStep::Rest(refusal)
     }
 }

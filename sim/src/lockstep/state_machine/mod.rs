@@ -86,7 +86,11 @@
 //! The first broken rule ends the run. [`each_seed`] reports the rule and the seed that reproduces the failure. Next:
 //! `subject` for its part in the event loop, `reference` for the reference copy.
 
+mod application;
+mod case;
 mod client;
+mod explain;
+mod random_operations;
 mod reference;
 mod subject;
 #[cfg(test)]
@@ -95,12 +99,23 @@ mod tests;
 pub use crate::sweep::{SEED_VARIABLE, each_seed, find_failure};
 pub use client::Operation;
 
+/// What the crate `embed` builds its simulation of typed machines on. Unstable.
+#[doc(hidden)]
+pub mod harness {
+    pub use super::application::{Application, ClientStep, ReplyOf};
+    pub use super::case::{Case, Round};
+    pub use super::explain::{Failure, find_and_explain};
+    pub use super::subject::run_case;
+}
+
 use crate::outcome::Outcome;
 use crate::scenario::{Admin, Scenario};
 use crate::streams::Stream;
 use crate::sweep;
+use case::Case;
 use engine::ids::NodeId;
 use engine::state_machine::StateMachine;
+use random_operations::RandomOperations;
 use std::time::Duration;
 
 /// The longest time that a scenario may allow for convergence after all faults end.
@@ -138,10 +153,8 @@ impl<S: StateMachine> Simulation<S> {
     /// and spare machines are omitted; disks are not corrupted or lost, and faults that disable syncs are ignored.
     #[must_use]
     pub fn of(mut scenario: Scenario, make: impl Fn(NodeId) -> S + 'static) -> Self {
-        let nodes = scenario.nodes;
-        scenario.faults.retain(|timed| timed.fault.nodes().iter().all(|node| *node <= nodes));
-        scenario.faults.retain(|timed| timed.at_ms <= scenario.faults_ms);
         (scenario.spares, scenario.admin) = (0, Admin::default());
+        scenario.drop_faults_of_absent_nodes();
         Self { scenario, make: Box::new(make), invariant: Box::new(|_| {}) }
     }
 
@@ -164,6 +177,12 @@ impl<S: StateMachine> Simulation<S> {
     /// take all its randomness from the given stream.
     #[must_use]
     pub fn run(self, mut draw: impl FnMut(&mut Stream) -> Operation) -> Outcome {
-        sweep::outcome_catching_panic(self.scenario.seed, || subject::run(&self, &mut draw))
+        let Self { scenario, make, invariant } = self;
+        let application =
+            RandomOperations { make: &make, invariant: &invariant, draw: &mut draw, served: None };
+        let (seed, case) = (scenario.seed, Case::of(scenario));
+        sweep::outcome_catching_panic(seed, || {
+            subject::run_case(&case, application, sweep::trace_for_user_test())
+        })
     }
 }

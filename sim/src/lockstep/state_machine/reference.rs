@@ -5,7 +5,6 @@
 
 use crate::history::CommittedEntry;
 use crate::oracle::{Rule, Violation};
-use crate::sweep;
 use engine::agreement::{Agreement, LEVEL_TIMELINE};
 use engine::block::{self, Block, BlockKind};
 use engine::hlc::Hlc;
@@ -20,6 +19,8 @@ use std::collections::BTreeMap;
 /// A query that a client waits for.
 struct Read<R> {
     query: Vec<u8>,
+    /// The query in words.
+    words: String,
     /// The last entry that any node had applied when the query was invoked.
     since: LogIndex,
     /// The expected reply after the entry `since`, and after each later entry.
@@ -27,9 +28,8 @@ struct Read<R> {
 }
 
 /// The reference copy of the user's state machine: it applies the committed log once, and no fault affects it.
-pub(super) struct Reference<'r, S: StateMachine> {
-    machine: S,
-    invariant: &'r dyn Fn(&S),
+pub(super) struct Reference<S: StateMachine> {
+    pub(super) machine: S,
     sessions: Sessions<S::Reply>,
     applied: LogIndex,
     /// The timestamp of the last applied entry.
@@ -43,11 +43,10 @@ pub(super) struct Reference<'r, S: StateMachine> {
     reads: BTreeMap<u64, Read<S::Reply>>,
 }
 
-impl<'r, S: StateMachine> Reference<'r, S> {
-    pub(super) fn new(machine: S, limits: &Limits, invariant: &'r dyn Fn(&S)) -> Self {
+impl<S: StateMachine> Reference<S> {
+    pub(super) fn new(machine: S, limits: &Limits) -> Self {
         Self {
             machine,
-            invariant,
             sessions: Sessions::new(limits),
             applied: LogIndex::ZERO,
             stamp: Hlc::ZERO,
@@ -68,14 +67,11 @@ impl<'r, S: StateMachine> Reference<'r, S> {
         self.machine.digest()
     }
 
-    /// Applies the next committed entry, and checks the user's invariant.
-    ///
-    /// # Errors
-    /// [`Rule::Application`]: the user's invariant does not hold after it.
+    /// Applies the next committed entry.
     ///
     /// # Panics
     /// If the entry is a relocation, which only the engine can decode.
-    pub(super) fn apply(&mut self, now_us: u64, entry: &CommittedEntry) -> Result<(), Violation> {
+    pub(super) fn apply(&mut self, entry: &CommittedEntry) {
         assert_eq!(entry.index, self.applied.next());
         self.record_entry_time(entry);
         self.machine.advance(entry.index, entry.stamp);
@@ -106,10 +102,6 @@ impl<'r, S: StateMachine> Reference<'r, S> {
         for read in self.reads.values_mut() {
             read.replies.push(self.machine.query(&read.query));
         }
-        sweep::catch_panic(|| (self.invariant)(&self.machine)).map_err(|what| {
-            let explanation = format!("after entry {}: {what}", entry.index);
-            Violation::new(Rule::Application, now_us, explanation)
-        })
     }
 
     fn record_entry_time(&mut self, entry: &CommittedEntry) {
@@ -155,9 +147,9 @@ impl<'r, S: StateMachine> Reference<'r, S> {
     }
 
     /// Registers a client's new query.
-    pub(super) fn expect_read(&mut self, client: u64, query: &[u8]) {
+    pub(super) fn expect_read(&mut self, client: u64, query: &[u8], words: String) {
         let (query, replies) = (query.to_vec(), vec![self.machine.query(query)]);
-        self.reads.insert(client, Read { query, since: self.applied, replies });
+        self.reads.insert(client, Read { query, words, since: self.applied, replies });
     }
 
     /// Checks the answer to a client's query, which reflects the state after entry `at`.
@@ -176,9 +168,9 @@ impl<'r, S: StateMachine> Reference<'r, S> {
         let explanation = match place.and_then(|place| read.replies.get(place)) {
             Some(expected) if expected == reply => return Ok(()),
             Some(expected) => format!(
-                "client {client} asked {:?} and was told {reply:?}, true after entry {at}; the log \
+                "client {client} asked {} and was told {reply:?}, true after entry {at}; the log \
                  gives {expected:?} there",
-                read.query
+                read.words
             ),
             None => format!(
                 "client {client} was told what was true after entry {at}, and entry {} was committed \

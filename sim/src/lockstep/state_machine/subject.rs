@@ -1,37 +1,51 @@
 //! The lockstep test (`SimulationTest`) of a user's state machine.
 //!
 //! Owns the clients and the reference copy, and connects them to the loop in `lockstep::world`. Omits what finds bugs
-//! only in the engine: event-triggered leader partitions, stalled and damaged disks, timekeeping and upgrades. Next:
-//! `reference` for the expected results.
+//! only in the engine: event-triggered leader partitions, stalled and damaged disks, time servers and its upgrades.
+//! Next: `application` for the user's side, `reference` for the expected results.
 
-use super::Simulation;
+use super::application::{Application, ClientStep, ReplyOf};
+use super::case::{Case, MemberChange};
 use super::client::{Client, NextStep, Operation};
+use super::random_operations::REFERENCE_NODE;
 use super::reference::Reference;
+use crate::admin::OperatorAction;
 use crate::coverage::Coverage;
 use crate::lockstep::event::Event;
-use crate::lockstep::node::NodeInput;
+use crate::lockstep::node::{ClientRequest, NodeInput, address};
 use crate::lockstep::world::{CheckResult, SimulationTest, World, kind};
 use crate::oracle::committed::{Applied, Indices};
 use crate::oracle::progress::{ClientState, no_progress_violation, obstacles};
+use crate::oracle::{Rule, Violation};
 use crate::outcome::{Outcome, RunStats};
 use crate::scenario::tape::{Address, Kind, Recorder};
 use crate::scenario::{Fault, follow_time_server};
 use crate::streams::Stream;
-use crate::sweep;
-use crate::trace::{Party, Step, TraceEventKind, format};
+use crate::trace::{NodeEventKind, NodeState, Party, Trace, TraceEventKind, format};
+use engine::agreement::LEVEL_MAX;
 use engine::api::{Response, Token};
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId};
-use engine::raft::Message;
+use engine::raft::{Change, ChangeRequest, Membership, Message, Step};
 use engine::record::EntryKind;
 use engine::state_machine::StateMachine;
+use engine::timekeeping::TimeEffect;
 use engine::{block, replica};
-
-/// The node id of the reference copy, which never fails.
-const REFERENCE_NODE: NodeId = NodeId(0);
+use std::collections::BTreeSet;
 
 /// The delay before a client retries a refused request, in microseconds.
 const RETRY_US: u64 = 5_000;
+/// The delay before the operator repeats a change of the membership, in microseconds.
+const OPERATOR_RETRY_US: u64 = 200_000;
+/// The operator's number among the clients.
+const OPERATOR: u64 = u64::MAX;
+/// How long a step of a machine beside the loop takes: usually, and at worst while there are faults, in microseconds.
+const WORK_US_MAX: u64 = 100;
+const SLOW_WORK_US_MAX: u64 = 1_500_000;
+/// How long a node is down whose power has failed amid such a step, in milliseconds.
+const OUTAGE_MS: u64 = 100;
+/// A node that waits for its machine counts as busy-looping after this many turns without input or effect.
+const SPIN_TURNS_MAX: u32 = 10_000;
 
 /// The events specific to the test of a user's state machine.
 #[derive(Clone)]
@@ -42,34 +56,46 @@ enum MachineTestEvent<R> {
     AtClient { client: u64, asked: u64, response: Response<R> },
     /// A client sends or retries a request, unless the request number `asked` is no longer its latest.
     Wake { client: u64, asked: u64 },
+    /// A node's machine ends a step of its work beside the loop.
+    Work { node: u64, life: u64 },
+    /// The operator asks for a change, unless it has happened.
+    Operate(MemberChange),
 }
 
-struct MachineTest<'r, S: StateMachine> {
-    make: &'r dyn Fn(NodeId) -> S,
-    draw: &'r mut dyn FnMut(&mut Stream) -> Operation,
+struct MachineTest<'r, A: Application> {
+    case: &'r Case,
+    application: A,
     clients: Vec<Client>,
-    reference: Reference<'r, S>,
+    reference: Reference<A::Reference>,
+    /// The nodes, each in one of its lives, for which a step of work is scheduled.
+    working: BTreeSet<(u64, u64)>,
+    traced: Vec<NodeState>,
     counts: RunStats,
 }
 
 /// Runs to convergence, or to the first rule that does not hold.
-pub(super) fn run<S: StateMachine>(
-    simulation: &Simulation<S>,
-    draw: &mut dyn FnMut(&mut Stream) -> Operation,
-) -> Outcome {
-    let Simulation { scenario, make, invariant } = simulation;
+#[must_use]
+pub fn run_case<A: Application>(case: &Case, mut application: A, trace: Trace) -> Outcome {
+    let scenario = &case.scenario;
     let _lowered = scenario.apply_lowered_bounds();
     let clients = (0..scenario.workload.clients).map(|id| Client::new(scenario, id)).collect();
-    let reference = Reference::new(make(REFERENCE_NODE), &scenario.limits(), invariant);
-    let own = MachineTest { make, draw, clients, reference, counts: RunStats::default() };
-    let mut world = World::new(scenario, own, sweep::trace_for_user_test(), &Recorder::default());
+    let reference = Reference::new(application.reference(), &scenario.limits());
+    let (working, traced, counts) = Default::default();
+    let own = MachineTest { case, application, clients, reference, working, traced, counts };
+    let mut world = World::new(scenario, own, trace, &Recorder::default());
+    for (at_us, change) in &case.changes {
+        world.schedule_after(*at_us, MachineTestEvent::Operate(*change));
+    }
     let result = world.run();
-    world.outcome(result, world.own.counts, Coverage::default())
+    // What the application has seen comes first, and is in the user's own terms.
+    let result = world.own.application.take_violation(world.now_us).and(result);
+    let counts = RunStats { installs: world.committed.installs(), ..world.own.counts };
+    world.outcome(result, counts, Coverage::default())
 }
 
-impl<S: StateMachine> SimulationTest for MachineTest<'_, S> {
-    type Machine = S;
-    type Event = MachineTestEvent<S::Reply>;
+impl<A: Application> SimulationTest for MachineTest<'_, A> {
+    type Machine = A::Machine;
+    type Event = MachineTestEvent<ReplyOf<A>>;
 
     const TURNS_AT_DEADLINE: bool = false;
 
@@ -83,21 +109,73 @@ impl<S: StateMachine> SimulationTest for MachineTest<'_, S> {
 
     fn handle(world: &mut World<Self>, event: Self::Event) -> CheckResult {
         match event {
-            MachineTestEvent::AtNode { node, arrival } => world.queue_input(node, arrival),
+            MachineTestEvent::AtNode { node, arrival } => {
+                if let NodeInput::Peer(from, message) = &arrival
+                    && world.own.case.is_detailed
+                {
+                    let (from, (topic, what)) = (Party::Node(from.0), format::message(message));
+                    world.trace_with_role(
+                        Party::Node(node),
+                        TraceEventKind::Hears { from, topic, what },
+                    );
+                }
+                world.queue_input(node, arrival);
+            }
             MachineTestEvent::AtClient { client, asked, response } => {
                 world.on_answer(client, asked, response)?
             }
             MachineTestEvent::Wake { client, asked } => world.on_wake(client, asked),
+            MachineTestEvent::Work { node, life } => world.on_work(node, life),
+            MachineTestEvent::Operate(change) => world.on_operate(change),
         }
-        Ok(())
+        world.own.application.take_violation(world.now_us)
     }
 
     fn send_message(world: &mut World<Self>, from: u64, to: u64, message: Message) -> CheckResult {
         let kind = Kind::of(&message.body);
-        let event =
-            MachineTestEvent::AtNode { node: to, arrival: NodeInput::Peer(NodeId(from), message) };
-        world.send(Address::Node(from), Address::Node(to), kind, event);
+        let arrivals = world.links.draw_arrival_delays(
+            world.now_us,
+            Address::Node(from),
+            Address::Node(to),
+            kind,
+        );
+        if world.own.case.is_detailed {
+            let (topic, what) = format::message(&message);
+            let arrives_us =
+                arrivals.iter().flatten().map(|span_us| world.now_us + span_us).collect();
+            world.trace_with_role(
+                Party::Node(from),
+                TraceEventKind::Sends { to: Party::Node(to), topic, what, arrives_us },
+            );
+        }
+        world.deliver(
+            arrivals,
+            MachineTestEvent::AtNode { node: to, arrival: NodeInput::Peer(NodeId(from), message) },
+        );
         Ok(())
+    }
+
+    fn end_turn(world: &mut World<Self>, node: u64) -> CheckResult {
+        if A::Machine::IS_DETACHED && world.node(node).driver.idle_turns > SPIN_TURNS_MAX {
+            return world
+                .fail(Rule::Progress, format!("node {node} turns without end and does nothing"));
+        }
+        world.send_time_messages(node);
+        world.schedule_work(node);
+        Ok(())
+    }
+
+    fn loses_power(world: &mut World<Self>, node: u64) -> bool {
+        world.own.application.on_power_failure(NodeId(node));
+        true
+    }
+
+    fn after_event(world: &mut World<Self>) {
+        if world.own.case.is_detailed {
+            let mut traced = std::mem::take(&mut world.own.traced);
+            world.trace_nodes(&mut traced);
+            world.own.traced = traced;
+        }
     }
 
     fn on_fault(world: &mut World<Self>, fault: Fault) -> CheckResult {
@@ -119,7 +197,7 @@ impl<S: StateMachine> SimulationTest for MachineTest<'_, S> {
 
     /// When the fault phase ends, gives each client one more operation, to check that all are served.
     fn on_fault_phase_end(world: &mut World<Self>) {
-        world.own.clients.iter_mut().for_each(|client| client.left = Some(1));
+        world.own.application.on_faults_end();
         Self::start_clients(world);
         world.events.push(world.now_us, Event::Check);
     }
@@ -139,7 +217,16 @@ impl<S: StateMachine> SimulationTest for MachineTest<'_, S> {
                 if let Some(entry) =
                     world.committed.log().entry(world.own.reference.applied().next())
                 {
-                    world.own.reference.apply(now_us, entry)?;
+                    let MachineTest { application, reference, .. } = &mut world.own;
+                    reference.apply(entry);
+                    application.take_violation(now_us)?;
+                    application.check_reference(&reference.machine).map_err(|what| {
+                        Violation::new(
+                            Rule::Application,
+                            now_us,
+                            format!("after entry {}: {what}", entry.index),
+                        )
+                    })?;
                     let digest = world.own.reference.digest();
                     world.digests.saw(now_us, REFERENCE_NODE, index, digest)?;
                 }
@@ -158,10 +245,12 @@ impl<S: StateMachine> SimulationTest for MachineTest<'_, S> {
         world: &mut World<Self>,
         node: u64,
         token: Token,
-        response: Response<S::Reply>,
+        response: Response<ReplyOf<A>>,
     ) -> CheckResult {
         let now_us = world.now_us;
-        if let Some((client, asked)) = world.node(node).resolve_token(now_us, token)? {
+        if let Some((client, asked)) = world.node(node).resolve_token(now_us, token)?
+            && client != OPERATOR
+        {
             let event = MachineTestEvent::AtClient { client, asked, response };
             world.send(Address::Node(node), Address::Client(client), Kind::Answer, event);
         }
@@ -191,8 +280,17 @@ impl<S: StateMachine> SimulationTest for MachineTest<'_, S> {
 
     /// Starts a node's process, if it does not run, with an empty state machine.
     fn start_node(world: &mut World<Self>, node: u64) -> CheckResult {
-        let (now_us, scenario, make) = (world.now_us, world.scenario, world.own.make);
-        world.node(node).start(now_us, scenario, |_| make(NodeId(node)))?;
+        let (now_us, scenario) = (world.now_us, world.scenario);
+        if world.node(node).replica.is_none() {
+            let machine = world.own.application.start(NodeId(node), now_us)?;
+            world.node(node).start(now_us, scenario, |_| machine)?;
+            world.announce_builds();
+            if world.node(node).life > 1 && !world.own.case.is_detailed {
+                world.trace_step(Party::Node(node), || {
+                    TraceEventKind::Turn(NodeEventKind::Starts, "starts again".to_owned())
+                });
+            }
+        }
         world.schedule_turn(node);
         Ok(())
     }
@@ -202,14 +300,18 @@ impl<S: StateMachine> SimulationTest for MachineTest<'_, S> {
     /// # Errors
     /// [`Rule::Progress`] if the time limit has passed.
     fn has_converged(world: &mut World<Self>) -> CheckResult<bool> {
-        let nodes: Vec<_> =
-            world.nodes.iter().map(|machine| (machine.id, machine.state())).collect();
-        let unanswered = |client: &Client| usize::from(client.left != Some(0));
-        let clients = (0..).zip(&world.own.clients);
-        let clients: Vec<ClientState> = clients
-            .map(|(client, it)| ClientState { client, unanswered: unanswered(it) })
-            .collect();
-        let found = obstacles(&nodes, &clients, true);
+        let members = world.leader().map(|(_, membership)| membership);
+        let is_member = |node| members.is_none_or(|members| members.contains(node));
+        let members = world.nodes.iter().filter(|machine| is_member(machine.id));
+        let nodes: Vec<_> = members.map(|machine| (machine.id, machine.state())).collect();
+        let application = &world.own.application;
+        let clients = (0..world.scenario.workload.clients).map(|client| ClientState {
+            client,
+            unanswered: usize::from(!application.is_finished(client)),
+        });
+        let mut found = obstacles(&nodes, &clients.collect::<Vec<_>>(), true);
+        let busy = nodes.iter().filter(|(node, _)| application.has_work(*node));
+        found.extend(busy.map(|(node, _)| format!("the machine of node {node} is at work")));
         if !found.is_empty() && world.now_us >= world.scenario.end_us() {
             return Err(no_progress_violation(world.now_us, world.scenario.healed_us(), &found));
         }
@@ -217,10 +319,106 @@ impl<S: StateMachine> SimulationTest for MachineTest<'_, S> {
     }
 }
 
-impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
-    fn send(&mut self, from: Address, to: Address, kind: Kind, event: MachineTestEvent<S::Reply>) {
+impl<A: Application> World<'_, MachineTest<'_, A>> {
+    fn send(
+        &mut self,
+        from: Address,
+        to: Address,
+        kind: Kind,
+        event: MachineTestEvent<ReplyOf<A>>,
+    ) {
         let arrivals = self.links.draw_arrival_delays(self.now_us, from, to, kind);
         self.deliver(arrivals, event);
+    }
+
+    /// Tells every node the builds of the others. A machine with versions needs the newest level, and a typed one is
+    /// never run by an older engine.
+    fn announce_builds(&mut self) {
+        if A::Machine::VERSION == 1 && !A::Machine::IS_DETACHED {
+            return;
+        }
+        let versions = self
+            .nodes
+            .iter()
+            .map(|node| (node.id, node.latest_replica().map(|it| it.machine().version())));
+        let versions: Vec<_> = versions.collect();
+        for replica in self.nodes.iter_mut().filter_map(|node| node.replica.as_mut()) {
+            for (node, version) in &versions {
+                replica.note_level(*node, LEVEL_MAX);
+                replica.note_machine_version(*node, *version);
+            }
+        }
+    }
+
+    fn send_time_messages(&mut self, from: u64) {
+        let effects = self.node(from).replica.as_mut().map(|replica| replica.take_time_effects());
+        for effect in effects.into_iter().flatten() {
+            if let TimeEffect::Send { to: NodeId(node), message } = effect
+                && node <= self.scenario.machines()
+                && let Some(span_us) = self.links.time_message_latency_us(self.now_us, from, node)
+            {
+                let arrival = NodeInput::Time(NodeId(from), message);
+                self.schedule_after(span_us, MachineTestEvent::AtNode { node, arrival });
+            }
+        }
+    }
+
+    fn schedule_work(&mut self, node: u64) {
+        let life = self.node(node).life;
+        if self.own.application.has_work(NodeId(node)) && self.own.working.insert((node, life)) {
+            let mut stream = Stream::decision(self.scenario.seed, "work", [node, self.now_us]);
+            let is_slow = !self.is_healed && stream.one_in(300);
+            let span_us = stream.between(1, if is_slow { SLOW_WORK_US_MAX } else { WORK_US_MAX });
+            self.schedule_after(span_us, MachineTestEvent::Work { node, life });
+        }
+    }
+
+    fn on_work(&mut self, node: u64, life: u64) {
+        self.own.working.remove(&(node, life));
+        if self.node(node).life != life || !self.node(node).is_running() {
+            return;
+        }
+        if self.own.application.work(NodeId(node)) {
+            let what =
+                || TraceEventKind::Fault(format!("node {node} loses power while its store syncs"));
+            self.trace_step(Party::World, what);
+            self.crash(node, true);
+            self.schedule_follow_up(OUTAGE_MS, Fault::Restart { node });
+        } else {
+            self.schedule_turn(node);
+        }
+    }
+
+    /// The leader of the highest term, and the members that it knows.
+    fn leader(&self) -> Option<(u64, &Membership)> {
+        let leaders = self
+            .nodes
+            .iter()
+            .filter_map(|node| node.replica.as_ref().map(|it| it.raft()))
+            .filter(|it| it.is_leader());
+        leaders.max_by_key(|raft| raft.term()).map(|raft| (raft.node().0, raft.membership()))
+    }
+
+    fn on_operate(&mut self, change: MemberChange) {
+        if self.is_healed {
+            return;
+        }
+        self.schedule_after(OPERATOR_RETRY_US, MachineTestEvent::Operate(change));
+        let Some((leader, members)) = self.leader() else { return };
+        let step = match change {
+            MemberChange::Join(node) if !members.was_given_out(NodeId(node)) => {
+                Step::Add { address: address(node), claim: None, is_joining: true }
+            }
+            MemberChange::Remove(node) if members.contains(NodeId(node)) => {
+                Step::Remove(NodeId(node))
+            }
+            MemberChange::Join(_) | MemberChange::Remove(_) => return,
+        };
+        let change = ChangeRequest::Change(Change { steps: vec![step], ..Change::default() });
+        self.queue_input(
+            leader,
+            NodeInput::Call(OPERATOR, 0, ClientRequest::Deed(OperatorAction::Change(change))),
+        );
     }
 
     /// A hint at why a state diverged, given that it was still correct after entry `before`.
@@ -238,24 +436,39 @@ impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
         format!("; {since}, and the commands of entry {applied} are {commands:?}")
     }
 
+    fn begin_operation(&mut self, client: u64, operation: Operation) {
+        let (ordinal, what) =
+            (self.own.counts.operations as usize, self.own.application.describe(&operation));
+        if let Operation::Query(query) = &operation {
+            self.own.reference.expect_read(client, query, what.clone());
+        }
+        self.trace_step(Party::Client(client), || TraceEventKind::Asks {
+            operation: ordinal,
+            what,
+        });
+        let it = &mut self.own.clients[client as usize];
+        (it.operation, it.ordinal) = (Some(operation), ordinal);
+        self.own.counts.operations += 1;
+    }
+
     fn on_wake(&mut self, client: u64, asked: u64) {
         let it = &mut self.own.clients[client as usize];
-        if it.asked != asked || it.left == Some(0) {
+        if it.asked != asked {
             return;
         }
         if it.operation.is_none() {
-            let operation = (self.own.draw)(&mut it.stream);
-            if let Operation::Query(query) = &operation {
-                self.own.reference.expect_read(client, query);
+            match self.own.application.next_step(client, self.now_us, &mut it.stream) {
+                ClientStep::Ask(operation) => self.begin_operation(client, operation),
+                ClientStep::SleepUntil(at_us) => {
+                    return self.events.push(
+                        at_us.max(self.now_us),
+                        Event::Own(MachineTestEvent::Wake { client, asked }),
+                    );
+                }
+                ClientStep::Rest => return,
             }
-            if self.trace.is_read() {
-                let what = TraceEventKind::Words(format!("asks {operation:?}"));
-                let (at_us, who) = (self.now_us, Party::Client(client));
-                self.trace.tell(Step { at_us, who, role: ' ', what });
-            }
-            it.operation = Some(operation);
-            self.own.counts.operations += 1;
         }
+        let it = &mut self.own.clients[client as usize];
         let (node, call) = it.next_request();
         let asked = it.asked;
         let timeout_us = self.scenario.workload.request_timeout_ms * 1_000;
@@ -265,25 +478,35 @@ impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
         self.send(Address::Client(client), Address::Node(node), Kind::Request, event);
     }
 
-    fn on_answer(&mut self, client: u64, asked: u64, response: Response<S::Reply>) -> CheckResult {
+    fn on_answer(
+        &mut self,
+        client: u64,
+        asked: u64,
+        response: Response<ReplyOf<A>>,
+    ) -> CheckResult {
         let (now_us, pause_us) = (self.now_us, self.scenario.workload.pause_us);
         let it = &self.own.clients[client as usize];
         if it.asked != asked || !it.is_waiting {
             return Ok(());
         }
         self.add_to_trace_hash(kind::TAG_RESPONSE, client, [asked, 0]);
-        self.trace_step(Party::Client(client), || {
-            TraceEventKind::Words(format!("is told {response:?}"))
-        });
         let it = &mut self.own.clients[client as usize];
         let after_us = match it.on_response(now_us, response, &mut self.own.reference)? {
             NextStep::Ask => 0,
             NextStep::Retry => RETRY_US,
-            NextStep::Rest => {
+            NextStep::Rest(reply) => {
+                let (operation, pause_us) = (it.ordinal, it.stream.between(0, 2 * pause_us));
+                self.trace_step(Party::Client(client), || {
+                    let what =
+                        reply.as_ref().map_or("unknown".to_owned(), |reply| format!("{reply:?}"));
+                    TraceEventKind::IsTold { operation, what }
+                });
+                self.own.application.on_reply(client, reply);
                 self.own.counts.answered += 1;
-                it.stream.between(0, 2 * pause_us)
+                pause_us
             }
         };
+        let it = &mut self.own.clients[client as usize];
         // A new request number makes the pending timeout event obsolete.
         it.asked += 1;
         let asked = it.asked;

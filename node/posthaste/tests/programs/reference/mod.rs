@@ -70,7 +70,7 @@ fn the_page_of_errors_is_current() {
 /// A node omits metrics that have no value yet, so the full list is read from the source code.
 #[tokio::test]
 async fn the_page_of_metrics_is_current_and_has_all_that_a_node_shows() {
-    let code = source("node/gateway/src/metrics/page.rs");
+    let code = source("node/server/src/metrics.rs");
     let rows = code.split("mod tests").next().unwrap().split("(\"posthaste_").skip(1).map(|row| {
         let texts: Vec<&str> = row.split('"').collect();
         [format!("`posthaste_{}`", texts[0]), texts[2].to_owned()]

@@ -4,7 +4,9 @@
 //! (<https://prometheus.io/docs/practices/naming/>): counters end in `_total`, and units are part of the name. Next:
 //! `engine::api` for what is counted.
 
+use crate::security::{Security, SecurityCountsSnapshot};
 use engine::api::DamageStats;
+use engine::divergence::StateChecks;
 use engine::engine::{RoleName, Status};
 use engine::queue::{Query, QueueInfo, Queues, Reply};
 use engine::raft::TimeoutStatus;
@@ -19,7 +21,6 @@ use prometheus_client::encoding::{
 };
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-use server::security::{Security, SecurityCountsSnapshot};
 use std::fmt;
 
 /// Only this many queues, the first by name, get their own metrics: a scraper stores each series for weeks.
@@ -31,11 +32,12 @@ const REFUSED_CONNECTIONS: (&str, &str) = ("posthaste_refused_connections_total"
 
 /// The values of one scrape.
 #[derive(Debug)]
-pub(super) struct Sample {
+pub struct Sample {
     status: Status,
     wear: DamageStats,
-    messages: u64,
-    queue_count: u64,
+    checks: StateChecks,
+    /// The numbers of messages and of queues; `None` for another state machine.
+    counts: Option<(u64, u64)>,
     segments: u64,
     log_bytes: u64,
     flushes: u64,
@@ -61,7 +63,7 @@ type Metric = (&'static str, &'static str, Option<u64>);
 type ClockMetric = (&'static str, &'static str, Option<i64>);
 
 #[rustfmt::skip] // As below.
-fn clock_metrics(now: Now, replica: &Replica<Queues>) -> [ClockMetric; 10] {
+fn clock_metrics(now: Now, replica: &Replica<impl StateMachine>) -> [ClockMetric; 10] {
     let (cluster, report) = (replica.cluster_time(now), replica.time_report(now));
     let micros = |time: Micros| time.0.cast_signed();
     let offset = |time: ClusterTime| micros(report.wall.middle()) - micros(time.claim.middle());
@@ -84,14 +86,40 @@ fn clock_metrics(now: Now, replica: &Replica<Queues>) -> [ClockMetric; 10] {
 }
 
 impl Sample {
-    pub(super) fn of(
+    /// The metrics that a node of any state machine has.
+    #[must_use]
+    pub fn of(
         now: Now,
-        replica: &Replica<Queues>,
+        replica: &Replica<impl StateMachine>,
         flushes: u64,
         security: Option<&Security>,
     ) -> Self {
-        let machine = replica.machine();
         let (segments, log_bytes) = replica.store_size();
+        Self {
+            status: replica.status(),
+            wear: replica.wear(),
+            checks: replica.state_checks(),
+            counts: None,
+            segments,
+            log_bytes,
+            flushes,
+            uptime: now.monotonic,
+            level: replica.agreement().level,
+            timeout: replica.raft().timeout_status(),
+            clocks: clock_metrics(now, replica),
+            queues: Vec::new(),
+            usage: replica.usage(),
+            resident_bytes: None,
+            turned_away: security.map(|security| security.counters().read()),
+            certificate_seconds: security
+                .and_then(Security::certificate_ends_at)
+                .map(|end| end.saturating_sub(now.wall.as_millis() / 1_000)),
+        }
+    }
+
+    /// Adds the metrics of the queues.
+    #[must_use]
+    pub fn with_queues(self, machine: &Queues) -> Self {
         let query = Query::List { after: None, max: QUEUES_MAX };
         let Reply::Queues(queues) = machine.query(&query.encode()) else {
             unreachable!("a list of queues is asked for")
@@ -100,26 +128,8 @@ impl Sample {
             let bytes = machine.state_bytes_of(&queue.name).unwrap_or_default();
             (queue, bytes)
         };
-        Self {
-            status: replica.status(),
-            wear: replica.wear(),
-            messages: machine.message_count(),
-            queue_count: machine.queue_count(),
-            segments,
-            log_bytes,
-            flushes,
-            uptime: now.monotonic,
-            level: replica.agreement().level,
-            timeout: replica.raft().timeout_status(),
-            clocks: clock_metrics(now, replica),
-            queues: queues.into_iter().map(with_bytes).collect(),
-            usage: replica.usage(),
-            resident_bytes: None,
-            turned_away: security.map(|security| security.counters().read()),
-            certificate_seconds: security
-                .and_then(Security::certificate_ends_at)
-                .map(|end| end.saturating_sub(now.wall.as_millis() / 1_000)),
-        }
+        let counts = Some((machine.message_count(), machine.queue_count()));
+        Self { counts, queues: queues.into_iter().map(with_bytes).collect(), ..self }
     }
 
     #[rustfmt::skip] // A table: a metric a line.
@@ -143,8 +153,11 @@ impl Sample {
             ("posthaste_commit_index", "last entry that the node knows to be committed", Some(status.commit_index.0)),
             ("posthaste_applied_index", "last entry that the node's queues have taken in", Some(status.applied_index.0)),
             ("posthaste_snapshot_index", "last entry in the newest snapshot", Some(status.snapshot_index.0)),
-            ("posthaste_messages", "messages that wait or are leased, over all queues", Some(self.messages)),
-            ("posthaste_queues", "queues that there are", Some(self.queue_count)),
+            ("posthaste_confirmed_index", "last entry after which the node's state was that of a majority; 0 before the first comparison", Some(self.checks.confirmed_at.0)),
+            ("posthaste_diverged_members", "members whose state differs from that of a majority", Some(self.checks.diverged.len() as u64)),
+            ("posthaste_is_state_disputed", "1 if the states of the voters differ, and no majority has the same", Some(self.checks.disputed_at.is_some().into())),
+            ("posthaste_messages", "messages that wait or are leased, over all queues", self.counts.map(|(messages, _)| messages)),
+            ("posthaste_queues", "queues that there are", self.counts.map(|(_, queues)| queues)),
             ("posthaste_sessions", "open sessions of clients", Some(status.sessions as u64)),
             ("posthaste_waiting_requests", "requests that wait for their answer", Some(status.waiting_requests as u64)),
             ("posthaste_segments", "segment files", Some(self.segments)),
@@ -187,7 +200,7 @@ fn queue_metrics((queue, (bytes, share)): &(QueueInfo, (u64, Option<u64>))) -> [
 /// The text format. Samples are the same in both; a counter's HELP and TYPE lines include `_total` only in the
 /// Prometheus format, whose parsers expect it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Format {
+pub enum Format {
     /// <https://prometheus.io/docs/specs/om/open_metrics_spec/>
     OpenMetrics,
     /// <https://prometheus.io/docs/instrumenting/exposition_formats/>
@@ -195,10 +208,11 @@ pub(super) enum Format {
 }
 
 /// Renders the response body for a scrape.
-pub(super) fn write(sample: Sample, format: Format) -> String {
+#[must_use]
+pub fn write(sample: Sample, format: Format) -> String {
     #[cfg(not(feature = "sim"))]
     let sample = Sample {
-        resident_bytes: server::memory::resident_memory_bytes(&server::memory::SystemMemory),
+        resident_bytes: crate::memory::resident_memory_bytes(&crate::memory::SystemMemory),
         ..sample
     };
     let mut registry = Registry::default();

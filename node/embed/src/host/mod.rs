@@ -1,0 +1,383 @@
+//! A typed machine as the engine's [`StateMachine`]. The user's code runs beside the loop, so it delays no heartbeat.
+//!
+//! Every call becomes a job, and returns at once; a reply is filled in later. Jobs run in order, so a query sees all
+//! commands before it. The jobs of a turn are handed over together. Next: `link` for the hand-over, `worker` for the
+//! jobs, and `engine::detached` for the engine's side.
+
+pub(crate) mod backend;
+pub(crate) mod link;
+pub(crate) mod reply;
+#[cfg(test)]
+mod tests;
+pub(crate) mod worker;
+
+use crate::codec::{self, Refusal};
+use crate::disk::{DiskMachine, StoreError};
+use crate::replicable::Replicable;
+use backend::Backend;
+use engine::access::{Denied, User};
+use engine::agreement::Agreement;
+use engine::hlc::Hlc;
+use engine::ids::LogIndex;
+use engine::state_machine::{
+    CommandContext, RestoreError, RestoreProgress, StateMachine, WatchOutcome,
+};
+use link::{Batch, Exchange, Link};
+use reply::DeferredReply;
+use std::cell::{Cell, RefCell};
+use std::marker::PhantomData;
+use std::sync::Arc;
+use worker::{Job, Worker};
+
+/// What a job is taken to weigh besides its bytes.
+const JOB_BYTES: usize = 128;
+
+/// The bounds of the work beside the loop, which the simulator lowers.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bounds {
+    /// No further entry is applied while jobs of this weight wait.
+    pub(crate) backlog_bytes: usize,
+    /// The size of a piece of a snapshot. Commands run between two pieces.
+    pub(crate) piece_bytes: usize,
+}
+
+impl Bounds {
+    pub(crate) const DEFAULT: Self = Self { backlog_bytes: 1024 * 1024, piece_bytes: 128 * 1024 };
+}
+
+/// What the loop needs to know of a build of the machine.
+#[derive(Clone, Copy)]
+pub(crate) struct Build {
+    version: u8,
+    validate: fn(&[u8], u8) -> Result<(), Refusal>,
+}
+
+impl Build {
+    pub(crate) fn of<M: Replicable>() -> Self {
+        Self { version: M::Store::VERSION, validate: codec::validate::<M::Store> }
+    }
+}
+
+/// The section of a snapshot that a restore expects next.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RestoreStage {
+    Version,
+    Records,
+    /// All is handed over.
+    Finishing,
+}
+
+pub(crate) struct Hosted<M> {
+    link: Arc<Link>,
+    /// The jobs of this turn.
+    batch: RefCell<Batch>,
+    build: Build,
+    bounds: Bounds,
+    agreed_version: u8,
+    mark: Vec<u8>,
+    restore_stage: RestoreStage,
+    last_watch: Cell<u64>,
+    /// The worker's step during which a call has last found it busy.
+    blocked_at: Option<u64>,
+    machine: PhantomData<fn() -> M>,
+}
+
+impl<M> Hosted<M> {
+    pub(crate) fn new(
+        backend: Box<dyn Backend>,
+        build: Build,
+        bounds: Bounds,
+    ) -> Result<Self, StoreError> {
+        Ok(Self {
+            mark: backend.mark()?,
+            link: Arc::new(Link::new(Worker::new(backend, bounds.piece_bytes))),
+            batch: RefCell::default(),
+            build,
+            bounds,
+            agreed_version: 1,
+            restore_stage: RestoreStage::Version,
+            last_watch: Cell::new(0),
+            blocked_at: None,
+            machine: PhantomData,
+        })
+    }
+
+    pub(crate) fn link(&self) -> Arc<Link> {
+        self.link.clone()
+    }
+
+    /// Queues a job that changes nothing. The engine bounds their number.
+    fn push_read(&self, job: Job) {
+        self.batch.borrow_mut().jobs.push(job);
+    }
+
+    fn push_write(&mut self, job: Job, bytes: usize) {
+        let batch = self.batch.get_mut();
+        batch.jobs.push(job);
+        batch.bytes += JOB_BYTES + bytes;
+    }
+
+    fn flush(&mut self) {
+        if !self.batch.get_mut().jobs.is_empty() {
+            self.link.submit(self.batch.take());
+        }
+    }
+
+    /// Takes something from the worker. If it is not there, the loop waits for the worker's next step.
+    fn poll<T>(&mut self, take: impl FnOnce(&mut Exchange) -> Option<T>) -> Option<T> {
+        self.flush();
+        let mut exchange = self.link.exchange();
+        let taken = take(&mut exchange);
+        if taken.is_none() {
+            self.blocked_at = Some(exchange.steps);
+        }
+        taken
+    }
+
+    /// Whether the jobs that wait weigh less than `bytes`.
+    fn has_backlog_below(&mut self, bytes: usize) -> bool {
+        let is_below = self.link.exchange().backlog_bytes + self.batch.get_mut().bytes < bytes;
+        is_below || self.poll(|exchange| (exchange.backlog_bytes < bytes).then_some(())).is_some()
+    }
+
+    /// Hands over the whole records at the front of `bytes`, up to the snapshot's end, and returns their size.
+    fn push_records(&mut self, bytes: &mut &[u8]) -> usize {
+        let all = *bytes;
+        let mut is_last = false;
+        while !is_last
+            && all.len() - bytes.len() < self.bounds.piece_bytes
+            && let Some(record) = codec::take_frame(bytes)
+        {
+            is_last = record.is_empty();
+        }
+        let taken = all.len() - bytes.len();
+        let records = all[..taken - if is_last { size_of::<u32>() } else { 0 }].to_vec();
+        self.push_write(Job::Restore(records), taken);
+        if is_last {
+            self.push_write(Job::FinishRestore, 0);
+            self.restore_stage = RestoreStage::Finishing;
+        }
+        self.flush();
+        taken
+    }
+}
+
+impl<M> Drop for Hosted<M> {
+    fn drop(&mut self) {
+        self.link.close();
+    }
+}
+
+fn check_right<T>(
+    user: &User,
+    request: impl FnOnce() -> Result<T, String>,
+    permits: fn(&User, &T) -> bool,
+) -> Result<(), Denied> {
+    // What does not decode is refused later, with the reason.
+    if user.rights.administer || request().map_or(true, |it| permits(user, &it)) {
+        return Ok(());
+    }
+    Err(Denied::new(format!("the state machine does not permit `{}` this request", user.name)))
+}
+
+impl<M: Replicable> StateMachine for Hosted<M> {
+    type Reply = DeferredReply<M::Reply>;
+
+    const NAME: Option<&'static str> = Some(M::Store::NAME);
+    const VERSION: u8 = M::Store::VERSION;
+    const IS_DETACHED: bool = true;
+    const KEEPS_STATE: bool = M::KEEPS_STATE;
+
+    fn version(&self) -> u8 {
+        self.build.version
+    }
+
+    fn agree(&mut self, _: LogIndex, agreement: &Agreement) {
+        self.agreed_version = agreement.machine_version;
+    }
+
+    fn validate(&self, command: &[u8]) -> Result<(), Self::Reply> {
+        (self.build.validate)(command, self.agreed_version)
+            .map_err(|it| DeferredReply::ready(codec::encode_refusal(it)))
+    }
+
+    fn grows(&self, command: &[u8]) -> bool {
+        !command.is_empty()
+    }
+
+    fn permits(user: &User, command: &[u8]) -> Result<(), Denied> {
+        check_right(user, || codec::decode_command(command), M::Store::permits)
+    }
+
+    fn permits_query(user: &User, query: &[u8]) -> Result<(), Denied> {
+        check_right(user, || codec::decode_query(query), M::Store::permits_query)
+    }
+
+    fn prepare_advance(&mut self, _: Hlc) -> bool {
+        self.has_backlog_below(self.bounds.backlog_bytes)
+    }
+
+    fn advance(&mut self, index: LogIndex, log_time: Hlc) {
+        self.push_write(Job::Advance(index, log_time), 0);
+    }
+
+    fn next_deadline(&self) -> Option<Hlc> {
+        let exchange = self.link.exchange();
+        exchange.deadline.filter(|_| exchange.backlog_bytes + self.batch.borrow().bytes == 0)
+    }
+
+    fn apply(&mut self, context: CommandContext, command: &[u8]) -> Self::Reply {
+        if command.is_empty() {
+            return DeferredReply::ready(Vec::new());
+        }
+        let reply = DeferredReply::pending();
+        self.push_write(Job::Command(context, command.to_vec(), reply.0.clone()), command.len());
+        reply
+    }
+
+    fn query(&self, query: &[u8]) -> Self::Reply {
+        let reply = DeferredReply::pending();
+        self.push_read(Job::Query(query.to_vec(), reply.0.clone()));
+        reply
+    }
+
+    fn is_pending(reply: &Self::Reply) -> bool {
+        reply.0.get().is_none()
+    }
+
+    fn write_reply(reply: &Self::Reply, out: &mut Vec<u8>) {
+        codec::write_frame(reply.bytes(), out);
+    }
+
+    fn read_reply(bytes: &mut &[u8]) -> Result<Self::Reply, RestoreError> {
+        let reply = codec::take_frame(bytes)
+            .ok_or(RestoreError::Damaged { what: "a reply is cut short", at: 0 })?;
+        Ok(DeferredReply::ready(reply.to_vec()))
+    }
+
+    fn watch(&self, query: &[u8]) -> WatchOutcome {
+        let key = self.last_watch.get() + 1;
+        self.last_watch.set(key);
+        self.push_read(Job::Watch(key, query.to_vec()));
+        WatchOutcome::Wait(key)
+    }
+
+    fn unwatch(&mut self, key: u64) {
+        self.push_read(Job::Unwatch(key));
+    }
+
+    fn take_woken(&mut self, keys: &mut Vec<u64>) {
+        keys.append(&mut self.link.exchange().woken);
+    }
+
+    fn tidy(&mut self) {
+        self.flush();
+    }
+
+    fn is_tidy(&self) -> bool {
+        self.batch.borrow().jobs.is_empty()
+    }
+
+    fn is_waiting(&self) -> bool {
+        self.blocked_at.is_some_and(|step| step == self.link.exchange().steps)
+    }
+
+    fn wait(&mut self) {
+        self.link.step();
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.link.exchange().failure.clone()
+    }
+
+    /// Waits for all commands, since the engine saves their replies.
+    fn prepare_snapshot(&mut self, _: usize) -> bool {
+        self.has_backlog_below(1)
+    }
+
+    fn checkpoint(&mut self, mark: Vec<u8>) {
+        self.push_write(Job::Checkpoint(mark), 0);
+        self.flush();
+    }
+
+    fn take_checkpoint(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.mark)
+    }
+
+    fn discard_checkpoint(&mut self) {
+        self.push_write(Job::Clear, 0);
+        self.flush();
+    }
+
+    fn begin_snapshot(&mut self) {
+        let number = self.link.exchange().snapshot.reset();
+        self.push_read(Job::Snapshot(number, self.agreed_version));
+    }
+
+    fn snapshot_piece(&mut self, _: usize, out: &mut Vec<u8>) -> bool {
+        let taken = self.poll(|Exchange { snapshot, .. }| {
+            snapshot
+                .pieces
+                .pop_front()
+                .map(|piece| (piece, snapshot.is_complete && snapshot.pieces.is_empty()))
+        });
+        let Some((piece, is_last)) = taken else { return false };
+        self.link.notify_worker();
+        out.extend(piece);
+        is_last
+    }
+
+    fn begin_restore(&mut self) -> bool {
+        self.flush();
+        self.link.exchange().snapshot.reset();
+        (self.restore_stage, self.blocked_at) = (RestoreStage::Version, None);
+        true
+    }
+
+    fn restore_piece(
+        &mut self,
+        bytes: &mut &[u8],
+        _: bool,
+        _: usize,
+    ) -> Result<RestoreProgress, RestoreError> {
+        if self.failure().is_some() {
+            return Err(RestoreError::Damaged {
+                what: "the state machine has failed to take it",
+                at: 0,
+            });
+        }
+        let backlog_bytes = self.bounds.backlog_bytes;
+        Ok(match (self.restore_stage, bytes.split_first()) {
+            (RestoreStage::Finishing, _) if self.has_backlog_below(1) => RestoreProgress::Done,
+            (RestoreStage::Finishing, _) => RestoreProgress::Paused,
+            (_, None) => RestoreProgress::NeedsBytes,
+            (RestoreStage::Version, Some((&version, _))) if version > self.build.version => {
+                return Err(RestoreError::Version { version });
+            }
+            (RestoreStage::Version, Some((_, rest))) => {
+                self.push_write(Job::BeginRestore, 0);
+                (*bytes, self.restore_stage) = (rest, RestoreStage::Records);
+                RestoreProgress::Paused
+            }
+            (RestoreStage::Records, _)
+                if self.has_backlog_below(backlog_bytes) && self.push_records(bytes) == 0 =>
+            {
+                RestoreProgress::NeedsBytes
+            }
+            (RestoreStage::Records, _) => RestoreProgress::Paused,
+        })
+    }
+
+    fn snapshot(&self, _: &mut Vec<u8>) {
+        unreachable!("a replica writes its snapshots in pieces");
+    }
+
+    fn restore(&mut self, _: &[u8]) -> Result<(), RestoreError> {
+        unreachable!("a replica restores its snapshots in pieces");
+    }
+
+    /// The state is with the worker, and the simulator compares it there.
+    fn digest(&self) -> u64 {
+        0
+    }
+}

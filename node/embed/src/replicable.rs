@@ -1,0 +1,172 @@
+//! Makes one thing of both kinds of machine: one in memory is served as a store that keeps nothing.
+
+use crate::codec::{self, STATE_DEPTH_MAX};
+use crate::disk::{DiskMachine, OnDisk, Records, StoreError};
+use crate::machine::{Data, Machine};
+use crate::storage::Storage;
+use bytes::Bytes;
+use engine::access::User;
+use engine::hlc::Hlc;
+use engine::state_machine::CommandContext;
+use serde::de::{self, DeserializeOwned};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::fmt;
+
+/// The size of the records that a serialised [`Machine`] is cut into.
+const CHUNK_BYTES: usize = 64 * 1024;
+
+/// What a node can replicate: every [`Machine`], and every [`DiskMachine`] as [`OnDisk`]. Not for you to implement.
+pub trait Replicable: 'static {
+    /// What changes the state.
+    type Command: Serialize + DeserializeOwned;
+    /// What reads the state.
+    type Query: Serialize + DeserializeOwned;
+    /// The answer to both.
+    type Reply: Data;
+    /// The type that implements the machine's trait.
+    type State;
+
+    #[doc(hidden)]
+    type Store: DiskMachine<Command = Self::Command, Query = Self::Query, Reply = Self::Reply>;
+    #[doc(hidden)]
+    const KEEPS_STATE: bool;
+    #[doc(hidden)]
+    fn state(store: &Self::Store) -> &Self::State;
+}
+
+impl<D: DiskMachine> Replicable for OnDisk<D> {
+    type Command = D::Command;
+    type Query = D::Query;
+    type Reply = D::Reply;
+    type State = D;
+    type Store = D;
+    const KEEPS_STATE: bool = true;
+
+    fn state(store: &D) -> &D {
+        store
+    }
+}
+
+impl<M: Machine> Replicable for M {
+    type Command = M::Command;
+    type Query = M::Query;
+    type Reply = M::Reply;
+    type State = M;
+    type Store = InMemory<M>;
+    const KEEPS_STATE: bool = false;
+
+    fn state(store: &InMemory<M>) -> &M {
+        &store.state
+    }
+}
+
+/// A [`Machine`] as a store.
+#[derive(Default, Debug)]
+pub struct InMemory<M> {
+    state: M,
+    /// The snapshot that is being restored, so far.
+    restored: Vec<u8>,
+}
+
+impl<M: Machine> DiskMachine for InMemory<M> {
+    const NAME: &'static str = M::NAME;
+    const VERSION: u8 = M::VERSION;
+    type Command = M::Command;
+    type Query = M::Query;
+    type Reply = M::Reply;
+    type Record = Chunk;
+
+    fn open(_: Storage) -> Result<Self, StoreError> {
+        Ok(Self::default())
+    }
+
+    fn apply(&mut self, at: CommandContext, command: M::Command) -> Result<M::Reply, StoreError> {
+        Ok(self.state.apply(at, command))
+    }
+
+    fn query(&self, query: M::Query) -> Result<M::Reply, StoreError> {
+        Ok(self.state.query(query))
+    }
+
+    fn checkpoint(&mut self, _: &[u8]) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    fn mark(&self) -> Result<Vec<u8>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    fn snapshot(&self) -> Result<Records<Chunk>, StoreError> {
+        let mut rest = Bytes::from(rmp_serde::to_vec_named(&self.state)?);
+        let next = move || {
+            (!rest.is_empty()).then(|| Ok(Chunk(rest.split_to(rest.len().min(CHUNK_BYTES)))))
+        };
+        Ok(Box::new(std::iter::from_fn(next)))
+    }
+
+    fn clear(&mut self) -> Result<(), StoreError> {
+        *self = Self::default();
+        Ok(())
+    }
+
+    fn restore(&mut self, Chunk(bytes): Chunk) -> Result<(), StoreError> {
+        self.restored.extend_from_slice(&bytes);
+        Ok(())
+    }
+
+    fn finish_restore(&mut self) -> Result<(), StoreError> {
+        let state = codec::decode(&std::mem::take(&mut self.restored), STATE_DEPTH_MAX);
+        self.state = state
+            .map_err(|why| format!("the snapshot does not decode as this build's state: {why}"))?;
+        Ok(())
+    }
+
+    fn version_of(command: &M::Command) -> u8 {
+        M::version_of(command)
+    }
+
+    fn advance(&mut self, now: Hlc) -> Result<(), StoreError> {
+        self.state.advance(now);
+        Ok(())
+    }
+
+    fn next_deadline(&self) -> Result<Option<Hlc>, StoreError> {
+        Ok(self.state.next_deadline())
+    }
+
+    fn permits(user: &User, command: &M::Command) -> bool {
+        M::permits(user, command)
+    }
+
+    fn permits_query(user: &User, query: &M::Query) -> bool {
+        M::permits_query(user, query)
+    }
+}
+
+/// A part of a serialised state. Serde would write a `Vec<u8>` number by number.
+#[derive(Default, Debug)]
+pub struct Chunk(Bytes);
+
+impl Serialize for Chunk {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for Chunk {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_bytes(Self::default())
+    }
+}
+
+impl de::Visitor<'_> for Chunk {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("bytes")
+    }
+
+    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Self, E> {
+        Ok(Self(Bytes::copy_from_slice(bytes)))
+    }
+}

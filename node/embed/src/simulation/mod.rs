@@ -1,0 +1,113 @@
+//! A typed machine on simulated clusters, with clients that see replies.
+//!
+//! The nodes run the real engine, the real hand-over to the machine's worker, and the machine's real store on a file
+//! that loses power. Next: `caller` for the clients, `reference` for the copy that no fault reaches, `probe` for how
+//! each node is compared with it, and `application` for what joins them to the simulator.
+
+mod application;
+mod caller;
+mod file;
+mod ledger;
+mod probe;
+mod reference;
+
+pub use caller::Caller;
+pub use ledger::Simulated;
+pub use reference::Model;
+pub use sim::state_machine::harness::Failure;
+
+use crate::handle::Error;
+use crate::replicable::Replicable;
+use application::{Program, Setup};
+use caller::ClientCode;
+use reference::Checks;
+use sim::state_machine::harness::{Case, find_and_explain};
+use std::fmt;
+use std::ops::Range;
+use std::rc::Rc;
+
+/// Begins to describe a test of `M` on simulated clusters. It needs [`clients`](Simulation::clients).
+pub fn simulate<M: Simulated>() -> Simulation<M> {
+    let checks = Checks { invariants: Vec::new(), model: None, checks_deadlines: true };
+    Simulation(Setup { clients: Vec::new(), checks, older: None })
+}
+
+/// A test of a machine. Each seed is a cluster of 1 to 5 nodes whose network, disks, clocks and processes fail, that
+/// gains and loses members, and whose machines are slow at times.
+#[must_use = "call `seeds`"]
+pub struct Simulation<M: Simulated>(Setup<M>);
+
+impl<M: Simulated> fmt::Debug for Simulation<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Simulation").field("clients", &self.0.clients.len()).finish_non_exhaustive()
+    }
+}
+
+impl<M: Simulated> Simulation<M> {
+    /// Adds `count` clients. Each runs `code` about 40 times, with other random numbers. An error ends only that run,
+    /// since faults cause errors; a panic fails the seed.
+    pub fn clients(
+        mut self,
+        count: usize,
+        code: impl AsyncFn(Caller<M>) -> Result<(), Error> + 'static,
+    ) -> Self {
+        let code = Rc::new(code);
+        let code: ClientCode<M> = Rc::new(move |caller| {
+            let code = code.clone();
+            Box::pin(async move { drop(code(caller).await) })
+        });
+        self.0.clients.extend(std::iter::repeat_n(code, count));
+        self
+    }
+
+    /// Adds a check of the state after every command and every entry. It panics if the state is wrong.
+    pub fn invariant(mut self, check: impl Fn(&M::State) + 'static) -> Self {
+        self.0.checks.invariants.push(Rc::new(check));
+        self
+    }
+
+    /// Compares every reply with that of a plain model, which `make` returns in its first state.
+    pub fn model<P: Model<M> + 'static>(mut self, make: impl Fn() -> P + 'static) -> Self {
+        self.0.checks.model = Some(Rc::new(move || Box::new(make())));
+        self
+    }
+
+    /// Starts the founders with the build `Old` of the same machine, and upgrades most of them during the run.
+    pub fn upgraded_from<Old: Replicable>(mut self) -> Self {
+        self.0.older = Some(Program::of::<Old>());
+        self
+    }
+
+    /// Allows `advance` to change the reply to a query although `next_deadline` has not announced it, as in a machine
+    /// that tells the time.
+    pub fn without_deadline_check(mut self) -> Self {
+        self.0.checks.checks_deadlines = false;
+        self
+    }
+
+    /// Runs these seeds, or only the one in the environment variable `POSTHASTE_SEED`.
+    ///
+    /// # Panics
+    /// With the report of the first that fails.
+    pub fn seeds(self, seeds: Range<u64>) {
+        if let Some(failure) = self.find_failure(seeds) {
+            panic!("{failure}");
+        }
+    }
+
+    /// Like [`seeds`](Self::seeds), but returns the failure.
+    ///
+    /// # Panics
+    /// If there are no clients.
+    #[must_use]
+    pub fn find_failure(self, seeds: Range<u64>) -> Option<Failure> {
+        let Self(setup) = &self;
+        assert!(
+            !setup.clients.is_empty(),
+            "a simulation without clients tests nothing; add some with `clients`"
+        );
+        let case_of =
+            |seed| Case::from_seed(seed, setup.clients.len() as u64, setup.older.is_some());
+        find_and_explain(seeds, &case_of, &|case, trace| setup.run(case, trace))
+    }
+}

@@ -1,0 +1,276 @@
+//! Stands between a node's worker and its machine, and compares every step with the reference's.
+//!
+//! A state in memory is compared after each step, so the first that differs is the guilty one. A store on disk has a
+//! snapshot only at a checkpoint, and is compared there.
+
+use super::file::SimulatedFile;
+use super::ledger::{
+    Ledger, Place, SharedLedger, Simulated, Step, copy_of, guarded, image_of, side_by_side,
+};
+use crate::codec::{self, TypedReply};
+use crate::disk::{Records, StoreError};
+use crate::host::backend::Backend;
+use crate::host::reply::DeferredReply;
+use engine::hlc::Hlc;
+use engine::ids::{LogIndex, NodeId};
+use engine::state_machine::CommandContext;
+use sim::oracle::Rule;
+use std::any::Any;
+use std::marker::PhantomData;
+
+/// How a process has come by the state that it has applied entries to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Reopened,
+    Cleared,
+    Restored,
+}
+
+pub(super) struct Probe<M> {
+    backend: Box<dyn Backend>,
+    node: NodeId,
+    is_older: bool,
+    file: SimulatedFile,
+    ledger: SharedLedger,
+    origin: Origin,
+    /// The entry that this state was of; known with the next entry.
+    origin_index: Option<LogIndex>,
+    last: Option<Place>,
+    machine: PhantomData<fn() -> M>,
+}
+
+impl<M: Simulated> Probe<M> {
+    pub(super) fn new(
+        backend: Box<dyn Backend>,
+        node: NodeId,
+        is_older: bool,
+        file: SimulatedFile,
+        ledger: SharedLedger,
+    ) -> Self {
+        Self {
+            backend,
+            node,
+            is_older,
+            file,
+            ledger,
+            origin: Origin::Reopened,
+            origin_index: None,
+            last: None,
+            machine: PhantomData,
+        }
+    }
+
+    /// Reports a call that has failed, unless the power has.
+    fn checked<T>(
+        &self,
+        result: Result<T, String>,
+        call: impl FnOnce() -> String,
+    ) -> Result<T, StoreError> {
+        if let Err(what) = &result
+            && !self.file.has_failed_in_sync()
+        {
+            self.ledger.lock().report(
+                Rule::Application,
+                format!("on node {}, {} {what}\n{}", self.node, call(), self.history()),
+            );
+        }
+        Ok(result?)
+    }
+
+    fn call<T>(
+        &mut self,
+        name: &str,
+        call: impl FnOnce(&mut dyn Backend) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let result = guarded(|| call(&mut *self.backend));
+        self.checked(result, || format!("`{name}`"))
+    }
+
+    /// What the node has been through.
+    fn history(&self) -> String {
+        let build = if self.is_older { "runs the older build, and " } else { "" };
+        let entry = self.origin_index.map_or(String::new(), |index| format!(" of entry {index}"));
+        let origin = match self.origin {
+            Origin::Reopened => format!("has reopened its store at the checkpoint{entry}"),
+            Origin::Cleared => "has applied the log from its start".to_owned(),
+            Origin::Restored => format!("was restored from the snapshot{entry}"),
+        };
+        format!("node {} {build}{origin}", self.node)
+    }
+
+    /// The state's image, as the newer build would write it.
+    fn image(&self) -> Result<Vec<u8>, StoreError> {
+        let image = image_of(&*self.backend)?;
+        if self.is_older { image_of(&copy_of::<M>(&image)?) } else { Ok(image) }
+    }
+
+    fn describe_state(&self) -> Result<String, StoreError> {
+        match self.backend.store().downcast_ref() {
+            Some(store) => Ok(M::describe(store)),
+            None => Ok(M::describe(&copy_of::<M>(&image_of(&*self.backend)?)?.0)),
+        }
+    }
+
+    /// Compares the state with the reference's after the step at `place`, unless the reference is not there yet.
+    fn compare_state(
+        &self,
+        place: Place,
+        when: impl FnOnce(String) -> String,
+    ) -> Result<(), StoreError> {
+        let result = guarded(|| {
+            let mut ledger = self.ledger.lock();
+            let Some(line) = ledger.lines.get(&place) else { return Ok(()) };
+            let image = self.image()?;
+            if image != line.image {
+                let (step, cause) =
+                    (when(line.step.describe::<M>()), self.cause(&ledger, &image, &line.image));
+                let sides = side_by_side([
+                    ("expected", &ledger.describe_state::<M>(place)?),
+                    ("found", &self.describe_state()?),
+                ]);
+                let what = format!(
+                    "{step} the state of node {} differs{sides}\n{}{cause}",
+                    self.node,
+                    self.history()
+                );
+                ledger.report(Rule::EqualState, what);
+            }
+            Ok(())
+        });
+        self.checked(result, || "`snapshot`".to_owned())
+    }
+
+    /// The likely cause of a difference in state or reply.
+    fn cause(&self, ledger: &Ledger, found: &[u8], expected: &[u8]) -> &'static str {
+        let sorted = |bytes: &[u8]| {
+            let mut bytes = bytes.to_vec();
+            bytes.sort_unstable();
+            bytes
+        };
+        if sorted(found) == sorted(expected) {
+            "\nboth have the same bytes in another order, as a `HashMap` or `HashSet` gives them; use `BTreeMap` and `BTreeSet`"
+        } else if self.is_older {
+            "\nthe builds treat it differently; give what is new a version in `version_of`"
+        } else if M::KEEPS_STATE && self.last.is_none() && self.origin == Origin::Reopened {
+            "\n`checkpoint` must commit the state and the mark atomically, and nothing else may commit"
+        } else if M::KEEPS_STATE && self.last.is_none() {
+            "\n`clear` must remove the whole state, and `restore` add all of a record"
+        } else if ledger.lossy_snapshot.is_some() || self.last.is_none() || M::KEEPS_STATE {
+            ""
+        } else {
+            "\nthe states were equal before, so the machine reads something else: the system's clock, entropy, or a hash order"
+        }
+    }
+
+    /// Compares the state that a process begins with, or has restored, once the next entry shows where it stands.
+    fn compare_origin(&mut self, next: LogIndex) -> Result<(), StoreError> {
+        self.origin_index = Some(next.previous());
+        let before =
+            self.ledger.lock().lines.range(..(next, None)).next_back().map(|(place, _)| *place);
+        let place = before.expect("the reference has started");
+        self.compare_state(place, |_| format!("before entry {next}, the first that it applies,"))?;
+        let mut ledger = self.ledger.lock();
+        if self.origin == Origin::Restored
+            && !self.is_older
+            && !M::KEEPS_STATE
+            && ledger.lossy_snapshot.is_none()
+        {
+            let (whole, restored) = (ledger.describe_state::<M>(place)?, self.describe_state()?);
+            let sides = side_by_side([("saved", &whole), ("restored", &restored)]);
+            ledger.lossy_snapshot = (whole != restored)
+                .then(|| format!("the snapshot of entry {} has lost something{sides}", place.0));
+        }
+        Ok(())
+    }
+
+    fn run(&mut self, step: &Step) -> Result<Vec<u8>, StoreError> {
+        let result = guarded(|| step.run(&mut *self.backend));
+        let reply = self.in_newer_form(self.checked(result, || step.describe::<M>())?);
+        self.last = Some(step.place());
+        let mut ledger = self.ledger.lock();
+        if let Some(line) = ledger.lines.get(&step.place()).filter(|line| line.reply != reply) {
+            let [expected, found] = [&line.reply, &reply]
+                .map(|it| format!("{:?}", DeferredReply::<M::Reply>::ready(it.clone())));
+            let (sides, cause) = (
+                side_by_side([("expected", &expected), ("found", &found)]),
+                self.cause(&ledger, &reply, &line.reply),
+            );
+            let what = format!(
+                "{} gets another reply on node {}{sides}\n{}{cause}",
+                step.describe::<M>(),
+                self.node,
+                self.history()
+            );
+            ledger.report(Rule::EqualState, what);
+        }
+        drop(ledger);
+        if !M::KEEPS_STATE {
+            self.compare_state(step.place(), |step| format!("after {step}"))?;
+        }
+        Ok(reply)
+    }
+
+    /// A reply as the newer build would write it.
+    fn in_newer_form(&self, reply: Vec<u8>) -> Vec<u8> {
+        match self.is_older.then(|| codec::decode_reply::<M::Reply>(&reply)) {
+            Some(Ok(TypedReply::Done(reply))) => codec::encode_reply(&reply),
+            _ => reply,
+        }
+    }
+}
+
+impl<M: Simulated> Backend for Probe<M> {
+    fn advance(&mut self, index: LogIndex, now: Hlc) -> Result<(), StoreError> {
+        if self.last.is_none() {
+            self.compare_origin(index)?;
+        }
+        self.run(&Step::Advance(index, now)).map(drop)
+    }
+
+    fn apply(&mut self, at: CommandContext, command: &[u8]) -> Result<Vec<u8>, StoreError> {
+        self.run(&Step::Command(at, command.to_vec()))
+    }
+
+    fn query(&self, query: &[u8]) -> Result<Vec<u8>, StoreError> {
+        let reply = self.checked(guarded(|| self.backend.query(query)), || "`query`".to_owned())?;
+        Ok(self.in_newer_form(reply))
+    }
+
+    fn next_deadline(&self) -> Result<Option<Hlc>, StoreError> {
+        self.checked(guarded(|| self.backend.next_deadline()), || "`next_deadline`".to_owned())
+    }
+
+    fn checkpoint(&mut self, mark: &[u8]) -> Result<(), StoreError> {
+        self.call("checkpoint", |backend| backend.checkpoint(mark))?;
+        self.last.filter(|_| M::KEEPS_STATE).map_or(Ok(()), |place| {
+            self.compare_state(place, |step| format!("at the checkpoint after {step}"))
+        })
+    }
+
+    fn mark(&self) -> Result<Vec<u8>, StoreError> {
+        self.backend.mark()
+    }
+
+    fn snapshot(&self) -> Result<Records<Vec<u8>>, StoreError> {
+        self.checked(guarded(|| self.backend.snapshot()), || "`snapshot`".to_owned())
+    }
+
+    fn clear(&mut self) -> Result<(), StoreError> {
+        (self.origin, self.origin_index, self.last) = (Origin::Cleared, None, None);
+        self.call("clear", |backend| backend.clear())
+    }
+
+    fn restore(&mut self, record: &[u8]) -> Result<(), StoreError> {
+        self.origin = Origin::Restored;
+        self.call("restore", |backend| backend.restore(record))
+    }
+
+    fn finish_restore(&mut self) -> Result<(), StoreError> {
+        self.origin = Origin::Restored;
+        self.call("restore", |backend| backend.finish_restore())
+    }
+
+    fn store(&self) -> &dyn Any {
+        self.backend.store()
+    }
+}

@@ -1,0 +1,386 @@
+//! Bugs planted in a key-value service. The simulator has to find each, and to say on one screen what it is.
+
+use crate::simulated::{edit, seeds};
+use crate::store::{self, Store};
+use embed::{
+    Caller, CommandContext, DiskMachine, Error, Hlc, Machine, Model, OnDisk, Records, Simulated,
+    Simulation, Storage, StoreError, StoreFile, simulate,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, HashSet};
+use std::time::UNIX_EPOCH;
+
+const NO_BUG: u8 = 0;
+const WRONG_COMPARISON: u8 = 1;
+const FORGOTTEN_DEADLINE: u8 = 2;
+const SYSTEM_CLOCK: u8 = 3;
+const UNSAVED_FIELD: u8 = 4;
+const HASH_ORDER: u8 = 5;
+const OLDER_BUILD: u8 = 6;
+const PANIC: u8 = 7;
+const UNREADABLE_REPLY: u8 = 8;
+const STALE_DEADLINE: u8 = 9;
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Command {
+    Put { key: u64, value: u64, ttl: Option<u64> },
+    CompareAndSet { key: u64, expected: Option<u64>, value: u64 },
+    Delete { key: u64 },
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+enum Reply {
+    /// The write has this revision.
+    Done(u64),
+    Value(Option<u64>),
+    /// MessagePack has one nil for both `None`s.
+    Conflict(Option<Option<u64>>),
+}
+
+#[derive(Default, Debug, Serialize, Deserialize)]
+struct Service<const BUG: u8> {
+    values: BTreeMap<u64, u64>,
+    deadlines: BTreeMap<u64, u64>,
+    revision: u64,
+    #[serde(skip)]
+    unsaved_revision: u64,
+    deleted: HashSet<u64>,
+}
+
+impl<const BUG: u8> Service<BUG> {
+    fn write(&mut self, key: u64, value: Option<u64>, deadline: Option<u64>) -> Reply {
+        match value {
+            Some(value) => self.values.insert(key, value),
+            None => self.values.remove(&key),
+        };
+        if BUG != STALE_DEADLINE || value.is_some() {
+            self.deadlines.remove(&key);
+        }
+        self.deadlines.extend(deadline.map(|at| (key, at)));
+        let revision =
+            if BUG == UNSAVED_FIELD { &mut self.unsaved_revision } else { &mut self.revision };
+        *revision += 1;
+        Reply::Done(*revision)
+    }
+}
+
+impl<const BUG: u8> Machine for Service<BUG> {
+    const NAME: &str = "service";
+    type Command = Command;
+    type Query = u64;
+    type Reply = Reply;
+
+    fn apply(&mut self, at: CommandContext, command: Command) -> Reply {
+        let now = if BUG == SYSTEM_CLOCK {
+            UNIX_EPOCH.elapsed().unwrap().as_micros() as u64
+        } else {
+            at.log_time.millis()
+        };
+        match command {
+            Command::Put { key, value, ttl } => {
+                self.write(key, Some(value), ttl.map(|ttl| now + ttl))
+            }
+            Command::CompareAndSet { key, expected, value } => match self.values.get(&key).copied()
+            {
+                found if found == expected || BUG == WRONG_COMPARISON && found.is_none() => {
+                    self.write(key, Some(value), None)
+                }
+                found if BUG == UNREADABLE_REPLY => Reply::Conflict(Some(found)),
+                found => Reply::Value(found),
+            },
+            // The build from before there was a `Delete` takes it for nothing.
+            Command::Delete { .. } if BUG == OLDER_BUILD => Reply::Value(None),
+            Command::Delete { key } => {
+                assert!(BUG != PANIC || self.values.contains_key(&key), "no such key");
+                self.deleted.extend((BUG == HASH_ORDER).then_some(key));
+                self.write(key, None, None)
+            }
+        }
+    }
+
+    fn query(&self, key: u64) -> Reply {
+        Reply::Value(self.values.get(&key).copied())
+    }
+
+    fn advance(&mut self, now: Hlc) {
+        for (key, _) in self.deadlines.extract_if(.., |_, at| *at <= now.millis()) {
+            self.values.remove(&key);
+        }
+    }
+
+    fn next_deadline(&self) -> Option<Hlc> {
+        self.deadlines
+            .values()
+            .min()
+            .map(|at| Hlc::from_millis(*at))
+            .filter(|_| BUG != FORGOTTEN_DEADLINE)
+    }
+}
+
+/// Each value with its deadline, and the number of writes.
+#[derive(Default)]
+struct Plain(BTreeMap<u64, (u64, u64)>, u64);
+
+impl Plain {
+    fn get(&self, now: Hlc, key: u64) -> Option<u64> {
+        self.0.get(&key).filter(|(_, deadline)| *deadline > now.millis()).map(|(value, _)| *value)
+    }
+}
+
+impl<const BUG: u8> Model<Service<BUG>> for Plain {
+    fn apply(&mut self, at: CommandContext, command: Command) -> Reply {
+        match command {
+            Command::Put { key, value, ttl } => {
+                self.0.insert(key, (value, ttl.map_or(u64::MAX, |ttl| at.log_time.millis() + ttl)))
+            }
+            Command::CompareAndSet { key, expected, .. }
+                if self.get(at.log_time, key) != expected =>
+            {
+                return Reply::Value(self.get(at.log_time, key));
+            }
+            Command::CompareAndSet { key, value, .. } => self.0.insert(key, (value, u64::MAX)),
+            Command::Delete { key } => self.0.remove(&key),
+        };
+        self.1 += 1;
+        Reply::Done(self.1)
+    }
+
+    fn query(&self, now: Hlc, key: u64) -> Reply {
+        Reply::Value(self.get(now, key))
+    }
+}
+
+async fn client<const BUG: u8>(caller: Caller<Service<BUG>>) -> Result<(), Error> {
+    let (key, value) = (caller.below(4), caller.below(100));
+    let Reply::Value(expected) = caller.query(key).await? else { panic!("no value") };
+    let command = match caller.below(4) {
+        0 => Command::Put { key, value, ttl: (caller.below(2) == 0).then(|| caller.below(1_000)) },
+        1 => Command::Delete { key },
+        _ => Command::CompareAndSet { key, expected, value },
+    };
+    caller.command(command).await.map(drop)
+}
+
+fn service<const BUG: u8>() -> Simulation<Service<BUG>> {
+    simulate().clients(3, client::<BUG>).invariant(|it| {
+        assert!(
+            it.deadlines.keys().all(|key| it.values.contains_key(key)),
+            "a deadline without a value"
+        );
+    })
+}
+
+/// Checks that a bug is found within 200 seeds, with a short report that has all these `words`. Returns the report.
+fn is_found<M: Simulated>(simulation: Simulation<M>, words: &[&str]) -> String {
+    let report = simulation.find_failure(0..200).expect("the bug is found").report;
+    println!("{report}");
+    assert!(
+        report.lines().count() <= 30 && words.iter().all(|word| report.contains(word)),
+        "not {words:?} in 30 lines"
+    );
+    report
+}
+
+#[test]
+fn without_a_bug_nothing_is_found() {
+    service::<NO_BUG>().model(Plain::default).upgraded_from::<Service<NO_BUG>>().seeds(seeds(40));
+}
+
+#[test]
+fn a_wrong_compare_and_set_with_the_same_report_each_time() {
+    let found = || {
+        is_found(
+            service::<WRONG_COMPARISON>().model(Plain::default),
+            &["`CompareAndSet {", "model: Value(None)", "0 fault(s)"],
+        )
+    };
+    assert_eq!(found(), found());
+}
+
+#[test]
+fn a_forgotten_deadline() {
+    is_found(
+        service::<FORGOTTEN_DEADLINE>(),
+        &["`next_deadline` had not announced it", "ttl: Some("],
+    );
+    service::<FORGOTTEN_DEADLINE>().without_deadline_check().seeds(0..2);
+}
+
+#[test]
+fn the_system_clock() {
+    is_found(service::<SYSTEM_CLOCK>(), &["after `Put {", "deadlines: {", "the system's clock"]);
+}
+
+#[test]
+fn a_field_that_the_snapshot_lacks() {
+    is_found(
+        service::<UNSAVED_FIELD>(),
+        &["was restored from the snapshot of entry", "has lost something", "unsaved_revision: 0"],
+    );
+}
+
+#[test]
+fn the_order_of_a_hash_set() {
+    is_found(service::<HASH_ORDER>(), &["deleted: {", "`HashSet`", "Delete {"]);
+}
+
+#[test]
+fn an_old_build() {
+    is_found(
+        service::<NO_BUG>().upgraded_from::<Service<OLDER_BUILD>>(),
+        &["`Delete {", "runs the older build", "`version_of`"],
+    );
+}
+
+#[test]
+fn a_panic() {
+    is_found(
+        service::<PANIC>(),
+        &["`Delete {", "planted.rs", "no such key", "to 2 call(s) and 0 fault(s) on 1 node(s)"],
+    );
+}
+
+#[test]
+fn a_reply_that_is_read_back_wrongly() {
+    is_found(
+        service::<UNREADABLE_REPLY>(),
+        &["`CompareAndSet {", "written: Conflict(Some(None))", "read: Conflict(None)"],
+    );
+}
+
+#[test]
+fn a_broken_invariant() {
+    is_found(service::<STALE_DEADLINE>(), &["`Delete {", "a deadline without a value"]);
+}
+
+#[test]
+fn a_client_that_is_told_what_it_does_not_expect() {
+    let naive = async |caller: Caller<Service<NO_BUG>>| {
+        caller.command(Command::Put { key: 0, value: caller.id(), ttl: None }).await?;
+        assert_eq!(caller.query(0).await?, Reply::Value(Some(caller.id())), "another has written");
+        Ok(())
+    };
+    is_found(simulate().clients(2, naive), &["another has written", "query 0 -> Value(Some("]);
+}
+
+/// A state in memory is restored by serde, which cannot merge; a store can.
+struct Merging(Store);
+
+impl DiskMachine for Merging {
+    const NAME: &str = "merging";
+    type Command = store::Command;
+    type Query = String;
+    type Reply = Option<String>;
+    type Record = (String, String);
+
+    fn clear(&mut self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    fn open(storage: Storage) -> Result<Self, StoreError> {
+        Store::open(storage).map(Self)
+    }
+
+    fn apply(
+        &mut self,
+        at: CommandContext,
+        command: store::Command,
+    ) -> Result<Option<String>, StoreError> {
+        self.0.apply(at, command)
+    }
+
+    fn query(&self, key: String) -> Result<Option<String>, StoreError> {
+        self.0.query(key)
+    }
+
+    fn checkpoint(&mut self, mark: &[u8]) -> Result<(), StoreError> {
+        self.0.checkpoint(mark)
+    }
+
+    fn mark(&self) -> Result<Vec<u8>, StoreError> {
+        self.0.mark()
+    }
+
+    fn snapshot(&self) -> Result<Records<(String, String)>, StoreError> {
+        self.0.snapshot()
+    }
+
+    fn restore(&mut self, record: (String, String)) -> Result<(), StoreError> {
+        self.0.restore(record)
+    }
+}
+
+#[test]
+fn a_restore_that_merges() {
+    is_found(
+        simulate().clients(2, edit::<Merging>),
+        &["was restored from the snapshot of entry", "`clear` must remove"],
+    );
+}
+
+/// A count on one page of its file, and the mark on the next: the power can fail between them.
+struct Torn(StoreFile, u64);
+
+const MARK_AT: u64 = 4_096;
+
+fn number_at(file: &StoreFile, offset: u64) -> std::io::Result<u64> {
+    let mut bytes = [0; 8];
+    file.read_at(offset, &mut bytes).map(|()| u64::from_le_bytes(bytes))
+}
+
+impl DiskMachine for Torn {
+    const NAME: &str = "torn";
+    type Command = ();
+    type Query = ();
+    type Reply = u64;
+    type Record = u64;
+
+    fn checkpoint(&mut self, mark: &[u8]) -> Result<(), StoreError> {
+        self.0.write_at(0, &self.1.to_le_bytes())?;
+        self.0.write_at(MARK_AT, &[&(mark.len() as u64).to_le_bytes(), mark].concat())?;
+        Ok(self.0.sync()?)
+    }
+
+    fn open(storage: Storage) -> Result<Self, StoreError> {
+        let file = storage.file()?;
+        file.set_size(4 * MARK_AT)?;
+        Ok(Self(file.clone(), number_at(&file, 0)?))
+    }
+
+    fn apply(&mut self, _: CommandContext, (): ()) -> Result<u64, StoreError> {
+        self.1 += 1;
+        Ok(self.1)
+    }
+
+    fn query(&self, (): ()) -> Result<u64, StoreError> {
+        Ok(self.1)
+    }
+
+    fn mark(&self) -> Result<Vec<u8>, StoreError> {
+        let mut mark = vec![0; number_at(&self.0, MARK_AT)? as usize];
+        self.0.read_at(MARK_AT + 8, &mut mark)?;
+        Ok(mark)
+    }
+
+    fn snapshot(&self) -> Result<Records<u64>, StoreError> {
+        Ok(Box::new(std::iter::once(Ok(self.1))))
+    }
+
+    fn clear(&mut self) -> Result<(), StoreError> {
+        self.restore(0)
+    }
+
+    fn restore(&mut self, count: u64) -> Result<(), StoreError> {
+        self.1 = count;
+        Ok(())
+    }
+}
+
+#[test]
+fn a_checkpoint_that_is_not_atomic() {
+    let count = async |caller: Caller<OnDisk<Torn>>| caller.command(()).await.map(drop);
+    is_found(
+        simulate().clients(2, count),
+        &["has reopened its store at the checkpoint of entry", "loses power while its store syncs"],
+    );
+}

@@ -1,0 +1,162 @@
+//! The health and the metrics of a node, for a program that embeds it and has an HTTP server of its own.
+//!
+//! Next: `metrics` for the values. The gateway serves both for the queues.
+
+use crate::metrics::{self, Format, Sample};
+use crate::security::Security;
+use engine::engine::Status;
+use engine::ids::LogIndex;
+use engine::raft::{Body, Message};
+use engine::replica::{Effect, Input, Replica};
+use engine::state_machine::StateMachine;
+use engine::storage::disk::{DiskOp, Lane};
+use engine::time::Now;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::time::timeout;
+
+/// A healthy node lags only by the entries in flight. With a larger lag it is still catching up, and a quorum should
+/// not depend on it.
+const LAG_ENTRIES_MAX: u64 = 1_000;
+/// How long a probe waits for the node's event loop to respond.
+pub const NODE_LOOP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Why a node is not ready that hears its leader, and cannot reach it.
+pub const LEADER_UNREACHABLE: &str =
+    "the node gets no answer from the leader; can it connect to the other members?";
+/// The most probes that wait for the loop; further ones wait to be taken.
+const PROBES_MAX: usize = 16;
+
+/// Why a node cannot report, or should get no clients.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct NotReady(String);
+
+type Report = (Sample, Result<(), NotReady>);
+
+/// Asks a node for its metrics and its health. It may be cloned, and outlive the node.
+#[derive(Clone, Debug)]
+pub struct Monitor {
+    probes: mpsc::Sender<oneshot::Sender<Report>>,
+    wake: Arc<Notify>,
+}
+
+impl Monitor {
+    pub(crate) fn new(wake: Arc<Notify>) -> (Self, Monitored) {
+        let (probes, pending) = mpsc::channel(PROBES_MAX);
+        let monitored = Monitored {
+            probes: pending,
+            flushes: 0,
+            leader_commit: LogIndex::ZERO,
+            is_leader_link_up: true,
+        };
+        (Self { probes, wake }, monitored)
+    }
+
+    /// The node's metrics, in the text format of Prometheus.
+    ///
+    /// # Errors
+    /// The node has not started, has stopped, or its loop is stuck.
+    pub async fn metrics(&self) -> Result<String, NotReady> {
+        Ok(metrics::write(self.probe().await?.0, Format::Prometheus))
+    }
+
+    /// Whether the node has a leader and keeps up with it, as a readiness probe asks.
+    ///
+    /// # Errors
+    /// Why it does not.
+    pub async fn readiness(&self) -> Result<(), NotReady> {
+        self.probe().await?.1
+    }
+
+    async fn probe(&self) -> Result<Report, NotReady> {
+        let probe = async {
+            let (answer, answered) = oneshot::channel();
+            self.probes.send(answer).await.ok()?;
+            self.wake.notify_one();
+            answered.await.ok()
+        };
+        match timeout(NODE_LOOP_TIMEOUT, probe).await {
+            Ok(report) => report.ok_or_else(|| NotReady("the node has stopped".to_owned())),
+            Err(_) => {
+                Err(NotReady(format!("the node's loop has not turned for {NODE_LOOP_TIMEOUT:?}")))
+            }
+        }
+    }
+}
+
+/// The loop's end of a [`Monitor`], with what the replica itself does not count.
+#[derive(Debug)]
+pub(crate) struct Monitored {
+    probes: mpsc::Receiver<oneshot::Sender<Report>>,
+    flushes: u64,
+    leader_commit: LogIndex,
+    pub(crate) is_leader_link_up: bool,
+}
+
+impl Monitored {
+    pub(crate) fn on_input(&mut self, input: &Input) {
+        self.leader_commit = self.leader_commit.max(leader_commit_in(input).unwrap_or_default());
+    }
+
+    pub(crate) fn on_effect<R>(&mut self, effect: &Effect<R>) {
+        self.flushes += u64::from(is_flush(effect));
+    }
+
+    pub(crate) fn answer_probes(
+        &mut self,
+        now: Now,
+        replica: &Replica<impl StateMachine>,
+        security: Option<&Security>,
+    ) {
+        for _ in 0..PROBES_MAX {
+            let Ok(answer) = self.probes.try_recv() else { return };
+            let readiness = check_readiness(&replica.status(), self.leader_commit).and_then(|_| {
+                self.is_leader_link_up.then_some(()).ok_or_else(|| LEADER_UNREACHABLE.to_owned())
+            });
+            let _gone = answer.send((
+                Sample::of(now, replica, self.flushes, security),
+                readiness.map_err(NotReady),
+            ));
+        }
+    }
+}
+
+/// The commit index that an input brings from a leader.
+#[must_use]
+pub fn leader_commit_in(input: &Input) -> Option<LogIndex> {
+    let Input::Peer { message: Message { body: Body::Append { commit, .. }, .. }, .. } = input
+    else {
+        return None;
+    };
+    Some(*commit)
+}
+
+/// Whether an effect makes writes durable.
+#[must_use]
+pub fn is_flush<R>(effect: &Effect<R>) -> bool {
+    matches!(effect, Effect::Disk(job) if job.lane == Lane::Write && job.ops.iter().any(|op| matches!(op, DiskOp::Sync { .. })))
+}
+
+/// Returns a remark to append to "ready", or as an error the reason why the node is not ready. `leader_commit` is the
+/// highest commit index that the node has heard of.
+pub fn check_readiness(status: &Status, leader_commit: LogIndex) -> Result<&'static str, String> {
+    let commit = status.commit_index.max(leader_commit);
+    let lag = commit.0.saturating_sub(status.applied_index.0);
+    Err(if status.is_removed {
+        "the node was removed from the cluster; stop it".to_owned()
+    } else if status.leader.is_none() {
+        "the node knows no leader; is a majority of the members up and within its reach?".to_owned()
+    } else if status.missing > 0 {
+        format!("the node lacks {} entries and gets them from the others", status.missing)
+    } else if lag > LAG_ENTRIES_MAX {
+        format!("the node catches up: entry {} of {commit}", status.applied_index)
+    } else if !status.is_fit {
+        "the node's disk, its clock or its state machine does not keep up; see its log".to_owned()
+    } else if status.room.shortage.is_some() {
+        // Only sends are refused. The node must stay ready, so that receivers can drain queues and free disk space.
+        return Ok(", but the cluster refuses sends for want of disk space");
+    } else {
+        return Ok(if status.room.is_short { ", but short of disk space" } else { "" });
+    })
+}

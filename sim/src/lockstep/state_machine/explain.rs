@@ -1,0 +1,259 @@
+//! Runs the seeds of a typed machine, shrinks the first case that fails, and reports it on one screen.
+//!
+//! The search is bounded by a number of runs, so a seed always gives the same report. Next: `crate::report` for the
+//! page that a named seed gets.
+
+use super::case::Case;
+use crate::outcome::{Outcome, Verdict};
+use crate::report::{self, page::Caption};
+use crate::scenario::{DiskSettings, EngineSettings, EventLoopScheduling, Network};
+use crate::shrink::{Target, thin};
+use crate::sweep::{self, SEED_VARIABLE};
+use crate::trace::{NodeEventKind, Step, Trace, TraceEventKind};
+use std::fmt::{self, Write};
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+
+/// The most runs that are spent on shrinking a failure.
+const SHRINK_RUNS_MAX: u32 = 600;
+/// The most lines of a report, and the most characters of each.
+const REPORT_LINES_MAX: usize = 30;
+const LINE_CHARS_MAX: usize = 200;
+/// The most lines of a report that say what is wrong.
+const EXPLANATION_LINES_MAX: usize = 10;
+
+/// Changes that make a case calmer or smaller, from the boldest on.
+const SIMPLIFIERS: [fn(&mut Case); 10] = [
+    |it| it.scenario.faults.clear(),
+    |it| it.scenario.network = Network::default(),
+    |it| {
+        (it.scenario.disk, it.scenario.turns) =
+            (DiskSettings::default(), EventLoopScheduling::default())
+    },
+    |it| {
+        it.scenario.engine = EngineSettings {
+            snapshot_log_bytes: it.scenario.engine.snapshot_log_bytes,
+            ..EngineSettings::default()
+        }
+    },
+    // A snapshot after every entry needs the fewest calls.
+    |it| it.scenario.engine.snapshot_log_bytes = 1,
+    |it| (it.scenario.spares, it.changes) = (0, Vec::new()),
+    |it| it.changes.truncate(1),
+    |it| it.upgrades.clear(),
+    |it| it.scenario.nodes = if it.changes.is_empty() { 1 } else { it.scenario.nodes },
+    |it| {
+        it.scenario.nodes =
+            if it.changes.is_empty() { it.scenario.nodes.min(3) } else { it.scenario.nodes }
+    },
+];
+
+/// A seed that fails. Its `Display` is the report.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Failure {
+    /// The seed that repeats it.
+    pub seed: u64,
+    /// What is wrong, and the calls and faults that lead there, in at most 30 lines.
+    pub report: String,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.report)
+    }
+}
+
+type Runner<'r> = &'r dyn Fn(&Case, Trace) -> Outcome;
+
+/// A finished run, with its calls and faults. They are always kept: a machine that is not deterministic may not fail
+/// again.
+struct Attempt {
+    case: Case,
+    outcome: Outcome,
+    story: Vec<Step>,
+}
+
+impl Attempt {
+    fn run(case: Case, run: Runner<'_>) -> Self {
+        use NodeEventKind::{Installs, Members, Starts};
+        use TraceEventKind::{Asks, Fault, IsTold, Turn};
+        let story = Arc::new(Mutex::new(Vec::new()));
+        let (kept, has_changes) = (story.clone(), !case.changes.is_empty());
+        let trace = Trace::read_by(Box::new(move |step: Step| {
+            let is_told = match &step.what {
+                // A start has a line of its own.
+                Fault(words) => !words.starts_with("restart"),
+                Turn(Members, _) => has_changes,
+                what => matches!(what, Asks { .. } | IsTold { .. } | Turn(Installs | Starts, _)),
+            };
+            if is_told {
+                kept.lock().expect("pushing does not panic").push(step);
+            }
+        }));
+        let outcome = sweep::outcome_catching_panic(case.scenario.seed, || run(&case, trace));
+        let story = std::mem::take(&mut *story.lock().expect("pushing does not panic"));
+        Self { case, outcome, story }
+    }
+
+    /// A line for each call with its reply, each fault and restart, and each snapshot that a node was sent.
+    fn story_lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (at, step) in self.story.iter().enumerate() {
+            match &step.what {
+                TraceEventKind::Asks { operation, what } => {
+                    let reply = self.story[at..].iter().find_map(|later| match &later.what {
+                        TraceEventKind::IsTold { operation: told, what } if told == operation => {
+                            Some(what.as_str())
+                        }
+                        _ => None,
+                    });
+                    let what = TraceEventKind::Words(format!(
+                        "{what} -> {}",
+                        reply.unwrap_or("no reply yet")
+                    ));
+                    lines.push(Step { what, ..step.clone() }.to_string());
+                }
+                TraceEventKind::IsTold { .. } => {}
+                _ => lines.push(step.to_string()),
+            }
+        }
+        lines
+    }
+
+    fn size(&self) -> String {
+        let faults =
+            self.story.iter().filter(|step| matches!(step.what, TraceEventKind::Fault(_))).count();
+        format!(
+            "{} call(s) and {faults} fault(s) on {} node(s)",
+            self.outcome.counts.operations,
+            self.case.scenario.machines()
+        )
+    }
+}
+
+/// Runs the case of each seed, or only of the seed in [`SEED_VARIABLE`], and returns the first failure. The first seed
+/// runs twice, to check determinism.
+pub fn find_and_explain(
+    seeds: Range<u64>,
+    case_of: &dyn Fn(u64) -> Case,
+    run: Runner<'_>,
+) -> Option<Failure> {
+    let named = sweep::named_seed();
+    let mut seeds = named.map_or(seeds, |seed| seed..seed + 1);
+    let first = seeds.start;
+    seeds.find_map(|seed| {
+        let mut attempt = Attempt::run(case_of(seed), run);
+        if seed == first && attempt.outcome.verdict.is_ok() {
+            let hash = attempt.outcome.trace_hash;
+            attempt = Attempt::run(attempt.case, run);
+            if attempt.outcome.verdict.is_ok() && attempt.outcome.trace_hash != hash {
+                let report = format!(
+                    "seed {seed} ran differently the second time: the machine or a client depends on the system's clock \
+                     or entropy, on threads, or on the order of a hash map"
+                );
+                return Some(Failure { seed, report });
+            }
+        }
+        let target = Target::of(&attempt.outcome.verdict, false)?;
+        let size = attempt.size();
+        let short = Shrinker { best: attempt, target, run, runs: 0 }.shrink();
+        let last_line = match named {
+            Some(_) => write_page(&short.case, run),
+            None => format!("to run it again, and get a page with every message: {SEED_VARIABLE}={seed} cargo test"),
+        };
+        Some(Failure { seed, report: write_report(&short, &size, &last_line) })
+    })
+}
+
+fn write_report(short: &Attempt, first_size: &str, last_line: &str) -> String {
+    let seed = short.case.scenario.seed;
+    let headline = match &short.outcome.verdict {
+        Verdict::Safety(it) | Verdict::Liveness(it) => {
+            format!("seed {seed} breaks `{}`: {}", it.rule, it.explanation)
+        }
+        other => format!("seed {seed}: {other}"),
+    };
+    let mut lines: Vec<String> =
+        headline.lines().take(EXPLANATION_LINES_MAX).map(str::to_owned).collect();
+    lines.push(format!("shrunk from {first_size} to {}:", short.size()));
+    let mut story = short.story_lines();
+    let room = REPORT_LINES_MAX - lines.len() - 1;
+    if story.len() > room {
+        let left_out = story.len() - room + 1;
+        story.splice(..left_out, [format!("   ... {left_out} earlier lines")]);
+    }
+    lines.extend(story.iter().map(|line| line.chars().take(LINE_CHARS_MAX).collect()));
+    lines.iter().fold(String::new(), |mut text, line| {
+        writeln!(text, "{line}").expect("writing to a string cannot fail");
+        text
+    }) + last_line
+}
+
+/// Writes the page of a case to the temporary directory, and returns a line that says where.
+fn write_page(case: &Case, run: Runner<'_>) -> String {
+    let (case, seed) = (Case { is_detailed: true, ..case.clone() }, case.scenario.seed);
+    let (name, replay) =
+        (format!("seed {seed}, shrunk"), format!("{SEED_VARIABLE}={seed} cargo test"));
+    let caption = Caption { name, replay, healed_us: case.scenario.healed_us() };
+    let (_, page) = report::report_of(&case.scenario, &caption, &|_, trace| run(&case, trace));
+    let file = std::env::temp_dir().join(format!("posthaste-seed-{seed}.html"));
+    match std::fs::write(&file, page) {
+        Ok(()) => format!("every message of this run, for any browser: {}", file.display()),
+        Err(error) => format!("cannot write {}: {error}", file.display()),
+    }
+}
+
+struct Shrinker<'r> {
+    best: Attempt,
+    target: Target,
+    run: Runner<'r>,
+    runs: u32,
+}
+
+impl Shrinker<'_> {
+    fn shrink(mut self) -> Attempt {
+        // Rounds that race go on racing when others are removed, if all begin together.
+        self.try_change(|it| {
+            it.scenario.faults.clear();
+            it.rounds.iter_mut().for_each(|round| round.at_us = it.scenario.healed_us() / 2);
+        });
+        loop {
+            let before = self.best.case.clone();
+            if let Verdict::Safety(violation) = &self.best.outcome.verdict {
+                let end_us = violation.at_us;
+                self.try_change(|it| {
+                    it.rounds.retain(|round| round.at_us <= end_us);
+                    it.scenario.faults_ms = it.scenario.faults_ms.min(end_us / 1_000 + 1);
+                });
+            }
+            SIMPLIFIERS.into_iter().for_each(|simpler| _ = self.try_change(simpler));
+            thin(&self.best.case.scenario.faults.clone(), |left| {
+                self.try_change(|it| it.scenario.faults = left.to_vec())
+            });
+            thin(&self.best.case.rounds.clone(), |left| {
+                self.try_change(|it| it.rounds = left.to_vec())
+            });
+            if self.best.case == before {
+                return self.best;
+            }
+        }
+    }
+
+    /// Keeps a changed copy of the best case if it breaks the same rule, and returns whether it does.
+    fn try_change(&mut self, change: impl FnOnce(&mut Case)) -> bool {
+        let mut case = self.best.case.clone();
+        change(&mut case);
+        case.scenario.drop_faults_of_absent_nodes();
+        if case == self.best.case || self.runs == SHRINK_RUNS_MAX {
+            return false;
+        }
+        self.runs += 1;
+        let attempt = Attempt::run(case, self.run);
+        let is_hit = self.target.is_hit(&attempt.outcome.verdict);
+        if is_hit {
+            self.best = attempt;
+        }
+        is_hit
+    }
+}
