@@ -24,8 +24,9 @@ fn after_a_comparison(odd: Option<u64>) -> Cluster<Queues> {
                 log_time: Hlc::ZERO,
                 offset: 0,
             };
-            queues
-                .apply(context, &Command::Configure { queue: "ghost".into(), retention }.encode());
+            let mut command = Vec::new();
+            Command::Configure { queue: "ghost".into(), retention }.encode_into(&mut command);
+            queues.apply(context, &command);
         }
         queues
     });
