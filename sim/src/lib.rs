@@ -20,7 +20,7 @@
 //! | worlds | [`lockstep`], `madsim`, `processes` |
 //! | rules | [`history`] with its [`envelope`]s, [`oracle`], [`outcome`] |
 //! | many runs | [`sweep`], [`watchdog`], [`coverage`] with its `bounds`, [`clocks`], [`corpus`], and the command line, [`cli`] |
-//! | explaining a failure | [`trace`], [`report`], [`shrink`], [`determinism`] |
+//! | explaining a failure | [`trace`], [`report`], [`shrink`], [`determinism`]; for typed machines, `harness` |
 //! | tools to skip | the model [`check`], planted bugs ([`mutants`]), [`bench`](mod@bench) |
 
 pub mod admin;
@@ -37,6 +37,8 @@ pub mod damage_budget;
 pub mod determinism;
 pub mod disk;
 mod fixed_hash;
+#[doc(hidden)]
+pub mod harness;
 pub mod history;
 pub mod lockstep;
 pub use lockstep::state_machine;

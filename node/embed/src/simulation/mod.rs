@@ -14,14 +14,14 @@ mod reference;
 pub use caller::Caller;
 pub use ledger::Simulated;
 pub use reference::Model;
-pub use sim::state_machine::harness::Failure;
+pub use sim::harness::Failure;
 
 use crate::handle::Error;
 use crate::replicable::Replicable;
 use application::{Program, Setup};
 use caller::ClientCode;
 use reference::Checks;
-use sim::state_machine::harness::{Case, find_and_explain};
+use sim::harness::{Case, find_and_explain};
 use std::fmt;
 use std::ops::Range;
 use std::rc::Rc;

@@ -154,7 +154,11 @@ async fn client<const BUG: u8>(caller: Caller<Service<BUG>>) -> Result<(), Error
     let (key, value) = (caller.below(4), caller.below(100));
     let Reply::Value(expected) = caller.query(key).await? else { panic!("no value") };
     let command = match caller.below(4) {
-        0 => Command::Put { key, value, ttl: (caller.below(2) == 0).then(|| caller.below(1_000)) },
+        0 => Command::Put {
+            key,
+            value,
+            ttl: (caller.below(2) == 0).then(|| 1 + caller.below(1_000)),
+        },
         1 => Command::Delete { key },
         _ => Command::CompareAndSet { key, expected, value },
     };

@@ -1,4 +1,4 @@
-//! The input of one run of a typed machine, in parts that can be removed one by one. Next: `explain`, which does.
+//! The input of one run of a typed machine, in parts that can be removed one by one. Next: `harness::explain`, which does.
 
 use crate::scenario::{Admin, Scenario};
 use crate::streams::Stream;
@@ -22,7 +22,7 @@ pub struct Round {
 
 /// What the operator wants of the membership.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum MemberChange {
+pub(crate) enum MemberChange {
     Join(u64),
     Remove(u64),
 }
@@ -38,14 +38,14 @@ pub struct Case {
     /// The nodes that begin with an older build, each with the time from which it starts the newer, in microseconds.
     pub upgrades: Vec<(u64, u64)>,
     /// The changes of the membership, by time in microseconds.
-    pub(super) changes: Vec<(u64, MemberChange)>,
+    pub(crate) changes: Vec<(u64, MemberChange)>,
     /// Whether the trace has every message and every change of a node.
-    pub(super) is_detailed: bool,
+    pub(crate) is_detailed: bool,
 }
 
 impl Case {
     /// A case in which only the scenario happens.
-    pub(super) fn of(scenario: Scenario) -> Self {
+    pub(crate) fn of(scenario: Scenario) -> Self {
         Self {
             scenario,
             rounds: Vec::new(),
@@ -107,7 +107,7 @@ impl Case {
 
 impl Scenario {
     /// Drops the faults of nodes that the scenario does not have, and those after its fault phase.
-    pub(super) fn drop_faults_of_absent_nodes(&mut self) {
+    pub(crate) fn drop_faults_of_absent_nodes(&mut self) {
         let (machines, end_ms) = (self.machines(), self.faults_ms);
         self.faults.retain(|timed| {
             timed.at_ms <= end_ms && timed.fault.nodes().iter().all(|node| *node <= machines)

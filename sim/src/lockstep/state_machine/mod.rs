@@ -86,27 +86,17 @@
 //! The first broken rule ends the run. [`each_seed`] reports the rule and the seed that reproduces the failure. Next:
 //! `subject` for its part in the event loop, `reference` for the reference copy.
 
-mod application;
-mod case;
+pub(crate) mod application;
+pub(crate) mod case;
 mod client;
-mod explain;
 mod random_operations;
 mod reference;
-mod subject;
+pub(crate) mod subject;
 #[cfg(test)]
 mod tests;
 
 pub use crate::sweep::{SEED_VARIABLE, each_seed, find_failure};
 pub use client::Operation;
-
-/// What the crate `embed` builds its simulation of typed machines on. Unstable.
-#[doc(hidden)]
-pub mod harness {
-    pub use super::application::{Application, ClientStep, ReplyOf};
-    pub use super::case::{Case, Round};
-    pub use super::explain::{Failure, find_and_explain};
-    pub use super::subject::run_case;
-}
 
 use crate::outcome::Outcome;
 use crate::scenario::{Admin, Scenario};

@@ -3,7 +3,7 @@
 //! The search is bounded by a number of runs, so a seed always gives the same report. Next: `crate::report` for the
 //! page that a named seed gets.
 
-use super::case::Case;
+use crate::lockstep::state_machine::case::Case;
 use crate::outcome::{Outcome, Verdict};
 use crate::report::{self, page::Caption};
 use crate::scenario::{DiskSettings, EngineSettings, EventLoopScheduling, Network};

@@ -1,0 +1,10 @@
+//! What the crate `embed` builds its simulation of typed machines on. Unstable.
+//!
+//! Next: `lockstep::state_machine` for a run, and `explain` for many.
+
+mod explain;
+
+pub use crate::lockstep::state_machine::application::{Application, ClientStep, ReplyOf};
+pub use crate::lockstep::state_machine::case::{Case, Round};
+pub use crate::lockstep::state_machine::subject::run_case;
+pub use explain::{Failure, find_and_explain};
