@@ -176,6 +176,14 @@ pub struct Sessions<R> {
     snapshot: Option<SessionSnapshotProgress<R>>,
 }
 
+/// The progress of a snapshot of sessions that do not change meanwhile.
+#[derive(Default, Debug)]
+pub(crate) struct SessionCursor {
+    /// The slot of the next session to write; `None` before the header.
+    next: Option<SlotIndex>,
+    active_at: Hlc,
+}
+
 /// The progress of an incremental snapshot of the sessions.
 #[derive(Debug)]
 struct SessionSnapshotProgress<R> {
@@ -429,13 +437,29 @@ impl<R: Clone> Sessions<R> {
     /// first. Each has its id, activity time (a delta from the previous session's), expected sequence, reply count,
     /// owner (version 2 only) and replies. Equal on nodes that have applied the same entries.
     pub fn snapshot(&self, out: &mut Vec<u8>, write_reply: impl Fn(&R, &mut Vec<u8>)) {
-        let version = self.snapshot_version();
-        out.push(version);
-        encoding::encode_into(&(self.id_last, self.len() as u64), out);
-        let mut active_at = Hlc::ZERO;
-        for session in self.least_recent_first() {
-            EncodedSession::new(session, &write_reply).write(version, &mut active_at, out);
+        self.snapshot_unchanged(&mut SessionCursor::default(), usize::MAX, out, write_reply);
+    }
+
+    /// Appends about `bytes_max` more bytes of a [`snapshot`](Self::snapshot), and returns whether it is complete. The
+    /// sessions must not change between two calls; an open [incremental](Self::begin_snapshot) one is not disturbed.
+    pub(crate) fn snapshot_unchanged(
+        &self,
+        cursor: &mut SessionCursor,
+        bytes_max: usize,
+        out: &mut Vec<u8>,
+        write_reply: impl Fn(&R, &mut Vec<u8>),
+    ) -> bool {
+        let (version, end) = (self.snapshot_version(), out.len().saturating_add(bytes_max));
+        let next = cursor.next.get_or_insert_with(|| {
+            out.push(version);
+            encoding::encode_into(&(self.id_last, self.len() as u64), out);
+            self.least_recent
+        });
+        while let Some(session) = self.slots.get(*next as usize).filter(|_| out.len() < end) {
+            EncodedSession::new(session, &write_reply).write(version, &mut cursor.active_at, out);
+            *next = session.newer;
         }
+        *next == NO_SLOT
     }
 
     fn snapshot_version(&self) -> u8 {

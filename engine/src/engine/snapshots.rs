@@ -219,10 +219,9 @@ impl<S: StateMachine> Engine<S> {
     pub(super) fn maintain_snapshots(&mut self, effects: &mut Effects<S>) {
         self.snapshots.is_preparing = false;
         if let Some(capture) = self.next_capture() {
-            self.snapshots.is_preparing =
-                !self.machine.prepare_snapshot(SNAPSHOT_BYTES_PER_TURN.get());
+            let is_prepared = self.machine.prepare_snapshot(SNAPSHOT_BYTES_PER_TURN.get());
+            self.snapshots.is_preparing = !(is_prepared && self.continue_checkpoint());
             if !self.snapshots.is_preparing {
-                self.checkpoint();
                 match capture {
                     Capture::Digest => self.begin_digest(),
                     Capture::Snapshot => self.begin_snapshot(),

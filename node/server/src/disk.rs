@@ -3,10 +3,11 @@
 //! Owns the files, and knows nothing of their contents. Keeps only a few open: an open file holds its space even when
 //! deleted, and descriptors are limited. A failed sync is reported and never retried: the kernel may have dropped the
 //! dirty pages, and a second sync that succeeds would report lost bytes as durable ("Can Applications Recover from
-//! fsync Failures?", Rebello et al., 2020). Next: `lock` for who may use a directory, `worker` for the threads, and
-//! `engine::storage`, which issues the operations.
+//! fsync Failures?", Rebello et al., 2020). Next: `lock` for who may use a directory, `worker` for the threads,
+//! `reaper` for large deletions, and `engine::storage`, which issues the operations.
 
 mod lock;
+mod reaper;
 mod worker;
 
 use crate::log;
@@ -265,6 +266,12 @@ impl Directory {
         match op {
             DiskOp::Read { file, offset, len } => {
                 let bytes = read_at(self.file(*file, OFlags::empty())?, *offset, *len)?;
+                // The file was deleted during the read, and the reaper has cut it short.
+                if bytes.len() < *len
+                    && rustix::fs::fstat(self.file(*file, OFlags::empty())?)?.st_nlink == 0
+                {
+                    return Err(Errno::NOENT);
+                }
                 let read = *offset..*offset + bytes.len() as u64;
                 if let Some(next) = self.read_ahead.after(*file, read) {
                     prefetch(self.file(*file, OFlags::empty())?, &next);

@@ -14,6 +14,7 @@ pub(crate) async fn run() -> Result<(), Box<dyn Error>> {
     let [command, first, second, members @ ..] = &arguments[..] else {
         return Err("the head of main.rs lists the commands".into());
     };
+    tracing_subscriber::fmt().with_ansi(false).init();
     let began = Instant::now();
     let node = match command.as_str() {
         "found" => replicate::<OnDisk<Store>>(first).founder(second.parse()?, members),
@@ -21,7 +22,8 @@ pub(crate) async fn run() -> Result<(), Box<dyn Error>> {
         "fill" => return fill(first.parse()?..second.parse()?, members).await,
         other => return Err(format!("{other:?} is none of found, join and fill").into()),
     };
-    let node = node.start().await?;
+    // The store's flushes can hold up the log's for longer than the default allows, where both are on one disk.
+    let node = node.election_timeout(Duration::from_secs(1)).start().await?;
     while node.monitor().readiness().await.is_err() || node.read(|_| ()).await.is_err() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -33,7 +33,7 @@ impl DiskMachine for Store {
     const NAME: &str = "disk store";
     type Command = Command;
     type Query = String;
-    /// The key's value; for a command, the one before.
+    /// The key's value. A command gets `None`: its reply is remembered for retries, and so should be small.
     type Reply = Option<String>;
     type Record = (String, String);
 
@@ -47,11 +47,11 @@ impl DiskMachine for Store {
     fn apply(&mut self, _: CommandContext, command: Command) -> Result<Option<String>, StoreError> {
         self.writes += 1;
         let mut values = self.changes()?.open_table(VALUES)?;
-        let before = match command {
+        match command {
             Command::Put(key, value) => values.insert(&*key, &*value)?,
             Command::Remove(key) => values.remove(&*key)?,
         };
-        Ok(before.map(|value| value.value().to_owned()))
+        Ok(None)
     }
 
     fn query(&self, key: String) -> Result<Option<String>, StoreError> {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use client::{Client, ConnectError, MachineName, NodeId, Options};
 use engine::backup::check_with_state;
 use engine::storage::StorageError;
+use engine::time::Micros;
 use server::claims::OtherMachine;
 use server::security::{Secret, SecretError, Security};
 use server::task::AbortOnDrop;
@@ -18,6 +19,7 @@ use server::{DataDirectory, NodeError, RunOptions, SetupError, memory};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::marker::PhantomData;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +27,8 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 
 /// How long a node may take to open its log, and then to be reached at its own address.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(600);
+const ELECTION_TIMEOUTS: RangeInclusive<Duration> =
+    Duration::from_millis(10)..=Duration::from_secs(60);
 /// The directory of a machine's store, within its node's.
 const STORE_DIRECTORY: &str = "state";
 
@@ -36,6 +40,7 @@ pub fn replicate<M: Replicable>(data: impl Into<PathBuf>) -> Builder<M> {
         first_start: None,
         secret: None,
         listen: None,
+        election_timeout: None,
         options,
         machine: PhantomData,
     }
@@ -50,6 +55,7 @@ pub struct Builder<M> {
     first_start: Option<FirstStart>,
     secret: Option<Secret>,
     listen: Option<String>,
+    election_timeout: Option<Duration>,
     options: RunOptions,
     machine: PhantomData<fn() -> M>,
 }
@@ -89,6 +95,9 @@ pub enum StartError {
     /// The cluster replicates another machine.
     #[error(transparent)]
     Cluster(#[from] crate::Error),
+    /// The election timeout is out of range.
+    #[error("the election timeout is {0:?}; give one from 10 ms to 60 s")]
+    ElectionTimeout(Duration),
     /// The directory belongs to another machine.
     #[error(transparent)]
     OtherMachine(#[from] OtherMachine),
@@ -152,6 +161,12 @@ impl<M: Replicable> Builder<M> {
         Self { listen: Some(address.to_owned()), ..self }
     }
 
+    /// Waits at least this long for a silent leader, and twice as long for its stalled disk: from 10 ms to 60 s, and the
+    /// same on all nodes. The default is 150 ms, and grows with the round trip.
+    pub fn election_timeout(self, timeout: Duration) -> Self {
+        Self { election_timeout: Some(timeout), ..self }
+    }
+
     /// Takes the time from these NTP servers instead of the members' wall clocks.
     pub fn time_servers(mut self, servers: &[String]) -> Self {
         self.options.time_servers = servers.to_vec();
@@ -164,6 +179,9 @@ impl<M: Replicable> Builder<M> {
     /// # Errors
     /// See [`StartError`].
     pub async fn start(mut self) -> Result<Node<M>, StartError> {
+        if let Some(timeout) = self.election_timeout.filter(|it| !ELECTION_TIMEOUTS.contains(it)) {
+            return Err(StartError::ElectionTimeout(timeout));
+        }
         let directory = self.open_directory().await?;
         let identity = directory.identity().clone();
         let mut addresses = vec![identity.address.clone()];
@@ -184,6 +202,10 @@ impl<M: Replicable> Builder<M> {
         let (mut config, mut ports) =
             directory.into_ports(Box::pin(async { drop(stopped.await) }))?;
         config.listen = self.listen.unwrap_or(config.listen);
+        if let Some(micros) = self.election_timeout.map(|timeout| timeout.as_micros() as u64) {
+            (config.election_timeout, config.heartbeat_interval) =
+                (Micros(micros), Micros(micros / 5));
+        }
         if let Some((bytes, _)) = memory::effective_memory_limit(&memory::SystemMemory) {
             memory::shrink_buffers_to_fit(&mut config, bytes);
         }

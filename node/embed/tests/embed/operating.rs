@@ -224,3 +224,19 @@ async fn a_node_is_ready_only_with_a_leader_and_has_metrics_without_queues() {
     first.stop().await.unwrap();
     assert_eq!(monitor.readiness().await.unwrap_err().to_string(), "the node has stopped");
 }
+
+#[tokio::test]
+async fn an_election_timeout_is_taken_or_refused_before_anything_is_written() {
+    let hosts = Hosts::new();
+    let node = |millis| {
+        replicate::<Sum<1>>(hosts.data(1))
+            .founder(1, &hosts.addresses[..1])
+            .election_timeout(Duration::from_millis(millis))
+    };
+    assert!(
+        matches!(node(0).start().await, Err(StartError::ElectionTimeout(_)))
+            && !hosts.data(1).exists()
+    );
+    let page = node(400).start().await.unwrap().monitor().metrics().await.unwrap();
+    assert!(page.contains("\nposthaste_election_timeout_microseconds 400000\n"), "{page}");
+}

@@ -214,3 +214,25 @@ fn the_lock_error_names_a_reader_by_the_installed_program_name() {
     let error = FileDisk::open(home.path()).unwrap_err().to_string();
     assert!(error.contains("`posthasted inspect`"), "{error}");
 }
+
+#[test]
+fn a_large_file_is_freed_in_steps_unless_it_has_another_name_and_no_reader_takes_that_for_damage() {
+    let home = tempfile::tempdir().unwrap();
+    let mut disk = FileDisk::open(home.path()).unwrap();
+    let (disk, copy) = (disk.recovery(), home.path().join("copy"));
+    disk.perform(&write(0, &[b"a"])).unwrap();
+    assert!(reaper::Reaper::hold(disk, SEGMENT).is_none());
+    disk.perform(&write(reaper::LARGE_FILE_BYTES, &[b"z"])).unwrap();
+    fs::hard_link(home.path().join(SEGMENT.to_string()), &copy).unwrap();
+    let mut reader = disk.clone_without_open_files(1);
+    reader.perform(&read(0, 1)).unwrap();
+    let held = disk.open_file(SEGMENT, OFlags::empty()).unwrap();
+    disk.perform(&DiskOp::Delete { file: SEGMENT }).unwrap();
+
+    reaper::truncate_in_steps(&held);
+    assert_eq!(fs::metadata(&copy).unwrap().len(), reaper::LARGE_FILE_BYTES + 1);
+    fs::remove_file(&copy).unwrap();
+    reaper::truncate_in_steps(&held);
+    assert_eq!(rustix::fs::fstat(&held).unwrap().st_size, 0);
+    assert!(!reader.perform(&read(0, 1)).unwrap_err().is_damage());
+}

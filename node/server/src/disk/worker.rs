@@ -5,6 +5,7 @@
 //! for the system calls, and `driver`, which submits the jobs.
 
 use super::Directory;
+use super::reaper::Reaper;
 use crate::log;
 use bytes::Bytes;
 use engine::storage::disk::{Disk, DiskError, DiskOp, FileName, Job, JobDone, Lane};
@@ -60,7 +61,8 @@ impl Worker {
     fn start(name: &str, directory: Directory, done: UnboundedSender<JobDone>) -> Self {
         let (jobs, queue) = mpsc::channel::<Job>();
         let is_ending = Arc::new(AtomicBool::new(false));
-        let mut disk = RetryingDisk { directory, is_ending: is_ending.clone() };
+        let mut disk =
+            RetryingDisk { directory, is_ending: is_ending.clone(), reaper: Reaper::default() };
         let perform_all = move || {
             let mut full_disk_log = FullDiskLog::default();
             for job in queue {
@@ -103,6 +105,7 @@ impl Drop for Worker {
 struct RetryingDisk {
     directory: Directory,
     is_ending: Arc<AtomicBool>,
+    reaper: Reaper,
 }
 
 impl Disk for RetryingDisk {
@@ -111,6 +114,19 @@ impl Disk for RetryingDisk {
     }
 
     fn perform(&mut self, op: &DiskOp) -> Result<Bytes, DiskError> {
+        let held = if let DiskOp::Delete { file } = op {
+            Reaper::hold(&self.directory, *file)
+        } else {
+            None
+        };
+        let bytes = self.perform_with_descriptor(op)?;
+        held.into_iter().for_each(|file| self.reaper.free(file));
+        Ok(bytes)
+    }
+}
+
+impl RetryingDisk {
+    fn perform_with_descriptor(&mut self, op: &DiskOp) -> Result<Bytes, DiskError> {
         let mut is_logged = false;
         loop {
             // An operation opens its file first, so one that lacks a descriptor has done nothing yet.
