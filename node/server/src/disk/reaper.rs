@@ -5,7 +5,7 @@
 
 use super::{Directory, free_bytes};
 use engine::storage::disk::FileName;
-use rustix::fs::{OFlags, fstat, fstatvfs, ftruncate};
+use rustix::fs::{OFlags, fstat, fstatvfs, fsync, ftruncate};
 use std::os::fd::OwnedFd;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
@@ -32,10 +32,18 @@ impl Reaper {
     }
 
     /// Whatever fails here, closing the file frees its space.
-    pub(super) fn free(&mut self, file: OwnedFd) {
+    pub(super) fn free(&mut self, directory: &Directory, file: OwnedFd) {
         let files = self.files.get_or_insert_with(|| {
             let (files, waiting) = sync_channel(WAITING_FILES_MAX);
-            let reap = move || waiting.into_iter().for_each(|file| truncate_in_steps(&file));
+            let directory = directory.handle.clone();
+            let reap = move || {
+                for file in waiting {
+                    // Otherwise a power failure could bring back the name, with a part of the file.
+                    if fsync(&directory).is_ok() {
+                        truncate_in_steps(&file);
+                    }
+                }
+            };
             let _ = std::thread::Builder::new().name("disk-reaper".to_owned()).spawn(reap);
             files
         });

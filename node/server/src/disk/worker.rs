@@ -120,7 +120,7 @@ impl Disk for RetryingDisk {
             None
         };
         let bytes = self.perform_with_descriptor(op)?;
-        held.into_iter().for_each(|file| self.reaper.free(file));
+        held.into_iter().for_each(|file| self.reaper.free(&self.directory, file));
         Ok(bytes)
     }
 }
