@@ -30,6 +30,10 @@ const REPAIR_BACKOFF: Micros = Micros::from_millis(200);
 /// The interval between searches for lost entries.
 const LOST_ENTRY_RETRY_INTERVAL: Micros = Micros::from_secs(10);
 
+/// Long messages extend a request's timeout at most to this multiple, which doubles each time that it was too short.
+const EXTENDED_TIMEOUT_FACTOR: u64 = 8;
+const TIMEOUT_DOUBLINGS_MAX: u32 = 8;
+
 /// The missing entries, and the state of the search for them.
 #[derive(Debug, Default)]
 pub(super) struct Repair {
@@ -42,6 +46,8 @@ pub(super) struct Repair {
     archiving: BTreeMap<LogIndex, usize>,
     archiving_bytes: usize,
     asked: Option<InFlightRequest>,
+    /// How many requests have used up their extended timeout since nothing was missing.
+    timeout_doublings: u32,
     /// The member to ask next, as an index into `Engine::repair_peers`.
     turn: usize,
     /// For each missing entry: the members that reported lacking it in the current round of requests.
@@ -56,6 +62,8 @@ pub(super) struct Repair {
 struct InFlightRequest {
     to: NodeId,
     until: Micros,
+    /// The limit for extensions of `until`. Under load long messages never pause, and the request may be lost.
+    until_max: Micros,
 }
 
 /// The negative responses received so far for one missing entry.
@@ -85,7 +93,7 @@ impl Repair {
     /// response, or delay it.
     pub(super) fn extend_request_timeout(&mut self, node: NodeId, until: Micros) {
         if let Some(asked) = self.asked.as_mut().filter(|asked| asked.to == node) {
-            asked.until = until;
+            asked.until = until.min(asked.until_max);
         }
     }
 
@@ -254,13 +262,19 @@ impl<S: StateMachine> Engine<S> {
     /// Requests missing entries, unless a request is in flight.
     pub(super) fn request_missing_entries(&mut self, now: Micros, effects: &mut Effects<S>) {
         if self.repair.missing.is_empty() {
+            self.repair.timeout_doublings = 0;
             return;
         }
         let sources = self.repair_peers();
         if self.repair.asked.as_ref().is_some_and(|asked| now < asked.until) {
             return;
         }
-        let silent = self.repair.asked.take().map(|_| self.repair.turn);
+        let unanswered = self.repair.asked.take();
+        if unanswered.as_ref().is_some_and(|asked| asked.until == asked.until_max) {
+            self.repair.timeout_doublings =
+                TIMEOUT_DOUBLINGS_MAX.min(self.repair.timeout_doublings + 1);
+        }
+        let silent = unanswered.map(|_| self.repair.turn);
         if silent.is_some() {
             self.repair.turn += 1;
             self.forget_unreferenced(effects);
@@ -281,8 +295,10 @@ impl<S: StateMachine> Engine<S> {
                     self.repair.absent.clear();
                 }
                 self.repair.turn = turn;
-                let until = now + self.twice_election_timeout();
-                self.repair.asked = Some(InFlightRequest { to, until });
+                let timeout = self.twice_election_timeout();
+                let factor = EXTENDED_TIMEOUT_FACTOR << self.repair.timeout_doublings;
+                let (until, until_max) = (now + timeout, now + Micros(timeout.0 * factor));
+                self.repair.asked = Some(InFlightRequest { to, until, until_max });
                 let body = Body::RecordsRequest { indices };
                 let message = Message { term: self.raft.term(), body };
                 return effects.push(Effect::Send { to, message });

@@ -121,3 +121,27 @@ fn who_did_not_have_a_record_is_asked_again_though_another_never_answers() {
         cluster.run_until("it lacks nothing", |cluster| cluster.is_complete(3));
     }
 }
+
+/// Under load, long messages of the leader arrive all the time, and none of them is the answer.
+#[test]
+fn a_request_that_was_lost_is_repeated_though_long_messages_never_pause() {
+    let mut cluster = Cluster::new(2);
+    cluster.send(1..=40);
+    cluster.hand_over(1);
+    cluster.run_until("it has all", |cluster| cluster.is_complete(3));
+    assert!(cluster.rot(3, 36) > 0);
+    cluster.is_dropped = |body| matches!(body, Body::RecordsRequest { .. });
+    cluster.crash(3);
+    cluster.run_until("it lacks one", |cluster| cluster.status(3).missing > 0);
+    (0..100).for_each(|_| cluster.pass());
+    cluster.is_dropped = |_| false;
+    for _ in 0..2_000 {
+        cluster.member(3).act(|replica, now, _| {
+            [1, 2]
+                .into_iter()
+                .for_each(|node| replica.note_long_message_progress(now, NodeId(node)));
+        });
+        cluster.pass();
+    }
+    assert_eq!(cluster.status(3).missing, 0);
+}
