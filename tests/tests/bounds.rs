@@ -35,7 +35,7 @@ const FIXED: &[(&str, &str)] = &[
     (
         "a duration or tolerance of timekeeping and timeouts, which no amount of work or state runs into",
         "ANSWER_MAX ASK_AGAIN_MAX ERROR_PPB_MAX MEMBER_AGE_MAX PAUSE_MAX REFERENCE_AGE_MAX REFUSED_PAUSE_MAX \
-         ROUND_TRIP_MAX",
+         ROUND_TRIP_MAX TIMEOUT_DOUBLINGS_MAX",
     ),
 ];
 
