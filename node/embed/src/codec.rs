@@ -43,7 +43,7 @@ pub enum Refusal {
          once all of them are upgraded and reachable"
     )]
     Version {
-        /// The command's [version](Machine::version_of).
+        /// The command's [version](crate::Machine::version_of).
         needed: u8,
         /// The version that all members have.
         agreed: u8,

@@ -103,9 +103,8 @@ impl<const BUG: u8> Machine for Service<BUG> {
     }
 
     fn advance(&mut self, now: Hlc) {
-        for (key, _) in self.deadlines.extract_if(.., |_, at| *at <= now.millis()) {
-            self.values.remove(&key);
-        }
+        self.values.retain(|key, _| self.deadlines.get(key).is_none_or(|at| *at > now.millis()));
+        self.deadlines.retain(|_, at| *at > now.millis());
     }
 
     fn next_deadline(&self) -> Option<Hlc> {
